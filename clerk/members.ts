@@ -129,11 +129,11 @@ export class ClusterMembers {
   }
 
   #add(
-    given: string | readonly string[],
+    provided: string | readonly string[],
     request: mprpc.cluster.v1.AddMemberRequest.$Properties,
     options: CallOptions | undefined,
   ): Promise<ClusterMember> {
-    const addresses = typeof given === "string" ? [given] : [...given];
+    const addresses = typeof provided === "string" ? [provided] : [...provided];
     return this.#change(
       ClusterMethods.AddMember,
       () => ({ ...request, addresses: addresses.map(checkAddress) }),
@@ -224,10 +224,10 @@ async function requireLeader(response: Promise<MemberList>): Promise<MemberList>
 
 /** Returns the newest member list among the responses. @throws the first error if no node responded. */
 function withoutLeader(responses: readonly PromiseSettledResult<MemberList>[]): MemberList {
-  const given = responses.flatMap((each) => (each.status === "fulfilled" ? each.value : []));
-  const [newest] = given.sort((a, b) => b.index - a.index);
+  const provided = responses.flatMap((each) => (each.status === "fulfilled" ? each.value : []));
+  const [newest] = provided.sort((a, b) => b.index - a.index);
   if (newest === undefined) throw responses.find((each) => each.status === "rejected")?.reason;
-  const up = new Set(given.map(({ reportedBy: answeredBy }) => answeredBy));
+  const up = new Set(provided.map(({ reportedBy }) => reportedBy));
   const members = newest.members.map((member) => ({ ...member, reachable: up.has(member.id) }));
   return { ...newest, leader: undefined, members };
 }

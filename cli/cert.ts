@@ -98,9 +98,9 @@ async function init({ CertificateAuthority, directory, values }: CertContext): P
     return `${file} now contains only the newest CA. Deploy the directories in ${directory} to their nodes and users`;
   }
   if (values.add === true) {
-    const authority = await CertificateAuthority.create(undefined, await readFile(file, "latin1"));
-    await writeCa(directory, authority);
-    await distributeCa(directory, authority.ca);
+    const ca = await CertificateAuthority.create(undefined, await readFile(file, "latin1"));
+    await writeCa(directory, ca);
+    await distributeCa(directory, ca.ca);
     return `${file} now contains both the new and the old CA. Deploy the directories in ${directory} to their nodes and users before you renew the certificates`;
   }
   if (existsSync(file)) throw new Error(`${file} already exists; use --add to rotate the CA`);
@@ -115,9 +115,9 @@ async function distributeCa(directory: string, ca: string): Promise<void> {
       await write(join(directory, name), "ca.crt", ca);
 }
 
-async function issueNodes(given: CertContext): Promise<string> {
-  const { CertificateAuthority, directory, values } = given;
-  if (values.new !== undefined) return issueNewNode({ ...given, name: values.new });
+async function issueNodes(provided: CertContext): Promise<string> {
+  const { CertificateAuthority, directory, values } = provided;
+  if (values.new !== undefined) return issueNewNode({ ...provided, name: values.new });
   if (values.host !== undefined)
     throw new UsageError(
       "--host requires --new: the hosts of other nodes come from the config file",
@@ -127,15 +127,15 @@ async function issueNodes(given: CertContext): Promise<string> {
   const only = parseNodeId(values.id);
   const config = MprpcConfig.loadFile(values.file);
   if (only !== null) config.requireNode(only);
-  const authority = await CertificateAuthority.load(directory);
+  const ca = await CertificateAuthority.load(directory);
   const written: string[] = [];
   for (const { id, nodeId, host } of config.nodes) {
     if (only !== null && id !== only) continue;
     const own = join(directory, `node${id}`);
-    const issued = await authority.issueNode(nodeId ?? (await assignNodeId(id, values.file)), {
+    const issued = await ca.issueNode(nodeId ?? (await assignNodeId(id, values.file)), {
       host,
     });
-    await writeIdentity(own, authority.ca, issued);
+    await writeIdentity(own, ca.ca, issued);
     written.push(own);
   }
   return `Created ${written.join(", ")}. Copy each directory and the config file to its node, and pass the directory with --certs`;
@@ -148,18 +148,18 @@ async function issueNewNode({
   name,
   values,
 }: CertContext): Promise<string> {
-  const given = values.host === undefined ? undefined : parseHost(values.host);
-  if (given === null)
+  const provided = values.host === undefined ? undefined : parseHost(values.host);
+  if (provided === null)
     throw new UsageError(`--host ${values.host} is not a valid host name or IP address`);
-  const authority = await CertificateAuthority.load(directory);
+  const ca = await CertificateAuthority.load(directory);
   const own = getIdentityDirectory(directory, name);
   const old = await readFile(join(own, "tls.crt")).catch(() => null);
   const names = old === null ? "" : (new X509Certificate(old).subjectAltName ?? "");
   const [id] = /[0-9a-f]{32}/.exec(names) ?? [randomBytes(16).toString("hex")];
   // The host is the third subject alternative name, after the two that every node certificate has.
-  const host = given ?? names.split(", ")[2]?.replace(/^(?:DNS|IP Address):/, "");
-  const issued = await authority.issueNode(id, host === undefined ? {} : { host });
-  await writeIdentity(own, authority.ca, issued);
+  const host = provided ?? names.split(", ")[2]?.replace(/^(?:DNS|IP Address):/, "");
+  const issued = await ca.issueNode(id, host === undefined ? {} : { host });
+  await writeIdentity(own, ca.ca, issued);
   return `Created ${own}. Copy it to the new machine, with the cluster key, and start the node there with: mprpc server --join HOST:PORT --certs ${name}`;
 }
 
@@ -183,8 +183,8 @@ async function issueClient({
   directory,
   name,
 }: CertContext): Promise<string> {
-  const authority = await CertificateAuthority.load(directory);
+  const ca = await CertificateAuthority.load(directory);
   const own = getIdentityDirectory(directory, name);
-  await writeIdentity(own, authority.ca, await authority.issueClient(name));
+  await writeIdentity(own, ca.ca, await ca.issueClient(name));
   return `Created ${own}. Give it to the user, who passes it with --certs`;
 }

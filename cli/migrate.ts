@@ -166,8 +166,8 @@ async function replayLog(
   directory: string,
 ): Promise<{ keys: Uint8Array[]; machine: KvStateMachine }> {
   const inspection = await inspect(nodeFs, directory, { readsSnapshots: true });
-  const { start, identity, errors: damages, logs } = inspection;
-  if (damages[0] !== undefined) throw damages[0];
+  const { start, identity, errors: corruptions, logs } = inspection;
+  if (corruptions[0] !== undefined) throw corruptions[0];
   if (start === null || identity === null || logs.some(({ hardState }) => hardState.joining)) {
     const advice = 'wait until it logs "this node can now vote"';
     const otherwise = "if the C++ nodes take snapshots, it never will: use mprpc migrate copy";

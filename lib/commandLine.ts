@@ -183,13 +183,13 @@ class ProcessTerminal implements Terminal {
     // Prompt only now that readline has disabled the TTY's own echo.
     if (isSecret) this.writeErr(prompt);
     lines.once("SIGINT", () => process.exit(exitCodes.interrupted));
-    const answer = await new Promise<string>((resolve) => {
+    const response = await new Promise<string>((resolve) => {
       lines.question(prompt, resolve);
       lines.once("close", () => resolve(""));
     });
     lines.close();
     if (isSecret) this.writeErr("\n");
-    return answer;
+    return response;
   }
 
   interrupted(): AbortSignal {
@@ -212,12 +212,12 @@ export async function confirm(
   { yes = false }: { readonly yes?: boolean | undefined },
 ): Promise<boolean> {
   if (yes) return true;
-  const answer = await terminal.prompt(`${question} [y/N] `);
-  if (answer === null)
+  const response = await terminal.prompt(`${question} [y/N] `);
+  if (response === null)
     throw new UsageError(
       "cannot prompt for confirmation because stdin is not a terminal; pass --yes",
     );
-  return /^y(es)?$/i.test(answer.trim());
+  return /^y(es)?$/i.test(response.trim());
 }
 
 /** @throws UsageError unless there is one operand for each of `names`. */

@@ -38,7 +38,7 @@ const server = createServer({ noDelay: true }, (client) => {
   for (const follower of followers) {
     let synced = 0;
     // The leader and one follower form a quorum.
-    follower.on("data", (answers: Buffer) => acknowledge(client, (synced += answers.length)));
+    follower.on("data", (responses: Buffer) => acknowledge(client, (synced += responses.length)));
   }
 });
 await once(server.listen(0, "127.0.0.1"), "listening");

@@ -34,8 +34,8 @@ export class EtcdCluster implements Target {
   async start(): Promise<void> {
     this.#dir = await mkdtemp(path.join(tmpdir(), "etcd-bench-"));
     if (this.#tls)
-      await issueCertificates(this.#dir, this.#size, (authority, id) =>
-        authority.issueServer(`m${id}`, ["127.0.0.1"]),
+      await issueCertificates(this.#dir, this.#size, (ca, id) =>
+        ca.issueServer(`m${id}`, ["127.0.0.1"]),
       );
     const formatUrl = (port: number | undefined): string =>
       `${this.#tls ? "https" : "http"}://127.0.0.1:${port}`;

@@ -36,7 +36,7 @@ interface Call {
  */
 export class LeanEtcdClient implements Caller {
   readonly #socket: Socket;
-  readonly #authority: string;
+  readonly #ca: string;
   readonly #putHeaders: Buffer;
   readonly #getHeaders: Buffer;
   readonly #calls = new Map<number, Call>();
@@ -50,9 +50,9 @@ export class LeanEtcdClient implements Caller {
   #window = defaultWindowBytes;
 
   constructor(host: string, port: number) {
-    this.#authority = `${host}:${port}`;
-    this.#putHeaders = encodeHeaders(this.#authority, "/etcdserverpb.KV/Put");
-    this.#getHeaders = encodeHeaders(this.#authority, "/etcdserverpb.KV/Range");
+    this.#ca = `${host}:${port}`;
+    this.#putHeaders = encodeHeaders(this.#ca, "/etcdserverpb.KV/Put");
+    this.#getHeaders = encodeHeaders(this.#ca, "/etcdserverpb.KV/Range");
     // Reuse the read buffer: allocating one per read makes GC a large share of CPU time.
     const callback = (bytes: number, buffer: Uint8Array): boolean => {
       this.#read(Buffer.from(buffer.buffer, buffer.byteOffset, bytes));
@@ -89,7 +89,7 @@ export class LeanEtcdClient implements Caller {
    * @param onData receives the replies. The chunk is only valid during the call.
    */
   watch(onData: (chunk: Buffer) => void): (request: Uint8Array) => void {
-    const stream = this.#begin(encodeHeaders(this.#authority, "/etcdserverpb.Watch/Watch"));
+    const stream = this.#begin(encodeHeaders(this.#ca, "/etcdserverpb.Watch/Watch"));
     this.#streams.set(stream, onData);
     return (request) => void this.#message(stream, 0, request.length).raw(request);
   }
@@ -231,12 +231,12 @@ function writeKey(writer: ByteWriter, key: string): ByteWriter {
 }
 
 /** Encodes headers with HPACK (RFC 7541), without compression. The numbers are static table indexes. */
-function encodeHeaders(authority: string, path: string): Buffer {
+function encodeHeaders(ca: string, path: string): Buffer {
   return Buffer.concat([
     Buffer.from([0x83, 0x86, 0x04]),
     text(path),
     Buffer.from([0x01]),
-    text(authority),
+    text(ca),
     Buffer.from([0x0f, 0x10]),
     text("application/grpc"),
     Buffer.from([0x00]),

@@ -35,9 +35,7 @@ export class MprpcCluster implements Target {
     const lines = this.#tls ? ids.map((nodeId, id) => `node${id}id=${nodeId}`) : [];
     this.#cluster = await ProcessCluster.create(this.#size, [...this.#options, ...lines]);
     if (this.#tls)
-      await issueCertificates(this.#certs, this.#size, (authority, id) =>
-        authority.issueNode(ids[id]!),
-      );
+      await issueCertificates(this.#certs, this.#size, (ca, id) => ca.issueNode(ids[id]!));
     for (let id = 0; id < this.#size; id++) this.#startNode(id);
     this.#clerk = this.#createClerk(this.#cluster.nodes);
     await this.#clerk.put("warm", "up");

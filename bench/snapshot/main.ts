@@ -58,9 +58,9 @@ function broadcast(order: NodeCommand): void {
 }
 
 async function requestReport(node: ChildProcess): Promise<Report> {
-  const answer = once(node, "message");
+  const response = once(node, "message");
   node.send({ kind: "report" } satisfies NodeCommand);
-  const [report] = (await answer) as [Report];
+  const [report] = (await response) as [Report];
   return report;
 }
 

@@ -50,7 +50,7 @@ function optional(sent: number): number | undefined {
 export function readMembers(sent: mprpc.cluster.v1.MemberList.$Properties): MemberList {
   const list = mprpc.cluster.v1.MemberList.create(sent);
   const leader = optional(list.leader);
-  const isFromLeader = leader === list.answered_by;
+  const isFromLeader = leader === list.reported_by;
   const members = list.members.map((raw): ClusterMember => {
     const member = mprpc.cluster.v1.Member.create(raw);
     return {
@@ -64,7 +64,7 @@ export function readMembers(sent: mprpc.cluster.v1.MemberList.$Properties): Memb
     };
   });
   return {
-    reportedBy: list.answered_by,
+    reportedBy: list.reported_by,
     leader,
     index: list.index,
     members: members.sort((a, b) => a.id - b.id),

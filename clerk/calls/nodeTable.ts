@@ -95,15 +95,12 @@ export class NodeTable {
    * Applies a member list received from `from`. Returns the obsolete nodes: the caller must move their calls to other
    * nodes and close their stubs.
    */
-  update(
-    from: KnownNode,
-    { reportedBy: answeredBy, leader, index, members }: MemberList,
-  ): Iterable<KnownNode> {
+  update(from: KnownNode, { reportedBy, leader, index, members }: MemberList): Iterable<KnownNode> {
     // Accept an older list only from a leader, since a new cluster may have been started at the same addresses.
-    if (index < this.#index && leader !== answeredBy) return [];
+    if (index < this.#index && leader !== reportedBy) return [];
     const at = from.stub.address;
     if (this.#configured.some((address) => formatNode(address) === at))
-      this.#memberIdByAddress.set(at, answeredBy);
+      this.#memberIdByAddress.set(at, reportedBy);
     const owners = this.#mapConfiguredAddresses(members);
     const named = members
       .map(({ id, addresses }) => {
@@ -116,7 +113,7 @@ export class NodeTable {
     if (named.length === 0) return [];
     const free = new Set([...this.#all, ...this.#seeds, from]);
     for (const node of free) node.id = owners.get(node.stub.address) ?? node.id;
-    from.id = answeredBy;
+    from.id = reportedBy;
     this.#all = named.map(({ id, addresses }) => this.#take(free, id, addresses));
     this.#index = index;
     this.#seeds = this.#configured

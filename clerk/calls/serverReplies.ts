@@ -42,6 +42,6 @@ function converted({ LeaderHint, Value = noBytes }: ServerReply, err: Err): Plai
 function unknownErr(err: Uint8Array): AttemptFailure {
   // Truncated, because it appears only in an error message.
   const text = toLatin1(err.subarray(0, maxErrBytes));
-  const answer = `returned Err=${JSON.stringify(text)}`;
-  return { status: RpcStatus.INTERNAL, text: answer, sent: true };
+  const response = `returned Err=${JSON.stringify(text)}`;
+  return { status: RpcStatus.INTERNAL, text: response, sent: true };
 }

@@ -4,10 +4,10 @@ import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
 import { replaceFile } from "../../raft/persister/disk/storageFs.js";
 import type { CertificateAuthority, Issued } from "./certificateAuthority.js";
 
-export async function writeCa(directory: string, authority: CertificateAuthority): Promise<void> {
+export async function writeCa(directory: string, ca: CertificateAuthority): Promise<void> {
   await nodeFs.makeDirectory(directory);
-  await write(directory, "ca.key", authority.exportKey());
-  await write(directory, "ca.crt", authority.ca);
+  await write(directory, "ca.key", ca.exportKey());
+  await write(directory, "ca.crt", ca.ca);
 }
 
 /**

@@ -6,12 +6,12 @@ export interface Worker {
   /** The value that `clerk.election(name).leader()` returns while this process is the leader. */
   readonly address: string;
   /**
-   * Runs until `signal` is aborted. `ifLeading` starts a fenced transaction, which has no effect if this process has
+   * Runs until `signal` is aborted. `ifLeader` starts a fenced transaction, which has no effect if this process has
    * lost leadership, for example after a long pause.
    */
   readonly work: (
     signal: AbortSignal,
-    ifLeading: () => Transaction<string | Uint8Array, Buffer>,
+    ifLeader: () => Transaction<string | Uint8Array, Buffer>,
   ) => Promise<void>;
 }
 
@@ -19,9 +19,9 @@ export interface Worker {
  * Elects one of the calling processes to run `work`. If that process exits or loses its connection to the cluster,
  * another is elected.
  *
- *     const work = async (signal, ifLeading) => {
+ *     const work = async (signal, ifLeader) => {
  *       for await (const order of readOrders(queue, signal))
- *         await ifLeading().put(`order/${order.id}`, "packed").commit();
+ *         await ifLeader().put(`order/${order.id}`, "packed").commit();
  *     };
  *     await leadAndWork(clerk, { name: "packing", address: "10.0.0.7:4000", work }, signal);
  *

@@ -59,9 +59,9 @@ function snapshotSource(inspection: Inspection, context: DataContext): BackupSou
 
 /** Exports the state after replaying the entire log, committed or not, in memory. */
 function logSource(inspection: Inspection, context: DataContext): BackupSource {
-  const { identity, start, errors: damages, directory } = inspection;
+  const { identity, start, errors: corruptions, directory } = inspection;
   if (start === null || identity === null) {
-    const [first] = damages;
+    const [first] = corruptions;
     if (first !== undefined) throw first;
     throw new DataError(`${directory} has no data: its log was never initialized`);
   }
@@ -108,11 +108,11 @@ export async function machineAfter(
 }
 
 function warn(
-  { errors: damages, logs, start }: Inspection,
+  { errors: corruptions, logs, start }: Inspection,
   throughLog: boolean,
   context: DataContext,
 ): void {
-  for (const error of damages) {
+  for (const error of corruptions) {
     const corruption = describeCorruption(error, start !== null);
     const text = `${corruption.what} (${formatLocation(corruption)})`;
     context.writeErr(`mprpc: the backup omits corrupt data: ${text}\n`);

@@ -86,7 +86,7 @@ function asJson(inspection: Inspection, corruptions: readonly Corruption[]): str
     segments,
     snapshots: snapshots.map(({ meta, ...snapshot }) => ({ ...meta, ...snapshot })),
     torn,
-    damages: corruptions,
+    corruptions,
     startable: start !== null,
   };
   return `${JSON.stringify(report, null, 2)}\n`;

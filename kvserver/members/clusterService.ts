@@ -54,7 +54,7 @@ export class ClusterService extends Cluster {
     const { index, members, oldVoters } = raft.committedMembers;
     const isNewLeader = raft.getState().isLeader && !raft.hasSettledLeader;
     return {
-      answered_by: raft.id,
+      reported_by: raft.id,
       // Don't advertise a new leader yet: its member list and reachability data may be stale.
       leader: isNewLeader ? 0 : raft.leaderHint,
       index,

@@ -60,15 +60,15 @@ export class Proposals {
   /** Completes `write` when its entry is applied, or when it is rejected or lost. */
   propose(command: Uint8Array, write: PendingWrite): void {
     const { raft, persister, redirects, waitApplyCh } = this.#config;
-    const { index, term, rejection: refusal } = raft.start(command);
-    if (refusal === "tooLarge") {
+    const { index, term, rejection } = raft.start(command);
+    if (rejection === "tooLarge") {
       const text = `the write's log entry is ${command.length} bytes; the limit is ${raft.maxCommandBytes}`;
       return write.reject(RpcStatus.INVALID_ARGUMENT, text);
     }
-    if (refusal === "handingOver") redirects.transferStarted();
-    else if (refusal !== null) {
+    if (rejection === "handingOver") redirects.transferStarted();
+    else if (rejection !== null) {
       const why =
-        refusal === "overloaded"
+        rejection === "overloaded"
           ? "the leader is overloaded: too much uncommitted data"
           : noSpaceText(raft.id, persister.space);
       return write.failRetryable(RpcStatus.RESOURCE_EXHAUSTED, why);

@@ -89,9 +89,9 @@ export class MaybeCppPeer implements RaftPeer {
     else if (this.#kind.name === "typescript")
       this.#peer.AppendEntries(request, done, inflightBytes);
     else if (request.entries.every(({ command }) => this.#options.canCppNodeApply(command))) {
-      const neverLead = (reply: AppendEntriesReply | null): void =>
+      const neverBecomeLeader = (reply: AppendEntriesReply | null): void =>
         done(reply && { ...reply, avoidLeadership: true });
-      this.#peer.AppendEntries(clampCommitIndex(request), neverLead, inflightBytes);
+      this.#peer.AppendEntries(clampCommitIndex(request), neverBecomeLeader, inflightBytes);
     } else {
       this.#logCannotCatchUp(
         "it cannot apply entries that were written before commandCodec=boost was set",

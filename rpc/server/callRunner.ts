@@ -319,9 +319,9 @@ export class CallRunner implements ServerCallOwner {
 
   /** Sends the status in the call's controller immediately, and cancels the handler. */
   endEarly(call: ServerCall): void {
-    const { replied: answered } = call;
+    const { replied: responded } = call;
     call.replied = true;
-    if (!answered) this.#owner.writeStatus(call);
+    if (!responded) this.#owner.writeStatus(call);
     this.#cancel(call);
   }
 

@@ -2,7 +2,7 @@ import { RpcStatus } from "../../rpc/api/status.js";
 import { describe, expect, it, vi } from "vitest";
 import { Clerk } from "../../clerk/clerk.js";
 import { writes } from "../../proto/operations.js";
-import { answerAsLeader } from "../support/fakeNode.js";
+import { replyAsLeader } from "../support/fakeNode.js";
 import { getFailure, harness, knownHarness, openedHarness } from "./harness.js";
 
 describe("values", () => {
@@ -114,7 +114,7 @@ describe("a deadline", () => {
     });
     const failure = getFailure(clerk.put("a", "1", { timeoutMs: 700 }));
     await clock.advance(500);
-    expect(nodes[0]!.requests[0]!.answered).toBe(true);
+    expect(nodes[0]!.requests[0]!.responded).toBe(true);
     expect(nodes[1]!.open).toHaveLength(1);
     await clock.advance(200);
     expect((await failure).code).toBe("TIMEOUT");
@@ -130,7 +130,7 @@ describe("a deadline", () => {
     nodes[0]!.onRequest = (request) => request.reply("ErrWrongLeader");
     const put = clerk.put("a", "1", { timeoutMs: Infinity });
     await clock.advance(1_000_000);
-    nodes[0]!.onRequest = answerAsLeader;
+    nodes[0]!.onRequest = replyAsLeader;
     await clock.advance(1_000);
     await put;
   });
@@ -294,7 +294,7 @@ describe("concurrency limits", () => {
     expect(nodes[0]!.open.map((request) => request.key)).toEqual(["a", "b"]);
     nodes[0]!.open[1]!.reply("OK");
     expect(nodes[0]!.open.map((request) => request.key)).toEqual(["a", "c"]);
-    for (let left = 3; left > 0; left--) answerAsLeader(nodes[0]!.open[0]!);
+    for (let left = 3; left > 0; left--) replyAsLeader(nodes[0]!.open[0]!);
     await Promise.all(calls);
     expect(nodes[0]!.requests.map((request) => request.key)).toEqual(["a", "b", "c", "d"]);
   });

@@ -14,7 +14,7 @@ it("a batched delete reports partial completion if a later batch fails", () =>
     nodes[0]!.onRequest = (request) => {
       const isDeletion = request.write?.operations[0]?.kind === OperationKind.delete;
       if (isDeletion) deletions++;
-      if (isDeletion && deletions === 1) request.answer({ outcome: Outcome.tooManyKeys });
+      if (isDeletion && deletions === 1) request.replyKv({ outcome: Outcome.tooManyKeys });
       else if (deletions < 3) model.respond(request);
       else request.fail(RpcStatus.PERMISSION_DENIED, "the user has lost its rights");
     };

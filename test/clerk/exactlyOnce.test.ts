@@ -4,7 +4,7 @@ import { ClerkError } from "../../clerk/errors.js";
 import type { ProtocolVersion } from "../../clerk/calls/serverNode.js";
 import { FaultyCluster, type Faults } from "./faultyCluster.js";
 import { harness } from "./harness.js";
-import { sampleOf } from "../support/thorough.js";
+import { getSampleSize } from "../support/thorough.js";
 
 const appendCount = 60;
 
@@ -81,7 +81,7 @@ it("acknowledged appends are applied exactly once, failed ones never, and indete
         expect(wrongOutcomes(outcomes, model.data)).toEqual([]);
       },
     ),
-    { numRuns: sampleOf(150) },
+    { numRuns: getSampleSize(150) },
   );
   expect(allDuplicates).toBeGreaterThan(0);
 });

@@ -83,9 +83,9 @@ describe("a Clerk", () => {
     const cluster = new ChangingCluster({ 0: 1, 1: 2 }, 8);
     const clerk = cluster.clerk([1, 2]);
     await valueOf(cluster, clerk).catch(() => {});
-    expect(cluster.takeAsked()).toBeLessThanOrEqual(7);
+    expect(cluster.takeListRequestCount()).toBeLessThanOrEqual(7);
     await cluster.clock.advance(10 * memberRefreshMs);
-    expect(cluster.takeAsked()).toBeLessThanOrEqual(11);
+    expect(cluster.takeListRequestCount()).toBeLessThanOrEqual(11);
   });
 
   it("never sends a password to another machine without encryption", async () => {
@@ -114,8 +114,8 @@ describe("when a member leaves", () => {
     await cluster.clock.advance(memberRefreshMs);
     await whileTimePasses(cluster.clock, () => put);
     expect(old.closed).toBe(true);
-    const [given, taken] = [old, next].map(({ requests }) => requests.at(-1)!.write);
-    expect(taken).toEqual(given);
+    const [provided, taken] = [old, next].map(({ requests }) => requests.at(-1)!.write);
+    expect(taken).toEqual(provided);
   });
 });
 
@@ -124,7 +124,7 @@ describe("clerk.members", () => {
     const cluster = new ChangingCluster({ 1: 2, 5: 7 }, 5);
     const { members } = cluster.clerk([2]);
     const list = await whileTimePasses(cluster.clock, () => members.list());
-    expect(list).toMatchObject({ answeredBy: 5, leader: 5, oldVoters: [] });
+    expect(list).toMatchObject({ reportedBy: 5, leader: 5, oldVoters: [] });
     expect(list.members).toMatchObject([
       { id: 1, role: "voter", addresses: ["node:2"], becomesVoter: false, replaces: undefined },
       { id: 5, role: "voter", addresses: ["node:7"] },
@@ -164,7 +164,7 @@ describe("clerk.members", () => {
     const cluster = new ChangingCluster({ 0: 1, 1: 2 }, 1);
     const { members } = cluster.clerk([1, 2]);
     const text = "node 1 is the last voter: add another one first";
-    cluster.refusal = { status: RpcStatus.FAILED_PRECONDITION, text, sent: true };
+    cluster.rejection = { status: RpcStatus.FAILED_PRECONDITION, text, sent: true };
     const failure = await whileTimePasses(cluster.clock, () => getFailure(members.remove(1)));
     expect(failure).toMatchObject({ code: "REJECTED", message: `request rejected: ${text}` });
   });

@@ -3,7 +3,7 @@ import { noBytes } from "../../lib/bytes.js";
 import { Outcome } from "../../proto/keyValue.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { startTestCluster } from "../../testing/index.js";
-import { answerAsLeader, type FakeNode } from "../support/fakeNode.js";
+import { replyAsLeader, type FakeNode } from "../support/fakeNode.js";
 import { knownHarness, whileTimePasses, type Harness } from "./harness.js";
 
 /** Creates three nodes with latencies of 5, 9 and 2 ms. The first is the leader. */
@@ -15,8 +15,8 @@ function farAndNear(): Harness {
       const isRead = request.reading?.anyNode === true || request.reading?.stale === true;
       fixture.clock.setTimer(ms, () => {
         if (isRead)
-          request.answer({ results: [{ entries: [], count: id, more: false }], ageMs: 7 });
-        else if (id === 0) answerAsLeader(request);
+          request.replyKv({ results: [{ entries: [], count: id, more: false }], ageMs: 7 });
+        else if (id === 0) replyAsLeader(request);
         else request.reply("ErrWrongLeader", 1);
       });
     };
@@ -54,7 +54,7 @@ describe("a read from the nearest node", () => {
     await readNearest(fixture);
     await fixture.clock.advance(20);
     expect(await readNearest(fixture)).toBe(2);
-    near.onRequest = (request) => request.answer({ outcome: Outcome.wrongLeader });
+    near.onRequest = (request) => request.replyKv({ outcome: Outcome.wrongLeader });
     expect(await readNearest(fixture)).toBe(0);
   });
 
@@ -81,7 +81,7 @@ describe("a read from the nearest node", () => {
     expect(request.reading).toMatchObject({ maxAgeMs: 50 });
     const numbers = { createRevision: 1, modRevision: 1, version: 1, ttlMs: 0 };
     const entry = { key: Buffer.from("k"), value: noBytes, lease: noBytes, ...numbers };
-    request.answer({ results: [{ entries: [entry], count: 1, more: false }], ageMs: 7 });
+    request.replyKv({ results: [{ entries: [entry], count: 1, more: false }], ageMs: 7 });
     expect(await read).toMatchObject({ key: "k", ageMs: 7 });
     await expect(clerk.get("k", { maxAgeMs: -1 })).rejects.toMatchObject({
       code: "INVALID_ARGUMENT",

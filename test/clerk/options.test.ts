@@ -128,6 +128,6 @@ describe("the nodes argument of a Clerk", () => {
     [{ hosts: ["a:1"] }, "must list the nodes"],
     [{ nodes: ["a:1"], tls: "certs" }, '"tls" belongs in the second argument'],
   ])("may not be %j", async (nodes, text) => {
-    expect(await rejectionOf((_, given) => new Clerk(given), nodes)).toContain(text);
+    expect(await rejectionOf((_, provided) => new Clerk(provided), nodes)).toContain(text);
   });
 });

@@ -17,7 +17,7 @@ import {
 import { LeaseTable } from "../../kvserver/state/leases.js";
 import type { Version } from "../../kvserver/store/versionedStore.js";
 import { holdsFor } from "../linearizability/revisions/transactionModel.js";
-import { itemsOf, ModelStore } from "../support/modelStore.js";
+import { drainCursor, ModelStore } from "../support/modelStore.js";
 import type { VirtualEnvironment } from "../support/virtualClock.js";
 import type { FakeRequest } from "../support/fakeNode.js";
 
@@ -57,7 +57,7 @@ export class StoreModel {
 
   /** Sends a result of `execute`. */
   reply(request: FakeRequest, reply: ReturnType<StoreModel["execute"]>): void {
-    if (reply !== null) return request.answer(reply);
+    if (reply !== null) return request.replyKv(reply);
     const value = request.read === null ? undefined : this.store.peek(request.read.Key);
     request.reply(request.read !== null && value === undefined ? "ErrNoKey" : "OK", 0, value);
   }
@@ -79,7 +79,7 @@ export class StoreModel {
   /** The store's contents as strings. */
   get data(): Record<string, string> {
     const all = { key: noBytes, end: endOfKeys };
-    const versions = itemsOf(this.store.range(all, this.store.revision));
+    const versions = drainCursor(this.store.range(all, this.store.revision));
     return Object.fromEntries(versions.map(({ key, value }) => [toText(key), toText(value)]));
   }
 
@@ -146,20 +146,20 @@ export class StoreModel {
     if (kind === OperationKind.add)
       store.put(key, Buffer.from(String(Number(toText(store.peek(key) ?? noBytes)) + number)));
     if (kind === OperationKind.delete)
-      for (const { key: found } of itemsOf(store.range({ key, end }, store.revision)))
+      for (const { key: found } of drainCursor(store.range({ key, end }, store.revision)))
         store.delete(found);
   }
 
   #resultOf({ kind, key, end, read, previous }: KvOperation, revision: number): Result {
     const before = revision - 1;
     if (kind === OperationKind.delete)
-      return { ...noResult, count: itemsOf(this.store.range({ key, end }, before)).length };
+      return { ...noResult, count: drainCursor(this.store.range({ key, end }, before)).length };
     if (read === null) return noResult;
     return this.#readRange(read, previous ? before : revision);
   }
 
   #holds(compare: Compare): boolean {
-    const versions = itemsOf(this.store.range(compare, this.store.revision));
+    const versions = drainCursor(this.store.range(compare, this.store.revision));
     if (versions.length === 0) return holdsFor(compare);
     return versions.every((version) =>
       holdsFor(compare, { ...version, lease: this.#leases.getId(version.lease) }),
@@ -210,7 +210,7 @@ export class StoreModel {
   }
 
   #readRange(read: RangeRead, revision: number, remaining = this.maxPage): Result {
-    const versions = itemsOf(this.store.range(read, revision, read.reverse));
+    const versions = drainCursor(this.store.range(read, revision, read.reverse));
     const limit = Math.min(remaining, read.limit === 0 ? Infinity : read.limit);
     if (read.countOnly) return { ...noResult, count: versions.length };
     const entries = versions.slice(0, limit).map((version) => toKvEntry(version, read.keysOnly));

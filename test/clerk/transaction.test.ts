@@ -137,7 +137,7 @@ describe("a transaction", () => {
   it("reports that it was applied even if its read results are no longer available", () =>
     withStore(async ({ clerk, nodes }) => {
       await clerk.put("a", "1");
-      nodes[0]!.onRequest = (request) => request.answer({ outcome: Outcome.ok, revision: 9 });
+      nodes[0]!.onRequest = (request) => request.replyKv({ outcome: Outcome.ok, revision: 9 });
       const failure = await getFailure(clerk.transaction().put("a", "2").read("a").commit());
       expect(failure).toMatchObject({ code: "COMPACTED", mayHaveHappened: true });
     }));

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { RpcStatus } from "../../rpc/api/status.js";
-import { answerAsLeader } from "../support/fakeNode.js";
+import { replyAsLeader } from "../support/fakeNode.js";
 import { getFailure, harness, openedHarness, type Harness } from "./harness.js";
 
 /** Creates protocol v1 nodes whose version the Clerk has not detected yet. */
@@ -28,7 +28,7 @@ describe("a Clerk with protocol v1 nodes", () => {
 
   it("calls only methods that v1 supports", async () => {
     const { clerk, nodes, clock } = v1Nodes(3);
-    for (const node of nodes) node.onRequest = answerAsLeader;
+    for (const node of nodes) node.onRequest = replyAsLeader;
     nodes[0]!.onRequest = (request) => request.reply("ErrWrongLeader");
     const calls = [clerk.put("a", "1"), clerk.get("a"), clerk.append("a", "1")];
     await clock.advance(100);
@@ -112,7 +112,7 @@ describe("a Clerk with protocol v1 nodes", () => {
     nodes[1]!.speaks = 1;
     const failure = getFailure(clerk.put("a", "1", { timeoutMs: 100 }));
     nodes[0]!.only.fail(RpcStatus.UNAVAILABLE, "connection reset", true);
-    nodes[1]!.onRequest = answerAsLeader;
+    nodes[1]!.onRequest = replyAsLeader;
     nodes[0]!.onRequest = (request) =>
       request.fail(RpcStatus.UNAVAILABLE, "connection refused", false);
     nodes[1]!.only.reply("ErrNoKey");
@@ -155,7 +155,7 @@ describe("a Clerk with nodes in C++-compatible mode", () => {
   it("opens a session once the node accepts OpenSession", async () => {
     const { clerk, nodes, clock } = harness(1);
     const [node] = nodes;
-    node!.onRequest = answerAsLeader;
+    node!.onRequest = replyAsLeader;
     for (const isRejecting of [true, false]) {
       node!.rejectsSessions = isRejecting;
       const put = clerk.put("a", "1");

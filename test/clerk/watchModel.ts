@@ -2,7 +2,7 @@ import type { WatchStream } from "../../clerk/calls/serverNode.js";
 import { equalBytes } from "../../lib/bytes.js";
 import { Outcome, type KvEntry, type WatchReply, type WatchRequest } from "../../proto/keyValue.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
-import { isInRange, itemsOf, type ModelStore } from "../support/modelStore.js";
+import { isInRange, drainCursor, type ModelStore } from "../support/modelStore.js";
 import { toKvEntry, type StoreModel } from "./storeModel.js";
 
 /** A watch stream on a `StoreModel`. Each reply carries all new events. */
@@ -54,7 +54,7 @@ export class WatchModel implements WatchStream {
       return { outcome: Outcome.compacted, revision: floor, events: [], history };
     if (this.#from > revision + 1)
       return { outcome: Outcome.futureRevision, revision, events: [], history };
-    const changes = itemsOf(this.#store.changes(this.#from - 1));
+    const changes = drainCursor(this.#store.changes(this.#from - 1));
     const events = changes
       .filter(({ now }) => this.request.ranges.some((range) => isInRange(now.key, range)))
       .map(({ now, before }) => ({ entry: toKvEntry(now), previous: this.#previous(before) }));

@@ -18,7 +18,7 @@ import { ReflectionService } from "../../rpc/services/index.js";
 import { getCodec, Protos, type AnyMessage } from "../rpc/gen/support.js";
 import { hasOpenssl, TestPki } from "../support/certificates.js";
 import { mprpcScript } from "../support/processCluster.js";
-import { runInTerminal, type Ran } from "../support/terminal.js";
+import { runInTerminal, type CommandResult } from "../support/terminal.js";
 import { encode } from "../support/encoding.js";
 
 /** Tests `mprpc call` against a service for which it has no generated code. */
@@ -112,7 +112,7 @@ async function start(options: RpcProviderOptions = {}, reflection = true): Promi
   return { provider: started, address: `${host}:${port}` };
 }
 
-function run(args: readonly string[], input = ""): Promise<Ran> {
+function run(args: readonly string[], input = ""): Promise<CommandResult> {
   return runInTerminal(command, args, { stdin: Readable.from([Buffer.from(input)]) });
 }
 
@@ -332,7 +332,7 @@ describe.runIf(hasOpenssl)("mprpc call over TLS", () => {
     const pki = new TestPki();
     const secure = await start({ tls: pki.mutualTls() });
     const own = ["--cert", pki.alice.certPath, "--key", pki.alice.keyPath];
-    const ca = ["--ca", pki.authority.root.certPath];
+    const ca = ["--ca", pki.testCa.root.certPath];
     expect(await run([secure.address, ...ca, ...own, "Shop.Buy"])).toMatchObject({
       code: 0,
       out: "{}\n",

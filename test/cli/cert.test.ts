@@ -24,15 +24,15 @@ async function errorOf(...args: string[]): Promise<string> {
 
 describe("mprpc cert", () => {
   let directory = "";
-  let nodeList = "";
+  let configFile = "";
   const read = (...path: string[]): string => readFileSync(join(directory, ...path), "latin1");
-  const idOf = (node: number): string => MprpcConfig.loadFile(nodeList).nodes[node]!.nodeId!;
+  const idOf = (node: number): string => MprpcConfig.loadFile(configFile).nodes[node]!.nodeId!;
 
   beforeEach(() => {
     directory = tempDir();
-    nodeList = join(directory, "nodes.conf");
+    configFile = join(directory, "nodes.conf");
     const nodes = "node0ip=127.0.0.1\nnode0port=1\nnode1ip=127.0.0.1\nnode1port=2";
-    writeFileSync(nodeList, nodes);
+    writeFileSync(configFile, nodes);
   });
 
   const filesOf = (owner: string) => ({
@@ -79,7 +79,7 @@ describe("mprpc cert", () => {
 
   it("lets nodes and users connect only to the intended node", async () => {
     await cert("init", directory);
-    await cert("node", directory, "-f", nodeList);
+    await cert("node", directory, "-f", configFile);
     await cert("client", directory, "alice");
     const first = getNodeDnsName(idOf(0));
     expect(await connectionProblem("alice", "node0", anyNodeName)).toBe("");
@@ -94,9 +94,9 @@ describe("mprpc cert", () => {
     ["10.0.0.1", "IP Address:10.0.0.1"],
     ["fe80::1%eth0", "IP Address:FE80:0:0:0:0:0:0:1"],
   ])("includes the host %s in the node certificate, for etcd clients", async (host, name) => {
-    writeFileSync(nodeList, `node0ip=${host}\nnode0port=1\n`);
+    writeFileSync(configFile, `node0ip=${host}\nnode0port=1\n`);
     await cert("init", directory);
-    await cert("node", directory, "-f", nodeList);
+    await cert("node", directory, "-f", configFile);
     expect(namesOf("node0")!.split(", ")).toContain(name);
   });
 
@@ -120,24 +120,24 @@ describe("mprpc cert", () => {
     expect(await errorOf("node", directory, "--new", "a", "--host", "b c")).toContain(
       "not a valid host name",
     );
-    expect(await errorOf("node", directory, "-f", nodeList, "--host", "b")).toContain(
+    expect(await errorOf("node", directory, "-f", configFile, "--host", "b")).toContain(
       "--host requires --new",
     );
   });
 
   it("creates files that other users cannot read", async () => {
     await cert("init", directory);
-    await cert("node", directory, "-f", nodeList, "-i", "1");
+    await cert("node", directory, "-f", configFile, "-i", "1");
     for (const file of ["ca.key", "node1/tls.key"])
       expect(statSync(join(directory, file)).mode & 0o777).toBe(0o600);
   });
 
   it("renews a node certificate with the same id and a new key", async () => {
     await cert("init", directory);
-    await cert("node", directory, "-f", nodeList, "-i", "1");
+    await cert("node", directory, "-f", configFile, "-i", "1");
     const [id, key] = [idOf(1), read("node1", "tls.key")];
     expect(idOf(0)).toBeUndefined();
-    await cert("node", directory, "-f", nodeList);
+    await cert("node", directory, "-f", configFile);
     expect(idOf(1)).toBe(id);
     expect(read("node1", "tls.key")).not.toBe(key);
     expect(namesOf("node1")).toBe(
@@ -157,13 +157,13 @@ describe("mprpc cert", () => {
 
   it("rotates the CA without nodes ever rejecting each other", async () => {
     await cert("init", directory);
-    await cert("node", directory, "-f", nodeList);
+    await cert("node", directory, "-f", configFile);
     const before = read("ca.crt");
     await cert("init", directory, "--add");
     expect(await bothWays()).toEqual(["", ""]);
-    await cert("node", directory, "-f", nodeList, "-i", "0");
+    await cert("node", directory, "-f", configFile, "-i", "0");
     expect(await bothWays()).toEqual(["", ""]);
-    await cert("node", directory, "-f", nodeList, "-i", "1");
+    await cert("node", directory, "-f", configFile, "-i", "1");
     await cert("init", directory, "--only-newest");
     expect(await bothWays()).toEqual(["", ""]);
     expect(read("node0", "ca.crt")).not.toContain(before);
@@ -176,7 +176,7 @@ describe("mprpc cert", () => {
     await cert("init", directory);
     expect(await errorOf("init", directory)).toContain("ca.crt already exists");
     expect(await errorOf("node", directory)).toContain("-f FILE is missing");
-    expect(await errorOf("node", directory, "-f", nodeList, "-i", "2")).toContain(
+    expect(await errorOf("node", directory, "-f", configFile, "-i", "2")).toContain(
       "node 2 is not defined",
     );
     for (const name of ["node1", "../alice", ".", "", "a b", "x".repeat(65)])

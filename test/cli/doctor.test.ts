@@ -8,7 +8,7 @@ import { diagnose, type Verdict } from "../../kvserver/admin/diagnosis.js";
 import { observe } from "../../kvserver/admin/observer.js";
 import { kvServerRpcMethods } from "../../proto/index.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
-import { patienceMs } from "../support/eventually.js";
+import { waitTimeoutMs } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";
 import type { Address } from "../support/processCluster.js";
 import { runInTerminal } from "../support/terminal.js";
@@ -29,7 +29,7 @@ function expectDiagnosis(
     for (const text of texts) expect(out).toContain(text);
     expect(out).not.toContain("data recover");
     return JSON.parse(out) as Verdict;
-  }, patienceMs);
+  }, waitTimeoutMs);
 }
 
 describe("a cluster without TLS", () => {
@@ -41,8 +41,8 @@ describe("a cluster without TLS", () => {
     { size: 5, faultTolerance: 1, isOneWay: true },
   ])(
     "with a broken link between followers gets the same verdict from every node: %o",
-    async (given) => {
-      const { size, faultTolerance, isOneWay } = given;
+    async (provided) => {
+      const { size, faultTolerance, isOneWay } = provided;
       cluster = await startNodes(size);
       await expectDiagnosis(cluster.nodes, ["Healthy.", `"faultTolerance":${faultTolerance + 1}`]);
       const leader = await cluster.leader();
@@ -60,7 +60,7 @@ describe("a cluster without TLS", () => {
           const { nodes, atMs } = await observe(cluster.node(id));
           expect(diagnose(nodes, atMs)).toMatchObject({ sentence, faultTolerance });
         }
-      }, patienceMs);
+      }, waitTimeoutMs);
     },
   );
 
@@ -138,13 +138,13 @@ describe("a healthy cluster with TLS is not reported as down", () => {
 
   it("when a node rejects a peer's certificate, and the server's clock is reported", async () => {
     const { nodeId, host } = cluster.config.nodes[2]!;
-    const expired = await cluster.authority!.issueNode(nodeId!, { host, days: -0.5 });
-    await writeIdentity(cluster.certs("node2"), cluster.authority!.ca, expired);
+    const expired = await cluster.certificateAuthority!.issueNode(nodeId!, { host, days: -0.5 });
+    await writeIdentity(cluster.certs("node2"), cluster.certificateAuthority!.ca, expired);
     await vi.waitFor(async () => {
       cluster.node(2).reconnect();
       expect(await cluster.node(2).raft.probe(0)).toContain(
         "CERT_HAS_EXPIRED (the clock of node 0 shows",
       );
-    }, patienceMs);
+    }, waitTimeoutMs);
   });
 });

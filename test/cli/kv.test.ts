@@ -12,7 +12,7 @@ import { RpcStatus } from "../../rpc/api/status.js";
 import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
 import { FakeNode, type FakeRequest } from "../support/fakeNode.js";
 import { settled, VirtualEnvironment } from "../support/virtualClock.js";
-import { runInTerminal, type Ran } from "../support/terminal.js";
+import { runInTerminal, type CommandResult } from "../support/terminal.js";
 
 type Responder = (request: FakeRequest, model: ExactlyOnceModel) => void;
 
@@ -31,7 +31,7 @@ class ScriptedCli {
   stdoutIsTty = false;
   env: Record<string, string> = { KV_NODES: "config/nodes.conf" };
 
-  kv(args: readonly string[], stdin = ""): Promise<Ran> {
+  kv(args: readonly string[], stdin = ""): Promise<CommandResult> {
     return this.run(kvCommand, args, stdin);
   }
 
@@ -39,11 +39,11 @@ class ScriptedCli {
     command: (settings: ClerkSettings) => Command,
     args: readonly string[],
     stdin = "",
-  ): Promise<Ran> {
+  ): Promise<CommandResult> {
     const clock = new VirtualEnvironment();
     const settings = { environment: clock, connect: () => this.#node(clock) };
     const { env, stdoutIsTty } = this;
-    const results: Ran[] = [];
+    const results: CommandResult[] = [];
     const terminal = { env, stdoutIsTty, stdin: Readable.from([Buffer.from(stdin)]) };
     void runInTerminal(command(settings), args, terminal).then((ran) => results.push(ran));
     for (let tick = 0; tick < 10_000 && results.length === 0; tick++) {

@@ -8,7 +8,7 @@ import { command } from "../../cli/kv.js";
 import type { Clerk } from "../../clerk/index.js";
 import { eventually } from "../support/eventually.js";
 import { mprpcScript } from "../support/processCluster.js";
-import { runInTerminal, type Ran } from "../support/terminal.js";
+import { runInTerminal, type CommandResult } from "../support/terminal.js";
 import { shareTempDir } from "../support/tempDir.js";
 import { InProcessCluster } from "../support/inProcessCluster.js";
 
@@ -26,7 +26,7 @@ beforeAll(async () => {
 });
 afterAll(() => cluster.close());
 
-function kv(args: readonly string[], stdin = ""): Promise<Ran> {
+function kv(args: readonly string[], stdin = ""): Promise<CommandResult> {
   return runInTerminal(command, args, { env, stdin: Readable.from([Buffer.from(stdin)]) });
 }
 

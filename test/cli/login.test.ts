@@ -8,7 +8,7 @@ import { formatConfigFile } from "../../config/mprpcConfig.js";
 import { tlsDirectory } from "../../rpc/tls/tlsDirectory.js";
 import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
 import { OneUser } from "../clerk/oneUser.js";
-import { runInTerminal, type Ran } from "../support/terminal.js";
+import { runInTerminal, type CommandResult } from "../support/terminal.js";
 import { shareTempDir } from "../support/tempDir.js";
 import { serveModel, type ModelServer } from "../support/kvServices.js";
 
@@ -27,7 +27,10 @@ describe("command-line credentials", () => {
   });
   afterAll(() => server.close());
 
-  const put = (args: readonly string[], env: Readonly<Record<string, string>>): Promise<Ran> => {
+  const put = (
+    args: readonly string[],
+    env: Readonly<Record<string, string>>,
+  ): Promise<CommandResult> => {
     access.logins.length = 0;
     const nodes = { KV_NODES: join(directory, "nodes.conf") };
     const all = ["put", "x", "1", "--timeout", "2000", ...args];

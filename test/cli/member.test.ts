@@ -4,27 +4,27 @@ import { RpcStatus } from "../../rpc/api/status.js";
 import { ChangingCluster } from "../support/changingCluster.js";
 import { whileTimePasses } from "../clerk/harness.js";
 import { eventually } from "../support/eventually.js";
-import { runInTerminal, type Ran, type TestTerminal } from "../support/terminal.js";
+import { runInTerminal, type CommandResult, type TestTerminal } from "../support/terminal.js";
 
 /** Runs `mprpc member` against `cluster`, with the node on port 29016 as the configured address. */
 function run(
   cluster: ChangingCluster,
   args: readonly string[],
-  given: Partial<TestTerminal> = {},
-): Promise<Ran> {
-  return whileTimePasses(cluster.clock, () => start(cluster, args, given));
+  provided: Partial<TestTerminal> = {},
+): Promise<CommandResult> {
+  return whileTimePasses(cluster.clock, () => start(cluster, args, provided));
 }
 
 function start(
   cluster: ChangingCluster,
   args: readonly string[],
-  given: Partial<TestTerminal> = {},
-): Promise<Ran> {
+  provided: Partial<TestTerminal> = {},
+): Promise<CommandResult> {
   const command = memberCommand({
     environment: cluster.clock,
     connect: ({ port }) => cluster.node(port),
   });
-  const terminal = { env: { KV_NODES: "config/nodes.conf" }, ...given };
+  const terminal = { env: { KV_NODES: "config/nodes.conf" }, ...provided };
   return runInTerminal(command, args, terminal);
 }
 
@@ -107,7 +107,7 @@ Node 3 was added to the cluster. Start it on its machine:
   it("fails with the cluster's error message", async () => {
     const cluster = threeNodes();
     const text = "node 7 is not a member";
-    cluster.refusal = { status: RpcStatus.NOT_FOUND, text, sent: true };
+    cluster.rejection = { status: RpcStatus.NOT_FOUND, text, sent: true };
     const { code, err } = await run(cluster, ["promote", "7"]);
     expect({ code, err }).toEqual({ code: 1, err: `mprpc: request rejected: ${text}\n` });
   });

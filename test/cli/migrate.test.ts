@@ -2,7 +2,7 @@ import { Readable } from "node:stream";
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { command } from "../../cli/migrate.js";
 import { startTestCluster, type TestCluster } from "../../testing/index.js";
-import { runInTerminal, type Ran } from "../support/terminal.js";
+import { runInTerminal, type CommandResult } from "../support/terminal.js";
 
 /** `mprpc migrate copy` between two nodes. test/interop/migration.interop.ts uses C++ nodes. */
 
@@ -15,7 +15,7 @@ beforeAll(async () => {
 });
 afterAll(() => Promise.all([source.close(), target.close()]));
 
-function copy(keys: string, ...flags: string[]): Promise<Ran> {
+function copy(keys: string, ...flags: string[]): Promise<CommandResult> {
   const [from, to] = [source, target].map(({ nodes }) => `${nodes[0]!.host}:${nodes[0]!.port}`);
   const stdin = Readable.from([Buffer.from(keys)]);
   return runInTerminal(command, ["copy", "-", "--from", from!, "-f", to!, ...flags], { stdin });

@@ -1,13 +1,13 @@
 import { expect, test } from "vitest";
 import { command } from "../../cli/top.js";
-import { callPauseMs, eventually, patienceMs } from "../support/eventually.js";
+import { callPauseMs, eventually, waitTimeoutMs } from "../support/eventually.js";
 import { runInTerminal } from "../support/terminal.js";
 import { startNodes } from "../support/fixtures.js";
 import { BackgroundLoad } from "../support/backgroundLoad.js";
 
 test("top shows the busiest client and key", async () => {
   const cluster = await startNodes();
-  const clerk = cluster.clerk({ timeoutMs: patienceMs });
+  const clerk = cluster.clerk({ timeoutMs: waitTimeoutMs });
   const load = new BackgroundLoad(() => clerk.put("hot-key", "1"), callPauseMs);
   const first = await eventually("the client and key to be listed", async () => {
     const { out } = await runInTerminal(command, [], { env: { KV_NODES: cluster.nodesFile } });

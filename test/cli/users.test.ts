@@ -13,7 +13,7 @@ import { command as user } from "../../cli/user.js";
 import type { Command } from "../../lib/commandLine.js";
 import { endOfKeys } from "../../proto/keyValue.js";
 import { mprpcScript } from "../support/processCluster.js";
-import { runInTerminal, type Ran, type TestTerminal } from "../support/terminal.js";
+import { runInTerminal, type CommandResult, type TestTerminal } from "../support/terminal.js";
 import { shareTempDir } from "../support/tempDir.js";
 import { InProcessCluster } from "../support/inProcessCluster.js";
 import { hasTool } from "../support/tools.js";
@@ -28,11 +28,11 @@ function run(
   command: Command,
   line: string,
   login = "",
-  given: Partial<TestTerminal> = {},
-): Promise<Ran> {
+  provided: Partial<TestTerminal> = {},
+): Promise<CommandResult> {
   const args = line.split(" ").map((arg) => (arg === '""' ? "" : arg));
   const env = { KV_NODES: cluster.nodesFile, KV_LOGIN: login };
-  return runInTerminal(command, [...args, "--timeout", "10000"], { env, ...given });
+  return runInTerminal(command, [...args, "--timeout", "10000"], { env, ...provided });
 }
 
 async function output(...args: Parameters<typeof run>): Promise<string> {

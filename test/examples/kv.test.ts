@@ -20,10 +20,10 @@ describe("examples/kv", () => {
   it("rateLimiter.ts enforces one limit per window across all processes", async () => {
     const clerks = [cluster.clerk(), cluster.clerk()];
     const limit = { maxRequests: 5, windowMs: 600_000 };
-    const answers = await Promise.all(
+    const responses = await Promise.all(
       Array.from({ length: 8 }, (_, i) => isAllowed(clerks[i % 2]!, "10.0.0.1", limit)),
     );
-    expect(answers.filter((isFine) => isFine)).toHaveLength(5);
+    expect(responses.filter((isFine) => isFine)).toHaveLength(5);
     expect(await isAllowed(clerks[0]!, "10.0.0.2", limit)).toBe(true);
     const short = { maxRequests: 1, windowMs: 50 };
     expect(await isAllowed(clerks[0]!, "10.0.0.3", short)).toBe(true);
@@ -36,7 +36,7 @@ describe("examples/kv", () => {
     const stop = new AbortController();
     const defaults = { discount: 0, currency: "EUR" };
     const apply = (config: object): void => void seen.push(config);
-    const complain = vi.spyOn(console, "error").mockImplementation(() => {});
+    const printError = vi.spyOn(console, "error").mockImplementation(() => {});
     const following = followConfig(clerk, "config/shop", defaults, apply, stop.signal);
     await eventually("the defaults", async () => seen.length === 1);
     await clerk.put("config/shop", '{"discount": 0.1}');
@@ -45,8 +45,8 @@ describe("examples/kv", () => {
     await clerk.delete("config/shop");
     await eventually("the last update", async () => seen.length === 3);
     expect(seen).toEqual([defaults, { discount: 0.1, currency: "EUR" }, defaults]);
-    expect(complain).toHaveBeenCalledOnce();
-    complain.mockRestore();
+    expect(printError).toHaveBeenCalledOnce();
+    printError.mockRestore();
     stop.abort();
     await expect(following).rejects.toMatchObject({ code: "CANCELLED" });
   });
@@ -116,12 +116,12 @@ describe("examples/kv", () => {
       async () => having() > 60 && having() < 140,
     );
     expect(flags.isOn("search", "user 1") && flags.isOn("search", "user 2")).toBe(true);
-    const complain = vi.spyOn(console, "error").mockImplementation(() => {});
+    const printError = vi.spyOn(console, "error").mockImplementation(() => {});
     await clerk.put("flag/search", '{"percent": 5');
     await clerk.put("flag/chat", '{"percent": 100}');
     await eventually("another feature", async () => flags.isOn("chat", "user 1"));
-    expect(complain).toHaveBeenCalledOnce();
-    complain.mockRestore();
+    expect(printError).toHaveBeenCalledOnce();
+    printError.mockRestore();
     expect(flags.isOn("search", "user 1")).toBe(true);
     await clerk.delete("flag/search");
     await eventually("the flag is off for all users", async () => having() === 0);
@@ -145,9 +145,9 @@ describe("examples/kv", () => {
     const stops = [new AbortController(), new AbortController()];
     const clerk = cluster.clerk();
     const ended = stops.map(({ signal }, process) => {
-      const work: Parameters<typeof leadAndWork>[1]["work"] = async (mayWork, ifLeading) => {
+      const work: Parameters<typeof leadAndWork>[1]["work"] = async (mayWork, ifLeader) => {
         while (!mayWork.aborted)
-          expect((await ifLeading().put("worker", `${process}`).commit()).ok).toBe(true);
+          expect((await ifLeader().put("worker", `${process}`).commit()).ok).toBe(true);
       };
       const worker = { name: "count", address: `process ${process}`, work };
       return getFailure(leadAndWork(cluster.clerk(), worker, signal));

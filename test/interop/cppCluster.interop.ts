@@ -2,8 +2,8 @@ import { afterAll, afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { Clerk, ClerkSettings } from "../../clerk/index.js";
 import { runClerkProgram } from "../support/clerkProgram.js";
 import type { ProcessCluster } from "../support/processCluster.js";
-import { patienceMs } from "../support/eventually.js";
-import { cppLeaderOf, type CppNode } from "./cppProcesses.js";
+import { waitTimeoutMs } from "../support/eventually.js";
+import { waitForCppLeader, type CppNode } from "./cppProcesses.js";
 import { Wiretap } from "./wiretap.js";
 import { startProcesses } from "../support/fixtures.js";
 import { BackgroundLoad } from "../support/backgroundLoad.js";
@@ -17,7 +17,7 @@ let tap: Wiretap;
 beforeEach(async () => {
   cluster = await startProcesses(["cpp", "cpp", "cpp"]);
   cppNodes = cluster.ports.map((_, id) => cluster.cppNode(id));
-  await cppLeaderOf(cppNodes);
+  await waitForCppLeader(cppNodes);
   tap = await Wiretap.before(cluster.ports);
   cluster.defer(() => tap.close());
 });
@@ -79,7 +79,7 @@ describe("a Clerk on a C++ cluster", () => {
 
   it("fails over when the leader is killed, and loses no acknowledged write", async () => {
     const clerk = newClerk();
-    const leader = await cppLeaderOf(cppNodes);
+    const leader = await waitForCppLeader(cppNodes);
     const load = new BackgroundLoad((i) => clerk.put(`key ${i}`, `${i}`));
     await load.more(20);
     await cluster.stop(leader.id);
@@ -94,8 +94,8 @@ describe("a Clerk on a C++ cluster", () => {
   });
 
   it("closes the connection after a timeout, so that the late reply is not matched to another call", async () => {
-    const clerk = newClerk({ attemptTimeoutMs: 300, timeoutMs: patienceMs });
-    const leader = await cppLeaderOf(cppNodes);
+    const clerk = newClerk({ attemptTimeoutMs: 300, timeoutMs: waitTimeoutMs });
+    const leader = await waitForCppLeader(cppNodes);
     const keys = Array.from({ length: 20 }, (_, i) => `key ${i}`);
     for (const key of keys) await clerk.put(key, `value of ${key}`);
     tap.hold(leader.id, true);
@@ -112,7 +112,7 @@ describe("a Clerk on a C++ cluster", () => {
   it("enforces the call's deadline while the cluster has no leader", async () => {
     const clerk = newClerk();
     await clerk.put("x", "1");
-    const leader = await cppLeaderOf(cppNodes);
+    const leader = await waitForCppLeader(cppNodes);
     const [first] = cppNodes.filter((cppNode) => cppNode !== leader);
     await Promise.all([leader.kill(), first!.kill()]);
     await expect(clerk.get("x", { timeoutMs: 500 })).rejects.toMatchObject({ code: "TIMEOUT" });

@@ -6,7 +6,7 @@ import { AppendEntriesArgsCodec } from "../../proto/index.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { frame } from "../rpc/wireFrames.js";
 import { eventually } from "../support/eventually.js";
-import { cppHost, readySoon, type CppNode } from "./cppProcesses.js";
+import { cppHost, fastStartup, type CppNode } from "./cppProcesses.js";
 import { createProcesses } from "../support/fixtures.js";
 
 /**
@@ -29,24 +29,24 @@ const { vectors } = JSON.parse(readFileSync(followerFile, "utf8")) as {
 };
 
 /** Starts node 0 of a three-node cluster, without its peers. */
-async function startLoneNode(maxStateBytes = -1): Promise<{ node: CppNode; ask: Ask }> {
+async function startLoneNode(maxStateBytes = -1): Promise<{ node: CppNode; sendRaw: SendRaw }> {
   const cluster = await createProcesses(["cpp", "cpp", "cpp"], [], {
-    cpp: { ...readySoon, maxStateBytes },
+    cpp: { ...fastStartup, maxStateBytes },
   });
   const node = cluster.start(0) as CppNode;
   await node.ready();
-  return { node, ask: asker(cluster.ports[0]!) };
+  return { node, sendRaw: createRawSender(cluster.ports[0]!) };
 }
 
 /**
  * Writes `pieces` in order and returns the response once `enoughBytes` have arrived or after a short idle timeout (an
  * isolated node soon starts an election).
  */
-type Ask = (pieces: readonly Buffer[], enoughBytes?: number) => Promise<Buffer>;
+type SendRaw = (pieces: readonly Buffer[], enoughBytes?: number) => Promise<Buffer>;
 
 const silenceMs = 150;
 
-function asker(port: number): Ask {
+function createRawSender(port: number): SendRaw {
   return async (pieces, enoughBytes = Infinity) => {
     const socket = connect({ host: cppHost, port, noDelay: true });
     onTestFinished(() => void socket.destroy());
@@ -66,20 +66,20 @@ function asker(port: number): Ask {
   };
 }
 
-function diedOf(vector: FollowerVector): boolean {
+function isFatal(vector: FollowerVector): boolean {
   return typeof vector.response === "string" && vector.response.startsWith("NODE DIED");
 }
 
 /** These requests were recorded against a fresh node. */
 const firstOnes = ["stale term 1", "entry 1 alone, committed at once"];
 
-function groupsOf(all: readonly FollowerVector[]): FollowerVector[][] {
+function groupVectors(all: readonly FollowerVector[]): FollowerVector[][] {
   const groups: FollowerVector[][] = [];
   all.forEach((vector, index) => {
     const before = all[index - 1];
     const fresh =
       before === undefined ||
-      diedOf(before) ||
+      isFatal(before) ||
       before.maxraftstate !== vector.maxraftstate ||
       firstOnes.includes(vector.description);
     if (fresh) groups.push([]);
@@ -99,32 +99,34 @@ function heartbeat(term: number): Buffer {
 }
 
 /** Returns the reply, or the node's exit reason. */
-async function outcomeOf(node: CppNode, ask: Ask, vector: FollowerVector): Promise<string> {
+async function outcomeOf(node: CppNode, sendRaw: SendRaw, vector: FollowerVector): Promise<string> {
   const request = Buffer.from(vector.requestHex, "hex");
-  if (!diedOf(vector)) {
+  if (!isFatal(vector)) {
     const bytes = vector.responseHex === null ? Infinity : vector.responseHex.length / 2;
-    return (await ask([request], bytes)).toString("hex");
+    return (await sendRaw([request], bytes)).toString("hex");
   }
   // Some requests terminate the node only when resent after it has taken a snapshot.
   const end = await eventually("the node to exit", async () => {
-    if (node.running) await ask([request], 1);
+    if (node.running) await sendRaw([request], 1);
     return node.end ?? undefined;
   });
   return `ended: ${end.rule}`;
 }
 
 describe("a C++ follower", () => {
-  it.each(groupsOf(vectors).map((group) => [group.at(-1)!.description, group] as const))(
+  it.each(groupVectors(vectors).map((group) => [group.at(-1)!.description, group] as const))(
     "responds like the original, up to '%s'",
     async (_name, group) => {
-      const { node, ask } = await startLoneNode(group[0]!.maxraftstate);
+      const { node, sendRaw } = await startLoneNode(group[0]!.maxraftstate);
       const { description, response } = group[0]!;
       if (description.startsWith("stale") && typeof response !== "string")
-        await ask([heartbeat(response.Term)], 1);
+        await sendRaw([heartbeat(response.Term)], 1);
       for (const vector of group) {
-        const expected = diedOf(vector) ? /^ended: ./ : new RegExp(`^${vector.responseHex ?? ""}$`);
+        const expected = isFatal(vector)
+          ? /^ended: ./
+          : new RegExp(`^${vector.responseHex ?? ""}$`);
         const { description: what } = vector;
-        expect([what, await outcomeOf(node, ask, vector)]).toEqual([
+        expect([what, await outcomeOf(node, sendRaw, vector)]).toEqual([
           what,
           expect.stringMatching(expected),
         ]);
@@ -140,29 +142,35 @@ describe("a C++ follower", () => {
   it("exits on a Raft request that arrives before it is ready", async () => {
     const cluster = await createProcesses(["cpp", "cpp", "cpp"], [], { cpp: {} });
     const node = cluster.start(0) as CppNode;
-    const ask = asker(cluster.ports[0]!);
-    await eventually("the node to exit", async () => (await ask([heartbeat(1)], 1), !node.running));
+    const sendRaw = createRawSender(cluster.ports[0]!);
+    await eventually(
+      "the node to exit",
+      async () => (await sendRaw([heartbeat(1)], 1), !node.running),
+    );
     expect(node.end?.rule).toContain("before it is ready");
   });
 });
 
 describe("a C++ server", () => {
   it("responds only to the first of two pipelined requests", async () => {
-    const { ask } = await startLoneNode();
+    const { sendRaw } = await startLoneNode();
     const twice = Buffer.concat([heartbeat(1000), heartbeat(1001)]);
-    expect((await ask([twice])).toString("hex")).toBe("08e80710012001");
-    expect((await ask([heartbeat(1000)])).toString("hex")).toBe("08e80710012001");
+    expect((await sendRaw([twice])).toString("hex")).toBe("08e80710012001");
+    expect((await sendRaw([heartbeat(1000)])).toString("hex")).toBe("08e80710012001");
   });
 
   it("drops a fragmented request and serves the next one on the same connection", async () => {
-    const { ask } = await startLoneNode();
+    const { sendRaw } = await startLoneNode();
     const request = heartbeat(1000);
     const pieces = [request.subarray(0, 10), request.subarray(10)];
     // A busy node may receive both fragments in one read, in which case it responds.
-    const isDropped = await eventually("no reply", async () => (await ask(pieces)).length === 0);
+    const isDropped = await eventually(
+      "no reply",
+      async () => (await sendRaw(pieces)).length === 0,
+    );
     expect(isDropped).toBe(true);
     const replies = await eventually("one reply", async () => {
-      const received = await ask([...pieces, request]);
+      const received = await sendRaw([...pieces, request]);
       return received.length === 7 && received.toString("hex");
     });
     expect(replies).toBe("08e80710012001");
@@ -177,8 +185,8 @@ describe("a C++ server", () => {
       requestFrame("raftRpc", "RequestVote", Buffer.from("ff", "hex")),
     ],
   ])("ignores %s and keeps running", async (_name, request) => {
-    const { ask } = await startLoneNode();
-    const replies = await ask([request, heartbeat(1000)]);
+    const { sendRaw } = await startLoneNode();
+    const replies = await sendRaw([request, heartbeat(1000)]);
     expect(replies.toString("hex")).toBe("08e80710012001");
   });
 });

@@ -9,7 +9,7 @@ import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { eventually } from "../support/eventually.js";
 import type { ProcessCluster } from "../support/processCluster.js";
 import { cppHost, type CppNode } from "./cppProcesses.js";
-import { framesIn, type SeenRequest } from "./seenRequests.js";
+import { parseFrames, type SeenRequest } from "./seenRequests.js";
 import { closeAfterTest, createProcesses } from "../support/fixtures.js";
 
 /** Verifies that the C++ stand-in in `cpp/` behaves like the original as a leader. */
@@ -20,7 +20,7 @@ type AppendReply = raftRpcProctoc.AppendEntriesReply.$Properties;
 class FakeFollower {
   readonly appends: SeenRequest[] = [];
   /** Null sends no reply; "end" closes the connection with a FIN. */
-  answer: (request: SeenRequest) => AppendReply | null | "end" = () => null;
+  respond: (request: SeenRequest) => AppendReply | null | "end" = () => null;
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
 
@@ -29,7 +29,7 @@ class FakeFollower {
       this.#sockets.add(socket);
       socket.on("error", () => {});
       socket.on("data", (chunk: Buffer) => {
-        for (const { request } of framesIn(chunk).frames) this.#take(request, socket);
+        for (const { request } of parseFrames(chunk).frames) this.#take(request, socket);
       });
     });
   }
@@ -52,10 +52,10 @@ class FakeFollower {
       return;
     }
     this.appends.push(request);
-    const answer = this.answer(request);
-    if (answer === "end") socket.end();
-    if (answer === null || answer === "end") return;
-    AppendEntriesReplyCodec.encode({ Term: request.term!, ...answer }, writer);
+    const respond = this.respond(request);
+    if (respond === "end") socket.end();
+    if (respond === null || respond === "end") return;
+    AppendEntriesReplyCodec.encode({ Term: request.term!, ...respond }, writer);
     socket.write(writer.finish());
   }
 }
@@ -65,11 +65,11 @@ let node: CppNode;
 let followers: FakeFollower[] = [];
 
 /** Makes node 0 the leader of two fake followers. */
-async function lead(answer: FakeFollower["answer"]): Promise<void> {
+async function lead(respond: FakeFollower["respond"]): Promise<void> {
   cluster = await createProcesses(["cpp", "cpp", "cpp"]);
   followers = [new FakeFollower(), new FakeFollower()].map(closeAfterTest);
   for (const [i, follower] of followers.entries()) {
-    follower.answer = answer;
+    follower.respond = respond;
     await follower.listen(cluster.ports[i + 1]!);
   }
   node = cluster.start(0) as CppNode;
@@ -100,7 +100,7 @@ describe("a C++ leader", () => {
     await lead(() => ({ Success: false, AppState: 1, UpdateNextIndex: -100 }));
     const [follower] = followers;
     await eventually("many rounds", async () => follower!.appends.length > 10);
-    follower!.answer = () => null;
+    follower!.respond = () => null;
     put();
     const withEntry = (): SeenRequest[] =>
       follower!.appends.filter(({ append }) => append!.Entries.length === 1);
@@ -119,7 +119,7 @@ describe("a C++ leader", () => {
     const [follower] = followers;
     await eventually("many rounds", async () => follower!.appends.length > 10);
     expect(node.end).toBeNull();
-    for (const each of followers) each.answer = () => taken;
+    for (const each of followers) each.respond = () => taken;
     const clerk = cluster.clerk({}, [cluster.nodes[0]!]);
     await clerk.put("key", "value");
     expect(await clerk.getString("key")).toBe("value");

@@ -13,7 +13,7 @@ export const cppBinary = path.join(path.dirname(fileURLToPath(import.meta.url)),
 /** The only address on which C++ nodes listen. Their connections come from 127.0.0.1. */
 export const cppHost = "127.0.1.1";
 
-export interface CppEnd {
+export interface CppExit {
   readonly code: number | null;
   readonly signal: NodeJS.Signals | null;
   /** The emulated fatal error that caused the exit; empty if there was none. */
@@ -29,15 +29,15 @@ export interface CppNodeOptions {
 }
 
 /** Fast startup and no snapshots, for tests that exercise neither. */
-export const readySoon: CppNodeOptions = { listMs: 200, peerMs: 50, maxStateBytes: -1 };
+export const fastStartup: CppNodeOptions = { listMs: 200, peerMs: 50, maxStateBytes: -1 };
 
 class CppProcess {
   readonly child: ChildProcess;
-  readonly exited: Promise<CppEnd>;
+  readonly exited: Promise<CppExit>;
   /** Event log, one event per line. */
   output = "";
   errors = "";
-  end: CppEnd | null = null;
+  end: CppExit | null = null;
 
   constructor(args: readonly string[]) {
     const child = spawn(cppBinary, args, { stdio: ["pipe", "pipe", "pipe"] });
@@ -62,7 +62,7 @@ class CppProcess {
     return this.end === null;
   }
 
-  async kill(signal: NodeJS.Signals = "SIGKILL"): Promise<CppEnd> {
+  async kill(signal: NodeJS.Signals = "SIGKILL"): Promise<CppExit> {
     this.child.kill(signal);
     if (signal === "SIGKILL") this.child.kill("SIGCONT");
     return this.exited;
@@ -106,11 +106,11 @@ export class CppNode extends CppProcess {
   async pairs(): Promise<Map<string, string>> {
     const from = this.output.length;
     this.child.kill("SIGUSR1");
-    const told = await eventually(`the pairs of C++ node ${this.id}`, async () => {
+    const dumped = await eventually(`the pairs of C++ node ${this.id}`, async () => {
       const output = this.output.slice(from);
       return /^pairs \d+$/m.test(output) && output;
     });
-    return new Map(told.match(/^pair .*/gm)?.map((line) => pairOf(line)) ?? []);
+    return new Map(dumped.match(/^pair .*/gm)?.map((line) => parsePair(line)) ?? []);
   }
 
   get role(): "starting" | "follower" | "candidate" | "leader" {
@@ -129,12 +129,12 @@ export class CppNode extends CppProcess {
   }
 }
 
-function pairOf(line: string): [string, string] {
+function parsePair(line: string): [string, string] {
   const [, key = "", value = ""] = line.split(" ");
   return [key, value];
 }
 
-export async function cppLeaderOf(peers: readonly CppNode[]): Promise<CppNode> {
+export async function waitForCppLeader(peers: readonly CppNode[]): Promise<CppNode> {
   return eventually("a C++ leader", async () =>
     peers.find((peer) => peer.running && peer.role === "leader"),
   );
@@ -174,7 +174,7 @@ export class CppClerk extends CppProcess {
   }
 
   /** Shuts the process down gracefully. */
-  async finish(): Promise<CppEnd> {
+  async finish(): Promise<CppExit> {
     this.child.stdin?.end();
     return this.exited;
   }

@@ -4,22 +4,27 @@ import { command as doctor } from "../../cli/doctor.js";
 import { command as member } from "../../cli/member.js";
 import { command as status } from "../../cli/status.js";
 import type { Command } from "../../lib/commandLine.js";
-import { patienceMs } from "../support/eventually.js";
-import { runInTerminal, type Ran } from "../support/terminal.js";
+import { waitTimeoutMs } from "../support/eventually.js";
+import { runInTerminal, type CommandResult } from "../support/terminal.js";
 import { type Kind, type ProcessCluster } from "../support/processCluster.js";
-import { createMixedCluster, idsOf } from "./mixedCluster.js";
+import { createMixedCluster, getNodeIds } from "./mixedCluster.js";
 
 let cluster: ProcessCluster;
 
 async function start(kinds: readonly Kind[]): Promise<void> {
   cluster = await createMixedCluster(kinds);
   // The C++ nodes form a quorum, so one of them becomes the leader.
-  for (const id of idsOf(cluster, "cpp")) cluster.start(id);
+  for (const id of getNodeIds(cluster, "cpp")) cluster.start(id);
   await cluster.leader();
-  for (const id of idsOf(cluster, "js")) cluster.start(id);
+  for (const id of getNodeIds(cluster, "js")) cluster.start(id);
 }
 
-function expectOutput(command: Command, args: string[], code: number, text: string): Promise<Ran> {
+function expectOutput(
+  command: Command,
+  args: string[],
+  code: number,
+  text: string,
+): Promise<CommandResult> {
   return vi.waitFor(async () => {
     const ran = await runInTerminal(command, [
       ...args,
@@ -31,7 +36,7 @@ function expectOutput(command: Command, args: string[], code: number, text: stri
     expect(ran).toMatchObject({ code, out: expect.stringContaining(text) as string });
     expect(ran.out).not.toMatch(/start it again|no majority|data recover/i);
     return ran;
-  }, patienceMs);
+  }, waitTimeoutMs);
 }
 
 it("reports a mixed cluster with a C++ leader as healthy, and does not advise restarting a paused C++ node", async () => {
@@ -47,7 +52,7 @@ it("reports a mixed cluster with a C++ leader as healthy, and does not advise re
   );
 
   const leader = await cluster.leader();
-  const paused = idsOf(cluster, "cpp").find((id) => id !== leader)!;
+  const paused = getNodeIds(cluster, "cpp").find((id) => id !== leader)!;
   cluster.pause(paused);
   await expectOutput(doctor, [], 1, `but node ${paused} is not responding. Another node failure`);
   expect(cluster.unexpectedExits).toEqual([]);

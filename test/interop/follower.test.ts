@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { ask, FollowerNode } from "./followerNode.js";
+import { sendFrame, FollowerNode } from "./followerNode.js";
 import { fromHex, toHex, vectors } from "./vectorFiles.js";
 
 /**
@@ -115,21 +115,21 @@ afterEach(async () => {
   await node.stop();
 });
 
-async function answerTo(requestHex: string): Promise<string | null> {
-  const reply = await ask(node.port, fromHex(requestHex));
+async function getResponse(requestHex: string): Promise<string | null> {
+  const reply = await sendFrame(node.port, fromHex(requestHex));
   return reply === null ? null : toHex(reply);
 }
 
 test.each(groups)("$name", async ({ before, from, through, differences = {} }) => {
-  for (const frame of before) await answerTo(frame);
+  for (const frame of before) await getResponse(frame);
   for (let i = from; i <= through; i++) {
     const vector = recorded[i]!;
     // Votes are denied within the minimum election timeout of the last leader contact (tested below).
     if (vector.method === "RequestVote") node.advance(350);
     const difference = differences[i];
-    const answer = { description: vector.description, hex: await answerTo(vector.requestHex) };
+    const response = { description: vector.description, hex: await getResponse(vector.requestHex) };
     const hex = difference === undefined ? vector.responseHex : difference.hex;
-    expect(answer).toEqual({ description: vector.description, hex });
+    expect(response).toEqual({ description: vector.description, hex });
   }
 });
 
@@ -148,29 +148,29 @@ test("each vector is in one group", () => {
 
 describe("a follower of a C++ leader", () => {
   test("preserves commands byte for byte", async () => {
-    await answerTo(recorded[14]!.requestHex);
-    await answerTo(recorded[15]!.requestHex);
+    await getResponse(recorded[14]!.requestHex);
+    await getResponse(recorded[15]!.requestHex);
     await expect.poll(() => node.applied.length).toBe(3);
     const sent = recorded[14]!.requestHex;
     for (const command of node.applied) expect(sent).toContain(toHex(command));
   });
 
   test("rejects a candidate while the leader is alive, and doesn't adopt its term (thesis §4.2.3)", async () => {
-    await answerTo(recorded[33]!.requestHex);
-    expect(await answerTo(recorded[35]!.requestHex)).toBe("08e8071801");
+    await getResponse(recorded[33]!.requestHex);
+    expect(await getResponse(recorded[35]!.requestHex)).toBe("08e8071801");
     node.advance(350);
-    expect(await answerTo(recorded[35]!.requestHex)).toBe(recorded[35]!.responseHex);
+    expect(await getResponse(recorded[35]!.requestHex)).toBe(recorded[35]!.responseHex);
   });
 
   test("rejects the leader's snapshots but keeps following it, and logs the reason", async () => {
     const [snapshot22, vote] = [recorded[28]!.requestHex, recorded[34]!.requestHex];
-    await answerTo(heartbeat);
+    await getResponse(heartbeat);
     for (let i = 0; i < 5; i++) {
       node.advance(200);
-      expect(await answerTo(snapshot22)).toBe(unreadable);
+      expect(await getResponse(snapshot22)).toBe(unreadable);
     }
     // The last leader contact is within the minimum election timeout, so the vote is denied.
-    expect(await answerTo(vote)).toBe("08e8071801");
+    expect(await getResponse(vote)).toBe("08e8071801");
     expect(node.errors).toEqual([
       "the C++ leader has compacted its log, and its snapshots contain no data, so this node can't catch up: " +
         "keep the remaining C++ nodes running, and copy the keys to a new cluster with mprpc migrate copy",
@@ -178,8 +178,8 @@ describe("a follower of a C++ leader", () => {
   });
 
   test("acknowledges a duplicate entry", async () => {
-    await answerTo(recorded[14]!.requestHex);
-    expect(await answerTo(entry3)).toBe("08e80710012001");
+    await getResponse(recorded[14]!.requestHex);
+    expect(await getResponse(entry3)).toBe("08e80710012001");
     expect(node.lastLogIndex).toBe(3);
   });
 });

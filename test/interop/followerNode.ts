@@ -93,7 +93,7 @@ function silentPeer(): RaftPeer {
 }
 
 /** Sends a frame as a C++ node does, and returns the reply, or null if the connection was reset. */
-export async function ask(port: number, frame: Uint8Array): Promise<Buffer | null> {
+export async function sendFrame(port: number, frame: Uint8Array): Promise<Buffer | null> {
   const socket: Socket = connect({ host: "127.0.0.1", port, noDelay: true });
   try {
     return await new Promise((resolve, reject) => {

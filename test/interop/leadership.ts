@@ -1,7 +1,7 @@
 import { eventually } from "../support/eventually.js";
 import { Load, ClerkWriter } from "./load.js";
 import type { ProcessCluster } from "../support/processCluster.js";
-import { describeNodes, idsOf, restoreQuorum, stoppedCppNodes } from "./mixedCluster.js";
+import { describeNodes, getNodeIds, restoreQuorum, stoppedCppNodes } from "./mixedCluster.js";
 
 /** Number of puts after which the acknowledging nodes are known to have all earlier puts. */
 const catchUpPuts = 20;
@@ -12,13 +12,13 @@ const maxAttempts = 10;
  * leaders are killed, because they never step down. A killed C++ node loses its data, so it is restarted only under a
  * JS leader.
  */
-export async function jsNodeLeads(cluster: ProcessCluster): Promise<number> {
+export async function ensureJsLeader(cluster: ProcessCluster): Promise<number> {
   let goal = { term: -1, index: 0 };
   let seen = "";
   return eventually("a JS leader whose log is replicated to all nodes", async () => {
     const leader = await cluster.leader();
     if (cluster.kinds[leader] === "cpp") {
-      await endLeader(cluster, leader);
+      await killCppLeader(cluster, leader);
       return false;
     }
     for (const id of stoppedCppNodes(cluster)) cluster.start(id);
@@ -34,7 +34,7 @@ export async function jsNodeLeads(cluster: ProcessCluster): Promise<number> {
 }
 
 /** Kills a C++ leader, after enough puts to ensure that another node has every acknowledged put. */
-async function endLeader(cluster: ProcessCluster, leader: number): Promise<void> {
+async function killCppLeader(cluster: ProcessCluster, leader: number): Promise<void> {
   const puts = new Load([new ClerkWriter("catchUp", cluster.client)]);
   await puts.more(catchUpPuts);
   await puts.stop();
@@ -43,10 +43,10 @@ async function endLeader(cluster: ProcessCluster, leader: number): Promise<void>
 }
 
 /** Pauses JS leaders until a C++ node is elected. */
-export async function cppNodeLeads(cluster: ProcessCluster, load: Load): Promise<number> {
+export async function ensureCppLeader(cluster: ProcessCluster, load: Load): Promise<number> {
   for (let attempt = 0; attempt < maxAttempts; attempt++) {
     // A C++ node that exited on a slow put must be restarted first.
-    if (stoppedCppNodes(cluster).length > 0) await jsNodeLeads(cluster);
+    if (stoppedCppNodes(cluster).length > 0) await ensureJsLeader(cluster);
     const leader = await cluster.leader();
     if (cluster.kinds[leader] === "cpp") return leader;
     cluster.pause(leader);
@@ -67,15 +67,15 @@ export async function missingPuts(cluster: ProcessCluster, load: Load): Promise<
   const { keys } = load;
   const missing: string[] = [];
   const read = new Set<number>();
-  while (read.size < idsOf(cluster, "js").length) {
-    const leader = await jsNodeLeads(cluster);
+  while (read.size < getNodeIds(cluster, "js").length) {
+    const leader = await ensureJsLeader(cluster);
     if (!read.has(leader)) missing.push(...(await notRead(cluster, keys, leader)));
     read.add(leader);
     // Hand leadership over to another JS node.
-    if (idsOf(cluster, "js").length > 1) await cluster.restart(leader, "SIGTERM");
+    if (getNodeIds(cluster, "js").length > 1) await cluster.restart(leader, "SIGTERM");
   }
-  await jsNodeLeads(cluster);
-  for (const id of idsOf(cluster, "cpp")) {
+  await ensureJsLeader(cluster);
+  for (const id of getNodeIds(cluster, "cpp")) {
     const lacks = (held: Map<string, string>): string[] =>
       keys.filter((key) => held.get(key) !== key);
     await eventually(`C++ node ${id} to catch up`, async () => {

@@ -89,9 +89,9 @@ export class ClerkWriter extends Writer {
  */
 export class CppWriter extends Writer {
   /** Number of processes terminated by a FIN, which is unavoidable when a node is killed. */
-  finEnds = 0;
+  finExits = 0;
   /** Description of an unexpected process exit, if any. */
-  badEnd = "";
+  unexpectedExit = "";
   readonly #nodesFile: string;
   #clerk: CppClerk;
   /** High-water mark of the request ids that any process may have used. */
@@ -126,10 +126,10 @@ export class CppWriter extends Writer {
   async #replace(): Promise<boolean> {
     const { rule, code, signal } = await this.#clerk.exited;
     if (rule !== finRule) {
-      this.badEnd = `${rule} ${code} ${signal}`;
+      this.unexpectedExit = `${rule} ${code} ${signal}`;
       return false;
     }
-    this.finEnds++;
+    this.finExits++;
     this.#clerk = new CppClerk(this.#nodesFile);
     return true;
   }

@@ -6,7 +6,7 @@ import { command as migrateCommand } from "../../cli/migrate.js";
 import { eventually } from "../support/eventually.js";
 import type { ProcessCluster } from "../support/processCluster.js";
 import { runInTerminal } from "../support/terminal.js";
-import { CppClerk, cppLeaderOf, readySoon, type CppNode } from "./cppProcesses.js";
+import { CppClerk, waitForCppLeader, fastStartup, type CppNode } from "./cppProcesses.js";
 import { startProcesses } from "../support/fixtures.js";
 import { BackgroundLoad } from "../support/backgroundLoad.js";
 import { cppStartSettings } from "./mixedCluster.js";
@@ -19,7 +19,7 @@ let cluster: ProcessCluster;
 let cppNodes: CppNode[] = [];
 let clerk: Clerk;
 
-async function startCppNodes(options = readySoon): Promise<void> {
+async function startCppNodes(options = fastStartup): Promise<void> {
   cluster = await startProcesses(["cpp", "cpp", "cpp"], [boost, ...cppStartSettings], {
     cpp: options,
   });
@@ -85,7 +85,7 @@ it.each(["first", "second"])(
   "restarting with --new-cluster recovers from a leader exit while the %s node is joining",
   async (which) => {
     await startCppNodes();
-    const last = await cppLeaderOf(cppNodes);
+    const last = await waitForCppLeader(cppNodes);
     const [first, second] = cppNodes.filter((cppNode) => cppNode !== last);
     const load = startLoad();
     await load.more(10);
@@ -110,7 +110,7 @@ it.each(["first", "second"])(
 
 it("migrates node by node under load without losing an acknowledged put", async () => {
   await startCppNodes();
-  const last = await cppLeaderOf(cppNodes);
+  const last = await waitForCppLeader(cppNodes);
   const load = startLoad();
   await load.more(10);
   for (const cppNode of cppNodes) if (cppNode !== last) await replace(cppNode, load);
@@ -163,7 +163,7 @@ function check(id: number, ...flags: string[]) {
 
 it("preserves what the C++ leader served after several clerk processes", async () => {
   await startCppNodes();
-  const leader = await cppLeaderOf(cppNodes);
+  const leader = await waitForCppLeader(cppNodes);
   const followers = cppNodes.filter((cppNode) => cppNode !== leader);
   await runCppClerk(
     Array.from(sampleKeys, () => "x"),
@@ -192,13 +192,13 @@ it("preserves what the C++ leader served after several clerk processes", async (
 
 it("detects and repairs values on which the C++ leader diverges from the log", async () => {
   await startCppNodes();
-  const first = await cppLeaderOf(cppNodes);
+  const first = await waitForCppLeader(cppNodes);
   await runCppClerk(sampleKeys.slice(0, 3), "old");
   await runCppClerk(sampleKeys.slice(0, 4), "new");
   // The next leader was a follower, and has skipped most writes of the second process.
   first.child.kill("SIGSTOP");
   const others = cppNodes.filter((cppNode) => cppNode !== first);
-  const leader = await cppLeaderOf(others);
+  const leader = await waitForCppLeader(others);
   await first.kill();
   await clerk.put("commits", "the log");
   await replaceWhilePaused(first);
@@ -217,8 +217,8 @@ it("detects and repairs values on which the C++ leader diverges from the log", a
 });
 
 it("copies the keys of C++ nodes that take snapshots, as those of raftCoreRun do", async () => {
-  await startCppNodes({ ...readySoon, maxStateBytes: 500 });
-  const leader = await cppLeaderOf(cppNodes);
+  await startCppNodes({ ...fastStartup, maxStateBytes: 500 });
+  const leader = await waitForCppLeader(cppNodes);
   // With one follower, every commit waits for it. A second one could lag, and crash on a snapshot.
   const follower = cppNodes.find((cppNode) => cppNode !== leader)!;
   await follower.kill();

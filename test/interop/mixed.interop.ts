@@ -1,11 +1,11 @@
 import { describe, expect, it } from "vitest";
 import { eventually } from "../support/eventually.js";
 import { CppClerk } from "./cppProcesses.js";
-import { missingPuts, jsNodeLeads, cppNodeLeads } from "./leadership.js";
+import { missingPuts, ensureJsLeader, ensureCppLeader } from "./leadership.js";
 import { Load, ClerkWriter, CppWriter } from "./load.js";
 import { closeAfterTest } from "../support/fixtures.js";
 import { type Kind, type ProcessCluster } from "../support/processCluster.js";
-import { createMixedCluster, idsOf } from "./mixedCluster.js";
+import { createMixedCluster, getNodeIds } from "./mixedCluster.js";
 
 /** Clusters of C++ nodes and JS nodes, with C++ clerks and JS clerks. */
 
@@ -30,7 +30,7 @@ async function start(...kinds: readonly Kind[]): Promise<void> {
 
 async function jsFollower(): Promise<number> {
   const leader = await cluster.leader();
-  return idsOf(cluster, "js").find((id) => id !== leader)!;
+  return getNodeIds(cluster, "js").find((id) => id !== leader)!;
 }
 
 /** @returns the missing puts and the processes that exited unexpectedly. */
@@ -40,16 +40,18 @@ async function finish(what: string): Promise<string[]> {
   console.log(
     `${what}: ${load.acknowledged} puts (${cppClerk.acknowledged} by C++ clerks), ${failovers} failovers, ` +
       `${starts} starts, ${stops} stops, ${pauses} pauses, ` +
-      `${cluster.exits.length} C++ leaders exited on a slow put, ${cppClerk.finEnds} C++ clerks on a FIN`,
+      `${cluster.exits.length} C++ leaders exited on a slow put, ${cppClerk.finExits} C++ clerks on a FIN`,
   );
-  return [...missing, ...cluster.unexpectedExits, cppClerk.badEnd].filter((text) => text !== "");
+  return [...missing, ...cluster.unexpectedExits, cppClerk.unexpectedExit].filter(
+    (text) => text !== "",
+  );
 }
 
 describe("one C++ node and two JS nodes", () => {
   it("all store the first put of each C++ clerk process under a JS leader", async () => {
     cluster = await createMixedCluster(["cpp", "js", "js"]);
     cluster.startAll();
-    await jsNodeLeads(cluster);
+    await ensureJsLeader(cluster);
     for (const value of ["one", "two", "one"]) {
       const process = new CppClerk(cluster.nodesFile);
       await process.put("key", value);
@@ -65,7 +67,7 @@ describe("one C++ node and two JS nodes", () => {
 
   it("alternate as leader without losing a put", async () => {
     await start("cpp", "js", "js");
-    await cppNodeLeads(cluster, load);
+    await ensureCppLeader(cluster, load);
     await load.more(50);
     // JS followers restart under a C++ leader.
     const follower = await jsFollower();
@@ -78,17 +80,17 @@ describe("one C++ node and two JS nodes", () => {
     cluster.resume(follower);
     await load.more(50);
     // The C++ node follows a JS leader, and restarts without data.
-    await jsNodeLeads(cluster);
+    await ensureJsLeader(cluster);
     await load.more(100);
     for (const signal of ["SIGTERM", "SIGKILL"] as const) {
       await cluster.restart(await cluster.leader(), signal);
-      await jsNodeLeads(cluster);
+      await ensureJsLeader(cluster);
       await load.more(100);
     }
     await cluster.restart(0);
-    await jsNodeLeads(cluster);
+    await ensureJsLeader(cluster);
     await load.more(100);
-    await cppNodeLeads(cluster, load);
+    await ensureCppLeader(cluster, load);
     await load.more(50);
     expect(await finish("1 C++ node and 2 JS nodes")).toEqual([]);
   });
@@ -98,7 +100,7 @@ describe("two C++ nodes and one JS node", () => {
   it("alternate as leader without losing a put", async () => {
     await start("cpp", "cpp", "js");
     for (let round = 0; round < 2; round++) {
-      await cppNodeLeads(cluster, load);
+      await ensureCppLeader(cluster, load);
       await load.more(50);
       for (const signal of ["SIGTERM", "SIGKILL"] as const) {
         await cluster.restart(2, signal);
@@ -108,12 +110,12 @@ describe("two C++ nodes and one JS node", () => {
       await load.more(20);
       cluster.resume(2);
       await load.more(50);
-      const leader = await jsNodeLeads(cluster);
+      const leader = await ensureJsLeader(cluster);
       expect(leader).toBe(2);
       await load.more(100);
       // A C++ node restarts without data, under a leader that waits for it.
       await cluster.restart(round);
-      await jsNodeLeads(cluster);
+      await ensureJsLeader(cluster);
       await load.more(100);
     }
     expect(await finish("2 C++ nodes and 1 JS node")).toEqual([]);

@@ -2,18 +2,18 @@
 import { readFile, writeFile } from "node:fs/promises";
 import { formatConfigFile } from "../../config/index.js";
 import type { Kind, ProcessCluster } from "../support/processCluster.js";
-import { CppNode, readySoon } from "./cppProcesses.js";
+import { CppNode, fastStartup } from "./cppProcesses.js";
 import { Wiretap } from "./wiretap.js";
 import { createProcesses } from "../support/fixtures.js";
 
-/** JS node settings that match the C++ startup delays of `readySoon`. */
+/** JS node settings that match the C++ startup delays of `fastStartup`. */
 export const cppStartSettings = ["cppStartMs=400", "cppStartMsPerNode=50"];
 
 /** Creates a per-test cluster in which JS nodes without data bootstrap a new cluster. No node is started. */
 export async function createMixedCluster(
   kinds: readonly Kind[],
   settings: readonly string[] = cppStartSettings,
-  cpp = readySoon,
+  cpp = fastStartup,
 ): Promise<ProcessCluster> {
   const options = { cpp, args: ["--new-cluster"] };
   const cluster = await createProcesses(kinds, ["commandCodec=boost", ...settings], options);
@@ -42,12 +42,12 @@ export async function tapAll(cluster: ProcessCluster): Promise<Wiretap> {
   return tap;
 }
 
-export function idsOf({ kinds }: ProcessCluster, kind: Kind): number[] {
+export function getNodeIds({ kinds }: ProcessCluster, kind: Kind): number[] {
   return [...kinds.keys()].filter((id) => kinds[id] === kind);
 }
 
 export function stoppedCppNodes(cluster: ProcessCluster): number[] {
-  return idsOf(cluster, "cpp").filter((id) => !cluster.cppNode(id)?.running);
+  return getNodeIds(cluster, "cpp").filter((id) => !cluster.cppNode(id)?.running);
 }
 
 /** Starts only the C++ nodes needed for a quorum. The others have no data and must wait for a leader. */

@@ -21,7 +21,7 @@ interface Frame {
 }
 
 /** Returns the complete frames at the start of `bytes` and the offset after them. */
-export function framesIn(bytes: Buffer): { frames: Frame[]; end: number } {
+export function parseFrames(bytes: Buffer): { frames: Frame[]; end: number } {
   const frames: Frame[] = [];
   let end = 0;
   for (let frame = frameAt(bytes, end); frame !== null; frame = frameAt(bytes, end)) {

@@ -1,10 +1,10 @@
 import { expect, it } from "vitest";
 import { Prng } from "../support/prng.js";
-import { missingPuts, jsNodeLeads, cppNodeLeads } from "./leadership.js";
+import { missingPuts, ensureJsLeader, ensureCppLeader } from "./leadership.js";
 import { Load, ClerkWriter, CppWriter } from "./load.js";
 import { closeAfterTest } from "../support/fixtures.js";
 import { type Kind, type ProcessCluster } from "../support/processCluster.js";
-import { createMixedCluster, describeNodes, idsOf, stoppedCppNodes } from "./mixedCluster.js";
+import { createMixedCluster, describeNodes, getNodeIds, stoppedCppNodes } from "./mixedCluster.js";
 
 /** Runs a series of mixed clusters under load and fault injection. Use `npm run soak -- interop` for a longer run. */
 const seconds = Number(process.env["INTEROP_SECONDS"] ?? 20);
@@ -61,11 +61,11 @@ class Soak {
       await load.more(30);
     }
     const missing = await missingPuts(current, load);
-    const ends = [
+    const exitReports = [
       ...current.unexpectedExits,
-      ...(cppWriter.badEnd === "" ? [] : [cppWriter.badEnd]),
+      ...(cppWriter.unexpectedExit === "" ? [] : [cppWriter.unexpectedExit]),
     ];
-    this.#check(current, [...missing.map((put) => `lost: ${put}`), ...ends]);
+    this.#check(current, [...missing.map((put) => `lost: ${put}`), ...exitReports]);
     this.#add(current, load, cppWriter);
     await load.close();
     await current.close();
@@ -78,21 +78,21 @@ class Soak {
   }
 
   async #fault(current: ProcessCluster, writing: Load): Promise<void> {
-    const jsNode = this.#prng.pick(idsOf(current, "js"));
+    const jsNode = this.#prng.pick(getNodeIds(current, "js"));
     switch (this.#prng.int(0, 5)) {
       case 0:
-        return void (await cppNodeLeads(current, writing));
+        return void (await ensureCppLeader(current, writing));
       case 1:
-        return void (await jsNodeLeads(current));
+        return void (await ensureJsLeader(current));
       case 2:
         return void (await current.restart(jsNode, "SIGTERM"));
       case 3:
         return void (await current.restart(jsNode, "SIGKILL"));
       case 4: {
         // Only a JS leader waits until a C++ node is ready.
-        await jsNodeLeads(current);
-        await current.restart(this.#prng.pick(idsOf(current, "cpp")));
-        return void (await jsNodeLeads(current));
+        await ensureJsLeader(current);
+        await current.restart(this.#prng.pick(getNodeIds(current, "cpp")));
+        return void (await ensureJsLeader(current));
       }
       default: {
         const id = this.#prng.int(0, current.kinds.length - 1);
@@ -101,7 +101,7 @@ class Soak {
         await new Promise((resolve) => setTimeout(resolve, this.#prng.between(10, maxPauseMs)));
         current.resume(id);
         // The pause may have caused a C++ leader to exit.
-        await jsNodeLeads(current);
+        await ensureJsLeader(current);
       }
     }
   }
@@ -115,7 +115,7 @@ class Soak {
     this.total.kills += counts.stops;
     this.total.freezes += counts.pauses;
     this.total.lateEnds += exits.length;
-    this.total.clerkEnds += cppWriter.finEnds;
+    this.total.clerkEnds += cppWriter.finExits;
   }
 }
 

@@ -41,12 +41,12 @@ class V1Clerk {
       { service_name: Buffer.from("kvServerRpc"), method_name: Buffer.from("PutAppend") },
       writer.finish(),
     );
-    await this.repeat();
+    await this.resend();
   }
 
   /** Resends the last request, as after a lost reply. */
-  async repeat(): Promise<void> {
-    await eventually("OK", async () => (await this.#ask()) === "OK");
+  async resend(): Promise<void> {
+    await eventually("OK", async () => (await this.#request()) === "OK");
   }
 
   lose(): void {
@@ -59,7 +59,7 @@ class V1Clerk {
     for (const socket of this.#sockets) socket?.end();
   }
 
-  async #ask(): Promise<string> {
+  async #request(): Promise<string> {
     if (this.#sockets[this.#node]?.destroyed === true) this.#sockets[this.#node] = null;
     const socket = (this.#sockets[this.#node] ??= connect(this.#ports[this.#node]!, "127.0.0.1"));
     const reply = await new Promise<Buffer | null>((resolve) => {
@@ -112,10 +112,10 @@ describe("protocol v1 clerks", () => {
     await one.append("a;");
     await other.append("b;");
     one.lose();
-    await one.repeat();
+    await one.resend();
     await cluster.stop(await cluster.leader(), "SIGKILL");
-    await other.repeat();
-    await one.repeat();
+    await other.resend();
+    await one.resend();
     await one.append("c;");
     await other.append("d;");
     expect(await clerk.getString("log")).toBe("a;b;c;d;");

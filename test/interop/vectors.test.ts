@@ -27,7 +27,7 @@ import { fromHex, toHex, vectors, vectorsDir } from "./vectorFiles.js";
 interface Counts {
   readonly written: number;
   readonly read: number;
-  readonly refused: number;
+  readonly rejected: number;
 }
 
 /** The archive version of the recorded bytes. Nodes write a lower version of the same format. */
@@ -96,7 +96,7 @@ function exchanges(file: string): Counts {
     expect(encode(response, response.decode(fromHex(responseHex)))).toBe(responseHex);
     count++;
   }
-  return { written: count, read: count, refused: 0 };
+  return { written: count, read: count, rejected: 0 };
 }
 
 function messages(): Counts {
@@ -106,13 +106,13 @@ function messages(): Counts {
     expect(encode(codec, codec.decode(fromHex(hex)))).toBe(hex);
     expect(hex.length / 2).toBe(size);
   }
-  return { written: all.length, read: all.length, refused: 0 };
+  return { written: all.length, read: all.length, rejected: 0 };
 }
 
 function frames(): Counts {
   const all = vectors<{ hex: string }>("frames");
   for (const { hex } of all) expect(writeRequest(readRequest(hex))).toBe(hex);
-  return { written: all.length, read: all.length, refused: 0 };
+  return { written: all.length, read: all.length, rejected: 0 };
 }
 
 function ops(): Counts {
@@ -122,7 +122,7 @@ function ops(): Counts {
     const archive = startOpArchive(fromHex(operationHex), decodeOp(fromHex(hex)), recordedVersion);
     expect(toHex(archive.finish())).toBe(hex);
   }
-  return { written: all.length, read: all.length, refused: 0 };
+  return { written: all.length, read: all.length, rejected: 0 };
 }
 
 function raftStates(): Counts {
@@ -134,7 +134,7 @@ function raftStates(): Counts {
     for (const entry of state.entries)
       expect(encode(codec, codec.decode(entry))).toBe(toHex(entry));
   }
-  return { written: all.length, read: all.length, refused: 0 };
+  return { written: all.length, read: all.length, rejected: 0 };
 }
 
 function snapshots(): Counts {
@@ -144,14 +144,14 @@ function snapshots(): Counts {
     const format = { version: archiveVersion(hex), bucketCount };
     expect(toHex(writeOriginalSnapshot(snapshot, format))).toBe(hex);
   }
-  return { written: all.length, read: all.length, refused: 0 };
+  return { written: all.length, read: all.length, rejected: 0 };
 }
 
 const readers = { op: decodeOp, raftnode: readOriginalRaftState, snapshot: readOriginalSnapshot };
 
 function readerOutcomes(): Counts {
   let read = 0;
-  let refused = 0;
+  let rejected = 0;
   for (const { kind, hex, cppResult } of vectors<{
     kind: keyof typeof readers;
     hex: string;
@@ -163,36 +163,36 @@ function readerOutcomes(): Counts {
       read++;
     } else {
       expect(outcome).toThrow(kind === "op" ? OpCodecError : ArchiveError);
-      refused++;
+      rejected++;
     }
   }
-  return { written: 0, read, refused };
+  return { written: 0, read, rejected };
 }
 
 const files: readonly (readonly [string, () => Counts, Counts])[] = [
-  ["proto", messages, { written: 44, read: 44, refused: 0 }],
-  ["frames", frames, { written: 6, read: 6, refused: 0 }],
-  ["wire", () => exchanges("wire"), { written: 26, read: 26, refused: 0 }],
-  ["follower", () => exchanges("follower"), { written: 66, read: 66, refused: 0 }],
-  ["ops", ops, { written: 16, read: 16, refused: 0 }],
-  ["raftnode", raftStates, { written: 3, read: 3, refused: 0 }],
-  ["snapshot", snapshots, { written: 5, read: 5, refused: 0 }],
-  ["reader", readerOutcomes, { written: 0, read: 52, refused: 45 }],
+  ["proto", messages, { written: 44, read: 44, rejected: 0 }],
+  ["frames", frames, { written: 6, read: 6, rejected: 0 }],
+  ["wire", () => exchanges("wire"), { written: 26, read: 26, rejected: 0 }],
+  ["follower", () => exchanges("follower"), { written: 66, read: 66, rejected: 0 }],
+  ["ops", ops, { written: 16, read: 16, rejected: 0 }],
+  ["raftnode", raftStates, { written: 3, read: 3, rejected: 0 }],
+  ["snapshot", snapshots, { written: 5, read: 5, rejected: 0 }],
+  ["reader", readerOutcomes, { written: 0, read: 52, rejected: 45 }],
 ];
 
 describe("the vectors", () => {
   test.each(
     files.map(
-      ([name, run, counts]) => [name, counts.written, counts.read, counts.refused, run] as const,
+      ([name, run, counts]) => [name, counts.written, counts.read, counts.rejected, run] as const,
     ),
-  )("%s: %i written, %i read, %i rejected", (_name, written, read, refused, run) => {
-    expect(run()).toEqual({ written, read, refused });
+  )("%s: %i written, %i read, %i rejected", (_name, written, read, rejected, run) => {
+    expect(run()).toEqual({ written, read, refused: rejected });
   });
 
   test("cover every file: 166 written, 218 read, 45 rejected", () => {
     const sum = (part: keyof Counts): number =>
       files.reduce((total, [, , counts]) => total + counts[part], 0);
-    expect([sum("written"), sum("read"), sum("refused")]).toEqual([166, 218, 45]);
+    expect([sum("written"), sum("read"), sum("rejected")]).toEqual([166, 218, 45]);
     const present = readdirSync(vectorsDir).map((file) => file.replace(/\.json$/, ""));
     expect(files.map(([name]) => name).toSorted()).toEqual(present.toSorted());
   });

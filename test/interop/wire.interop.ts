@@ -2,7 +2,7 @@ import { describe, expect, it } from "vitest";
 import { AppendEntriesReplyCodec } from "../../proto/index.js";
 import { eventually } from "../support/eventually.js";
 import { rpcDefaults } from "../../rpc/options.js";
-import { jsNodeLeads, cppNodeLeads } from "./leadership.js";
+import { ensureJsLeader, ensureCppLeader } from "./leadership.js";
 import { Load, ClerkWriter } from "./load.js";
 import type { SeenRequest } from "./seenRequests.js";
 import { closeAfterTest } from "../support/fixtures.js";
@@ -73,7 +73,7 @@ describe("a JS node", () => {
     /** For each lost reply, whether the next request started at the end of the log. */
     const probes: boolean[] = [];
     /** The in-flight AppendEntries request to the C++ node, if any. */
-    let unanswered: SeenRequest | null = null;
+    let inFlight: SeenRequest | null = null;
     let largest = 0;
     tap.onRequest = (id, request) => {
       if (id !== 0) return;
@@ -85,17 +85,17 @@ describe("a JS node", () => {
       if (append.Term !== term) newestIndex = 0;
       term = append.Term;
       const last = append.PrevLogIndex + append.Entries.length;
-      if (unanswered !== null) probes.push(append.PrevLogIndex >= newestIndex);
-      unanswered = request;
+      if (inFlight !== null) probes.push(append.PrevLogIndex >= newestIndex);
+      inFlight = request;
       newestIndex = Math.max(newestIndex, last);
     };
     tap.onReply = (_id, _reply, request) => {
-      if (request === unanswered) unanswered = null;
+      if (request === inFlight) inFlight = null;
     };
     cluster.startAll();
     await cluster.leader();
     const load = closeAfterTest(new Load(ClerkWriter.together(["a", "b", "c"], cluster.nodes)));
-    await jsNodeLeads(cluster);
+    await ensureJsLeader(cluster);
     // Batches grow slowly, so continue until large ones have been observed.
     const isEnough = (rounds: number): boolean =>
       rounds >= 20 || (rounds >= 5 && largest >= 20_000);
@@ -111,10 +111,10 @@ describe("a JS node", () => {
       await Promise.all(puts);
       tap.hold(0, false);
       await load.more(100);
-      await jsNodeLeads(cluster);
+      await ensureJsLeader(cluster);
     }
     await load.stop();
-    await jsNodeLeads(cluster);
+    await ensureJsLeader(cluster);
     expect([...new Set(wrong)]).toEqual([]);
     // Only node 0 is a C++ node; JS nodes accept pipelined requests.
     expect(tap.violations.filter((line) => line.startsWith("node 0"))).toEqual([]);
@@ -169,31 +169,31 @@ describe("a JS follower of a C++ leader", () => {
     /** False while the follower is down or frozen. */
     let runs = true;
     /** False from a stop until the follower's next reply, since startup takes a moment. */
-    let answers = true;
+    let isResponsive = true;
     const wrong: string[] = [];
     tap.onRequest = (id, { append }) => {
       if (id !== 2 || append === null) return;
-      if (answers) seen.requests++;
+      if (isResponsive) seen.requests++;
       end = Math.max(end, append.PrevLogIndex + append.Entries.length + 1);
     };
     tap.onReply = (id, reply) => {
       if (id !== 2) return;
-      if (runs) answers = true;
+      if (runs) isResponsive = true;
       seen.replies++;
       wrong.push(...wrongWithReply(reply, end));
     };
     cluster.startAll();
     await cluster.leader();
     const load = closeAfterTest(new Load(ClerkWriter.together(["a"], cluster.nodes)));
-    await cppNodeLeads(cluster, load);
+    await ensureCppLeader(cluster, load);
     await load.more(50);
     for (const signal of ["SIGTERM", "SIGKILL"] as const) {
-      runs = answers = false;
+      runs = isResponsive = false;
       await cluster.restart(2, signal);
       runs = true;
       await load.more(50);
     }
-    runs = answers = false;
+    runs = isResponsive = false;
     cluster.pause(2);
     await load.more(10);
     cluster.resume(2);

@@ -1,7 +1,7 @@
 import { connect, createServer, type AddressInfo, type Server, type Socket } from "node:net";
 import { freePorts } from "../support/freePorts.js";
 import { cppHost } from "./cppProcesses.js";
-import { framesIn, type SeenRequest } from "./seenRequests.js";
+import { parseFrames, type SeenRequest } from "./seenRequests.js";
 
 /**
  * A proxy in front of protocol v1 servers that records requests they cannot handle. Each request is forwarded in a
@@ -91,7 +91,7 @@ class Pair {
     if (held) this.#node.pause();
     client.on("data", (chunk: Buffer) => {
       this.#unread = Buffer.concat([this.#unread, chunk]);
-      const { frames, end } = framesIn(this.#unread);
+      const { frames, end } = parseFrames(this.#unread);
       if (frames.length === 0) return;
       const whole = this.#unread.subarray(0, end);
       this.#unread = this.#unread.subarray(end);

@@ -4,7 +4,7 @@ import { ByteHash } from "../../kvserver/store/byteHash.js";
 import { SkipList } from "../../kvserver/skipList.js";
 import { SkipListNodes } from "../../kvserver/store/skipListNodes.js";
 import type { SkipListSnapshot } from "../../kvserver/store/skipListSnapshot.js";
-import { sampleOf } from "../support/thorough.js";
+import { getSampleSize } from "../support/thorough.js";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const hex = (value: Uint8Array): string => Buffer.from(value).toString("hex");
@@ -297,7 +297,7 @@ describe("SkipList.snapshotIterator", () => {
           expect(pairsOf(list)).toEqual(model.sorted());
         }
       }),
-      { numRuns: sampleOf(200) },
+      { numRuns: getSampleSize(200) },
     );
   });
 

@@ -11,7 +11,7 @@ import {
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { startTestCluster, type TestCluster } from "../../testing/index.js";
-import { patienceMs } from "../support/eventually.js";
+import { waitTimeoutMs } from "../support/eventually.js";
 import { encode } from "../support/encoding.js";
 
 /** Tests real nodes with an independent client that implements only protocol v1 (docs/reference/wire.md). */
@@ -196,7 +196,7 @@ describe("a request over the limit", () => {
       maxRequestBytes: 64 << 20,
     });
     const put = (bytes: number): Promise<MprpcController> => {
-      const controller = new MprpcController({ timeoutMs: patienceMs });
+      const controller = new MprpcController({ timeoutMs: waitTimeoutMs });
       const request = {
         Key: Buffer.from("big"),
         Value: Buffer.alloc(bytes),

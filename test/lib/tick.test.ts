@@ -9,27 +9,27 @@ const nextTick = () => new Promise((resolve) => setImmediate(resolve));
 
 describe("Tick", () => {
   test("runs tasks before flushes, including tasks scheduled during the same tick", async () => {
-    const turn = new Tick();
+    const tick = new Tick();
     const ran: string[] = [];
-    turn.flush(() => ran.push("flush 1"));
-    turn.work(() => {
+    tick.flush(() => ran.push("flush 1"));
+    tick.work(() => {
       ran.push("work 1");
-      turn.work(() => {
+      tick.work(() => {
         ran.push("work of work");
-        turn.flush(() => ran.push("flush 2"));
+        tick.flush(() => ran.push("flush 2"));
       });
     });
-    turn.work(() => ran.push("work 2"));
+    tick.work(() => ran.push("work 2"));
     expect(ran).toEqual([]);
     await nextTick();
     expect(ran).toEqual(["work 1", "work 2", "work of work", "flush 1", "flush 2"]);
   });
 
   test("a task scheduled by a flush runs in the next tick", async () => {
-    const turn = new Tick();
+    const tick = new Tick();
     const ran: string[] = [];
-    turn.flush(() => {
-      turn.work(() => ran.push("work"));
+    tick.flush(() => {
+      tick.work(() => ran.push("work"));
       ran.push("flush");
     });
     await nextTick();
@@ -39,18 +39,18 @@ describe("Tick", () => {
   });
 
   test("late tasks run after the flushes, and tasks they schedule run in the same tick", async () => {
-    const turn = new Tick();
+    const tick = new Tick();
     const ran: string[] = [];
-    turn.late(() => {
+    tick.late(() => {
       ran.push("late");
-      turn.work(() => {
+      tick.work(() => {
         ran.push("work 2");
-        turn.flush(() => ran.push("flush 2"));
-        turn.late(() => ran.push("late 2"));
+        tick.flush(() => ran.push("flush 2"));
+        tick.late(() => ran.push("late 2"));
       });
     });
-    turn.work(() => ran.push("work 1"));
-    turn.flush(() => ran.push("flush 1"));
+    tick.work(() => ran.push("work 1"));
+    tick.flush(() => ran.push("flush 1"));
     await nextTick();
     expect(ran).toEqual(["work 1", "flush 1", "late", "work 2", "flush 2"]);
     await nextTick();
@@ -60,13 +60,13 @@ describe("Tick", () => {
   test("a throwing task does not stop the others, and its error is rethrown later", async () => {
     const later: (() => void)[] = [];
     vi.spyOn(globalThis, "queueMicrotask").mockImplementation((task) => void later.push(task));
-    const turn = new Tick();
+    const tick = new Tick();
     const ran: string[] = [];
-    turn.work(() => {
+    tick.work(() => {
       throw new Error("broken");
     });
-    turn.work(() => ran.push("work"));
-    turn.flush(() => ran.push("flush"));
+    tick.work(() => ran.push("work"));
+    tick.flush(() => ran.push("flush"));
     await nextTick();
     expect(ran).toEqual(["work", "flush"]);
     expect(later).toHaveLength(1);
@@ -74,16 +74,16 @@ describe("Tick", () => {
   });
 
   test("endlessly rescheduled tasks do not starve flushes or sockets", async () => {
-    const turn = new Tick();
+    const tick = new Tick();
     let ran = 0;
     let stop = false;
     const forever = (): void => {
       ran++;
-      if (!stop) turn.work(forever);
+      if (!stop) tick.work(forever);
     };
-    turn.work(forever);
+    tick.work(forever);
     let flushed = false;
-    turn.flush(() => {
+    tick.flush(() => {
       flushed = true;
     });
     await nextTick();
@@ -96,20 +96,20 @@ describe("Tick", () => {
 });
 
 test("flushSoon runs a task before the end of the tick", async () => {
-  const turn = new Tick();
+  const tick = new Tick();
   const order: string[] = [];
-  turn.flush(() => order.push("end of turn"));
-  turn.flushSoon(() => order.push("soon"));
+  tick.flush(() => order.push("end of turn"));
+  tick.flushSoon(() => order.push("soon"));
   await Promise.resolve().then(() => order.push("promise"));
   await new Promise((resolve) => setImmediate(resolve));
   expect(order.indexOf("soon")).toBeLessThan(order.indexOf("end of turn"));
 });
 
 test("flushSoon during the end-of-tick phase runs its task with the flushes, before late tasks", async () => {
-  const turn = new Tick();
+  const tick = new Tick();
   const order: string[] = [];
-  turn.late(() => order.push("late"));
-  turn.work(() => turn.flushSoon(() => order.push("flush")));
+  tick.late(() => order.push("late"));
+  tick.work(() => tick.flushSoon(() => order.push("flush")));
   await new Promise((resolve) => setImmediate(resolve));
   expect(order).toEqual(["flush", "late"]);
 });

@@ -7,7 +7,7 @@ import { distinctValue, generateHistory } from "./generator.js";
 import { append, bytes, failed, get, put, unknown } from "./handMade.js";
 import type { Operation } from "./index.js";
 import { checkHistory } from "./index.js";
-import { sampleOf } from "../support/thorough.js";
+import { getSampleSize } from "../support/thorough.js";
 
 /**
  * Applies the definition of linearizability directly: some order of the operations respects real time and explains
@@ -29,8 +29,8 @@ function extend(value: string | undefined, left: readonly Operation[]): boolean 
       ({ outcome, returnTime }) => outcome === "ok" && returnTime < next.callTime,
     );
     if (isPreceded) return false;
-    const answer = next.kind === "get" && next.outcome === "ok" ? text(next.output) : value;
-    return answer === value && extend(after(value, next), others);
+    const response = next.kind === "get" && next.outcome === "ok" ? text(next.output) : value;
+    return response === value && extend(after(value, next), others);
   });
 }
 
@@ -54,14 +54,14 @@ const span = fc
   .tuple(fc.nat(10), fc.nat(5))
   .map(([call, duration]): [number, number] => [call, call + duration]);
 const written = fc.constantFrom("", "a", "b", "ab");
-const answer = fc.constantFrom(null, "", "a", "b", "aa", "ab", "ba", "aab", "aba", "abab");
+const response = fc.constantFrom(null, "", "a", "b", "aa", "ab", "ba", "aab", "aba", "abab");
 const anyOperation = fc.oneof(
   fc.tuple(written, span).map(([value, times]) => put("A", value, times)),
   fc.tuple(written, span).map(([value, times]) => append("A", value, times)),
   fc.tuple(written, span).map(([value, times]) => unknown(put("A", value, times))),
   fc.tuple(written, span).map(([value, times]) => unknown(append("A", value, times))),
   fc.tuple(written, span).map(([value, times]) => failed(put("A", value, times))),
-  { weight: 3, arbitrary: fc.tuple(answer, span).map(([output, at]) => get("B", output, at)) },
+  { weight: 3, arbitrary: fc.tuple(response, span).map(([output, at]) => get("B", output, at)) },
 );
 
 const smallShape: fc.Arbitrary<HistoryShape> = fc.record({
@@ -103,7 +103,7 @@ describe("the checker agrees with the definition", () => {
       fc.property(fc.array(anyOperation, { maxLength: 7 }), (history) => {
         expect(isLegal(history)).toBe(isLinearizableByBruteForce(history));
       }),
-      { numRuns: sampleOf(3_000) },
+      { numRuns: getSampleSize(3_000) },
     );
   });
 
@@ -114,7 +114,7 @@ describe("the checker agrees with the definition", () => {
         expect(isLegal(history)).toBe(true);
         expect(isLinearizableByBruteForce(history)).toBe(true);
       }),
-      { numRuns: sampleOf(1_000) },
+      { numRuns: getSampleSize(1_000) },
     );
   });
 
@@ -124,7 +124,7 @@ describe("the checker agrees with the definition", () => {
         const history = mutate(generateHistory(shape), seed);
         expect(isLegal(history)).toBe(isLinearizableByBruteForce(history));
       }),
-      { numRuns: sampleOf(3_000) },
+      { numRuns: getSampleSize(3_000) },
     );
   });
 });
@@ -160,7 +160,7 @@ describe("longer histories of a correct store are legal", () => {
       fc.property(shape, (vagueShape) => {
         expect(isLegal(generateHistory(vagueShape))).toBe(true);
       }),
-      { numRuns: sampleOf(1_000) },
+      { numRuns: getSampleSize(1_000) },
     );
   });
 });
@@ -190,7 +190,7 @@ describe("every illegal verdict has a valid witness", () => {
         expect(overtaken).toEqual([]);
       }
     });
-    fc.assert(property, { numRuns: sampleOf(1_000) });
+    fc.assert(property, { numRuns: getSampleSize(1_000) });
     expect(illegal).toBeGreaterThan(100);
   });
 });

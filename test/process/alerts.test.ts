@@ -1,12 +1,12 @@
-/** Covers the alerts in docs/alerts.yml that `accidents.test.ts` does not trigger. */
+/** Covers the alerts in docs/alerts.yml that `incidents.test.ts` does not trigger. */
 import { expect, test } from "vitest";
 import { diagnose } from "../../kvserver/admin/diagnosis.js";
 import { knownVersion } from "../../kvserver/process/node.js";
 import { eventually } from "../support/eventually.js";
-import { changedProgram } from "../support/processCluster.js";
+import { createPatchFlags } from "../support/processCluster.js";
 import { alertsFor, expectAlerts, hasPromtool } from "./alerts.js";
 import { FailingDisk } from "./failingDisk.js";
-import { wrongOnce } from "./wrongOnce.js";
+import { corruptOnce } from "./corruptOnce.js";
 import { createProcesses, startProcesses } from "../support/fixtures.js";
 
 test.skipIf(!hasPromtool)("storage quota, connection limit and a lagging node", async () => {
@@ -48,7 +48,7 @@ test.skipIf(!hasPromtool)("diverged replicas and a failed backup", async () => {
   const cluster = await createProcesses(2, [], { admin: true });
   const backupDir = cluster.nodesFile; // a file, not a directory
   cluster.start(0, ["--set", `backupDir=${backupDir}`]);
-  cluster.nodeFlags = wrongOnce();
+  cluster.nodeFlags = corruptOnce();
   cluster.start(1);
   const clerk = cluster.client;
   await clerk.put("key7", "7");
@@ -61,7 +61,7 @@ test.skipIf(!hasPromtool)("clock skew, a version mismatch and a stalled watcher"
   const cluster = await createProcesses(3, [], { admin: true });
   cluster.start(0);
   cluster.start(1);
-  cluster.nodeFlags = changedProgram(`
+  cluster.nodeFlags = createPatchFlags(`
     const { now } = Date;
     Date.now = () => now() + 3 * 3600 * 1000;
     const { parse } = JSON;

@@ -14,7 +14,7 @@ const rules = new URL("../../docs/alerts.yml", import.meta.url).pathname;
 const rulesText = readFileSync(rules, "utf8");
 
 /** These alerts legitimately fire on an overloaded machine, regardless of the test. */
-const ofBusyMachines: ReadonlySet<string> = new Set(["MprpcManyElections", "MprpcOverload"]);
+const loadRelatedAlerts: ReadonlySet<string> = new Set(["MprpcManyElections", "MprpcOverload"]);
 
 /**
  * Waits until exactly the `expected` alerts would fire if the current metrics persisted.
@@ -26,12 +26,12 @@ export async function expectAlerts(page: string, expected: readonly string[]): P
   let last = "";
   const areExpected = async (): Promise<boolean> => {
     const metrics = await fetch(new URL("metrics", page));
-    const series = seriesOf(await metrics.text());
+    const series = toSeries(await metrics.text());
     const text = JSON.stringify(series);
     // promtool is slow, so rerun it only when a metric used by the rules has changed.
     if (text !== last)
       alerts = (await alertsFor(series)).filter(
-        (name) => expected.includes(name) || !ofBusyMachines.has(name),
+        (name) => expected.includes(name) || !loadRelatedAlerts.has(name),
       );
     last = text;
     return alerts.join() === expected.join();
@@ -46,7 +46,7 @@ interface Series {
 }
 
 /** Extends the current values of the metrics used by the rules into two-hour series. */
-function seriesOf(metrics: string): Series[] {
+function toSeries(metrics: string): Series[] {
   return metrics.split("\n").flatMap((line) => {
     const [, name, labels = "", value] = /^(mprpc_\w+)(?:\{(.*)\})? (\S+)$/.exec(line) ?? [];
     if (name === undefined || !rulesText.includes(name)) return [];
@@ -61,23 +61,23 @@ export async function alertsFor(series: readonly Series[]): Promise<string[]> {
   const expected = { labels: '{alertname="none"}', value: 1 };
   const test = { expr: firing, eval_time: "2h", exp_samples: [expected] };
   const tests = [{ interval: "1m", input_series: series, promql_expr_test: [test] }];
-  const folder = await mkdtemp(path.join(tmpdir(), "mprpc-alerts-"));
+  const directory = await mkdtemp(path.join(tmpdir(), "mprpc-alerts-"));
   try {
-    const file = path.join(folder, "test.json");
+    const file = path.join(directory, "test.json");
     const text = JSON.stringify({ rule_files: [rules], evaluation_interval: "1m", tests });
     await writeFile(file, text);
-    const output = await outputOf("promtool", ["test", "rules", file]);
+    const output = await captureOutput("promtool", ["test", "rules", file]);
     const [, got] = /got:(.*)/s.exec(output) ?? [];
     if (got === undefined) throw new Error(`promtool: ${output}`);
     return [...got.matchAll(/alertname="(\w+)"/g)].map(([, name]) => name!).sort();
   } finally {
-    await rm(folder, { recursive: true });
+    await rm(directory, { recursive: true });
   }
 }
 
 /** Returns the output despite the non-zero exit code that the deliberate mismatch causes. */
-function outputOf(program: string, args: readonly string[]): Promise<string> {
+function captureOutput(executable: string, args: readonly string[]): Promise<string> {
   return new Promise((resolve) =>
-    execFile(program, args, (_error, stdout, stderr) => resolve(stdout + stderr)),
+    execFile(executable, args, (_error, stdout, stderr) => resolve(stdout + stderr)),
   );
 }

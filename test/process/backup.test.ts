@@ -5,14 +5,14 @@ import { expect, test } from "vitest";
 import { command } from "../../cli/data.js";
 import { command as user } from "../../cli/user.js";
 import { parseAddress } from "../../lib/address.js";
-import { membersAt, votersBecome } from "../support/clusterCalls.js";
+import { membersAt, waitForVoters } from "../support/clusterCalls.js";
 import type { ProcessCluster } from "../support/processCluster.js";
-import { runInTerminal, type Ran } from "../support/terminal.js";
+import { runInTerminal, type CommandResult } from "../support/terminal.js";
 import { createProcesses, startProcesses } from "../support/fixtures.js";
 
 /** Backs up a cluster and restores it as a new one, with the commands in docs/guides/backup.md. */
 
-function data(...args: string[]): Promise<Ran> {
+function data(...args: string[]): Promise<CommandResult> {
   return runInTerminal(command, args);
 }
 
@@ -98,9 +98,9 @@ test("restoring a single node does not disrupt the cluster that was grown from i
   const backup = await backupOf(cluster, 0);
   cluster.start(0);
   await cluster.join(1);
-  await votersBecome(cluster, 0, 1);
+  await waitForVoters(cluster, 0, 1);
   await cluster.join(2);
-  await votersBecome(cluster, 0, 1, 2);
+  await waitForVoters(cluster, 0, 1, 2);
   const { members } = await membersAt(cluster.nodes);
   await clerk.put("key", "new");
   await cluster.wipe(0);

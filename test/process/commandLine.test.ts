@@ -7,7 +7,7 @@ import { command as server } from "../../cli/server.js";
 import { freePorts } from "../support/freePorts.js";
 import { eventually } from "../support/eventually.js";
 import { mainScript, mprpcScript } from "../support/processCluster.js";
-import { runInTerminal, type Ran } from "../support/terminal.js";
+import { runInTerminal, type CommandResult } from "../support/terminal.js";
 import { tempDir } from "../support/tempDir.js";
 
 /** End-to-end tests of the CLI. Commands that don't need their own process run in-process to save startup time. */
@@ -43,18 +43,18 @@ function run(script: string, ...args: string[]): Run {
   return result;
 }
 
-interface Ended {
+interface ExitResult {
   readonly code: number | null;
   readonly out: string;
   readonly err: string;
 }
 
-async function ends(started: Run): Promise<Ended> {
+async function waitForExit(started: Run): Promise<ExitResult> {
   const code = await started.exit;
   return { code, out: started.out, err: started.err };
 }
 
-function clerk(...args: string[]): Promise<Ran> {
+function clerk(...args: string[]): Promise<CommandResult> {
   return runInTerminal(kv, ["-f", path.join(dir, "nodes.conf"), ...args]);
 }
 
@@ -105,7 +105,7 @@ describe("when stdout is closed by its reader", () => {
     await readOneLine(all);
     expect(await clerk("put", "x", "1")).toMatchObject({ code: 0, err: "" });
     all.child.kill("SIGINT");
-    expect(await ends(all)).toMatchObject({ code: 0, err: "" });
+    expect(await waitForExit(all)).toMatchObject({ code: 0, err: "" });
   });
 
   it("a single node keeps running", async () => {
@@ -115,17 +115,17 @@ describe("when stdout is closed by its reader", () => {
     await readOneLine(node);
     expect(await clerk("put", "x", "1")).toMatchObject({ code: 0, err: "" });
     node.child.kill("SIGTERM");
-    expect(await ends(node)).toMatchObject({ code: 0, err: "" });
+    expect(await waitForExit(node)).toMatchObject({ code: 0, err: "" });
   });
 
   it("other commands exit without an error message", async () => {
     const command = run(mprpcScript, "kv", "--help");
     command.child.stdout!.destroy();
-    expect(await ends(command)).toMatchObject({ err: "" });
+    expect(await waitForExit(command)).toMatchObject({ err: "" });
   });
 });
 
-function expectRefusal(ended: Ended, code: number, words: string): void {
+function expectError(ended: ExitResult, code: number, words: string): void {
   expect(ended).toMatchObject({ code, out: "" });
   expect(ended.err).toContain(words);
   expect(ended.err.trim().split("\n")).toHaveLength(1);
@@ -138,7 +138,7 @@ describe("an invalid command line", () => {
     await writeFile(gap, "node0ip=a\nnode0port=1\nnode2ip=b\nnode2port=2\n");
     await writeFile(one, "node0ip=127.0.0.1\nnode0port=1\n");
     const key = path.join(dir, "cluster.key");
-    const refusals: [number, string, string[]][] = [
+    const rejections: [number, string, string[]][] = [
       [2, "-f FILE", []],
       [1, "missing.conf", ["-f", path.join(dir, "missing.conf")]],
       [1, "gap.conf:3", ["-f", gap]],
@@ -146,9 +146,9 @@ describe("an invalid command line", () => {
       [1, "one.conf", ["-n", "3", "-f", one]],
       [77, "one.conf", ["-f", one, "-i", "0", "--cluster-key", key, "--data-dir", one]],
     ];
-    for (const [code, words, args] of refusals)
-      expectRefusal(await runInTerminal(server, args), code, words);
-    expectRefusal(await ends(run(mainScript, "--bogus", "-f", "one.conf")), 2, "--bogus");
+    for (const [code, words, args] of rejections)
+      expectError(await runInTerminal(server, args), code, words);
+    expectError(await waitForExit(run(mainScript, "--bogus", "-f", "one.conf")), 2, "--bogus");
   });
 
   it("is reported when the port or data directory is in use", async () => {
@@ -158,9 +158,9 @@ describe("an invalid command line", () => {
     const first = run(mainScript, ...args);
     await eventually("the node to serve", async () => first.out.includes("is serving"));
     const elsewhere = run(mainScript, ...args, "--data-dir", "other");
-    expectRefusal(await ends(elsewhere), 1, `${port}`);
-    expectRefusal(await ends(run(mainScript, ...args)), 77, "in use");
-    const launched = await ends(run(mainScript, "-f", "one.conf"));
+    expectError(await waitForExit(elsewhere), 1, `${port}`);
+    expectError(await waitForExit(run(mainScript, ...args)), 77, "in use");
+    const launched = await waitForExit(run(mainScript, "-f", "one.conf"));
     expect(launched.code).toBe(1);
     expect(launched.err).toContain("in use");
     first.child.kill("SIGTERM");
@@ -169,12 +169,12 @@ describe("an invalid command line", () => {
 
   it("supports --help and --version", async () => {
     expect((await runInTerminal(server, ["--version"])).out).toMatch(/^\d+\.\d+\.\d+\n$/);
-    const { out } = await ends(run(mprpcScript, "--version"));
+    const { out } = await waitForExit(run(mprpcScript, "--version"));
     expect(out).toMatch(/^\d+\.\d+\.\d+\n$/);
-    const alone = await ends(run(mprpcScript));
+    const alone = await waitForExit(run(mprpcScript));
     expect(alone).toMatchObject({ code: 0, err: "" });
-    expect(alone).toEqual(await ends(run(mprpcScript, "--help")));
-    expect(await ends(run(mprpcScript, "frob"))).toEqual({
+    expect(alone).toEqual(await waitForExit(run(mprpcScript, "--help")));
+    expect(await waitForExit(run(mprpcScript, "frob"))).toEqual({
       code: 2,
       out: "",
       err: 'mprpc: unknown command "frob" (see mprpc --help)\n',

@@ -7,7 +7,7 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { build } from "esbuild";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { patienceMs } from "../support/eventually.js";
+import { waitTimeoutMs } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";
 import { hasTool } from "../support/tools.js";
 
@@ -117,7 +117,7 @@ afterAll(() => rm(dir, { recursive: true, force: true }));
 
 function mprpc(...args: string[]) {
   const script = path.join(dir, "node_modules/mprpc-raft/dist/cli/main.js");
-  return execute(process.execPath, [script, ...args], { cwd: dir, timeout: patienceMs });
+  return execute(process.execPath, [script, ...args], { cwd: dir, timeout: waitTimeoutMs });
 }
 
 it("the package has what users need, and no sources, tests or examples", () => {
@@ -125,8 +125,10 @@ it("the package has what users need, and no sources, tests or examples", () => {
   const parts = new Set(names.map((name) => name.split("/").slice(0, 2).join("/")));
   const others = [...parts].filter((part) => !/^proto\/\w+\.proto$/.test(part));
   const files = ["CHANGELOG.md", "LICENSE", "README.md", "config/nodes.conf", "package.json"];
-  const folders = "adapters cjs cli clerk config kvserver lib proto raft rpc testing ui".split(" ");
-  const expected = [...files, ...folders.map((name) => `dist/${name}`)];
+  const directories = "adapters cjs cli clerk config kvserver lib proto raft rpc testing ui".split(
+    " ",
+  );
+  const expected = [...files, ...directories.map((name) => `dist/${name}`)];
   expect(new Set(others)).toEqual(new Set(expected));
   expect(names.filter((name) => /(?<!\.d)\.ts$|\.test\./.test(name))).toEqual([]);
   expect(packed.unpackedSize).toBeLessThan(10_000_000);
@@ -152,7 +154,7 @@ test("uses a test cluster", async () => {
   } finally {
     await cluster.close();
   }
-}, ${patienceMs});
+}, ${waitTimeoutMs});
 `;
 const imports = `
 import assert from "node:assert";
@@ -257,7 +259,7 @@ describe.each([
     await execute(process.execPath, [compiler, ...options, "--skipLibCheck"], { cwd: dir });
     const { stdout } = await execute(process.execPath, ["main.js"], {
       cwd: dir,
-      timeout: patienceMs,
+      timeout: waitTimeoutMs,
     });
     expect(stdout).toBe("42 a 1 5 [ '7' ]\ndemo.Text.count: 0.5 is out of range true\nr 2\nr 1\n");
   });

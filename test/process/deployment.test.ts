@@ -69,9 +69,9 @@ test("the manifests type-check against the Kubernetes API", async () => {
       `export const m${i}: T${i} = ${JSON.stringify(manifest)};`,
   );
   expect(lines).toHaveLength(3);
-  const folder = path.join(root, "node_modules/.cache", path.basename(dir));
-  const file = path.join(folder, "manifests.ts");
-  await mkdir(folder, { recursive: true });
+  const directory = path.join(root, "node_modules/.cache", path.basename(dir));
+  const file = path.join(directory, "manifests.ts");
+  await mkdir(directory, { recursive: true });
   try {
     await writeFile(file, lines.join("\n"));
     const options =
@@ -82,7 +82,7 @@ test("the manifests type-check against the Kubernetes API", async () => {
     );
     expect(stdout).toBe("");
   } finally {
-    await rm(folder, { recursive: true });
+    await rm(directory, { recursive: true });
   }
 });
 

@@ -18,7 +18,7 @@ const ballast = Buffer.alloc(3_300 * KiB);
 let cluster: ProcessCluster;
 let clerk: Clerk;
 
-function ballastOf(id: number): string {
+function getBallastPath(id: number): string {
   return path.join(cluster.nodeDir(id), "ballast");
 }
 
@@ -28,7 +28,7 @@ async function lowDisks(): Promise<number[]> {
 }
 
 /** Returns the error of a definitely rejected put. Retries, because on a busy machine the outcome can be unknown. */
-async function refusal(key: string, value: string): Promise<ClerkError> {
+async function getRejection(key: string, value: string): Promise<ClerkError> {
   let failure: unknown;
   await eventually("a put to be rejected", async () => {
     failure = await clerk.put(key, value, { timeoutMs: 1_500 }).catch((error: unknown) => error);
@@ -45,22 +45,22 @@ it("a leader with a full disk transfers leadership; reads still work when all di
   clerk = cluster.client;
   await clerk.put("x", "1");
   const first = await cluster.leader();
-  await writeFile(ballastOf(first), ballast);
+  await writeFile(getBallastPath(first), ballast);
   await eventually("a new leader", async () => (await cluster.leader()) !== first);
   await clerk.put("x", "2");
   expect(await lowDisks()).toEqual([first]);
 
-  for (const id of [0, 1, 2]) await writeFile(ballastOf(id), ballast);
+  for (const id of [0, 1, 2]) await writeFile(getBallastPath(id), ballast);
   await eventually(
     "all nodes to report low disk space",
     async () => (await lowDisks()).length === 3,
   );
-  const failure = await refusal("x", "3");
+  const failure = await getRejection("x", "3");
   expect(failure.message).toMatch(/the disk of node \d is nearly full: .*diskReserveBytes/);
   expect(await clerk.getString("x")).toBe("2");
 
   const writing = clerk.put("x", "4");
-  await rm(ballastOf(first));
+  await rm(getBallastPath(first));
   await writing;
   expect(await clerk.getString("x")).toBe("4");
   expect(await cluster.leader()).toBe(first);

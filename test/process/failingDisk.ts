@@ -50,7 +50,7 @@ export class FailingDisk {
     await this.#give(`${call} -${ms} ${part}`);
   }
 
-  async goOn(): Promise<void> {
+  async resume(): Promise<void> {
     await rm(this.#order);
   }
 

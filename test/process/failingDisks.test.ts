@@ -135,7 +135,7 @@ describe("a failing disk", () => {
     await disks[id]!.stall("fdatasync", ".log");
     await eventually("another leader", async () => (await cluster.leader()) !== id);
     await appender.more(20);
-    await disks[id]!.goOn();
+    await disks[id]!.resume();
     await expectBack(id, appender);
     expect(node.child.exitCode).toBeNull();
   });
@@ -157,17 +157,17 @@ describe("a full disk", () => {
     await appender.more(20);
     const id = await cluster[who]();
     const node = cluster.processes.get(id)!;
-    await fill(ballastOf(id));
+    await fill(getBallastPath(id));
     const line = /^node \d stopped: the disk is full: \w+ failed with ENOSPC \(\/.*\)\n$/;
     await expectEnd(node, exitCodes.diskFull, line);
     await appender.more(20);
-    await rm(ballastOf(id));
+    await rm(getBallastPath(id));
     cluster.start(id);
     await expectBack(id, appender);
   });
 });
 
-function ballastOf(id: number): string {
+function getBallastPath(id: number): string {
   return path.join(cluster.nodeDir(id), "ballast");
 }
 

@@ -5,7 +5,7 @@ import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { afterEach, beforeEach, expect, it } from "vitest";
-import { patienceMs } from "../support/eventually.js";
+import { waitTimeoutMs } from "../support/eventually.js";
 import { hasTool } from "../support/tools.js";
 
 /** Runs examples/friend as described in its README. */
@@ -18,7 +18,7 @@ let port: string;
 async function call(user: string, ...host: string[]) {
   const run = execute(process.execPath, ["dist/examples/friend/caller.js", user, port, ...host], {
     cwd: root,
-    timeout: patienceMs,
+    timeout: waitTimeoutMs,
   });
   return run.then(
     ({ stdout, stderr }) => ({ code: 0, stdout, stderr }),
@@ -71,7 +71,7 @@ const hasPython = hasTool("python3");
 it.runIf(hasPython)("the Python caller gets the same result", async () => {
   const { stdout } = await execute("python3", ["-B", "friends.py", "1000", port], {
     cwd: path.join(root, "examples/python"),
-    timeout: patienceMs,
+    timeout: waitTimeoutMs,
   });
   expect(stdout).toBe("1. Ada\n2. Barbara\n3. Grace\n");
 });

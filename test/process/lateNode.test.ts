@@ -15,11 +15,11 @@ let dataDir: string;
 beforeEach(() => void (dataDir = tempDir()));
 
 /** Starts a node and returns its log lines. */
-async function start(nodeList: MprpcConfig, id: number, clusterKey: ClusterKey): Promise<string[]> {
+async function start(config: MprpcConfig, id: number, clusterKey: ClusterKey): Promise<string[]> {
   const logged: string[] = [];
-  const settings = readSettings(nodeList);
+  const settings = readSettings(config);
   const node = await KvNode.start({
-    bootstrap: createBootstrap(nodeList, id),
+    bootstrap: createBootstrap(config, id),
     dataDir,
     newNode: "join",
     clusterKey,
@@ -41,10 +41,10 @@ test.each([
   ["with C++ nodes", "commandCodec=boost\n"],
 ])("peers connect to a node as soon as it starts: %s", async (_name, setting) => {
   const addresses = (await freePorts(2)).map((port) => ({ host: "127.0.0.1", port }));
-  const nodeList = MprpcConfig.parse(formatConfigFile(addresses) + setting, "nodes.conf");
+  const config = MprpcConfig.parse(formatConfigFile(addresses) + setting, "nodes.conf");
   const clusterKey = await ClusterKey.loadOrCreate(path.join(dataDir, "cluster.key"));
-  await start(nodeList, 0, clusterKey);
-  const logged = await start(nodeList, 1, clusterKey);
+  await start(config, 0, clusterKey);
+  const logged = await start(config, 1, clusterKey);
   const connected = await eventually("node 0 has connected to node 1", async () =>
     logged.some((line) => line.includes("node 0 has connected")),
   );

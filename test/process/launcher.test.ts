@@ -7,7 +7,7 @@ import { command as cert } from "../../cli/cert.js";
 import { Clerk } from "../../clerk/index.js";
 import { writeConfigWithFreePorts } from "../../kvserver/process/localConfig.js";
 import { isRunning } from "../../lib/platform.js";
-import { eventually, patienceMs } from "../support/eventually.js";
+import { eventually, waitTimeoutMs } from "../support/eventually.js";
 import { mainScript } from "../support/processCluster.js";
 import { runInTerminal } from "../support/terminal.js";
 
@@ -90,7 +90,7 @@ describe("a launched cluster", () => {
       return ["--certs", certs];
     });
     const tls = path.join(path.dirname(launched.nodesFile), "certs", "me");
-    const clerk = new Clerk(launched.nodesFile, { timeoutMs: patienceMs, tls });
+    const clerk = new Clerk(launched.nodesFile, { timeoutMs: waitTimeoutMs, tls });
     await clerk.put("x", "1");
     expect((await clerk.status()).map(({ status }) => status?.Insecure)).toEqual([false, false]);
     await clerk.close();
@@ -100,7 +100,7 @@ describe("a launched cluster", () => {
     const inBackground = '"$0" "$@" & sleep 2';
     const launched = await launchTwo(["sh", "-c", inBackground, process.execPath, mainScript]);
     await launched.ended;
-    const clerk = new Clerk(launched.nodesFile, { timeoutMs: patienceMs });
+    const clerk = new Clerk(launched.nodesFile, { timeoutMs: waitTimeoutMs });
     await clerk.put("x", "1");
     await clerk.close();
     expect(launched.nodePids.every(isRunning)).toBe(true);

@@ -6,7 +6,7 @@ import { eventually } from "../support/eventually.js";
 import type { ProcessCluster } from "../support/processCluster.js";
 import { runInTerminal } from "../support/terminal.js";
 import { startProcesses } from "../support/fixtures.js";
-import { votersBecome } from "../support/clusterCalls.js";
+import { waitForVoters } from "../support/clusterCalls.js";
 
 /** Tests `mprpc member` while real nodes join and leave. */
 
@@ -38,7 +38,7 @@ test("a node joins as the member that was added for it", async () => {
   expect(out).toContain("The cluster tolerates 1 failure now, and 1 afterwards.\nNode 3 was added");
   expect(out).toContain(`--listen ${address} --data-dir DIR --cluster-key FILE\n`);
   await cluster.join(3, ["--listen", address]);
-  await votersBecome(cluster, 0, 1, 3);
+  await waitForVoters(cluster, 0, 1, 3);
   expect(await member("list")).toContain(
     "3 of 3 voters are reachable: the cluster tolerates 1 failure.\n",
   );

@@ -3,7 +3,7 @@ import path from "node:path";
 import { beforeEach, expect, test } from "vitest";
 import type { Clerk } from "../../clerk/index.js";
 import { freePorts } from "../support/freePorts.js";
-import { atLeader, membersAt, votersBecome } from "../support/clusterCalls.js";
+import { atLeader, membersAt, waitForVoters } from "../support/clusterCalls.js";
 import { eventually } from "../support/eventually.js";
 import type { ProcessCluster, Address } from "../support/processCluster.js";
 import { createProcesses, startProcesses } from "../support/fixtures.js";
@@ -50,7 +50,7 @@ test("a joining node catches up and then becomes a voter", async () => {
     for (const value of values) await clerk.append("log", value);
   })();
   await cluster.join(3);
-  await votersBecome(cluster, 0, 1, 2, 3);
+  await waitForVoters(cluster, 0, 1, 2, 3);
   await writes;
   expect(await clerk.getString("log")).toBe(values.join(""));
   // It rejoins with the same identity even if none of its join addresses is reachable.
@@ -65,7 +65,7 @@ test("a joining node catches up and then becomes a voter", async () => {
 
 test("a node that joined keeps its port when it is started a second time by mistake", async () => {
   const node = await cluster.join(3);
-  await votersBecome(cluster, 0, 1, 2, 3);
+  await waitForVoters(cluster, 0, 1, 2, 3);
   const file = path.join(cluster.dir, "joined3/joined.json");
   const before = await readFile(file, "utf8");
   const second = await cluster.join(3);
@@ -90,7 +90,7 @@ test("a learner never votes, and does not affect availability if it never starts
   const leader = await cluster.leader();
   await cluster.stop((leader + 1) % 3, "SIGKILL");
   await clerk.put("x", "2");
-  await votersBecome(cluster, 0, 1, 2);
+  await waitForVoters(cluster, 0, 1, 2);
   await remove(3);
   expect(await learner.exited).toEqual({ code: 78, signal: null });
 });
@@ -101,7 +101,7 @@ test("a new node replaces a permanently failed one", async () => {
   await cluster.stop(gone, "SIGKILL");
   const { host, port } = cluster.nodes[gone]!;
   const node = await cluster.join(3, ["--replace", `${gone}`, "--listen", `${host}:${port}`]);
-  await votersBecome(cluster, ...[0, 1, 2, 3].filter((id) => id !== gone));
+  await waitForVoters(cluster, ...[0, 1, 2, 3].filter((id) => id !== gone));
   expect(node.output).toContain("joined the cluster as node 3");
   // The old machine returns, but its address has been reassigned.
   const list = await readFile(cluster.nodesFile, "utf8");
@@ -129,7 +129,7 @@ test("nodes that all restart on new addresses rediscover each other from one see
 
 test("founding members without data do not bootstrap a new cluster while a later member has the data", async () => {
   await cluster.join(3);
-  await votersBecome(cluster, 0, 1, 2, 3);
+  await waitForVoters(cluster, 0, 1, 2, 3);
   for (const id of [0, 1, 2]) await cluster.wipe(id);
   const nodes = [cluster.start(0)];
   await cluster.logs(0, "found an existing cluster: waiting for its leader");
@@ -145,7 +145,7 @@ test("a single node grows to a cluster", async () => {
   const single = await startProcesses(1);
   await single.join(1);
   await single.join(2);
-  await votersBecome(single, 0, 1, 2);
+  await waitForVoters(single, 0, 1, 2);
   expect((await membersAt(single.nodes)).members).toHaveLength(3);
   // With its original command line, a node without data would bootstrap a new cluster and serve an empty store.
   await single.wipe(0);

@@ -10,7 +10,7 @@ import { command as user } from "../../cli/user.js";
 import type { Clerk } from "../../clerk/index.js";
 import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
 import type { StorageFs } from "../../raft/persister/disk/storageFs.js";
-import { eventually, patienceMs } from "../support/eventually.js";
+import { eventually, waitTimeoutMs } from "../support/eventually.js";
 import { runInTerminal } from "../support/terminal.js";
 import { Tmpfs } from "../support/tmpfs.js";
 import { createProcesses, startProcesses } from "../support/fixtures.js";
@@ -18,7 +18,7 @@ import { BackgroundLoad } from "../support/backgroundLoad.js";
 import { tempDir } from "../support/tempDir.js";
 
 /** All nodes are up, so a long timeout only guards against a busy machine. */
-const patient = ["--timeout", String(patienceMs)];
+const patient = ["--timeout", String(waitTimeoutMs)];
 
 /** Puts `count` values of 10,000 bytes each. */
 async function fill(clerk: Clerk, count: number): Promise<void> {
@@ -80,8 +80,8 @@ test("an interrupted backup restarts on another node, or leaves no file behind",
   expect(names.filter((name) => name.startsWith("store.backup"))).toEqual(["store.backup"]);
 
   // The remaining node has no quorum.
-  const refused = await runInTerminal(backup, [other, "-f", cluster.nodesFile]);
-  expect(refused).toMatchObject({ code: 1, err: expect.stringContaining("no leader") as string });
+  const rejected = await runInTerminal(backup, [other, "-f", cluster.nodesFile]);
+  expect(rejected).toMatchObject({ code: 1, err: expect.stringContaining("no leader") as string });
   const stale = await runInTerminal(backup, [other, "-f", cluster.nodesFile, "--stale"]);
   expect(stale).toMatchObject({ code: 0, out: expect.stringContaining("1000 keys") as string });
 });
@@ -108,33 +108,33 @@ function onFirstWrite(event: () => Promise<void>): StorageFs {
 test("a backup to a full disk fails and leaves no file behind", async () => {
   const cluster = await startProcesses(1);
   await fill(cluster.client, 200);
-  const folder = path.join(cluster.dir, "small");
-  const disk = await Tmpfs.mount(folder, 1_024);
+  const directory = path.join(cluster.dir, "small");
+  const disk = await Tmpfs.mount(directory, 1_024);
   if (typeof disk === "string") return;
   cluster.defer(() => disk.unmount());
   const ran = await runInTerminal(backup, [
-    path.join(folder, "x"),
+    path.join(directory, "x"),
     "-f",
     cluster.nodesFile,
     ...patient,
   ]);
   expect(ran).toMatchObject({ code: 73, out: "" });
   expect(ran.err).toContain("the disk is full");
-  expect(await readdir(folder)).toEqual([]);
+  expect(await readdir(directory)).toEqual([]);
 });
 
 test("a node takes scheduled backups and retains the newest", async () => {
-  const folder = tempDir();
+  const directory = tempDir();
   const old = ["node0-20250101T000000Z.backup", "node0-20250102T000000Z.backup", "node7.backup"];
-  for (const name of old) await writeFile(path.join(folder, name), "old");
-  const cluster = await startProcesses(1, [`backupDir=${folder}`, "maxBackups=2"]);
+  for (const name of old) await writeFile(path.join(directory, name), "old");
+  const cluster = await startProcesses(1, [`backupDir=${directory}`, "maxBackups=2"]);
   const clerk = cluster.client;
   const made = await eventually("a new backup", async () => {
-    const names = (await readdir(folder)).sort();
+    const names = (await readdir(directory)).sort();
     return names.length === 3 && !names.includes(old[0]!) && names[1];
   });
-  expect(await readdir(folder)).toEqual(expect.arrayContaining([made, old[1], old[2]]));
-  const backedUp = path.join(folder, made);
+  expect(await readdir(directory)).toEqual(expect.arrayContaining([made, old[1], old[2]]));
+  const backedUp = path.join(directory, made);
   const fresh = path.join(cluster.dir, "fresh");
   const args = [backedUp, "-f", cluster.nodesFile, "--data-dir", fresh];
   expect(await runInTerminal(restore, args)).toMatchObject({ code: 0, err: "" });

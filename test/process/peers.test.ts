@@ -9,7 +9,7 @@ import { afterEach, expect, it } from "vitest";
 import { FiendServiceRpc_Stub } from "../../examples/friend/gen/services.js";
 import { MprpcChannel, type MprpcChannelOptions } from "../../rpc/index.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
-import { eventually, patienceMs } from "../support/eventually.js";
+import { eventually, waitTimeoutMs } from "../support/eventually.js";
 
 /** Client-side errors when the server is killed, is paused, or sends garbage. */
 
@@ -97,7 +97,7 @@ it.each([
   ["HTTP", Buffer.from("HTTP/1.1 400 Bad Request\r\n\r\n")],
 ])("garbage, %s: UNAVAILABLE with a descriptive message", async (_name, reply) => {
   const stub = connect(await startGarbage(reply));
-  await expect(stub.GetFriendsList(friends, { timeoutMs: patienceMs })).rejects.toMatchObject({
+  await expect(stub.GetFriendsList(friends, { timeoutMs: waitTimeoutMs })).rejects.toMatchObject({
     code: "UNAVAILABLE",
     message: expect.stringMatching(/violated the protocol/) as string,
   });

@@ -9,7 +9,7 @@ import { afterAll, beforeAll, expect, it } from "vitest";
 import { freePorts } from "../support/freePorts.js";
 import { startTestCluster } from "../../testing/index.js";
 import { mprpcScript } from "../support/processCluster.js";
-import { patienceMs } from "../support/eventually.js";
+import { waitTimeoutMs } from "../support/eventually.js";
 import { startProcesses } from "../support/fixtures.js";
 
 /** Runs the code of README.md and of some guides; only ports and paths differ. */
@@ -63,7 +63,7 @@ async function runTyped(code: string): Promise<string> {
 async function run(code: string): Promise<string> {
   const file = path.join(dir, "snippet.mjs");
   await writeFile(file, code);
-  return (await execute(process.execPath, [file], { cwd: dir, timeout: patienceMs })).stdout;
+  return (await execute(process.execPath, [file], { cwd: dir, timeout: waitTimeoutMs })).stdout;
 }
 
 it("the Clerk", async () => {
@@ -87,7 +87,10 @@ it("the RPC service example", async () => {
   const running = spawn(process.execPath, ["server.js"], { cwd: dir });
   const [line] = (await once(createInterface(running.stdout), "line")) as [string];
   expect(line).toBe(`listening on 127.0.0.1:${port}`);
-  const called = await execute(process.execPath, ["client.js"], { cwd: dir, timeout: patienceMs });
+  const called = await execute(process.execPath, ["client.js"], {
+    cwd: dir,
+    timeout: waitTimeoutMs,
+  });
   expect(called).toEqual({ stdout: "hello!\na\nb\nc\n", stderr: "" });
   const commands = [...section.matchAll(/^npx mprpc call 127.0.0.1:7788 (.*)$/gm)];
   const outputs = commands.map(([, words]) => callByHand(port!, words!));
@@ -103,7 +106,7 @@ it("the RPC service example", async () => {
 async function callByHand(port: number, words: string): Promise<string> {
   const args = words.split(" ").map((word) => word.replaceAll("'", ""));
   const command = [mprpcScript, "call", `127.0.0.1:${port}`, ...args];
-  return (await execute(process.execPath, command, { timeout: patienceMs })).stdout;
+  return (await execute(process.execPath, command, { timeout: waitTimeoutMs })).stdout;
 }
 
 it("Raft with a custom state machine", async () => {

@@ -4,9 +4,9 @@ import path from "node:path";
 import { expect, test } from "vitest";
 import type { Clerk } from "../../clerk/index.js";
 import { eventually } from "../support/eventually.js";
-import { votersBecome } from "../support/clusterCalls.js";
+import { waitForVoters } from "../support/clusterCalls.js";
 import type { ProcessCluster } from "../support/processCluster.js";
-import { wrongOnce } from "./wrongOnce.js";
+import { corruptOnce } from "./corruptOnce.js";
 import { createProcesses, startProcesses } from "../support/fixtures.js";
 
 let cluster: ProcessCluster;
@@ -52,10 +52,10 @@ test("a node with a corrupt log fails to start, and --rebuild recovers it", asyn
   const bytes = await readFile(segment);
   bytes.writeUInt8(bytes.readUInt8(160) ^ 1, 160);
   await writeFile(segment, bytes);
-  const refused = cluster.start(id);
-  expect(await refused.exited).toMatchObject({ code: 65 });
-  expect(refused.output).toMatch(/corrupt.*wal-0000000000000001\.log at byte 128/s);
-  expect(refused.output).toContain("--rebuild");
+  const rejected = cluster.start(id);
+  expect(await rejected.exited).toMatchObject({ code: 65 });
+  expect(rejected.output).toMatch(/corrupt.*wal-0000000000000001\.log at byte 128/s);
+  expect(rejected.output).toContain("--rebuild");
   cluster.start(id, ["--rebuild"]);
   await votesAgain(id);
   const names = await readdir(path.join(cluster.dir, "data"));
@@ -68,7 +68,7 @@ test("--rebuild recovers the founding node of a single-node cluster that has gro
   cluster = await startProcesses(1);
   await cluster.join(1);
   await cluster.join(2);
-  await votersBecome(cluster, 0, 1, 2);
+  await waitForVoters(cluster, 0, 1, 2);
   clerk = cluster.client;
   await clerk.put("x", "1");
   await cluster.stop(0, "SIGKILL");
@@ -81,16 +81,16 @@ test("--rebuild recovers the founding node of a single-node cluster that has gro
 test("--rebuild recovers a node that joined later", async () => {
   cluster = await startProcesses(1);
   await cluster.join(1);
-  await votersBecome(cluster, 0, 1);
+  await waitForVoters(cluster, 0, 1);
   clerk = cluster.client;
   await cluster.join(2);
-  await votersBecome(cluster, 0, 1, 2);
+  await waitForVoters(cluster, 0, 1, 2);
   await clerk.put("x", "1");
   await cluster.stop(2, "SIGKILL");
   await cluster.join(2, ["--rebuild"]);
   await votesAgain(2);
   expect(cluster.processes.get(2)!.output).toContain("quarantined the data directory");
-  await votersBecome(cluster, 0, 1, 2);
+  await waitForVoters(cluster, 0, 1, 2);
 });
 
 /** Node.js flags that kill the process right after it quarantines its data directory. */
@@ -109,9 +109,9 @@ const killedWhileRebuilding = [
 test("an interrupted rebuild resumes on the next start", async () => {
   cluster = await startProcesses(1);
   await cluster.join(1);
-  await votersBecome(cluster, 0, 1);
+  await waitForVoters(cluster, 0, 1);
   await cluster.join(2);
-  await votersBecome(cluster, 0, 1, 2);
+  await waitForVoters(cluster, 0, 1, 2);
   clerk = cluster.client;
   await clerk.put("x", "1");
   const starts = {
@@ -134,7 +134,7 @@ test("an interrupted rebuild resumes on the next start", async () => {
 test("a node whose data has diverged rebuilds automatically", async () => {
   cluster = await createProcesses(3);
   const id = 1;
-  cluster.nodeFlags = wrongOnce();
+  cluster.nodeFlags = corruptOnce();
   const wrong = cluster.start(id);
   cluster.nodeFlags = [];
   cluster.start(0);

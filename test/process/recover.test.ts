@@ -1,7 +1,7 @@
 import path from "node:path";
 import { expect, test } from "vitest";
 import { command } from "../../cli/data.js";
-import { membersAt, votersBecome } from "../support/clusterCalls.js";
+import { membersAt, waitForVoters } from "../support/clusterCalls.js";
 import { eventually } from "../support/eventually.js";
 import { runInTerminal } from "../support/terminal.js";
 import { startProcesses } from "../support/fixtures.js";
@@ -27,7 +27,7 @@ test("a cluster that lost two of three nodes can be recovered with new nodes", a
   const seed = cluster.nodes.slice(0, 1);
   await cluster.join(3, key, seed);
   await cluster.join(4, key, seed);
-  await votersBecome({ nodes: seed }, 0, 3, 4);
+  await waitForVoters({ nodes: seed }, 0, 3, 4);
 
   // A node of the old cluster comes back with its data.
   cluster.start(1);
@@ -35,13 +35,13 @@ test("a cluster that lost two of three nodes can be recovered with new nodes", a
   const reader = cluster.clerk({}, seed);
   expect(await reader.getString("log")).toBe("1;2;3;");
   await reader.put("x", "1");
-  await votersBecome({ nodes: seed }, 0, 3, 4);
+  await waitForVoters({ nodes: seed }, 0, 3, 4);
 });
 
 test("a node that is not in any config file can be recovered as a single-node cluster", async () => {
   const cluster = await startProcesses(1);
   await cluster.join(1);
-  await votersBecome(cluster, 0, 1);
+  await waitForVoters(cluster, 0, 1);
   const clerk = cluster.client;
   await clerk.put("x", "1");
   await clerk.close();
@@ -55,7 +55,7 @@ test("a node that is not in any config file can be recovered as a single-node cl
   const [host, port] = own!.split(":") as [string, string];
   const nodes = [{ host, port: Number(port) }];
   await cluster.join(1, ["--data-dir", to], nodes);
-  await votersBecome({ nodes }, 1);
+  await waitForVoters({ nodes }, 1);
   const reader = cluster.clerk({}, nodes);
   expect(await reader.getString("x")).toBe("1");
 });

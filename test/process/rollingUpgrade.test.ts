@@ -4,7 +4,7 @@ import { command as call } from "../../cli/call.js";
 import type { Clerk } from "../../clerk/index.js";
 import { knownVersion as current } from "../../kvserver/process/node.js";
 import { eventually } from "../support/eventually.js";
-import { changedProgram, type ProcessCluster } from "../support/processCluster.js";
+import { createPatchFlags, type ProcessCluster } from "../support/processCluster.js";
 import { runInTerminal } from "../support/terminal.js";
 import { Workload } from "./workload.js";
 import { startProcesses } from "../support/fixtures.js";
@@ -26,7 +26,7 @@ beforeEach(async () => {
 /** Restarts a node with a binary that supports the cluster versions up to `version`. */
 async function install(id: number, version: number) {
   await cluster.stop(id, "SIGTERM");
-  cluster.nodeFlags = changedProgram(
+  cluster.nodeFlags = createPatchFlags(
     `Object.defineProperty(Raft.prototype, "knownVersion", { get: () => ${version} });`,
   );
   return cluster.start(id);

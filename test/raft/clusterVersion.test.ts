@@ -8,7 +8,7 @@ let cluster: RaftDrivers;
 /** Starts three nodes whose binaries support the given cluster versions. */
 async function startCluster(...versions: number[]): Promise<void> {
   cluster = closeAfterTest(new RaftDrivers(3));
-  versions.forEach((version, id) => (cluster.programs[id] = version));
+  versions.forEach((version, id) => (cluster.knownVersions[id] = version));
   await cluster.startAll();
   await cluster.commit("first");
 }
@@ -22,9 +22,9 @@ async function allHave(version: number): Promise<void> {
     );
 }
 
-async function restart(id: number, program = cluster.programs[id]!): Promise<RaftNode> {
+async function restart(id: number, program = cluster.knownVersions[id]!): Promise<RaftNode> {
   await cluster.stop(id);
-  cluster.programs[id] = program;
+  cluster.knownVersions[id] = program;
   return cluster.launch(id);
 }
 
@@ -76,7 +76,7 @@ test("a binary that does not support the cluster version fails to start", async 
   await startCluster(2, 2, 2);
   await allHave(2);
   await cluster.stop(0);
-  cluster.programs[0] = 1;
+  cluster.knownVersions[0] = 1;
   await expect(cluster.start(0)).rejects.toThrow(
     "the cluster version is 2, but this binary supports only up to 1: upgrade this node",
   );

@@ -33,7 +33,7 @@ async function startLeader(
 
 /** Checks that a command of `bytes` commits and that one more byte is rejected without side effects. */
 async function takesUpTo(node: Raft, bytes: number): Promise<void> {
-  expect(node.start(new Uint8Array(bytes + 1))).toMatchObject({ index: -1, refusal: "tooLarge" });
+  expect(node.start(new Uint8Array(bytes + 1))).toMatchObject({ index: -1, rejection: "tooLarge" });
   const { index } = node.start(new Uint8Array(bytes));
   await eventually("a commit", async () => node.status().commitIndex >= index);
 }

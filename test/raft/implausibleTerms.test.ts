@@ -10,7 +10,7 @@ import { MprpcController } from "../../rpc/mprpcController.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { eventually } from "../support/eventually.js";
 import { MemoryDisk } from "../support/memoryDisk.js";
-import { identityOf } from "../support/identityOf.js";
+import { createNodeIdentity } from "../support/createNodeIdentity.js";
 import { open } from "./persister/support.js";
 
 const hugeTerm = 2 ** 53 - 1;
@@ -54,7 +54,7 @@ async function start(peers: readonly (RaftPeer | null)[]): Promise<void> {
 
 function sendRequest(method: string, request: object): Promise<MprpcController> {
   const controller = new MprpcController();
-  controller.origin = { protocolVersion: 2, peer: "", principal: identityOf(1) };
+  controller.origin = { protocolVersion: 2, peer: "", principal: createNodeIdentity(1) };
   const descriptor = raftService.methods.find(({ name }) => name === method)!;
   return new Promise((resolve) => {
     new RaftService(raft).callMethod(descriptor, controller, request, () => resolve(controller));

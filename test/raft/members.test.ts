@@ -10,7 +10,7 @@ let cluster: RaftDrivers;
 /** Starts `size` nodes and waits until the membership is recorded in the log. */
 async function startCluster(size: number, spare: number): Promise<void> {
   cluster = closeAfterTest(new RaftDrivers(size, {}, spare));
-  cluster.programs.fill(nativeVersion);
+  cluster.knownVersions.fill(nativeVersion);
   await cluster.startAll();
   await cluster.commit("first");
   await eventually("the membership entry", async () =>

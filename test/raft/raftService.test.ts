@@ -7,7 +7,7 @@ import { RaftService } from "../../raft/raftService.js";
 import { raftService } from "../../raft/transport/raftMethods.js";
 import { MprpcController, type CallOrigin } from "../../rpc/mprpcController.js";
 import { RpcStatus } from "../../rpc/api/status.js";
-import { identityOf } from "../support/identityOf.js";
+import { createNodeIdentity } from "../support/createNodeIdentity.js";
 
 /** Requests that claim to be from node 2. None may reach `Raft`, which would throw in these tests. */
 const requests = {
@@ -30,7 +30,7 @@ const addresses = await CppNodeAddresses.of([0, 1, 2].map((id) => ({ host: `10.0
 
 /** Creates a connection from `host`, authenticated as node `member` if given. */
 function connection(protocolVersion: 1 | 2, host: string, member?: number): CallOrigin {
-  const principal = member === undefined ? undefined : identityOf(member);
+  const principal = member === undefined ? undefined : createNodeIdentity(member);
   return { protocolVersion, peer: `${host}:40000`, principal };
 }
 

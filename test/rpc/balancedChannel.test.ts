@@ -47,9 +47,9 @@ function balance(
 }
 
 async function callWithRetries(stub: kvServerRpc_Stub, times: number): Promise<string> {
-  const answers = [];
-  for (let i = 0; i < times; i++) answers.push(text((await stub.Get({})).Value));
-  return answers.join("");
+  const responses = [];
+  for (let i = 0; i < times; i++) responses.push(text((await stub.Get({})).Value));
+  return responses.join("");
 }
 
 describe("pick_first", () => {
@@ -105,8 +105,8 @@ describe("round_robin", () => {
       () => channel.channels.every(({ state }) => state === "ready"),
       "all servers are connected",
     );
-    const answers = await callWithRetries(stub, 9);
-    for (const n of ["0", "1", "2"]) expect(answers.split(n)).toHaveLength(4);
+    const responses = await callWithRetries(stub, 9);
+    for (const n of ["0", "1", "2"]) expect(responses.split(n)).toHaveLength(4);
   });
 
   test("skips a disconnected server until it is restarted", async () => {
@@ -128,10 +128,10 @@ describe("round_robin", () => {
 
   test("sends few calls to a server that accepts connections but does not respond", async () => {
     let waiting = new MprpcController();
-    let unanswered = 0;
+    let pending = 0;
     const hung = await rawServer(({ socket }) => {
       socket.on("data", () => {
-        unanswered++;
+        pending++;
         waiting.startCancel();
       });
     });
@@ -143,7 +143,7 @@ describe("round_robin", () => {
       // Allow time to reconnect to the server.
       await settled();
     }
-    expect(unanswered).toBe(2);
+    expect(pending).toBe(2);
   });
 });
 

@@ -293,12 +293,12 @@ describe("provider interceptors", () => {
     const borrowed = Buffer.from("as it was");
     const { feed, provider, port } = await startFeed({ interceptors: [noting("a", [])] });
     const name = "Lender";
-    const answers: unknown[] = [{ Value: borrowed }, { Value: "no bytes" }];
+    const responses: unknown[] = [{ Value: borrowed }, { Value: "no bytes" }];
     provider.notifyService({
       descriptor: { ...feed.descriptor, name },
       borrowsBytes: true,
       callMethod: (_method, _controller, _request, done) => {
-        done(answers.shift());
+        done(responses.shift());
         borrowed.fill("x");
       },
     });

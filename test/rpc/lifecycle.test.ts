@@ -119,11 +119,11 @@ describe("RpcProvider", () => {
     const { controllers } = hold(service, "get");
     const call = new kvServerRpc_Stub(channel).Get({});
     await until(() => controllers.length === 1, "the call is running");
-    const told = deferred();
-    controllers[0]!.notifyOnCancel(told.resolve);
+    const notified = deferred();
+    controllers[0]!.notifyOnCancel(notified.resolve);
     channel.close();
     await expect(call).rejects.toMatchObject({ code: "CANCELLED" });
-    await told.promise;
+    await notified.promise;
     expect(controllers[0]!.isCanceled()).toBe(true);
   });
 });
@@ -397,7 +397,7 @@ describe("each call completes exactly once", () => {
         const { port, service } = await startProvider({ maxCallsInFlight: 8 });
         service.get = async (request) => {
           const delay = request.Key[0]! % 8;
-          for (let turn = 0; turn < delay; turn++) {
+          for (let tick = 0; tick < delay; tick++) {
             await new Promise((resolve) => setImmediate(resolve));
           }
           return delay === 7 ? new Promise(() => {}) : { Value: request.Key };

@@ -227,9 +227,9 @@ describe("provider limits", () => {
   ])("a client that reads slowly gets all replies intact: %s", async (...row) => {
     const [, count, sizeOf] = row;
     const { port, service } = await startProvider();
-    let answered = 0;
+    let responded = 0;
     service.get = (request) => {
-      answered++;
+      responded++;
       return { Value: new Uint8Array(sizeOf(request.RequestId)).fill(request.RequestId) };
     };
     const client = await rawClient(port);
@@ -238,10 +238,10 @@ describe("provider limits", () => {
       client.send(getFrame(id, { RequestId: id }));
       await new Promise((resolve) => setImmediate(resolve));
     }
-    await until(() => answered > count / 2, "the replies exceed the kernel's buffers");
+    await until(() => responded > count / 2, "the replies exceed the kernel's buffers");
     client.socket.resume();
     await until(
-      () => answered === count && replies(client.received).length === count,
+      () => responded === count && replies(client.received).length === count,
       "all replies",
     );
     for (const { call_id, body } of replies(client.received)) {

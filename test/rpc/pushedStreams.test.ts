@@ -56,8 +56,8 @@ describe("a service with push-based streams", () => {
     const { feed, port } = await startFeed();
     const source = new Pushed();
     let controller: MprpcController | null = null;
-    feed.watch = (_request, given) => {
-      controller = given;
+    feed.watch = (_request, provided) => {
+      controller = provided;
       return source;
     };
     const stream = watch(openChannel(port));

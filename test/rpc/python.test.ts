@@ -9,7 +9,7 @@ import { RpcError, RpcStatus, type MprpcController } from "../../rpc/index.js";
 import { hasTool } from "../support/tools.js";
 import { bytes, closeLater, settled, text, until } from "./support.js";
 import { endless, startFeed, texts } from "./streamSupport.js";
-import { patienceMs } from "../support/eventually.js";
+import { waitTimeoutMs } from "../support/eventually.js";
 
 /** A Python client, written solely from docs/reference/wire.md, calls a provider. */
 
@@ -22,7 +22,7 @@ async function runScenario(port: number): Promise<unknown> {
   closeLater(() => rm(cache, { recursive: true, force: true }));
   const { stdout } = await execute("python3", ["test/rpc/python/scenario.py", String(port)], {
     env: { ...process.env, PYTHONPYCACHEPREFIX: cache },
-    timeout: patienceMs,
+    timeout: waitTimeoutMs,
   });
   return JSON.parse(stdout);
 }
@@ -83,7 +83,7 @@ describe.runIf(hasTool("python3"))("a Python client", () => {
       trailing: [null, [["end", "2"]]],
       streamFailed: "ABORTED",
       pingsAnswered: 1,
-      refused: ["UNAVAILABLE", true],
+      rejected: ["UNAVAILABLE", true],
     });
     expect(oneWay).toBe(1);
     expect(canceled.map((controller) => controller.isCanceled())).toEqual([true]);

@@ -75,18 +75,18 @@ describe("a request stream", () => {
 
   test("can be interleaved with a reply stream", async () => {
     const { port } = await startUpload();
-    const turn: (() => void)[] = [];
+    const tick: (() => void)[] = [];
     async function* requests() {
       for (const request of keys("a", "b", "c")) {
         yield request;
-        await new Promise<void>((resolve) => turn.push(resolve));
+        await new Promise<void>((resolve) => tick.push(resolve));
       }
     }
     const replies: string[] = [];
     for await (const { Value } of echo(openChannel(port), requests())) {
       replies.push(text(Value));
-      await until(() => turn.length === replies.length, "the next request was pulled");
-      turn.at(-1)!();
+      await until(() => tick.length === replies.length, "the next request was pulled");
+      tick.at(-1)!();
     }
     expect(replies).toEqual(["a", "b", "c"]);
   });

@@ -95,15 +95,15 @@ test(
     );
     const outcomes = new Map<string, Outcome>();
     const endsAt = performance.now() + seconds * 1000;
-    let answers = 0;
+    let responses = 0;
     const lane = async (): Promise<void> => {
       // On a busy machine most calls exceed their deadlines of a few milliseconds.
-      while (performance.now() < endsAt || answers < minReplies) {
+      while (performance.now() < endsAt || responses < minReplies) {
         const key = `call ${outcomes.size}`;
         const outcome = { dones: 0, status: RpcStatus.OK, notSent: false, value: "" };
         outcomes.set(key, outcome);
         await call(prng.pick(channels), key, outcome, prng);
-        if (outcome.status === RpcStatus.OK) answers++;
+        if (outcome.status === RpcStatus.OK) responses++;
       }
     };
     const cutting = setInterval(relay.cutAll, 100);
@@ -115,8 +115,8 @@ test(
 
     const all = [...outcomes];
     expect(all.filter(([, { dones }]) => dones !== 1)).toEqual([]);
-    const answered = all.filter(([, { status }]) => status === RpcStatus.OK);
-    expect(answered.filter(([key, { value }]) => value !== key)).toEqual([]);
+    const responded = all.filter(([, { status }]) => status === RpcStatus.OK);
+    expect(responded.filter(([key, { value }]) => value !== key)).toEqual([]);
     expect(all.filter(([key, { notSent }]) => notSent && ran.has(key))).toEqual([]);
     expect(twice).toBe(0);
     const kinds = new Set(all.map(([, { status }]) => status));
@@ -126,7 +126,7 @@ test(
     );
     expect(relay.cuts()).toBeGreaterThan(0);
     console.log(
-      `${all.length} calls, ${answered.length} succeeded, ${ran.size} executed, ${relay.cuts()} connections reset`,
+      `${all.length} calls, ${responded.length} succeeded, ${ran.size} executed, ${relay.cuts()} connections reset`,
     );
   },
   (seconds + 300) * 1000,

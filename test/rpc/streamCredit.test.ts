@@ -221,7 +221,7 @@ describe("backpressure", () => {
             takenBytes += Value.length;
             // The window may be exceeded by one message, and the client holds another one.
             expect(madeBytes - takenBytes).toBeLessThanOrEqual(streamWindowBytes + 2 * 3_000);
-            for (let turns = pauses[index % pauses.length]!; turns > 0; turns--) {
+            for (let ticks = pauses[index % pauses.length]!; ticks > 0; ticks--) {
               await new Promise((resolve) => setImmediate(resolve));
             }
             index++;

@@ -24,17 +24,17 @@ import {
 
 /** Starts a server that calls `answer` for each request, and a channel to it. */
 async function startScriptedServer(
-  answer: (header: RpcHeader, connection: RawSocket) => void,
+  response: (header: RpcHeader, connection: RawSocket) => void,
   options: Parameters<typeof openChannel>[1] = {},
 ): Promise<{ readonly channel: MprpcChannel; readonly headers: RpcHeader[] }> {
   const headers: RpcHeader[] = [];
   const { port } = await rawServer((connection) => {
-    let answered = 0;
+    let responded = 0;
     connection.socket.on("data", () => {
       const all = readRequests(connection.received);
-      for (; answered < all.length; answered++) {
-        headers.push(all[answered]!);
-        answer(all[answered]!, connection);
+      for (; responded < all.length; responded++) {
+        headers.push(all[responded]!);
+        response(all[responded]!, connection);
       }
     });
   });

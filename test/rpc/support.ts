@@ -17,7 +17,7 @@ import {
   type RpcProviderOptions,
 } from "../../rpc/index.js";
 import { closeLater } from "../support/cleanup.js";
-import { patienceMs } from "../support/eventually.js";
+import { waitTimeoutMs } from "../support/eventually.js";
 
 export { closeAll, closeLater } from "../support/cleanup.js";
 
@@ -30,7 +30,7 @@ const realSetTimeout = setTimeout;
 
 /** Polls until `condition` is true, and fails after a timeout. */
 export async function until(condition: () => boolean, what: string): Promise<void> {
-  const deadline = performance.now() + patienceMs;
+  const deadline = performance.now() + waitTimeoutMs;
   while (!condition()) {
     if (performance.now() > deadline) throw new Error(`timed out waiting for: ${what}`);
     await new Promise((resolve) => realSetTimeout(resolve, 1));
@@ -39,7 +39,7 @@ export async function until(condition: () => boolean, what: string): Promise<voi
 
 /** Waits long enough for data in flight on loopback to arrive. */
 export async function settled(): Promise<void> {
-  for (let turns = 0; turns < 50; turns++) await new Promise((resolve) => setImmediate(resolve));
+  for (let ticks = 0; ticks < 50; ticks++) await new Promise((resolve) => setImmediate(resolve));
 }
 
 export interface Deferred {

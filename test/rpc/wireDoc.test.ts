@@ -108,7 +108,7 @@ const encoders: Readonly<Record<string, (writer: ByteWriter) => unknown>> = {
   "server-ping": (writer) => writeReplyControl(writer, 0, replyPingFlag),
   pong: (writer) => writeControl(writer, 0, pongFlag),
   goaway: (writer) => writeReplyControl(writer, 0, goAwayFlag),
-  refused: (writer) =>
+  rejected: (writer) =>
     writeStatus(
       writer,
       6,
@@ -173,10 +173,10 @@ describe("a running provider", () => {
     ["request cancel ping", ["reply", "ping-answer"]],
     ["request pong credit ping", ["reply", "ping-answer"]],
     ["request requests-message requests-end ping", ["reply", "ping-answer"]],
-  ])("responds to %s as documented", async (sent, answers) => {
+  ])("responds to %s as documented", async (sent, responses) => {
     const { client } = await start();
     client.send(Buffer.concat(sent.split(" ").map(example)));
-    const expected = Buffer.concat(answers.map(example));
+    const expected = Buffer.concat(responses.map(example));
     expect((await client.receive(expected.length)).toString("hex")).toBe(expected.toString("hex"));
   });
 

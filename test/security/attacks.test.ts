@@ -16,8 +16,8 @@ import { platform } from "../../lib/platform.js";
 import { Access_Stub, raftRpc_Stub } from "../../proto/index.js";
 import { RpcError } from "../../rpc/api/status.js";
 import { tlsDirectory } from "../../rpc/tls/tlsDirectory.js";
-import { eventually, patienceMs } from "../support/eventually.js";
-import { sampleOf } from "../support/thorough.js";
+import { eventually, waitTimeoutMs } from "../support/eventually.js";
+import { getSampleSize } from "../support/thorough.js";
 import { getFailure } from "../clerk/harness.js";
 import { closeAfterTest } from "../support/fixtures.js";
 import type { InProcessCluster } from "../support/inProcessCluster.js";
@@ -48,7 +48,7 @@ async function replaceCertificate(member: number, certificateId: string): Promis
   });
 }
 
-function codeOf(error: unknown): string {
+function getErrorCode(error: unknown): string {
   return error instanceof RpcError ? error.code : String(error);
 }
 
@@ -57,7 +57,7 @@ async function voteAs(me: number, certs: string): Promise<string> {
   const to = (me + 1) % 3;
   const credentials = await nodeCredentials(cluster, me, to);
   const stub = new raftRpc_Stub(cluster.connect(to, { certs, credentials }));
-  return stub.RequestVote({ CandidateId: me }).then(() => "answered", codeOf);
+  return stub.RequestVote({ CandidateId: me }).then(() => "answered", getErrorCode);
 }
 
 /** Captures what the Clerk sends to a server that impersonates the nodes. */
@@ -101,11 +101,11 @@ describe("Raft messages are rejected", () => {
     await stub.RequestVote({ CandidateId: follower });
     await replaceCertificate(follower, "f".repeat(32));
     onTestFinished(() => replaceCertificate(follower, cluster.config.nodes[follower]!.nodeId!));
-    const refused = await eventually("a rejection", async () => {
-      const answer = await stub.RequestVote({ CandidateId: follower }).catch(codeOf);
-      return typeof answer === "string" ? answer : undefined;
+    const rejected = await eventually("a rejection", async () => {
+      const response = await stub.RequestVote({ CandidateId: follower }).catch(getErrorCode);
+      return typeof response === "string" ? response : undefined;
     });
-    expect(refused).toBe("UNAUTHENTICATED");
+    expect(rejected).toBe("UNAUTHENTICATED");
   });
 });
 
@@ -118,12 +118,12 @@ describe("a client", () => {
   });
 
   it("can't connect with a 1 MB certificate chain", async () => {
-    const { cert, key } = await cluster.authority!.issueClient("ada");
+    const { cert, key } = await cluster.certificateAuthority!.issueClient("ada");
     const { host, port } = cluster.nodes[0]!;
     const socket = connectTls({
       host,
       port,
-      ca: cluster.authority!.ca,
+      ca: cluster.certificateAuthority!.ca,
       cert: cert.repeat(3_000),
       key,
       checkServerIdentity: () => undefined,
@@ -137,7 +137,7 @@ describe("a client", () => {
     const plain = cluster.clerk({ timeoutMs: 500 });
     expect((await getFailure(plain.get("a/x"))).code).toMatch(/UNREACHABLE|TIMEOUT/);
     const { host, port } = cluster.nodes[0]!;
-    const { ca } = cluster.authority!;
+    const { ca } = cluster.certificateAuthority!;
     const old = connectTls({
       host,
       port,
@@ -163,11 +163,11 @@ describe("a Clerk with a password sends nothing", () => {
   });
 });
 
-function takeRights(): Promise<void> {
+function revokePermissions(): Promise<void> {
   return changeAccess(cluster, { set_user: { name: "ada", roles: [] } });
 }
 
-function giveRights(): Promise<void> {
+function grantPermissions(): Promise<void> {
   return changeAccess(cluster, { set_user: { name: "ada", roles: ["ada"] } });
 }
 
@@ -175,7 +175,7 @@ describe("revoked permissions", () => {
   it("cancel a watch on any node before its next event", async () => {
     const root = cluster.clerkAs("root");
     const { revision: fromRevision } = await root.put("a/x", "1");
-    const signal = AbortSignal.timeout(patienceMs);
+    const signal = AbortSignal.timeout(waitTimeoutMs);
     const watches = cluster.nodes.map((_, id) => {
       // A watch starts on a random node.
       const environment = { ...realEnvironment, random: () => (id + 0.5) / 3 };
@@ -184,31 +184,31 @@ describe("revoked permissions", () => {
         .watch({ prefix: "a/" }, { fromRevision, signal });
     });
     for (const watch of watches) expect((await watch.next()).value).toMatchObject({ key: "a/x" });
-    await takeRights();
+    await revokePermissions();
     await root.put("a/secret", "1");
     for (const watch of watches)
       expect(await getFailure(watch.next())).toMatchObject({ code: "PERMISSION_DENIED" });
-    await giveRights();
+    await grantPermissions();
   });
 
   it("release a lock", async () => {
     const lock = await cluster.clerkAs("ada").namespace("a/").lock("x", { ttlMs: 1_500 });
-    await takeRights();
+    await revokePermissions();
     if (!lock.signal.aborted) await once(lock.signal, "abort");
     expect(lock.signal.reason).toMatchObject({ code: "LEASE_EXPIRED" });
-    await giveRights();
+    await grantPermissions();
   });
 
   it("stay revoked after a leader change", async () => {
     const ada = cluster.clerkAs("ada");
     for (let round = 0; round < 5; round++) {
       await ada.put("a/x", "allowed");
-      await takeRights();
+      await revokePermissions();
       await cluster.changeLeader();
       expect(await getFailure(ada.put("a/x", "refused"))).toMatchObject({
         code: "PERMISSION_DENIED",
       });
-      await giveRights();
+      await grantPermissions();
     }
     expect(await ada.getString("a/x")).toBe("allowed");
   });
@@ -224,7 +224,9 @@ describe("hundreds of concurrent logins with wrong passwords", () => {
     await connect().Login(login);
     const guesses = Array.from({ length: 30 }, connect).flatMap((stub, client) =>
       Array.from({ length: 10 }, (_, guess) =>
-        stub.Login({ user: "ada", password: `${client} ${guess}` }).then(() => "logged in", codeOf),
+        stub
+          .Login({ user: "ada", password: `${client} ${guess}` })
+          .then(() => "logged in", getErrorCode),
       ),
     );
     expect(await Promise.race(guesses)).toMatch(/UNAVAILABLE|UNAUTHENTICATED/);
@@ -250,7 +252,7 @@ describe("thousands of clients that don't finish their handshake", () => {
   it("neither lock out other clients nor cause a leader change", async () => {
     const leader = await cluster.leader();
     const { term } = cluster.node(leader).raft.status();
-    const count = Math.min(sampleOf(10_000), platform.maxOpenFiles() - 1_000);
+    const count = Math.min(getSampleSize(10_000), platform.maxOpenFiles() - 1_000);
     const { port } = cluster.nodes[leader]!;
     const child = spawn(process.execPath, ["-e", script, `${port}`, `${count}`]);
     onTestFinished(() => void child.kill("SIGKILL"));

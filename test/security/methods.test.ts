@@ -18,7 +18,7 @@ import { callUnary } from "../../rpc/api/stub.js";
 import { callServerStream } from "../../rpc/client/messageStream.js";
 import { HealthMethods, Reflection_Stub, ReflectionMethods } from "../../rpc/services/index.js";
 import type { MprpcChannel } from "../../rpc/mprpcChannel.js";
-import { patienceMs } from "../support/eventually.js";
+import { waitTimeoutMs } from "../support/eventually.js";
 import { steadyLeader, type InProcessCluster } from "../support/inProcessCluster.js";
 import { addUser, changeAccess, nodeCredentials, startSecured } from "../support/access.js";
 
@@ -48,7 +48,7 @@ const methods: ReadonlyMap<string, MethodDescriptor> = new Map(
     .map((method) => [`${method.serviceName}.${method.name}`, method]),
 );
 
-const refusals: ReadonlySet<RpcStatus> = new Set([
+const denials: ReadonlySet<RpcStatus> = new Set([
   RpcStatus.UNAUTHENTICATED,
   RpcStatus.PERMISSION_DENIED,
 ]);
@@ -86,9 +86,9 @@ beforeAll(async () => {
 });
 afterAll(() => cluster?.close());
 
-/** @param folder "own" for keys that the user may use. Methods without keys ignore it. */
-function requestOf(name: string, folder: "own" | "foreign"): object {
-  const key = Buffer.from(`${folder}/x`);
+/** @param keyScope "own" for keys that the user may use. Methods without keys ignore it. */
+function createRequest(name: string, keyScope: "own" | "foreign"): object {
+  const key = Buffer.from(`${keyScope}/x`);
   switch (name) {
     case "KeyValue.Write":
       return { operations: [{ key }] };
@@ -97,7 +97,7 @@ function requestOf(name: string, folder: "own" | "foreign"): object {
     case "KeyValue.Watch":
       return { ranges: [{ key }] };
     case "KeyValue.KeepAlive":
-      return { leases: [folder === "own" ? randomBytes(8) : foreignLease] };
+      return { leases: [keyScope === "own" ? randomBytes(8) : foreignLease] };
     case "kvServerRpc.PutAppend":
       return { Key: key, Op: Buffer.from("Put"), ClientId: randomBytes(16), RequestId: 1 };
     case "kvServerRpc.Get":
@@ -123,25 +123,25 @@ async function mayCall(
   channel: MprpcChannel,
   role: Role,
   name: string,
-  folder: "own" | "foreign",
+  keyScope: "own" | "foreign",
 ): Promise<boolean> {
   const method = methods.get(name)!;
-  const options = { timeoutMs: patienceMs };
+  const options = { timeoutMs: waitTimeoutMs };
   try {
     if (name.startsWith("nodeHandshake.")) {
       // Every role has the cluster key here, as if it had been stolen.
       const unproved = cluster.connect(leader, { certs: role.certs });
       await (await nodeCredentials(cluster, other, leader)).authenticate(unproved);
     } else if (method.kind === "server_stream") {
-      const stream = callServerStream(channel, method, requestOf(name, folder), options);
+      const stream = callServerStream(channel, method, createRequest(name, keyScope), options);
       await stream.next();
       stream.cancel();
     } else {
-      await callUnary(channel, method, requestOf(name, folder), options);
+      await callUnary(channel, method, createRequest(name, keyScope), options);
     }
     return true;
   } catch (error) {
-    if (error instanceof RpcError) return !refusals.has(error.status);
+    if (error instanceof RpcError) return !denials.has(error.status);
     throw error;
   }
 }

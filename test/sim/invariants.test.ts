@@ -93,7 +93,7 @@ class FakeNode implements NodeView {
     this.durable.apply({ entries });
   }
 
-  leads(term: number): void {
+  becomeLeader(term: number): void {
     this.vote(term, this.id);
     this.role = "leader";
   }
@@ -114,9 +114,9 @@ function step(...stepped: FakeNode[]): void {
 }
 
 /** Runs `deed` and returns the violation that it causes. */
-function violation(deed: () => void): string {
+function violation(action: () => void): string {
   try {
-    deed();
+    action();
   } catch (error) {
     if (error instanceof InvariantViolation) return error.message;
     throw error;
@@ -126,7 +126,7 @@ function violation(deed: () => void): string {
 
 /** Makes a the leader of term 1, with two committed entries replicated to b. */
 function commitTwo(): void {
-  a.leads(1);
+  a.becomeLeader(1);
   b.vote(1, 0);
   for (const node of [a, b]) node.append(entry(1, 1), entry(2, 1));
   a.log.commitIndex = 2;
@@ -159,9 +159,9 @@ test("a valid execution passes", () => {
 
 describe("Election Safety", () => {
   test("two leaders in one term", () => {
-    a.leads(1);
+    a.becomeLeader(1);
     step(a);
-    b.leads(1);
+    b.becomeLeader(1);
     expect(violation(() => step(b))).toMatch(/Election Safety: 0 and 1 are both leader in term 1/);
   });
 
@@ -172,7 +172,7 @@ describe("Election Safety", () => {
   });
 
   test("a leader of the same term twice, across a restart", () => {
-    a.leads(1);
+    a.becomeLeader(1);
     step(a);
     a.core = null;
     step(a);
@@ -183,7 +183,7 @@ describe("Election Safety", () => {
 
 describe("Leader Append-Only", () => {
   test("a leader truncates its log", () => {
-    a.leads(1);
+    a.becomeLeader(1);
     a.append(entry(1, 1), entry(2, 1));
     step(a);
     a.log.entries.pop();
@@ -191,7 +191,7 @@ describe("Leader Append-Only", () => {
   });
 
   test("a leader rewrites an entry", () => {
-    a.leads(2);
+    a.becomeLeader(2);
     a.append(entry(1, 1));
     step(a);
     a.hear(entry(1, 2));
@@ -224,13 +224,13 @@ describe("Log Matching", () => {
 describe("Leader Completeness", () => {
   test("a new leader that lacks a committed entry", () => {
     commitTwo();
-    c.leads(2);
+    c.becomeLeader(2);
     c.append(entry(1, 1));
     expect(violation(() => step(c))).toMatch(/Leader Completeness: leader 2 of term 2 lacks 2/);
   });
 
   test("committing an entry that a leader of a newer term lacks", () => {
-    c.leads(2);
+    c.becomeLeader(2);
     step(c);
     expect(violation(commitTwo)).toMatch(/Leader Completeness: leader 2 of term 2 lacks/);
   });
@@ -390,10 +390,10 @@ describe("a leader's lease (thesis §6.4.1)", () => {
   });
 
   test("a lease read while a newer term has a leader", () => {
-    a.leads(1);
+    a.becomeLeader(1);
     invariants.afterStep(a);
     invariants.leaseIsHeld(a, 1);
-    b.leads(2);
+    b.becomeLeader(2);
     invariants.afterStep(b);
     expect(violation(() => invariants.leaseIsHeld(a, 1))).toMatch(
       /node 0 reads under its lease of term 1, but 1 is leader in term 2/,
@@ -403,7 +403,7 @@ describe("a leader's lease (thesis §6.4.1)", () => {
 
 describe("committed entries are durable on a majority", () => {
   test("an entry committed with only one durable copy", () => {
-    a.leads(1);
+    a.becomeLeader(1);
     a.append(entry(1, 1));
     b.hear(entry(1, 1));
     a.log.commitIndex = 1;
@@ -508,7 +508,7 @@ describe("a node that lost its disk", () => {
   });
 
   test("counts toward a quorum while joining", () => {
-    a.leads(1);
+    a.becomeLeader(1);
     b.write({ term: 1, votedFor: -1, joining: true });
     for (const node of [a, b]) node.append(entry(1, 1));
     a.log.commitIndex = 1;
@@ -531,7 +531,7 @@ describe("the cluster version", () => {
   const raising = versionEntry(2, 1, { version: 2, id: new Uint8Array(16).fill(7) });
 
   function raise(): void {
-    a.leads(1);
+    a.becomeLeader(1);
     for (const node of [a, b]) {
       node.append({ index: 1, term: 1, command: new Uint8Array() });
       node.append(raising);
@@ -557,7 +557,7 @@ describe("the cluster version", () => {
   });
 });
 
-function membersOf(voters: readonly number[], oldVoters: readonly number[] = []): Members {
+function createMembers(voters: readonly number[], oldVoters: readonly number[] = []): Members {
   return { ...firstMembers(voters.map((id) => ({ id, addresses: [] }))), oldVoters, nextId: 3 };
 }
 
@@ -574,11 +574,11 @@ function logs(record: Members): string {
 }
 
 describe("membership", () => {
-  const first = membersOf([0, 1, 2]);
+  const first = createMembers([0, 1, 2]);
 
   /** Replicates the initial record to all nodes and commits it on node a. */
   function begin(): void {
-    a.leads(1);
+    a.becomeLeader(1);
     for (const node of nodes) node.append(members(1, first));
     a.log.commitIndex = 1;
     step(...nodes);
@@ -586,32 +586,32 @@ describe("membership", () => {
 
   test("a valid two-step change", () => {
     begin();
-    expect(logs(membersOf([0, 1], [0, 1, 2]))).toBe("");
+    expect(logs(createMembers([0, 1], [0, 1, 2]))).toBe("");
     b.append(a.log.entry(2));
     a.log.commitIndex = 2;
     step(a, b);
-    expect(logs(membersOf([0, 1]))).toBe("");
+    expect(logs(createMembers([0, 1]))).toBe("");
     expect(invariants.members.committed.oldVoters).toEqual([0, 1, 2]);
   });
 
   test("a change while the previous one is uncommitted", () => {
     begin();
-    expect(logs(membersOf([0, 1], [0, 1, 2]))).toBe("");
-    expect(logs(membersOf([0, 1]))).toMatch(
+    expect(logs(createMembers([0, 1], [0, 1, 2]))).toBe("");
+    expect(logs(createMembers([0, 1]))).toMatch(
       /changes the configuration at 3, before 2 is committed/,
     );
   });
 
   test("a change without overlapping majorities", () => {
     begin();
-    expect(logs(membersOf([0, 1]))).toMatch(
+    expect(logs(createMembers([0, 1]))).toMatch(
       /the configurations at 1 and at 2 have no overlapping majorities/,
     );
   });
 
   test("a reused member id", () => {
     begin();
-    const removed = { ...membersOf([0, 1, 2]), nextId: 5 };
+    const removed = { ...createMembers([0, 1, 2]), nextId: 5 };
     expect(logs(removed)).toBe("");
     a.log.commitIndex = 2;
     b.append(a.log.entry(2));
@@ -640,16 +640,16 @@ describe("membership", () => {
 
   test("a leader that is not a voter", () => {
     begin();
-    expect(logs(membersOf([1, 2], [0, 1, 2]))).toBe("");
+    expect(logs(createMembers([1, 2], [0, 1, 2]))).toBe("");
     for (const node of [b, c]) node.append(a.log.entry(2));
     a.log.commitIndex = 2;
     expect(violation(() => step(a))).toBe("");
-    expect(logs(membersOf([1, 2]))).toMatch(/node 0 is leader but not a voter/);
+    expect(logs(createMembers([1, 2]))).toMatch(/node 0 is leader but not a voter/);
   });
 
   test("a joint commit with only a majority of the new voters", () => {
     begin();
-    expect(logs(membersOf([0], [0, 1, 2]))).toBe("");
+    expect(logs(createMembers([0], [0, 1, 2]))).toBe("");
     a.log.commitIndex = 2;
     expect(violation(() => step(a))).toMatch(
       /node 0 commits without a majority of both the old and the new/,
@@ -658,7 +658,7 @@ describe("membership", () => {
 
   test("a joint commit with only a majority of the old voters", () => {
     begin();
-    expect(logs({ ...membersOf([0, 1, 2, 3, 4], [0, 1, 2]), nextId: 5 })).toBe("");
+    expect(logs({ ...createMembers([0, 1, 2, 3, 4], [0, 1, 2]), nextId: 5 })).toBe("");
     b.append(a.log.entry(2));
     a.log.commitIndex = 2;
     expect(violation(() => step(a))).toMatch(

@@ -57,11 +57,11 @@ interface Shadow {
   log: (LogEntry | undefined)[];
   commitIndex: number;
   term: number;
-  leadsTerm: number;
+  leaderTerm: number;
   appliedIndex: number;
   hardState: HardState;
   /** Disk contents at the time of the wipe; null once the node can vote again. */
-  forgotten: DurableState | null;
+  wipedState: DurableState | null;
   /** By index, all terms that the disk has ever held. */
   everDurable: number[][];
   votes: Map<number, number>;
@@ -115,7 +115,7 @@ export class Invariants implements DiskObserver {
     this.#commitIsSafe(shadow, node);
     allows(this.members.differs(node));
     if (core.role === "leader") this.#leaderIsRightful(shadow, node);
-    shadow.leadsTerm = core.role === "leader" ? core.term : 0;
+    shadow.leaderTerm = core.role === "leader" ? core.term : 0;
   }
 
   // --- logs
@@ -126,9 +126,9 @@ export class Invariants implements DiskObserver {
    */
   #logIsKnown(shadow: Shadow, node: NodeView): void {
     const { log, term, role } = node.core!;
-    const stillLeads = role === "leader" && shadow.leadsTerm === term;
+    const isStillLeader = role === "leader" && shadow.leaderTerm === term;
     const last = log.lastIndex;
-    check(!stillLeads || last >= shadow.log.length - 1, () => [
+    check(!isStillLeader || last >= shadow.log.length - 1, () => [
       `Leader Append-Only: leader ${node.id} of term ${term} truncated its log to ${last}`,
     ]);
     let index = last;
@@ -137,7 +137,7 @@ export class Invariants implements DiskObserver {
       const before = shadow.log[index];
       // Logs change only at the tail; `checkAll` periodically verifies the rest.
       if (before !== undefined && isSameEntry(before, entry)) break;
-      check(!stillLeads || before === undefined, () => [
+      check(!isStillLeader || before === undefined, () => [
         `Leader Append-Only: leader ${node.id} of term ${term} rewrote ${index}`,
       ]);
     }
@@ -180,7 +180,7 @@ export class Invariants implements DiskObserver {
   /** Election Safety and Leader Completeness. */
   #leaderIsRightful(shadow: Shadow, node: NodeView): void {
     const { term } = node.core!;
-    if (shadow.leadsTerm === term) return;
+    if (shadow.leaderTerm === term) return;
     const other = this.#leaders.get(term) ?? node.id;
     check(other === node.id, () => [
       `Election Safety: ${other} and ${node.id} are both leader in term ${term}`,
@@ -242,7 +242,7 @@ export class Invariants implements DiskObserver {
     ]);
     this.majorityHolds(index);
     if (node.core!.role === "leader")
-      allows(this.members.commits(node, index, this.#holdersOf(index, entry.term)));
+      allows(this.members.commits(node, index, this.#findHolders(index, entry.term)));
     for (const other of this.#nodes) {
       if (other.core?.role === "leader" && other.core.term > inTerm) this.#leaderHas(other, index);
     }
@@ -263,14 +263,14 @@ export class Invariants implements DiskObserver {
   majorityHolds(index: number): void {
     if (index === 0) return;
     const { term } = this.#committed[index]!.entry;
-    const holders = this.#holdersOf(index, term);
+    const holders = this.#findHolders(index, term);
     check(this.members.isMajority(holders), () => [
       `${index} of term ${term} is committed, but only on the disks of`,
       `[${[...holders].join(" ")}] of ${this.members.committed.members.length}`,
     ]);
   }
 
-  #holdersOf(index: number, term: number): ReadonlySet<number> {
+  #findHolders(index: number, term: number): ReadonlySet<number> {
     const holders = this.#nodes.filter((node) => this.#vouches(node, index, term));
     return new Set(holders.map(({ id }) => id));
   }
@@ -280,8 +280,8 @@ export class Invariants implements DiskObserver {
    * entries it held before the wipe still count; those received since do not.
    */
   #vouches({ id, durable }: NodeView, index: number, term: number): boolean {
-    const { forgotten } = this.#shadow(id);
-    if (forgotten !== null) return forgotten.holds(index, term);
+    const { wipedState } = this.#shadow(id);
+    if (wipedState !== null) return wipedState.holds(index, term);
     return durable.hardState.joining !== true && durable.holds(index, term);
   }
 
@@ -290,7 +290,7 @@ export class Invariants implements DiskObserver {
   /** Records the loss of the node's disk, including everything in `node.durable`. */
   wiped({ id, durable }: NodeView): void {
     const shadow = this.#shadow(id);
-    if (durable.hardState.joining !== true) shadow.forgotten ??= durable;
+    if (durable.hardState.joining !== true) shadow.wipedState ??= durable;
     shadow.hardState = newHardState;
     shadow.everDurable = [];
     // A vote lost before its candidate won may be cast again, because that candidate can no longer win.
@@ -304,8 +304,8 @@ export class Invariants implements DiskObserver {
 
   /** A wiped node may vote again only after recovering every entry that its vote could put at risk. */
   #votersRemember(shadow: Shadow, { durable }: NodeView): void {
-    if (shadow.forgotten === null || durable.hardState.joining === true) return;
-    shadow.forgotten = null;
+    if (shadow.wipedState === null || durable.hardState.joining === true) return;
+    shadow.wipedState = null;
     for (let index = 1; index <= this.commitIndex; index++) this.majorityHolds(index);
   }
 
@@ -488,9 +488,9 @@ export class Invariants implements DiskObserver {
   }
 
   /** Thesis §6.4: a read observes everything committed before it was requested. */
-  readConfirmed(node: number, index: number, commitWhenAsked: number): void {
-    check(index >= commitWhenAsked, () => [
-      `node ${node} confirms a read at ${index}: ${commitWhenAsked} was committed when it arrived`,
+  readConfirmed(node: number, index: number, commitAtRequest: number): void {
+    check(index >= commitAtRequest, () => [
+      `node ${node} confirms a read at ${index}: ${commitAtRequest} was committed when it arrived`,
     ]);
   }
 
@@ -521,7 +521,7 @@ export class Invariants implements DiskObserver {
     shadow.core = node.core;
     shadow.log = [];
     shadow.term = 0;
-    shadow.leadsTerm = 0;
+    shadow.leaderTerm = 0;
     shadow.commitIndex = 0;
     shadow.appliedIndex = 0;
   }
@@ -539,10 +539,10 @@ function newShadow(): Shadow {
     log: [],
     commitIndex: 0,
     term: 0,
-    leadsTerm: 0,
+    leaderTerm: 0,
     appliedIndex: 0,
     hardState: newHardState,
-    forgotten: null,
+    wipedState: null,
     everDurable: [],
     votes: new Map(),
     leaderHeardAt: -Infinity,

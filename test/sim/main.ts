@@ -39,7 +39,7 @@ function seconds(text: string): number {
   throw new RangeError(`--seconds must be a positive number, got ${text}`);
 }
 
-function planOf(args: string[]): Plan | null {
+function parsePlan(args: string[]): Plan | null {
   const { values } = parseArgs({
     args,
     options: {
@@ -59,9 +59,9 @@ function planOf(args: string[]): Plan | null {
 }
 
 /** Parses the arguments; exits on invalid usage or --help. */
-function planOrEnd(args: string[]): Plan {
+function parsePlanOrExit(args: string[]): Plan {
   try {
-    const plan = planOf(args);
+    const plan = parsePlan(args);
     if (plan !== null) return plan;
     console.log(usage);
   } catch (error) {
@@ -71,13 +71,13 @@ function planOrEnd(args: string[]): Plan {
   return process.exit(0);
 }
 
-const { first, last, maxMs, core, printTrace } = planOrEnd(process.argv.slice(2));
+const { first, last, maxMs, core, printTrace } = parsePlanOrExit(process.argv.slice(2));
 const totals = new Totals();
 
 const stopping = new AbortController();
 for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => stopping.abort());
 
-let toldAt = performance.now();
+let reportedAt = performance.now();
 for (let seed = first; seed <= last && totals.simulatedMs < maxMs; seed++) {
   // Core simulations are synchronous, so yield to the event loop to handle signals.
   await setImmediate();
@@ -93,8 +93,8 @@ for (let seed = first; seed <= last && totals.simulatedMs < maxMs; seed++) {
     totals.failed(seed);
     console.log((error as Error).message);
   }
-  if (performance.now() - toldAt < progressMs) continue;
-  toldAt = performance.now();
+  if (performance.now() - reportedAt < progressMs) continue;
+  reportedAt = performance.now();
   console.log(`up to seed ${seed}: ${totals.line()}`);
 }
 console.log(totals.summary());

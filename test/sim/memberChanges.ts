@@ -52,9 +52,9 @@ export class MemberChanges {
     if (!committed.members.some(({ id }) => id === lost.id)) return false;
     return inUse
       .flatMap(({ members, oldVoters }) => [
-        votersOf(members, false),
-        votersOf(members, true),
-        votersOf(members, true).filter((id) => stayingIn(members).includes(id)),
+        getVoterIds(members, false),
+        getVoterIds(members, true),
+        getVoterIds(members, true).filter((id) => getRemainingIds(members).includes(id)),
         oldVoters,
       ])
       .every((voters) => voters.length === 0 || this.#canVote(voters, lost));
@@ -85,8 +85,8 @@ export class MemberChanges {
     const { nodes, kind, operatorPrng, invariants } = this.#cluster;
     if (nodes.some((node) => node.id === id)) return;
     // A joining node receives either the committed membership or none.
-    const told = { ...invariants.members.committed, index: 0 };
-    const record = this.#prng.chance(0.7) ? told : firstMembers([]);
+    const initialMembers = { ...invariants.members.committed, index: 0 };
+    const record = this.#prng.chance(0.7) ? initialMembers : firstMembers([]);
     const node = kind.createNode(id, operatorPrng.fork(), record, !this.#prng.chance(0.5));
     nodes.push(node);
     node.start();
@@ -113,12 +113,12 @@ export class MemberChanges {
 
   /** Operators never remove members that are needed for a quorum. */
   #staysAlive({ members }: Members): boolean {
-    const voters = votersOf(members, false);
+    const voters = getVoterIds(members, false);
     const { tuning, kind } = this.#cluster;
     return (
       voters.length <= tuning.members.maxVoters &&
       this.#canVote(voters) &&
-      kind.canClientsReach(stayingIn(members))
+      kind.canClientsReach(getRemainingIds(members))
     );
   }
 
@@ -164,14 +164,14 @@ export class MemberChanges {
 }
 
 /** Returns the ids of the members that are neither leaving nor being replaced. */
-export function stayingIn(members: readonly Member[]): number[] {
+export function getRemainingIds(members: readonly Member[]): number[] {
   const isReplaced = (id: number): boolean => members.some(({ replaces }) => replaces === id);
   return members
     .filter(({ id, role }) => role !== "leaving" && !isReplaced(id))
     .map(({ id }) => id);
 }
 
-function votersOf(members: readonly Member[], withCandidates: boolean): number[] {
+function getVoterIds(members: readonly Member[], withCandidates: boolean): number[] {
   const isVoter = ({ role, becomesVoter }: Member): boolean =>
     role === "voter" || (withCandidates && becomesVoter === true);
   return members.filter(isVoter).map(({ id }) => id);

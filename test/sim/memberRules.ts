@@ -69,7 +69,7 @@ export class MemberRules {
    * final configuration may already be in use.
    */
   isMajority(nodes: ReadonlySet<number>): boolean {
-    return isMajority(votersOf(this.committed), nodes);
+    return isMajority(getVoterIds(this.committed), nodes);
   }
 
   /** Checks an `entry` that the leader `node` has just appended. */
@@ -78,12 +78,12 @@ export class MemberRules {
     const { index, term } = entry;
     const { log } = node.core!;
     const record = { ...decodeMembers(entry.command), index };
-    const before = this.#newestIn(log, index - 1);
+    const before = this.#findLatest(log, index - 1);
     const place = this.#logged.findIndex((other) => other.index > index);
     this.#logged.splice(place === -1 ? this.#logged.length : place, 0, { index, term, record });
     if (before.index > log.commitIndex)
       return `node ${node.id} changes the configuration at ${index}, before ${before.index} is committed`;
-    if (!majoritiesOf(before).some((majority) => majoritiesOf(record).includes(majority)))
+    if (!getQuorumKeys(before).some((majority) => getQuorumKeys(record).includes(majority)))
       return `the configurations at ${before.index} and at ${index} have no overlapping majorities`;
     return idUsedAgain(before, record);
   }
@@ -119,11 +119,11 @@ export class MemberRules {
   differs(node: Node): string | null {
     const { log, role } = node.core!;
     const { record } = log.configurations.newest.value;
-    const { index } = this.#newestIn(log, log.lastIndex);
+    const { index } = this.#findLatest(log, log.lastIndex);
     this.#used.set(node.id, record);
     if (record.index !== index)
       return `node ${node.id} uses the configuration at ${record.index}, not the one at ${index}`;
-    if (role !== "leader" || [...votersOf(record), ...record.oldVoters].includes(node.id))
+    if (role !== "leader" || [...getVoterIds(record), ...record.oldVoters].includes(node.id))
       return null;
     return `node ${node.id} is leader but not a voter`;
   }
@@ -142,7 +142,7 @@ export class MemberRules {
   }
 
   /** Returns the latest record in `log` up to `last`. Compacted entries are known to be committed. */
-  #newestIn(log: NonNullable<Node["core"]>["log"], last: number): Members {
+  #findLatest(log: NonNullable<Node["core"]>["log"], last: number): Members {
     const isIn = (logged: Logged): boolean =>
       logged.index < log.firstIndex
         ? this.#committed.includes(logged)
@@ -152,7 +152,7 @@ export class MemberRules {
   }
 }
 
-function votersOf({ members }: Members): number[] {
+function getVoterIds({ members }: Members): number[] {
   return members.filter(({ role }) => role === "voter").map(({ id }) => id);
 }
 
@@ -163,13 +163,14 @@ function isMajority(voters: readonly number[], nodes: ReadonlySet<number>): bool
 function haveDecided(record: Members, nodes: ReadonlySet<number>): boolean {
   const { oldVoters } = record;
   return (
-    isMajority(votersOf(record), nodes) && (oldVoters.length === 0 || isMajority(oldVoters, nodes))
+    isMajority(getVoterIds(record), nodes) &&
+    (oldVoters.length === 0 || isMajority(oldVoters, nodes))
   );
 }
 
 /** Returns a key for each voter set whose majority is required. */
-function majoritiesOf(record: Members): string[] {
-  const sets = [votersOf(record), record.oldVoters].filter((voters) => voters.length > 0);
+function getQuorumKeys(record: Members): string[] {
+  const sets = [getVoterIds(record), record.oldVoters].filter((voters) => voters.length > 0);
   return sets.map((voters) => voters.toSorted((a, b) => a - b).join(" "));
 }
 

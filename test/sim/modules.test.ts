@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import type { LogEntry } from "../../raft/core/index.js";
 import { DurableState, type DiskObserver } from "./durableState.js";
-import { calmNetwork, SimNetwork } from "./network.js";
+import { reliableNetwork, SimNetwork } from "./network.js";
 import { Prng } from "../support/prng.js";
 import { SimDisk } from "./core/simDisk.js";
 import { SimRpc } from "./core/simRpc.js";
@@ -63,9 +63,9 @@ describe("VirtualClock", () => {
   });
 });
 
-function deliveries(tuning: Partial<typeof calmNetwork>): number[] {
+function deliveries(tuning: Partial<typeof reliableNetwork>): number[] {
   const clock = new VirtualClock();
-  const network = new SimNetwork(clock, new Prng(1), 2, { ...calmNetwork, ...tuning });
+  const network = new SimNetwork(clock, new Prng(1), 2, { ...reliableNetwork, ...tuning });
   const seen: number[] = [];
   for (let sent = 0; sent < 200; sent++) network.send(0, 1, () => seen.push(sent));
   runAll(clock);
@@ -89,7 +89,7 @@ describe("SimNetwork", () => {
 
   test("a blocked link drops messages in one direction, including those in flight", () => {
     const clock = new VirtualClock();
-    const network = new SimNetwork(clock, new Prng(1), 2, calmNetwork);
+    const network = new SimNetwork(clock, new Prng(1), 2, reliableNetwork);
     const seen: string[] = [];
     network.send(0, 1, () => seen.push("on its way"));
     network.send(1, 0, () => seen.push("back"));
@@ -102,21 +102,21 @@ describe("SimNetwork", () => {
   });
 });
 
-function answers(options: { lossChance?: number; repeatsReplies?: boolean }): unknown[] {
+function collectReplies(options: { lossChance?: number; repeatsReplies?: boolean }): unknown[] {
   const clock = new VirtualClock();
   const { lossChance = 0, repeatsReplies = false } = options;
-  const tuning = { ...calmNetwork, lossChance, duplicateChance: 1 };
+  const tuning = { ...reliableNetwork, lossChance, duplicateChance: 1 };
   const network = new SimNetwork(clock, new Prng(1), 2, tuning);
   const rpc = new SimRpc(clock, network, new Prng(2), {
     timeoutMs: 50,
     refusalChance: 0,
-    repeatsReplies,
+    duplicatesReplies: repeatsReplies,
   });
   const seen: unknown[] = [];
   rpc.call<string>({
     from: 0,
     to: 1,
-    mayRepeat: true,
+    allowsDuplicates: true,
     serve: (respond) => {
       respond("reply");
       return "served";
@@ -129,12 +129,12 @@ function answers(options: { lossChance?: number; repeatsReplies?: boolean }): un
 
 describe("SimRpc", () => {
   test("a call completes once: with its reply, or with null on timeout", () => {
-    expect(answers({})).toEqual(["reply"]);
-    expect(answers({ lossChance: 1 })).toEqual([null]);
+    expect(collectReplies({})).toEqual(["reply"]);
+    expect(collectReplies({ lossChance: 1 })).toEqual([null]);
   });
 
   test("optionally delivers the replies to every duplicate of a request", () => {
-    expect(answers({ repeatsReplies: true })).toEqual(["reply", "reply", "reply", "reply"]);
+    expect(collectReplies({ repeatsReplies: true })).toEqual(["reply", "reply", "reply", "reply"]);
   });
 });
 

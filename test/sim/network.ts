@@ -14,7 +14,7 @@ export interface NetworkTuning {
   readonly inOrder: boolean;
 }
 
-export const calmNetwork: NetworkTuning = {
+export const reliableNetwork: NetworkTuning = {
   minDelayMs: 0.5,
   maxDelayMs: 2,
   lossChance: 0,
@@ -26,7 +26,7 @@ export const calmNetwork: NetworkTuning = {
 
 /** A network that loses a tenth of all messages and delays the others by up to 27 ms. */
 export const unreliableNetwork: NetworkTuning = {
-  ...calmNetwork,
+  ...reliableNetwork,
   minDelayMs: 0,
   maxDelayMs: 27,
   lossChance: 0.1,
@@ -69,9 +69,9 @@ export class SimNetwork {
       this.lostCount++;
       return 0;
     }
-    this.#carry(from, to, deliver);
+    this.#transmit(from, to, deliver);
     if (!this.#prng.chance(this.tuning.duplicateChance)) return 1;
-    this.#carry(from, to, deliver);
+    this.#transmit(from, to, deliver);
     return 2;
   }
 
@@ -107,7 +107,7 @@ export class SimNetwork {
   }
 
   /** A message is also lost if the link is blocked while it is in flight. */
-  #carry(from: number, to: number, deliver: () => void): void {
+  #transmit(from: number, to: number, deliver: () => void): void {
     this.#clock.after(this.#delayInOrder(from, to), () => {
       if (!this.isBlocked(from, to)) deliver();
     });

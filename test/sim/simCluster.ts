@@ -4,7 +4,7 @@ import { Faults } from "./faults.js";
 import { Invariants } from "./invariants.js";
 import { MemberChanges } from "./memberChanges.js";
 import type { MemberCounts } from "./memberRules.js";
-import { calmNetwork, SimNetwork } from "./network.js";
+import { reliableNetwork, SimNetwork } from "./network.js";
 import type { ClusterTuning, NodeKind, SimNode } from "./nodeKind.js";
 import { Trace } from "./trace.js";
 
@@ -231,7 +231,7 @@ export class SimCluster<
     this.faults.stop();
     this.memberChanges.stop();
     this.network.heal();
-    this.network.tuning = calmNetwork;
+    this.network.tuning = reliableNetwork;
     this.kind.stopLoad();
     for (const node of this.nodes) {
       node.resume();

@@ -1,8 +1,8 @@
 /** `npm run bench -- sim`: measures simulated seconds per real second for a typical cluster. */
-import { calmNetwork } from "./network.js";
+import { reliableNetwork } from "./network.js";
 import { Servers } from "./servers/servers.js";
 import { SimCluster } from "./simCluster.js";
-import { calmDisk, plainClients, type ServerTuning } from "./servers/serverTuning.js";
+import { healthyDisk, plainClients, type ServerTuning } from "./servers/serverTuning.js";
 
 const runs = 10;
 const runMs = 60_000;
@@ -10,13 +10,13 @@ const runMs = 60_000;
 /** Five nodes with default settings, three clients, and a fault about every two seconds. */
 const usual: Partial<ServerTuning> = {
   nodes: 5,
-  oldPrograms: 0,
+  oldVersionNodes: 0,
   runMs,
   raft: {},
   kv: { snapshotLogBytes: 50_000 },
   segmentBytes: 65_536,
-  network: calmNetwork,
-  disk: calmDisk,
+  network: reliableNetwork,
+  disk: healthyDisk,
   maxClockDrift: 0.01,
   maxTickMs: 0,
   minorityLostChance: 0,
@@ -46,12 +46,12 @@ async function measure(seed: number): Promise<Rates> {
   };
   console.log(
     `seed ${seed}: ${(simulatedMs / 1_000).toFixed(0)} simulated s, ${events} events, ` +
-      `${operations} operations: ${told(rates)}`,
+      `${operations} operations: ${formatRates(rates)}`,
   );
   return rates;
 }
 
-function told({ real, processor }: Rates): string {
+function formatRates({ real, processor }: Rates): string {
   return `${real.toFixed(0)} per real s, ${processor.toFixed(0)} per CPU s`;
 }
 
@@ -65,4 +65,4 @@ const medians = {
   real: median(rates.map(({ real }) => real)),
   processor: median(rates.map(({ processor }) => processor)),
 };
-console.log(`median: ${told(medians)}`);
+console.log(`median: ${formatRates(medians)}`);

@@ -7,7 +7,7 @@ export class Totals {
   readonly failedSeeds: number[] = [];
   #seeds = 0;
   #operations = 0;
-  #answered = 0;
+  #completed = 0;
   #committed = 0;
   #locked = 0;
   #events = 0;
@@ -24,7 +24,7 @@ export class Totals {
     this.#members.removals += run.members.removals;
     this.#members.jointCrashes += run.members.jointCrashes;
     this.#operations += run.operations ?? 0;
-    this.#answered += run.answered ?? 0;
+    this.#completed += run.responded ?? 0;
     this.#locked += run.locked ?? 0;
     for (const [kind, count] of Object.entries(run.faults))
       this.#faults.set(kind, (this.#faults.get(kind) ?? 0) + count);
@@ -49,19 +49,19 @@ export class Totals {
     const { user, system } = process.cpuUsage();
     const processor = (user + system) / 1_000_000;
     const faults = [...this.#faults].sort((a, b) => b[1] - a[1]);
-    const struck = faults.reduce((sum, [, count]) => sum + count, 0);
+    const faultSummary = faults.reduce((sum, [, count]) => sum + count, 0);
     return [
       `seeds              ${this.#seeds}`,
       `simulated          ${simulated.toFixed(0)} s`,
       `real               ${this.#realSeconds.toFixed(0)} s (${processor.toFixed(0)} s CPU)`,
       `simulated / real s ${(simulated / this.#realSeconds).toFixed(0)} s`,
-      `client operations  ${this.#operations}, ${this.#answered} completed`,
+      `client operations  ${this.#operations}, ${this.#completed} completed`,
       `entries committed  ${this.#committed}`,
       `locks held         ${this.#locked}`,
       `member records     ${this.#members.changes} committed, ${this.#members.removals} members removed`,
       `joint crashes      ${this.#members.jointCrashes} leaders crashed during joint consensus`,
       `events             ${this.#events}`,
-      `faults             ${struck}`,
+      `faults             ${faultSummary}`,
       ...faults.map(([kind, count]) => `  ${kind.padEnd(16)} ${count}`),
       `violations         ${this.failedSeeds.length}${this.failedSeeds.map((seed) => ` ${seed}`).join("")}`,
     ].join("\n");

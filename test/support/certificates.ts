@@ -54,9 +54,9 @@ export class TestCa {
 
 /** A CA with server and client certificates, and the matching TLS options. */
 export class TestPki {
-  readonly authority = new TestCa();
-  readonly server = this.authority.issue("server", "DNS:localhost,IP:127.0.0.1,DNS:kv.example");
-  readonly alice = this.authority.issue("alice", "URI:spiffe://example/alice,DNS:alice.example");
+  readonly testCa = new TestCa();
+  readonly server = this.testCa.issue("server", "DNS:localhost,IP:127.0.0.1,DNS:kv.example");
+  readonly alice = this.testCa.issue("alice", "URI:spiffe://example/alice,DNS:alice.example");
 
   serverTls(options: Partial<ServerTlsOptions> = {}): ServerTlsOptions {
     const { cert, key } = this.server;
@@ -66,16 +66,16 @@ export class TestPki {
   /** Server options that require a client certificate from this CA. */
   mutualTls(): ServerTlsOptions {
     const { cert, key } = this.server;
-    return { credentials: { cert, key, ca: this.authority.root.cert }, requestCert: true };
+    return { credentials: { cert, key, ca: this.testCa.root.cert }, requestCert: true };
   }
 
   clientTls(identity?: Identity, options: Partial<ClientTlsOptions> = {}): ClientTlsOptions {
-    const ca = this.authority.root.cert;
+    const ca = this.testCa.root.cert;
     const own = identity === undefined ? {} : { cert: identity.cert, key: identity.key };
     return { credentials: { ca, ...own }, ...options };
   }
 
   remove(): void {
-    this.authority.remove();
+    this.testCa.remove();
   }
 }

@@ -16,7 +16,7 @@ export class ChangingCluster {
   #ports: Readonly<Record<number, number>>;
   #leader: number;
   #index = 1;
-  #asked = 0;
+  #listRequests = 0;
   readonly #down = new Set<number>();
   /** Membership changes requested from the leader, as JSON. */
   readonly changes: string[] = [];
@@ -27,7 +27,7 @@ export class ChangingCluster {
   /** The id assigned to the next added node. */
   nextId = 9;
   /** If set, the leader rejects changes with this error. */
-  refusal: AttemptFailure | null = null;
+  rejection: AttemptFailure | null = null;
 
   constructor(ports: Readonly<Record<number, number>>, leader: number) {
     this.#ports = ports;
@@ -35,10 +35,10 @@ export class ChangingCluster {
   }
 
   /** Returns the number of member list requests since the last call. */
-  takeAsked(): number {
-    const asked = this.#asked;
-    this.#asked = 0;
-    return asked;
+  takeListRequestCount(): number {
+    const listRequests = this.#listRequests;
+    this.#listRequests = 0;
+    return listRequests;
   }
 
   change(ports: Readonly<Record<number, number>>, leader: number): void {
@@ -64,13 +64,13 @@ export class ChangingCluster {
     const known = this.nodes.get(port);
     if (known !== undefined) return known;
     const node = new FakeNode(this.clock, `node:${port}`);
-    node.onRequest = (request) => this.#answer(port, request);
+    node.onRequest = (request) => this.#respond(port, request);
     node.call = ({ name }, request, _timeoutMs, done) => {
       this.clock.setTimer(0, () => {
-        const answer = this.#serve(port, name, request);
-        if ("status" in answer) return done(null, answer);
+        const respond = this.#serve(port, name, request);
+        if ("status" in respond) return done(null, respond);
         node.protocolVersion = node.speaks;
-        return done(answer as never, null);
+        return done(respond as never, null);
       });
       return { sent: true, startCancel: () => {} };
     };
@@ -79,7 +79,7 @@ export class ChangingCluster {
       this.clock.setTimer(0, () =>
         id === undefined
           ? done(null, unavailable("connection refused", false))
-          : done(this.#statusOf(id), null),
+          : done(this.#getStatus(id), null),
       );
       return { sent: true, startCancel: () => {} };
     };
@@ -93,7 +93,7 @@ export class ChangingCluster {
     return found === undefined ? undefined : Number(found[0]);
   }
 
-  #answer(port: number, request: FakeRequest): void {
+  #respond(port: number, request: FakeRequest): void {
     const id = this.#idAt(port);
     if (id === undefined) request.fail(RpcStatus.UNAVAILABLE, "connection refused", false);
     else if (id !== this.#leader) request.reply("ErrWrongLeader", this.#leader + 1);
@@ -105,18 +105,18 @@ export class ChangingCluster {
     const id = this.#idAt(port);
     if (id === undefined) return unavailable("connection refused", false);
     if (method === "ListMembers") {
-      this.#asked++;
-      return this.#listOf(id);
+      this.#listRequests++;
+      return this.#createMemberList(id);
     }
     if (id !== this.#leader) return unavailable("this node is not the leader", true);
-    if (this.refusal !== null) return this.refusal;
+    if (this.rejection !== null) return this.rejection;
     this.changes.push(`${method} ${JSON.stringify(request)}`);
     return method === "AddMember"
-      ? { id: this.nextId, members: this.#listOf(id) }
-      : this.#listOf(id);
+      ? { id: this.nextId, members: this.#createMemberList(id) }
+      : this.#createMemberList(id);
   }
 
-  #statusOf(id: number): ServerStatus {
+  #getStatus(id: number): ServerStatus {
     const Links = Object.entries(this.#ports).map(([member, port]) => {
       const NodeId = Number(member);
       const isCut = this.brokenLinks.some(([from, to]) => from === id && to === NodeId);
@@ -125,7 +125,7 @@ export class ChangingCluster {
     return toStatus(raftKVRpcProctoc.StatusReply.fromObject({ NodeId: id, Links }));
   }
 
-  #listOf(id: number): MemberList {
+  #createMemberList(id: number): MemberList {
     const members = Object.entries(this.#ports).map(([member, port]) => ({
       id: Number(member),
       addresses: [`node:${port}`],
@@ -133,7 +133,7 @@ export class ChangingCluster {
       ...this.details[Number(member)],
     }));
     return {
-      answered_by: id,
+      reported_by: id,
       leader: this.#leader + 1,
       index: this.#index,
       members,

@@ -35,12 +35,12 @@ export function membersAt(
 
 async function listOfLeader(stub: Cluster_Stub): Promise<mprpc.cluster.v1.MemberList> {
   const list = await stub.ListMembers({});
-  if (list.leader === list.answered_by + 1) return list;
+  if (list.leader === list.reported_by + 1) return list;
   throw new RpcError(RpcStatus.UNAVAILABLE, "not the leader");
 }
 
 /** Waits until exactly `ids` are voters and no membership change is in progress. */
-export async function votersBecome(
+export async function waitForVoters(
   { nodes }: { readonly nodes: readonly Address[] },
   ...ids: readonly number[]
 ): Promise<void> {

@@ -1,5 +1,5 @@
 /** Long enough for a busy machine, which can be fifty times slower than an idle one. */
-export const patienceMs = 100_000;
+export const waitTimeoutMs = 100_000;
 
 /** Delay between the calls of a background client. Freshly started nodes need several ms of CPU per call. */
 export const callPauseMs = 20;
@@ -12,7 +12,7 @@ const maxPauseMs = 100;
 export async function eventually<T>(
   what: string,
   probe: () => Promise<T | undefined | false>,
-  timeoutMs = patienceMs,
+  timeoutMs = waitTimeoutMs,
 ): Promise<T> {
   const deadline = performance.now() + timeoutMs;
   for (let pauseMs = minPauseMs; ; pauseMs = Math.min(pauseMs * 1.3, maxPauseMs)) {

@@ -63,7 +63,7 @@ export class FakeRequest implements Attempt {
   readonly read: GetRequest | null;
   readonly clientId: string;
   cancelled = false;
-  answered = false;
+  responded = false;
   /** See `Attempt.sent`. */
   sent = true;
   readonly #node: FakeNode;
@@ -82,8 +82,8 @@ export class FakeRequest implements Attempt {
     this.write = details.write ?? null;
     this.reading = details.reading ?? null;
     this.leases = details.leases ?? [];
-    this.put = details.put ?? putOf(this.write);
-    this.read = details.read ?? getOf(this.reading);
+    this.put = details.put ?? toPutRequest(this.write);
+    this.read = details.read ?? toGetRequest(this.reading);
     const clientId = details.clientId ?? this.write?.clientId ?? this.put?.ClientId ?? noBytes;
     this.clientId = Buffer.from(clientId).toString("hex");
     this.#done = done;
@@ -107,7 +107,7 @@ export class FakeRequest implements Attempt {
       const entry = { ...noEntry, key: Buffer.from(this.key), value: bytes ?? noBytes };
       const entries = err === "OK" && this.reading !== null ? [entry] : [];
       const results = [{ entries, count: entries.length, more: false }];
-      this.answer({ outcome: outcomes[err] ?? unknownOutcome, leader: hint, results });
+      this.replyKv({ outcome: outcomes[err] ?? unknownOutcome, leader: hint, results });
     } else {
       const Value = bytes === undefined ? {} : { Value: bytes };
       this.#succeed({ Err: Buffer.from(err), LeaderHint: hint, ...Value });
@@ -115,7 +115,7 @@ export class FakeRequest implements Attempt {
   }
 
   /** Replies to a `KeyValue` method. */
-  answer(reply: Partial<KvReply & KeepAliveReply>): void {
+  replyKv(reply: Partial<KvReply & KeepAliveReply>): void {
     this.#succeed({ outcome: Outcome.ok, leader: 0, revision: 1, results: [], ...reply });
   }
 
@@ -129,8 +129,8 @@ export class FakeRequest implements Attempt {
   }
 
   #end(reply: object | null, failure: AttemptFailure | null): void {
-    if (this.answered) return;
-    this.answered = true;
+    if (this.responded) return;
+    this.responded = true;
     this.#cancelTimer();
     this.#done(reply as never, failure);
   }
@@ -138,7 +138,7 @@ export class FakeRequest implements Attempt {
 
 const noEntry = { createRevision: 1, modRevision: 1, version: 1, lease: noBytes, ttlMs: 0 };
 
-function putOf(write: WriteRequest | null): PutAppendRequest | null {
+function toPutRequest(write: WriteRequest | null): PutAppendRequest | null {
   const [operation] = write?.operations ?? [];
   if (write === null || operation === undefined || write.operations.length > 1) return null;
   const { key: Key, value: Value, kind } = operation;
@@ -148,7 +148,7 @@ function putOf(write: WriteRequest | null): PutAppendRequest | null {
   return { Key, Value, Op, ClientId, RequestId, FirstUnfinished };
 }
 
-function getOf(reading: ReadRequest | null): GetRequest | null {
+function toGetRequest(reading: ReadRequest | null): GetRequest | null {
   const Key = reading?.reads[0]?.key;
   return Key === undefined ? null : { Key, ClientId: noBytes, RequestId: 0 };
 }
@@ -177,7 +177,7 @@ export class FakeNode implements ServerNode {
 
   /** The pending requests. */
   get open(): FakeRequest[] {
-    return this.requests.filter((request) => !request.answered);
+    return this.requests.filter((request) => !request.responded);
   }
 
   /** The single pending request. */
@@ -241,6 +241,6 @@ export class FakeNode implements ServerNode {
 }
 
 /** Replies like a leader with an empty store. */
-export function answerAsLeader(request: FakeRequest): void {
+export function replyAsLeader(request: FakeRequest): void {
   request.reply(request.read === null ? "OK" : "ErrNoKey");
 }

@@ -14,7 +14,11 @@ export type Fault =
       readonly lasts: boolean;
     }
   /** Short write: only `takes(asked)` bytes are written, once or from then on. */
-  | { readonly kind: "short"; readonly takes: (asked: number) => number; readonly lasts: boolean };
+  | {
+      readonly kind: "short";
+      readonly takes: (requestedBytes: number) => number;
+      readonly lasts: boolean;
+    };
 
 type Result<T> = T | Promise<T>;
 
@@ -22,7 +26,7 @@ export class FaultyDisk {
   /** Call log, as `operation path` strings. */
   readonly calls: string[] = [];
   /** The first call affected by the fault. */
-  struck: string | null = null;
+  faultedCall: string | null = null;
   /** Called before each call is executed. */
   onCall: (call: string) => void = () => {};
   /** Selects the sectors that a failed sync persists anyway. */
@@ -84,37 +88,38 @@ export class FaultyDisk {
     };
   }
 
-  async #async<T>(operation: string, path: string, carryOut: () => Promise<T>): Promise<T> {
-    return this.#call(operation, path, carryOut);
+  async #async<T>(operation: string, path: string, perform: () => Promise<T>): Promise<T> {
+    return this.#call(operation, path, perform);
   }
 
-  #call<T>(operation: string, path: string, carryOut: () => Result<T>): Result<T> {
+  #call<T>(operation: string, path: string, perform: () => Result<T>): Result<T> {
     const fault = this.#due(operation, path);
-    if (fault === null || fault.kind === "short") return carryOut();
-    return this.#fail(fault, operation, path, carryOut);
+    if (fault === null || fault.kind === "short") return perform();
+    return this.#fail(fault, operation, path, perform);
   }
 
-  /** @param carryOut writes the given number of leading bytes. */
-  #write<T>(path: string, asked: number, carryOut: (bytes: number) => T): T {
+  /** @param perform writes the given number of leading bytes. */
+  #write<T>(path: string, requestedBytes: number, perform: (bytes: number) => T): T {
     const fault = this.#due("write", path);
-    if (fault === null) return carryOut(asked);
-    if (fault.kind === "short") return carryOut(Math.min(asked, fault.takes(asked)));
-    const bytes = fault.when === "midway" ? asked >> 1 : asked;
-    return this.#fail(fault, "write", path, () => carryOut(bytes)) as T;
+    if (fault === null) return perform(requestedBytes);
+    if (fault.kind === "short")
+      return perform(Math.min(requestedBytes, fault.takes(requestedBytes)));
+    const bytes = fault.when === "midway" ? requestedBytes >> 1 : requestedBytes;
+    return this.#fail(fault, "write", path, () => perform(bytes)) as T;
   }
 
   #fail<T>(
     { errno, when }: Fault & { kind: "error" },
     operation: string,
     path: string,
-    carryOut: () => Result<T>,
+    perform: () => Result<T>,
   ): Result<T> {
     const failure = systemError(Object.assign(new Error(errno), { code: errno }), operation, path);
     if (when === "before") {
       if (operation === "sync") this.#disk.syncFailed(path, this.keepsUnsynced);
       throw failure;
     }
-    const result = carryOut();
+    const result = perform();
     if (!(result instanceof Promise)) throw failure;
     return result.then(() => {
       throw failure;
@@ -129,7 +134,7 @@ export class FaultyDisk {
     const fault = this.#fault;
     if (fault === null || !(fault.lasts ? number >= this.#at : number === this.#at)) return null;
     if (fault.kind === "short" && operation !== "write") return null;
-    this.struck ??= call;
+    this.faultedCall ??= call;
     return fault;
   }
 }

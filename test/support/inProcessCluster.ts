@@ -27,7 +27,7 @@ import { MprpcChannel, type MprpcChannelOptions } from "../../rpc/mprpcChannel.j
 import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
 import { defaultSettings, TestCluster } from "../../testing/testCluster.js";
 import { freePorts } from "./freePorts.js";
-import { eventually, patienceMs } from "./eventually.js";
+import { eventually, waitTimeoutMs } from "./eventually.js";
 
 const lostLeader = (error: unknown): KvReply => {
   if (error instanceof RpcError && error.status === RpcStatus.UNAVAILABLE)
@@ -61,8 +61,8 @@ export class InProcessCluster extends TestCluster {
   readonly nodesFile: string;
   readonly config: MprpcConfig;
   /** Set with the option `tls`. */
-  readonly authority: CertificateAuthority | undefined;
-  protected override readonly maxLeaderMs = patienceMs;
+  readonly certificateAuthority: CertificateAuthority | undefined;
+  protected override readonly maxLeaderMs = waitTimeoutMs;
   readonly #options: InProcessOptions;
   readonly #channels: MprpcChannel[] = [];
   /** By node: see `startIn`. */
@@ -74,7 +74,7 @@ export class InProcessCluster extends TestCluster {
     config: MprpcConfig,
     dataDir: string,
     options: InProcessOptions,
-    authority?: CertificateAuthority,
+    certificateAuthority?: CertificateAuthority,
   ) {
     super({
       config,
@@ -85,7 +85,7 @@ export class InProcessCluster extends TestCluster {
     this.dataDir = dataDir;
     this.nodesFile = path.join(dataDir, "nodes.conf");
     this.config = config;
-    this.authority = authority;
+    this.certificateAuthority = certificateAuthority;
     this.#options = options;
   }
 
@@ -105,15 +105,15 @@ export class InProcessCluster extends TestCluster {
       lines.push(...ports.map((_, id) => `node${id}id=${randomBytes(16).toString("hex")}\n`));
     const file =
       formatConfigFile(ports.map((port) => ({ host: "127.0.0.1", port }))) + lines.join("");
-    const authority = tls ? await CertificateAuthority.create() : undefined;
+    const certificateAuthority = tls ? await CertificateAuthority.create() : undefined;
     const cluster = new InProcessCluster(
       MprpcConfig.parse(file, "nodes.conf"),
       dataDir,
       options,
-      authority,
+      certificateAuthority,
     );
     await writeFile(cluster.nodesFile, file);
-    if (authority) await cluster.#issueCertificates(authority);
+    if (certificateAuthority) await cluster.#issueCertificates(certificateAuthority);
     return cluster.bootstrap().catch((error: unknown) => {
       // Another process may be using one of the etcd ports.
       if (etcd && error instanceof RpcError) return InProcessCluster.start(size, settings, options);
@@ -131,8 +131,12 @@ export class InProcessCluster extends TestCluster {
   }
 
   /** @param issuer pass another CA to issue an untrusted certificate. */
-  async addCertificate(user: string, issuer = this.authority!): Promise<void> {
-    await writeIdentity(this.certs(user), this.authority!.ca, await issuer.issueClient(user));
+  async addCertificate(user: string, issuer = this.certificateAuthority!): Promise<void> {
+    await writeIdentity(
+      this.certs(user),
+      this.certificateAuthority!.ca,
+      await issuer.issueClient(user),
+    );
   }
 
   /** A new Clerk with the certificate of `user`. */
@@ -151,7 +155,7 @@ export class InProcessCluster extends TestCluster {
     const { host, port } = this.nodes[id]!;
     const tls = certs === undefined ? {} : { tls: createClientTlsOptions(this.certs(certs)) };
     return this.closeFirst(
-      new MprpcChannel({ host, port, connectTimeoutMs: patienceMs, ...tls, ...options }),
+      new MprpcChannel({ host, port, connectTimeoutMs: waitTimeoutMs, ...tls, ...options }),
     );
   }
 
@@ -204,7 +208,7 @@ export class InProcessCluster extends TestCluster {
     return {
       ...config,
       settings: readSettings(this.config, this.#options.environments?.[id]),
-      certs: this.authority && this.certs(`node${id}`),
+      certs: this.certificateAuthority && this.certs(`node${id}`),
       connect: (to, options) => {
         const addresses = () =>
           this.#cutLinks.has(`${id}>${to}`) ? [deadAddress] : [this.nodes[to]!];
@@ -221,20 +225,23 @@ export class InProcessCluster extends TestCluster {
 
   /** A request with an ID is retried if the leader steps down before it responds. */
   write(request: Init<WriteRequest>, node?: number): Promise<KvReply> {
-    const ask = (to?: number): Promise<KvReply> => this.call(writeMethod, request, to);
-    if (!request.requestId) return this.#ask(ask, node);
-    return this.#ask((to) => ask(to).catch(lostLeader), node);
+    const callWithRetry = (to?: number): Promise<KvReply> => this.call(writeMethod, request, to);
+    if (!request.requestId) return this.#callWithRetry(callWithRetry, node);
+    return this.#callWithRetry((to) => callWithRetry(to).catch(lostLeader), node);
   }
 
   read(request: Init<ReadRequest>, node?: number): Promise<KvReply> {
-    return this.#ask((to) => this.call(readMethod, request, to), node);
+    return this.#callWithRetry((to) => this.call(readMethod, request, to), node);
   }
 
   /** Without a `node`, retries at the next leader if the first one has stepped down, as a Clerk does. */
-  #ask(ask: (node?: number) => Promise<KvReply>, node?: number): Promise<KvReply> {
-    if (node !== undefined) return ask(node);
+  #callWithRetry(
+    callWithRetry: (node?: number) => Promise<KvReply>,
+    node?: number,
+  ): Promise<KvReply> {
+    if (node !== undefined) return callWithRetry(node);
     return eventually("a response from the leader", async () => {
-      const reply = await ask();
+      const reply = await callWithRetry();
       return reply.outcome !== Outcome.wrongLeader && reply;
     });
   }
@@ -254,14 +261,14 @@ export class InProcessCluster extends TestCluster {
     return entry && text(entry.value);
   }
 
-  async #issueCertificates(authority: CertificateAuthority): Promise<void> {
+  async #issueCertificates(certificateAuthority: CertificateAuthority): Promise<void> {
     for (const { id, nodeId, host } of this.config.nodes)
       await writeIdentity(
         this.certs(`node${id}`),
-        authority.ca,
-        await authority.issueNode(nodeId!, { host }),
+        certificateAuthority.ca,
+        await certificateAuthority.issueNode(nodeId!, { host }),
       );
     await this.addCertificate("root");
-    await writeIdentity(this.certs("stranger"), authority.ca);
+    await writeIdentity(this.certs("stranger"), certificateAuthority.ca);
   }
 }

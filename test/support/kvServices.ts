@@ -31,14 +31,14 @@ class ModelService extends kvServerRpc {
   }
 
   override Get(request: kv.GetArgs): kv.GetReply.$Properties {
-    if (!this.#leads) return this.#wrongLeader;
+    if (!this.#isLeader) return this.#wrongLeader;
     const value = this.#model.data.get(Buffer.from(request.Key).toString());
     if (value === undefined) return { Err: Buffer.from("ErrNoKey") };
     return { Err: Buffer.from("OK"), Value: Buffer.from(value) };
   }
 
   override OpenSession(request: kv.OpenSessionArgs): kv.OpenSessionReply.$Properties {
-    if (!this.#leads) return this.#wrongLeader;
+    if (!this.#isLeader) return this.#wrongLeader;
     this.#model.open(Buffer.from(request.ClientId).toString("hex"));
     return { Err: Buffer.from("OK") };
   }
@@ -54,7 +54,7 @@ class ModelService extends kvServerRpc {
   override Status(): kv.StatusReply.$Properties {
     return {
       NodeId: this.#id,
-      Role: this.#leads ? "leader" : "follower",
+      Role: this.#isLeader ? "leader" : "follower",
       Term: 7,
       LeaderHint: this.#leadership.leader + 1,
       Keys: this.#model.data.size,
@@ -65,7 +65,7 @@ class ModelService extends kvServerRpc {
     };
   }
 
-  get #leads(): boolean {
+  get #isLeader(): boolean {
     return this.#leadership.leader === this.#id;
   }
 
@@ -169,7 +169,7 @@ export class V1Server {
     server.on("connection", (socket) => {
       this.#sockets.add(socket);
       socket.on("error", () => {});
-      socket.on("data", (chunk) => this.#answer(socket, chunk));
+      socket.on("data", (chunk) => this.#respond(socket, chunk));
     });
   }
 
@@ -190,7 +190,7 @@ export class V1Server {
   }
 
   /** Ignores all but the first of several requests that arrive together. */
-  #answer(socket: Socket, chunk: Buffer): void {
+  #respond(socket: Socket, chunk: Buffer): void {
     const headerBytes = chunk[0]!;
     const header = RPC.RpcHeader.decode(chunk.subarray(1, 1 + headerBytes));
     const args = chunk.subarray(1 + headerBytes, 1 + headerBytes + header.args_size);

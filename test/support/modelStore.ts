@@ -56,11 +56,11 @@ export class ModelStore implements VersionedStore {
   }
 
   newest(key: Uint8Array): Version | undefined {
-    return this.#keys.get(nameOf(key));
+    return this.#keys.get(toMapKey(key));
   }
 
   at(key: Uint8Array, revision: number): Version | undefined {
-    return this.#stateAt(revision).get(nameOf(key));
+    return this.#stateAt(revision).get(toMapKey(key));
   }
 
   range(range: Range, revision: number, reverse = false): Cursor<Version> {
@@ -69,7 +69,7 @@ export class ModelStore implements VersionedStore {
     );
     names.sort(([a], [b]) => (a < b ? -1 : 1));
     if (reverse) names.reverse();
-    return cursorOf(names.map(([, version]) => version));
+    return toCursor(names.map(([, version]) => version));
   }
 
   countNow(range: Range, maxKeys: number): number | null {
@@ -78,7 +78,7 @@ export class ModelStore implements VersionedStore {
   }
 
   changes(revision: number): Cursor<Change> {
-    return cursorOf(
+    return toCursor(
       this.#changes
         .filter(({ revision: changedAt }) => changedAt > revision && changedAt <= this.revision)
         .map(({ change }) => change),
@@ -97,7 +97,7 @@ export class ModelStore implements VersionedStore {
       lease,
     };
     this.#record(now, before);
-    this.#keys.set(nameOf(key), now);
+    this.#keys.set(toMapKey(key), now);
     if (lease !== 0 && lease !== before?.lease)
       this.#leases?.attached(lease, this.#nodeOf(key), now.createRevision);
   }
@@ -115,8 +115,8 @@ export class ModelStore implements VersionedStore {
     if (before === undefined) return false;
     const gone = { createRevision: 0, modRevision: this.revision + 1, version: 0, lease: 0 };
     this.#record({ key: before.key, value: noBytes, ...gone }, before);
-    this.#keys.delete(nameOf(key));
-    this.#nodes.delete(nameOf(key));
+    this.#keys.delete(toMapKey(key));
+    this.#nodes.delete(toMapKey(key));
     return true;
   }
 
@@ -137,7 +137,7 @@ export class ModelStore implements VersionedStore {
       const oldest = this.#changes[0]!.revision;
       if (oldest === this.revision) break;
       while (this.#changes[0]!.revision === oldest) {
-        this.historyBytes -= costOf(this.#changes.shift()!.change);
+        this.historyBytes -= getChangeBytes(this.#changes.shift()!.change);
       }
       this.changesFloor = oldest;
     }
@@ -156,12 +156,12 @@ export class ModelStore implements VersionedStore {
       this.#leases?.detached(before.lease, this.#nodeOf(now.key));
     if (!this.#counts) return;
     const change = { now, before: before ?? null };
-    this.historyBytes += costOf(change);
+    this.historyBytes += getChangeBytes(change);
     this.#changes.push({ revision: this.revision + 1, change });
   }
 
   #nodeOf(key: Uint8Array): number {
-    const name = nameOf(key);
+    const name = toMapKey(key);
     const node = this.#nodes.get(name) ?? this.#keysOfNodes.push(Uint8Array.from(key)) - 1;
     this.#nodes.set(name, node);
     return node;
@@ -174,7 +174,7 @@ export class ModelStore implements VersionedStore {
     const state = new Map(this.#keys);
     for (const { revision: changedAt, change } of this.#changes.toReversed()) {
       if (changedAt <= revision) break;
-      const name = nameOf(change.now.key);
+      const name = toMapKey(change.now.key);
       if (change.before === null) state.delete(name);
       else state.set(name, change.before);
     }
@@ -182,11 +182,11 @@ export class ModelStore implements VersionedStore {
   }
 }
 
-function costOf({ now, before }: Change): number {
+function getChangeBytes({ now, before }: Change): number {
   return changeOverheadBytes + now.key.length + (before?.value.length ?? 0);
 }
 
-function nameOf(key: Uint8Array): string {
+function toMapKey(key: Uint8Array): string {
   return Buffer.from(key).toString("latin1");
 }
 
@@ -197,13 +197,13 @@ export function isInRange(key: Uint8Array, range: Range): boolean {
   return Buffer.compare(range.end, endOfKeys) === 0 || Buffer.compare(key, range.end) < 0;
 }
 
-function cursorOf<Item>(items: readonly Item[]): Cursor<Item> {
+function toCursor<Item>(items: readonly Item[]): Cursor<Item> {
   let next = 0;
   return { next: () => items[next++] ?? null };
 }
 
 /** Drains a cursor. A real store yields borrowed views, which `copy` must copy. */
-export function itemsOf<From, To = From>(
+export function drainCursor<From, To = From>(
   cursor: Cursor<From>,
   copy: (item: From) => To = (item) => item as unknown as To,
 ): To[] {

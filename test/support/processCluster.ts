@@ -10,9 +10,9 @@ import { formatConfigFile } from "../../config/index.js";
 
 import { freePorts } from "./freePorts.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
-import { cppHost, CppNode, readySoon, type CppNodeOptions } from "../interop/cppProcesses.js";
+import { cppHost, CppNode, fastStartup, type CppNodeOptions } from "../interop/cppProcesses.js";
 import type { NamespaceNetwork } from "../process/network/namespaceNetwork.js";
-import { eventually, patienceMs } from "./eventually.js";
+import { eventually, waitTimeoutMs } from "./eventually.js";
 import { runInTerminal } from "./terminal.js";
 
 /** Searches upward for the package root, because this file also runs from build/. */
@@ -29,12 +29,12 @@ export const mprpcScript = path.join(root, "dist/cli/main.js");
  * Returns Node.js flags that run `code` before a node starts, to patch the `Raft` and `SkipList` classes. The hook
  * exists only in the test bundle built by `nodeBundle.ts`.
  */
-export function changedProgram(code: string): readonly string[] {
+export function createPatchFlags(code: string): readonly string[] {
   const module = `globalThis.changeProgram = ({ Raft, SkipList }) => { ${code} };`;
   return ["--import", `data:text/javascript,${encodeURIComponent(module)}`];
 }
 
-export function temporaryFolder(): Promise<string> {
+export function createTemporaryDirectory(): Promise<string> {
   return mkdtemp(path.join(tmpdir(), "kv-cluster-"));
 }
 
@@ -131,8 +131,8 @@ export class ProcessCluster {
     const kinds = typeof size === "number" ? Array<Kind>(size).fill("js") : [...size];
     const { network, host = kinds.includes("cpp") ? cppHost : "127.0.0.1" } = options;
     const ports = await freePorts(kinds.length);
-    const nodes = ports.map((port, id) => network?.addressOf(id) ?? { host, port });
-    const cluster = new ProcessCluster(await temporaryFolder(), nodes, kinds, options);
+    const nodes = ports.map((port, id) => network?.getAddress(id) ?? { host, port });
+    const cluster = new ProcessCluster(await createTemporaryDirectory(), nodes, kinds, options);
     await ClusterKey.create(path.join(cluster.dataDir, "cluster.key"));
     await writeFile(cluster.nodesFile, formatConfigFile(nodes) + [...settings, ""].join("\n"));
     if (network) cluster.defer(() => network.close());
@@ -175,7 +175,7 @@ export class ProcessCluster {
   /** A new Clerk, which is closed with the cluster. */
   clerk(settings: ClerkSettings = {}, nodes = this.nodes): Clerk {
     const tls = this.#options.tls ? { tls: this.certs("me") } : {};
-    const clerk = new Clerk(nodes, { timeoutMs: patienceMs, ...tls, ...settings });
+    const clerk = new Clerk(nodes, { timeoutMs: waitTimeoutMs, ...tls, ...settings });
     this.#clerks.push(clerk);
     return clerk;
   }
@@ -187,7 +187,7 @@ export class ProcessCluster {
 
   /** @param shell a command that bash runs first, such as `ulimit -f 64`. */
   start(id: number, extra: readonly string[] = [], shell = this.shells[id]): NodeProcess {
-    const { admin, tls, cpp = readySoon, args: common = [] } = this.#options;
+    const { admin, tls, cpp = fastStartup, args: common = [] } = this.#options;
     const file = this.configFiles[id] ?? this.nodesFile;
     if (this.kinds[id] === "cpp") return this.#register(new CppNode(file, id, cpp));
     const args = ["-f", file, "-i", `${id}`, "--data-dir", this.dataDir, ...common];

@@ -15,7 +15,7 @@ import type {
 import type { RaftPeer } from "../../raft/raftPeer.js";
 import { silentLogger } from "../../lib/logger.js";
 import { NodeGroup } from "../../testing/nodeGroup.js";
-import { eventually, patienceMs } from "./eventually.js";
+import { eventually, waitTimeoutMs } from "./eventually.js";
 import { closeAfterTest } from "./fixtures.js";
 
 /** Full Raft drivers with real clocks, in-memory disks and an in-process network. */
@@ -33,7 +33,7 @@ export interface RaftNode {
   installed: number;
   failure: Error | null;
   /** Pending requests to the node; they fail when it stops. */
-  readonly unanswered: Set<() => void>;
+  readonly pendingRequests: Set<() => void>;
   stop(): Promise<void>;
 }
 
@@ -52,12 +52,12 @@ const timing: Partial<RaftOptions> = {
 const environment = { ...realEnvironment, random: () => Math.random() / 10 };
 
 export class RaftDrivers extends NodeGroup<RaftNode> {
-  protected override readonly maxLeaderMs = patienceMs;
+  protected override readonly maxLeaderMs = waitTimeoutMs;
   readonly disks: readonly MemoryDisk[];
   /** By node: the highest cluster version that its binary supports, effective from its next start. */
-  readonly programs: number[];
+  readonly knownVersions: number[];
   /** Decides whether the reply to a chunk is lost. The sender's call then fails immediately. */
-  losesAnswer: (chunk: Chunk) => boolean = () => false;
+  dropsReply: (chunk: Chunk) => boolean = () => false;
   #chunksMayPass: Promise<void> = Promise.resolve();
   readonly chunks: Chunk[] = [];
   /** The warnings that nodes have logged. */
@@ -70,7 +70,7 @@ export class RaftDrivers extends NodeGroup<RaftNode> {
     super(size + spare);
     this.#founders = size;
     this.disks = this.slots.map(() => new MemoryDisk());
-    this.programs = this.slots.map(() => 1);
+    this.knownVersions = this.slots.map(() => 1);
     this.#options = { ...timing, ...options };
     // A node can't stop while its disk is stalled.
     this.closeFirst({ close: () => this.disks.forEach((disk) => disk.resume()) });
@@ -101,7 +101,7 @@ export class RaftDrivers extends NodeGroup<RaftNode> {
       raft: new Raft({
         options: this.#options,
         environment,
-        knownVersion: this.programs[id]!,
+        knownVersion: this.knownVersions[id]!,
         connect: (member) => this.#link(id, member.id),
         ...(id >= this.#founders && { members: firstMembers([]) }),
         log: { ...silentLogger, warn: (_fields, text) => this.warnings.push(text) },
@@ -113,10 +113,10 @@ export class RaftDrivers extends NodeGroup<RaftNode> {
       raised: [],
       installed: 0,
       failure: null,
-      unanswered: new Set(),
+      pendingRequests: new Set(),
       async stop() {
         await node.raft.stop();
-        for (const fail of node.unanswered) fail();
+        for (const fail of node.pendingRequests) fail();
         node.applyChan.close();
         await persister.close();
       },
@@ -198,13 +198,13 @@ export class RaftDrivers extends NodeGroup<RaftNode> {
       setImmediate(() => {
         const isCut = this.isPartitioned(from, to);
         if (target?.raft.isRunning !== true || isCut) return done(null);
-        const fail = (): void => answer(null);
-        const answer = (reply: Reply | null): void => {
-          if (target.unanswered.delete(fail))
+        const fail = (): void => response(null);
+        const response = (reply: Reply | null): void => {
+          if (target.pendingRequests.delete(fail))
             setImmediate(done, this.isPartitioned(from, to) ? null : reply);
         };
-        target.unanswered.add(fail);
-        run(target.raft, answer);
+        target.pendingRequests.add(fail);
+        run(target.raft, response);
       });
     };
     return {
@@ -217,7 +217,7 @@ export class RaftDrivers extends NodeGroup<RaftNode> {
       InstallSnapshot: (request, done) => {
         const chunk = { to, request };
         this.chunks.push(chunk);
-        const isLost = this.losesAnswer(chunk);
+        const isLost = this.dropsReply(chunk);
         deliver<InstallSnapshotReply>(
           (raft, back) =>
             void this.#chunksMayPass

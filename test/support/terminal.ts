@@ -2,7 +2,7 @@ import { Readable } from "node:stream";
 import { runCommand, type Command, type Terminal } from "../../lib/commandLine.js";
 
 /** Output and exit code of a command. */
-export interface Ran {
+export interface CommandResult {
   readonly code: number;
   readonly out: string;
   readonly err: string;
@@ -22,8 +22,8 @@ export class TestTerminal implements Terminal {
   out = "";
   err = "";
 
-  constructor(given: Partial<TestTerminal> = {}) {
-    Object.assign(this, given);
+  constructor(provided: Partial<TestTerminal> = {}) {
+    Object.assign(this, provided);
   }
 
   async writeOut(output: string | Uint8Array): Promise<void> {
@@ -52,9 +52,9 @@ export class TestTerminal implements Terminal {
 export async function runInTerminal(
   command: Command,
   args: readonly string[],
-  given: Partial<TestTerminal> = {},
-): Promise<Ran> {
-  const terminal = new TestTerminal(given);
+  provided: Partial<TestTerminal> = {},
+): Promise<CommandResult> {
+  const terminal = new TestTerminal(provided);
   const code = await runCommand(command, args, terminal);
   return { code, out: terminal.out, err: terminal.err };
 }

@@ -5,8 +5,8 @@ import { ClusterKey } from "../../raft/transport/clusterKey.js";
 
 /** Generates a key for a new cluster, or for the same cluster as the key `of`. */
 export async function newClusterKey(of?: ClusterKey): Promise<ClusterKey> {
-  const folder = await mkdtemp(path.join(tmpdir(), "cluster-key-"));
-  const file = path.join(folder, "cluster.key");
+  const directory = await mkdtemp(path.join(tmpdir(), "cluster-key-"));
+  const file = path.join(directory, "cluster.key");
   try {
     await ClusterKey.create(file);
     if (of !== undefined) {
@@ -15,6 +15,6 @@ export async function newClusterKey(of?: ClusterKey): Promise<ClusterKey> {
     }
     return await ClusterKey.load(file);
   } finally {
-    await rm(folder, { recursive: true });
+    await rm(directory, { recursive: true });
   }
 }

@@ -2,6 +2,6 @@
 export const isThorough = process.env["THOROUGH"] === "1";
 
 /** Returns how many of `all` random cases to run. */
-export function sampleOf(all: number): number {
+export function getSampleSize(all: number): number {
   return isThorough ? all : Math.ceil(all / 5);
 }

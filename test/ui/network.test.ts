@@ -35,16 +35,16 @@ describe.skipIf(chromiumPath === null)("on a non-loopback address, the admin UI"
   async function keysFor(options: BrowserContextOptions): Promise<Page> {
     // The browser does not trust the cluster's CA.
     const context = { ignoreHTTPSErrors: true, ...options };
-    const { page, warnings: complaints } = await openPage(browser, `${address}#keys`, context);
+    const { page, warnings } = await openPage(browser, `${address}#keys`, context);
     await page.getByRole("link", { name: "shop/" }).waitFor();
-    expect(complaints).toEqual([]);
+    expect(warnings).toEqual([]);
     return page;
   }
 
   test("shows nothing without a login", async () => {
     const context = await browser.newContext({ ignoreHTTPSErrors: true });
-    const answer = await context.request.get(`${address}api/overview`);
-    expect(answer.status()).toBe(401);
+    const response = await context.request.get(`${address}api/overview`);
+    expect(response.status()).toBe(401);
   });
 
   test("shows the keys of the logged-in user", async () => {

@@ -5,13 +5,13 @@
 import { mkdir } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Browser } from "playwright-core";
-import { startScenario, type AccidentName } from "../support/accidents.js";
+import { startScenario, type IncidentName } from "../support/incidents.js";
 import { openPage, startBrowser } from "./browser.js";
 import type { ProcessCluster } from "../support/processCluster.js";
 
 interface Screenshot {
   readonly name: string;
-  readonly incident: AccidentName;
+  readonly incident: IncidentName;
   readonly view?: string;
   readonly colorScheme?: "dark";
 }
@@ -24,7 +24,7 @@ const screenshots: readonly Screenshot[] = [
   { name: "slow-disk", incident: "slowDisk" },
   { name: "expired-certificate", incident: "expiredCertificate" },
   { name: "flood", incident: "flood" },
-  { name: "nodes-gone", incident: "nodesGone", colorScheme: "dark" },
+  { name: "nodes-gone", incident: "nodesDown", colorScheme: "dark" },
 ];
 
 const directory = "docs/pictures";
@@ -52,14 +52,14 @@ async function watchConfig(clerk: ProcessCluster["client"]): Promise<void> {
   for await (const event of clerk.watch({ prefix: "config/" })) void event;
 }
 
-async function take(browser: Browser, incident: AccidentName, wanted: readonly Screenshot[]) {
+async function take(browser: Browser, incident: IncidentName, wanted: readonly Screenshot[]) {
   const scenario = await startScenario(incident);
   if (typeof scenario === "string") throw new Error(scenario);
   const { cluster } = scenario;
   try {
     await fill(cluster);
     await sleep(beforeMs);
-    const leader = await scenario.strike();
+    const leader = await scenario.injectFault();
     await sleep(afterMs);
     for (const { name, view = "", colorScheme = "light" } of wanted) {
       const address = `${cluster.adminUrl(leader)}${view}`;

@@ -36,7 +36,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
   });
 
   test.each(stateNames)("shows the diagnosis first: %s", async (name) => {
-    const { page, warnings: complaints } = await openPage(browser, `${address}/${name}/`);
+    const { page, warnings } = await openPage(browser, `${address}/${name}/`);
     const { sentence, findings, verdict } = recordedState(name).overview;
     await page.getByRole("heading", { level: 1, name: sentence }).waitFor();
     const text = (await page.getByRole("status").textContent())!.toLowerCase();
@@ -45,7 +45,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
       expect(text).toContain(`${why}.What to do: `.toLowerCase());
     }
     expect((await page.title()).startsWith("⚠")).toBe(verdict !== "ok");
-    expect(complaints).toEqual([]);
+    expect(warnings).toEqual([]);
   });
 
   test("lists unreachable nodes, even without a leader", async () => {
@@ -121,14 +121,14 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
   });
 
   test("renders untrusted keys and values as text", async () => {
-    const { page, warnings: complaints } = await openPage(browser, `${address}/healthy/#keys`);
+    const { page, warnings } = await openPage(browser, `${address}/healthy/#keys`);
     await page.getByRole("link", { name: "guests/" }).click();
     await page.getByRole("link", { name: "<script>" }).click();
     await page.getByRole("link", { name: "onerror" }).click();
     await page.getByRole("heading", { name: "<script>" }).waitFor();
     expect(await page.locator("pre").first().textContent()).toContain("<img src=x onerror=");
     expect(await page.title()).toBe("mprpc node 0");
-    expect(complaints).toEqual([]);
+    expect(warnings).toEqual([]);
   });
 
   test("shows lock holders and watchers", async () => {

@@ -30,8 +30,8 @@ function membersWith(port: number, index: number): MemberList {
 }
 
 test("a new address is kept when a freshly started node reports the old one", () => {
-  const given = [1, 2].map((port) => ({ host: "node", port }));
-  const table = new NodeTable(given, () => new FakeNode(environment, "node:1"));
+  const provided = [1, 2].map((port) => ({ host: "node", port }));
+  const table = new NodeTable(provided, () => new FakeNode(environment, "node:1"));
   const portsAfter = (port: number, index: number): number[] => {
     table.update(table.all[0]!, membersWith(port, index));
     return table.find(1)!.addresses.map((address) => address.port);

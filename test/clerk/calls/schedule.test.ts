@@ -17,7 +17,7 @@ const planArbitrary = fc.record({
   awake: fc.boolean(),
   leaves: fc.boolean(),
   /** Determines the order in which the plans are executed. */
-  turn: fc.nat(),
+  tick: fc.nat(),
 });
 
 describe("Schedule", () => {
@@ -33,7 +33,7 @@ describe("Schedule", () => {
         const calls = plans.map((plan) => ({ plan, call: callUntil(plan.deadline) }));
         for (const { call } of calls) schedule.add(call);
         const expected: number[] = [];
-        calls.sort((a, b) => a.plan.turn - b.plan.turn);
+        calls.sort((a, b) => a.plan.tick - b.plan.tick);
         for (const { plan, call } of calls) {
           if (plan.wakeAt !== null) schedule.wakeAt(call, plan.wakeAt);
           if (plan.awake) schedule.cancelWake(call);

@@ -2,7 +2,7 @@ import { describe, expect, it } from "vitest";
 import { Session } from "../../../clerk/calls/session.js";
 import { v1ClientId } from "../../../clerk/cpp/v1.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
-import { answerAsLeader } from "../../support/fakeNode.js";
+import { replyAsLeader } from "../../support/fakeNode.js";
 import { getFailure, harness, knownHarness, openedHarness } from "../harness.js";
 
 describe("opening a session", () => {
@@ -68,7 +68,7 @@ describe("opening a session", () => {
     nodes[1]!.only.reply("ErrNoKey");
     expect(nodes[1]!.only.method).toBe("OpenSession");
     nodes[1]!.only.reply("OK");
-    for (const request of nodes[1]!.open) answerAsLeader(request);
+    for (const request of nodes[1]!.open) replyAsLeader(request);
     await Promise.all(puts);
     expect(nodes[1]!.requests).toHaveLength(4);
   });
@@ -103,7 +103,7 @@ describe("opening a session", () => {
     const sent = nodes[0]!.requests.length;
     await clock.advance(60_000);
     expect(nodes[0]!.requests).toHaveLength(sent);
-    nodes[0]!.onRequest = answerAsLeader;
+    nodes[0]!.onRequest = replyAsLeader;
     const put = clerk.put("a", "1");
     await clock.advance(1);
     await put;
@@ -113,7 +113,7 @@ describe("opening a session", () => {
     const { clerk, nodes, clock } = knownHarness(1);
     nodes[0]!.onRequest = (request) => {
       const replyMs = request.method === "OpenSession" ? 5_000 : 1;
-      clock.setTimer(replyMs, () => answerAsLeader(request));
+      clock.setTimer(replyMs, () => replyAsLeader(request));
     };
     const put = clerk.put("a", "1", { timeoutMs: 30_000 });
     await clock.advance(29_000);
@@ -234,7 +234,7 @@ describe("FirstUnfinished", () => {
     const { clerk, nodes, clock } = await openedHarness(1, { maxCallsInFlight: 20_000 });
     const stuck = clerk.put("stuck", "1");
     const stuckRequest = nodes[0]!.only;
-    nodes[0]!.onRequest = answerAsLeader;
+    nodes[0]!.onRequest = replyAsLeader;
     const others = Array.from({ length: 9_000 }, () => clerk.put("a", "1"));
     await clock.advance(1);
     const ids = nodes[0]!.requests.map((request) => request.put!.RequestId);

@@ -72,9 +72,12 @@ describe("an unresponsive leader", () => {
     const done = clerk.append("x", "1");
     await clock.advance(210);
     await done;
-    const [given, taken] = [nodes[0]!, nodes[1]!].map((node) => last(node.requests));
-    expect(taken!.put).toMatchObject({ RequestId: given!.put!.RequestId, Key: given!.put!.Key });
-    expect(taken!.clientId).toBe(given!.clientId);
+    const [provided, taken] = [nodes[0]!, nodes[1]!].map((node) => last(node.requests));
+    expect(taken!.put).toMatchObject({
+      RequestId: provided!.put!.RequestId,
+      Key: provided!.put!.Key,
+    });
+    expect(taken!.clientId).toBe(provided!.clientId);
   });
 
   it("may have applied a write that then fails on another node", async () => {

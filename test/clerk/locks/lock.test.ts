@@ -40,7 +40,7 @@ describe("a lock", () => {
   });
 
   it("has one holder after a forced release, and all clients make progress", async () => {
-    const { world: simulation, second, third } = await threeForOneLock();
+    const { context: simulation, second, third } = await threeForOneLock();
     await simulation.wait(simulation.client().clerk.delete({ prefix: "locks/x/" }));
     const next = await simulation.wait(Promise.race([second, third]));
     expect(lockKeys(simulation)).toContain(Buffer.from(next.key).toString());
@@ -86,7 +86,7 @@ describe("a lock", () => {
   });
 
   it("passes to the next waiter without another request from that waiter", async () => {
-    const { world: simulation, clients, first, second, third } = await threeForOneLock();
+    const { context: simulation, clients, first, second, third } = await threeForOneLock();
     const [, , c] = clients;
     await simulation.wait(first.release());
     await simulation.clock.advance(5);
@@ -165,7 +165,7 @@ describe("a lock", () => {
   });
 
   it("passes to a waiter that was disconnected for minutes", async () => {
-    const { world: simulation, clients, first, second, third } = await threeForOneLock();
+    const { context: simulation, clients, first, second, third } = await threeForOneLock();
     const [, b] = clients;
     b.cut();
     await simulation.clock.advance(200_000);
@@ -177,7 +177,7 @@ describe("a lock", () => {
   });
 
   it("passes to the next waiter immediately when the holder's Clerk is closed", async () => {
-    const { world: simulation, clients, first, second, third } = await threeForOneLock();
+    const { context: simulation, clients, first, second, third } = await threeForOneLock();
     const [a, b] = clients;
     const closed = Promise.all([a.clerk.close(), b.clerk.close()]);
     expect(first.signal).toMatchObject({ aborted: true, reason: { code: "CLOSED" } });

@@ -50,7 +50,7 @@ export async function threeForOneLock() {
   await simulation.clock.advance(5);
   const third = c.clerk.lock("x");
   await simulation.clock.advance(5);
-  return { world: simulation, clients, first, second, third };
+  return { context: simulation, clients, first, second, third };
 }
 
 /** One process with a Clerk, and its connection to the cluster. */

@@ -157,7 +157,7 @@ describe("a process that was paused", () => {
   });
 
   it("moves to the back of the queue if it was waiting", async () => {
-    const { world: simulation, clients, first, second, third } = await threeForOneLock();
+    const { context: simulation, clients, first, second, third } = await threeForOneLock();
     const [, b] = clients;
     b.process.pause();
     await simulation.clock.advance(20_000);

@@ -17,7 +17,7 @@ import { anyNodeName } from "../../../rpc/tls/tlsDirectory.js";
 import type { CallOrigin } from "../../../rpc/mprpcController.js";
 import { countCompares } from "../../support/countCompares.js";
 import { eventually } from "../../support/eventually.js";
-import { identityOf } from "../../support/identityOf.js";
+import { createNodeIdentity } from "../../support/createNodeIdentity.js";
 import { captureState } from "../../../kvserver/state/stateSnapshot.js";
 import { noBytes } from "../../../lib/bytes.js";
 import { bytes } from "../commands.js";
@@ -89,7 +89,7 @@ describe("with users", () => {
   });
 
   test("an unauthenticated client is denied everything", async () => {
-    const anonymous = identityOf(1, { isMember: false });
+    const anonymous = createNodeIdentity(1, { isMember: false });
     for (const origin of [connection(), connection({ principal: anonymous })]) {
       expect(await store.put("a/1", origin)).toMatchObject({ status: "UNAUTHENTICATED" });
       const read = await store.read({ reads: [{ key: bytes("a/1") }] }, origin);
@@ -99,7 +99,7 @@ describe("with users", () => {
   });
 
   test("a cluster peer is allowed everything, because it has already authorized its clients", async () => {
-    const origin = connection({ principal: identityOf(1) });
+    const origin = connection({ principal: createNodeIdentity(1) });
     expect(await store.put("a/1", origin)).toMatchObject({ status: "OK" });
   });
 
@@ -268,13 +268,13 @@ describe("with users", () => {
     test("applies to the first request on a new leader", async () => {
       await store.stop();
       store = await SecuredServer.open(store.disk);
-      let answer;
+      let response;
       do {
         // Further event-loop iterations would bring the leader up to date.
         await new Promise((resolve) => void setImmediate(resolve));
-        answer = await store.put("a/1", connection());
-      } while (answer.reply?.outcome === Outcome.wrongLeader);
-      expect(answer.status).toBe("UNAUTHENTICATED");
+        response = await store.put("a/1", connection());
+      } while (response.reply?.outcome === Outcome.wrongLeader);
+      expect(response.status).toBe("UNAUTHENTICATED");
     });
 
     test("applies even to the old state of a node that has just restarted", async () => {
@@ -286,9 +286,9 @@ describe("with users", () => {
       await other.stop();
       const restarted = await SecuredServer.open(other.disk);
       const everything = { key: noBytes, end: endOfKeys };
-      const answer = await restarted.read({ stale: true, reads: [everything] }, connection());
+      const response = await restarted.read({ stale: true, reads: [everything] }, connection());
       await restarted.stop();
-      expect(answer).toMatchObject({ status: "UNAVAILABLE", reply: null });
+      expect(response).toMatchObject({ status: "UNAVAILABLE", reply: null });
     });
 
     test("closes a watch before it sees another event", async () => {

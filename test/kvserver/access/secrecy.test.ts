@@ -12,7 +12,7 @@ import { keepAliveMethod, type Init } from "../../../proto/keyValueCodecs.js";
 import { bytes } from "../commands.js";
 import type { CallOrigin } from "../../../rpc/mprpcController.js";
 import { SecuredServer } from "./securedServer.js";
-import { sampleOf } from "../../support/thorough.js";
+import { getSampleSize } from "../../support/thorough.js";
 
 /** Two stores that differ only under `b/`, each with a client that may read and write `a/`. */
 const stores: { readonly store: SecuredServer; readonly reader: CallOrigin }[] = [];
@@ -128,7 +128,7 @@ test("no response depends on keys that the client may not read", async () => {
       expect(first).toEqual(second);
       if (first!.status === "OK") responses++;
     }),
-    { numRuns: sampleOf(3_000) },
+    { numRuns: getSampleSize(3_000) },
   );
   expect(responses).toBeGreaterThan(100);
 });

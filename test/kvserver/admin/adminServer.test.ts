@@ -6,7 +6,7 @@ import { AccessMethods } from "../../../proto/index.js";
 import { callUnary } from "../../../rpc/api/stub.js";
 import { MprpcChannel } from "../../../rpc/mprpcChannel.js";
 import { startTestCluster, type TestCluster } from "../../../testing/index.js";
-import { eventually, patienceMs } from "../../support/eventually.js";
+import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 
 let cluster: TestCluster;
 let port: number;
@@ -62,7 +62,7 @@ it("serves a cluster overview and streams updates", async () => {
     return found.leader !== null && found;
   });
   expect(overview).toMatchObject({ node: 0, leader: 0, verdict: "ok", faultTolerance: 0 });
-  expect(overview.nodes).toMatchObject([{ id: 0, role: "leader", isSelf: true, answers: true }]);
+  expect(overview.nodes).toMatchObject([{ id: 0, role: "leader", isSelf: true, responses: true }]);
 
   const events = await fetch(`http://127.0.0.1:${port}/api/events`);
   const reader = events.body!.getReader();
@@ -127,7 +127,7 @@ it("shows locks, their waiters, and watchers", async () => {
 
 it("reports how many leases it omits, since one of them may hold a lock", async () => {
   const clerk = cluster.clerk();
-  await Promise.all(Array.from({ length: 1_000 }, () => clerk.lease({ ttlMs: patienceMs })));
+  await Promise.all(Array.from({ length: 1_000 }, () => clerk.lease({ ttlMs: waitTimeoutMs })));
   const lock = await clerk.lock("late");
   const { leases, omittedCount } = await json<LeaseList>("/api/leases");
   expect(leases.some(({ isLock }) => isLock)).toBe(false);

@@ -29,14 +29,14 @@ test.runIf(hasOpenssl)(
     };
     const server = await AdminServer.start(config as AdminServerConfig, "127.0.0.1", 0);
     try {
-      const { cert: ca } = pki.authority.root;
+      const { cert: ca } = pki.testCa.root;
       expect(await get(server.port, ca)).toBe(200);
       writeFileSync(cert, "half a certificate");
       expect(await get(server.port, ca)).toBe(200);
       expect(errors).toHaveLength(1);
     } finally {
       await server.stop();
-      pki.authority.remove();
+      pki.testCa.remove();
     }
   },
 );

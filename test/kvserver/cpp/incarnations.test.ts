@@ -86,7 +86,7 @@ describe("incarnation sessions", () => {
   const clerk = bytes("clerk");
   const first = incarnationName(clerk, 1, 1);
   const second = incarnationName(clerk, 1, 2);
-  const carriedOut = packOutcome(Outcome.ok, 1);
+  const applied = packOutcome(Outcome.ok, 1);
   const write = (requestId: number): Op => ({ ...op, clientId: clerk, requestId });
   const stamp = (requestId: number): number => stampedId(write(requestId));
   const found = (sessions: Sessions, id: number): string[] =>
@@ -118,11 +118,11 @@ describe("incarnation sessions", () => {
   test("are restored from a snapshot", () => {
     const sessions = new Sessions();
     sessions.admit(first, stamp(5), 0);
-    sessions.record(carriedOut);
+    sessions.record(applied);
     const restored = new Sessions();
     for (const record of sessions.capture()) restored.restore(record);
     expect(found(restored, 5)).toEqual([text(first)]);
-    expect(restored.admit(first, stamp(5), 0)).toBe(carriedOut);
+    expect(restored.admit(first, stamp(5), 0)).toBe(applied);
   });
 
   test("do not include sessions that clients opened or named themselves", () => {

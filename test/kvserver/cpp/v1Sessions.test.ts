@@ -8,7 +8,7 @@ import { MprpcController, type CallOrigin } from "../../../rpc/mprpcController.j
 import { eventually } from "../../support/eventually.js";
 import { createCommand } from "../commands.js";
 import { TestServer } from "../testServer.js";
-import { sampleOf } from "../../support/thorough.js";
+import { getSampleSize } from "../../support/thorough.js";
 import { tempDir } from "../../support/tempDir.js";
 
 /** Tests C++ clerks that share one ClientId against a single node that is occasionally restarted. */
@@ -259,7 +259,7 @@ describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
           expected.join("").split(";").toSorted(),
         );
       }),
-      { numRuns: sampleOf(20) },
+      { numRuns: getSampleSize(20) },
     );
   });
 });

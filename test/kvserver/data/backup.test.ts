@@ -17,9 +17,9 @@ import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { directory, flip, readSnapshot } from "../../raft/persister/support.js";
-import type { Ran } from "../../support/terminal.js";
+import type { CommandResult } from "../../support/terminal.js";
 import { bytes, createSampleStore, type CommandOverrides, run, Store } from "./support.js";
-import { sampleOf } from "../../support/thorough.js";
+import { getSampleSize } from "../../support/thorough.js";
 import { tempDir } from "../../support/tempDir.js";
 
 const file = "/backups/b";
@@ -254,7 +254,7 @@ describe("import", () => {
     disk: MemoryDisk,
     more: readonly string[] = [],
     overrides: CommandOverrides = {},
-  ): Promise<Ran> {
+  ): Promise<CommandResult> {
     const backup = path.join(dir, "b");
     await writeFile(backup, disk.contents(file));
     const argv = ["import", backup, "-f", nodes, "--data-dir", path.join(dir, "data"), ...more];
@@ -320,7 +320,7 @@ describe("import", () => {
       expect(machine.sessionCount).toBe(pairs.length === 0 ? 0 : 1);
       for (const [key, value] of pairs) expect(hex(machine.get(key)!)).toBe(hex(value));
     });
-    await fc.assert(property, { numRuns: sampleOf(15) });
+    await fc.assert(property, { numRuns: getSampleSize(15) });
   });
 
   test("restores users and roles, so that a restore does not bypass access control", async () => {

@@ -10,7 +10,7 @@ import { encodeMembers, firstMembers } from "../../../raft/core/members.js";
 import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { callServerStream } from "../../../rpc/client/messageStream.js";
-import type { Ran } from "../../support/terminal.js";
+import type { CommandResult } from "../../support/terminal.js";
 import { eventually } from "../../support/eventually.js";
 import { bytes } from "../../support/inProcessCluster.js";
 import { save } from "../../raft/persister/support.js";
@@ -18,8 +18,8 @@ import { run } from "./support.js";
 import { startNodes } from "../../support/fixtures.js";
 import { shareTempDir } from "../../support/tempDir.js";
 
-const recover = (args: readonly string[], answers: string[] = []): Promise<Ran> =>
-  run(null, ["recover", ...args], { fs: nodeFs, answers });
+const recover = (args: readonly string[], responses: string[] = []): Promise<CommandResult> =>
+  run(null, ["recover", ...args], { fs: nodeFs, answers: responses });
 
 test("the new cluster has all data from the newest directory, and higher revisions", async () => {
   const cluster = await startNodes(3);

@@ -40,13 +40,13 @@ test("a restored cluster keeps its versions, leases and sessions, and gets a new
   const [before, history] = [await entryOf(old, "a"), await historyOf(old)];
   await old.stopAll();
 
-  const [backup, nodeList] = ["backup", "nodes.conf"].map((name) => path.join(old.dataDir, name));
+  const [backup, configFile] = ["backup", "nodes.conf"].map((name) => path.join(old.dataDir, name));
   const from = path.join(old.dataDir, "node0");
   const dataDir = path.join(old.dataDir, "restored");
-  await writeFile(nodeList!, formatConfigFile([{ host: "127.0.0.1", port: 1 }]));
+  await writeFile(configFile!, formatConfigFile([{ host: "127.0.0.1", port: 1 }]));
   for (const argv of [
     ["export", from, backup!, "--through-log"],
-    ["import", backup!, "-f", nodeList!, "--data-dir", dataDir],
+    ["import", backup!, "-f", configFile!, "--data-dir", dataDir],
   ])
     expect(await run(null, argv, { fs: nodeFs })).toMatchObject({ code: 0 });
 

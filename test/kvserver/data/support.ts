@@ -6,7 +6,7 @@ import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { captureState } from "../../../kvserver/state/stateSnapshot.js";
 import type { WalPersister } from "../../../raft/persister/walPersister.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
-import { runInTerminal, type Ran, type TestTerminal } from "../../support/terminal.js";
+import { runInTerminal, type CommandResult, type TestTerminal } from "../../support/terminal.js";
 import { open, save } from "../../raft/persister/support.js";
 
 export const bytes = (text: string): Uint8Array => Buffer.from(text, "latin1");
@@ -87,7 +87,7 @@ export function run(
   disk: MemoryDisk | null,
   argv: readonly string[],
   { fs = disk?.mount() ?? unusable, now = () => 0, ...terminal }: CommandOverrides = {},
-): Promise<Ran> {
+): Promise<CommandResult> {
   return runInTerminal(dataCommand({ fs, now }), argv, terminal);
 }
 

@@ -43,9 +43,9 @@ describe.skipIf(!hasTool("etcd"))("etcd clients", () => {
     const random = new RandomRequests(new Prng(seed));
     for (let i = 0; i < requestCount; i++) {
       const { service, method, request } = random.next();
-      const answers = callers.map((caller) => caller.call(service, method, request));
-      const [ofEtcd, own] = await Promise.all(answers);
-      expect({ i, method, answer: own }).toEqual({ i, method, answer: ofEtcd });
+      const responses = callers.map((caller) => caller.call(service, method, request));
+      const [ofEtcd, own] = await Promise.all(responses);
+      expect({ i, method, response: own }).toEqual({ i, method, response: ofEtcd });
       random.revision = Math.max(random.revision, revisionOf(ofEtcd!));
     }
   });
@@ -59,9 +59,9 @@ describe.skipIf(!hasTool("etcd"))("etcd clients", () => {
     const [ofEtcd, own] = await inBoth(async (caller) => {
       const watch = caller.stream(WatchDescriptor, "Watch");
       const all = { key: bytes("w/"), range_end: bytes("w0"), prev_kv: true };
-      const answers: unknown[] = [];
+      const responses: unknown[] = [];
       const receive = async (count = 1): Promise<void> => {
-        for (; count > 0; count--) answers.push(await watch.next());
+        for (; count > 0; count--) responses.push(await watch.next());
       };
       watch.send({ create_request: all });
       await receive();
@@ -76,7 +76,7 @@ describe.skipIf(!hasTool("etcd"))("etcd clients", () => {
       await caller.call(KVDescriptor, "Txn", { success: operations });
       await receive();
       // Replay the same events from the history, filtering out puts.
-      const first = (answers[1] as { header: { revision: number } }).header.revision;
+      const first = (responses[1] as { header: { revision: number } }).header.revision;
       const start_revision = BigInt(first);
       watch.send({ create_request: { ...all, start_revision, watch_id: 7n } });
       await receive(2);
@@ -94,32 +94,32 @@ describe.skipIf(!hasTool("etcd"))("etcd clients", () => {
       watch.send({ create_request: { ...all, start_revision, watch_id: 8n } });
       await receive(2);
       watch.end();
-      return answers;
+      return responses;
     });
     expect(own).toEqual(ofEtcd);
   });
 
   test("see the same behavior for leases, locks and elections", async () => {
     const [ofEtcd, own] = await inBoth(async (caller) => {
-      const answers: unknown[] = [];
+      const responses: unknown[] = [];
       const sendRequest = async (...question: Parameters<Caller["call"]>): Promise<void> => {
-        answers.push(await caller.call(...question));
+        responses.push(await caller.call(...question));
       };
       for (const ID of [21n, 22n])
         await sendRequest(LeaseDescriptor, "LeaseGrant", { ID, TTL: 100n });
       const renewals = caller.stream(LeaseDescriptor, "LeaseKeepAlive");
       for (const ID of [21n, 99n]) {
         renewals.send({ ID });
-        answers.push(await renewals.next());
+        responses.push(await renewals.next());
       }
       renewals.end();
-      answers.push(await renewals.next());
+      responses.push(await renewals.next());
       const name = bytes("lock");
       await sendRequest(LockDescriptor, "Lock", { name, lease: 21n });
       const second = caller.call(LockDescriptor, "Lock", { name, lease: 22n });
       await caller.untilThere("lock/16");
       await sendRequest(LockDescriptor, "Unlock", { key: bytes("lock/15") });
-      answers.push(await second);
+      responses.push(await second);
       const election = { name: bytes("election"), value: bytes("me") };
       await sendRequest(ElectionDescriptor, "Leader", election);
       await sendRequest(ElectionDescriptor, "Campaign", { ...election, lease: 21n });
@@ -127,7 +127,7 @@ describe.skipIf(!hasTool("etcd"))("etcd clients", () => {
       await sendRequest(ElectionDescriptor, "Proclaim", election);
       await sendRequest(LeaseDescriptor, "LeaseRevoke", { ID: 21n });
       await sendRequest(ElectionDescriptor, "Leader", election);
-      return answers;
+      return responses;
     });
     expect(own).toEqual(ofEtcd);
   });
@@ -142,10 +142,10 @@ describe.skipIf(!hasTool("etcd"))("etcd clients", () => {
       [LockDescriptor, "Unlock", { key }],
     ] as const;
     const [ofEtcd, own] = await inBoth(async (caller) => {
-      const answers: unknown[] = [];
+      const responses: unknown[] = [];
       for (const [service, method, request] of requests)
-        answers.push({ method, answer: await caller.call(service, method, request) });
-      return answers;
+        responses.push({ method, response: await caller.call(service, method, request) });
+      return responses;
     });
     expect(own).toEqual(ofEtcd);
   });

@@ -21,8 +21,8 @@ test("LeaseLeases lists the leases that exist, but not those of Clerks", async (
   await ports.cluster.clerk().lease();
   for (const ID of [1n, 2n]) await call(LeaseDescriptor, "LeaseGrant", { ID, TTL: 1000n });
   await call(LeaseDescriptor, "LeaseRevoke", { ID: 1n });
-  const answer = await call(LeaseDescriptor, "LeaseLeases", {});
-  expect(answer).toHaveProperty("reply.leases", [{ ID: 2 }]);
+  const response = await call(LeaseDescriptor, "LeaseLeases", {});
+  expect(response).toHaveProperty("reply.leases", [{ ID: 2 }]);
 });
 
 test("Defragment succeeds as a no-op", async () => {

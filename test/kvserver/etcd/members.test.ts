@@ -25,8 +25,8 @@ function moveLeader(at: number, targetID: bigint): Promise<Outcome> {
 
 test("clients are not directed to a new member that has not started", async () => {
   const added = { ID: 4, peerURLs, isLearner: true };
-  const answer = await sendRequest("MemberAdd", { peerURLs, isLearner: true });
-  expect(answer).toMatchObject({ reply: { member: added } });
+  const response = await sendRequest("MemberAdd", { peerURLs, isLearner: true });
+  expect(response).toMatchObject({ reply: { member: added } });
   const { reply } = (await sendRequest("MemberList", {})) as { reply: { members: object[] } };
   const started = [0, 1, 2].map((id) => expect.objectContaining({ name: `node${id}` }));
   expect(reply.members).toEqual([...started, added]);

@@ -38,15 +38,15 @@ test("Resign elects the next candidate, unless the revision is wrong", async () 
     await caller.call(LeaseDescriptor, "LeaseGrant", { ID: lease, TTL: 1000n });
     return caller.call(ElectionDescriptor, "Campaign", { name, lease, value: Buffer.from(value) });
   };
-  const isLeading = (): Promise<Outcome> => caller.call(ElectionDescriptor, "Leader", { name });
+  const isLeader = (): Promise<Outcome> => caller.call(ElectionDescriptor, "Leader", { name });
   const won = (await campaign(3n, "first")) as { reply: { leader: { key: string; rev: number } } };
   const second = campaign(4n, "second");
   await caller.untilThere("boss/4");
   const { key, rev } = won.reply.leader;
   const leader = { name, key: Buffer.from(key), rev: BigInt(rev), lease: 3n };
   await caller.call(ElectionDescriptor, "Resign", { leader: { ...leader, rev: leader.rev - 1n } });
-  expect(await isLeading()).toHaveProperty("reply.kv.value", "first");
+  expect(await isLeader()).toHaveProperty("reply.kv.value", "first");
   await caller.call(ElectionDescriptor, "Resign", { leader });
-  expect(await isLeading()).toHaveProperty("reply.kv.value", "second");
+  expect(await isLeader()).toHaveProperty("reply.kv.value", "second");
   expect(await second).toHaveProperty("reply.leader.key", "boss/4");
 });

@@ -44,7 +44,7 @@ function storeWith(watch: StreamSource): Store {
     header: (at = revision) => ({ revision: BigInt(at) }),
     writeHeader: (writer: ByteWriter, at: number) =>
       WatchResponseCodec.encode({ header: { revision: BigInt(at) } }, writer),
-    hasRoomForWatch: true,
+    hasWatchCapacity: true,
     watch: () => watch,
     kvServer: {
       machine: { data: { floor: 4, changesFloor: 3 } },

@@ -5,7 +5,7 @@ import { realEnvironment } from "../../../lib/environment.js";
 import { mprpc } from "../../../proto/index.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import { eventually } from "../../support/eventually.js";
-import { identityOf } from "../../support/identityOf.js";
+import { createNodeIdentity } from "../../support/createNodeIdentity.js";
 import { RaftDrivers, type RaftNode } from "../../support/raftDrivers.js";
 import { closeAfterTest } from "../../support/fixtures.js";
 
@@ -15,7 +15,7 @@ let cluster: RaftDrivers;
 
 beforeEach(async () => {
   cluster = closeAfterTest(new RaftDrivers(3));
-  cluster.programs.fill(2);
+  cluster.knownVersions.fill(2);
   await cluster.startAll();
   await eventually("the membership entry", async () =>
     cluster.running().every(({ raft }) => raft.committedMembers.index > 0),
@@ -26,7 +26,7 @@ beforeEach(async () => {
 function join({ services }: KvServer): Promise<Reply> {
   const request = { addresses: ["new:1"], storage_id: "a1" };
   const controller = new MprpcController();
-  controller.origin = { protocolVersion: 2, peer: "test", principal: identityOf(-1) };
+  controller.origin = { protocolVersion: 2, peer: "test", principal: createNodeIdentity(-1) };
   return services[3].AddMember(mprpc.cluster.v1.AddMemberRequest.create(request), controller);
 }
 

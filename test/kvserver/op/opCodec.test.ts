@@ -47,10 +47,10 @@ function toMessage(op: Op): protobuf.Message {
     FirstUnfinished: String(op.firstUnfinished),
     LogTimeMs: String(op.logTimeMs),
   };
-  const given = Object.entries(all).filter(
+  const provided = Object.entries(all).filter(
     ([, value]) => value !== "0" && !(Buffer.isBuffer(value) && value.length === 0),
   );
-  return reference.fromObject(Object.fromEntries(given));
+  return reference.fromObject(Object.fromEntries(provided));
 }
 
 /** Normalizes the byte arrays so that `toEqual` can compare ops. */

@@ -37,14 +37,14 @@ interface TestSetup {
 /** Node 0 of a cluster, at `host`. */
 function create(host: string, lines: readonly string[] = [], certs?: string): TestSetup {
   const text = [`node0ip=${host}`, "node0port=1", ...lines].join("\n");
-  const nodeList = MprpcConfig.parse(text, "nodes.conf");
+  const configFile = MprpcConfig.parse(text, "nodes.conf");
   const warnings: string[] = [];
   const log = { ...silentLogger, warn: (_: object, line: string) => void warnings.push(line) };
-  const settings = readSettings(nodeList);
+  const settings = readSettings(configFile);
   const nodeDirectory = certs === undefined ? undefined : path.join(directory, certs);
   return {
     security: new NodeSecurity({
-      bootstrap: createBootstrap(nodeList, 0),
+      bootstrap: createBootstrap(configFile, 0),
       certs: nodeDirectory,
       settings,
       log,

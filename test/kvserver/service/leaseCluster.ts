@@ -46,8 +46,8 @@ export class LeaseCluster {
     this.#leader = id;
     this.term++;
     this.log.length = this.committed;
-    if (old !== undefined && !old.isIsolated) old.isLeading(false);
-    this.leader.isLeading(true);
+    if (old !== undefined && !old.isIsolated) old.isLeader(false);
+    this.leader.isLeader(true);
   }
 
   /** Appends an entry and returns its index. */
@@ -112,7 +112,7 @@ export class LeaseNode {
   readonly #keepAlives: KeepAlives;
   #waiting: { index: number; serve: () => void }[] = [];
   #term = 0;
-  #isLeading = false;
+  #isLeader = false;
 
   constructor(cluster: LeaseCluster, maxExpiredKeysPerEntry?: number) {
     this.#cluster = cluster;
@@ -148,11 +148,11 @@ export class LeaseNode {
     });
   }
 
-  isLeading(isLeading: boolean): void {
+  isLeader(isLeader: boolean): void {
     this.process.run(() => {
-      this.#isLeading = isLeading;
+      this.#isLeader = isLeader;
       this.#term = this.#cluster.term;
-      if (!isLeading) return this.#expiry.roleChanged(false);
+      if (!isLeader) return this.#expiry.roleChanged(false);
       this.logClock.lead(this.logTimeMs);
       this.#cluster.append({ term: this.#term, timeMs: 0, apply: () => {} });
       this.#expiry.roleChanged(true);
@@ -212,8 +212,8 @@ export class LeaseNode {
 
   #start(command: Uint8Array): StartResult {
     this.proposals++;
-    const rejected = { index: -1, term: this.#term, isLeader: this.#isLeading, rejection: null };
-    if (!this.#isLeading || this.isFull) return rejected;
+    const rejected = { index: -1, term: this.#term, isLeader: this.#isLeader, rejection: null };
+    if (!this.#isLeader || this.isFull) return rejected;
     const leases = expiredLeases(command);
     const apply: Entry["apply"] = (node, timeMs) => node.leases.expire(leases, timeMs, node.data);
     const isLost = this.#cluster.leader !== this;
@@ -225,7 +225,7 @@ export class LeaseNode {
   }
 
   #readIndex(done: (index: number) => void): void {
-    if (!this.#isLeading) return done(-1);
+    if (!this.#isLeader) return done(-1);
     this.#cluster.clock.after(this.#cluster.roundMs, () =>
       this.process.run(() => {
         if (this.#cluster.leader !== this) {

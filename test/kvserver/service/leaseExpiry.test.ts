@@ -10,10 +10,10 @@ function keepAlive(
   waitMs = 100,
   node = cluster.leader,
 ): KeepAliveReply | undefined {
-  let answer: KeepAliveReply | undefined;
-  node.keepAlive(id, (reply) => (answer = reply));
+  let response: KeepAliveReply | undefined;
+  node.keepAlive(id, (reply) => (response = reply));
   cluster.advance(waitMs);
-  return answer;
+  return response;
 }
 
 const ended = (cluster: LeaseCluster, key: string) => () =>

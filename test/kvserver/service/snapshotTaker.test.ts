@@ -79,7 +79,7 @@ class Node {
   freeBytes = 2 ** 40;
   readonly #taker: SnapshotTaker;
 
-  constructor(given = kvDefaults) {
+  constructor(provided = kvDefaults) {
     const raft: Pick<Raft, "snapshot"> = {
       snapshot: async (index, state, _trailing, replaces) => {
         const chunks: Uint8Array[] = [];
@@ -91,7 +91,7 @@ class Node {
       },
     };
     const space = () => ({ ...disk, freeBytes: this.freeBytes });
-    const config = { raft, options: given, log: silentLogger, space };
+    const config = { raft, options: provided, log: silentLogger, space };
     this.#taker = new SnapshotTaker(config);
     this.machine.raiseVersion({ version: 2, id: new Uint8Array(16) });
   }

@@ -10,7 +10,7 @@ import { bytes, createWrite } from "../commands.js";
 /** The leader of a two-node cluster that applies entries immediately. */
 class Leader {
   /** The hash that the peer returns, or null to simulate a timeout. */
-  answer: number | null = null;
+  response: number | null = null;
   readonly checks: StateChecks;
   readonly #machine = new KvStateMachine();
   #index = 0;
@@ -28,7 +28,7 @@ class Leader {
           ? undefined
           : {
               callMethod: (_method: unknown, _controller: unknown, _request: unknown, done: Done) =>
-                done(this.answer === null ? null : { hash: this.answer }),
+                done(this.response === null ? null : { hash: this.response }),
             },
     };
     this.checks = new StateChecks({
@@ -77,14 +77,14 @@ test("a divergence is reported until a later check shows matching hashes", () =>
   const leader = new Leader();
   leader.put("key");
   leader.poll();
-  leader.answer = leader.hash + 1;
+  leader.response = leader.hash + 1;
   leader.poll();
   expect(leader.checks.differing).toEqual([0, 1]);
   // The peer is too busy to respond in time.
-  leader.answer = null;
+  leader.response = null;
   for (let polls = 0; polls < 5; polls++) leader.poll();
   expect(leader.checks.differing).toEqual([0, 1]);
-  leader.answer = leader.hash;
+  leader.response = leader.hash;
   leader.poll();
   expect(leader.checks.differing).toEqual([]);
 });

@@ -5,7 +5,7 @@ import { incarnationSuffixBytes } from "../../../kvserver/cpp/incarnations.js";
 import { packOutcome, type PackedOutcome } from "../../../kvserver/state/packedOutcome.js";
 import { Sessions, type SessionLimits } from "../../../kvserver/state/sessions.js";
 import type { SessionRecord } from "../../../kvserver/state/sessionTable.js";
-import { sampleOf } from "../../support/thorough.js";
+import { getSampleSize } from "../../support/thorough.js";
 
 const limits: SessionLimits = {
   maxSessions: 3,
@@ -363,7 +363,7 @@ test("matches the reference model, including after a snapshot", () => {
         expect(names(sessions)).toEqual([...model.sessions.keys()]);
       }
     }),
-    { numRuns: sampleOf(300) },
+    { numRuns: getSampleSize(300) },
   );
 });
 
@@ -386,7 +386,7 @@ test("a capture is unaffected by later session changes", () => {
       for (const next of after) step(sessions, model, next);
       expect(plain(capture)).toEqual(expected);
     }),
-    { numRuns: sampleOf(300) },
+    { numRuns: getSampleSize(300) },
   );
 });
 
@@ -403,6 +403,6 @@ test("lookup agrees with admit", () => {
         expect(known ? before : actual).toBe(actual);
       }
     }),
-    { numRuns: sampleOf(300) },
+    { numRuns: getSampleSize(300) },
   );
 });

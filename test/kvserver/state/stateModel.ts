@@ -115,10 +115,10 @@ function checkLeases(
     leases.set(id, timeMs + ttlMs);
   }
   if (!writesOfKey.includes(kind)) return null;
-  const isGiven = kind === put && !keepLease;
-  const next = isGiven ? id : toLatin1(state.get(toLatin1(key))?.lease ?? noBytes);
+  const isProvided = kind === put && !keepLease;
+  const next = isProvided ? id : toLatin1(state.get(toLatin1(key))?.lease ?? noBytes);
   const isEnding = operations.some(
     (other) => other.kind === revoke && toLatin1(other.lease) === next,
   );
-  return isEnding || (isGiven && id !== "" && !leases.has(id)) ? Outcome.leaseNotFound : null;
+  return isEnding || (isProvided && id !== "" && !leases.has(id)) ? Outcome.leaseNotFound : null;
 }

@@ -12,7 +12,7 @@ import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { captureState, chunkBytes } from "../../../kvserver/state/stateSnapshot.js";
 import { replicated } from "../../../proto/limits.js";
 import { bytes, createCommand, stateDigest } from "../commands.js";
-import { sampleOf } from "../../support/thorough.js";
+import { getSampleSize } from "../../support/thorough.js";
 
 function apply(machine: KvStateMachine, fields: Partial<Op>): void {
   const defaults = { key: bytes("k"), clientId: bytes("client") };
@@ -143,7 +143,7 @@ describe("a state snapshot", () => {
         }
         expect(Buffer.concat(chunks).equals(expected)).toBe(true);
       }),
-      { numRuns: sampleOf(60) },
+      { numRuns: getSampleSize(60) },
     );
   });
 
@@ -275,7 +275,7 @@ describe("a corrupt snapshot", () => {
           expect(fine).toBe(true);
         },
       ),
-      { numRuns: sampleOf(300) },
+      { numRuns: getSampleSize(300) },
     );
   });
 

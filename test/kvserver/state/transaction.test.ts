@@ -20,10 +20,10 @@ import {
 import type { Init } from "../../../proto/keyValueCodecs.js";
 import { replicated } from "../../../proto/limits.js";
 import { bytes, decodedResults, stateDigest, createWrite } from "../commands.js";
-import { isInRange, itemsOf } from "../../support/modelStore.js";
+import { isInRange, drainCursor } from "../../support/modelStore.js";
 import { countCompares } from "../../support/countCompares.js";
 import { StateModel } from "./stateModel.js";
-import { sampleOf } from "../../support/thorough.js";
+import { getSampleSize } from "../../support/thorough.js";
 
 const { put, append, add, delete: remove, grant, revoke, compact: forget, read } = OperationKind;
 const everything = { key: noBytes, end: endOfKeys };
@@ -137,7 +137,7 @@ describe("a transaction", () => {
       expect(() => state.data.at(bytes("a"), 2)).toThrow(RangeError);
       expect(textOf(state.data.at(bytes("a"), 3)!.value)).toBe("2");
       // Slightly lagging watches can still continue.
-      expect(itemsOf(state.data.changes(1), ({ now }) => now.modRevision)).toEqual([2, 3, 4]);
+      expect(drainCursor(state.data.changes(1), ({ now }) => now.modRevision)).toEqual([2, 3, 4]);
     }
   });
 
@@ -341,7 +341,7 @@ test("transactions, leases and restored snapshots match the reference model", as
       expect(stateOf(machine)).toEqual([model.revision, model.pairs, model.leases]);
     }
   });
-  await fc.assert(property, { numRuns: sampleOf(300) });
+  await fc.assert(property, { numRuns: getSampleSize(300) });
 });
 
 function stateOf({ data, leases }: KvStateMachine): unknown {

@@ -93,9 +93,9 @@ test.each([300, 5_000])(
     let worst = 0;
     for (let i = 0; i < 40 * perSlab; i++) arena.add(bytes);
     // Worst-case order: leaves one block in each slab for as long as possible.
-    for (let turn = 1; turn < perSlab; turn++) {
-      for (let owner = turn; owner < 40 * perSlab; owner += perSlab) arena.remove(owner);
-      if (turn % Math.ceil(perSlab / 50) === 0)
+    for (let tick = 1; tick < perSlab; tick++) {
+      for (let owner = tick; owner < 40 * perSlab; owner += perSlab) arena.remove(owner);
+      if (tick % Math.ceil(perSlab / 50) === 0)
         worst = Math.max(worst, arena.slabsInUse - 2 * arena.slabsNeeded);
     }
     expect(arena.findCorrupt()).toEqual([]);

@@ -3,7 +3,7 @@ import { SkipList } from "../../../kvserver/skipList.js";
 import type { Cursor, Version } from "../../../kvserver/store/versionedStore.js";
 import { endOfKeys, type Range } from "../../../proto/keyValue.js";
 import { Prng } from "../../support/prng.js";
-import { sampleOf } from "../../support/thorough.js";
+import { getSampleSize } from "../../support/thorough.js";
 
 const bytes = (text: string): Uint8Array => Buffer.from(text, "latin1");
 const textOf = (value: Uint8Array): string => Buffer.from(value).toString("latin1");
@@ -127,7 +127,7 @@ function changesOf(list: SkipList): string {
 
 test("slow readers see a consistent view while the store's memory is compacted", () => {
   const done = { range: 0, capture: 0 };
-  for (let seed = 1; seed <= sampleOf(3); seed++) {
+  for (let seed = 1; seed <= getSampleSize(3); seed++) {
     const prng = new Prng(seed);
     const store = new BusyStore(prng);
     let range: Reader | null = null;
@@ -150,6 +150,6 @@ test("slow readers see a consistent view while the store's memory is compacted",
       }
     }
   }
-  expect(done.range).toBeGreaterThan(sampleOf(50));
-  expect(done.capture).toBeGreaterThan(sampleOf(3));
+  expect(done.range).toBeGreaterThan(getSampleSize(50));
+  expect(done.capture).toBeGreaterThan(getSampleSize(3));
 });

@@ -8,8 +8,8 @@ import type {
   VersionedStore,
 } from "../../../kvserver/store/versionedStore.js";
 import { endOfKeys, type Range } from "../../../proto/keyValue.js";
-import { itemsOf, ModelStore } from "../../support/modelStore.js";
-import { sampleOf } from "../../support/thorough.js";
+import { drainCursor, ModelStore } from "../../support/modelStore.js";
+import { getSampleSize } from "../../support/thorough.js";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const textOf = (value: Uint8Array): string => Buffer.from(value).toString("latin1");
@@ -98,12 +98,12 @@ function stateOf(store: VersionedStore): unknown {
   const everything = { key: bytes(""), end: endOfKeys };
   const past = [];
   for (let at = floor; at <= revision; at++)
-    past.push(itemsOf(store.range(everything, at), (version) => described(version, true)));
+    past.push(drainCursor(store.range(everything, at), (version) => described(version, true)));
   return {
     numbers: { revision, floor, size, total, historyBytes },
-    now: itemsOf(store.range(everything, revision), (version) => described(version)),
+    now: drainCursor(store.range(everything, revision), (version) => described(version)),
     past,
-    changes: itemsOf(store.changes(store.changesFloor), describedChange),
+    changes: drainCursor(store.changes(store.changesFloor), describedChange),
   };
 }
 
@@ -134,7 +134,7 @@ describe("SkipList as a versioned store", () => {
         expect(stateOf(list)).toEqual(stateOf(model));
         expect(leases[0].log).toEqual(leases[1].log);
       }),
-      { numRuns: sampleOf(300) },
+      { numRuns: getSampleSize(300) },
     );
   });
 
@@ -170,7 +170,7 @@ describe("SkipList as a versioned store", () => {
         applyAll([list, model], before);
         for (const store of [list, model]) startRevisions(store);
         const revision = Math.max(list.floor, list.revision - age);
-        const expected = itemsOf(model.range(wanted, revision, reverse), (found) =>
+        const expected = drainCursor(model.range(wanted, revision, reverse), (found) =>
           described(found, true),
         );
         const cursor = list.range(wanted, revision, reverse);
@@ -181,10 +181,10 @@ describe("SkipList as a versioned store", () => {
           if (!found) break;
           read.push(described(found, true));
         }
-        read.push(...itemsOf(cursor, (found) => described(found, true)));
+        read.push(...drainCursor(cursor, (found) => described(found, true)));
         expect(read).toEqual(expected);
       }),
-      { numRuns: sampleOf(500) },
+      { numRuns: getSampleSize(500) },
     );
   });
 
@@ -218,7 +218,7 @@ describe("SkipList as a versioned store", () => {
         applyAll([restored, model], during);
         expect(stateOf(restored)).toEqual(stateOf(model));
       }),
-      { numRuns: sampleOf(300) },
+      { numRuns: getSampleSize(300) },
     );
   });
 
@@ -274,12 +274,12 @@ test("changes are found after a revision jump, as caused by `mprpc data recover`
   write(list, "b");
   list.delete(bytes("key"));
   list.commit();
-  const revisions = itemsOf(list.changes(1), ({ now }) => now.modRevision);
+  const revisions = drainCursor(list.changes(1), ({ now }) => now.modRevision);
   expect(revisions).toEqual([last, 1e11 + 1, 1e11 + 2]);
   expect(list.changes(1e11).next()?.now.modRevision).toBe(1e11 + 1);
   const everything = { key: bytes(""), end: endOfKeys };
   const valuesAt = (revision: number): string[] =>
-    itemsOf(list.range(everything, revision), (version) => textOf(version.value));
+    drainCursor(list.range(everything, revision), (version) => textOf(version.value));
   expect([last, 1e11, 1e11 + 1, 1e11 + 2].map(valuesAt)).toEqual([["a"], ["a"], ["b"], []]);
 });
 
@@ -294,7 +294,7 @@ test("a capture releases the history once its changes are read, while its pairs 
   };
   overwrite(100);
   const capture = list.capture();
-  expect(itemsOf(capture.changes, () => null)).toHaveLength(capture.changeCount);
+  expect(drainCursor(capture.changes, () => null)).toHaveLength(capture.changeCount);
   overwrite(1_000);
   expect(list.memoryBytes).toBeLessThan(3_000_000);
   capture.close();
@@ -331,7 +331,7 @@ describe("the history of a SkipList with many keys", () => {
           else list.put(bytes(name), bytes(text));
           written[list.commit()] = { key: name, value: mayDelete ? null : text };
         }
-        const found = itemsOf(list.changes(list.floor), ({ now, before }) => ({
+        const found = drainCursor(list.changes(list.floor), ({ now, before }) => ({
           key: textOf(now.key),
           value: now.version === 0 ? null : textOf(now.value),
           before: before && textOf(before.value),

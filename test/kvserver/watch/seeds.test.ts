@@ -4,7 +4,7 @@ import { contains } from "../../../kvserver/watch/rangeIndex.js";
 import { Outcome, prefixRange, type Range } from "../../../proto/keyValue.js";
 import { Prng } from "../../support/prng.js";
 import { bytes, formatEvents, keyRange, WatchClient, WatchedNode } from "./watchedNode.js";
-import { sampleOf } from "../../support/thorough.js";
+import { getSampleSize } from "../../support/thorough.js";
 
 /* Randomized test: each client must see exactly the logged changes, in complete revisions. */
 
@@ -148,17 +148,17 @@ function randomRun(
 }
 
 test("each watcher sees exactly the logged changes or is reset", () => {
-  const runs = Array.from({ length: sampleOf(25) }, (_, seed) => randomRun(seed, 50));
+  const runs = Array.from({ length: getSampleSize(25) }, (_, seed) => randomRun(seed, 50));
   expect(runs.every(({ missing }) => missing === 0)).toBe(true);
-  expect(runs.filter(({ resets }) => resets > 0).length).toBeGreaterThan(sampleOf(3) - 1);
+  expect(runs.filter(({ resets }) => resets > 0).length).toBeGreaterThan(getSampleSize(3) - 1);
 });
 
 test("multi-range watchers that fail over together see exactly the logged changes", () => {
-  const runs = Array.from({ length: sampleOf(25) }, (_, seed) => randomRun(seed, 50, 30));
+  const runs = Array.from({ length: getSampleSize(25) }, (_, seed) => randomRun(seed, 50, 30));
   expect(runs.every(({ missing }) => missing === 0)).toBe(true);
 });
 
 test("a watcher that lags far behind gets its events in several replies", () => {
-  const runs = Array.from({ length: sampleOf(3) }, (_, seed) => randomRun(seed, 60_000));
+  const runs = Array.from({ length: getSampleSize(3) }, (_, seed) => randomRun(seed, 60_000));
   expect(runs.every(({ missing }) => missing === 0)).toBe(true);
 });

@@ -83,8 +83,8 @@ export class CallRecorder {
       if (isFinal && call.response === null) {
         // After a retry, the revisions that the results were read from may have been compacted.
         const mayLack = (isRetry || this.#networkDuplicates) && reply.results.length === 0;
-        const answer = mayLack ? { ...reply, results: null } : reply;
-        this.#writes.set(id, { ...call, returnTime: this.#clock.time(), response: answer });
+        const response = mayLack ? { ...reply, results: null } : reply;
+        this.#writes.set(id, { ...call, returnTime: this.#clock.time(), response });
       }
       done(reply, failure);
     };
@@ -97,9 +97,9 @@ export class CallRecorder {
       if (reply?.outcome === Outcome.ok) {
         // A reply may be stale by its reported age, so backdate the call accordingly.
         const callTime = beginTime - (reply.ageMs ?? 0) * this.#unitsPerMs;
-        const answer: StoreResponse = reply;
+        const response: StoreResponse = reply;
         const times = { callTime, returnTime: this.#clock.time() };
-        this.#reads.push({ kind: "read", client, request, ...times, response: answer });
+        this.#reads.push({ kind: "read", client, request, ...times, response });
       }
       done(reply, failure);
     };

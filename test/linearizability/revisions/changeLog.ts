@@ -2,7 +2,7 @@
 import { equalBytes, toLatin1, noBytes } from "../../../lib/bytes.js";
 import type { Range } from "../../../proto/keyValue.js";
 import type { Version, VersionedStore } from "../../../kvserver/store/versionedStore.js";
-import { isInRange, itemsOf } from "../../support/modelStore.js";
+import { isInRange, drainCursor } from "../../support/modelStore.js";
 import { showBytes } from "../explain.js";
 import { HistoryError } from "../operation.js";
 
@@ -137,7 +137,7 @@ export function isSame(a: Item | undefined, b: Item | undefined): boolean {
 /** The changes after the revision `from`, grouped by their revision. */
 function revisionsOf({ data, leases }: Replica, from: number): Map<number, LoggedChange[]> {
   const revisions = new Map<number, LoggedChange[]>();
-  itemsOf(data.changes(from), ({ now, before }) => {
+  drainCursor(data.changes(from), ({ now, before }) => {
     const change = {
       key: Uint8Array.from(now.key),
       before: before === null ? undefined : itemOf(before, leases),

@@ -32,7 +32,7 @@ export function createLog(...revisions: readonly (readonly Write[])[]): ChangeLo
       else data.put(bytes(key), bytes(value), lease);
     }
     data.commit();
-    log.follow({ data, leases: { idOf: (lease) => bytes(`lease${lease}`) } });
+    log.follow({ data, leases: { getId: (lease) => bytes(`lease${lease}`) } });
   }
   return log;
 }
@@ -145,16 +145,16 @@ type Span = readonly [callTime: number, returnTime: number];
 export function write(
   [callTime, returnTime]: Span,
   request: Steps,
-  answer: StoreResponse | null = null,
+  response: StoreResponse | null = null,
 ): WriteCall {
-  const end = answer === null ? Infinity : returnTime;
-  return { kind: "write", client: "client", callTime, returnTime: end, request, response: answer };
+  const end = response === null ? Infinity : returnTime;
+  return { kind: "write", client: "client", callTime, returnTime: end, request, response };
 }
 
 export function readCall(
   [callTime, returnTime]: Span,
   key: string,
-  answer: StoreResponse,
+  response: StoreResponse,
 ): ReadCall {
   const request = {
     reads: [rangeRead(key)],
@@ -163,5 +163,5 @@ export function readCall(
     anyNode: false,
     maxAgeMs: 0,
   };
-  return { kind: "read", client: "reader", callTime, returnTime, request, response: answer };
+  return { kind: "read", client: "reader", callTime, returnTime, request, response };
 }

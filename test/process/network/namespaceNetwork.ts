@@ -6,9 +6,9 @@ import { networkInterfaces } from "node:os";
 const bridge = "br0";
 const port = 29016;
 const unusedMac = "02:00:00:00:ff:ff";
-const hostOf = (id: number): string => `10.99.0.${10 + id}`;
-const macOf = (id: number): string => `02:00:00:00:00:${(16 + id).toString(16)}`;
-const namespaceOf = (pid: number | "self"): string => readlinkSync(`/proc/${pid}/ns/net`);
+const getHost = (id: number): string => `10.99.0.${10 + id}`;
+const getMac = (id: number): string => `02:00:00:00:00:${(16 + id).toString(16)}`;
+const getNamespace = (pid: number | "self"): string => readlinkSync(`/proc/${pid}/ns/net`);
 /** Delays a node until its interface has an address. */
 const waitForAddress =
   "until ip -4 -o addr show dev eth0 2>/dev/null | grep -q inet; do sleep 0.01; done";
@@ -43,21 +43,21 @@ export class NamespaceNetwork {
     ip(`link set ${bridge} up`);
   }
 
-  addressOf(id: number): { host: string; port: number } {
-    return { host: hostOf(id), port };
+  getAddress(id: number): { host: string; port: number } {
+    return { host: getHost(id), port };
   }
 
   /** Connects a process that was just started, and applies the current faults to it. */
   attach(id: number, pid: number): void {
-    while (namespaceOf(pid) === namespaceOf("self")) execFileSync("sleep", ["0.005"]);
+    while (getNamespace(pid) === getNamespace("self")) execFileSync("sleep", ["0.005"]);
     this.#pids.set(id, pid);
     ip(`link add veth${id} type veth peer name eth0 netns ${pid}`);
     ip(`link set veth${id} up`);
     ip("link set lo up", pid);
-    ip(`link set eth0 address ${macOf(id)} up`, pid);
+    ip(`link set eth0 address ${getMac(id)} up`, pid);
     if (!this.#isolated.has(id)) ip(`link set veth${id} master ${bridge}`);
     for (const [from, to] of this.#cuts) if (from === id) this.#route(from, to, unusedMac);
-    ip(`addr add ${hostOf(id)}/24 dev eth0`, pid);
+    ip(`addr add ${getHost(id)}/24 dev eth0`, pid);
   }
 
   detach(id: number): void {
@@ -86,12 +86,12 @@ export class NamespaceNetwork {
     for (const id of this.#isolated)
       if (this.#pids.has(id)) ip(`link set veth${id} master ${bridge}`);
     this.#isolated.clear();
-    for (const [from, to] of this.#cuts.splice(0)) this.#route(from, to, macOf(to));
+    for (const [from, to] of this.#cuts.splice(0)) this.#route(from, to, getMac(to));
   }
 
   /** Returns true if node `from` can open a TCP connection to node `to`. */
   async reaches(from: number, to: number): Promise<boolean> {
-    const connect = ["timeout", "2", "bash", "-c", `exec 3<>/dev/tcp/${hostOf(to)}/${port}`];
+    const connect = ["timeout", "2", "bash", "-c", `exec 3<>/dev/tcp/${getHost(to)}/${port}`];
     const args = ["--net", "--target", `${this.#pids.get(from)}`, ...connect];
     return (await once(spawn("nsenter", args, { stdio: "ignore" }), "exit"))[0] === 0;
   }
@@ -102,6 +102,6 @@ export class NamespaceNetwork {
 
   #route(from: number, to: number, mac: string): void {
     const pid = this.#pids.get(from);
-    if (pid !== undefined) ip(`neigh replace ${hostOf(to)} lladdr ${mac} dev eth0`, pid);
+    if (pid !== undefined) ip(`neigh replace ${getHost(to)} lladdr ${mac} dev eth0`, pid);
   }
 }

@@ -57,14 +57,14 @@ describe("a host that disappears without a FIN or a reset", () => {
     startWorkload();
     for (let round = 0; round < 2; round++) {
       await workload.more(100, "operations");
-      const gone = await cluster.leader();
-      network.isolate(gone);
+      const isolatedId = await cluster.leader();
+      network.isolate(isolatedId);
       await workload.more(50, "operations without the leader");
-      expect(await cluster.leader()).not.toBe(gone);
+      expect(await cluster.leader()).not.toBe(isolatedId);
       network.heal();
       await eventually("the old leader to follow", async () => {
         const states = await clerk.status({ timeoutMs: 500 });
-        return states[gone]?.status?.Role === "follower";
+        return states[isolatedId]?.status?.Role === "follower";
       });
     }
     await expectAllInOrder();
@@ -73,16 +73,16 @@ describe("a host that disappears without a FIN or a reset", () => {
   it("rejoins with all acknowledged writes after its node was killed during the partition", async () => {
     startWorkload();
     await workload.more(100, "operations");
-    const gone = await cluster.leader();
-    network.isolate(gone);
+    const isolatedId = await cluster.leader();
+    network.isolate(isolatedId);
     await workload.more(50, "operations without it");
-    await cluster.restart(gone);
+    await cluster.restart(isolatedId);
     await workload.more(50, "more operations without it");
     network.heal();
     await eventually("the node to catch up", async () => {
       const states = await clerk.status({ timeoutMs: 500 });
       const commit = Math.max(...states.map(({ status }) => status?.CommitIndex ?? 0));
-      return (states[gone]?.status?.LastApplied ?? -1) >= commit - 100;
+      return (states[isolatedId]?.status?.LastApplied ?? -1) >= commit - 100;
     });
     await expectAllInOrder();
   });
@@ -104,13 +104,13 @@ it("doctor reports no fault tolerance while one follower's packets to the other 
 });
 
 /** Injects a random network fault and returns its description for failure reports. */
-async function strike(prng: Prng): Promise<string> {
+async function injectFault(prng: Prng): Promise<string> {
   const [a, b, c] = shuffled(prng);
   switch (prng.int(0, 5)) {
     case 0: {
-      const gone = await cluster.leader();
-      network.isolate(gone);
-      return `leader ${gone} isolated`;
+      const isolatedId = await cluster.leader();
+      network.isolate(isolatedId);
+      return `leader ${isolatedId} isolated`;
     }
     case 1:
       network.isolate(a);
@@ -145,20 +145,20 @@ it(
   async () => {
     const prng = new Prng(seed);
     startWorkload();
-    const told: string[] = [];
+    const faultLog: string[] = [];
     for (let fault = 0; fault < faults; fault++) {
-      told.push(await strike(prng));
+      faultLog.push(await injectFault(prng));
       await new Promise((resolve) => setTimeout(resolve, prng.between(0, maxFaultMs)));
       if (prng.chance(0.3)) {
         const victim = prng.int(0, 2);
         await cluster.restart(victim);
-        told.push(`node ${victim} killed`);
+        faultLog.push(`node ${victim} killed`);
       }
       network.heal();
-      await workload.more(prng.int(1, 100), `operations after: ${told.join(", ")}`);
+      await workload.more(prng.int(1, 100), `operations after: ${faultLog.join(", ")}`);
     }
     await expectAllInOrder();
-    console.log(`${told.length} faults, ${workload.completed} linearizable operations`);
+    console.log(`${faultLog.length} faults, ${workload.completed} linearizable operations`);
   },
   60_000 + faults * 15_000,
 );

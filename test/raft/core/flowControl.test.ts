@@ -138,14 +138,14 @@ describe("replication to a matching follower is pipelined", () => {
   test("replies to abandoned requests don't free slots in the window", () => {
     const node = leader({ maxInflightAppends: 2, maxAppendEntries: 1 });
     node.propose("a", "b", "c", "d", "e", "f");
-    const given = node.appends();
-    node.core.appendEntriesFailed(1, given[0]!.context);
+    const provided = node.appends();
+    node.core.appendEntriesFailed(1, provided[0]!.context);
     node.elapse(heartbeatMs);
     const [probe] = node.appends();
     node.acknowledge(probe!);
     const window = node.appends();
     expect(window.length).toBe(2);
-    node.acknowledge(given[1]!);
+    node.acknowledge(provided[1]!);
     expect(indexesOf(node)).toEqual([]);
   });
 });

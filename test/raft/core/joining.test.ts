@@ -16,7 +16,7 @@ import { startCores } from "../../sim/core/cores.js";
 import { steadyTuning } from "../../sim/core/coreTuning.js";
 import { lateNetwork } from "../../sim/network.js";
 import { Prng } from "../../support/prng.js";
-import { sampleOf } from "../../support/thorough.js";
+import { getSampleSize } from "../../support/thorough.js";
 
 const blank = { term: 0, votedFor: -1, joining: true };
 const entry = (index: number, term: number) => ({ index, term, command: new Uint8Array(1) });
@@ -271,7 +271,7 @@ function wipeNodes(seed: number, votesAtOnce = false): number {
   const cluster = startCores(prng.pick([3, 3, 5]), seed, {
     node: { ...steadyTuning.node, maxAppendEntries: prng.pick([1, 4]), maxInflightAppends: 4 },
     network: { ...lateNetwork, maxDelayMs: 5, lossChance: 0.03, slowChance: 0.15, maxSlowMs: 300 },
-    rpc: { timeoutMs: 100, refusalChance: 0, repeatsReplies: true },
+    rpc: { timeoutMs: 100, refusalChance: 0, duplicatesReplies: true },
     workload: { ...steadyTuning.workload, maxIntervalMs: 100 },
   });
   const { invariants } = cluster;
@@ -297,8 +297,8 @@ function wipeNodes(seed: number, votesAtOnce = false): number {
 describe("clusters whose nodes lose their disks, one after the other", () => {
   test("elect one leader in each term and keep committed entries", () => {
     let readmitted = 0;
-    for (let seed = 1; seed <= sampleOf(200); seed++) readmitted += wipeNodes(seed);
-    expect(readmitted).toBeGreaterThan(sampleOf(200));
+    for (let seed = 1; seed <= getSampleSize(200); seed++) readmitted += wipeNodes(seed);
+    expect(readmitted).toBeGreaterThan(getSampleSize(200));
   });
 
   test("lose committed entries if wiped nodes vote immediately", () => {

@@ -18,7 +18,7 @@ import {
 import { Prng } from "../../support/prng.js";
 import { ElectionCluster, replyToCppLeader } from "./cppElections.js";
 import { CppFollower } from "./cppFollower.js";
-import { sampleOf } from "../../support/thorough.js";
+import { getSampleSize } from "../../support/thorough.js";
 
 /** A leader whose followers may be C++ nodes. */
 function leader(terms: readonly number[] = [], setup = {}): TestNode {
@@ -436,11 +436,11 @@ class LossyCluster {
     else if (what === "wait") this.node.elapse(heartbeatMs);
     else if (what === "read") this.node.core.requestRead();
     else if (what === "restart") this.followers[at]!.restart();
-    else if (sent !== null) this.#answer(sent, what, at);
+    else if (sent !== null) this.#response(sent, what, at);
     this.#send();
   }
 
-  #answer(sent: OutgoingAppend, what: string, at: number): void {
+  #response(sent: OutgoingAppend, what: string, at: number): void {
     this.#out[at] = null;
     const reply = what === "lose request" ? null : this.followers[at]!.append(sent.request);
     if (reply === null || what === "lose answer")
@@ -498,6 +498,6 @@ test("under arbitrary message loss, no C++ node crashes and all logs converge", 
         }
       },
     ),
-    { numRuns: sampleOf(300) },
+    { numRuns: getSampleSize(300) },
   );
 });

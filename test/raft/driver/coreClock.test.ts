@@ -64,7 +64,7 @@ describe("after a process pause", () => {
   test("a leader whose timers always fire late still steps down", () => {
     const driven = new Driven(new TestNode().electAndSync());
     const { node } = driven;
-    for (let turn = 0; turn < 20; turn++) {
+    for (let tick = 0; tick < 20; tick++) {
       driven.wakeAfter(minElectionTimeoutMs);
       node.ready();
     }

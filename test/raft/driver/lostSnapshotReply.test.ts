@@ -68,7 +68,7 @@ it.each([
 ])("%s", async (_, times) => {
   const id = await leaveOneBehind();
   let lost = 0;
-  cluster.losesAnswer = ({ request }) => request.done && ++lost <= times;
+  cluster.dropsReply = ({ request }) => request.done && ++lost <= times;
   await catchesUp(await cluster.launch(id));
   expect(lost).toBeGreaterThanOrEqual(times);
   expect(unfinished(id)).toEqual([]);
@@ -80,7 +80,7 @@ it.each([
 it("while the follower is still storing it: a resent chunk does not start a new transfer", async () => {
   const id = await leaveOneBehind();
   let isDone = false;
-  cluster.losesAnswer = ({ request }) => {
+  cluster.dropsReply = ({ request }) => {
     if (!request.done || isDone) return false;
     isDone = true;
     cluster.disks[id]!.stall();
@@ -100,12 +100,12 @@ it("while the follower is still storing it: a resent chunk does not start a new 
 it("together with the leader: the next leader sends no snapshot", async () => {
   const id = await leaveOneBehind();
   const old = await cluster.leaderNode();
-  cluster.losesAnswer = ({ request }) => request.done;
+  cluster.dropsReply = ({ request }) => request.done;
   const back = await cluster.launch(id);
   await eventually("the snapshot to be installed", async () => back.installed === 1);
   cluster.cutOff(old.raft.id);
   await eventually("another leader", async () => cluster.currentLeader() !== undefined);
-  cluster.losesAnswer = () => false;
+  cluster.dropsReply = () => false;
   await catchesUp(back);
   expect(cluster.chunks.filter(({ request }) => request.from !== old.raft.id)).toEqual([]);
 });

@@ -55,11 +55,11 @@ export class Interpreter {
     persist: ([who = "", count = "1"]) =>
       Array.from({ length: integer(count) }, () => this.#node(integer(who)).persist()).flat(),
     deliver: ([way = "", count = "1000"]) =>
-      this.#take(way, count).map((message) => this.#world.deliver(message)),
+      this.#take(way, count).map((message) => this.#context.deliver(message)),
     drop: ([way = "", count = "1000"]) =>
-      this.#take(way, count).map((message) => this.#world.drop(message)),
+      this.#take(way, count).map((message) => this.#context.drop(message)),
     stabilize: (args) =>
-      this.#world.stabilize(args.length === 0 ? this.#ids("all") : args.map(integer)),
+      this.#context.stabilize(args.length === 0 ? this.#ids("all") : args.map(integer)),
     compact: ([who = "", index = ""]) => {
       this.#node(integer(who)).compact(integer(index));
       return [];
@@ -68,7 +68,7 @@ export class Interpreter {
     losedisk: ([who = ""]) => this.#node(integer(who)).loseDisk(),
     status: ([who = ""]) => this.#status(integer(who)),
     log: ([who = ""]) => this.#log(integer(who)),
-    queue: () => this.#world.underWay,
+    queue: () => this.#context.underWay,
   };
 
   #nodes([size = "", ...settings]: readonly string[]): string[] {
@@ -95,7 +95,7 @@ export class Interpreter {
   #elect([who = "", ...voters]: readonly string[]): string[] {
     const id = integer(who);
     const others = this.#ids("all").filter((other) => other !== id);
-    this.#world.elect(id, voters.length === 0 ? others : voters.map(integer));
+    this.#context.elect(id, voters.length === 0 ? others : voters.map(integer));
     return [`${id} is leader of term ${this.#node(id).core.term}`];
   }
 
@@ -130,22 +130,22 @@ export class Interpreter {
 
   #take(way: string, count: string) {
     const [from = "", to = ""] = way.split("->");
-    const taken = this.#world.take(integer(from), integer(to), integer(count));
+    const taken = this.#context.take(integer(from), integer(to), integer(count));
     if (taken.length === 0) throw new Error("there is no such message");
     return taken;
   }
 
-  get #world(): ScriptCluster {
+  get #context(): ScriptCluster {
     if (this.#cluster === null) throw new Error('a script must start with "nodes N"');
     return this.#cluster;
   }
 
   #node(id: number) {
-    return this.#world.node(id);
+    return this.#context.node(id);
   }
 
   #ids(who: string): number[] {
-    return who === "all" ? this.#world.nodes.map(({ id }) => id) : [integer(who)];
+    return who === "all" ? this.#context.nodes.map(({ id }) => id) : [integer(who)];
   }
 }
 

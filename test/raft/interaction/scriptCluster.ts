@@ -204,18 +204,18 @@ export class ScriptCluster implements Outlet {
    */
   elect(id: number, voters: readonly number[]): void {
     const candidate = this.node(id);
-    if (isLeading(candidate)) throw new Error(`${id} is already the leader`);
+    if (isLeader(candidate)) throw new Error(`${id} is already the leader`);
     for (const voter of voters) this.node(voter).elapse(minElectionTimeoutMs);
-    for (let attempts = 0; attempts < 10 && !isLeading(candidate); attempts++) {
+    for (let attempts = 0; attempts < 10 && !isLeader(candidate); attempts++) {
       candidate.elapse(Math.max(0, candidate.core.nextDeadline - candidate.now));
       this.#canvass(candidate, voters);
     }
-    if (!isLeading(candidate)) throw new Error(`${id} is not elected`);
+    if (!isLeader(candidate)) throw new Error(`${id} is not elected`);
   }
 
   #canvass(candidate: ScriptNode, voters: readonly number[]): void {
     const { id } = candidate;
-    for (let rounds = 0; rounds < 2 && !isLeading(candidate); rounds++) {
+    for (let rounds = 0; rounds < 2 && !isLeader(candidate); rounds++) {
       this.#settle(candidate);
       for (const voter of voters) {
         for (const message of this.#queue.filter(
@@ -226,7 +226,7 @@ export class ScriptCluster implements Outlet {
         for (const message of this.#queue.filter(
           (one) => isVote(one) && one.from === voter && one.to === id,
         ))
-          if (!isLeading(candidate)) this.#deliverQueued(message);
+          if (!isLeader(candidate)) this.#deliverQueued(message);
       }
     }
     // Drop the vote requests to the remaining nodes.
@@ -249,7 +249,7 @@ function isVote({ text }: Message): boolean {
   return /PreVote|RequestVote/.test(text);
 }
 
-function isLeading({ core }: ScriptNode): boolean {
+function isLeader({ core }: ScriptNode): boolean {
   return core.role === "leader";
 }
 

@@ -197,13 +197,13 @@ export class ScriptNode {
     from: number,
     term: number,
     meta: SnapshotMeta,
-    answer: (taken: boolean) => string,
+    response: (taken: boolean) => string,
   ): void {
     const taken = this.core.snapshotChunk(term, from);
     if (taken) {
       this.#disk.writeSnapshot({ meta, hash: 0 });
       this.core.snapshotReceived(term, from, meta);
     }
-    this.#others.push(() => answer(taken));
+    this.#others.push(() => response(taken));
   }
 }

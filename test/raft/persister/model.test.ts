@@ -10,7 +10,7 @@ import type { WalPersister } from "../../../raft/persister/walPersister.js";
 import { describeLog, type LogState, matches, nothing, getIntermediateStates } from "./logModel.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { open, readSnapshot, writeSnapshot } from "./support.js";
-import { sampleOf } from "../../support/thorough.js";
+import { getSampleSize } from "../../support/thorough.js";
 
 type Step =
   | {
@@ -229,7 +229,7 @@ test("a crash never loses acknowledged data, and never invents any", async () =>
       await run.take({ kind: "crash", keeps: [true, false, false] });
       await run.take({ kind: "close" });
     }),
-    { numRuns: sampleOf(400) },
+    { numRuns: getSampleSize(400) },
   );
   await expect(checked).resolves.toBeUndefined();
 });

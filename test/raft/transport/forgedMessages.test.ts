@@ -62,7 +62,7 @@ describe("an unauthenticated Raft message is rejected and has no effect:", () =>
   test("InstallSnapshot, which would replace all data", async () => {
     const { term, leader } = await observe();
     const Data = forgedState();
-    const answers = await sendToAll((stub, id) =>
+    const responses = await sendToAll((stub, id) =>
       stub.InstallSnapshot({
         LeaderId: other(id),
         Term: term + 1,
@@ -74,40 +74,40 @@ describe("an unauthenticated Raft message is rejected and has no effect:", () =>
         Chunked: true,
       }),
     );
-    expect(answers).toEqual(rejectedByAll);
+    expect(responses).toEqual(rejectedByAll);
     expect(await observe()).toEqual({ term, leader });
     expect(await clerk.getString("x")).toBe("1");
   });
 
   test("RequestVote, which would block all future elections", async () => {
     const before = await observe();
-    const answers = await sendToAll((stub, id) =>
+    const responses = await sendToAll((stub, id) =>
       stub.RequestVote({
         CandidateId: other(id),
         Term: Number.MAX_SAFE_INTEGER,
         LeadershipTransfer: true,
       }),
     );
-    expect(answers).toEqual(rejectedByAll);
+    expect(responses).toEqual(rejectedByAll);
     expect(await observe()).toEqual(before);
     await clerk.put("x", "2");
   });
 
   test("AppendEntries, which would depose the leader and write an entry", async () => {
     const before = await observe();
-    const answers = await sendToAll((stub, id) =>
+    const responses = await sendToAll((stub, id) =>
       stub.AppendEntries({ LeaderId: other(id), Term: before.term + 1 }),
     );
-    expect(answers).toEqual(rejectedByAll);
+    expect(responses).toEqual(rejectedByAll);
     expect(await observe()).toEqual(before);
   });
 
   test("TimeoutNow, which would transfer leadership", async () => {
     const before = await observe();
-    const answers = await sendToAll((stub) =>
+    const responses = await sendToAll((stub) =>
       stub.TimeoutNow({ LeaderId: before.leader, Term: before.term }),
     );
-    expect(answers).toEqual(rejectedByAll);
+    expect(responses).toEqual(rejectedByAll);
     expect(await observe()).toEqual(before);
   });
 });

@@ -39,9 +39,9 @@ function v1Reply(size: number): Buffer {
 }
 
 /** Starts a protocol v1 server that replies to the n-th request with `answer(n)`. */
-async function v1Server(answer: (connection: RawSocket, n: number) => void) {
+async function v1Server(response: (connection: RawSocket, n: number) => void) {
   let n = 0;
-  return rawServer((connection) => connection.socket.on("data", () => answer(connection, n++)));
+  return rawServer((connection) => connection.socket.on("data", () => response(connection, n++)));
 }
 
 describe("a reply over the limit", () => {

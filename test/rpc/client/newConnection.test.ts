@@ -87,17 +87,17 @@ describe("when the first call fails before the server has replied", () => {
       setTimeout(() => connection.send(replyFrame({ call_id })), 300);
     });
     const stub = new kvServerRpc_Stub(openChannel(server.port));
-    let answered = 0;
+    let responded = 0;
     const call = (): void => {
       stub.Get({}, { timeoutMs: 1_000 }).then(
-        () => answered++,
+        () => responded++,
         () => {},
       );
     };
     const load = setInterval(call, 5);
     closeLater(() => clearInterval(load));
-    await until(() => answered > 0, "a reply");
-    expect(answered).toBeGreaterThan(0);
+    await until(() => responded > 0, "a reply");
+    expect(responded).toBeGreaterThan(0);
   });
 
   test("the next call succeeds", async () => {

@@ -73,8 +73,8 @@ describe("a server that temporarily stops reading", () => {
   ])("never receives a partly overwritten value when calls %s", async (_name, code, options) => {
     const { channel, values, stand, goOn } = await startBehindLink();
     stand();
-    const given = options();
-    const ended = await Promise.all(fills.map((fill) => putAndReuse(channel, fill, given)));
+    const provided = options();
+    const ended = await Promise.all(fills.map((fill) => putAndReuse(channel, fill, provided)));
     expect(ended).toContain(code);
     // The first failed call closes the connection, on which other calls may still be queued.
     expect([code, "UNAVAILABLE"]).toEqual(expect.arrayContaining(ended));

@@ -31,15 +31,15 @@ test("borrowed and copied output arrives in order, even at a slow reader", async
   });
   const sizes = [0, 10, rpcLimits.minZeroCopyBytes, 100_000, maxSocketWriteBytes, 3_000_000];
   let bytes = 0;
-  for (let turn = 0; turn < 4; turn++) {
+  for (let tick = 0; tick < 4; tick++) {
     for (const size of sizes) {
       const value = randomBytes(size);
       const writer = connection.open();
       const before = writer.length;
-      writer.byte(turn).borrow(value).byte(turn);
+      writer.byte(tick).borrow(value).byte(tick);
       bytes += writer.length - before;
-      sent.update(Uint8Array.of(turn)).update(varint(size)).update(value);
-      sent.update(Uint8Array.of(turn));
+      sent.update(Uint8Array.of(tick)).update(varint(size)).update(value);
+      sent.update(Uint8Array.of(tick));
     }
     await new Promise((resolve) => setImmediate(resolve));
   }

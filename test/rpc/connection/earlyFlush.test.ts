@@ -4,7 +4,7 @@ import { Worker } from "node:worker_threads";
 import { afterEach, expect, test, vi } from "vitest";
 import { Connection, flushBytes } from "../../../rpc/connection/connection.js";
 import { rpcDefaults } from "../../../rpc/options.js";
-import { patienceMs } from "../../support/eventually.js";
+import { waitTimeoutMs } from "../../support/eventually.js";
 
 const ignored = { onData() {}, onEnd() {}, onClosed() {}, onOutputFull() {} };
 
@@ -36,7 +36,7 @@ async function connected(received: Int32Array): Promise<Connection> {
 
 /** Blocks this thread. */
 function waitFor(received: Int32Array, bytes: number): void {
-  const until = performance.now() + patienceMs;
+  const until = performance.now() + waitTimeoutMs;
   for (;;) {
     const now = Atomics.load(received, 0);
     if (now >= bytes || performance.now() > until) return;

@@ -84,13 +84,13 @@ describe("a provider", () => {
   test("keeps the connection of a client that responds to pings", async () => {
     const { port, provider } = await startProvider(impatient);
     const client = await rawClient(port);
-    let answered = 0;
+    let responded = 0;
     client.socket.on("data", () => {
-      for (const pings = countOf(client.received, serverPing); answered < pings; answered++)
+      for (const pings = countOf(client.received, serverPing); responded < pings; responded++)
         client.send(frame({ flags: pongFlag }));
     });
     client.send(openSession);
-    await until(() => answered >= 5, "five pings");
+    await until(() => responded >= 5, "five pings");
     expect(client.ending).toBe("open");
     expect(provider.connections).toBe(1);
   });

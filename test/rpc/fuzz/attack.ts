@@ -16,7 +16,7 @@ const lastPing = frame({ call_id: lastPingId, flags: 4 });
  * `answered`: all expected replies arrived; `ended`: the provider closed the connection, as expected; `left`: the
  * attacker closed it.
  */
-export type Ending = "answered" | "ended" | "left";
+export type Ending = "responded" | "ended" | "left";
 
 export interface AttackResult {
   readonly ending: Ending;
@@ -43,7 +43,7 @@ export async function attack(
   connection.leave(prng.chance(0.1));
   const fault = findFault(expected, connection.received);
   return {
-    ending: expected.ends ? "ended" : leaves ? "left" : "answered",
+    ending: expected.ends ? "ended" : leaves ? "left" : "responded",
     fault: fault ?? connection.fault ?? (satisfied ? null : "an expected reply never arrived"),
     frames: expected.frames,
     oneWayHangs: expected.oneWayHangs,

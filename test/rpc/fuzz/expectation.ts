@@ -256,15 +256,15 @@ class Predictor {
   /** Replies are sent in order, and a request without a reply closes the connection. */
   #v1(frame: ModelFrame, request: object | null): void {
     this.v1++;
-    const answer =
+    const response =
       request === null || frame.method === "Watch" || opensStream(frame.method)
         ? null
         : getBehavior(frame.method, request);
-    if (answer === null) this.stopped = true;
+    if (response === null) this.stopped = true;
     if (this.ends || this.v1Blocked) return;
-    if (answer?.when === "hang") this.v1Blocked = true;
-    else if (answer === null || answer.status !== RpcStatus.OK) this.ends = true;
-    else this.bare.push(encode(frame.method, answer.reply));
+    if (response?.when === "hang") this.v1Blocked = true;
+    else if (response === null || response.status !== RpcStatus.OK) this.ends = true;
+    else this.bare.push(encode(frame.method, response.reply));
   }
 }
 

@@ -8,7 +8,7 @@ import { mutate } from "./mutate.js";
 import { fuzzProvider, inputPrng } from "./providerFuzz.js";
 import { limits, LocalTarget } from "./target.js";
 import { readStream } from "./wireModel.js";
-import { sampleOf } from "../../support/thorough.js";
+import { getSampleSize } from "../../support/thorough.js";
 
 const bytes = (text: string): Buffer => Buffer.from(text);
 const getArgs = new ByteWriter().byte(0x0a).bytes(bytes("key")).finish();
@@ -27,7 +27,7 @@ function get(header: RpcHeader.$Properties): Buffer {
 test("a provider handles thousands of mutated streams as predicted", async () => {
   const target = await LocalTarget.start();
   try {
-    const end = sampleOf(3_000);
+    const end = getSampleSize(3_000);
     const report = await fuzzProvider(target, { seed: 1, first: 0, end });
     expect(report.inputs).toBe(end);
     for (const count of Object.values(report.endings)) expect(count).toBeGreaterThan(end / 30);

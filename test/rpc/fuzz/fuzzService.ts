@@ -105,15 +105,16 @@ export class FuzzService implements RpcService {
       void this.#collect(request as AsyncIterable<unknown>, controller, done);
       return;
     }
-    const answer = getBehavior(method.name, request);
+    const response = getBehavior(method.name, request);
     const end = (): void => {
       this.#hanging.delete(end);
       this.ended++;
-      if (answer.status !== RpcStatus.OK) controller.setThrown(new RpcError(answer.status, "no"));
-      done(answer.reply);
+      if (response.status !== RpcStatus.OK)
+        controller.setThrown(new RpcError(response.status, "no"));
+      done(response.reply);
     };
-    if (answer.when === "now") end();
-    else if (answer.when === "late") setImmediate(() => setImmediate(end));
+    if (response.when === "now") end();
+    else if (response.when === "late") setImmediate(() => setImmediate(end));
     else {
       this.#hanging.add(end);
       controller.notifyOnCancel(() => {

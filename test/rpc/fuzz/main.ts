@@ -37,9 +37,9 @@ function count(name: string, text: string): number {
 }
 
 function line({ inputs, frames, endings, errors, calls, ...rest }: FuzzReport): string {
-  const { answered, ended, left } = endings;
+  const { responded, ended, left } = endings;
   return [
-    `${inputs} inputs with ${frames} complete frames: ${answered} served, ${ended} closed by the provider, ${left} closed by the fuzzer`,
+    `${inputs} inputs with ${frames} complete frames: ${responded} served, ${ended} closed by the provider, ${left} closed by the fuzzer`,
     `${errors} client errors reported, ${calls} ordinary calls, slowest ${rest.slowestCallMs.toFixed(0)} ms`,
     `heap ${mib(rest.heapBytesFirst)} initially, ${mib(rest.maxHeapBytes)} peak, RSS ${mib(rest.maxRssBytes)}`,
   ].join("; ");

@@ -66,7 +66,7 @@ class ProviderFuzz {
   readonly #report: FuzzReport = {
     inputs: 0,
     frames: 0,
-    endings: { answered: 0, ended: 0, left: 0 },
+    endings: { responded: 0, ended: 0, left: 0 },
     mutations: new Map(),
     calls: 0,
     slowestCallMs: 0,

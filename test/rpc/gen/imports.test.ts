@@ -218,8 +218,8 @@ describe("names", () => {
         service Buffer { rpc Get(Bar) returns (Bar); }
         service PromiseLike { rpc Get(Fields) returns (Bar); }`,
     });
-    const answer = await protos.generate("clash", protos.path("clash.proto"));
-    expect(answer).toMatchObject({ code: 0, err: "" });
+    const response = await protos.generate("clash", protos.path("clash.proto"));
+    expect(response).toMatchObject({ code: 0, err: "" });
     const services = Object.values(await protos.import("clash"));
     const descriptors = services.filter(
       (value): value is ServiceDescriptor =>

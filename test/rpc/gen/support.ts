@@ -2,7 +2,7 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import type { Codec } from "../../../rpc/index.js";
 import { command } from "../../../cli/gen.js";
-import { runInTerminal, type Ran } from "../../support/terminal.js";
+import { runInTerminal, type CommandResult } from "../../support/terminal.js";
 
 /** A directory of .proto files inside the project, so that the generated code can resolve its imports. */
 export class Protos {
@@ -26,7 +26,7 @@ export class Protos {
   }
 
   /** Runs `mprpc gen` with `--out` inside this directory. */
-  generate(out: string, ...args: string[]): Promise<Ran> {
+  generate(out: string, ...args: string[]): Promise<CommandResult> {
     const runtime = ["--runtime", "../../../rpc/runtime.js"];
     return runInTerminal(command, ["--out", this.path(out), ...runtime, ...args]);
   }

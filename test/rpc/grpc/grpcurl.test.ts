@@ -3,7 +3,7 @@ import { promisify } from "node:util";
 import { describe, expect, test } from "vitest";
 import { GrpcReflection } from "../../../rpc/grpc/index.js";
 import { HealthService, ServingStatus } from "../../../rpc/services/index.js";
-import { patienceMs } from "../../support/eventually.js";
+import { waitTimeoutMs } from "../../support/eventually.js";
 import { hasTool } from "../../support/tools.js";
 import { startGrpc } from "./support.js";
 
@@ -12,7 +12,7 @@ import { startGrpc } from "./support.js";
 const execute = promisify(execFile);
 
 async function run(...args: string[]): Promise<string> {
-  const { stdout } = await execute("grpcurl", ["-plaintext", ...args], { timeout: patienceMs });
+  const { stdout } = await execute("grpcurl", ["-plaintext", ...args], { timeout: waitTimeoutMs });
   return stdout;
 }
 

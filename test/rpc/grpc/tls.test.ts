@@ -28,7 +28,7 @@ describe.runIf(hasOpenssl)("TLS", () => {
   afterAll(() => pki.remove());
 
   function clientOf(port: number, own?: Identity): GrpcClient {
-    const ca = pki.authority.root.cert;
+    const ca = pki.testCa.root.cert;
     return new GrpcClient(port, service, credentials.createSsl(ca, own?.key, own?.cert));
   }
 

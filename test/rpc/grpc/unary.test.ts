@@ -250,7 +250,7 @@ test.each([
   closeLater(() => client.destroy());
   const request = framed(encoded(Get.request)({ Key: Buffer.alloc(4_000_000) }));
   let rejected = 0;
-  let answered = 0;
+  let responded = 0;
   const streams: ClientHttp2Stream[] = [];
   for (let i = 0; i < 20; i++) {
     const stream = client.request(postTo(`/${service}/Get`));
@@ -258,7 +258,7 @@ test.each([
       if (headers["grpc-status"] === String(status.RESOURCE_EXHAUSTED)) rejected++;
     });
     stream.on("trailers", (trailers) => {
-      if (trailers["grpc-status"] === String(status.OK)) answered++;
+      if (trailers["grpc-status"] === String(status.OK)) responded++;
     });
     stream.on("error", () => {});
     streams.push(stream.resume());
@@ -269,7 +269,7 @@ test.each([
   await until(() => rejected > 0, "a refusal");
   for (const stream of streams)
     if (stream.writable) stream.end(request.subarray(request.length - missing));
-  await until(() => answered >= 10, "the other replies");
+  await until(() => responded >= 10, "the other replies");
   expect(rejected).toBeLessThan(10);
 });
 

@@ -24,13 +24,13 @@ test("node:http2 sends and receives concurrent bodies of any size", async () => 
   const bodies = Array.from({ length: 200 }, () =>
     Buffer.alloc(Math.floor(65_535 ** prng.float()), prng.int(0, 255)),
   );
-  const answers = bodies.map((body) => {
+  const responses = bodies.map((body) => {
     const stream = session.request({ ":method": "POST" });
     stream.end(body);
     return received(stream);
   });
   for (const [index, body] of bodies.entries())
-    expect(body.equals(await answers[index]!)).toBe(true);
+    expect(body.equals(await responses[index]!)).toBe(true);
 });
 
 test("any valid header value is decoded, including Huffman-coded ones", async () => {

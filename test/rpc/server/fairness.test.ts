@@ -56,10 +56,13 @@ test("maxRequestBytesInFlight limits the concurrent requests of one connection",
     readonly maxRequestBytesInFlight = 10_000;
   }
   const { service, port } = await startProvider({}, 0, new SharedQueue());
-  const waiting: { readonly key: string; readonly answer: () => void }[] = [];
+  const waiting: { readonly key: string; readonly response: () => void }[] = [];
   service.get = ({ Key }) =>
     new Promise((resolve) => {
-      waiting.push({ key: text(Key.subarray(0, 2)), answer: () => resolve({ Err: bytes("OK") }) });
+      waiting.push({
+        key: text(Key.subarray(0, 2)),
+        response: () => resolve({ Err: bytes("OK") }),
+      });
     });
   const keys = (): string => waiting.map(({ key }) => key).join(" ");
   const [greedy, modest] = [await rawClient(port), await rawClient(port)];
@@ -71,16 +74,16 @@ test("maxRequestBytesInFlight limits the concurrent requests of one connection",
   modest.send(get(1, "m0"));
   await until(() => waiting.length === 3, "the other connection is served");
   expect(keys()).toBe("g0 g1 m0");
-  waiting[0]!.answer();
+  waiting[0]!.response();
   await until(() => waiting.length === 4, "the next request starts when another has completed");
-  waiting[1]!.answer();
+  waiting[1]!.response();
   await settled();
   expect(keys()).toBe("g0 g1 m0 g2");
-  waiting[3]!.answer();
+  waiting[3]!.response();
   await until(() => waiting.length === 5, "a request over the limit runs alone");
   await settled();
   expect(keys()).toBe("g0 g1 m0 g2 g3");
-  waiting[4]!.answer();
+  waiting[4]!.response();
   await until(() => waiting.length === 7, "small requests run concurrently again");
   expect(keys()).toBe("g0 g1 m0 g2 g3 g4 g5");
 });

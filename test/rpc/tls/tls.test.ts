@@ -10,7 +10,7 @@ import {
 } from "../../../rpc/index.js";
 import { splitAltNames } from "../../../rpc/api/peerIdentity.js";
 import { hasOpenssl, TestCa, TestPki } from "../../support/certificates.js";
-import { eventually, patienceMs } from "../../support/eventually.js";
+import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 import {
   bytes,
   openChannel,
@@ -220,7 +220,7 @@ describe.runIf(hasOpenssl)("peers without TLS, or with an unfinished handshake",
   });
 
   test("at the connection limit, a client with a slow handshake is evicted in favor of others", async () => {
-    const { port, client } = await withUnfinished(patienceMs * 2);
+    const { port, client } = await withUnfinished(waitTimeoutMs * 2);
     const call = eventually("a call", () => {
       return openStub(port, pki.clientTls())
         .Get({})
@@ -231,7 +231,7 @@ describe.runIf(hasOpenssl)("peers without TLS, or with an unfinished handshake",
   });
 
   test("a client that disconnects during the handshake frees its slot immediately", async () => {
-    const { port, client } = await withUnfinished(patienceMs * 2);
+    const { port, client } = await withUnfinished(waitTimeoutMs * 2);
     client.socket.end();
     const call = eventually("a call", () => {
       return openStub(port, pki.clientTls())

@@ -42,7 +42,7 @@ describe.runIf(hasOpenssl)("credentials", () => {
 
   test("rejects PEM data that is truncated after its first certificate", () => {
     const { cert, key } = pki.server;
-    const ca = pki.authority.root.cert.toString();
+    const ca = pki.testCa.root.cert.toString();
     expect(start({ cert, key, ca: `# a comment\n${ca}${ca}` })).not.toThrow();
     expect(start({ cert, key, ca: ca + ca.slice(0, 100) })).toThrow("credentials.ca is truncated");
     expect(start({ cert: cert.toString() + ca.slice(0, 100), key, ca })).toThrow(
@@ -52,11 +52,11 @@ describe.runIf(hasOpenssl)("credentials", () => {
 
   test("errors name files by their paths", () => {
     const { certPath: cert, keyPath: key } = pki.server;
-    const ca = pki.authority.root.certPath;
+    const ca = pki.testCa.root.certPath;
     const other = pki.alice.keyPath;
-    const directory = join(pki.authority.directory, "folder");
+    const directory = join(pki.testCa.directory, "folder");
     mkdirSync(directory);
-    const broken = join(pki.authority.directory, "broken.pem");
+    const broken = join(pki.testCa.directory, "broken.pem");
     writeFileSync(broken, "-----BEGIN CERTIFICATE-----\nbm90aGluZw==\n-----END CERTIFICATE-----\n");
     const files = (paths: object) => start(new TlsFiles({ cert, key, ca, ...paths }));
     expect(files({})).not.toThrow();
@@ -81,7 +81,7 @@ describe.runIf(hasOpenssl)("credentials", () => {
 
   test("a provider keeps its old credentials if the new ones are invalid", async () => {
     const { cert, key } = pki.server;
-    const ca = pki.authority.root.cert;
+    const ca = pki.testCa.root.cert;
     const source = changing({ cert, key, ca });
     const tls = { credentials: source, requestCert: true };
     const { port, provider, errors } = await startProvider({ tls });
@@ -108,7 +108,7 @@ describe.runIf(hasOpenssl)("credentials", () => {
       await expect(stub.Get({})).rejects.toThrow(
         /certificate.* \(new credentials are not in use: credentials.ca contains no PEM certificate/,
       );
-      source.now = { ca: pki.authority.root.cert };
+      source.now = { ca: pki.testCa.root.cert };
       channel.connectNow();
       await stub.Get({});
     } finally {

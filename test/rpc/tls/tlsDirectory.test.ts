@@ -85,12 +85,12 @@ describe.runIf(hasOpenssl)("a certificate directory", () => {
     try {
       const both = Buffer.concat([longer.root.cert, testCa.root.cert]);
       writeFileSync(join(directory, "ca.crt"), both);
-      const { ownMs, caMs: authorityMs } = getCertificateExpiry(tlsDirectory(directory));
-      expect([inDays(ownMs), inDays(authorityMs)]).toEqual([2, 2]);
+      const { ownMs, caMs } = getCertificateExpiry(tlsDirectory(directory));
+      expect([inDays(ownMs), inDays(caMs)]).toEqual([2, 2]);
       writeFileSync(join(directory, "ca.crt"), longer.root.cert);
       expect(inDays(getCertificateExpiry(tlsDirectory(directory)).caMs)).toBe(30);
       rmSync(join(directory, "ca.crt"));
-      expect(getCertificateExpiry(tlsDirectory(directory))).toEqual({ ownMs: 0, authorityMs: 0 });
+      expect(getCertificateExpiry(tlsDirectory(directory))).toEqual({ ownMs: 0, caMs: 0 });
     } finally {
       longer.remove();
     }

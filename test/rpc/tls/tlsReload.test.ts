@@ -16,20 +16,20 @@ afterAll(() => pki?.remove());
 
 /** Creates credential files that the test can replace. */
 function files(identity: Identity) {
-  const cert = join(pki.authority.directory, "current.crt");
-  const key = join(pki.authority.directory, "current.key");
+  const cert = join(pki.testCa.directory, "current.crt");
+  const key = join(pki.testCa.directory, "current.key");
   const use = ({ certPath, keyPath }: Identity): void => {
     copyFileSync(certPath, cert);
     copyFileSync(keyPath, key);
   };
   use(identity);
-  return { use, cert, key, source: new TlsFiles({ cert, key, ca: pki.authority.root.certPath }) };
+  return { use, cert, key, source: new TlsFiles({ cert, key, ca: pki.testCa.root.certPath }) };
 }
 
 /** Returns the serial number of the certificate that the server presents to a new connection. */
 function shown(port: number): Promise<string> {
   return new Promise((resolve, reject) => {
-    const ca = pki.authority.root.cert;
+    const ca = pki.testCa.root.cert;
     const socket = connectTls({ host: "127.0.0.1", port, ca }, () => {
       resolve(socket.getPeerX509Certificate()!.serialNumber);
       socket.destroy();
@@ -40,7 +40,7 @@ function shown(port: number): Promise<string> {
 
 describe.runIf(hasOpenssl)("certificate rotation", () => {
   test("the provider uses the new certificate for new connections, and running calls continue", async () => {
-    const next = pki.authority.issue("next", "DNS:localhost,IP:127.0.0.1");
+    const next = pki.testCa.issue("next", "DNS:localhost,IP:127.0.0.1");
     const { source, use } = files(pki.server);
     const { port, provider, service } = await startProvider({ tls: { credentials: source } });
     const before = await shown(port);
@@ -60,7 +60,7 @@ describe.runIf(hasOpenssl)("certificate rotation", () => {
   });
 
   test("the provider detects changed files at the next connection", async () => {
-    const next = pki.authority.issue("next", "DNS:localhost,IP:127.0.0.1");
+    const next = pki.testCa.issue("next", "DNS:localhost,IP:127.0.0.1");
     const { source, use } = files(pki.server);
     const { port } = await startProvider({ tls: { credentials: source } });
     const before = await shown(port);
@@ -79,7 +79,7 @@ describe.runIf(hasOpenssl)("certificate rotation", () => {
       expect.stringContaining("new TLS credentials: "),
     ]);
     expect(() => provider.reloadTls()).toThrow(/PEM|no start line/);
-    use(pki.authority.issue("next", "DNS:localhost,IP:127.0.0.1"));
+    use(pki.testCa.issue("next", "DNS:localhost,IP:127.0.0.1"));
     provider.reloadTls();
     expect(await shown(port)).not.toBe(before);
   });
@@ -95,7 +95,7 @@ describe.runIf(hasOpenssl)("certificate rotation", () => {
     const channel = openChannel(port, { tls: { credentials: source } });
     const stub = new kvServerRpc_Stub(channel);
     await stub.Get({});
-    use(pki.authority.issue("alice the second", "DNS:alice.example"));
+    use(pki.testCa.issue("alice the second", "DNS:alice.example"));
     await stub.Get({});
     await provider.close(0);
     await until(() => channel.state !== "ready", "the connection is closed");

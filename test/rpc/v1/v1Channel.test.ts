@@ -25,11 +25,11 @@ function reply(value: string): Buffer {
 
 /** Starts a server that treats each chunk as one complete request, as the C++ original does. */
 function v1Server(
-  answer: (connection: RawSocket, request: Buffer) => void,
+  response: (connection: RawSocket, request: Buffer) => void,
   port = 0,
 ): Promise<RawServer> {
   return rawServer((connection) => {
-    connection.socket.on("data", (request: Buffer) => answer(connection, request));
+    connection.socket.on("data", (request: Buffer) => response(connection, request));
   }, port);
 }
 

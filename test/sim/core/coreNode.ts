@@ -23,7 +23,7 @@ import type { Served, SimRpc } from "./simRpc.js";
 import { deliverReply, deliverRequest } from "../../raft/core/harness.js";
 
 /** Highest cluster version that any simulated binary supports. */
-export const newestProgram = 4;
+export const latestVersion = 4;
 
 /** Initial hard state of a node that was just added or may have lost its data. */
 export const newDirectory: HardState = { term: 0, votedFor: -1, joining: true };
@@ -47,7 +47,7 @@ interface PendingSave {
 interface PendingRead {
   readonly round: number;
   /** Highest commit index of any node at the time the read was requested. */
-  readonly commitWhenAsked: number;
+  readonly commitAtRequest: number;
 }
 
 /**
@@ -68,7 +68,7 @@ export class CoreNode implements SimNode {
   /** Initial configuration, used until the log contains a membership entry. */
   configuration: Configuration;
   /** True once the node has been stopped permanently. */
-  isGone = false;
+  isRetired = false;
   readonly #cluster: Cluster;
   readonly #prng: Prng;
   #isPaused = false;
@@ -87,7 +87,7 @@ export class CoreNode implements SimNode {
     const { tuning, clock, invariants } = cluster;
     this.id = id;
     this.configuration = configuration;
-    this.knownVersion = tuning.programs[id] ?? newestProgram;
+    this.knownVersion = tuning.initialVersions[id] ?? latestVersion;
     this.#cluster = cluster;
     this.#prng = prng;
     this.clock = new NodeClock(clock, prng.between(0, 1_000_000), 1);
@@ -100,7 +100,7 @@ export class CoreNode implements SimNode {
   // --- lifecycle
 
   start(): void {
-    if (this.core !== null || this.isGone) return;
+    if (this.core !== null || this.isRetired) return;
     const { tuning, invariants } = this.#cluster;
     const recovered = this.durable.recover();
     this.core = new RaftCore(
@@ -141,7 +141,7 @@ export class CoreNode implements SimNode {
 
   retire(): void {
     this.crash();
-    this.isGone = true;
+    this.isRetired = true;
   }
 
   get isJoining(): boolean {
@@ -164,10 +164,10 @@ export class CoreNode implements SimNode {
 
   /** Restarts the node with the newest binary. */
   update(): void {
-    if (this.knownVersion === newestProgram) return;
+    if (this.knownVersion === latestVersion) return;
     this.crash();
     this.event("update", this.knownVersion);
-    this.knownVersion = newestProgram;
+    this.knownVersion = latestVersion;
     this.start();
   }
 
@@ -228,28 +228,31 @@ export class CoreNode implements SimNode {
 
   read(): void {
     this.input("read", (core) => {
-      const commitWhenAsked = this.#cluster.invariants.commitIndex;
+      const commitAtRequest = this.#cluster.invariants.commitIndex;
       const lease = core.leaseRead(this.clock.now);
-      if (lease === null) return this.#readByRound(core, commitWhenAsked);
+      if (lease === null) return this.#readByRound(core, commitAtRequest);
       const { maxLeaseReadMs } = this.#cluster.tuning.node;
-      if (maxLeaseReadMs === 0) return this.#readUnderLease(core, lease, commitWhenAsked);
+      if (maxLeaseReadMs === 0) return this.#readUnderLease(core, lease, commitAtRequest);
       // The state machine may lag, so the value is read some time after the lease check.
       const later = (): Served =>
-        this.input("read value", () => this.#readUnderLease(core, lease, commitWhenAsked));
-      this.#cluster.clock.after(this.#prng.between(0, maxLeaseReadMs), this.inThisLife(later));
+        this.input("read value", () => this.#readUnderLease(core, lease, commitAtRequest));
+      this.#cluster.clock.after(
+        this.#prng.between(0, maxLeaseReadMs),
+        this.bindToIncarnation(later),
+      );
     });
   }
 
-  #readUnderLease(core: RaftCore, lease: LeaseRead, commitWhenAsked: number): void {
-    if (!core.leaseHolds(lease, this.clock.now)) return this.#readByRound(core, commitWhenAsked);
+  #readUnderLease(core: RaftCore, lease: LeaseRead, commitAtRequest: number): void {
+    if (!core.leaseHolds(lease, this.clock.now)) return this.#readByRound(core, commitAtRequest);
     this.readsConfirmed++;
     this.#cluster.invariants.leaseIsHeld(this, lease.term);
-    this.#cluster.invariants.readConfirmed(this.id, lease.index, commitWhenAsked);
+    this.#cluster.invariants.readConfirmed(this.id, lease.index, commitAtRequest);
   }
 
-  #readByRound(core: RaftCore, commitWhenAsked: number): void {
+  #readByRound(core: RaftCore, commitAtRequest: number): void {
     const round = core.requestRead();
-    if (round !== 0) this.#reads.push({ round, commitWhenAsked });
+    if (round !== 0) this.#reads.push({ round, commitAtRequest });
   }
 
   changeMembers(next: Members): void {
@@ -279,7 +282,7 @@ export class CoreNode implements SimNode {
   }
 
   /** Wraps a callback so that it is ignored after a restart of the node. */
-  inThisLife(task: () => void): () => void {
+  bindToIncarnation(task: () => void): () => void {
     const { core } = this;
     return () => {
       if (this.core === core) task();
@@ -287,9 +290,9 @@ export class CoreNode implements SimNode {
   }
 
   #scheduleDrain(): void {
-    const { maxTickMs, promptTurnChance } = this.#cluster.tuning.node;
+    const { maxTickMs, immediateTickChance: immediateTickChance } = this.#cluster.tuning.node;
     if (this.#isDrainDue) return;
-    if (this.#prng.chance(promptTurnChance)) {
+    if (this.#prng.chance(immediateTickChance)) {
       this.drain();
       return;
     }
@@ -297,7 +300,7 @@ export class CoreNode implements SimNode {
     const delay = this.#prng.between(0, maxTickMs);
     this.#cluster.clock.after(
       delay,
-      this.inThisLife(() => this.drain()),
+      this.bindToIncarnation(() => this.drain()),
     );
   }
 
@@ -311,7 +314,7 @@ export class CoreNode implements SimNode {
       return;
     }
     core.tick(this.clock.now);
-    for (let ready = core.ready(); ready !== null; ready = core.ready()) this.#carryOut(ready);
+    for (let ready = core.ready(); ready !== null; ready = core.ready()) this.#processReady(ready);
     this.#cluster.invariants.afterStep(this);
     this.#applyCommitted(core);
     this.#armTimer(core);
@@ -323,16 +326,16 @@ export class CoreNode implements SimNode {
     const wait = this.clock.lasts(Math.max(0, core.nextDeadline - this.clock.now));
     this.#cancelTimer = this.#cluster.clock.after(
       wait + 0.001 + this.#prng.between(0, maxTimerLateMs),
-      this.inThisLife(() => this.drain()),
+      this.bindToIncarnation(() => this.drain()),
     );
   }
 
-  #carryOut(ready: Ready): void {
+  #processReady(ready: Ready): void {
     const { role, term } = this.core!;
     this.event(role, term, ready.saveId, ready.commitIndex, ready.entries.length);
     if (ready.readsLost) this.#reads = [];
     for (const request of ready.requests) this.#send(request);
-    for (const reply of ready.replies) this.#answer(reply);
+    for (const reply of ready.replies) this.#sendReply(reply);
     for (const transfer of ready.snapshots) this.#snapshots.send(transfer);
     this.#save(ready);
     for (const { round, index } of ready.reads) this.#confirmReads(round, index);
@@ -351,7 +354,7 @@ export class CoreNode implements SimNode {
     const reset = snapshot === null ? {} : { reset: snapshot };
     this.disk.append(
       { ...reset, hardState, entries },
-      this.inThisLife(() => this.#saved(saveId)),
+      this.bindToIncarnation(() => this.#saved(saveId)),
     );
     if (snapshot === null) return;
     this.installedSnapshots++;
@@ -367,7 +370,7 @@ export class CoreNode implements SimNode {
       return;
     }
     for (const request of requests) this.#send(request);
-    for (const reply of replies) this.#answer(reply);
+    for (const reply of replies) this.#sendReply(reply);
   }
 
   #saved(saveId: number): void {
@@ -377,7 +380,7 @@ export class CoreNode implements SimNode {
       while (this.#saves.length > 0 && this.#saves[0]!.id <= saveId) {
         const { requests, replies } = this.#saves.shift()!;
         for (const request of requests) this.#send(request);
-        for (const reply of replies) this.#answer(reply);
+        for (const reply of replies) this.#sendReply(reply);
       }
       core.persisted(saveId);
     });
@@ -395,7 +398,7 @@ export class CoreNode implements SimNode {
     this.#cluster.kind.rpc.call<Reply>({
       from: this.id,
       to,
-      mayRepeat: true,
+      allowsDuplicates: true,
       serve: (respond) => {
         if (receiver === undefined) return "down";
         ({ knownVersion } = receiver);
@@ -407,7 +410,7 @@ export class CoreNode implements SimNode {
         if (reply !== null) core!.setSupportedVersion(to, knownVersion);
         this.input(reply?.type ?? "failed", () => deliverReply(core!, out, reply));
       },
-      refused: this.inThisLife(() => this.input("down", (now) => now.peerDown(to))),
+      rejected: this.bindToIncarnation(() => this.input("down", (now) => now.peerDown(to))),
     });
   }
 
@@ -419,7 +422,7 @@ export class CoreNode implements SimNode {
       if (before !== null)
         this.#cluster.invariants.staleRequestServed(this, before, describe(core));
     };
-    return this.input(request.type, take, request.from, request.term, ...extentOf(request));
+    return this.input(request.type, take, request.from, request.term, ...getExtent(request));
   }
 
   /** @returns the token that the core will put on its reply to `request`. */
@@ -428,7 +431,7 @@ export class CoreNode implements SimNode {
     return this.#replyTokens;
   }
 
-  #answer({ replyTo, reply }: OutgoingReply): void {
+  #sendReply({ replyTo, reply }: OutgoingReply): void {
     const pending = this.#replies.get(replyTo);
     if (pending === undefined) throw new Error(`node ${this.id} replied to ${replyTo} twice`);
     this.#replies.delete(replyTo);
@@ -460,7 +463,7 @@ export class CoreNode implements SimNode {
     for (const read of waiting) {
       if (read.round > round) continue;
       this.readsConfirmed++;
-      this.#cluster.invariants.readConfirmed(this.id, index, read.commitWhenAsked);
+      this.#cluster.invariants.readConfirmed(this.id, index, read.commitAtRequest);
     }
   }
 
@@ -484,7 +487,7 @@ export class CoreNode implements SimNode {
 }
 
 /** The entries or the log end that a request mentions, for the trace. */
-function extentOf(request: CoreRequest): number[] {
+function getExtent(request: CoreRequest): number[] {
   if (request.type === "AppendEntries") return [request.prevLogIndex, request.entries.length];
   return request.type === "RequestVote" ? [request.lastLogIndex, request.lastLogTerm] : [];
 }

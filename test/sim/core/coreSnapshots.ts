@@ -19,12 +19,12 @@ export interface SnapshotNode {
   readonly disk: SimDisk;
   event(what: string, ...values: number[]): void;
   input(what: string, apply: (core: RaftCore) => void): Served;
-  inThisLife(task: () => void): () => void;
+  bindToIncarnation(task: () => void): () => void;
   awaitReply(request: InstallSnapshot, respond: (reply: Reply) => void): number;
   serveChunk(...chunk: Parameters<CoreSnapshots["serveChunk"]>): Served;
 }
 
-interface SnapshotWorld {
+interface SnapshotContext {
   readonly kind: { readonly rpc: SimRpc };
   readonly tuning: CoreTuning;
   readonly node: (id: number) => SnapshotNode | undefined;
@@ -45,22 +45,22 @@ const maxChunkAttempts = 3;
 /** The snapshots that a node takes, sends and receives until its next restart. */
 export class CoreSnapshots {
   readonly #node: SnapshotNode;
-  readonly #world: SnapshotWorld;
+  readonly #context: SnapshotContext;
   #newestIndex: number;
   #isTaking = false;
   #received: SnapshotImage | null = null;
   /** "follower/term" keys of the transfers whose completion has not been reported to the core. */
-  readonly #underWay = new Set<string>();
+  readonly #inFlight = new Set<string>();
 
-  constructor(node: SnapshotNode, world: SnapshotWorld, newestIndex: number) {
+  constructor(node: SnapshotNode, context: SnapshotContext, newestIndex: number) {
     this.#node = node;
-    this.#world = world;
+    this.#context = context;
     this.#newestIndex = newestIndex;
   }
 
   /** Takes a snapshot if enough entries were applied since the last one, and compacts the log. */
   applied(machine: ChainMachine): void {
-    const { snapshotEntries, trailingEntries } = this.#world.tuning.node;
+    const { snapshotEntries, trailingEntries } = this.#context.tuning.node;
     if (this.#isTaking || machine.index - this.#newestIndex < snapshotEntries) return;
     const { index } = machine;
     const image = { ...machine.snapshot(), meta: this.#node.core!.log.metaAt(index)! };
@@ -91,8 +91,8 @@ export class CoreSnapshots {
     if (core === null || image === null)
       throw new Error(`node ${this.#node.id} has no snapshot to send`);
     const name = `${to}/${term}`;
-    if (this.#underWay.has(name)) throw new Error(`concurrent snapshot transfers to ${name}`);
-    this.#underWay.add(name);
+    if (this.#inFlight.has(name)) throw new Error(`concurrent snapshot transfers to ${name}`);
+    this.#inFlight.add(name);
     this.#node.event("send snapshot", to, image.meta.index);
     this.#sendChunk({ to, term, image, core }, 1, 1);
   }
@@ -100,14 +100,14 @@ export class CoreSnapshots {
   #sendChunk(transfer: Transfer, chunk: number, attempt: number): void {
     const { to, term, image, core } = transfer;
     if (this.#node.core !== core || core.term !== term || core.role !== "leader") return;
-    const isLast = chunk >= this.#world.tuning.node.snapshotChunks;
-    const request = chunkOf(image, term, this.#node.id, isLast);
-    this.#world.kind.rpc.call<Reply>({
+    const isLast = chunk >= this.#context.tuning.node.snapshotChunks;
+    const request = createChunk(image, term, this.#node.id, isLast);
+    this.#context.kind.rpc.call<Reply>({
       from: this.#node.id,
       to,
-      mayRepeat: false,
+      allowsDuplicates: false,
       serve: (respond) =>
-        this.#world.node(to)?.serveChunk(request, isLast ? image : null, respond) ?? "down",
+        this.#context.node(to)?.serveChunk(request, isLast ? image : null, respond) ?? "down",
       done: (reply) => {
         if (this.#node.core !== core) return;
         if (reply !== null) this.#chunkSent(transfer, chunk, isLast, reply);
@@ -126,7 +126,7 @@ export class CoreSnapshots {
 
   #ended({ to, term, image }: Transfer, isInstalled: boolean): void {
     this.#node.input("snapshot sent", (core) => {
-      this.#underWay.delete(`${to}/${term}`);
+      this.#inFlight.delete(`${to}/${term}`);
       core.snapshotSent(to, term, image.meta, isInstalled);
     });
   }
@@ -162,12 +162,12 @@ export class CoreSnapshots {
     const node = this.#node;
     node.disk.writeSnapshot(
       image,
-      node.inThisLife(() => node.input("snapshot written", task)),
+      node.bindToIncarnation(() => node.input("snapshot written", task)),
     );
   }
 }
 
-function chunkOf(
+function createChunk(
   { meta }: SnapshotImage,
   term: number,
   from: number,

@@ -1,7 +1,7 @@
 import type { OutgoingRequest } from "../../../raft/core/index.js";
 import { drawFaults } from "../faults.js";
 import { sameMembers } from "../memberChanges.js";
-import { calmNetwork, type NetworkTuning } from "../network.js";
+import { reliableNetwork, type NetworkTuning } from "../network.js";
 import { tightBoundPpm } from "../nodeClock.js";
 import type { ClusterTuning } from "../nodeKind.js";
 import type { Prng } from "../../support/prng.js";
@@ -44,7 +44,7 @@ export interface NodeTuning {
   /** Maximum time for which a node batches inputs before processing them. */
   readonly maxTickMs: number;
   /** Probability that a node processes an input immediately. */
-  readonly promptTurnChance: number;
+  readonly immediateTickChance: number;
   readonly maxTimerLateMs: number;
   /** Entries applied between two snapshots. */
   readonly snapshotEntries: number;
@@ -67,7 +67,7 @@ export interface CoreTuning extends ClusterTuning {
    * By node: the highest cluster version that its initial binary supports. Unlisted nodes run the newest binary. Every
    * node is upgraded during the run.
    */
-  readonly programs: readonly number[];
+  readonly initialVersions: readonly number[];
   /** Whether an operator may force a version upgrade while a node is down. */
   readonly versionIsForced: boolean;
   readonly node: NodeTuning;
@@ -78,7 +78,7 @@ export interface CoreTuning extends ClusterTuning {
   readonly onRequest?: ((out: OutgoingRequest) => void) | undefined;
 }
 
-export const calmDisk: DiskTuning = {
+export const healthyDisk: DiskTuning = {
   minSyncMs: 0.1,
   maxSyncMs: 1,
   groupCommitChance: 0.5,
@@ -88,7 +88,7 @@ export const calmDisk: DiskTuning = {
 /** For scenarios: a cluster in a data centre, with the defaults of `raft/options.ts`. */
 export const steadyTuning: Omit<CoreTuning, "nodes"> = {
   // Scenarios count log entries, so avoid version upgrade entries.
-  programs: Array.from({ length: 7 }, () => 1),
+  initialVersions: Array.from({ length: 7 }, () => 1),
   versionIsForced: false,
   members: sameMembers,
   runMs: 0,
@@ -106,16 +106,16 @@ export const steadyTuning: Omit<CoreTuning, "nodes"> = {
     maxLeaseReadMs: 0,
     maxClockDrift: 0.01,
     maxTickMs: 1,
-    promptTurnChance: 0.5,
+    immediateTickChance: 0.5,
     maxTimerLateMs: 1,
     snapshotEntries: 50,
     trailingEntries: 10,
     snapshotChunks: 2,
     lateReportChance: 0,
   },
-  network: calmNetwork,
-  rpc: { timeoutMs: 1000, refusalChance: 1, repeatsReplies: false },
-  disk: calmDisk,
+  network: reliableNetwork,
+  rpc: { timeoutMs: 1000, refusalChance: 1, duplicatesReplies: false },
+  disk: healthyDisk,
   faults: { maxIntervalMs: 1, maxDurationMs: 1, minStableMs: 0, kinds: ["crash"] },
   workload: { maxIntervalMs: 1, maxBatch: 1, maxCommandBytes: 8, readChance: 0 },
 };
@@ -136,7 +136,7 @@ export const leaseTuning: Partial<CoreTuning> = {
     maxLeaseClockDriftPpm: tightBoundPpm(0.5),
     maxLeaseReadMs: 500,
     maxClockDrift: 0.5,
-    promptTurnChance: 0.8,
+    immediateTickChance: 0.8,
     maxTimerLateMs: 0,
     snapshotEntries: 200,
     trailingEntries: 50,
@@ -151,7 +151,7 @@ export const leaseTuning: Partial<CoreTuning> = {
     maxSlowMs: 140,
     inOrder: false,
   },
-  rpc: { timeoutMs: 1_000, refusalChance: 0, repeatsReplies: true },
+  rpc: { timeoutMs: 1_000, refusalChance: 0, duplicatesReplies: true },
   disk: { minSyncMs: 0, maxSyncMs: 1, groupCommitChance: 0.5, maxSnapshotMs: 1 },
   faults: {
     maxIntervalMs: 400,
@@ -172,7 +172,7 @@ export const leaseTuning: Partial<CoreTuning> = {
 
 /** Stresses membership changes: they are frequent, and leaders often crash mid-change. */
 export const memberTuning: Partial<CoreTuning> = {
-  programs: [],
+  initialVersions: [],
   members: { maxIntervalMs: 300, maxVoters: 7, maxIds: 40 },
 };
 
@@ -186,7 +186,7 @@ export function drawTuning(prng: Prng): CoreTuning {
     rpc: {
       timeoutMs: prng.pick([30, 100, 300, 1000]),
       refusalChance: prng.pick([0, 0.5, 1]),
-      repeatsReplies: prng.chance(0.3),
+      duplicatesReplies: prng.chance(0.3),
     },
     disk: drawDisk(prng),
     faults: {
@@ -201,7 +201,7 @@ export function drawTuning(prng: Prng): CoreTuning {
       maxCommandBytes: prng.pick([8, 8, 100]),
       readChance: prng.pick([0, 0.2, 0.5]),
     },
-    programs: Array.from({ length: prng.int(0, 3) }, () => prng.int(1, 3)),
+    initialVersions: Array.from({ length: prng.int(0, 3) }, () => prng.int(1, 3)),
     versionIsForced: prng.chance(0.3),
     members: {
       maxIntervalMs: prng.pick([Infinity, 2_000, 500, 100]),
@@ -232,7 +232,7 @@ function drawNode(prng: Prng): NodeTuning {
     maxLeaseReadMs: 0,
     maxClockDrift,
     maxTickMs: prng.pick([1, 5]),
-    promptTurnChance: prng.pick([0, 0.8, 1]),
+    immediateTickChance: prng.pick([0, 0.8, 1]),
     maxTimerLateMs: prng.pick([0, 1, 15]),
     snapshotEntries: prng.pick([5, 30, 200, Infinity]),
     trailingEntries: prng.pick([0, 0, 3, 50]),

@@ -2,8 +2,8 @@ import { Configuration, type Members } from "../../../raft/core/index.js";
 import type { Prng } from "../../support/prng.js";
 import type { NodeKind } from "../nodeKind.js";
 import { SimCluster } from "../simCluster.js";
-import { CoreNode, newDirectory, newestProgram } from "./coreNode.js";
-import { calmDisk, drawTuning, steadyTuning, type CoreTuning } from "./coreTuning.js";
+import { CoreNode, newDirectory, latestVersion } from "./coreNode.js";
+import { healthyDisk, drawTuning, steadyTuning, type CoreTuning } from "./coreTuning.js";
 import { SimRpc } from "./simRpc.js";
 
 /** A healed cluster must recover within this many rounds of failed attempts. */
@@ -114,8 +114,8 @@ export class Cores implements NodeKind<CoreNode> {
 
   stopLoad(): void {
     this.#isStopped = true;
-    this.rpc.tuning = { ...this.rpc.tuning, repeatsReplies: false };
-    for (const node of this.#cluster.nodes) node.disk.tuning = calmDisk;
+    this.rpc.tuning = { ...this.rpc.tuning, duplicatesReplies: false };
+    for (const node of this.#cluster.nodes) node.disk.tuning = healthyDisk;
   }
 
   /**
@@ -128,7 +128,7 @@ export class Cores implements NodeKind<CoreNode> {
     const isCurrent = ({ core, lastApplied, readsPending }: CoreNode): boolean =>
       lastApplied === invariants.commitIndex &&
       readsPending === 0 &&
-      core?.clusterVersion === newestProgram;
+      core?.clusterVersion === latestVersion;
     let proposed = 0;
     return cluster.mustReach("no recovery", this.#recoveryMs, () => {
       const { leader } = cluster;

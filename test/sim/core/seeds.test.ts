@@ -2,10 +2,10 @@ import { describe, expect, test } from "vitest";
 import { SimCluster } from "../simCluster.js";
 import { Cores } from "./cores.js";
 import { leaseTuning, memberTuning, type CoreTuning } from "./coreTuning.js";
-import { sampleOf } from "../../support/thorough.js";
+import { getSampleSize } from "../../support/thorough.js";
 
 /** Use `npm run sim -- --core` to run more seeds. */
-const maxSeeds = sampleOf(100);
+const maxSeeds = getSampleSize(100);
 const seedsPerTest = 10;
 
 const run = (seed: number, tuning?: Partial<CoreTuning>) =>
@@ -23,7 +23,7 @@ describe("Raft cores under faults preserve the invariants and recover", () => {
 });
 
 /** Most lease bugs surface within the first ten seeds. */
-const maxLeaseSeeds = sampleOf(50);
+const maxLeaseSeeds = getSampleSize(50);
 
 test("no other leader is elected during a lease", async () => {
   for (let seed = 1; seed <= maxLeaseSeeds; seed++) {
@@ -33,7 +33,7 @@ test("no other leader is elected during a lease", async () => {
 });
 
 /** Only one run in three has a crash in a joint configuration, so a small sample may have too few. */
-const maxMemberSeeds = Math.max(25, sampleOf(50));
+const maxMemberSeeds = Math.max(25, getSampleSize(50));
 
 test("no committed entry is lost when leaders crash during membership changes", async () => {
   let removals = 0;

@@ -10,7 +10,7 @@ export interface RpcTuning {
    * Delivers every reply that arrives, also a second reply to a duplicated request and a reply
    * after the timeout. A real channel drops those replies, but the core must not depend on that.
    */
-  readonly repeatsReplies: boolean;
+  readonly duplicatesReplies: boolean;
 }
 
 export type Served = "served" | "down";
@@ -23,9 +23,9 @@ export interface SimCall<R> {
   /** Receives the reply, or null on timeout. Called once, unless `mayRepeat` is set. */
   readonly done: (reply: R | null) => void;
   /** Whether `RpcTuning.repeatsReplies` applies to this call. */
-  readonly mayRepeat: boolean;
+  readonly allowsDuplicates: boolean;
   /** Called if the connection is refused. */
-  readonly refused?: () => void;
+  readonly rejected?: () => void;
 }
 
 /** Requests and replies over a `SimNetwork`, with the faults that an RPC channel can have. */
@@ -45,10 +45,10 @@ export class SimRpc {
   call<R>(call: SimCall<R>): void {
     const { from, to, serve, done } = call;
     const { timeoutMs } = this.tuning;
-    const repeatsReplies = this.tuning.repeatsReplies && call.mayRepeat;
+    const duplicatesReplies = this.tuning.duplicatesReplies && call.allowsDuplicates;
     let isOver = false;
     const finish = (reply: R | null): void => {
-      if (isOver && (reply === null || !repeatsReplies)) return;
+      if (isOver && (reply === null || !duplicatesReplies)) return;
       isOver = true;
       cancelTimeout();
       done(reply);
@@ -62,7 +62,7 @@ export class SimRpc {
       this.#network.send(to, from, () => {
         if (isOver) return;
         finish(null);
-        call.refused?.();
+        call.rejected?.();
       });
     });
   }

@@ -2,7 +2,7 @@
 export const electionMs = 1_000;
 
 /** Returns seeds 1 to `count`. Override with `LAB_SEEDS=1..50 npx vitest run test/sim/labs`. */
-export function seedsOf(count: number): number[] {
+export function getSeeds(count: number): number[] {
   const [first = 1, last = count] = (process.env["LAB_SEEDS"] ?? `1..${count}`)
     .split("..")
     .map(Number);

@@ -8,7 +8,7 @@ import { callUnary } from "../../../rpc/api/stub.js";
 import { RpcError } from "../../../rpc/api/status.js";
 import type { Prng } from "../../support/prng.js";
 import { SimChannel } from "./simChannel.js";
-import type { ServerWorld, SimServer } from "./simServer.js";
+import type { ServerContext, SimServer } from "./simServer.js";
 
 type Change = mprpc.access.v1.ChangeRequest.$Properties;
 
@@ -26,7 +26,7 @@ interface Client {
 }
 
 /** The watched user's permissions on its key. */
-interface Rights {
+interface KeyPermissions {
   readonly read: boolean;
   readonly write: boolean;
 }
@@ -37,13 +37,13 @@ interface Rights {
  * by the time it is acknowledged.
  */
 export class AccessWork {
-  readonly #world: ServerWorld;
-  readonly #place: number;
+  readonly #context: ServerContext;
+  readonly #endpoint: number;
   /** The client of the watched user. */
   readonly #client: Client;
   readonly #prng: Prng;
   /** Indexed by auth revision. */
-  readonly #rights: Rights[] = [{ read: true, write: true }];
+  readonly #permissions: KeyPermissions[] = [{ read: true, write: true }];
   /** Maps each change number to the auth revision that it produced. */
   readonly #revisions = new Map<number, number>();
   #changes = 0;
@@ -51,16 +51,16 @@ export class AccessWork {
   #inForce = 0;
   #isStopped = false;
 
-  constructor(world: ServerWorld, place: number, client: Client, prng: Prng) {
-    this.#world = world;
-    this.#place = place;
+  constructor(context: ServerContext, endpoint: number, client: Client, prng: Prng) {
+    this.#context = context;
+    this.#endpoint = endpoint;
     this.#client = client;
     this.#prng = prng;
   }
 
   start(): void {
     for (const work of [this.#govern(), this.#use()])
-      work.catch((error: unknown) => this.#world.failed(error as Error));
+      work.catch((error: unknown) => this.#context.failed(error as Error));
   }
 
   stop(): void {
@@ -69,12 +69,12 @@ export class AccessWork {
 
   /** Called after a server applies an entry or a snapshot. */
   applied({ access }: KvStateMachine): void {
-    if (access.revision < this.#rights.length) return;
+    if (access.revision < this.#permissions.length) return;
     const document = decodeDocument(access.document);
     const users = new Users(document);
     const user = users.find(watchedUser);
     const range = { key: Buffer.from(watchedKey), end: new Uint8Array(0) };
-    this.#rights[access.revision] = {
+    this.#permissions[access.revision] = {
       read: !users.isAuthEnabled || user?.read.includes(range) === true,
       write: !users.isAuthEnabled || user?.write.includes(range) === true,
     };
@@ -89,18 +89,18 @@ export class AccessWork {
     const all = { name: "all", grants: [{ read: true, write: true }] };
     await this.#change({ set_role: all });
     await this.#change({ set_user: { name: ordinaryUser, roles: [all.name] } });
-    await this.#setRights([]);
+    await this.#setPermissions([]);
     await this.#change({ set_user: { name: watchedUser, roles: [watchedRole] } });
     const secret = { user: "root", id: Uint8Array.of(1), password: "x".repeat(40), is_token: true };
     await this.#change({ set_user: { name: "root", admin: true }, add_secret: secret });
     while (!this.#isStopped) {
       await this.#pause();
-      const rights = { read: this.#prng.chance(0.5), write: this.#prng.chance(0.5) };
-      await this.#setRights([{ prefix: Buffer.from(watchedKey), ...rights }]);
+      const permissions = { read: this.#prng.chance(0.5), write: this.#prng.chance(0.5) };
+      await this.#setPermissions([{ prefix: Buffer.from(watchedKey), ...permissions }]);
     }
   }
 
-  async #setRights(grants: mprpc.access.v1.Grant.$Properties[]): Promise<void> {
+  async #setPermissions(grants: mprpc.access.v1.Grant.$Properties[]): Promise<void> {
     const change = ++this.#changes;
     // Encode the change number in a prefix that grants no permissions.
     const number = { prefix: Buffer.from(String(change)) };
@@ -111,7 +111,7 @@ export class AccessWork {
   /** Tries each server in turn until one applies the change. */
   async #change(change: Change): Promise<void> {
     for (let at = 0; !this.#isStopped; at++) {
-      const members = this.#world.members();
+      const members = this.#context.members();
       try {
         await callUnary(
           this.#channelTo(members[at % members.length]!),
@@ -127,11 +127,11 @@ export class AccessWork {
   }
 
   #channelTo(server: SimServer): SimChannel {
-    const { clock, network } = this.#world;
+    const { clock, network } = this.#context;
     return new SimChannel({
       clock,
       network,
-      from: this.#place,
+      from: this.#endpoint,
       to: server.id,
       listener: (method, request, respond) => server.serve(method, request, respond, administrator),
       inClient: (task) => task(),
@@ -150,11 +150,11 @@ export class AccessWork {
         isWrite ? this.#client.put(watchedKey, `watched ${value}`) : this.#client.get(watchedKey),
       );
       const need = isWrite ? "write" : "read";
-      const possible = this.#rights.slice(from).map((rights) => rights[need]);
+      const possible = this.#permissions.slice(from).map((permissions) => permissions[need]);
       if (isAllowed !== null && !possible.includes(isAllowed))
         throw new Error(
           `the watched user ${isAllowed ? "could" : "could not"} ${need}, but revisions ${from} to ` +
-            `${this.#rights.length - 1} say otherwise`,
+            `${this.#permissions.length - 1} say otherwise`,
         );
     }
   }
@@ -172,7 +172,7 @@ export class AccessWork {
 
   #pause(): Promise<void> {
     return new Promise((resolve) => {
-      this.#world.clock.after(this.#prng.between(0, maxPauseMs), resolve);
+      this.#context.clock.after(this.#prng.between(0, maxPauseMs), resolve);
     });
   }
 }

@@ -57,7 +57,7 @@ export class DiskFaults {
   }
 
   /** The error with which `operation` fails, or null. */
-  errorOf(operation: DiskOpName): string | null {
+  getError(operation: DiskOpName): string | null {
     const { now } = this.#clock;
     if (operation === "write" && now < this.#fullUntil) return "ENOSPC";
     const isTransfer = operation === "write" || operation === "sync" || operation === "read";

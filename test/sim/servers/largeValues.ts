@@ -28,7 +28,7 @@ export function largeValue(token: string, bytes: number): Buffer {
  * The history keeps only the token and the length of a large value.
  * @throws Error for a value that no client has put.
  */
-export function summaryOf(value: Uint8Array): Buffer {
+export function summarizeValue(value: Uint8Array): Buffer {
   const bytes = Buffer.from(value.buffer, value.byteOffset, value.length);
   const token = bytes.toString("latin1", 0, bytes.indexOf(";") + 1);
   if (token === "" || !largeValue(token, bytes.length).equals(bytes))

@@ -2,11 +2,11 @@ import { rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { calmNetwork } from "../network.js";
+import { reliableNetwork } from "../network.js";
 import { tightBoundPpm } from "../nodeClock.js";
 import { SimCluster } from "../simCluster.js";
 import { Servers } from "./servers.js";
-import { calmDisk, plainClients } from "./serverTuning.js";
+import { healthyDisk, plainClients } from "./serverTuning.js";
 
 /*
  * Lease reads (thesis §6.4.1). Leaders are partitioned together with some clients until a new leader is elected, under
@@ -25,7 +25,7 @@ async function verdict(seed: number, maxLeaseClockDriftPpm: number): Promise<str
     // Rely only on the linearizability check of the client history.
     checksReads: false,
     nodes: 3,
-    oldPrograms: 0,
+    oldVersionNodes: 0,
     runMs: 15_000,
     raft: {
       readMode: "lease",
@@ -33,8 +33,8 @@ async function verdict(seed: number, maxLeaseClockDriftPpm: number): Promise<str
       minElectionTimeoutMs: 600,
       maxElectionTimeoutMs: 650,
     },
-    network: calmNetwork,
-    disk: calmDisk,
+    network: reliableNetwork,
+    disk: healthyDisk,
     maxClockDrift: maxDrift,
     maxTickMs: 0,
     minorityLostChance: 0,

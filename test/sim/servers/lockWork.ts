@@ -6,13 +6,13 @@ const name = "shared";
 const maxTtlMs = 3_000;
 const maxHoldMs = 300;
 /** Maximum time that a client waits for the lock. */
-const maxPatienceMs = 5_000;
+const maxWaitMs = 5_000;
 
 /** Checks mutual exclusion among the holders of one lock. */
 export class LockReferee {
   readonly writes: FencedWrite[] = [];
   /** Number of lock acquisitions. */
-  turns = 0;
+  acquisitions = 0;
   readonly #clocksAreGood: boolean;
   #holders: readonly Lock[] = [];
 
@@ -23,7 +23,7 @@ export class LockReferee {
 
   /** Returns a violation message if another client still believes that it holds the lock. */
   acquired(lock: Lock): string | null {
-    this.turns++;
+    this.acquisitions++;
     this.#holders = this.#holders.filter(({ signal }) => !signal.aborted);
     const [other] = this.#holders;
     this.#holders = [...this.#holders, lock];
@@ -32,7 +32,7 @@ export class LockReferee {
   }
 }
 
-export interface LockWorkWorld {
+export interface LockWorkContext {
   readonly clerk: Clerk;
   readonly prng: Prng;
   readonly referee: LockReferee;
@@ -43,18 +43,18 @@ export interface LockWorkWorld {
 
 /** A client that repeatedly acquires a lock, writes under it, and releases it. */
 export class LockWork {
-  readonly #world: LockWorkWorld;
+  readonly #context: LockWorkContext;
   #isStopped = true;
   #isRunning = false;
   #waiting = new AbortController();
 
-  constructor(world: LockWorkWorld) {
-    this.#world = world;
+  constructor(context: LockWorkContext) {
+    this.#context = context;
   }
 
   start(): void {
     this.#isStopped = false;
-    if (!this.#isRunning) this.#run().catch(this.#world.failed);
+    if (!this.#isRunning) this.#run().catch(this.#context.failed);
   }
 
   /** Releases the lock, or stops waiting for it. */
@@ -67,20 +67,20 @@ export class LockWork {
     this.#isRunning = true;
     while (!this.#isStopped) {
       try {
-        await this.#takeTurn();
+        await this.#runLockCycle();
       } catch (error) {
         if (!(error instanceof ClerkError)) throw error;
       }
-      await this.#sleep(this.#world.prng.between(0, maxHoldMs));
+      await this.#sleep(this.#context.prng.between(0, maxHoldMs));
     }
     this.#isRunning = false;
   }
 
-  async #takeTurn(): Promise<void> {
-    const { clerk, prng, referee, failed } = this.#world;
+  async #runLockCycle(): Promise<void> {
+    const { clerk, prng, referee, failed } = this.#context;
     const giveUp = new AbortController();
     this.#waiting = giveUp;
-    this.#world.after(prng.between(0, maxPatienceMs), () => giveUp.abort());
+    this.#context.after(prng.between(0, maxWaitMs), () => giveUp.abort());
     const lock = await clerk.lock(name, {
       signal: giveUp.signal,
       ttlMs: prng.int(1_000, maxTtlMs),
@@ -99,13 +99,13 @@ export class LockWork {
 
   /** Writes even after the lock's signal has aborted, as a paused process would. */
   async #write(lock: Lock): Promise<void> {
-    const { clerk, referee } = this.#world;
+    const { clerk, referee } = this.#context;
     const write = clerk.transaction().holding(lock).put("fenced", `${lock.token}`);
     const { ok, revision } = await write.commit();
     if (ok) referee.writes.push({ token: lock.token, revision });
   }
 
   #sleep(ms: number): Promise<void> {
-    return new Promise((resolve) => this.#world.after(ms, resolve));
+    return new Promise((resolve) => this.#context.after(ms, resolve));
   }
 }

@@ -2,20 +2,20 @@ import { describe, expect, test } from "vitest";
 import { SimCluster } from "../simCluster.js";
 import { Servers } from "./servers.js";
 import { faultKinds, plainClients } from "./serverTuning.js";
-import { sampleOf } from "../../support/thorough.js";
+import { getSampleSize } from "../../support/thorough.js";
 
 /*
  * Clients compete for a lock while the cluster has all kinds of faults. `LockReferee` and the checkers of the
  * history fail a run in which two clients hold it at the same time.
  */
 
-const seeds = [1, 2, 3, 4].slice(0, sampleOf(4));
+const seeds = [1, 2, 3, 4].slice(0, getSampleSize(4));
 
 describe("a lock has at most one holder under any server fault", () => {
   test.each(seeds)("seed %i", async (seed) => {
     const cluster = new SimCluster(Servers, seed, {
       nodes: 3,
-      oldPrograms: 0,
+      oldVersionNodes: 0,
       runMs: 40_000,
       raft: {},
       kv: {},

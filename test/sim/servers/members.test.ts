@@ -2,9 +2,9 @@ import { expect, test } from "vitest";
 import type { MemberTuning } from "../nodeKind.js";
 import { SimCluster } from "../simCluster.js";
 import { Servers } from "./servers.js";
-import { sampleOf } from "../../support/thorough.js";
+import { getSampleSize } from "../../support/thorough.js";
 
-const seeds = Array.from({ length: sampleOf(15) }, (_, at) => at + 1);
+const seeds = Array.from({ length: getSampleSize(15) }, (_, at) => at + 1);
 const members: MemberTuning = { maxIntervalMs: 300, maxVoters: 5, maxIds: 12 };
 
 test("servers join, change address and leave under client load", async () => {
@@ -12,7 +12,7 @@ test("servers join, change address and leave under client load", async () => {
   for (const seed of seeds) {
     const tuning = { members, nodes: 3, oldPrograms: 0, links: null, kv: {} };
     const result = await new SimCluster(Servers, seed, tuning).run();
-    expect(result.answered).toBeGreaterThan(0);
+    expect(result.responded).toBeGreaterThan(0);
     removals += result.members.removals;
   }
   expect(removals).toBeGreaterThan(seeds.length);

@@ -1,6 +1,6 @@
 import { withPeerUpdates } from "../../../kvserver/members/plan.js";
 import type { Members } from "../../../raft/core/index.js";
-import { stayingIn } from "../memberChanges.js";
+import { getRemainingIds } from "../memberChanges.js";
 import type { SimCluster } from "../simCluster.js";
 import type { SimServer } from "./simServer.js";
 
@@ -19,7 +19,7 @@ export function startMoves(cluster: SimCluster<SimServer>): void {
       const server = prng.pick(cluster.members);
       const { committed, inUse } = invariants.members;
       const mayMove = inUse.every((record) =>
-        kind.canClientsReach(stayingIn(record.members).filter((id) => id !== server.id)),
+        kind.canClientsReach(getRemainingIds(record.members).filter((id) => id !== server.id)),
       );
       // Clients can't discover addresses until the log contains a membership entry.
       if (committed.index > 0 && mayMove) server.move();

@@ -2,7 +2,7 @@
 import type { NodeKind } from "../nodeKind.js";
 import type { SimCluster } from "../simCluster.js";
 import { withCurrentAddresses } from "./moves.js";
-import { newestProgram, type ServerTuning } from "./serverTuning.js";
+import { latestVersion, type ServerTuning } from "./serverTuning.js";
 import type { SimClient } from "./simClient.js";
 import type { SimServer } from "./simServer.js";
 
@@ -80,14 +80,14 @@ async function checkServes(
   const unserved = new Set(kind.clients);
   const probe = (client: SimClient): void => {
     client.probe().then(
-      (answered) => (answered ? unserved.delete(client) : probe(client)),
+      (responded) => (responded ? unserved.delete(client) : probe(client)),
       (error: unknown) => kind.fail(error as Error),
     );
   };
   for (const client of kind.clients) probe(client);
   // The cluster version is raised only while all servers are up.
   const isComplete = servers.length === cluster.members.length;
-  const version = tuning.kv.commandCodec === "boost" || !isComplete ? 1 : newestProgram;
+  const version = tuning.kv.commandCodec === "boost" || !isComplete ? 1 : latestVersion;
   const isCurrent = (server: SimServer): boolean =>
     server.lastApplied === invariants.commitIndex &&
     server.clusterVersion >= version &&

@@ -1,10 +1,10 @@
 import { describe, expect, test } from "vitest";
 import { SimCluster } from "../simCluster.js";
 import { Servers } from "./servers.js";
-import { sampleOf } from "../../support/thorough.js";
+import { getSampleSize } from "../../support/thorough.js";
 
 /** Use `npm run sim` to run more seeds. */
-const seeds = Array.from({ length: sampleOf(25) }, (_, at) => at + 1);
+const seeds = Array.from({ length: getSampleSize(25) }, (_, at) => at + 1);
 
 describe("full servers under faults stay linearizable, preserve Raft's invariants, and recover", () => {
   test.each(seeds)("seed %i", async (seed) => {

@@ -15,14 +15,14 @@ import type { MethodDescriptor, RpcService } from "../../../rpc/api/service.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import { RpcProvider } from "../../../rpc/rpcProvider.js";
-import { identityOf } from "../../support/identityOf.js";
+import { createNodeIdentity } from "../../support/createNodeIdentity.js";
 import type { Prng } from "../../support/prng.js";
 import { newClusterKey } from "../../support/testKey.js";
 import type { VirtualClock } from "../../support/virtualClock.js";
 import type { Invariants, NodeView } from "../invariants.js";
 import type { SimNetwork } from "../network.js";
 import type { NodeClock } from "../nodeClock.js";
-import { addressOf, port, type SimProcess } from "../sockets/simTcp.js";
+import { toHostName, port, type SimProcess } from "../sockets/simTcp.js";
 import type { VirtualNode } from "../sockets/virtualNode.js";
 import type { DiskFaults } from "./diskFaults.js";
 import type { ServerTuning } from "./serverTuning.js";
@@ -36,7 +36,7 @@ const clusterKey = await newClusterKey();
 const directory = "/data";
 
 /** The simulation facilities that a process depends on. */
-export interface ProcessWorld {
+export interface ProcessContext {
   readonly clock: VirtualClock;
   readonly network: SimNetwork;
   /** Null if `SimChannel` replaces the RPC layer. */
@@ -60,11 +60,11 @@ export interface ProcessHost extends NodeView {
 
 export interface ServerProcessConfig {
   readonly server: ProcessHost;
-  readonly world: ProcessWorld;
+  readonly context: ProcessContext;
   readonly prng: Prng;
   readonly fs: StorageFs;
   /** Initial membership; undefined means that of a config file without addresses. */
-  readonly told: Members | undefined;
+  readonly initialMembers: Members | undefined;
   /** Whether the server is a founding member. */
   readonly isFirst: boolean;
   /** If false, a server with an empty disk starts as a joining node. */
@@ -79,7 +79,7 @@ export interface ServerProcessConfig {
 
 /** One incarnation of a server, from start to exit, running the real node code. */
 export class ServerProcess implements SimProcess {
-  readonly place: number;
+  readonly endpoint: number;
   readonly #config: ServerProcessConfig;
   #persister: WatchedPersister | null = null;
   #raft: Raft | null = null;
@@ -88,12 +88,12 @@ export class ServerProcess implements SimProcess {
   #handshake: NodeHandshake | null = null;
   /** Streaming calls over `SimChannel`. */
   readonly #streams: SimStream[] = [];
-  #hasEnded = false;
+  #hasExited = false;
   #isPaused = false;
   #inbox: (() => void)[] = [];
 
   constructor(config: ServerProcessConfig) {
-    this.place = config.server.id;
+    this.endpoint = config.server.id;
     this.#config = config;
   }
 
@@ -117,7 +117,7 @@ export class ServerProcess implements SimProcess {
 
   end(): void {
     for (const stream of this.#streams) stream.break();
-    this.#hasEnded = true;
+    this.#hasExited = true;
   }
 
   pause(): void {
@@ -135,20 +135,20 @@ export class ServerProcess implements SimProcess {
 
   /** Runs `task` now, or on resume if paused. Does nothing once the process has exited. */
   run(task: () => void): void {
-    if (this.#hasEnded) return;
+    if (this.#hasExited) return;
     if (this.#isPaused) {
       this.#inbox.push(() => this.run(task));
       return;
     }
-    const { world, touched } = this.#config;
+    const { context, touched } = this.#config;
     touched();
-    world.sockets?.enter(this);
+    context.sockets?.enter(this);
     task();
   }
 
   async boot(): Promise<void> {
-    const { server, world, prng, fs, told, isFirst, newDiskVotes } = this.#config;
-    const { tuning, sockets } = world;
+    const { server, context, prng, fs, initialMembers, isFirst, newDiskVotes } = this.#config;
+    const { tuning, sockets } = context;
     const environment = this.#environment();
     const inner = await WalPersister.open(directory, {
       nodeId: server.id,
@@ -161,7 +161,7 @@ export class ServerProcess implements SimProcess {
       randomBytes: (count) => Uint8Array.from({ length: count }, () => prng.int(0, 255)),
       syncPolicy: { shouldSyncInline: () => server.diskFaults.isQuick(), observe: () => {} },
     });
-    if (this.#hasEnded) return;
+    if (this.#hasExited) return;
     const persister = this.#config.recovered(inner);
     this.#persister = persister;
     const withCppNodes = tuning.kv.commandCodec === "boost";
@@ -171,23 +171,23 @@ export class ServerProcess implements SimProcess {
       peerPolicy: withCppNodes ? new CppPolicy() : undefined,
       knownVersion: withCppNodes ? 1 : server.knownVersion,
       environment,
-      ...(told && { members: told }),
+      ...(initialMembers && { members: initialMembers }),
       connect: (member) => this.#peer(member.id),
     });
     const kvServer = new KvServer({ raft, persister, options: tuning.kv, environment });
     raft.onFailure = (error) => this.#failed(error);
     kvServer.onFailure = (error) => this.#failed(error);
     kvServer.onApplied = (index, machine) => {
-      if (!this.#hasEnded) this.#config.applied(index, machine);
+      if (!this.#hasExited) this.#config.applied(index, machine);
     };
     this.#kvServer = kvServer;
     this.#services = [new RaftService(raft), ...kvServer.services].map((service) =>
-      watchedService(service, server, world, () => this.#hasEnded),
+      watchedService(service, server, context, () => this.#hasExited),
     );
     const { storageId: nodeId } = inner;
     this.#handshake = new NodeHandshake({ key: clusterKey, me: server.id, nodeId, raft });
     if (sockets !== null) await this.#listen(sockets);
-    if (this.#hasEnded) return;
+    if (this.#hasExited) return;
     // Another server may have started at the same moment.
     sockets?.enter(this);
     const peers = Array.from({ length: isFirst ? tuning.nodes : 0 }, (_, to) =>
@@ -220,12 +220,12 @@ export class ServerProcess implements SimProcess {
   }
 
   #failed(error: Error): void {
-    if (!this.#hasEnded) this.#config.failed(error);
+    if (!this.#hasExited) this.#config.failed(error);
   }
 
   #environment(): RaftEnvironment {
-    const { server, world, prng } = this.#config;
-    const { clock, tuning } = world;
+    const { server, context, prng } = this.#config;
+    const { clock, tuning } = context;
     return {
       now: () => server.clock.now,
       random: prng.float,
@@ -263,17 +263,17 @@ export class ServerProcess implements SimProcess {
     const provider = new RpcProvider();
     for (const service of this.#services) provider.notifyService(service);
     provider.notifyService(this.#handshake!);
-    await provider.run(addressOf(this.place), port);
+    await provider.run(toHostName(this.endpoint), port);
   }
 
   #peer(other: number): RaftPeer {
-    const { server, world } = this.#config;
-    const { sockets, tuning, invariants } = world;
+    const { server, context } = this.#config;
+    const { sockets, tuning, invariants } = context;
     const peer =
       sockets === null
         ? this.#messagePeer(other)
         : new RaftRpcUtil({
-            host: addressOf(other),
+            host: toHostName(other),
             port,
             raft: tuning.raft,
             credentials: this.#handshake!.credentialsFor(other),
@@ -282,13 +282,13 @@ export class ServerProcess implements SimProcess {
   }
 
   #messagePeer(to: number): RaftPeer {
-    const { clock, network, tuning, server } = this.#config.world;
-    const identity = identityOf(this.place);
+    const { clock, network, tuning, server } = this.#config.context;
+    const identity = createNodeIdentity(this.endpoint);
     const open = (): SimChannel => {
       const channel = new SimChannel({
         clock,
         network,
-        from: this.place,
+        from: this.endpoint,
         to,
         listener: (method, request, respond) => {
           const other = server(to);

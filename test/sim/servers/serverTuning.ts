@@ -10,7 +10,7 @@ import type { Prng } from "../../support/prng.js";
 import type { LinkTuning } from "../sockets/simTcp.js";
 
 /** Highest cluster version that any simulated binary supports. */
-export const newestProgram = 3;
+export const latestVersion = 3;
 
 const KiB = 1024;
 const MiB = 1024 * KiB;
@@ -83,7 +83,7 @@ export interface SteadyTuning {
 /** Parameters of one run. They are randomized per run, because some fault combinations mask bugs. */
 export interface ServerTuning extends ClusterTuning {
   /** Number of nodes that start with an old binary and are upgraded during the run. */
-  readonly oldPrograms: number;
+  readonly oldVersionNodes: number;
   readonly raft: Partial<RaftOptions>;
   readonly kv: Partial<KvOptions>;
   /** Overrides `replicated.maxHistoryBytes`. */
@@ -128,7 +128,7 @@ export const plainClients: ClientTuning = {
   timeoutMs: 3_000,
 };
 
-export const calmDisk: DiskTuning = {
+export const healthyDisk: DiskTuning = {
   minSyncMs: 0.1,
   maxSyncMs: 1,
   waitChance: 0.5,
@@ -203,7 +203,7 @@ function drawRough(prng: Prng): ServerTuning {
   const readMode = prng.pick<RaftOptions["readMode"]>(["readIndex", "readIndex", "lease"]);
   return {
     nodes: prng.pick([1, 3, 3, 3, 5, 5, 5, 7]),
-    oldPrograms: prng.pick([0, 0, 1, 3]),
+    oldVersionNodes: prng.pick([0, 0, 1, 3]),
     runMs: 10_000,
     raft: { ...drawRaft(prng), readMode, maxLeaseClockDriftPpm: tightBoundPpm(maxClockDrift) },
     kv: {

@@ -18,16 +18,16 @@ import { checkTransactions } from "../../linearizability/revisions/transactions.
 import type { Prng } from "../../support/prng.js";
 import type { NodeKind } from "../nodeKind.js";
 import type { SimCluster } from "../simCluster.js";
-import { addressOf, port, SimTcp } from "../sockets/simTcp.js";
+import { toHostName, port, SimTcp } from "../sockets/simTcp.js";
 import { VirtualNode } from "../sockets/virtualNode.js";
 import { AccessWork, watchedUser } from "./accessWork.js";
 import { HistoryFloors } from "./historyFloors.js";
 import { LockReferee } from "./lockWork.js";
 import { startMoves } from "./moves.js";
 import { checkLeasesExpire, checkMembersSettle, checkServesAgain } from "./recovery.js";
-import { calmDisk, drawTuning, type ServerTuning } from "./serverTuning.js";
+import { healthyDisk, drawTuning, type ServerTuning } from "./serverTuning.js";
 import { SimClient } from "./simClient.js";
-import { SimServer, type ServerWorld } from "./simServer.js";
+import { SimServer, type ServerContext } from "./simServer.js";
 import type { SimWatcher } from "./simWatcher.js";
 import { checkSteadyLoad } from "./steadyLoad.js";
 
@@ -60,7 +60,7 @@ export class Servers implements NodeKind<SimServer> {
   readonly clients: readonly SimClient[];
   readonly clientEndpoints: readonly number[];
   readonly #cluster: ServerCluster;
-  readonly #world: ServerWorld;
+  readonly #context: ServerContext;
   readonly #recorder: HistoryRecorder;
   readonly #changes = new ChangeLog();
   /** The client of `#access`. */
@@ -73,7 +73,7 @@ export class Servers implements NodeKind<SimServer> {
   #failure: Error | null = null;
 
   readonly asyncHooks = {
-    flush: (): boolean => this.#world.sockets?.settle() ?? false,
+    flush: (): boolean => this.#context.sockets?.settle() ?? false,
     check: (): void => {
       for (const server of this.#touched) this.#cluster.invariants.afterStep(server);
       this.#touched.clear();
@@ -90,9 +90,9 @@ export class Servers implements NodeKind<SimServer> {
     const endpoints = firstClient + tuning.client.clients + (hasUsers ? 1 : 0);
     const tcp = links && new SimTcp(clock, network, prng.fork(), endpoints, links);
     const sockets = tcp && new VirtualNode(clock, tcp, prng.fork());
-    this.#slowestLink = tcp?.slowestOf(endpoints) ?? Infinity;
+    this.#slowestLink = tcp?.getSlowestRate(endpoints) ?? Infinity;
     this.#recorder = new HistoryRecorder({ now: () => clock.now });
-    const world: ServerWorld = {
+    const context: ServerContext = {
       clock,
       network,
       sockets,
@@ -113,31 +113,31 @@ export class Servers implements NodeKind<SimServer> {
       downMs: () => cluster.faults.duration(),
       failed: (error) => this.fail(error),
     };
-    this.#world = world;
+    this.#context = context;
     const ids = Array.from({ length: tuning.nodes }, (_, id) => id);
     const first = firstMembers(ids.map((id) => ({ id, addresses: this.getAddresses(id) })));
     for (const id of ids)
       nodes.push(
-        new SimServer(id, world, prng.fork(), cluster.hasMemberChanges ? first : undefined),
+        new SimServer(id, context, prng.fork(), cluster.hasMemberChanges ? first : undefined),
       );
     this.clientEndpoints = Array.from(
       { length: tuning.client.clients },
       (_, at) => firstClient + at,
     );
     this.clients = this.clientEndpoints.map(
-      (endpoint) => new SimClient(endpoint, world, this.#recorder, prng.fork()),
+      (endpoint) => new SimClient(endpoint, context, this.#recorder, prng.fork()),
     );
     if (!hasUsers) return;
-    this.#watched = new SimClient(endpoints - 1, world, this.#recorder, prng.fork(), watchedUser);
-    this.#access = new AccessWork(world, endpoints - 1, this.#watched, prng.fork());
+    this.#watched = new SimClient(endpoints - 1, context, this.#recorder, prng.fork(), watchedUser);
+    this.#access = new AccessWork(context, endpoints - 1, this.#watched, prng.fork());
   }
 
   createNode(id: number, prng: Prng, members: Members, isNew: boolean): SimServer {
-    return new SimServer(id, this.#world, prng, members, { isNew });
+    return new SimServer(id, this.#context, prng, members, { isNew });
   }
 
   getAddresses(id: number): readonly string[] {
-    return this.#cluster.node(id)?.addresses ?? [formatAddress(addressOf(id), port)];
+    return this.#cluster.node(id)?.addresses ?? [formatAddress(toHostName(id), port)];
   }
 
   canClientsReach(ids: readonly number[]): boolean {
@@ -163,11 +163,11 @@ export class Servers implements NodeKind<SimServer> {
     inject();
   }
 
-  get counters(): Readonly<Record<"operations" | "answered" | "locked", number>> {
+  get counters(): Readonly<Record<"operations" | "responded" | "locked", number>> {
     return {
       operations: this.#recorder.operations().length,
-      answered: this.clients.reduce((sum, { answered }) => sum + answered, 0),
-      locked: this.#world.referee.turns,
+      responded: this.clients.reduce((sum, { completed: responded }) => sum + responded, 0),
+      locked: this.#context.referee.acquisitions,
     };
   }
 
@@ -177,7 +177,7 @@ export class Servers implements NodeKind<SimServer> {
   }
 
   setUp(): void {
-    this.#world.sockets?.install();
+    this.#context.sockets?.install();
     setMaxHistoryBytes(this.#cluster.tuning.maxHistoryBytes);
   }
 
@@ -189,7 +189,7 @@ export class Servers implements NodeKind<SimServer> {
     while (open.size > 0 && this.#cluster.clock.step(Infinity)) await settle();
     // Let the clients finish before the real timers and sockets return.
     await settle();
-    this.#world.sockets?.uninstall();
+    this.#context.sockets?.uninstall();
     setMaxHistoryBytes(maxHistoryBytes);
   }
 
@@ -204,7 +204,7 @@ export class Servers implements NodeKind<SimServer> {
     for (const client of this.clients) client.stop();
     this.#access?.stop();
     for (const server of this.#cluster.nodes) {
-      server.diskFaults.mend(calmDisk);
+      server.diskFaults.mend(healthyDisk);
       server.crashAtOperation(0);
     }
   }
@@ -225,8 +225,8 @@ export class Servers implements NodeKind<SimServer> {
 
   /** Checks that the clients' history is linearizable. */
   checkClients(): void {
-    checkTransactions(this.#changes, this.#world.calls.calls);
-    checkExclusion(fencedSpans(this.#world.referee.writes));
+    checkTransactions(this.#changes, this.#context.calls.calls);
+    checkExclusion(fencedSpans(this.#context.referee.writes));
     const verdict = checkHistory(this.#recorder.operations());
     if (verdict.verdict === "legal") return;
     const { drawTo = "sim-failures" } = this.#cluster.tuning;

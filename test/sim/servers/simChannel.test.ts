@@ -2,17 +2,20 @@ import { describe, expect, test } from "vitest";
 import { kvServerRpcMethods, raftKVRpcProctoc } from "../../../proto/index.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
-import { calmNetwork, SimNetwork } from "../network.js";
+import { reliableNetwork, SimNetwork } from "../network.js";
 import { Prng } from "../../support/prng.js";
 import { VirtualClock } from "../../support/virtualClock.js";
 import { encoded, SimChannel, type Respond } from "./simChannel.js";
 
-type Answer = (respond: Respond) => void;
+type Responder = (respond: Respond) => void;
 
 /** Returns the outcome of a call when the server responds to each copy of the request with `answer`. */
-function outcome(duplicateChance: number, answer: Answer): { status: RpcStatus; heard: number } {
+function outcome(
+  duplicateChance: number,
+  response: Responder,
+): { status: RpcStatus; heard: number } {
   const clock = new VirtualClock();
-  const network = new SimNetwork(clock, new Prng(1), 2, { ...calmNetwork, duplicateChance });
+  const network = new SimNetwork(clock, new Prng(1), 2, { ...reliableNetwork, duplicateChance });
   let heard = 0;
   const channel = new SimChannel({
     clock,
@@ -21,12 +24,12 @@ function outcome(duplicateChance: number, answer: Answer): { status: RpcStatus; 
     to: 1,
     listener: (_method, _request, respond) => {
       heard++;
-      answer(respond);
+      response(respond);
       return true;
     },
     inClient: (task) => task(),
     timeoutMs: 100,
-    isRefusal: (reply) => Buffer.from((reply as { Err: Uint8Array }).Err).toString() === "no",
+    isRejection: (reply) => Buffer.from((reply as { Err: Uint8Array }).Err).toString() === "no",
   });
   const controller = new MprpcController();
   const request = { Key: Buffer.from("k"), ClientId: new Uint8Array(), RequestId: 0 };
@@ -35,9 +38,9 @@ function outcome(duplicateChance: number, answer: Answer): { status: RpcStatus; 
   return { status: controller.status, heard };
 }
 
-const refuse: Answer = (respond) => respond(null, RpcStatus.RESOURCE_EXHAUSTED, "full");
+const reject: Responder = (respond) => respond(null, RpcStatus.RESOURCE_EXHAUSTED, "full");
 
-function replying(err: string): Answer {
+function replying(err: string): Responder {
   const { response } = kvServerRpcMethods.Get;
   const message = new raftKVRpcProctoc.GetReply({ Err: Buffer.from(err) });
   return (respond) => respond(encoded(response, message), RpcStatus.OK, "");
@@ -45,12 +48,12 @@ function replying(err: string): Answer {
 
 describe("SimChannel", () => {
   test("propagates a rejection", () => {
-    expect(outcome(0, refuse)).toEqual({ status: RpcStatus.RESOURCE_EXHAUSTED, heard: 1 });
+    expect(outcome(0, reject)).toEqual({ status: RpcStatus.RESOURCE_EXHAUSTED, heard: 1 });
     expect(outcome(0, replying("no"))).toEqual({ status: RpcStatus.OK, heard: 1 });
   });
 
   test("reports an unknown outcome if another copy of the request exists", () => {
-    expect(outcome(1, refuse)).toEqual({ status: RpcStatus.UNAVAILABLE, heard: 2 });
+    expect(outcome(1, reject)).toEqual({ status: RpcStatus.UNAVAILABLE, heard: 2 });
     expect(outcome(1, replying("no"))).toEqual({ status: RpcStatus.UNAVAILABLE, heard: 2 });
   });
 

@@ -27,9 +27,9 @@ export interface SimChannelOptions {
   readonly callStream?: (call: StreamCall) => StreamFlow;
   readonly timeoutMs: number;
   /** Returns the server's incarnation number. A change means that the connection was lost. */
-  readonly lifeOfServer?: () => number;
+  readonly getServerIncarnation?: () => number;
   /** Whether `reply` indicates that the request was not executed. */
-  readonly isRefusal?: (reply: unknown) => boolean;
+  readonly isRejection?: (reply: unknown) => boolean;
 }
 
 /** The arguments of `RpcChannel.callStream`. */
@@ -62,7 +62,7 @@ export class SimChannel implements PeerChannel, ServerChannel {
   readonly #options: SimChannelOptions;
   #isClosed = false;
   /** Incarnation of the server that replied last; null if none has since the last refused connection. */
-  #life: number | undefined | null = null;
+  #incarnation: number | undefined | null = null;
 
   constructor(options: SimChannelOptions) {
     this.#options = options;
@@ -70,7 +70,7 @@ export class SimChannel implements PeerChannel, ServerChannel {
 
   /** The connection is lost when the server process exits. */
   get protocolVersion(): 2 | undefined {
-    return this.#life === this.#options.lifeOfServer?.() ? 2 : undefined;
+    return this.#incarnation === this.#options.getServerIncarnation?.() ? 2 : undefined;
   }
 
   callMethod<Req, Res>(
@@ -79,7 +79,7 @@ export class SimChannel implements PeerChannel, ServerChannel {
     request: Req,
     done: (response: Res | null) => void,
   ): void {
-    const { clock, network, from, to, listener, timeoutMs, isRefusal } = this.#options;
+    const { clock, network, from, to, listener, timeoutMs, isRejection } = this.#options;
     let isOver = false;
     const end = (task: () => void): void =>
       this.#options.inClient(() => {
@@ -97,24 +97,24 @@ export class SimChannel implements PeerChannel, ServerChannel {
     );
     const respond: Respond = (reply, status, text) => {
       // Ignore late replies from an earlier incarnation when tracking the connection.
-      const life = this.#options.lifeOfServer?.();
+      const incarnation = this.#options.getServerIncarnation?.();
       network.send(to, from, () =>
         end(() => {
-          if (life !== this.#life) this.onConnected();
-          this.#life = life;
-          const answer = reply === null ? null : method.response.decode(reply);
+          if (incarnation !== this.#incarnation) this.onConnected();
+          this.#incarnation = incarnation;
+          const response = reply === null ? null : method.response.decode(reply);
           // One copy of the request was rejected, but another may have been executed.
-          if (copies > 1 && (answer === null || isRefusal?.(answer) === true))
+          if (copies > 1 && (response === null || isRejection?.(response) === true))
             fail(RpcStatus.UNAVAILABLE, text);
-          else if (answer === null) fail(status, text);
-          else done(answer);
+          else if (response === null) fail(status, text);
+          else done(response);
         }),
       );
     };
     const bytes = encoded(method.request, request);
     const copies = network.send(from, to, () => {
       if (listener(method, bytes, respond)) return;
-      network.send(to, from, () => end(() => this.#refused(controller, done)));
+      network.send(to, from, () => end(() => this.#rejected(controller, done)));
     });
   }
 
@@ -141,8 +141,8 @@ export class SimChannel implements PeerChannel, ServerChannel {
     this.#isClosed = true;
   }
 
-  #refused(controller: MprpcController, done: (response: null) => void): void {
-    this.#life = null;
+  #rejected(controller: MprpcController, done: (response: null) => void): void {
+    this.#incarnation = null;
     // A duplicate may have reached the server before it went down, so this is never `notSent`.
     controller.setFailed("connection refused", RpcStatus.UNAVAILABLE);
     done(null);

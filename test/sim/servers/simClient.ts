@@ -15,12 +15,12 @@ import { rpcDefaults } from "../../../rpc/options.js";
 import type { HistoryRecorder, OperationCall } from "../../linearizability/index.js";
 import type { LoggedChange } from "../../linearizability/revisions/changeLog.js";
 import type { Prng } from "../../support/prng.js";
-import { addressOf, port, type SimProcess } from "../sockets/simTcp.js";
+import { toHostName, port, type SimProcess } from "../sockets/simTcp.js";
 import { ordinaryUser } from "./accessWork.js";
-import { drawLargeBytes, isLargeKey, largeValue, summaryOf } from "./largeValues.js";
+import { drawLargeBytes, isLargeKey, largeValue, summarizeValue } from "./largeValues.js";
 import { LockWork } from "./lockWork.js";
 import { SimChannel } from "./simChannel.js";
-import type { ServerWorld, SimServer } from "./simServer.js";
+import type { ServerContext, SimServer } from "./simServer.js";
 import { SimStream } from "./simStream.js";
 import { SimWatcher } from "./simWatcher.js";
 import { StoreWork } from "./storeWork.js";
@@ -34,7 +34,7 @@ const notDone: ReadonlySet<Err | Outcome | null> = new Set([
   Outcome.sessionExpired,
 ]);
 
-function isRefusal(reply: ServerReply | KvReply | MemberList): boolean {
+function isRejection(reply: ServerReply | KvReply | MemberList): boolean {
   if ("members" in reply) return false;
   return notDone.has("outcome" in reply ? reply.outcome : readErr(reply.Err));
 }
@@ -48,8 +48,8 @@ export function isTooLarge(error: unknown): boolean {
  * Whether the error is attributable to the operation rather than the cluster. NOT_SUPPORTED is expected from a Clerk
  * that has not contacted a node since it was upgraded.
  */
-function isRightful(error: ClerkError, { tuning }: ServerWorld): boolean {
-  if (error.code === "NOT_SUPPORTED") return tuning.oldPrograms > 0;
+function isExpectedError(error: ClerkError, { tuning }: ServerContext): boolean {
+  if (error.code === "NOT_SUPPORTED") return tuning.oldVersionNodes > 0;
   return isTooLarge(error) || ["LEASE_EXPIRED", "LEASE_NOT_FOUND"].includes(error.code);
 }
 
@@ -63,10 +63,10 @@ const inClient = (task: () => void): void => task();
 /** A real Clerk that runs random operations sequentially. */
 export class SimClient {
   /** Number of operations that received a response. */
-  answered = 0;
+  completed = 0;
   readonly #name: string;
   readonly #principal: UserPrincipal;
-  readonly #world: ServerWorld;
+  readonly #context: ServerContext;
   readonly #recorder: HistoryRecorder;
   readonly #prng: Prng;
   readonly #process: SimProcess;
@@ -88,30 +88,30 @@ export class SimClient {
   #values = 0;
 
   /**
-   * @param place network endpoint; clients are numbered after the servers.
+   * @param endpoint network endpoint; clients are numbered after the servers.
    * @param user the user that the client is logged in as.
    */
   constructor(
-    place: number,
-    world: ServerWorld,
+    endpoint: number,
+    context: ServerContext,
     recorder: HistoryRecorder,
     prng: Prng,
     user = ordinaryUser,
   ) {
-    this.#name = user === ordinaryUser ? `c${place}` : user;
+    this.#name = user === ordinaryUser ? `c${endpoint}` : user;
     this.#principal = new UserPrincipal(user);
-    this.#world = world;
+    this.#context = context;
     this.#recorder = recorder;
     this.#prng = prng;
-    const { tuning, sockets } = world;
+    const { tuning, sockets } = context;
     this.#process = {
-      place,
+      endpoint,
       run: (task) => {
         sockets?.enter(this.#process);
         task();
       },
     };
-    const nodes = Array.from({ length: tuning.nodes }, (_, id) => ({ host: addressOf(id), port }));
+    const nodes = Array.from({ length: tuning.nodes }, (_, id) => ({ host: toHostName(id), port }));
     this.#clerk = new Clerk(nodes, {
       timeoutMs: tuning.client.timeoutMs,
       environment: this.#environment(),
@@ -122,14 +122,14 @@ export class SimClient {
   }
 
   #lockWork(prng: Prng): LockWork {
-    const { clock, referee, failed } = this.#world;
+    const { clock, referee, failed } = this.#context;
     const after = (ms: number, task: () => void): void =>
       void clock.after(ms, () => this.#process.run(task));
     return new LockWork({ clerk: this.#clerk, prng, referee, after, failed });
   }
 
   #environment(): ClerkEnvironment {
-    const { clock } = this.#world;
+    const { clock } = this.#context;
     return {
       now: () => clock.now,
       random: this.#prng.float,
@@ -148,9 +148,9 @@ export class SimClient {
   }
 
   #overMessages(): ClerkSettings {
-    const { clock, network, serverAt } = this.#world;
+    const { clock, network, serverAt } = this.#context;
     const principal = this.#principal;
-    const from = this.#process.place;
+    const from = this.#process.endpoint;
     return {
       attemptTimeoutMs: 300,
       connect: (_node, _rpc, addresses) => {
@@ -178,8 +178,8 @@ export class SimClient {
             );
           },
           timeoutMs: 1_000,
-          lifeOfServer: () => server()?.starts ?? 0,
-          isRefusal: (reply) => isRefusal(reply as ServerReply | KvReply | MemberList),
+          getServerIncarnation: () => server()?.starts ?? 0,
+          isRejection: (reply) => isRejection(reply as ServerReply | KvReply | MemberList),
         });
         this.#known.push(() => (channel.isClosed ? undefined : server()));
         return this.#recorded(() => formatAddress(address().host, port), channel);
@@ -193,7 +193,7 @@ export class SimClient {
   }
 
   #recorded(address: string | (() => string), channel: ServerChannel): ServerNode {
-    const node = this.#world.calls.record(this.#name, new RaftServerRpcUtil(address, channel));
+    const node = this.#context.calls.record(this.#name, new RaftServerRpcUtil(address, channel));
     this.#nodes.push(node);
     return node;
   }
@@ -201,26 +201,26 @@ export class SimClient {
   /** Starts the operations, or continues them after `stop`. */
   start(): void {
     this.#isStopped = false;
-    this.#goOn(++this.#starts);
+    this.#runLoop(++this.#starts);
     this.#process.run(() => this.#locks?.start());
   }
 
   /** @param start generation number, which terminates loops left over from an earlier `start`. */
-  #goOn(start: number): void {
-    const thinkMs = this.#prng.between(0, this.#world.tuning.client.maxThinkMs);
-    this.#world.clock.after(thinkMs + this.#bytesMoved / this.#world.clientBytesPerMs, () => {
+  #runLoop(start: number): void {
+    const thinkMs = this.#prng.between(0, this.#context.tuning.client.maxThinkMs);
+    this.#context.clock.after(thinkMs + this.#bytesMoved / this.#context.clientBytesPerMs, () => {
       this.#bytesMoved = 0;
       if (this.#isStopped || start !== this.#starts) return;
       this.#operateOnce().then(
-        () => this.#goOn(start),
-        (error: unknown) => this.#world.failed(error as Error),
+        () => this.#runLoop(start),
+        (error: unknown) => this.#context.failed(error as Error),
       );
     });
   }
 
   #operateOnce(): Promise<boolean> {
     if (this.#prng.chance(nearReadChance)) this.#readAnywhere();
-    if (!this.#prng.chance(this.#world.tuning.client.storeChance))
+    if (!this.#prng.chance(this.#context.tuning.client.storeChance))
       return this.#operate(this.#draw());
     return this.#attempt("store", () => this.#store.operate());
   }
@@ -229,7 +229,7 @@ export class SimClient {
   #readAnywhere(): void {
     const maxAgeMs = this.#prng.chance(0.5) ? this.#prng.int(1, maxNearReadAgeMs) : 0;
     const request = { reads: [{ key: this.#key() }], anyNode: true, maxAgeMs };
-    const { sockets, tuning } = this.#world;
+    const { sockets, tuning } = this.#context;
     sockets?.enter(this.#process);
     this.#prng.pick(this.#nodes).read(request, tuning.client.timeoutMs, () => {});
   }
@@ -241,7 +241,7 @@ export class SimClient {
 
   /** Watches all keys from now on, until `close`. */
   watch(): SimWatcher {
-    const { clock, failed } = this.#world;
+    const { clock, failed } = this.#context;
     const after = (ms: number, task: () => void): void =>
       void clock.after(ms, () => this.#process.run(task));
     const watcher = new SimWatcher(this.#clerk, after, this.#prng.chance(0.5));
@@ -256,10 +256,10 @@ export class SimClient {
   /** Checks that these store changes did not expire a lease that this client holds. */
   changed(changes: readonly LoggedChange[]): void {
     // Deferred, because server code is currently executing.
-    this.#world.clock.after(0, () =>
+    this.#context.clock.after(0, () =>
       this.#process.run(() => {
-        const violation = this.#store.violationIn(changes);
-        if (violation !== null) this.#world.failed(new Error(violation));
+        const violation = this.#store.findViolation(changes);
+        if (violation !== null) this.#context.failed(new Error(violation));
       }),
     );
   }
@@ -296,7 +296,7 @@ export class SimClient {
   }
 
   /** From now on, the run fails if an operation fails or exceeds `ms`. */
-  mustAnswerWithin(ms: number): void {
+  requireResponseWithin(ms: number): void {
     this.#maxResponseMs = ms;
   }
 
@@ -311,7 +311,7 @@ export class SimClient {
   }
 
   #draw(): OperationCall {
-    const { readChance, appendChance, largeChance } = this.#world.tuning.client;
+    const { readChance, appendChance, largeChance } = this.#context.tuning.client;
     const client = this.#name;
     if (largeChance > 0 && this.#prng.chance(largeChance)) return this.#drawLarge();
     const key = this.#key();
@@ -334,7 +334,7 @@ export class SimClient {
   }
 
   async #attempt(what: string, task: () => Promise<unknown>): Promise<boolean> {
-    const { clock, trace, sockets } = this.#world;
+    const { clock, trace, sockets } = this.#context;
     const begunAt = clock.now;
     this.#running++;
     try {
@@ -344,7 +344,7 @@ export class SimClient {
     } catch (error) {
       if (!(error instanceof ClerkError)) throw error;
       trace.add(clock.now, this.#name, what, error.code);
-      if (!isRightful(error, this.#world) && this.#maxResponseMs < Infinity)
+      if (!isExpectedError(error, this.#context) && this.#maxResponseMs < Infinity)
         throw new Error(`${this.#name}'s ${what} failed under steady load: ${error.message}`, {
           cause: error,
         });
@@ -352,7 +352,7 @@ export class SimClient {
     } finally {
       this.#running--;
       if (clock.now - begunAt > this.#maxResponseMs)
-        this.#world.failed(
+        this.#context.failed(
           new Error(`${this.#name}'s ${what} took ${Math.round(clock.now - begunAt)} ms`),
         );
     }
@@ -360,18 +360,18 @@ export class SimClient {
 
   /** Executes and records the operation. @throws ClerkError */
   async #perform(call: OperationCall): Promise<Uint8Array | undefined> {
-    const { trace, clock } = this.#world;
+    const { trace, clock } = this.#context;
     trace.add(clock.now, this.#name, call.kind);
     const isLarge = isLargeKey(call.key);
     const value = "value" in call ? call.value : undefined;
     const handle = this.#recorder.begin(isLarge ? summarized(call) : call);
     this.#pendingOperations++;
     try {
-      this.#world.sockets?.enter(this.#process);
+      this.#context.sockets?.enter(this.#process);
       const output = await this.#ask(call);
       this.#bytesMoved = (value ?? output ?? []).length;
-      handle.ok(isLarge && output !== undefined ? summaryOf(output) : output);
-      this.answered++;
+      handle.ok(isLarge && output !== undefined ? summarizeValue(output) : output);
+      this.completed++;
       trace.add(clock.now, this.#name, "ok");
       return output;
     } catch (error) {
@@ -392,13 +392,13 @@ export class SimClient {
   }
 
   #key(): Uint8Array {
-    return Buffer.from(`k${this.#prng.int(1, this.#world.tuning.client.keys)}`);
+    return Buffer.from(`k${this.#prng.int(1, this.#context.tuning.client.keys)}`);
   }
 
   /** Generates a unique value. */
   #value(): Uint8Array {
     return Buffer.from(
-      this.#token().padEnd(this.#prng.int(0, this.#world.tuning.client.maxValueBytes), "-"),
+      this.#token().padEnd(this.#prng.int(0, this.#context.tuning.client.maxValueBytes), "-"),
     );
   }
 
@@ -408,5 +408,5 @@ export class SimClient {
 }
 
 function summarized(call: OperationCall): OperationCall {
-  return call.kind === "get" ? call : { ...call, value: summaryOf(call.value) };
+  return call.kind === "get" ? call : { ...call, value: summarizeValue(call.value) };
 }

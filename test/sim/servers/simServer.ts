@@ -7,19 +7,19 @@ import { MemoryDisk, type DiskOpName } from "../../support/memoryDisk.js";
 import type { Prng } from "../../support/prng.js";
 import { DurableState } from "../durableState.js";
 import { NodeClock } from "../nodeClock.js";
-import { addressOf, port } from "../sockets/simTcp.js";
+import { toHostName, port } from "../sockets/simTcp.js";
 import type { Trace } from "../trace.js";
 import { DiskFaults } from "./diskFaults.js";
 import type { HistoryFloors } from "./historyFloors.js";
 import type { LockReferee } from "./lockWork.js";
-import { ServerProcess, type ProcessHost, type ProcessWorld } from "./serverProcess.js";
-import { newestProgram } from "./serverTuning.js";
+import { ServerProcess, type ProcessHost, type ProcessContext } from "./serverProcess.js";
+import { latestVersion } from "./serverTuning.js";
 import type { SimStream } from "./simStream.js";
 import { stateHash } from "./stateHash.js";
 import { WatchedPersister } from "./watchedPersister.js";
 
 /** State shared by all servers in a simulation. */
-export interface ServerWorld extends ProcessWorld {
+export interface ServerContext extends ProcessContext {
   readonly trace: Trace;
   readonly floors: HistoryFloors;
   /** Undefined for a member whose node has never started. */
@@ -60,7 +60,7 @@ export class SimServer implements ProcessHost {
   readonly clock: NodeClock;
   readonly diskFaults: DiskFaults;
   durable: DurableState;
-  readonly #world: ServerWorld;
+  readonly #context: ServerContext;
   readonly #prng: Prng;
   readonly #disk = new MemoryDisk();
   #process: ServerProcess | null = null;
@@ -75,26 +75,26 @@ export class SimServer implements ProcessHost {
   #diskFailed = false;
 
   /** Initial membership; undefined means that of a config file without addresses. */
-  #told: Members | undefined;
+  #initialMembers: Members | undefined;
   readonly #isFirst: boolean;
   #moves = 0;
 
   /** @param joins initial state for a node that is not a founding member. */
   constructor(
     id: number,
-    world: ServerWorld,
+    context: ServerContext,
     prng: Prng,
-    told?: Members,
+    initialMembers?: Members,
     joins?: { readonly isNew: boolean },
   ) {
-    const { tuning, invariants, clock } = world;
+    const { tuning, invariants, clock } = context;
     this.id = id;
-    this.host = addressOf(id);
-    this.#told = told;
+    this.host = toHostName(id);
+    this.#initialMembers = initialMembers;
     this.#isFirst = joins === undefined;
     this.#newDiskVotes = joins?.isNew ?? tuning.newNodesVote;
-    this.knownVersion = this.#isFirst && id < tuning.oldPrograms ? 1 : newestProgram;
-    this.#world = world;
+    this.knownVersion = this.#isFirst && id < tuning.oldVersionNodes ? 1 : latestVersion;
+    this.#context = context;
     this.#prng = prng;
     this.diskFaults = new DiskFaults(clock, prng.fork(), tuning.disk);
     this.clock = new NodeClock(clock, prng.between(0, 1_000_000), 1);
@@ -124,7 +124,7 @@ export class SimServer implements ProcessHost {
   #appliedIndex = 0;
   #machine: KvStateMachine | null = null;
   /** True from memory corruption until the server has rebuilt. */
-  #isDamaged = false;
+  #isCorrupt = false;
 
   /** Whether the server has no vote, because its disk is new and the cluster may be old. */
   get isJoining(): boolean {
@@ -146,24 +146,24 @@ export class SimServer implements ProcessHost {
     if (this.#process !== null || this.#isHeldDown) return;
     const process = new ServerProcess({
       server: this,
-      world: this.#world,
+      context: this.#context,
       prng: this.#prng,
       fs: this.#disk.mount(),
-      told: this.#told,
+      initialMembers: this.#initialMembers,
       isFirst: this.#isFirst,
       newDiskVotes: this.#newDiskVotes,
       recovered: (persister) => {
         this.#checkRecovered(persister);
         return (this.#lastPersister = new WatchedPersister(persister, this.durable));
       },
-      touched: () => this.#world.touched(this),
+      touched: () => this.#context.touched(this),
       applied: (index, machine) => this.#applied(index, machine),
       failed: (error) => this.#failed(error),
     });
     this.#process = process;
     this.starts++;
     this.#diskFailed = false;
-    this.#world.sockets?.tcp.powerOn(this.id);
+    this.#context.sockets?.tcp.powerOn(this.id);
     this.event("start");
     process.boot().catch((error: unknown) => {
       if (this.#process === process) this.#bootFailed(error as Error);
@@ -174,40 +174,40 @@ export class SimServer implements ProcessHost {
   crash(): void {
     if (this.#process === null) return;
     this.event("crash");
-    this.#world.invariants.members.crashes(this);
+    this.#context.invariants.members.crashes(this);
     this.#process.end();
     this.#process = null;
-    this.#world.sockets?.tcp.processEnded(this.id, this.#prng.chance(0.5));
+    this.#context.sockets?.tcp.processExited(this.id, this.#prng.chance(0.5));
     const { keepChance } = this.diskFaults.tuning;
     this.#disk.crash(() => this.#prng.chance(keepChance));
     this.#operationsToCrash = 0;
     this.#appliedIndex = 0;
     this.#machine = null;
-    this.#world.touched(this);
-    this.#world.clock.after(this.#world.downMs(), () => this.start());
+    this.#context.touched(this);
+    this.#context.clock.after(this.#context.downMs(), () => this.start());
   }
 
   /** Restarts the server with the newest binary. */
   update(): void {
-    if (this.knownVersion === newestProgram) return;
+    if (this.knownVersion === latestVersion) return;
     this.event("update");
-    this.knownVersion = newestProgram;
+    this.knownVersion = latestVersion;
     this.crash();
   }
 
   /** Simulates a power failure with loss of the disk. */
   wipe(): void {
     this.event("wipe");
-    this.#isDamaged = false;
+    this.#isCorrupt = false;
     this.crash();
     this.#disk.wipe();
-    this.#world.invariants.wiped(this);
-    this.durable = new DurableState(this.id, this.#world.invariants);
+    this.#context.invariants.wiped(this);
+    this.durable = new DurableState(this.id, this.#context.invariants);
     this.#lastPersister = null;
     this.#newDiskVotes = false;
     this.#isBlank = true;
-    if (this.#told !== undefined)
-      this.#told = { ...this.#world.invariants.members.committed, index: 0 };
+    if (this.#initialMembers !== undefined)
+      this.#initialMembers = { ...this.#context.invariants.members.committed, index: 0 };
   }
 
   /** Crashes the server during one of its next disk operations. */
@@ -236,7 +236,7 @@ export class SimServer implements ProcessHost {
 
   /** Restarts the server on a new address. */
   move(): void {
-    this.host = `${addressOf(this.id)}-${++this.#moves}`;
+    this.host = `${toHostName(this.id)}-${++this.#moves}`;
     this.event("move", this.#moves);
     this.crash();
   }
@@ -262,7 +262,7 @@ export class SimServer implements ProcessHost {
 
   /** Changes the clock rate, within the run's drift limit. */
   drift(): void {
-    this.clock.runAt(1 + this.#prng.between(-1, 1) * this.#world.tuning.maxClockDrift);
+    this.clock.runAt(1 + this.#prng.between(-1, 1) * this.#context.tuning.maxClockDrift);
   }
 
   transfer(target: number): void {
@@ -271,14 +271,14 @@ export class SimServer implements ProcessHost {
   }
 
   /** Flips a bit of the value of `key` in the memory of this server. */
-  damage(key: string, bit: number): void {
+  flipBit(key: string, bit: number): void {
     this.event("damage");
-    this.#isDamaged = true;
+    this.#isCorrupt = true;
     this.#machine!.data.peek(Buffer.from(key))![0]! ^= 1 << bit;
   }
 
-  get isDamaged(): boolean {
-    return this.#isDamaged;
+  get isCorrupt(): boolean {
+    return this.#isCorrupt;
   }
 
   /** The nodes that this server considers diverged. */
@@ -303,14 +303,15 @@ export class SimServer implements ProcessHost {
     const isNew = machine !== this.#machine;
     this.#appliedIndex = index;
     this.#machine = machine;
-    if (this.#isDamaged) return;
-    this.#world.applied(machine);
+    if (this.#isCorrupt) return;
+    this.#context.applied(machine);
     try {
-      if (isNew || index % indexesPerHash === 0) this.#world.floors.check(this.id, index, machine);
+      if (isNew || index % indexesPerHash === 0)
+        this.#context.floors.check(this.id, index, machine);
       if (!isInstalled && index % indexesPerHash !== 0) return;
-      this.#world.invariants.applied(this, index, stateHash(machine));
+      this.#context.invariants.applied(this, index, stateHash(machine));
     } catch (error) {
-      this.#world.failed(error as Error);
+      this.#context.failed(error as Error);
     }
   }
 
@@ -323,14 +324,14 @@ export class SimServer implements ProcessHost {
   /** Compares the whole state with that of other servers at the same index. */
   compareState(): void {
     if (this.#machine !== null)
-      this.#world.invariants.stateIs(this.id, this.#appliedIndex, stateHash(this.#machine));
+      this.#context.invariants.stateIs(this.id, this.#appliedIndex, stateHash(this.#machine));
   }
 
   // --- the disk
 
   #syncLater(task: () => void): void {
     const process = this.#process;
-    this.#world.clock.after(this.diskFaults.syncMs(), () => process?.run(task));
+    this.#context.clock.after(this.diskFaults.syncMs(), () => process?.run(task));
   }
 
   #diskFault(operation: DiskOpName): string | null {
@@ -339,7 +340,7 @@ export class SimServer implements ProcessHost {
       this.crash();
       return "EIO";
     }
-    const error = this.diskFaults.errorOf(operation);
+    const error = this.diskFaults.getError(operation);
     this.#diskFailed ||= error !== null;
     return error;
   }
@@ -347,13 +348,13 @@ export class SimServer implements ProcessHost {
   /** Checks that everything reported as durable was recovered. */
   #checkRecovered({ recovered }: WalPersister): void {
     const { hardState, snapshot, entries } = recovered;
-    const next = new DurableState(this.id, this.#world.invariants);
+    const next = new DurableState(this.id, this.#context.invariants);
     const first = entries[0]?.index ?? (snapshot?.index ?? 0) + 1;
     const before = snapshot?.index === first - 1 ? snapshot : { index: first - 1, term: 0 };
     next.apply({ reset: before, hardState });
     if (snapshot !== null) next.writeSnapshot({ meta: snapshot, hash: -1 });
     next.apply({ entries });
-    const { invariants } = this.#world;
+    const { invariants } = this.#context;
     invariants.recovered(this.durable, next, this.#lastPersister?.firstUncertain);
     this.durable = next;
     this.#isBlank = false;
@@ -362,21 +363,21 @@ export class SimServer implements ProcessHost {
 
   #failed(error: Error): void {
     this.event("failed");
-    if (error.name === "StateDivergedError" && this.#isDamaged) return this.wipe();
+    if (error.name === "StateDivergedError" && this.#isCorrupt) return this.wipe();
     if (error.name === "StorageError" && this.#diskFailed) this.crash();
-    else this.#world.failed(error);
+    else this.#context.failed(error);
   }
 
   #bootFailed(error: Error): void {
-    if (error.name !== "StorageError" || !this.#diskFailed) return this.#world.failed(error);
+    if (error.name !== "StorageError" || !this.#diskFailed) return this.#context.failed(error);
     this.event("boot failed");
     this.#process!.end();
     this.#process = null;
     this.#disk.kill();
-    this.#world.clock.after(reopenMs, () => this.start());
+    this.#context.clock.after(reopenMs, () => this.start());
   }
 
   event(what: string, ...values: number[]): void {
-    this.#world.trace.add(this.#world.clock.now, this.id, what, ...values);
+    this.#context.trace.add(this.#context.clock.now, this.id, what, ...values);
   }
 }

@@ -61,7 +61,7 @@ export class SimStream implements StreamFlow, StreamOutput {
     this.#controller.origin = { protocolVersion: 2, peer: "", principal: options.principal };
     this.#request = encoded(call.method.request, call.request);
     call.controller.setRunning({ cancel: () => this.#cancel() });
-    this.#carry(options.to, () => {
+    this.#transmit(options.to, () => {
       if (!options.open(this)) this.#endLater(RpcStatus.UNAVAILABLE, "connection refused");
     });
   }
@@ -69,7 +69,7 @@ export class SimStream implements StreamFlow, StreamOutput {
   // --- the client
 
   grant(bytes: number): void {
-    this.#carry(this.#options.to, () =>
+    this.#transmit(this.#options.to, () =>
       this.#inServer(() => {
         const wasEmpty = this.#credit <= 0;
         this.#credit += bytes;
@@ -80,7 +80,7 @@ export class SimStream implements StreamFlow, StreamOutput {
 
   #cancel(): void {
     this.#end(RpcStatus.CANCELLED, "the client canceled the call");
-    this.#carry(this.#options.to, () => this.#stop());
+    this.#transmit(this.#options.to, () => this.#stop());
   }
 
   #end(status: RpcStatus, text: string): void {
@@ -94,7 +94,7 @@ export class SimStream implements StreamFlow, StreamOutput {
 
   #endLater(status: RpcStatus, text: string): void {
     const { from, inClient } = this.#options;
-    this.#carry(from, () => inClient(() => this.#end(status, text)));
+    this.#transmit(from, () => inClient(() => this.#end(status, text)));
   }
 
   // --- the server
@@ -127,7 +127,7 @@ export class SimStream implements StreamFlow, StreamOutput {
     const bytes = encoded(this.#method!.response, message);
     const { from, inClient } = this.#options;
     this.#credit -= bytes.length;
-    this.#carry(from, () =>
+    this.#transmit(from, () =>
       inClient(() => {
         const { method, sink } = this.#call;
         if (!this.#hasEnded) sink.onMessage(method.response.decode(bytes) as never, bytes.length);
@@ -161,7 +161,7 @@ export class SimStream implements StreamFlow, StreamOutput {
     });
   }
 
-  #carry(to: number, deliver: () => void): void {
+  #transmit(to: number, deliver: () => void): void {
     const { clock, network, from, to: server } = this.#options;
     const arrivesAt = Math.max(clock.now + network.delay(), this.#arrivals.get(to) ?? 0);
     this.#arrivals.set(to, arrivesAt);

@@ -43,7 +43,7 @@ export async function checkSteadyLoad(
   // A read that any node may serve can go to the one that has just stopped, and then to another.
   const maxResponseMs = maxLagMs + (followerDownMs > 0 ? clerkDefaults.attemptTimeoutMs : 0);
   for (const client of clients) {
-    client.mustAnswerWithin(maxResponseMs);
+    client.requireResponseWithin(maxResponseMs);
     client.start();
   }
   const end = clock.now + ms;

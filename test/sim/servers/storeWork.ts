@@ -82,7 +82,7 @@ export class StoreWork {
   }
 
   /** Returns a violation message if these changes expire a lease that this client holds. */
-  violationIn(changes: readonly LoggedChange[]): string | null {
+  findViolation(changes: readonly LoggedChange[]): string | null {
     const isGone = changes.some(
       ({ key, now }) => now === undefined && Buffer.from(key).toString() === this.#ownKey,
     );

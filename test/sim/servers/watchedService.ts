@@ -12,30 +12,30 @@ interface WatchedServer extends NodeView {
 
 /**
  * Wraps a service of `server` so that the invariants see each request and reply.
- * @param hasEnded whether the process that runs the service has ended.
+ * @param hasExited whether the process that runs the service has ended.
  */
 export function watchedService(
   service: RpcService,
   server: WatchedServer,
-  world: { readonly invariants: Invariants; readonly readsAreWatched: boolean },
-  hasEnded: () => boolean,
+  context: { readonly invariants: Invariants; readonly readsAreWatched: boolean },
+  hasExited: () => boolean,
 ): RpcService {
-  const { invariants } = world;
+  const { invariants } = context;
   return {
     descriptor: service.descriptor,
     ...(service.callStream && { callStream: service.callStream.bind(service) }),
     callMethod: (method, controller, request, done) => {
       server.event(method.name);
-      const commitWhenAsked = invariants.commitIndex;
+      const commitAtRequest = invariants.commitIndex;
       service.callMethod(method, controller, request, (reply) => {
-        if (hasEnded()) return;
+        if (hasExited()) return;
         if (!controller.failed() && reply !== null) {
           if (isWriteDone(method.name, reply))
             invariants.writeAcknowledged(server, server.lastApplied);
-          else if (world.readsAreWatched && isNewestRead(method.name, request, reply))
-            invariants.readConfirmed(server.id, server.lastApplied, commitWhenAsked);
-          watchReply(method, request, reply, (asked, answer) =>
-            invariants.replyLeaves(server, asked, answer),
+          else if (context.readsAreWatched && isNewestRead(method.name, request, reply))
+            invariants.readConfirmed(server.id, server.lastApplied, commitAtRequest);
+          watchReply(method, request, reply, (asked, response) =>
+            invariants.replyLeaves(server, asked, response),
           );
         }
         done(reply);

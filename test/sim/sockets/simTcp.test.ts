@@ -1,5 +1,5 @@
 import { describe, expect, test, vi } from "vitest";
-import { calmNetwork, SimNetwork } from "../network.js";
+import { reliableNetwork, SimNetwork } from "../network.js";
 import { Prng } from "../../support/prng.js";
 import { VirtualClock } from "../../support/virtualClock.js";
 import { SimTcp, type LinkTuning, type SimProcess, type SimSocket } from "./simTcp.js";
@@ -8,15 +8,15 @@ const latencyMs = 5;
 /** 1,000 bytes per ms. */
 const mbits = 8;
 
-function process(place: number): SimProcess {
-  return { place, run: (task) => task() };
+function process(endpoint: number): SimProcess {
+  return { endpoint, run: (task) => task() };
 }
 
 /** Two machines; machine 1 is the listener. */
 class Pair {
   readonly clock = new VirtualClock();
   readonly network = new SimNetwork(this.clock, new Prng(1), 2, {
-    ...calmNetwork,
+    ...reliableNetwork,
     minDelayMs: 0,
     maxDelayMs: 0,
   });
@@ -74,7 +74,7 @@ describe("a simulated connection", () => {
     pair.clock.after(latencyMs - 1, () => socket.write(Buffer.alloc(100)));
     pair.clock.after(latencyMs + 1, () => {
       isLost.mockReturnValue(false);
-      pair.tcp.processEnded(0, false);
+      pair.tcp.processExited(0, false);
     });
     await pair.run();
     expect(pair.arrivals[0]).toEqual([]);
@@ -121,7 +121,7 @@ describe("a simulated connection", () => {
     for (const powerOff of [false, true]) {
       const pair = new Pair();
       const socket = await pair.connect();
-      pair.tcp.processEnded(1, powerOff);
+      pair.tcp.processExited(1, powerOff);
       await pair.run(1_000);
       expect(socket.destroyed).toBe(!powerOff);
       pair.tcp.powerOn(1);

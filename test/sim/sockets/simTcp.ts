@@ -6,7 +6,7 @@ import type { VirtualClock } from "../../support/virtualClock.js";
 /** A simulated process. Its code runs only inside `run`, which may delay or drop a task. */
 export interface SimProcess {
   /** Network endpoint of the process's machine. */
-  readonly place: number;
+  readonly endpoint: number;
   run(task: () => void): void;
 }
 
@@ -90,7 +90,7 @@ export class SimTcp {
    * Returns the throughput of the slowest connection among the first `machines`, in bytes per ms, as limited by the
    * link and the socket buffers.
    */
-  slowestOf(machines: number): number {
+  getSlowestRate(machines: number): number {
     let slowest = this.tuning.maxSocketBytes / this.tuning.latencyMs;
     for (let from = 0; from < machines; from++)
       for (let to = 0; to < machines; to++)
@@ -99,11 +99,11 @@ export class SimTcp {
   }
 
   listen(process: SimProcess, onConnection: (socket: SimSocket) => void): void {
-    this.#listeners.set(process.place, { process, onConnection });
+    this.#listeners.set(process.endpoint, { process, onConnection });
   }
 
-  stopListening(place: number): void {
-    this.#listeners.delete(place);
+  stopListening(endpoint: number): void {
+    this.#listeners.delete(endpoint);
   }
 
   connect(process: SimProcess, to: number): SimSocket {
@@ -117,16 +117,16 @@ export class SimTcp {
    * Handles the exit of this machine's process. The kernel closes its connections, except on power failure: then peers
    * are not notified, and their data is lost until the machine is back.
    */
-  processEnded(place: number, powerOff: boolean): void {
-    this.stopListening(place);
-    if (powerOff) this.#dark.add(place);
+  processExited(endpoint: number, powerOff: boolean): void {
+    this.stopListening(endpoint);
+    if (powerOff) this.#dark.add(endpoint);
     for (const socket of this.#sockets) {
-      if (socket.process.place === place) socket.vanish(!powerOff);
+      if (socket.process.endpoint === endpoint) socket.vanish(!powerOff);
     }
   }
 
-  powerOn(place: number): void {
-    this.#dark.delete(place);
+  powerOn(endpoint: number): void {
+    this.#dark.delete(endpoint);
   }
 
   /** Called when one side closes; its data may still be in flight. */
@@ -150,7 +150,7 @@ export class SimTcp {
   }
 
   #sendSyn(socket: SimSocket, resendAfterMs: number): void {
-    const { place: from } = socket.process;
+    const { endpoint: from } = socket.process;
     const { to } = socket;
     this.clock.after(this.latency(), () => {
       if (socket.destroyed) return;
@@ -160,7 +160,7 @@ export class SimTcp {
       }
       const listener = this.#listeners.get(to);
       if (listener === undefined) {
-        this.clock.after(this.latency(), () => socket.refused());
+        this.clock.after(this.latency(), () => socket.rejected());
         return;
       }
       const accepted = new SimSocket(this, listener.process, from);
@@ -270,7 +270,7 @@ export class SimSocket extends EventEmitter {
   }
 
   get remoteAddress(): string {
-    return addressOf(this.to);
+    return toHostName(this.to);
   }
 
   get remotePort(): number {
@@ -353,7 +353,7 @@ export class SimSocket extends EventEmitter {
     });
   }
 
-  refused(): void {
+  rejected(): void {
     this.process.run(() => this.destroy(systemError("connect", "ECONNREFUSED")));
   }
 
@@ -379,8 +379,8 @@ export class SimSocket extends EventEmitter {
   }
 
   /** Called when the owning process exits. */
-  vanish(tellsPeer: boolean): void {
-    if (tellsPeer && !this.destroyed) this.#sendReset();
+  vanish(notifiesPeer: boolean): void {
+    if (notifiesPeer && !this.destroyed) this.#sendReset();
     this.destroyed = true;
     this.#dropUnsent();
     this.#tcp.closed(this);
@@ -393,7 +393,7 @@ export class SimSocket extends EventEmitter {
   }
 
   get #isCut(): boolean {
-    return this.#tcp.isCut(this.process.place, this.to);
+    return this.#tcp.isCut(this.process.endpoint, this.to);
   }
 
   #segmentArrives(segment: Segment): void {
@@ -477,7 +477,7 @@ export class SimSocket extends EventEmitter {
     if (this.peer === null) return;
     if (segment !== "end") this.#kernelBytes += segment.length;
     this.#queue.push(segment);
-    this.#tcp.link(this.process.place, this.to).add(this);
+    this.#tcp.link(this.process.endpoint, this.to).add(this);
   }
 
   #sendReset(): void {
@@ -511,11 +511,11 @@ export class SimSocket extends EventEmitter {
 }
 
 /** The host name of the machine at `place`. */
-export function addressOf(place: number): string {
-  return `machine-${place}`;
+export function toHostName(endpoint: number): string {
+  return `machine-${endpoint}`;
 }
 
-export function placeOf(address: string): number {
+export function toEndpoint(address: string): number {
   return Number(address.slice("machine-".length));
 }
 

@@ -3,7 +3,7 @@ import { syncBuiltinESMExports } from "node:module";
 import { EventEmitter } from "node:events";
 import type { Prng } from "../../support/prng.js";
 import type { VirtualClock } from "../../support/virtualClock.js";
-import { placeOf, port, type SimProcess, type SimSocket, type SimTcp } from "./simTcp.js";
+import { toEndpoint, port, type SimProcess, type SimSocket, type SimTcp } from "./simTcp.js";
 
 /** Not 0, which some code uses for "never". */
 const startedAtMs = 1_000;
@@ -84,7 +84,7 @@ export class VirtualNode {
     Math.random = this.#prng.float;
     performance.now = () => startedAtMs + this.#clock.now;
     Object.assign(net, {
-      connect: ({ host }: { host: string }) => this.tcp.connect(this.#process, placeOf(host)),
+      connect: ({ host }: { host: string }) => this.tcp.connect(this.#process, toEndpoint(host)),
       createServer: () => new VirtualServer(this.tcp, this.#process),
     });
     syncBuiltinESMExports();
@@ -155,7 +155,7 @@ class VirtualServer extends EventEmitter {
 
   close(onClosed: () => void): this {
     this.listening = false;
-    this.#tcp.stopListening(this.#process.place);
+    this.#tcp.stopListening(this.#process.endpoint);
     process.nextTick(onClosed);
     return this;
   }

@@ -9,7 +9,7 @@ import { beforeEach, describe, expect, it } from "vitest";
 import { StorageError } from "../../../../raft/persister/disk/storageError.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
 import { Prng } from "../../../support/prng.js";
-import { sampleOf } from "../../../support/thorough.js";
+import { getSampleSize } from "../../../support/thorough.js";
 import { entries, entry, save, writeSnapshot } from "../support.js";
 import { tempDir } from "../../../support/tempDir.js";
 import { hasTool } from "../../../support/tools.js";
@@ -250,7 +250,7 @@ describe.runIf(hasPython)("a reader written from the documentation", () => {
     const whole = `${dir}-whole`;
     await cp(dir, whole, { recursive: true });
     let rejections = 0;
-    for (let round = 0; round < sampleOf(16); round++) {
+    for (let round = 0; round < getSampleSize(16); round++) {
       const name = files[prng.int(0, files.length - 1)]!;
       await corrupt(name, (bytes) => {
         const used = bytes.findLastIndex((byte) => byte !== 0);
@@ -267,6 +267,6 @@ describe.runIf(hasPython)("a reader written from the documentation", () => {
       await cp(path.join(whole, name), path.join(dir, name));
     }
     await rm(whole, { recursive: true });
-    expect(rejections).toBeGreaterThan(sampleOf(5) - 1);
+    expect(rejections).toBeGreaterThan(getSampleSize(5) - 1);
   });
 });

@@ -10,7 +10,7 @@ import { checkState, openAndCheck } from "./checkState.js";
 import type { Files } from "../../../support/memoryDisk.js";
 import { type Recorded, RecordingDisk } from "../../../support/recordingDisk.js";
 import { runWorkload, runRandomWorkload, type Guarantees, record } from "./workload.js";
-import { isThorough, sampleOf } from "../../../support/thorough.js";
+import { isThorough, getSampleSize } from "../../../support/thorough.js";
 
 const isFull = process.env["STORAGE_PROOF"] === "full";
 /** Number of random workloads, in addition to the scripted one. */
@@ -18,7 +18,7 @@ const randomWorkloads = isFull ? 30 : 2;
 /** Sampling interval for crash states. */
 const stride = isFull ? 1 : isThorough ? 7 : 41;
 /** Sampling interval for states that are crashed again during recovery. */
-const nestedStride = isFull ? 97 : sampleOf(200);
+const nestedStride = isFull ? 97 : getSampleSize(200);
 
 function digest(files: Files): string {
   const hash = createHash("md5");
@@ -121,7 +121,7 @@ test.each([true, false])(
     }
     console.log(JSON.stringify(trial.counts));
     const { states } = trial.counts;
-    expect(states).toBeGreaterThan(isFull ? 10_000 : sampleOf(150));
+    expect(states).toBeGreaterThan(isFull ? 10_000 : getSampleSize(150));
   },
   isFull ? 1_800_000 : 300_000,
 );

@@ -13,7 +13,7 @@ import { exactly, openAndCheck } from "./checkState.js";
 import { aftermaths, failures, getErrorCode, shortWrites, trying } from "./failures.js";
 import { type Fault, FaultyDisk } from "../../../support/faultyDisk.js";
 import { StorageWorkload, runWorkload } from "./workload.js";
-import { isThorough, sampleOf } from "../../../support/thorough.js";
+import { isThorough, getSampleSize } from "../../../support/thorough.js";
 
 const isFull = process.env["STORAGE_PROOF"] === "full";
 /** Sampling interval; a prime, so that different kinds of calls are covered. */
@@ -70,7 +70,7 @@ async function tryFailure(
   aftermath: (disk: MemoryDisk, random: Prng) => void,
 ): Promise<boolean> {
   const tried = await run(waits, fault, at);
-  if (tried.faulty.struck === null) return false;
+  if (tried.faulty.faultedCall === null) return false;
   mustHaveEnded(tried, getErrorCode(fault));
   const { disk, workload } = tried;
   aftermath(disk, new Prng(at));
@@ -83,7 +83,7 @@ async function tryFailure(
 
 async function tryShortWrite(waits: boolean, fault: Fault, at: number): Promise<boolean> {
   const { disk, faulty, workload, error } = await run(waits, fault, at);
-  if (faulty.struck === null) return false;
+  if (faulty.faultedCall === null) return false;
   assert.equal(error, null);
   assert.deepEqual(workload.failures, []);
   disk.crash(() => false);
@@ -109,7 +109,7 @@ describe.each([true, false])("with blocking fsync: %s", (waits) => {
         }
       }
       console.log(`${length} calls, failed one at a time: ${states} states`);
-      expect(states).toBeGreaterThan(isFull ? 3_000 : sampleOf(250));
+      expect(states).toBeGreaterThan(isFull ? 3_000 : getSampleSize(250));
     },
     isFull ? 600_000 : 300_000,
   );

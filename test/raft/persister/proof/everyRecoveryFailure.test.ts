@@ -71,7 +71,7 @@ async function tryFailure(
   const faulty = new FaultyDisk(disk, fault, at);
   faulty.keepsUnsynced = () => random.chance(0.3);
   const error = await openOn(faulty);
-  if (faulty.struck === null) return false;
+  if (faulty.faultedCall === null) return false;
   assert.ok(error instanceof StorageError, `expected a StorageError: ${String(error)}`);
   assert.equal(error.code, getErrorCode(fault));
   aftermath(disk, random);
@@ -87,7 +87,7 @@ async function tryShortWrite(
   const disk = original.copy();
   const faulty = new FaultyDisk(disk, fault, at);
   const opened = await openOn(faulty);
-  if (faulty.struck === null) return false;
+  if (faulty.faultedCall === null) return false;
   assert.ok(opened instanceof WalPersister, `failed to open: ${String(opened)}`);
   disk.kill();
   await goOn(disk, promised);

@@ -2,7 +2,7 @@ import { isThorough } from "../../../support/thorough.js";
 import { runScenario, waitForApplied, waitForLeader } from "./helpers.js";
 import { electionMs } from "../seeds.js";
 import type { ServerCluster } from "../../servers/servers.js";
-import { calmNetwork } from "../../network.js";
+import { reliableNetwork } from "../../network.js";
 
 export interface AppendsOptions {
   readonly seed: number;
@@ -45,7 +45,7 @@ export async function checkAppends(options: AppendsOptions): Promise<void> {
       await Promise.all(work);
       if (snapshotLogBytes !== undefined) await checkLogs(cluster, snapshotLogBytes);
     }
-    cluster.network.tuning = calmNetwork;
+    cluster.network.tuning = reliableNetwork;
     await waitForApplied(cluster);
   });
 }

@@ -1,10 +1,10 @@
 /** Helpers for the tests ported from the MIT 6.5840 KV lab. */
 import { raftDefaults } from "../../../../raft/options.js";
 import { sameMembers } from "../../memberChanges.js";
-import { calmNetwork, unreliableNetwork } from "../../network.js";
+import { reliableNetwork, unreliableNetwork } from "../../network.js";
 import { tightBoundPpm } from "../../nodeClock.js";
 import { Servers, type ServerCluster } from "../../servers/servers.js";
-import { calmDisk, plainClients, type ServerTuning } from "../../servers/serverTuning.js";
+import { healthyDisk, plainClients, type ServerTuning } from "../../servers/serverTuning.js";
 import type { SimClient } from "../../servers/simClient.js";
 import type { SimServer } from "../../servers/simServer.js";
 import { SimCluster } from "../../simCluster.js";
@@ -34,7 +34,7 @@ export async function runScenario(
   const { clients, unreliable, snapshotLogBytes = -1, maxMs = 300_000, raft, ...rest } = options;
   const cluster = new SimCluster(Servers, seed, {
     nodes: 3,
-    oldPrograms: 0,
+    oldVersionNodes: 0,
     raft: {
       readMode: "readIndex",
       maxLeaseClockDriftPpm: tightBoundPpm(maxClockDrift),
@@ -49,8 +49,8 @@ export async function runScenario(
     links: null,
     users: false,
     members: sameMembers,
-    network: unreliable === true ? unreliableNetwork : calmNetwork,
-    disk: { ...calmDisk, keepChance: 0 },
+    network: unreliable === true ? unreliableNetwork : reliableNetwork,
+    disk: { ...healthyDisk, keepChance: 0 },
     maxClockDrift,
     maxTickMs: 0.2,
     client: { ...plainClients, clients, timeoutMs: maxMs },

@@ -1,12 +1,12 @@
 import { describe, expect, test } from "vitest";
 import { steadyTuning } from "../../core/coreTuning.js";
-import { electionMs, seedsOf } from "../seeds.js";
+import { electionMs, getSeeds } from "../seeds.js";
 import { checkAppends, type AppendsOptions } from "./appends.js";
 import { confine, runScenario, waitForLeader } from "./helpers.js";
 
 /* The KV lab of MIT 6.5840, part A: without snapshots. Titles start with the lab's test names. */
 
-describe.each(seedsOf(1))("seed %s", (seed) => {
+describe.each(getSeeds(1))("seed %s", (seed) => {
   test("TestSpeed4A: an operation takes a fraction of a heartbeat", async () => {
     await runScenario(seed, { clients: 1 }, async (cluster, [clerk]) => {
       const operations = 200;

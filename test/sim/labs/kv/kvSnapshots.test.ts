@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { versionHeadBytes } from "../../../../kvserver/state/snapshotRecords.js";
 import { steadyTuning } from "../../core/coreTuning.js";
-import { electionMs, seedsOf } from "../seeds.js";
+import { electionMs, getSeeds } from "../seeds.js";
 import { checkAppends, logBytesFactor, type AppendsOptions } from "./appends.js";
 import { confine, runScenario, waitForApplied } from "./helpers.js";
 
@@ -9,7 +9,7 @@ import { confine, runScenario, waitForApplied } from "./helpers.js";
 
 const snapshotLogBytes = 1_000;
 
-describe.each(seedsOf(1))("seed %s", (seed) => {
+describe.each(getSeeds(1))("seed %s", (seed) => {
   test("TestSnapshotRPC4B: a lagging server receives a snapshot", async () => {
     await runScenario(seed, { clients: 2, snapshotLogBytes }, async (cluster, [clerk, other]) => {
       await clerk!.put("a", "A");

@@ -2,21 +2,21 @@ import { describe, expect, test } from "vitest";
 import { clerkDefaults } from "../../../../clerk/options.js";
 import { maxSyncMs } from "../../../../raft/core/coreOptions.js";
 import { raftDefaults } from "../../../../raft/options.js";
-import { sampleOf } from "../../../support/thorough.js";
-import { calmDisk, type DiskTuning } from "../../servers/serverTuning.js";
+import { getSampleSize } from "../../../support/thorough.js";
+import { healthyDisk, type DiskTuning } from "../../servers/serverTuning.js";
 import type { SimServer } from "../../servers/simServer.js";
 import { createLinks, runScenario, waitForApplied, waitForLeader } from "./helpers.js";
 import type { ServerCluster } from "../../servers/servers.js";
 
 /* Whole servers and Clerks with the real RPC layer and default timeouts, on slow disks or slow links. */
 
-const seeds = Array.from({ length: sampleOf(5) }, (_, at) => at + 1);
+const seeds = Array.from({ length: getSampleSize(5) }, (_, at) => at + 1);
 
 /** Three clients, the real RPC layer, and the default timeouts. */
 const defaults = { clients: 3, links: createLinks(1_000, 0.2), raft: raftDefaults };
 
 function createSlowDisk(minSyncMs: number, slowestSyncMs = minSyncMs): DiskTuning {
-  return { ...calmDisk, minSyncMs, maxSyncMs: slowestSyncMs, waitChance: 0 };
+  return { ...healthyDisk, minSyncMs, maxSyncMs: slowestSyncMs, waitChance: 0 };
 }
 
 function slowDown(servers: readonly SimServer[], minSyncMs: number, slowestSyncMs?: number): void {
@@ -95,7 +95,7 @@ describe.each(seeds)("seed %s", (seed) => {
       await expectStableWrites(cluster, 1_000);
       (await waitForLeader(cluster)).crash();
       await cluster.kind.clients[0]!.put("slow", "");
-      for (const { diskFaults } of cluster.nodes) diskFaults.mend(calmDisk);
+      for (const { diskFaults } of cluster.nodes) diskFaults.mend(healthyDisk);
       await cluster.sleep(2 * maxSyncMs);
       await crashLeader(cluster);
       const failoverMs = await measure(cluster, () => cluster.kind.clients[0]!.put("fast", ""));

@@ -28,15 +28,15 @@ test.each(["the leader", "a follower"])(
   (who) =>
     play(async (cluster, leader) => {
       const [client] = cluster.kind.clients;
-      const damaged =
+      const corrupted =
         who === "the leader" ? leader : cluster.nodes.find((server) => server !== leader)!;
-      damaged.damage("b", 3);
+      corrupted.flipBit("b", 3);
       // The servers compare their data only after a write.
       await client!.put("c", "new");
       await cluster.sleep(checkedMs);
-      expect(damaged.isDamaged).toBe(false);
+      expect(corrupted.isCorrupt).toBe(false);
       expect(cluster.nodes.map(({ starts }) => starts)).toEqual(
-        cluster.nodes.map((server) => (server === damaged ? 2 : 1)),
+        cluster.nodes.map((server) => (server === corrupted ? 2 : 1)),
       );
       await waitForApplied(cluster);
       for (const server of cluster.nodes) server.compareState();
@@ -48,8 +48,8 @@ test.each(["the leader", "a follower"])(
 test("without an agreeing majority, no server rebuilds and all report the divergence", () =>
   play(async (cluster) => {
     const [first, second] = cluster.nodes;
-    first!.damage("b", 3);
-    second!.damage("b", 4);
+    first!.flipBit("b", 3);
+    second!.flipBit("b", 4);
     await cluster.kind.clients[0]!.put("c", "new");
     await cluster.sleep(checkedMs);
     expect(cluster.nodes.map(({ starts }) => starts)).toEqual([1, 1, 1]);

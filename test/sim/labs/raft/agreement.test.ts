@@ -3,7 +3,7 @@ import type { OutgoingRequest } from "../../../../raft/core/index.js";
 import { newAppendEntriesCodec } from "../../../../raft/transport/raftCodec.js";
 import { ByteWriter } from "../../../../rpc/protobuf/byteWriter.js";
 import { steadyTuning } from "../../core/coreTuning.js";
-import { electionMs, seedsOf } from "../seeds.js";
+import { electionMs, getSeeds } from "../seeds.js";
 import {
   agree,
   countApplied,
@@ -35,7 +35,7 @@ function startMetered(seed: number) {
   return { cluster: startLab(3, seed, { onRequest }), meter };
 }
 
-describe.each(seedsOf(2))("seed %s", (seed) => {
+describe.each(getSeeds(2))("seed %s", (seed) => {
   test("TestBasicAgree3B: commands commit at consecutive indexes, none before it is proposed", () => {
     const cluster = startLab(3, seed);
     const first = agree(cluster, 3);

@@ -1,5 +1,5 @@
 import type { CoreCluster } from "../../core/cores.js";
-import { calmNetwork } from "../../network.js";
+import { reliableNetwork } from "../../network.js";
 import { electionMs } from "../seeds.js";
 import { agree, countApplied, isCommittedAt, waitForLeader } from "./helpers.js";
 
@@ -44,7 +44,7 @@ export function churn(cluster: CoreCluster): number {
   cluster.crash(waitForLeader(cluster));
   cluster.runFor(electionMs);
   isOver = true;
-  cluster.network.tuning = calmNetwork;
+  cluster.network.tuning = reliableNetwork;
   revive(...nodes);
   agree(cluster, nodes.length);
   for (const [index, command] of committed)

@@ -1,10 +1,10 @@
 import { describe, expect, test } from "vitest";
-import { electionMs, seedsOf } from "../seeds.js";
+import { electionMs, getSeeds } from "../seeds.js";
 import { getCommonTerm, nodeAfter, startLab, waitForLeader } from "./helpers.js";
 
 /* The Raft lab of MIT 6.5840, part A: elections. Titles start with the lab's test names. */
 
-describe.each(seedsOf(2))("seed %s", (seed) => {
+describe.each(getSeeds(2))("seed %s", (seed) => {
   test("TestInitialElection3A: one leader, and no election while nothing fails", () => {
     const cluster = startLab(3, seed);
     waitForLeader(cluster);

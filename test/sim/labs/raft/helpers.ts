@@ -2,7 +2,7 @@
 import type { CoreNode } from "../../core/coreNode.js";
 import { startCores, type CoreCluster } from "../../core/cores.js";
 import { steadyTuning, type CoreTuning, type NodeTuning } from "../../core/coreTuning.js";
-import { calmNetwork, unreliableNetwork } from "../../network.js";
+import { reliableNetwork, unreliableNetwork } from "../../network.js";
 import { electionMs } from "../seeds.js";
 
 /** A proposal is retried after this time. */
@@ -23,8 +23,8 @@ export function startLab(nodes: number, seed: number, options: LabOptions = {}):
   return startCores(nodes, seed, {
     onRequest,
     node: { ...steadyTuning.node, snapshotEntries: Infinity, trailingEntries: 0, ...node },
-    network: unreliable ? unreliableNetwork : calmNetwork,
-    rpc: { ...steadyTuning.rpc, repeatsReplies: unreliable },
+    network: unreliable ? unreliableNetwork : reliableNetwork,
+    rpc: { ...steadyTuning.rpc, duplicatesReplies: unreliable },
   });
 }
 

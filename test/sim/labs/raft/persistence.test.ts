@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import type { CoreNode } from "../../core/coreNode.js";
 import { churn } from "./churn.js";
-import { electionMs, seedsOf } from "../seeds.js";
+import { electionMs, getSeeds } from "../seeds.js";
 import {
   agree,
   agreeOnAll,
@@ -13,7 +13,7 @@ import {
   waitUntil,
 } from "./helpers.js";
 import type { CoreCluster } from "../../core/cores.js";
-import { calmNetwork, lateNetwork } from "../../network.js";
+import { reliableNetwork, lateNetwork } from "../../network.js";
 
 /* The Raft lab of MIT 6.5840, part C: persistence and unreliable networks. Titles start with the lab's test names. */
 
@@ -22,7 +22,7 @@ const figure8Rounds = 400;
 /** Replicate one entry at a time, so that leaders often fail between an older term's entry and their own. */
 const oneByOne = { maxAppendEntries: 1, maxInflightAppends: 1 };
 
-describe.each(seedsOf(2))("seed %s", (seed) => {
+describe.each(getSeeds(2))("seed %s", (seed) => {
   test("TestPersist13C: committed entries survive full-cluster and single-node crashes", () => {
     const cluster = startLab(3, seed);
     agree(cluster, 3);
@@ -106,7 +106,7 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
       expect(new Set(indexes).size).toBe(5);
     }
     expect(cluster.network.lostCount).toBeGreaterThan(0);
-    cluster.network.tuning = calmNetwork;
+    cluster.network.tuning = reliableNetwork;
     agree(cluster, 5);
   });
 
@@ -124,7 +124,7 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
       if (lost.length > 2) cluster.connect(cluster.operatorPrng.pick(lost));
     }
     cluster.connect(...cluster.nodes);
-    cluster.network.tuning = calmNetwork;
+    cluster.network.tuning = reliableNetwork;
     agree(cluster, 5);
     expect(getCommonTerm(cluster), "leaders were replaced").toBeGreaterThan(1);
     expect(cluster.network.lostCount).toBeGreaterThan(0);

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { electionMs, seedsOf } from "../seeds.js";
+import { electionMs, getSeeds } from "../seeds.js";
 import { agree, nodeAfter, propose, startLab, waitForLeader } from "./helpers.js";
 
 /* The Raft lab of MIT 6.5840, part D: snapshots. Titles start with the lab's test names. */
@@ -40,7 +40,7 @@ function checkCatchingUp(seed: number, loss: Loss, unreliable: boolean): void {
   expect(Math.min(...compacted)).toBeGreaterThan(rounds * (snapshotEntries / 2));
 }
 
-describe.each(seedsOf(2))("seed %s", (seed) => {
+describe.each(getSeeds(2))("seed %s", (seed) => {
   test.each<[string, Loss, boolean]>([
     ["TestSnapshotBasic3D: the log stays short", "none", false],
     ["TestSnapshotInstall3D: a server that was cut off gets the snapshot", "disconnect", false],

@@ -1,8 +1,8 @@
-import { changedProgram } from "../support/processCluster.js";
+import { createPatchFlags } from "../support/processCluster.js";
 
 /** Node.js flags that make a node store a wrong value for "key7" once. */
-export function wrongOnce(): readonly string[] {
-  return changedProgram(`
+export function corruptOnce(): readonly string[] {
+  return createPatchFlags(`
     const { put } = SkipList.prototype;
     let isWrong = true;
     SkipList.prototype.put = function (key, value, lease) {

@@ -16,10 +16,10 @@ import { mutate } from "../rpc/fuzz/mutate.js";
 import { bytes, rawClient, until, type RawSocket } from "../rpc/support.js";
 import { frame, readReplies } from "../rpc/wireFrames.js";
 import { Prng } from "../support/prng.js";
-import { sampleOf } from "../support/thorough.js";
+import { getSampleSize } from "../support/thorough.js";
 import { startNodes } from "../support/fixtures.js";
 
-const inputs = sampleOf(1_500);
+const inputs = getSampleSize(1_500);
 const inParallel = 16;
 
 /** A call, and its encoded request. */
@@ -28,14 +28,14 @@ interface Message {
   readonly request: Buffer;
 }
 
-function messageOf<Req>(method: MethodDescriptor<Req>, request: Req): Message {
+function encodeMessage<Req>(method: MethodDescriptor<Req>, request: Req): Message {
   const writer = new ByteWriter();
   method.request.encode(request, writer);
   return { method, request: Buffer.from(writer.finish()) };
 }
 
 /** Captures the first handshake message of a node that has the cluster key. */
-async function helloOf(keyFile: string): Promise<Message> {
+async function captureHello(keyFile: string): Promise<Message> {
   const key = await ClusterKey.loadOrCreate(keyFile);
   const versions = { clusterVersion: 2, knownVersion: 2 };
   const raft = { ...versions, setSupportedVersion: () => {}, nodeConnected: () => {} };
@@ -49,17 +49,24 @@ async function helloOf(keyFile: string): Promise<Message> {
   return new Promise((resolve) => {
     const channel = {
       callMethod: (method: MethodDescriptor, _controller: unknown, request: unknown) =>
-        resolve(messageOf(method, request)),
+        resolve(encodeMessage(method, request)),
     };
     void handshake.credentialsFor(0).authenticate(channel);
   });
 }
 
-/** @param damage probability that the message is corrupted. */
-function frameOf({ method, request }: Message, index: number, damage: number, prng: Prng): Buffer {
+/** @param corruptionChance probability that the message is corrupted. */
+function encodeFrame(
+  { method, request }: Message,
+  index: number,
+  corruptionChance: number,
+  prng: Prng,
+): Buffer {
   const service_name = bytes(method.serviceName);
   const method_name = bytes(method.name);
-  const sent = prng.chance(damage) ? Buffer.concat(mutate([[request]], prng).chunks) : request;
+  const sent = prng.chance(corruptionChance)
+    ? Buffer.concat(mutate([[request]], prng).chunks)
+    : request;
   return frame({ service_name, method_name, call_id: index + 1 }, sent);
 }
 
@@ -81,18 +88,18 @@ test("corrupt messages never grant node or admin privileges, and the node keeps 
 
   const sequences: readonly (readonly Message[])[] = [
     [
-      await helloOf(path.join(cluster.dataDir, "cluster.key")),
-      messageOf(nodeHandshakeMethods.Prove, { Proof: new Uint8Array(32) }),
-      messageOf(raftRpcMethods.RequestVote, { Term: term + 1000, CandidateId: 1 }),
+      await captureHello(path.join(cluster.dataDir, "cluster.key")),
+      encodeMessage(nodeHandshakeMethods.Prove, { Proof: new Uint8Array(32) }),
+      encodeMessage(raftRpcMethods.RequestVote, { Term: term + 1000, CandidateId: 1 }),
     ],
     [
-      messageOf(AccessMethods.Login, { user: "root", password: `${token}0` }),
-      messageOf(AccessMethods.Change, {
+      encodeMessage(AccessMethods.Login, { user: "root", password: `${token}0` }),
+      encodeMessage(AccessMethods.Change, {
         set_role: { name: "r", grants: [{ prefix: new Uint8Array(0), read: true }] },
         set_user: { name: "mallory", admin: true, roles: ["r"] },
         add_secret: { ...secret, user: "mallory" },
       }),
-      messageOf(AccessMethods.List, {}),
+      encodeMessage(AccessMethods.List, {}),
     ],
   ];
   const { port } = cluster.nodes[0]!;
@@ -105,7 +112,7 @@ test("corrupt messages never grant node or admin privileges, and the node keeps 
       const client = await rawClient(port);
       const messages = prng.pick(sequences);
       for (const [index, message] of messages.entries()) {
-        const sent = frameOf(message, index, index + 1 < messages.length ? 0.5 : 0, prng);
+        const sent = encodeFrame(message, index, index + 1 < messages.length ? 0.5 : 0, prng);
         if (!sent.subarray(-message.request.length).equals(message.request)) corrupted++;
         client.send(sent);
       }

@@ -22,15 +22,15 @@ const slowSyncMs = 150;
 export interface Scenario {
   readonly cluster: ProcessCluster;
   /** Injects the fault. Resolves to the ID of the leader, which keeps working. */
-  readonly strike: () => Promise<number>;
+  readonly injectFault: () => Promise<number>;
 }
 
-type Strike = (leader: number, follower: number) => Promise<unknown>;
+type InjectFault = (leader: number, follower: number) => Promise<unknown>;
 
 /**
  * Each setup runs before the nodes start, and returns the fault or the reason why it is unavailable on this machine.
  */
-const accidents = {
+const incidents = {
   none: async () => async () => {},
   async fullDisk(cluster) {
     const disks = await mountSmallDisks(cluster, smallDiskKiB);
@@ -57,31 +57,27 @@ const accidents = {
     const client = spawn(process.execPath, args, { stdio: "ignore" });
     cluster.defer(() => client.kill("SIGKILL"));
   },
-  nodesGone: async (cluster) => (_leader, follower) =>
+  nodesDown: async (cluster) => (_leader, follower) =>
     Promise.all([follower, (follower + 1) % 5].map((id) => cluster.stop(id))),
-} satisfies Record<string, (cluster: ProcessCluster) => Promise<Strike | string>>;
+} satisfies Record<string, (cluster: ProcessCluster) => Promise<InjectFault | string>>;
 
-export type AccidentName = keyof typeof accidents;
+export type IncidentName = keyof typeof incidents;
 
 export async function reissueCertificate(
   cluster: ProcessCluster,
   id: number,
   options: { days?: number } = {},
 ): Promise<void> {
-  const authority = await CertificateAuthority.load(cluster.certs());
+  const ca = await CertificateAuthority.load(cluster.certs());
   const { nodeId } = MprpcConfig.loadFile(cluster.nodesFile).nodes[id]!;
-  await writeIdentity(
-    cluster.certs(`node${id}`),
-    authority.ca,
-    await authority.issueNode(nodeId!, options),
-  );
+  await writeIdentity(cluster.certs(`node${id}`), ca.ca, await ca.issueNode(nodeId!, options));
 }
 
 /** Starts a cluster with admin UIs, or resolves to the reason why the scenario is unavailable on this machine. */
-export async function startScenario(name: AccidentName): Promise<Scenario | string> {
+export async function startScenario(name: IncidentName): Promise<Scenario | string> {
   const options = { admin: true, tls: name === "expiredCertificate" };
-  const cluster = await ProcessCluster.create(name === "nodesGone" ? 5 : 3, settings, options);
-  const fault: Strike | string = await accidents[name](cluster);
+  const cluster = await ProcessCluster.create(name === "nodesDown" ? 5 : 3, settings, options);
+  const fault: InjectFault | string = await incidents[name](cluster);
   if (typeof fault === "string") return cluster.close().then(() => fault);
   cluster.startAll();
   // An idle cluster would not notice that its disk is slow.
@@ -95,10 +91,10 @@ export async function startScenario(name: AccidentName): Promise<Scenario | stri
     ]);
   }, callPauseMs);
   cluster.defer(() => load.stop());
-  const strike = async (): Promise<number> => {
+  const injectFault = async (): Promise<number> => {
     const leader = await cluster.leader();
     await fault(leader, (leader + 1) % cluster.nodes.length);
     return leader;
   };
-  return { cluster, strike };
+  return { cluster, injectFault };
 }

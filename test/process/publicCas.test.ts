@@ -41,7 +41,7 @@ test.runIf(hasOpenssl)(
     const { certPath, keyPath } = pki.server;
     const args = ["--input-type=module", "-e", script, dist.href, certPath, keyPath];
     // Make the child process trust the test CA like a public one.
-    const env = { ...process.env, NODE_EXTRA_CA_CERTS: pki.authority.root.certPath };
+    const env = { ...process.env, NODE_EXTRA_CA_CERTS: pki.testCa.root.certPath };
     const cwd = fileURLToPath(new URL("../..", import.meta.url));
     const { stdout } = await run(process.execPath, args, { env, cwd });
     expect(stdout).toBe("false\n");

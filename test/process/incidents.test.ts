@@ -10,23 +10,23 @@ import { chromiumPath, openPage, startBrowser } from "../ui/browser.js";
 import {
   reissueCertificate,
   startScenario,
-  type AccidentName,
+  type IncidentName,
   type Scenario,
-} from "../support/accidents.js";
-import { eventually, patienceMs } from "../support/eventually.js";
+} from "../support/incidents.js";
+import { eventually, waitTimeoutMs } from "../support/eventually.js";
 import { runInTerminal } from "../support/terminal.js";
 import { expectAlerts } from "./alerts.js";
 import { closeAfterTest } from "../support/fixtures.js";
 import type { ProcessCluster } from "../support/processCluster.js";
 
-interface Signs {
+interface Symptoms {
   readonly doctor: RegExp;
   /** Expected heading in the admin UI. */
   readonly page: RegExp;
   readonly alerts: readonly string[];
 }
 
-const healthy: Signs = {
+const healthy: Symptoms = {
   doctor: /^Healthy\. Tolerates 1 node failure\.\n$/,
   page: /^Healthy\. Tolerates 1 node failure\.$/,
   alerts: [],
@@ -39,15 +39,19 @@ beforeAll(async () => {
 });
 afterAll(() => browser?.close());
 
-async function start(accident: AccidentName, skip: (reason: string) => never): Promise<Scenario> {
-  const scenario = await startScenario(accident);
+async function start(incident: IncidentName, skip: (reason: string) => never): Promise<Scenario> {
+  const scenario = await startScenario(incident);
   if (typeof scenario === "string") return skip(scenario);
   closeAfterTest(scenario.cluster);
   return scenario;
 }
 
 /** @param leader the node whose admin UI is checked. */
-async function expectSigns(cluster: ProcessCluster, leader: number, signs: Signs): Promise<void> {
+async function expectSymptoms(
+  cluster: ProcessCluster,
+  leader: number,
+  signs: Symptoms,
+): Promise<void> {
   const address = cluster.adminUrl(leader);
   const flags = existsSync(cluster.certs()) ? ["--certs", cluster.certs("me")] : [];
   // While the admin UI is open, the node polls its peers every second.
@@ -60,13 +64,15 @@ async function expectSigns(cluster: ProcessCluster, leader: number, signs: Signs
   expect(said).toMatch(signs.doctor);
   await expectAlerts(address, signs.alerts);
   if (opened === null) return;
-  const { page, warnings: complaints } = opened;
-  await page.getByRole("heading", { level: 1, name: signs.page }).waitFor({ timeout: patienceMs });
-  expect(complaints).toEqual([]);
+  const { page, warnings } = opened;
+  await page
+    .getByRole("heading", { level: 1, name: signs.page })
+    .waitFor({ timeout: waitTimeoutMs });
+  expect(warnings).toEqual([]);
   await page.context().close();
 }
 
-test.for<readonly [AccidentName, Signs]>([
+test.for<readonly [IncidentName, Symptoms]>([
   [
     "fullDisk",
     {
@@ -91,15 +97,15 @@ test.for<readonly [AccidentName, Signs]>([
       alerts: ["MprpcOverload"],
     },
   ],
-])("%s", async ([accident, signs], { skip }) => {
-  const { cluster, strike } = await start(accident, skip);
-  await expectSigns(cluster, await strike(), signs);
+])("%s", async ([incident, signs], { skip }) => {
+  const { cluster, injectFault: strike } = await start(incident, skip);
+  await expectSymptoms(cluster, await strike(), signs);
 });
 
 test("two of five nodes are down, and then a third", async ({ skip }) => {
-  const { cluster, strike } = await start("nodesGone", skip);
+  const { cluster, injectFault: strike } = await start("nodesDown", skip);
   const leader = await strike();
-  await expectSigns(cluster, leader, {
+  await expectSymptoms(cluster, leader, {
     doctor:
       /Another node failure will cause an outage\.\n[^]*^warning: Nodes? \d( and \d are| is) not responding$/m,
     page: /nodes \d and \d are not responding. Another node failure will cause an outage/,
@@ -114,16 +120,16 @@ test("two of five nodes are down, and then a third", async ({ skip }) => {
 });
 
 test("one certificate expires soon, and then another has expired", async ({ skip }) => {
-  const { cluster, strike } = await start("expiredCertificate", skip);
+  const { cluster, injectFault: strike } = await start("expiredCertificate", skip);
   const leader = await cluster.leader();
-  await expectSigns(cluster, leader, healthy);
+  await expectSymptoms(cluster, leader, healthy);
 
-  const endsSoon = (leader + 2) % 3;
-  await reissueCertificate(cluster, endsSoon, { days: 5 });
+  const expiresSoon = (leader + 2) % 3;
+  await reissueCertificate(cluster, expiresSoon, { days: 5 });
   await expectAlerts(cluster.adminUrl(leader), ["MprpcCertificateExpiring"]);
-  await reissueCertificate(cluster, endsSoon);
+  await reissueCertificate(cluster, expiresSoon);
 
-  await expectSigns(cluster, await strike(), {
+  await expectSymptoms(cluster, await strike(), {
     doctor: /^critical: The certificate of node \d has expired$/m,
     page: /^The cluster is available, but the certificate of node \d has expired/,
     alerts: ["MprpcCertificateExpired", "MprpcNoFaultTolerance"],
