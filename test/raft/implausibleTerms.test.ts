@@ -10,7 +10,7 @@ import { MprpcController } from "../../rpc/mprpcController.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { eventually } from "../support/eventually.js";
 import { MemoryDisk } from "../support/memoryDisk.js";
-import { createNodeIdentity } from "../support/createNodeIdentity.js";
+import { createNodeIdentity } from "../support/nodeIdentity.js";
 import { open } from "./persister/support.js";
 
 const hugeTerm = 2 ** 53 - 1;

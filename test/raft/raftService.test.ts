@@ -7,7 +7,7 @@ import { RaftService } from "../../raft/raftService.js";
 import { raftService } from "../../raft/transport/raftMethods.js";
 import { MprpcController, type CallOrigin } from "../../rpc/mprpcController.js";
 import { RpcStatus } from "../../rpc/api/status.js";
-import { createNodeIdentity } from "../support/createNodeIdentity.js";
+import { createNodeIdentity } from "../support/nodeIdentity.js";
 
 /** Requests that claim to be from node 2. None may reach `Raft`, which would throw in these tests. */
 const requests = {

@@ -17,7 +17,7 @@ import { anyNodeName } from "../../../rpc/tls/tlsDirectory.js";
 import type { CallOrigin } from "../../../rpc/mprpcController.js";
 import { countCompares } from "../../support/countCompares.js";
 import { eventually } from "../../support/eventually.js";
-import { createNodeIdentity } from "../../support/createNodeIdentity.js";
+import { createNodeIdentity } from "../../support/nodeIdentity.js";
 import { captureState } from "../../../kvserver/state/stateSnapshot.js";
 import { noBytes } from "../../../lib/bytes.js";
 import { bytes } from "../commands.js";

@@ -5,7 +5,7 @@ import { realEnvironment } from "../../../lib/environment.js";
 import { mprpc } from "../../../proto/index.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import { eventually } from "../../support/eventually.js";
-import { createNodeIdentity } from "../../support/createNodeIdentity.js";
+import { createNodeIdentity } from "../../support/nodeIdentity.js";
 import { RaftDrivers, type RaftNode } from "../../support/raftDrivers.js";
 import { closeAfterTest } from "../../support/fixtures.js";
 

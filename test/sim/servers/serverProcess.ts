@@ -15,7 +15,7 @@ import type { MethodDescriptor, RpcService } from "../../../rpc/api/service.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import { RpcProvider } from "../../../rpc/rpcProvider.js";
-import { createNodeIdentity } from "../../support/createNodeIdentity.js";
+import { createNodeIdentity } from "../../support/nodeIdentity.js";
 import type { Prng } from "../../support/prng.js";
 import { newClusterKey } from "../../support/testKey.js";
 import type { VirtualClock } from "../../support/virtualClock.js";
