@@ -186,7 +186,7 @@ describe("the vectors", () => {
       ([name, run, counts]) => [name, counts.written, counts.read, counts.rejected, run] as const,
     ),
   )("%s: %i written, %i read, %i rejected", (_name, written, read, rejected, run) => {
-    expect(run()).toEqual({ written, read, refused: rejected });
+    expect(run()).toEqual({ written, read, rejected });
   });
 
   test("cover every file: 166 written, 218 read, 45 rejected", () => {

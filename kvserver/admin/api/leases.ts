@@ -54,11 +54,11 @@ function leaseViews(store: Store, user: User): LeaseView[] {
       queue.members++;
       position = { queue, revision };
     }
-    return { lease, id, keys, place: position };
+    return { lease, id, keys, position };
   });
   return found
     .filter(({ lease, keys }) => keys.length > 0 || leases.keyCount(lease) === 0)
-    .map(({ lease, id, keys, place: position }) => {
+    .map(({ lease, id, keys, position }) => {
       const isLock = position !== null && position.revision === position.queue.first;
       return {
         id,

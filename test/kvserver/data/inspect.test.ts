@@ -56,7 +56,7 @@ describe("list", () => {
       identity: { nodeId: 1, initialised: true },
       logs: [{ term: 3, votedFor: 2, joining: false, first: { index: 1 }, last: { index: 5 } }],
       segments: [{ sequence: 1, firstIndex: 1, lastIndex: 5, sealed: false, fileBytes: 4096 }],
-      snapshots: [{ index: 3, term: 3, isWhole: true }],
+      snapshots: [{ index: 3, term: 3, isIntact: true }],
       torn: null,
       corruptions: [],
       startable: true,

@@ -18,8 +18,8 @@ import { run } from "./support.js";
 import { startNodes } from "../../support/fixtures.js";
 import { shareTempDir } from "../../support/tempDir.js";
 
-const recover = (args: readonly string[], responses: string[] = []): Promise<CommandResult> =>
-  run(null, ["recover", ...args], { fs: nodeFs, answers: responses });
+const recover = (args: readonly string[], answers: string[] = []): Promise<CommandResult> =>
+  run(null, ["recover", ...args], { fs: nodeFs, answers });
 
 test("the new cluster has all data from the newest directory, and higher revisions", async () => {
   const cluster = await startNodes(3);

@@ -15,7 +15,7 @@ import { encode } from "../../support/encoding.js";
 class FailingLeaders {
   readonly kvServer = {
     machine: { access: { revision: 1, document: noBytes } },
-    access: { userOf: () => unrestrictedUser, changed: () => {} },
+    access: { getUser: () => unrestrictedUser, changed: () => {} },
   };
 
   header(): object {

@@ -10,7 +10,7 @@ const members: MemberTuning = { maxIntervalMs: 300, maxVoters: 5, maxIds: 12 };
 test("servers join, change address and leave under client load", async () => {
   let removals = 0;
   for (const seed of seeds) {
-    const tuning = { members, nodes: 3, oldPrograms: 0, links: null, kv: {} };
+    const tuning = { members, nodes: 3, oldVersionNodes: 0, links: null, kv: {} };
     const result = await new SimCluster(Servers, seed, tuning).run();
     expect(result.responded).toBeGreaterThan(0);
     removals += result.members.removals;
