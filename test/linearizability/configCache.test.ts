@@ -35,7 +35,7 @@ describe("ConfigCache", () => {
     expect(cache.memoryBytes).toBeGreaterThan(5_000 * 6 * 4);
   });
 
-  // All are distinct, but numerous enough to cause hash collisions.
+  // The configurations are distinct, but numerous enough to cause hash collisions.
   test.each(["positions", "sets"])("compares %s and not just their hashes", (part) => {
     const random = new Prng(1).float;
     const cache = new ConfigCache(2, 0);

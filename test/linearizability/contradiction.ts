@@ -9,8 +9,8 @@ export interface Contradiction {
 }
 
 /**
- * Bisects over the returns, because later operations can't resolve a contradiction. The culprit is a get unless a
- * search hit a limit: a write that returns can always be linearized last.
+ * Binary-searches for the shortest illegal prefix; later operations cannot make it legal again. The culprit is a get
+ * unless a search hit a limit, because a completed write can always be linearized last.
  */
 export function findContradiction(
   operations: readonly Operation[],

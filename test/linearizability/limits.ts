@@ -22,10 +22,10 @@ export const recorderDefaults = {
 export const drawingDefaults = {
   /** Number of operations drawn, counting back from the unexplained result. */
   maxOperationsDrawn: 300,
-  /** Rows of the table that lists the end of the linearized prefix. */
+  /** Maximum number of table rows shown for the end of the linearized prefix. */
   maxShownRows: 40,
-  /** Bytes shown of a value in a tooltip, a table or a message. */
+  /** Maximum value bytes shown in a tooltip, table or message. */
   maxShownValueBytes: 512,
-  /** Bytes shown of a value on a bar of the drawing. */
+  /** Maximum value bytes shown in a timeline bar label. */
   maxShownLabelBytes: 12,
 } as const;

@@ -32,7 +32,7 @@ export interface UniqueReading {
 }
 
 export class OutputReader {
-  /** One reading for each output. */
+  /** The decomposition of each output. */
   readonly readings: Reading[] = [];
   /** All links; each comes after its `previous`. */
   readonly links: Link[] = [];
@@ -76,7 +76,7 @@ export class OutputReader {
     return found;
   }
 
-  /** Returns the last link whose candidate appends could all be evaluated from the first `length` bytes. */
+  /** Returns the last link that is fully determined by the first `length` bytes. */
   #settled(last: Link | null, length: number): Link | null {
     let link = last;
     while (link && link.start + this.#appendIndex.maxLength > length) link = link.previous;

@@ -102,7 +102,7 @@ export class HistoryRecorder {
   }
 }
 
-/** Microseconds of the machine's monotonic clock, which all its processes share (on Linux). */
+/** Reads the monotonic clock in microseconds. On Linux it is shared by all processes. */
 export function machineMicros(): number {
   return Number(process.hrtime.bigint()) / 1000;
 }

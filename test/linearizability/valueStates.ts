@@ -76,7 +76,10 @@ export class ValueStates {
     return low < high ? this.#intern(low, high, offset + value.length) : lost;
   }
 
-  /** Binary search for the first output in the range whose bytes at `offset` compare to `value` as at least `least`. */
+  /**
+   * Binary-searches the range for the first output whose bytes at `offset`, compared with `value`, yield `least` or
+   * more.
+   */
   #bound(
     [from, to]: readonly [number, number],
     offset: number,

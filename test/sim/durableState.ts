@@ -6,12 +6,12 @@ export interface SnapshotImage {
   readonly hash: number;
 }
 
-/** One write to the log. Its parts reach the disk in this order. */
+/** A log write. Its parts are persisted in field order. */
 export interface LogWrite {
   /** Drops the whole log; the next entry follows this position. */
   readonly reset?: SnapshotMeta;
   readonly hardState?: HardState | null;
-  /** Truncates the log before the first of these entries. */
+  /** Entries to append. Existing entries at or after the first index are truncated. */
   readonly entries?: readonly LogEntry[];
   /** Drops all entries up to this index. */
   readonly compactThrough?: number;
@@ -26,12 +26,12 @@ export interface DiskObserver {
   snapshotWritten(node: number, image: SnapshotImage): void;
 }
 
-/** The contents of one disk, which survive a crash. */
+/** The persisted state of one node, which survives a crash. */
 export class DurableState {
   readonly node: number;
   hardState: HardState = { term: 0, votedFor: -1 };
   snapshot: SnapshotImage | null = null;
-  /** The position before the first entry. */
+  /** Index and term preceding the first log entry. */
   #base: SnapshotMeta = { index: 0, term: 0 };
   #entries: LogEntry[] = [];
   readonly #observer: DiskObserver;
@@ -55,7 +55,7 @@ export class DurableState {
     return this.#entries[index - this.#base.index - 1]?.term ?? -1;
   }
 
-  /** Whether the log or the snapshot holds the entry `index` of `term`. */
+  /** Whether the log or the snapshot contains the entry with this index and term. */
   holds(index: number, term: number): boolean {
     return this.term(index) === term || (this.snapshot?.meta.index ?? 0) >= index;
   }
@@ -77,8 +77,8 @@ export class DurableState {
   }
 
   /**
-   * The state after a restart. If the log doesn't contain the last entry of the snapshot, the crash
-   * came between the snapshot and the reset of the log, so the log is dropped.
+   * Returns the state after a restart. The log is discarded if it lacks the snapshot's last entry, which means that the
+   * node crashed between saving the snapshot and resetting the log.
    */
   recover(): Omit<CoreStart, "configuration"> {
     const snapshot = this.snapshot?.meta ?? { index: 0, term: 0 };

@@ -25,7 +25,7 @@ export function drawFaults(
 
 /** Injects faults at random times and heals each after a random duration. */
 export class Faults {
-  /** How many faults of each kind were injected. */
+  /** Number of injected faults, by kind. */
   readonly counts: Record<string, number> = {};
   readonly prng: Prng;
   readonly #cluster: ClusterParts;
@@ -102,7 +102,7 @@ export class Faults {
     }
   }
 
-  /** Some clients stay with `group`, where an isolated leader could give them a stale response. */
+  /** Leaves some clients on the side of `group`, so that an isolated leader could serve them stale reads. */
   #partition(group: readonly number[]): void {
     const { network, kind } = this.#cluster;
     const clients = kind.clientEndpoints.filter(() => this.prng.chance(0.5));

@@ -113,7 +113,7 @@ function step(...stepped: FakeNode[]): void {
   for (const node of stepped) invariants.afterStep(node);
 }
 
-/** Runs `deed` and returns the violation that it causes. */
+/** Runs `action` and returns the resulting violation. */
 function violation(action: () => void): string {
   try {
     action();
@@ -124,7 +124,7 @@ function violation(action: () => void): string {
   return "";
 }
 
-/** Makes a the leader of term 1, with two committed entries replicated to b. */
+/** Makes node a the leader of term 1, with two committed entries replicated to node b. */
 function commitTwo(): void {
   a.becomeLeader(1);
   b.vote(1, 0);

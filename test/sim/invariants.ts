@@ -17,7 +17,7 @@ export class InvariantViolation extends Error {
   override readonly name = "InvariantViolation";
 }
 
-/** The part of a node's memory that the invariants check. */
+/** The in-memory node state that the invariants check. */
 export interface CoreView extends Pick<RaftCore, "term" | "role"> {
   readonly log: Pick<
     RaftCore["log"],
@@ -62,7 +62,7 @@ interface Shadow {
   hardState: HardState;
   /** Disk contents at the time of the wipe; null once the node can vote again. */
   wipedState: DurableState | null;
-  /** By index, all terms that the disk has ever held. */
+  /** Every term ever persisted at each log index. */
   everDurable: number[][];
   votes: Map<number, number>;
   /** Time of the last accepted leader contact, on the node's own clock. */
@@ -80,11 +80,11 @@ export class Invariants implements DiskObserver {
   readonly #shadows: Shadow[] = [];
   #steps = 0;
   readonly #leaders = new Map<number, number>();
-  /** By index: one entry for each term. */
+  /** All entries observed at each log index, one per term. */
   readonly #registry: Registered[][] = [];
   readonly #committed: Committed[] = [];
   readonly #hashes: number[] = [];
-  /** By index and term: the commands that leaders have accepted. */
+  /** Commands accepted by leaders, keyed by index and term. */
   readonly #accepted: Map<number, Uint8Array>[] = [];
 
   /** @param nodes the initial voters. More nodes may be added to the array later. */
@@ -276,8 +276,8 @@ export class Invariants implements DiskObserver {
   }
 
   /**
-   * Whether the node protects the entry in elections, i.e. holds it and can vote. A wiped node cannot vote, so the
-   * entries it held before the wipe still count; those received since do not.
+   * Whether the node counts toward the entry's quorum, i.e. has persisted it and can vote. A wiped node cannot vote, so
+   * entries it held before the wipe still count, but those received since do not.
    */
   #vouches({ id, durable }: NodeView, index: number, term: number): boolean {
     const { wipedState } = this.#shadow(id);
@@ -293,9 +293,10 @@ export class Invariants implements DiskObserver {
     if (durable.hardState.joining !== true) shadow.wipedState ??= durable;
     shadow.hardState = newHardState;
     shadow.everDurable = [];
-    // A vote lost before its candidate won may be cast again, because that candidate can no longer win.
+    // A vote erased by the wipe may be cast again if its candidate has not won yet, because that candidate can no
+    // longer win.
     for (const [term] of shadow.votes) if (!this.#leaders.has(term)) shadow.votes.delete(term);
-    // The same applies to a candidate that lost the record of its own candidacy.
+    // Votes for the wiped node are void too, because it has lost the record of its candidacy.
     for (const { votes } of this.#shadows.filter(Boolean)) {
       for (const [term, candidate] of votes)
         if (candidate === id && this.#leaders.get(term) !== id) votes.delete(term);
@@ -363,7 +364,7 @@ export class Invariants implements DiskObserver {
     this.#voteLeaves(node, request.term, node.id);
   }
 
-  /** Term, vote and entries are durable before the reply that reveals them leaves (Figure 2). */
+  /** Term, vote and entries must be persisted before a reply that depends on them is sent (Figure 2). */
   replyLeaves(node: NodeView, request: Request, reply: Reply): void {
     const { hardState } = node.durable;
     check(hardState.term >= reply.term, () => [
@@ -452,8 +453,8 @@ export class Invariants implements DiskObserver {
   // --- state machines and clients
 
   /**
-   * State Machine Safety. A newly received snapshot may be applied instead of an older announced one just before the
-   * core learns of it; `snapshotWritten` has verified its contents.
+   * Checks State Machine Safety. The node may apply a newly received snapshot just before the core is notified of it;
+   * `snapshotWritten` has already verified its contents.
    */
   applied(node: NodeView, index: number, hash: number): void {
     const shadow = this.#shadow(node.id);

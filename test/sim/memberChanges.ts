@@ -60,7 +60,7 @@ export class MemberChanges {
       .every((voters) => voters.length === 0 || this.#canVote(voters, lost));
   }
 
-  /** Whether a majority of `voters` can vote. A node that lost its disk can't yet. */
+  /** Whether a majority of `voters` can vote. A wiped node cannot until it has rejoined. */
   #canVote(voters: readonly number[], lost?: SimNode): boolean {
     const able = voters.filter((id) => {
       const node = this.#cluster.node(id);
@@ -104,7 +104,7 @@ export class MemberChanges {
     if (this.#prng.chance(0.2)) this.#crashSoon(leader);
   }
 
-  /** Crashes the leader shortly, often during joint consensus. */
+  /** Crashes the leader after a short delay, often during joint consensus. */
   #crashSoon(leader: SimNode): void {
     const { clock } = this.#cluster;
     clock.after(this.#prng.between(0, 50), () => leader.crash());

@@ -89,9 +89,8 @@ export class MemberRules {
   }
 
   /**
-   * Checks that `holders`, which have entry `index` on disk, form a quorum for the leader's commit. The leader may have
-   * appended the next configuration in the same step; that applies only to entries after the previous membership
-   * record, which had to commit first.
+   * Checks that `holders`, the nodes that persisted entry `index`, form a commit quorum. A configuration appended in
+   * the same step applies only to entries after the previous membership record.
    */
   commits({ id, core }: Node, index: number, holders: ReadonlySet<number>): string | null {
     const used = this.#used.get(id) ?? this.#first;

@@ -7,10 +7,10 @@ export interface NetworkTuning {
   readonly maxDelayMs: number;
   readonly lossChance: number;
   readonly duplicateChance: number;
-  /** The chance that a message is delayed by up to `maxSlowMs`. */
+  /** Probability that a message is delayed by up to `maxSlowMs`. */
   readonly slowChance: number;
   readonly maxSlowMs: number;
-  /** Messages of one direction arrive in the order in which they were sent, as over one socket. */
+  /** Whether messages are delivered in FIFO order per direction, as over TCP. */
   readonly inOrder: boolean;
 }
 
@@ -24,7 +24,7 @@ export const reliableNetwork: NetworkTuning = {
   inOrder: true,
 };
 
-/** A network that loses a tenth of all messages and delays the others by up to 27 ms. */
+/** Drops 10% of messages and delays the rest by up to 27 ms. */
 export const unreliableNetwork: NetworkTuning = {
   ...reliableNetwork,
   minDelayMs: 0,
@@ -33,7 +33,7 @@ export const unreliableNetwork: NetworkTuning = {
   inOrder: false,
 };
 
-/** As `unreliableNetwork`, but two of three messages are delayed by up to 2.4 s. */
+/** Like `unreliableNetwork`, but delays two thirds of the messages by up to 2.4 s. */
 export const lateNetwork: NetworkTuning = {
   ...unreliableNetwork,
   slowChance: 0.67,
@@ -50,7 +50,7 @@ export class SimNetwork {
   readonly #clock: VirtualClock;
   readonly #prng: Prng;
   readonly #size: number;
-  /** By direction: `from * size + to`. */
+  /** Blocked directions, indexed by `from * size + to`. */
   readonly #blocked: boolean[];
   readonly #lastArrival: number[];
 

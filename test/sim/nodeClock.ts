@@ -1,6 +1,6 @@
 import type { VirtualClock } from "../support/virtualClock.js";
 
-/** The clock of one node: it may run fast or slow, change its rate, and leap forward. */
+/** A node's local clock, which can drift, change its rate and jump forward. */
 export class NodeClock {
   readonly #clock: VirtualClock;
   #rate: number;
@@ -19,7 +19,7 @@ export class NodeClock {
     return this.#shown + (this.#clock.now - this.#since) * this.#rate;
   }
 
-  /** How much simulated time passes during `ms` of this clock, at the current rate. */
+  /** Converts `ms` on this clock to simulated time, at the current rate. */
   lasts(ms: number): number {
     return ms / this.#rate;
   }

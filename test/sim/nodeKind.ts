@@ -10,28 +10,28 @@ import type { Trace } from "./trace.js";
 export interface FaultTuning {
   readonly maxIntervalMs: number;
   readonly maxDurationMs: number;
-  /** The minimum time between two faults, so that a cluster can settle now and then. */
+  /** Minimum time between faults, which lets the cluster stabilize. */
   readonly minStableMs: number;
   /**
-   * The names in `Faults` or in `NodeKind.injectFault`. A fault hits a random node, unless its name ends
-   * in " leader" or " all". Repeat a name to make it more likely.
+   * Fault names handled by `Faults` or `NodeKind.injectFault`. A fault hits a random node, unless its name ends in "
+   * leader" or " all". Repeat a name to make it more likely.
    */
   readonly kinds: readonly string[];
 }
 
 export interface MemberTuning {
-  /** Infinity: the members never change. */
+  /** Maximum interval between membership changes; Infinity disables them. */
   readonly maxIntervalMs: number;
   readonly maxVoters: number;
   /** Exclusive upper bound on the ids of added members. */
   readonly maxIds: number;
 }
 
-/** The options of every simulated cluster. Each kind of node adds its own. */
+/** Options common to all simulated clusters. Each node kind extends them. */
 export interface ClusterTuning {
   /** The initial number of nodes. */
   readonly nodes: number;
-  /** How long `run` injects faults. */
+  /** Duration of the fault injection phase of `run`. */
   readonly runMs: number;
   readonly network: NetworkTuning;
   readonly faults: FaultTuning;
@@ -40,9 +40,9 @@ export interface ClusterTuning {
   readonly printTrace?: boolean;
 }
 
-/** What faults and operators can do to a node of any kind. */
+/** The node interface used by fault injection and simulated operators. */
 export interface SimNode extends NodeView {
-  /** Whether the node can't vote yet, because its disk is new. */
+  /** True while a node with an empty disk is not yet allowed to vote. */
   readonly isJoining: boolean;
   readonly lastApplied: number;
   start(): void;
@@ -53,7 +53,7 @@ export interface SimNode extends NodeView {
   drift(): void;
   transfer(target: number): void;
   changeMembers(next: Members): void;
-  /** Restarts the node with the newest version. */
+  /** Restarts the node with the newest binary. */
   update(): void;
   /** Stops the node permanently. */
   retire(): void;
@@ -81,7 +81,7 @@ export interface NodeKind<Node> {
   getAddresses(id: number): readonly string[];
   /** Whether all clients would still find the cluster if it had only these members. */
   canClientsReach(ids: readonly number[]): boolean;
-  /** Injects a fault that `Faults` leaves to the kind. */
+  /** Injects a fault that is specific to this node kind. */
   injectFault(name: string, node: Node): void;
   setUp?(): void;
   tearDown?(): Promise<void>;

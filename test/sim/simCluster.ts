@@ -19,12 +19,12 @@ const resolved = Promise.resolve();
 
 export interface RunResult {
   readonly seed: number;
-  /** Identical for identical runs. */
+  /** Fingerprint of all events, used to verify determinism. */
   readonly traceHash: string;
   readonly events: number;
   readonly simulatedMs: number;
   readonly committed: number;
-  /** The number of faults by name. */
+  /** Number of injected faults, by kind. */
   readonly faults: Readonly<Record<string, number>>;
   readonly members: MemberCounts;
 }
@@ -103,7 +103,7 @@ export class SimCluster<
 
   // --- scenarios
 
-  /** Starts all nodes. If their kind has a `tearDown`, the caller must call it at the end. */
+  /** Starts all nodes. The caller must call the node kind's `tearDown`, if any, afterward. */
   start(): void {
     this.kind.setUp?.();
     this.restart(...this.nodes);
@@ -143,7 +143,7 @@ export class SimCluster<
     return true;
   }
 
-  /** As `runFor`, for nodes of any kind. */
+  /** Like `runFor`, but also supports `asyncHooks`. */
   runForAsync(ms: number, isDone = (): boolean => false): Promise<boolean> {
     const { asyncHooks } = this.kind;
     const deadline = this.clock.now + ms;
@@ -175,10 +175,10 @@ export class SimCluster<
     return new Promise((resolve) => void this.clock.after(ms, resolve));
   }
 
-  /** Calls `next` after all promise reactions and I/O callbacks that the last event has caused. */
+  /** Calls `next` once all microtasks and I/O callbacks triggered by the last event have run. */
   settle(next: () => void): void {
     const flush = (): void => (this.kind.asyncHooks?.flush() === true ? this.settle(next) : next());
-    // From a promise reaction, because a tick that schedules a tick would starve all reactions.
+    // Schedule from a microtask, because recursive `nextTick` calls would starve the microtask queue.
     void resolved.then(() => realNextTick(flush));
   }
 

@@ -1,7 +1,7 @@
 import type { Servers } from "./servers/servers.js";
 import type { RunResult } from "./simCluster.js";
 
-/** The totals of many runs. */
+/** Aggregates statistics across runs. */
 export class Totals {
   simulatedMs = 0;
   readonly failedSeeds: number[] = [];

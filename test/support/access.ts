@@ -41,7 +41,7 @@ export async function addUser(
   await changeAccess(cluster, { set_role: { name, grants }, set_user: { name, roles: [name] } });
 }
 
-/** The credentials of node `me` for node `to`, as an attacker with the cluster key would forge them. */
+/** Forges credentials from node `me` to node `to`, as an attacker with the cluster key could. */
 export async function nodeCredentials(
   { dataDir }: InProcessCluster,
   me: number,

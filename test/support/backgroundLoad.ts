@@ -11,7 +11,7 @@ export class BackgroundLoad {
 
   constructor(step: (index: number) => Promise<unknown>, pauseMs = 0) {
     this.#running = this.#run(step, pauseMs);
-    // `more` and `stop` report the error.
+    // Suppress the unhandled rejection; `more` and `stop` rethrow the error.
     this.#running.catch(() => {});
   }
 
@@ -48,7 +48,7 @@ export class BackgroundLoad {
 
 /** Concurrent writers, each of which appends to its own key. */
 export class Appenders {
-  /** When each append was acknowledged, in ms. */
+  /** Acknowledgment time of each append, in ms. */
   readonly acknowledgedAt: number[] = [];
   readonly #clerk: Clerk;
   readonly #loads: BackgroundLoad[];
@@ -62,7 +62,7 @@ export class Appenders {
     this.#loads = Array.from({ length: count }, (_, i) => new BackgroundLoad(append(i), pauseMs));
   }
 
-  /** The longest time between two acknowledgements since `from`, in ms. */
+  /** Returns the longest gap between acknowledgments since `from`, in ms. */
   longestPause(from: number): number {
     const times = [from, ...this.acknowledgedAt.filter((at) => at >= from)];
     return times.reduce((longest, at, i) => Math.max(longest, at - (times[i - 1] ?? at)), 0);

@@ -22,7 +22,7 @@ export class ChangingCluster {
   readonly changes: string[] = [];
   /** Member fields that the leader reports in addition to the address. */
   details: Readonly<Record<number, mprpc.cluster.v1.Member.$Properties>> = {};
-  /** Pairs of members: the first reports that it can't reach the second. */
+  /** Broken links, as [from, to] member IDs. */
   brokenLinks: readonly (readonly [number, number])[] = [];
   /** The id assigned to the next added node. */
   nextId = 9;

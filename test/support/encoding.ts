@@ -13,7 +13,7 @@ export function roundTrip<T, Init>(codec: Codec<T, Init>, message: Init): T {
   return codec.decode(Uint8Array.from(encode(codec, message)));
 }
 
-/** The message of the INVALID_ARGUMENT error with which `codec` rejects `bytes`, or null. */
+/** Returns the INVALID_ARGUMENT message from decoding `bytes`, or null if decoding succeeds. */
 export function getDecodeError(
   codec: Pick<Codec<unknown>, "decode">,
   bytes: Uint8Array,

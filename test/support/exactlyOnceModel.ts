@@ -2,7 +2,7 @@ import type { PutAppendRequest } from "../../clerk/calls/serverNode.js";
 import { replicated } from "../../proto/limits.js";
 
 interface ModelSession {
-  /** Requests with lower ids have no effect. */
+  /** Low-water mark: requests with lower IDs are ignored. */
   mark: number;
   readonly results: Map<number, string>;
 }

@@ -51,11 +51,11 @@ const unknownOutcome = 99 as Outcome;
 /** A request to a fake node, to which the test responds. */
 export class FakeRequest implements Attempt {
   readonly method: FakeMethod;
-  /** The request of a Write. */
+  /** Set for Write calls. */
   readonly write: WriteRequest | null;
-  /** The request of a Read. */
+  /** Set for Read calls. */
   readonly reading: ReadRequest | null;
-  /** The leases of a KeepAlive. */
+  /** Lease IDs in a KeepAlive request. */
   readonly leases: readonly Uint8Array[];
   /** The PutAppend request, or the equivalent of a Write with a single put or append. */
   readonly put: PutAppendRequest | null;
@@ -163,11 +163,11 @@ export class FakeNode implements ServerNode {
   rejectsSessions = false;
   closed = false;
   readonly requests: FakeRequest[] = [];
-  /** Serves the watches. */
+  /** Handler for watch requests. */
   onWatch: ((request: Init<WatchRequest>) => WatchStream) | null = null;
-  /** Serves the methods of other services; undefined for a node that has none. */
+  /** Handler for other services' methods, if any. */
   call: ServerNode["call"];
-  /** Called for each request, after the call that sent it has returned. */
+  /** Called asynchronously for each request. */
   onRequest: ((request: FakeRequest) => void) | null = null;
 
   constructor(clock: VirtualEnvironment, address: string) {

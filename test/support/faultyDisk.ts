@@ -13,7 +13,7 @@ export type Fault =
       /** Whether every later call fails too. */
       readonly lasts: boolean;
     }
-  /** Short write: only `takes(asked)` bytes are written, once or from then on. */
+  /** Short write: `takes` returns the number of bytes actually written, for one call or for all later calls. */
   | {
       readonly kind: "short";
       readonly takes: (requestedBytes: number) => number;

@@ -9,17 +9,17 @@ export function closeAfterTest<T extends { close(): unknown }>(resource: T): T {
   return resource;
 }
 
-/** `ProcessCluster.create` for one test. */
+/** Calls `ProcessCluster.create` and closes the cluster after the test. */
 export const createProcesses: typeof ProcessCluster.create = async (...args) =>
   closeAfterTest(await ProcessCluster.create(...args));
 
-/** `createProcesses`, and starts all nodes. */
+/** Like `createProcesses`, but also starts all nodes. */
 export const startProcesses: typeof ProcessCluster.create = async (...args) => {
   const cluster = await createProcesses(...args);
   cluster.startAll();
   return cluster;
 };
 
-/** `InProcessCluster.start` for one test. */
+/** Calls `InProcessCluster.start` and closes the cluster after the test. */
 export const startNodes: typeof InProcessCluster.start = async (...args) =>
   closeAfterTest(await InProcessCluster.start(...args));

@@ -46,9 +46,9 @@ export const steadyLeader = { minElectionTimeoutMs: 300_000, maxElectionTimeoutM
 export interface InProcessOptions {
   /** Issues certificates for the nodes and "root". The identity "stranger" has only the CA certificate. */
   readonly tls?: boolean;
-  /** Serves etcd's API at `etcdAddresses`. */
+  /** Serves the etcd API at `etcdAddresses`. */
   readonly etcd?: boolean;
-  /** By node: environment variables that override settings. */
+  /** Per-node environment variables that override settings. */
   readonly environments?: readonly Record<string, string>[];
   /** A directory that already holds the nodes' data. It is deleted with the cluster. */
   readonly dataDir?: string;
@@ -60,12 +60,12 @@ export class InProcessCluster extends TestCluster {
   readonly dataDir: string;
   readonly nodesFile: string;
   readonly config: MprpcConfig;
-  /** Set with the option `tls`. */
+  /** Set if the `tls` option is enabled. */
   readonly certificateAuthority: CertificateAuthority | undefined;
   protected override readonly maxLeaderMs = waitTimeoutMs;
   readonly #options: InProcessOptions;
   readonly #channels: MprpcChannel[] = [];
-  /** By node: see `startIn`. */
+  /** Per-node config overrides; see `startIn`. */
   readonly #overrides: Partial<NodeConfig>[] = [];
   /** Blocked links, such as "1>2". */
   readonly #cutLinks = new Set<string>();
@@ -125,7 +125,7 @@ export class InProcessCluster extends TestCluster {
     return this.nodes.map(({ host, port }) => `${host}:${port + 2000}`);
   }
 
-  /** The directory of an identity such as "node0" or "root". */
+  /** Returns the certificate directory for an identity such as "node0" or "root". */
   certs(name: string): string {
     return path.join(this.dataDir, "certs", name);
   }
@@ -139,7 +139,7 @@ export class InProcessCluster extends TestCluster {
     );
   }
 
-  /** A new Clerk with the certificate of `user`. */
+  /** Creates a Clerk that authenticates with the certificate of `user`. */
   clerkAs(user: string, settings: ClerkSettings = {}): Clerk {
     return this.clerk({ tls: this.certs(user), ...settings });
   }
@@ -164,7 +164,7 @@ export class InProcessCluster extends TestCluster {
     return (this.#channels[id] ??= this.connect(id));
   }
 
-  /** A running node. */
+  /** Returns a running node. */
   node(id: number): KvNode {
     return this.slots[id]!;
   }
@@ -190,14 +190,14 @@ export class InProcessCluster extends TestCluster {
     await this.bootstrap();
   }
 
-  /** Starts a stopped node with the data and the cluster key in another directory. */
+  /** Starts a stopped node from a different data directory, using the cluster key stored there. */
   async startIn(dataDir: string, id: number): Promise<void> {
     const clusterKey = await ClusterKey.load(path.join(dataDir, "cluster.key"));
     this.#overrides[id] = { dataDir, clusterKey, newNode: "join" };
     await this.start(id);
   }
 
-  /** From now on node `from` can't connect to node `to`. The opposite direction still works. */
+  /** Blocks connections from node `from` to node `to`, in that direction only. */
   cutLink(from: number, to: number): void {
     this.#cutLinks.add(`${from}>${to}`);
     this.node(from).reconnect();
@@ -234,7 +234,7 @@ export class InProcessCluster extends TestCluster {
     return this.#callWithRetry((to) => this.call(readMethod, request, to), node);
   }
 
-  /** Without a `node`, retries at the next leader if the first one has stepped down, as a Clerk does. */
+  /** If `node` is omitted, retries on the new leader after a leader change, as a Clerk does. */
   #callWithRetry(
     callWithRetry: (node?: number) => Promise<KvReply>,
     node?: number,

@@ -18,7 +18,7 @@ const smallDiskKiB = 256 * 1024;
 const leftBytes = 20 * MiB;
 const slowSyncMs = 150;
 
-/** A cluster under light load that is healthy until `strike` is called. */
+/** A cluster under light load that is healthy until `injectFault` is called. */
 export interface Scenario {
   readonly cluster: ProcessCluster;
   /** Injects the fault. Resolves to the ID of the leader, which keeps working. */
@@ -80,7 +80,7 @@ export async function startScenario(name: IncidentName): Promise<Scenario | stri
   const fault: InjectFault | string = await incidents[name](cluster);
   if (typeof fault === "string") return cluster.close().then(() => fault);
   cluster.startAll();
-  // An idle cluster would not notice that its disk is slow.
+  // A slow disk is detected only under write load.
   const load = new BackgroundLoad((index) => {
     const order = 100_000 + index;
     const value = JSON.stringify({ customer: order % 700, total: 5 * order });

@@ -11,13 +11,13 @@ import { withMethods, type MethodDescriptor, type RpcService } from "../../rpc/a
 import { RpcProvider, type RpcProviderOptions } from "../../rpc/rpcProvider.js";
 import type { ExactlyOnceModel } from "./exactlyOnceModel.js";
 
-/** The leader of a cluster whose services share one state. */
+/** Tracks the leader among fake servers that share one state. */
 interface Leadership {
   leader: number;
   hints: boolean;
 }
 
-/** The kvServerRpc of one node, with its state in memory. */
+/** An in-memory `kvServerRpc` service for one node. */
 class ModelService extends kvServerRpc {
   readonly #id: number;
   readonly #model: ExactlyOnceModel;

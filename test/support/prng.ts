@@ -1,6 +1,6 @@
 /**
- * Seeded random numbers: xoshiro128**. The seed goes through splitmix32, so that neighbouring seeds
- * give unrelated numbers.
+ * Seeded PRNG (xoshiro128**). The seed is expanded with splitmix32, so that adjacent seeds produce uncorrelated
+ * sequences.
  */
 export class Prng {
   #a: number;

@@ -52,11 +52,11 @@ export interface NodeProcess {
   errors: string;
 }
 
-/** `cpp`: the C++ program in `test/interop/cpp/`; `js`: a node of this project. */
+/** `cpp`: the C++ node built from `test/interop/cpp/`; `js`: this implementation. */
 export type Kind = "cpp" | "js";
 
 export interface ProcessClusterOptions {
-  /** Default: 127.0.0.1, or the only address that C++ nodes listen on if there are any. */
+  /** Default: 127.0.0.1, or the fixed listen address of the C++ implementation in a mixed cluster. */
   readonly host?: string;
   /** Puts each node in its own network namespace, so that tests can partition the network. */
   readonly network?: NamespaceNetwork;
@@ -77,18 +77,18 @@ export class ProcessCluster {
   readonly dataDir: string;
   readonly nodesFile: string;
   readonly nodes: readonly Address[];
-  /** By node: the implementation that `start` runs. */
+  /** The implementation that `start` runs for each node. */
   readonly kinds: Kind[];
   /** The latest process of each node, until the test stops it. */
   readonly processes = new Map<number, NodeProcess>();
-  /** Processes that exited without `stop`. */
+  /** Processes that exited without a call to `stop`. */
   readonly exits: NodeProcess[] = [];
   readonly paused = new Set<number>();
-  /** For the summaries of soak tests. */
+  /** Counters for soak test summaries. */
   readonly counts = { starts: 0, stops: 0, pauses: 0, failovers: 0 };
-  /** By node: a config file to use instead of `nodesFile`. */
+  /** Per-node config files that override `nodesFile`. */
   readonly configFiles: string[] = [];
-  /** By node: the default `shell` of `start`. */
+  /** Per-node default for the `shell` argument of `start`. */
   readonly shells: string[] = [];
   /** Flags for Node.js, such as `--cpu-prof`. */
   nodeFlags: readonly string[] = [];
@@ -156,7 +156,7 @@ export class ProcessCluster {
     return `http://127.0.0.1:${this.#adminPorts[id]}/`;
   }
 
-  /** The directory of an identity such as "node0" or "me", or that of the CA. */
+  /** Returns the certificate directory for an identity such as "node0" or "me", or the CA directory by default. */
   certs(name = ""): string {
     return path.join(this.dir, "certs", name);
   }
@@ -172,7 +172,7 @@ export class ProcessCluster {
     await this.runCert("client", "me");
   }
 
-  /** A new Clerk, which is closed with the cluster. */
+  /** Creates a Clerk that is closed with the cluster. */
   clerk(settings: ClerkSettings = {}, nodes = this.nodes): Clerk {
     const tls = this.#options.tls ? { tls: this.certs("me") } : {};
     const clerk = new Clerk(nodes, { timeoutMs: waitTimeoutMs, ...tls, ...settings });
@@ -180,7 +180,7 @@ export class ProcessCluster {
     return clerk;
   }
 
-  /** The Clerk that the test shares with `leader` and `status`. */
+  /** A shared Clerk, also used by `leader` and `status`. */
   get client(): Clerk {
     return (this.#client ??= this.clerk());
   }
@@ -284,12 +284,12 @@ export class ProcessCluster {
     });
   }
 
-  /** Waits for a leader, and returns the next of the initial nodes. */
+  /** Waits for a leader, and returns the ID of a follower among the initial nodes. */
   async follower(): Promise<number> {
     return ((await this.leader()) + 1) % this.nodes.length;
   }
 
-  /** One line for each process in `exits`, except for C++ leaders whose put timed out. */
+  /** Describes each process in `exits`, except for C++ leaders that exited after a put timed out. */
   get unexpectedExits(): string[] {
     return this.exits
       .filter((node) => !(node instanceof CppNode && node.timedOut))
@@ -328,7 +328,7 @@ export class ProcessCluster {
     await rm(this.dir, { recursive: true, force: true });
   }
 
-  /** -1 unless the node considers itself the leader. */
+  /** Returns the node's term if it considers itself the leader, otherwise -1. */
   async #termAsLeader(node: NodeProcess): Promise<number> {
     if (node instanceof CppNode) return node.role === "leader" ? node.term : -1;
     const status = node.id < this.nodes.length ? await this.status(node.id) : null;

@@ -48,13 +48,13 @@ const timing: Partial<RaftOptions> = {
   minElectionTimeoutMs: 150,
   maxElectionTimeoutMs: 2_000,
 };
-/** Makes all election timeouts short: 150 to 335 ms. */
+/** Biases election timeouts toward the low end: 150 to 335 ms. */
 const environment = { ...realEnvironment, random: () => Math.random() / 10 };
 
 export class RaftDrivers extends NodeGroup<RaftNode> {
   protected override readonly maxLeaderMs = waitTimeoutMs;
   readonly disks: readonly MemoryDisk[];
-  /** By node: the highest cluster version that its binary supports, effective from its next start. */
+  /** Highest cluster version supported by each node's binary. Changes take effect on restart. */
   readonly knownVersions: number[];
   /** Decides whether the reply to a chunk is lost. The sender's call then fails immediately. */
   dropsReply: (chunk: Chunk) => boolean = () => false;
@@ -89,7 +89,7 @@ export class RaftDrivers extends NodeGroup<RaftNode> {
   protected async startNode(id: number): Promise<RaftNode> {
     const persister = await WalPersister.open("/data", {
       nodeId: id,
-      // A node with a new id can't have lost any state.
+      // A node with a fresh ID has no lost state, so it may vote immediately.
       newNodeVotes: id >= this.#founders,
       segmentBytes: 65_536,
       fs: this.disks[id]!.mount(),
@@ -168,8 +168,7 @@ export class RaftDrivers extends NodeGroup<RaftNode> {
   async commit(command: string): Promise<void> {
     await eventually(`${command} to be committed`, async () => {
       const leader = this.currentLeader();
-      // The log may still have the command from an earlier leader, so wait until all of it is
-      // applied.
+      // An earlier leader may have appended the command, so wait until the whole log is applied before retrying.
       if (leader === undefined || leader.lastApplied < leader.raft.status().lastLogIndex)
         return false;
       if (leader.applied.includes(command)) return true;
@@ -193,7 +192,7 @@ export class RaftDrivers extends NodeGroup<RaftNode> {
       run: (raft: Raft, done: (reply: Reply | null) => void) => void,
       done: (reply: Reply | null) => void,
     ): void => {
-      // A request never reaches a later process of the same node.
+      // Bind the request to the current incarnation, so that it is not delivered after a restart.
       const target = this.slots[to];
       setImmediate(() => {
         const isCut = this.isPartitioned(from, to);

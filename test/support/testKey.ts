@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
 
-/** Generates a key for a new cluster, or for the same cluster as the key `of`. */
+/** Generates a cluster key. If `of` is given, the new key belongs to the same cluster. */
 export async function newClusterKey(of?: ClusterKey): Promise<ClusterKey> {
   const directory = await mkdtemp(path.join(tmpdir(), "cluster-key-"));
   const file = path.join(directory, "cluster.key");

@@ -35,7 +35,7 @@ export class VirtualClock {
     };
   }
 
-  /** Runs the next event. Without an event before `until`, moves the time to `until` and returns false. */
+  /** Runs the next event. If none is due by `until`, advances the clock to `until` and returns false. */
   step(until = Infinity): boolean {
     for (let next = this.#heap[0]; next !== undefined; next = this.#heap[0]) {
       if (next.task !== null && next.at > until) break;
@@ -86,7 +86,7 @@ function isBefore(a: Event, b: Event): boolean {
 export class VirtualEnvironment implements ClerkEnvironment {
   readonly virtualClock: VirtualClock;
   readonly random: () => number;
-  /** Not seeded: two Clerks must never get the same bytes. */
+  /** Unseeded, so that Clerks with the same seed still get distinct IDs. */
   readonly randomBytes = randomBytes;
   /** The tasks that are waiting for `resume`; null while the process runs. */
   #backlog: (() => void)[] | null = null;
@@ -130,7 +130,7 @@ export class VirtualEnvironment implements ClerkEnvironment {
     return this.virtualClock.pending;
   }
 
-  /** Advances the clock by `ms`, draining promise reactions between timers. */
+  /** Advances the clock by `ms`, draining microtasks between timers. */
   async advance(ms: number): Promise<void> {
     const end = this.virtualClock.now + ms;
     await settled();
@@ -138,7 +138,7 @@ export class VirtualEnvironment implements ClerkEnvironment {
   }
 }
 
-/** Resolves when all promise reactions that are due have run. */
+/** Resolves once the microtask queue is drained. */
 export function settled(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve));
 }

@@ -81,7 +81,7 @@ export class CallRecorder {
       // The revision is 0 if the client abandoned the request and moved on before this late reply.
       const isFinal = reply !== null && final.has(reply.outcome) && reply.revision > 0;
       if (isFinal && call.response === null) {
-        // After a retry, the revisions that the results were read from may have been compacted.
+        // A retried request may lack results, because the revisions they came from may have been compacted.
         const mayLack = (isRetry || this.#networkDuplicates) && reply.results.length === 0;
         const response = mayLack ? { ...reply, results: null } : reply;
         this.#writes.set(id, { ...call, returnTime: this.#clock.time(), response });

@@ -35,7 +35,7 @@ export interface Replica {
 }
 
 export class ChangeLog {
-  /** The changes of revision 2, 3 and so on. */
+  /** Changes per revision, starting at revision 2. */
   readonly #revisions: (readonly LoggedChange[])[] = [];
   readonly #newest = new Map<string, Item>();
   readonly #followed = new WeakMap<Replica["data"], number>();
@@ -104,7 +104,7 @@ export function applyChanges(state: Map<string, Item>, changes: readonly LoggedC
   }
 }
 
-/** The keys of a range, in order. */
+/** Returns the items in `range`, in key order. */
 export function findItems(state: State, range: Range): Item[] {
   const items = [...state.values()].filter(({ key }) => isInRange(key, range));
   return items.sort((a, b) => Buffer.compare(a.key, b.key));

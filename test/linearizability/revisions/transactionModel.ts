@@ -31,14 +31,14 @@ export interface ExpectedResult {
 
 export interface Effect {
   readonly outcome: Outcome;
-  /** The same object if nothing has changed. */
+  /** The resulting state; identical to the input if nothing changed. */
   readonly after: State;
   readonly results: readonly ExpectedResult[];
 }
 
 const noResult: ExpectedResult = { items: [], keysOnly: false, limit: 0, count: 0 };
 
-/** Returns why an operation is rejected in `state`, the result of the preceding operations, or null. */
+/** Returns the rejection reason for an operation, or null. `state` includes the preceding operations. */
 export type RejectionCheck = (
   operation: KvOperation,
   state: State,

@@ -212,7 +212,7 @@ export class CoreNode implements SimNode {
     return this.machine.index;
   }
 
-  /** Returns the index of the last command, or 0 if the node is down, paused or rejects them. */
+  /** Returns the log index of the last command, or 0 if the node is down, is paused or rejects the proposal. */
   propose(commands: readonly Uint8Array[]): number {
     let lastIndex = 0;
     this.input("propose", (core) => {
@@ -361,7 +361,7 @@ export class CoreNode implements SimNode {
     this.#restore(this.#snapshots.take(snapshot));
   }
 
-  /** Messages may depend on an in-flight save, so they are held until the last one completes. */
+  /** Holds messages until the latest in-flight save completes, because they may depend on it. */
   #afterLastSave(requests: readonly OutgoingRequest[], replies: readonly OutgoingReply[]): void {
     const last = this.#saves.at(-1);
     if (last !== undefined) {
@@ -486,13 +486,13 @@ export class CoreNode implements SimNode {
   }
 }
 
-/** The entries or the log end that a request mentions, for the trace. */
+/** Returns the log range that a request refers to, for tracing. */
 function getExtent(request: CoreRequest): number[] {
   if (request.type === "AppendEntries") return [request.prevLogIndex, request.entries.length];
   return request.type === "RequestVote" ? [request.lastLogIndex, request.lastLogTerm] : [];
 }
 
-/** Formats all state that a request could change. */
+/** Formats all state that a request could change, for before/after comparison. */
 function describe({ role, term, currentLeader, nextDeadline, log }: RaftCore): string {
   return [role, term, currentLeader, nextDeadline, log.lastIndex, log.commitIndex].join(" ");
 }

@@ -30,7 +30,7 @@ interface SnapshotContext {
   readonly node: (id: number) => SnapshotNode | undefined;
 }
 
-/** The transfer of a snapshot to a follower. */
+/** An outgoing snapshot transfer. */
 interface Transfer {
   readonly to: number;
   readonly term: number;
@@ -42,7 +42,7 @@ interface Transfer {
 /** Number of attempts to send a chunk before the transfer fails. */
 const maxChunkAttempts = 3;
 
-/** The snapshots that a node takes, sends and receives until its next restart. */
+/** Creates, sends and receives snapshots for one incarnation of a node. */
 export class CoreSnapshots {
   readonly #node: SnapshotNode;
   readonly #context: SnapshotContext;

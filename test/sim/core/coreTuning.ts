@@ -39,7 +39,7 @@ export interface NodeTuning {
   readonly maxLeaseClockDriftPpm: number;
   /** Maximum delay between the lease check and reading the value. */
   readonly maxLeaseReadMs: number;
-  /** Clocks run at a rate of 1 plus or minus this. */
+  /** Maximum relative clock drift: clock rates are within 1 ± this value. */
   readonly maxClockDrift: number;
   /** Maximum time for which a node batches inputs before processing them. */
   readonly maxTickMs: number;
@@ -50,7 +50,7 @@ export interface NodeTuning {
   readonly snapshotEntries: number;
   readonly trailingEntries: number;
   readonly snapshotChunks: number;
-  /** Probability that the completion of a save is reported only together with the next one. */
+  /** Probability that a save's completion callback is deferred until the next save completes. */
   readonly lateReportChance: number;
 }
 
@@ -64,8 +64,8 @@ export interface WorkloadTuning {
 /** Parameters of one run. They are randomized per run, because some fault combinations mask bugs. */
 export interface CoreTuning extends ClusterTuning {
   /**
-   * By node: the highest cluster version that its initial binary supports. Unlisted nodes run the newest binary. Every
-   * node is upgraded during the run.
+   * Highest cluster version supported by each node's initial binary. Unlisted nodes run the newest binary. Every node
+   * is upgraded during the run.
    */
   readonly initialVersions: readonly number[];
   /** Whether an operator may force a version upgrade while a node is down. */
@@ -85,7 +85,7 @@ export const healthyDisk: DiskTuning = {
   maxSnapshotMs: 5,
 };
 
-/** For scenarios: a cluster in a data centre, with the defaults of `raft/options.ts`. */
+/** Tuning for scripted scenarios: data center latencies and the defaults from `raft/options.ts`. */
 export const steadyTuning: Omit<CoreTuning, "nodes"> = {
   // Scenarios count log entries, so avoid version upgrade entries.
   initialVersions: Array.from({ length: 7 }, () => 1),

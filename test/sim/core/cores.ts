@@ -8,7 +8,7 @@ import { SimRpc } from "./simRpc.js";
 
 /** A healed cluster must recover within this many rounds of failed attempts. */
 const maxRecoveryRounds = 60;
-/** Covers a round trip and a sync for each entry, with the smallest window. */
+/** Recovery time budget per entry: one round trip and one fsync, assuming the smallest send window. */
 const recoveryMsPerEntry = 10;
 /** Clients stop proposing at a node with this many uncommitted entries. */
 const maxUncommitted = 500;
@@ -26,7 +26,7 @@ export function startCores(
   return cluster;
 }
 
-/** The nodes are bare Raft cores. The load consists of unique commands and of reads. */
+/** Simulates bare Raft cores under a load of unique commands and reads. */
 export class Cores implements NodeKind<CoreNode> {
   static readonly drawTuning = drawTuning;
   readonly replayCommand = "npm run sim -- --core";
@@ -143,7 +143,7 @@ export class Cores implements NodeKind<CoreNode> {
     });
   }
 
-  /** Enough for elections, call timeouts, and all entries that a follower may lack. */
+  /** Recovery deadline. Allows for elections, RPC timeouts and follower catch-up. */
   get #recoveryMs(): number {
     const { node, rpc, faults } = this.#cluster.tuning;
     const round = Math.max(node.maxElectionTimeoutMs, rpc.timeoutMs, faults.maxDurationMs);

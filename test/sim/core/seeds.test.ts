@@ -32,7 +32,7 @@ test("no other leader is elected during a lease", async () => {
   }
 });
 
-/** Only one run in three has a crash in a joint configuration, so a small sample may have too few. */
+/** Only a third of the runs crash during joint consensus, so enforce a minimum sample size. */
 const maxMemberSeeds = Math.max(25, getSampleSize(50));
 
 test("no committed entry is lost when leaders crash during membership changes", async () => {

@@ -5,9 +5,9 @@ import type { VirtualClock } from "../../support/virtualClock.js";
 export interface DiskTuning {
   readonly minSyncMs: number;
   readonly maxSyncMs: number;
-  /** The chance that one sync covers all queued writes, as in a group commit. */
+  /** Probability that one fsync covers all queued writes (group commit). */
   readonly groupCommitChance: number;
-  /** The time to write a whole snapshot. */
+  /** Maximum time to write a snapshot. */
   readonly maxSnapshotMs: number;
 }
 
@@ -42,7 +42,7 @@ export class SimDisk {
     this.#work();
   }
 
-  /** Snapshots are separate files, so they and the log don't wait for each other. */
+  /** Snapshots are separate files, so snapshot and log writes do not block each other. */
   writeSnapshot(image: SnapshotImage, done: () => void): void {
     const generation = this.#generation;
     this.#clock.after(this.#stall + this.#prng.between(0, this.tuning.maxSnapshotMs), () => {
@@ -52,7 +52,7 @@ export class SimDisk {
     });
   }
 
-  /** Nothing becomes durable for the next `ms`. */
+  /** Delays all writes for the next `ms`. */
   stallFor(ms: number): void {
     this.#stalledUntil = Math.max(this.#stalledUntil, this.#clock.now + ms);
   }

@@ -6,10 +6,7 @@ export interface RpcTuning {
   readonly timeoutMs: number;
   /** Probability that a call to a stopped node fails immediately instead of timing out. */
   readonly refusalChance: number;
-  /**
-   * Delivers every reply that arrives, also a second reply to a duplicated request and a reply
-   * after the timeout. A real channel drops those replies, but the core must not depend on that.
-   */
+  /** Whether to deliver duplicate and late replies. A real channel drops them, but the core must not depend on that. */
   readonly duplicatesReplies: boolean;
 }
 
@@ -20,15 +17,15 @@ export interface SimCall<R> {
   readonly to: number;
   /** Runs at the receiver each time the request arrives. */
   readonly serve: (respond: (reply: R) => void) => Served;
-  /** Receives the reply, or null on timeout. Called once, unless `mayRepeat` is set. */
+  /** Receives the reply, or null on timeout. Called once, unless `allowsDuplicates` is set. */
   readonly done: (reply: R | null) => void;
-  /** Whether `RpcTuning.repeatsReplies` applies to this call. */
+  /** Whether `RpcTuning.duplicatesReplies` applies to this call. */
   readonly allowsDuplicates: boolean;
   /** Called if the connection is refused. */
   readonly rejected?: () => void;
 }
 
-/** Requests and replies over a `SimNetwork`, with the faults that an RPC channel can have. */
+/** Simulates RPCs and their failure modes over a `SimNetwork`. */
 export class SimRpc {
   tuning: RpcTuning;
   readonly #clock: VirtualClock;

@@ -32,17 +32,17 @@ export class DiskFaults {
     this.#slowUntil = this.#clock.now + ms;
   }
 
-  /** Every write fails because the disk is full. */
+  /** Simulates a full disk: all writes fail for the next `ms`. */
   fill(ms: number): void {
     this.#fullUntil = this.#clock.now + ms;
   }
 
-  /** The file system reports no free space, but all writes succeed. */
+  /** Reports no free space for the next `ms`, while writes still succeed. */
   runLow(ms: number): void {
     this.#lowUntil = this.#clock.now + ms;
   }
 
-  /** Every read, write and sync fails. */
+  /** Fails all reads, writes and fsyncs for the next `ms`. */
   break(ms: number): void {
     this.#brokenUntil = this.#clock.now + ms;
   }
@@ -66,7 +66,7 @@ export class DiskFaults {
     return this.#prng.chance(this.tuning.failureChance) ? "EIO" : null;
   }
 
-  /** Whether a batch is written and synced synchronously. */
+  /** Whether to write and fsync the next batch inline. */
   isQuick(): boolean {
     const { now } = this.#clock;
     return (

@@ -14,7 +14,7 @@ describe("a cluster of full servers survives", () => {
       const cluster = new SimCluster(Servers, seed, {
         nodes: 3,
         runMs: 5_000,
-        // Shorter than the defaults, because lost messages are noticed only by timeouts here.
+        // Shorter than the defaults, because lost messages are detected only by timeout here.
         raft: { snapshotChunkTimeoutMs: 300, snapshotInstallTimeoutMs: 1_000 },
         maxClockDrift: 0.1,
         members: sameMembers,

@@ -11,7 +11,7 @@ interface Bounds {
  * server restored from a snapshot without history, whose floor is higher until compaction catches up.
  */
 export class HistoryFloors {
-  /** By index. */
+  /** Floor bounds for each log index. */
   readonly #floors: Bounds[] = [];
   /** Initial floor of each state machine. */
   readonly #begins = new WeakMap<KvStateMachine, number>();

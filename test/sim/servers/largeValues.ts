@@ -5,7 +5,7 @@ import type { Prng } from "../../support/prng.js";
 /** Minimum size of a large value. */
 const minBytes = 1024;
 
-/** The keys of large values, which are put and read, but never appended to. */
+/** Matches the keys that hold large values. Clients never append to them. */
 const name = /^large/;
 
 export function isLargeKey(key: Uint8Array): boolean {
@@ -19,14 +19,14 @@ export function drawLargeBytes(prng: Prng): number {
   return Math.floor(Math.exp(prng.between(Math.log(minBytes), Math.log(maxRequestBytes))));
 }
 
-/** Repeats `token`, which ends with a semicolon. */
+/** Builds a value of the given size by repeating `token`, which must end with a semicolon. */
 export function largeValue(token: string, bytes: number): Buffer {
   return Buffer.alloc(bytes, token);
 }
 
 /**
- * The history keeps only the token and the length of a large value.
- * @throws Error for a value that no client has put.
+ * Reduces a large value to its token and length, for the history.
+ * @throws Error if no client could have written the value.
  */
 export function summarizeValue(value: Uint8Array): Buffer {
   const bytes = Buffer.from(value.buffer, value.byteOffset, value.length);

@@ -36,7 +36,7 @@ export interface LockWorkContext {
   readonly clerk: Clerk;
   readonly prng: Prng;
   readonly referee: LockReferee;
-  /** Runs a task in the process of the client, `ms` from now. */
+  /** Schedules a task in the client process after `ms`. */
   readonly after: (ms: number, task: () => void) => void;
   readonly failed: (error: Error) => void;
 }

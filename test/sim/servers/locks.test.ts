@@ -4,10 +4,7 @@ import { Servers } from "./servers.js";
 import { faultKinds, plainClients } from "./serverTuning.js";
 import { getSampleSize } from "../../support/thorough.js";
 
-/*
- * Clients compete for a lock while the cluster has all kinds of faults. `LockReferee` and the checkers of the
- * history fail a run in which two clients hold it at the same time.
- */
+/* Clients compete for a lock under all fault kinds. `LockReferee` and the history checkers verify mutual exclusion. */
 
 const seeds = [1, 2, 3, 4].slice(0, getSampleSize(4));
 

@@ -4,12 +4,12 @@ import { getRemainingIds } from "../memberChanges.js";
 import type { SimCluster } from "../simCluster.js";
 import type { SimServer } from "./simServer.js";
 
-/** Moves are rarer than membership changes, because a server is down while it moves. */
+/** Address changes are rarer than membership changes, because each one takes a server down. */
 const changesPerMove = 3;
 /** How often the leader checks for new addresses. */
 const updateIntervalMs = 200;
 
-/** Gives servers new addresses at random, and lets the leader log them, as `KvNode` does. */
+/** Changes server addresses at random. The leader records the new addresses in the log, as `KvNode` does. */
 export function startMoves(cluster: SimCluster<SimServer>): void {
   const { clock, tuning, invariants, kind, memberChanges } = cluster;
   const prng = cluster.operatorPrng.fork();

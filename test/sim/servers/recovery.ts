@@ -6,7 +6,7 @@ import { latestVersion, type ServerTuning } from "./serverTuning.js";
 import type { SimClient } from "./simClient.js";
 import type { SimServer } from "./simServer.js";
 
-/** A cluster must serve again within this time after the faults. */
+/** Deadline for the cluster to become available after the faults stop. */
 export const maxRecoveryMs = 30_000;
 
 export type ClusterWithClients = SimCluster<
@@ -62,7 +62,7 @@ function drawMinority(cluster: ClusterWithClients): SimServer[] {
   const joining = voters.filter(({ isJoining }) => isJoining).length;
   const count = prng.int(0, Math.max(0, Math.floor((voters.length - 1) / 2) - joining));
   const down = Array.from({ length: count }, (_, at) => voters[(first + at) % voters.length]!);
-  // A client that has followed membership changes may know only the members that it needed.
+  // After membership changes, a client may know only a subset of the members.
   const left = members.map(({ id }) => id).filter((id) => !down.some((server) => server.id === id));
   return kind.canClientsReach(left) ? down : [];
 }

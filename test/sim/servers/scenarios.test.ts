@@ -11,7 +11,7 @@ import type { SimServer } from "./simServer.js";
  */
 
 const seeds = [1];
-/** In simulated time. */
+/** Time limit per scenario, in simulated ms. */
 const maxMs = 60_000;
 
 async function settledLeader(cluster: ServerCluster): Promise<SimServer> {
@@ -69,7 +69,7 @@ describe.each(seeds)("seed %s", (seed) => {
       {
         clients: 4,
         snapshotLogBytes: 20_000,
-        // Small in proportion to the state, as the default is for a state of 40 MB.
+        // Scaled down to match the ratio of the default chunk size to a 40 MB state.
         raft: { snapshotChunkBytes: 1_000 },
         links: createLinks(100, 25),
         maxMs,

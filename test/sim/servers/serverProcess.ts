@@ -63,7 +63,7 @@ export interface ServerProcessConfig {
   readonly context: ProcessContext;
   readonly prng: Prng;
   readonly fs: StorageFs;
-  /** Initial membership; undefined means that of a config file without addresses. */
+  /** Initial membership. If undefined, it is derived as from a config file without addresses. */
   readonly initialMembers: Members | undefined;
   /** Whether the server is a founding member. */
   readonly isFirst: boolean;
@@ -188,7 +188,7 @@ export class ServerProcess implements SimProcess {
     this.#handshake = new NodeHandshake({ key: clusterKey, me: server.id, nodeId, raft });
     if (sockets !== null) await this.#listen(sockets);
     if (this.#hasExited) return;
-    // Another server may have started at the same moment.
+    // Restore the current process: another server may have started at the same instant.
     sockets?.enter(this);
     const peers = Array.from({ length: isFirst ? tuning.nodes : 0 }, (_, to) =>
       to === server.id ? null : this.#peer(to),
@@ -211,7 +211,7 @@ export class ServerProcess implements SimProcess {
     return true;
   }
 
-  /** As `serve`, for a streaming call. */
+  /** Like `serve`, but for a streaming call. */
   serveStream(stream: SimStream): boolean {
     if (this.#raft === null) return false;
     this.#streams.push(stream);

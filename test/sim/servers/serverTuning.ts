@@ -43,12 +43,9 @@ export const faultKinds = [
 export interface DiskTuning {
   readonly minSyncMs: number;
   readonly maxSyncMs: number;
-  /**
-   * The chance that a batch is synced synchronously, as the real policy does while the disk is
-   * fast.
-   */
+  /** Probability that a batch is fsynced inline, as the real policy does on a fast disk. */
   readonly waitChance: number;
-  /** The chance that a write or a sync fails. */
+  /** Probability that a write or fsync fails. */
   readonly failureChance: number;
   /** Probability that an unsynced sector or directory entry survives a crash. */
   readonly keepChance: number;
@@ -61,9 +58,9 @@ export interface ClientTuning {
   readonly readChance: number;
   readonly appendChance: number;
   readonly maxValueBytes: number;
-  /** The chance that an operation uses a value of any legal size. Only with `links`. */
+  /** Probability that an operation uses a value of up to the maximum size. Requires `links`. */
   readonly largeChance: number;
-  /** The chance that an operation is one of `StoreWork`. */
+  /** Probability that an operation comes from `StoreWork`. */
   readonly storeChance: number;
   /** Whether the clients also compete for a lock. */
   readonly locks: boolean;
@@ -76,7 +73,7 @@ export interface ClientTuning {
  */
 export interface SteadyTuning {
   readonly ms: number;
-  /** 0 if no follower goes down. */
+  /** Downtime of the follower; 0 keeps all followers up. */
   readonly followerDownMs: number;
 }
 
@@ -92,23 +89,23 @@ export interface ServerTuning extends ClusterTuning {
   /** Whether new nodes start as with `--new-cluster`. A node that lost its disk always joins. */
   readonly newNodesVote: boolean;
   /**
-   * Nodes and Clerks use the real RPC layer over these links. If null, `SimChannel` replaces the
-   * RPC layer: this is faster, and messages can be lost and reordered, and the members can change.
+   * Links over which nodes and Clerks run the real RPC layer. If null, `SimChannel` is used instead, which is faster
+   * and supports message loss, reordering and membership changes.
    */
   readonly links: LinkTuning | null;
   readonly disk: DiskTuning;
-  /** How much faster or slower than real time the clock of a node may be, as a fraction. */
+  /** Maximum clock drift of a node, as a fraction of real time. */
   readonly maxClockDrift: number;
-  /** How long a node may be busy before it handles an event. */
+  /** Maximum delay before a node handles an event. */
   readonly maxTickMs: number;
-  /** The chance that a minority of the servers stays down for a while after the faults. */
+  /** Probability that a minority of the servers stays down for a while after the faults stop. */
   readonly minorityLostChance: number;
   /** Enables users with changing permissions (see `AccessWork`). Incompatible with `links`. */
   readonly users: boolean;
   /** A final fault-free phase, or null. */
   readonly steady: SteadyTuning | null;
   readonly client: ClientTuning;
-  /** False: only the clients' history reveals stale reads. By default a stale read fails the run at once. */
+  /** Whether a stale read fails the run immediately (default). If false, only the linearizability check detects it. */
   readonly checksReads?: boolean;
   /** Output directory for the visualization of a non-linearizable history. */
   readonly drawTo?: string;
@@ -160,8 +157,8 @@ function drawMembers(prng: Prng): MemberTuning {
 }
 
 /**
- * The real RPC layer over links with a limited rate, and values of every legal size. Most options
- * have their defaults, because other values can make a cluster unavailable.
+ * Draws the tuning for a run with the real RPC layer, rate-limited links and large values. Most options keep their
+ * defaults, because other values can make the cluster unavailable.
  */
 function drawLinked(prng: Prng, tuning: ServerTuning): Partial<ServerTuning> {
   const { readMode, maxLeaseClockDriftPpm } = { ...raftDefaults, ...tuning.raft };

@@ -31,17 +31,17 @@ import { SimServer, type ServerContext } from "./simServer.js";
 import type { SimWatcher } from "./simWatcher.js";
 import { checkSteadyLoad } from "./steadyLoad.js";
 
-/** A watcher notices that its server has crashed after 10 or 20 seconds of silence. */
+/** Deadline for watchers to catch up. Detecting a crashed server takes them 10 to 20 seconds. */
 const maxWatcherMs = 60_000;
 /** Fraction of the slowest link's bandwidth that all clients use in total. */
 const loadShare = 0.25;
 /** Limits the load so that the simulation stays fast. */
 const maxLoadBytesPerMs = 500;
-/** The last leap is long enough for sessions to expire. */
+/** Clock jump sizes. The largest is long enough to expire sessions. */
 const leapsMs = [100, 3_000, 10_000_000];
-/** Disk space may be low this many times as long as other faults last, so that servers notice it. */
+/** Duration multiplier for low-disk-space faults, so that servers have time to detect them. */
 const lowDiskDurations = 4;
-/** A crash during a write happens within this many disk operations. */
+/** Maximum number of disk operations before a scheduled mid-write crash. */
 const maxOperationsToCrash = 20;
 const { maxHistoryBytes } = replicated;
 
@@ -63,10 +63,10 @@ export class Servers implements NodeKind<SimServer> {
   readonly #context: ServerContext;
   readonly #recorder: HistoryRecorder;
   readonly #changes = new ChangeLog();
-  /** The client of `#access`. */
+  /** The client used by `#access`. */
   readonly #watched: SimClient | null = null;
   readonly #access: AccessWork | null = null;
-  /** In bytes per ms. */
+  /** Bandwidth of the slowest link, in bytes per ms. */
   readonly #slowestLink: number;
   readonly #touched = new Set<SimServer>();
   #watcher: SimWatcher | null = null;
@@ -185,9 +185,9 @@ export class Servers implements NodeKind<SimServer> {
     const settle = (): Promise<void> => new Promise((resolve) => this.#cluster.settle(resolve));
     const open = new Set(this.#watched === null ? this.clients : [...this.clients, this.#watched]);
     for (const client of open) void client.close().then(() => open.delete(client));
-    // A Clerk waits until its leases are revoked, which takes time.
+    // Keep the clock running: a closing Clerk waits for its leases to be revoked.
     while (open.size > 0 && this.#cluster.clock.step(Infinity)) await settle();
-    // Let the clients finish before the real timers and sockets return.
+    // Let the clients finish before the real timers and sockets are restored.
     await settle();
     this.#context.sockets?.uninstall();
     setMaxHistoryBytes(maxHistoryBytes);

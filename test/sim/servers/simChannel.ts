@@ -50,8 +50,8 @@ export function encoded<T>(codec: MethodDescriptor<T>["request"], message: T): U
 }
 
 /**
- * Replaces `MprpcChannel` in simulations without sockets, with the real messages in their real
- * encoding. Unlike TCP, the network may deliver a request twice or out of order.
+ * Replaces `MprpcChannel` in simulations without sockets. Messages use the real wire encoding. Unlike TCP, the network
+ * may duplicate or reorder requests.
  */
 export class SimChannel implements PeerChannel, ServerChannel {
   onConnectionLost: () => void = () => {};

@@ -39,7 +39,7 @@ function isRejection(reply: ServerReply | KvReply | MemberList): boolean {
   return notDone.has("outcome" in reply ? reply.outcome : readErr(reply.Err));
 }
 
-/** The request was over the limit, perhaps only with the overhead of the log. */
+/** Whether the request exceeded the size limit, possibly only after adding the log entry overhead. */
 export function isTooLarge(error: unknown): boolean {
   return error instanceof ClerkError && ["TOO_LARGE", "INVALID_ARGUMENT"].includes(error.code);
 }
@@ -154,7 +154,7 @@ export class SimClient {
     return {
       attemptTimeoutMs: 300,
       connect: (_node, _rpc, addresses) => {
-        // The first address that belongs to a server.
+        // Resolves to the first address that a server currently uses.
         const address = (): ClerkNode =>
           addresses().find(({ host }) => serverAt(host) !== undefined) ?? addresses()[0]!;
         const server = (): SimServer | undefined => serverAt(address().host);
@@ -198,7 +198,7 @@ export class SimClient {
     return node;
   }
 
-  /** Starts the operations, or continues them after `stop`. */
+  /** Starts issuing operations, or resumes after `stop`. */
   start(): void {
     this.#isStopped = false;
     this.#runLoop(++this.#starts);

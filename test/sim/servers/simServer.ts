@@ -24,16 +24,16 @@ export interface ServerContext extends ProcessContext {
   readonly floors: HistoryFloors;
   /** Undefined for a member whose node has never started. */
   readonly server: (id: number) => SimServer | undefined;
-  /** The servers of all members. */
+  /** Returns the servers of all current members. */
   readonly members: () => readonly SimServer[];
   /** Returns the server that currently has this address. */
   readonly serverAt: (host: string) => SimServer | undefined;
   /** Call after any activity on a server, so that its invariants are checked after the event. */
   readonly touched: (server: SimServer) => void;
-  /** Call this after each entry and each snapshot that a server has applied. */
+  /** Call after a server applies an entry or a snapshot. */
   readonly applied: (machine: KvStateMachine) => void;
   readonly referee: LockReferee;
-  /** Records the calls of all clients to the service `KeyValue`. */
+  /** Records all client calls to the `KeyValue` service. */
   readonly calls: CallRecorder;
   /** Each client's share of the slowest link's bandwidth. */
   readonly clientBytesPerMs: number;
@@ -45,7 +45,7 @@ export interface ServerContext extends ProcessContext {
 
 /** Number of entries between full state hashes. */
 const indexesPerHash = 16;
-/** A server that could not open its disk tries again after this time. */
+/** Retry delay after a server fails to open its disk. */
 const reopenMs = 50;
 
 /** A full node running the real code, with a simulated network, disk, clock and random source. */
@@ -69,12 +69,12 @@ export class SimServer implements ProcessHost {
   #operationsToCrash = 0;
   /** False after a disk loss, since the server may have lost votes or entries. */
   #newDiskVotes: boolean;
-  /** The disk is new, and nothing was recovered from it yet. */
+  /** True until the first recovery from a new disk. */
   #isBlank = true;
-  /** The disk has had a fault since the process started. */
+  /** Whether a disk fault has occurred since the process started. */
   #diskFailed = false;
 
-  /** Initial membership; undefined means that of a config file without addresses. */
+  /** Initial membership. If undefined, it is derived as from a config file without addresses. */
   #initialMembers: Members | undefined;
   readonly #isFirst: boolean;
   #moves = 0;
@@ -112,7 +112,7 @@ export class SimServer implements ProcessHost {
     return raft?.isRunning === true ? raft.consensus : null;
   }
 
-  /** The committed version of the cluster; 0 while the server is down. */
+  /** The committed cluster version; 0 while the server is down. */
   get clusterVersion(): number {
     const log = this.core?.log;
     return log?.versions.at(log.commitIndex).version ?? 0;
@@ -123,20 +123,19 @@ export class SimServer implements ProcessHost {
   }
   #appliedIndex = 0;
   #machine: KvStateMachine | null = null;
-  /** True from memory corruption until the server has rebuilt. */
+  /** Set when memory is corrupted, and cleared once the server has rebuilt its state. */
   #isCorrupt = false;
 
-  /** Whether the server has no vote, because its disk is new and the cluster may be old. */
+  /** True while a server with an empty disk is not yet allowed to vote. */
   get isJoining(): boolean {
     return this.#isBlank ? !this.#newDiskVotes : this.durable.hardState.joining === true;
   }
 
-  /** The size of the log. */
   get logBytes(): number {
     return this.#process?.persister?.logBytes ?? 0;
   }
 
-  /** The size of the largest snapshot on the disk, complete or not. */
+  /** Size of the largest snapshot file, including partial ones. */
   get snapshotBytes(): number {
     const paths = this.#disk.paths().filter((path) => path.includes("snapshot"));
     return Math.max(0, ...paths.map((path) => this.#disk.contents(path).length));
@@ -170,7 +169,7 @@ export class SimServer implements ProcessHost {
     });
   }
 
-  /** Simulates a power failure: synced data survives, and unsynced data may. */
+  /** Simulates a power failure, which may lose unsynced data. */
   crash(): void {
     if (this.#process === null) return;
     this.event("crash");
@@ -270,7 +269,7 @@ export class SimServer implements ProcessHost {
     process?.run(() => process.raft?.transferLeadership(target));
   }
 
-  /** Flips a bit of the value of `key` in the memory of this server. */
+  /** Flips one bit in this server's in-memory value of `key`. */
   flipBit(key: string, bit: number): void {
     this.event("damage");
     this.#isCorrupt = true;
@@ -293,7 +292,7 @@ export class SimServer implements ProcessHost {
     return this.#process?.serve(...request) ?? false;
   }
 
-  /** As `serve`, for a streaming call. */
+  /** Like `serve`, but for a streaming call. */
   serveStream(stream: SimStream): boolean {
     return this.#process?.serveStream(stream) ?? false;
   }

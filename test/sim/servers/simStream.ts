@@ -22,9 +22,9 @@ export interface SimStreamOptions {
   readonly from: number;
   readonly to: number;
   readonly principal?: Principal | undefined;
-  /** Runs a task in the process of the client. */
+  /** Runs a task in the client process. */
   readonly inClient: Run;
-  /** Lets the server call `serve`. Returns false if the process is down. */
+  /** Opens the stream on the server, which then calls `serve`. Returns false if the server is down. */
   readonly open: (stream: SimStream) => boolean;
 }
 
@@ -41,12 +41,12 @@ export class SimStream implements StreamFlow, StreamOutput {
   readonly #options: SimStreamOptions;
   readonly #call: StreamCall;
   readonly #request: Uint8Array;
-  /** By endpoint: arrival time of the latest message. */
+  /** Arrival time of the latest message, by endpoint. */
   readonly #arrivals = new Map<number, number>();
-  /** By endpoint: messages in flight to it. */
+  /** In-flight messages, by destination endpoint. */
   readonly #travelling = new Map<number, (() => void)[]>();
   #credit = windowBytes;
-  /** This field and the next three belong to the server's side of the stream. */
+  /** Server-side state (this field and the next three). */
   #method: MethodDescriptor | undefined;
   readonly #controller = new MprpcController();
   #source: StreamSource | null = null;
@@ -99,7 +99,7 @@ export class SimStream implements StreamFlow, StreamOutput {
 
   // --- the server
 
-  /** Runs the handler. Tasks of the server run only as long as its process lives. */
+  /** Runs the handler. Its tasks are dropped once the server process exits. */
   serve(services: readonly RpcService[], inServer: Run): void {
     this.#inServer = inServer;
     const { name, serviceName } = this.#call.method;

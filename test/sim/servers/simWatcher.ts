@@ -6,7 +6,7 @@ import { checkWatcher } from "../../linearizability/revisions/watchers.js";
 
 const retryMs = 100;
 
-/** Runs a task in the process of the client, `ms` from now. */
+/** Schedules a task in the client process after `ms`. */
 type After = (ms: number, task: () => void) => void;
 
 /** Watches all keys with a Clerk, as soon as the cluster supports watches. */
@@ -38,7 +38,7 @@ export class SimWatcher {
       } catch (error) {
         if (!(error instanceof ClerkError)) throw error;
         if (error.code === "CLOSED" || signal.aborted) return;
-        // A C++-compatible cluster serves the initial read, but no watch.
+        // In C++-compatible mode, the initial read succeeds but watches are not supported.
         if (error.code === "NOT_SUPPORTED" && this.#events.length === 1) this.#events.pop();
         // Before the first event, all nodes may be down.
         if (this.#events.length > 0) throw error;

@@ -1,8 +1,8 @@
 import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 
 /**
- * A 32-bit hash over users, keys with their revisions, leases, sessions and the log's clock. It doesn't use
- * snapshots, so that it also reveals errors of the snapshot code. `HistoryFloors` checks the history.
+ * Computes a 32-bit hash of users, keys, revisions, leases, sessions and the log clock. It is independent of the
+ * snapshot code, so it also detects snapshot bugs. `HistoryFloors` checks the history.
  */
 export function stateHash(machine: KvStateMachine): number {
   const { data, leases } = machine;
@@ -42,7 +42,7 @@ class Fnv {
 
   word(word: number): void {
     this.#state = Math.imul(this.#state ^ word, 0x01000193);
-    // The upper bits must influence the lower bits, too.
+    // Mix the high bits into the low bits.
     this.#state ^= this.#state >>> 15;
   }
 
@@ -51,7 +51,7 @@ class Fnv {
     this.word(leases.deadlineMs(lease));
   }
 
-  /** Uses only a part of a large value, because the clients check all of it. */
+  /** Hashes only part of a large value; the clients verify the full contents. */
   bytes(bytes: Uint8Array): void {
     this.word(bytes.length);
     const step = Math.ceil(bytes.length / maxHashedBytes);

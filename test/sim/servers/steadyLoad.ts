@@ -2,15 +2,15 @@ import { clerkDefaults } from "../../../clerk/options.js";
 import { rpcDefaults } from "../../../rpc/options.js";
 import { maxRecoveryMs, type ClusterWithClients } from "./recovery.js";
 
-/** An operation must succeed within this time, plus the time that the links need. */
+/** Latency limit for an operation, excluding transmission time. */
 const maxSteadyMs = 2_000;
 /** Maximum delay of a TCP segment. */
 const maxDelayMs = 1_500;
-/** This many requests of the maximum size may be ahead of an operation on a link. */
+/** Number of maximum-size requests that may be queued ahead of an operation on a link. */
 const maxLargestRequests = 6;
 
 /**
- * Checks that nothing fails in a cluster without faults whose links can carry the load.
+ * Checks that no operation fails while there are no faults and the links are not saturated.
  * @param slowestLink in bytes per ms.
  */
 export async function checkSteadyLoad(
@@ -21,7 +21,7 @@ export async function checkSteadyLoad(
   const { clients } = cluster.kind;
   const { ms, followerDownMs } = cluster.tuning.steady!;
   const maxLagMs = maxSteadyMs + (maxLargestRequests * rpcDefaults.maxRequestBytes) / slowestLink;
-  // A connection may still wait for a segment that was delayed by a fault.
+  // Wait for segments that are still delayed by an earlier fault.
   await cluster.runForAsync(maxDelayMs);
   const isQuiet = (): boolean => clients.every((client) => !client.isWaiting);
   await cluster.mustReach("no leader that all nodes follow", maxRecoveryMs, () => {
@@ -40,7 +40,7 @@ export async function checkSteadyLoad(
       );
     });
 
-  // A read that any node may serve can go to the one that has just stopped, and then to another.
+  // A stale-tolerant read may time out on the stopped follower before it is retried on another node.
   const maxResponseMs = maxLagMs + (followerDownMs > 0 ? clerkDefaults.attemptTimeoutMs : 0);
   for (const client of clients) {
     client.requireResponseWithin(maxResponseMs);

@@ -17,7 +17,7 @@ import type { MethodDescriptor } from "../../../rpc/api/service.js";
 
 type Request = AppendEntries | RequestVote | InstallSnapshot | TimeoutNow;
 
-/** Calls `leaves` for each request of the core before `peer` sends it. */
+/** Calls `leaves` with each Raft request before `peer` sends it. */
 export function watchRequest(peer: RaftPeer, leaves: (request: Request) => void): RaftPeer {
   return {
     maxCommandBytes: peer.maxCommandBytes,
@@ -48,7 +48,7 @@ export function watchRequest(peer: RaftPeer, leaves: (request: Request) => void)
   };
 }
 
-/** Calls `leaves` for each reply to a request of the core. */
+/** Calls `leaves` with each Raft reply before it is sent. */
 export function watchReply(
   { name }: MethodDescriptor,
   request: unknown,

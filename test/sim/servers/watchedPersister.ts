@@ -113,7 +113,7 @@ export class WatchedPersister implements Persister {
   async compact(meta: SnapshotMeta, throughIndex: number): Promise<void> {
     await this.#inner.compact(meta, throughIndex);
     const write: LogWrite = { compactThrough: throughIndex };
-    // Committed entries may be compacted while this disk still writes them.
+    // Committed entries may be compacted while their local write is still in flight.
     if (this.#pending.length > 0) this.#pending.push(write);
     else this.promised.apply(write);
   }

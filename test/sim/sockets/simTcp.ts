@@ -21,7 +21,7 @@ export interface LinkTuning {
   readonly maxSocketBytes: number;
 }
 
-/** The largest `data` event, as in Node. */
+/** Maximum size of a `data` event, as in Node.js. */
 const maxSegmentBytes = 64 * 1024;
 /** Time slice for which one connection may use a link. */
 const tickMs = 4;
@@ -29,7 +29,7 @@ const tickMs = 4;
 const resendMs = 200;
 const synResendMs = 1_000;
 const bytesPerMbitMs = 125;
-/** The port of every server. */
+/** All simulated servers listen on this port. */
 export const port = 1;
 
 interface Listener {
@@ -60,7 +60,7 @@ export class SimTcp {
   readonly #links: readonly Link[];
   readonly #listeners = new Map<number, Listener>();
   readonly #sockets = new Set<SimSocket>();
-  /** Machines without power. */
+  /** Endpoints of powered-off machines. */
   readonly #dark = new Set<number>();
 
   constructor(
@@ -223,7 +223,7 @@ class Link {
     this.#isPlanned = true;
     clock.after(this.#freeAt - clock.now, () => {
       this.#isPlanned = false;
-      // Because of rounding this may be slightly before `#freeAt`.
+      // Rounding may put the current time slightly before `#freeAt`.
       this.#freeAt = clock.now;
       this.#serve();
     });
@@ -236,7 +236,7 @@ export class SimSocket extends EventEmitter {
   writableEnded = false;
   /** Bytes written but not yet accepted by the kernel. */
   writableLength = 0;
-  /** The other end of the connection, once there is one. */
+  /** The remote socket; null until connected. */
   peer: SimSocket | null = null;
   readonly process: SimProcess;
   readonly to: number;
@@ -277,7 +277,7 @@ export class SimSocket extends EventEmitter {
     return port;
   }
 
-  // --- what the RPC layer calls
+  // --- API used by the RPC layer
 
   write(bytes: Uint8Array, written: (error?: Error | null) => void = () => {}): boolean {
     if (this.destroyed || this.writableEnded) {
@@ -344,7 +344,7 @@ export class SimSocket extends EventEmitter {
     return this;
   }
 
-  // --- what the network calls
+  // --- callbacks from the network
 
   connected(): void {
     if (this.destroyed) return;
@@ -510,7 +510,6 @@ export class SimSocket extends EventEmitter {
   }
 }
 
-/** The host name of the machine at `place`. */
 export function toHostName(endpoint: number): string {
   return `machine-${endpoint}`;
 }

@@ -5,7 +5,7 @@ import type { Prng } from "../../support/prng.js";
 import type { VirtualClock } from "../../support/virtualClock.js";
 import { toEndpoint, port, type SimProcess, type SimSocket, type SimTcp } from "./simTcp.js";
 
-/** Not 0, which some code uses for "never". */
+/** Nonzero, because some code uses a timestamp of 0 to mean "never". */
 const startedAtMs = 1_000;
 
 interface Immediate {
@@ -13,7 +13,7 @@ interface Immediate {
   readonly task: () => void;
 }
 
-/** What `setTimeout` returns. */
+/** The handle returned by the virtual `setTimeout`. */
 class VirtualTimer {
   readonly cancel: () => void;
 
@@ -41,9 +41,8 @@ const real = {
 };
 
 /**
- * Replaces the timers and sockets of Node during a run, so that the real RPC layer runs in virtual
- * time. Each timer, immediate and socket belongs to the simulated process that created it. That is
- * the process that ran last, because all effects of an event end before the next event.
+ * Replaces Node.js timers and sockets during a run, so that the real RPC layer runs in virtual time. Each timer,
+ * immediate and socket is owned by the simulated process that ran most recently when it was created.
  */
 export class VirtualNode {
   readonly #clock: VirtualClock;
@@ -100,10 +99,7 @@ export class VirtualNode {
     syncBuiltinESMExports();
   }
 
-  /**
-   * Call this after ticks and promise reactions: runs the immediates. Returns whether the event may
-   * have further effects.
-   */
+  /** Runs pending immediates; call after draining ticks and microtasks. Returns whether more work may be pending. */
   settle(): boolean {
     if (this.#hasTicked) {
       this.#hasTicked = false;

@@ -5,7 +5,7 @@
 import { ArchiveReader, ArchiveWriter } from "../../../kvserver/cpp/boostArchive.js";
 import type { KeyValuePair } from "../../../kvserver/skipList.js";
 
-/** The lowest version whose grammar is the same as that of version 18, which the original writes. */
+/** Lowest archive version with the same grammar as version 18, which the C++ implementation writes. */
 const stateArchiveVersion = 4;
 
 export interface OriginalRaftState {

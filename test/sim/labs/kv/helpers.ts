@@ -16,9 +16,9 @@ const maxClockDrift = 0.01;
 export interface ScenarioOptions extends Partial<ServerTuning> {
   readonly clients: number;
   readonly unreliable?: boolean;
-  /** A server takes a snapshot after this many bytes of log; by default never. */
+  /** Log size in bytes that triggers a snapshot. Default: no snapshots. */
   readonly snapshotLogBytes?: number | undefined;
-  /** The limit on the simulated time of the scenario. */
+  /** Time limit for the scenario, in simulated ms. */
   readonly maxMs?: number;
 }
 
@@ -38,13 +38,13 @@ export async function runScenario(
     raft: {
       readMode: "readIndex",
       maxLeaseClockDriftPpm: tightBoundPpm(maxClockDrift),
-      // Shorter than the defaults, because only timeouts reveal lost messages here.
+      // Shorter than the defaults, because lost messages are detected only by timeout here.
       snapshotChunkTimeoutMs: 300,
       snapshotInstallTimeoutMs: 1_000,
       ...raft,
     },
     kv: { snapshotLogBytes, trailingEntries: 0, commandCodec: "compact" },
-    // Small, so that compaction drops whole segments soon.
+    // Small segments let compaction delete files early.
     segmentBytes: 4_096,
     links: null,
     users: false,
@@ -96,7 +96,7 @@ export async function waitForApplied(
   }
 }
 
-/** From now on, the client with this index reaches only the servers in `group`. */
+/** Restricts the client at this index to the servers in `group`. */
 export function confine(cluster: ServerCluster, client: number, group: readonly SimServer[]): void {
   const endpoint = cluster.kind.clientEndpoints[client]!;
   for (const { id } of cluster.nodes.filter((server) => !group.includes(server))) {

@@ -8,7 +8,7 @@ import type { SimServer } from "../../servers/simServer.js";
 import { createLinks, runScenario, waitForApplied, waitForLeader } from "./helpers.js";
 import type { ServerCluster } from "../../servers/servers.js";
 
-/* Whole servers and Clerks with the real RPC layer and default timeouts, on slow disks or slow links. */
+/* Tests full servers and Clerks with the real RPC layer and default timeouts, on slow disks or slow links. */
 
 const seeds = Array.from({ length: getSampleSize(5) }, (_, at) => at + 1);
 
@@ -72,8 +72,8 @@ describe.each(seeds)("seed %s", (seed) => {
         slowDown(others.slice(0, slow), min, max);
         const electionMs = await measure(cluster, () => waitForLeader(cluster));
         expect(electionMs).toBeGreaterThan(min);
-        // Three fsyncs: one in flight, the candidate's vote, and the other votes. Uneven disks may need a second
-        // election.
+        // An election needs three sequential fsyncs: one already in flight, the candidate's vote, and the voters'.
+        // Uneven disk latency may force a second election.
         const maxElectionMs = 3 * max + 2 * raftDefaults.maxElectionTimeoutMs;
         expect(electionMs).toBeLessThan((min === max ? 1 : 2) * maxElectionMs);
         await expectStableWrites(cluster, min);

@@ -8,14 +8,14 @@ import type { SimServer } from "../../servers/simServer.js";
  * stops on divergence.
  */
 
-/** All servers compare their data within this time. */
+/** Time within which all servers complete a consistency check. */
 const checkedMs = 10_000;
 
 async function play(
   story: (cluster: ServerCluster, leader: SimServer) => Promise<void>,
 ): Promise<void> {
   await runScenario(1, { clients: 1 }, async (cluster, [client]) => {
-    // The servers compare the other keys one step later: see `hashPart`.
+    // A large value pushes the other keys into the next hashing step; see `hashPart`.
     await client!.put("a", "large".repeat(60_000));
     for (const key of ["b", "c"]) await client!.put(key, "value");
     await cluster.sleep(checkedMs);
@@ -31,7 +31,7 @@ test.each(["the leader", "a follower"])(
       const corrupted =
         who === "the leader" ? leader : cluster.nodes.find((server) => server !== leader)!;
       corrupted.flipBit("b", 3);
-      // The servers compare their data only after a write.
+      // Consistency checks run only after a write.
       await client!.put("c", "new");
       await cluster.sleep(checkedMs);
       expect(corrupted.isCorrupt).toBe(false);

@@ -5,7 +5,7 @@ import { steadyTuning, type CoreTuning, type NodeTuning } from "../../core/coreT
 import { reliableNetwork, unreliableNetwork } from "../../network.js";
 import { electionMs } from "../seeds.js";
 
-/** A proposal is retried after this time. */
+/** Timeout after which a proposal is retried. */
 const agreementMs = 2_000;
 /** Nodes must agree on a command within this time, including elections. */
 const maxAgreementMs = 10_000;
@@ -28,7 +28,7 @@ export function startLab(nodes: number, seed: number, options: LabOptions = {}):
   });
 }
 
-/** The node whose id is `offset` higher than that of `node`, wrapping around. */
+/** Returns the node `offset` positions after `node`, wrapping around. */
 export function nodeAfter({ nodes }: CoreCluster, node: CoreNode, offset: number): CoreNode {
   return nodes[(node.id + offset) % nodes.length]!;
 }
@@ -46,7 +46,10 @@ export function waitForLeader(cluster: CoreCluster): CoreNode {
   throw new Error("no leader");
 }
 
-/** The term of all connected nodes. @throws Error if they differ. */
+/**
+ * Returns the term shared by all connected nodes.
+ * @throws Error if their terms differ.
+ */
 export function getCommonTerm(cluster: CoreCluster): number {
   const terms = [...new Set(cluster.reachable.map(({ core }) => core!.term))];
   if (terms.length !== 1) throw new Error(`the terms differ: ${terms.join(" ")}`);
@@ -60,7 +63,7 @@ export function propose(cluster: CoreCluster, node: CoreNode, count = 1): number
   return index;
 }
 
-/** How many running nodes have applied the entry at `index`. */
+/** Counts the running nodes that have applied the entry at `index`. */
 export function countApplied({ nodes }: CoreCluster, index: number): number {
   return nodes.filter(({ core, lastApplied }) => core !== null && lastApplied >= index).length;
 }
@@ -78,7 +81,7 @@ export function agree(cluster: CoreCluster, nodes: number, mode?: "once", bytes?
   return agreeOnAll(cluster, [cluster.kind.createCommand(bytes)], nodes, mode)[0]!;
 }
 
-/** As `agree`, for several commands at the same time. */
+/** Like `agree`, but for several concurrent commands. */
 export function agreeOnAll(
   cluster: CoreCluster,
   commands: readonly Uint8Array[],
@@ -101,7 +104,7 @@ export function agreeOnAll(
         pending.delete(proposal);
       } else if (isLost || now - sentAt >= agreementMs) {
         if (mode === "once") throw new Error(`no agreement on ${index} at the first attempt`);
-        // A retry of a committed command would only move the target for nodes that are catching up.
+        // Do not retry a committed command: lagging nodes would have even more to catch up on.
         if (!isCommitted) proposal.index = 0;
       }
     }

@@ -19,7 +19,10 @@ import { reliableNetwork, lateNetwork } from "../../network.js";
 
 /** Number of leader crashes or disconnects per Figure 8 run. */
 const figure8Rounds = 400;
-/** Replicate one entry at a time, so that leaders often fail between an older term's entry and their own. */
+/**
+ * Replicate one entry at a time, so that leaders often fail after replicating an old-term entry but before a
+ * current-term one.
+ */
 const oneByOne = { maxAppendEntries: 1, maxInflightAppends: 1 };
 
 describe.each(getSeeds(2))("seed %s", (seed) => {
