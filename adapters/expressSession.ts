@@ -83,7 +83,7 @@ export class ClerkStore extends session.Store {
   async #renew(id: string, { cookie }: SessionData, ttlMs: number): Promise<void> {
     const entry = await this.#sessions.getEntry(id);
     if (entry === undefined) return;
-    // A failed check needs no retry: the concurrent write would have overwritten this one, had it come later.
+    // No retry on conflict: the outcome is the same as if the concurrent write had come last.
     await this.#sessions
       .transaction()
       .check(id, entry.revision)
@@ -91,7 +91,7 @@ export class ClerkStore extends session.Store {
       .commit();
   }
 
-  /** Omits malformed sessions; `get` reports them. */
+  /** Skips malformed sessions. Only `get` reports an error for them. */
   async #readAll(): Promise<Sessions> {
     const entries = await this.#sessions.list({ prefix: "" }).toArray();
     const live = entries.filter((entry) => !entry.error && this.#getTtlMs(entry.value) > 0);

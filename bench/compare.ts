@@ -53,7 +53,7 @@ const keys = 10_000;
 const stride = findStride(keys);
 const tickMs = 30;
 const warmUpMs = 1_000;
-/** Time that V8 needs to finish optimizing a fresh node under puts and gets. */
+/** JIT warm-up time for a freshly started node. */
 const nodesWarmUpMs = 20_000;
 
 type Call = (n: number) => Promise<unknown>;

@@ -36,7 +36,7 @@ const rounds = Number(values.rounds);
 const writers = Number(values.writers);
 /** Fault-free period before and after each fault. */
 const baselineMs = 2_000;
-/** A gap that starts later than this after a fault has another cause, such as a disk stall. */
+/** Gaps that start more than this long after a fault are attributed to other causes, such as disk stalls. */
 const beginsWithinMs = 100;
 
 const network = signal === "VANISH" ? new NamespaceNetwork() : null;
@@ -48,7 +48,7 @@ const clerk = new Clerk(cluster.nodes);
 await clerk.put("warm", "up");
 
 const load = { running: true };
-/** Acknowledgement time of each append, in ms. */
+/** Acknowledgment time of each append, in ms. */
 const acknowledgedAt: number[] = [];
 
 /** Sequentially appends numbered markers to this writer's key, and returns them. */
@@ -67,7 +67,7 @@ function sleep(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
-/** Returns the longest gap between acknowledgements that started before or shortly after `from`. */
+/** Returns the longest gap between acknowledgments that started before or shortly after `from`. */
 function longestGap(from: number): number {
   let longest = 0;
   let i = acknowledgedAt.findLastIndex((at) => at < from) + 1;

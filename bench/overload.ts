@@ -118,7 +118,7 @@ load.running = false;
 await Promise.all(calling);
 const after = await clerk.status();
 
-/** Returns a node's median memory use during one fifth of the run. */
+/** Returns a node's median memory use in segment `which` of five equal segments of the run. */
 function fifth(which: number, node: number): number {
   const from = Math.floor((which * samples.length) / 5);
   const to = Math.max(from + 1, Math.floor(((which + 1) * samples.length) / 5));

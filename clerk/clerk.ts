@@ -64,7 +64,7 @@ const settingNames: OptionNames<ClerkSettings> = {
 };
 
 export interface StatusOptions {
-  /** Query only the node with this id. */
+  /** Query only the node with this ID. */
   readonly node?: number | undefined;
   /**
    * Let each node probe its peers and report the results in `status.Links`, and detect C++ nodes (`cppRole`). If a node
@@ -149,14 +149,14 @@ export class Clerk extends Namespace {
     this.#leases = leases;
   }
 
-  /** Returns the status of each node, ordered by node id. */
+  /** Returns the status of each node, ordered by node ID. */
   async status(options: StatusOptions = {}): Promise<NodeStatus[]> {
     checkOptions("status", options, statusOptionNames);
     const { node: id, probe = false } = options;
     const waitMs = checkTimeout(options.timeoutMs ?? this.#calls.options.attemptTimeoutMs);
     const timeoutMs = waitMs + (probe ? probeTimeoutMs : 0);
     const { table } = this.#calls;
-    // Discover the members, so that all of them are queried. Not every cluster supports listing them.
+    // Refresh the member list first, so that every member is queried. Best effort: some clusters don't support it.
     const learnMembers = (): Promise<unknown> => this.members.list({ timeoutMs }).catch(() => {});
     if (id !== undefined) {
       if (table.find(id) === undefined) await learnMembers();

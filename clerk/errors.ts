@@ -19,7 +19,7 @@ export const clerkErrorCodes = {
   NOT_A_NUMBER: "not a number",
   /** A put referred to an expired, revoked or unknown lease. Nothing was changed. */
   LEASE_NOT_FOUND: "lease not found",
-  /** A lease with this id already exists. Nothing was changed. */
+  /** A lease with this ID already exists. Nothing was changed. */
   LEASE_EXISTS: "lease already exists",
   /** A lock or lease has expired or was revoked, or may expire soon because it could not be renewed in time. */
   LEASE_EXPIRED: "the lease is no longer valid",
@@ -42,7 +42,7 @@ export const clerkErrorCodes = {
   /** The deadline was exceeded. */
   TIMEOUT: "deadline exceeded",
   /** The call's AbortSignal was aborted. */
-  CANCELLED: "cancelled by its AbortSignal",
+  CANCELLED: "canceled by its AbortSignal",
   /** The Clerk was closed before or during the call. */
   CLOSED: "the Clerk is closed",
   /** The session expired while the outcome of an earlier attempt was unknown, so the write can't be retried safely. */

@@ -48,7 +48,7 @@ export const readSettingNames: OptionNames<ReadSettings> = { limit: true, revers
 /** A key range and the options for reading it. */
 export type RangeToRead = Range & Init<Omit<RangeRead, keyof Range>>;
 
-/** A revision and the id of the history that it belongs to; see `WatchRequest`. */
+/** A revision and its history ID; see `WatchRequest`. */
 export interface HistoryPosition {
   readonly revision: number;
   readonly history: Uint8Array;
@@ -88,7 +88,7 @@ export async function readState(
   return { revision, history: history ?? noBytes, entries };
 }
 
-/** Fetches the entries of a transaction's read that did not fit into its reply. */
+/** Fetches the remaining entries of a transactional read whose reply was truncated. */
 export async function readRest(
   calls: Calls,
   read: RangeToRead,
@@ -141,7 +141,7 @@ export class Pages implements ItemSource<KvEntry> {
     return this.#revision;
   }
 
-  /** The history id returned with the first page. */
+  /** The history ID returned with the first page. */
   get history(): Uint8Array | undefined {
     return this.#history;
   }
@@ -198,7 +198,7 @@ export function getRemainingRange(
   const limit = whole === 0 ? 0 : whole - entries.length;
   if (read.reverse !== true)
     return { ...read, limit, key: Buffer.concat([last.key, Uint8Array.of(0)]) };
-  // A range end of "\0" would mean "all keys". Only the empty key sorts before it, so read just that.
+  // A range end of "\0" means unbounded, so request the only remaining key, the empty key, directly.
   return { ...read, limit, end: equalBytes(last.key, endOfKeys) ? noBytes : last.key };
 }
 

@@ -10,7 +10,7 @@ import { createClientTlsOptions, tlsDirectory } from "../rpc/tls/tlsDirectory.js
 import { clientTlsOptionNames, type ClientTlsOptions } from "../rpc/tls/tlsOptions.js";
 import { checkOptions, ClerkError } from "./errors.js";
 
-/** Generous, because a node verifies passwords one at a time and other logins may be queued. */
+/** Login timeout. Allows for queueing, because a node verifies passwords serially. */
 export const loginTimeoutMs = 10_000;
 
 export interface Login {

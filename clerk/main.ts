@@ -24,7 +24,7 @@ It works with nodes of this project and of the C++ original.
   --timeout MS       deadline of each call (default 30000)
   -h, --help
 
-Exit codes: 0 every value matched; 1 a mismatch, or a call failed; 2 wrong usage.
+Exit codes: 0 every value matched; 1 a mismatch, or a call failed; 2 usage error.
 `;
 
 const flags = {
@@ -42,7 +42,7 @@ const command: Command<typeof flags> = {
     checkOperands("the Clerk test program", [], operands);
     const { key } = values;
     const nodes = values.file || terminal.env["KV_NODES"];
-    if (!nodes) throw new UsageError("-f FILE is missing: name the config file");
+    if (!nodes) throw new UsageError("-f FILE is missing: specify the config file");
     const count = parseInteger("-n", values.count, 1, 1_000_000_000);
     const clerk = new Clerk(nodes, {
       timeoutMs: parseInteger("--timeout", values.timeout, 1, 1_000_000_000),

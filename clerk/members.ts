@@ -13,7 +13,7 @@ import { getRemedy } from "./calls/outcome.js";
 import type { Attempt, AttemptFailure, ServerNode } from "./calls/serverNode.js";
 import { checkOptions, checkInteger, ClerkError, type ClerkErrorCode } from "./errors.js";
 
-/** Longer than the leader waits for a previous membership change to complete. */
+/** Added to the attempt timeout, because the leader may first wait for a previous membership change. */
 const maxChangeMs = 10_000;
 
 /** Statuses with which a node permanently rejects a membership change. */
@@ -88,21 +88,21 @@ export class ClusterMembers {
   /** Promotes a learner to voter once it has caught up. */
   async promote(id: number, options?: CallOptions): Promise<MemberList> {
     checkOptions("members.promote", options, callOptionNames);
-    checkInteger(id, 0, "the node id");
+    checkInteger(id, 0, "the node ID");
     return this.#change(ClusterMethods.PromoteMember, () => ({ id }), readMembers, options);
   }
 
   async remove(id: number, options: RemoveOptions = {}): Promise<MemberList> {
     checkOptions("members.remove", options, removeOptionNames);
-    // On the wire, a missing id would mean node 0.
-    checkInteger(id, 0, "the node id");
+    // Validate the ID, because a missing one would be encoded as node 0.
+    checkInteger(id, 0, "the node ID");
     const { force = false } = options;
     return this.#change(ClusterMethods.RemoveMember, () => ({ id, force }), readMembers, options);
   }
 
   /**
    * Atomically replaces member `id` with another node, once that node has caught up.
-   * @param by the id of a learner, or the addresses of a new node as for `add`.
+   * @param by the ID of a learner, or the addresses of a new node as for `add`.
    */
   async replace(
     id: number,
@@ -110,13 +110,13 @@ export class ClusterMembers {
     options?: CallOptions,
   ): Promise<ClusterMember> {
     checkOptions("members.replace", options, callOptionNames);
-    checkInteger(id, 0, "the node id");
+    checkInteger(id, 0, "the node ID");
     const addresses = typeof by === "number" ? await this.#learnerAddresses(by, id) : by;
     return this.#add(addresses, { replaces: id + 1 }, options);
   }
 
   async #learnerAddresses(id: number, replaced: number): Promise<readonly string[]> {
-    // Otherwise the cluster would treat the addresses as a new node's, and add a member that never starts.
+    // Reject self-replacement, which the cluster would treat as adding a new member that never starts.
     if (id === replaced)
       throw new ClerkError(
         "INVALID_ARGUMENT",
@@ -175,7 +175,7 @@ export interface ChangeReply<Reply> extends NodeReply {
   readonly rejection: ClerkError | null;
 }
 
-/** A change that is retried on each node until the leader responds. The change must be idempotent. */
+/** An idempotent change request, retried across nodes until it reaches the leader. */
 export class ChangeCall<Request, Reply, Result> extends Call<Result> {
   readonly #method: MethodDescriptor<Request, Reply>;
   readonly #request: Request;

@@ -425,7 +425,7 @@ function getSum(reply: KvReply): number {
   return Number(toLatin1(entry.value));
 }
 
-/** Occurs only if the reply was lost and its revision was compacted before the retry. */
+/** Error for a write whose reply was lost and whose revision was compacted before the retry. */
 function resultCompacted(name: string): ClerkError {
   const explanation = `the ${name} was applied, but its result is no longer available`;
   return new ClerkError("COMPACTED", explanation, { mayHaveHappened: true });

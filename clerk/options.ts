@@ -3,8 +3,8 @@ export const clerkDefaults = {
   /** Default call timeout, including retries. */
   timeoutMs: 30_000,
   /**
-   * Timeout of one attempt at one node, plus the request's transfer time. It is extended while a
-   * reply is arriving. On a node with slow writes, a write gets twice the previous write's latency.
+   * Timeout per attempt, excluding request transfer time. Extended while a reply is being received. On a slow node,
+   * writes use twice the previous write's latency.
    */
   attemptTimeoutMs: 2_000,
   /**
@@ -24,7 +24,7 @@ export type ClerkOptions = Readonly<typeof clerkDefaults>;
 
 /** Fixed limits that several modules share. */
 export const clerkLimits = {
-  /** Request size excluding the key and value: tags, lengths, ids and the RpcHeader. */
+  /** Request size excluding the key and value: tags, lengths, IDs and the RpcHeader. */
   requestOverheadBytes: 256,
   /** Default TTL of leases and locks. */
   leaseTtlMs: 10_000,

@@ -47,7 +47,7 @@ export class RaftServerRpcUtil implements ServerNode {
   readonly #channel: ServerChannel;
   rejectsSessions = false;
 
-  /** @param address `host:port`; a function for a channel with several addresses. */
+  /** @param address `host:port`, or a function that returns the current address of a multi-address channel. */
   constructor(address: string | (() => string), channel: ServerChannel) {
     this.#address = address;
     this.#channel = channel;
@@ -131,7 +131,7 @@ export class RaftServerRpcUtil implements ServerNode {
 }
 
 class RunningAttempt extends MprpcController implements Attempt {
-  /** The Clerk itself cancels the attempt at the call's deadline. */
+  /** Extends the attempt while a reply is being received; the Clerk enforces the call's deadline separately. */
   override get waitsForProgress(): boolean {
     return true;
   }

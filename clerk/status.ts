@@ -20,7 +20,7 @@ export async function fetchStatus(
         });
   const { address } = node;
   if (status !== null) return { address, status, problem: null, ...measureClock(status, sentMs) };
-  // A C++ node ignores unknown methods, so it looks like a paused process.
+  // A timeout may indicate a C++ node, which silently ignores unknown methods.
   const isIgnored = failure?.status === RpcStatus.DEADLINE_EXCEEDED && node.protocolVersion !== 2;
   const cppRole = probe && (failure === null || isIgnored) ? await probeCppRole(node) : undefined;
   if (cppRole !== undefined)
@@ -29,7 +29,7 @@ export async function fetchStatus(
   return { address, status, problem };
 }
 
-/** Detects a C++ node's role with a read, which only a leader with a quorum can serve. Undefined if none responds. */
+/** Infers a C++ node's role from a read, which only the leader can serve. Returns undefined if there is no response. */
 function probeCppRole(node: ServerNode): Promise<NodeStatus["cppRole"]> {
   const request = new V1Reads().next(Buffer.from("mprpc-probe"));
   return new Promise((resolve) => {

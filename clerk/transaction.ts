@@ -54,7 +54,7 @@ type Operand<In, Name extends Field> = Name extends "value"
 export interface PutSettings {
   /** Time to live in milliseconds, an integer of at least 1. The key never expires earlier. Default: no expiry. */
   readonly ttlMs?: number | undefined;
-  /** Attaches the key to a lease, or a lease id. The key is deleted when the lease expires or is revoked. */
+  /** Attaches the key to a lease, or a lease ID. The key is deleted when the lease expires or is revoked. */
   readonly lease?: Pick<Lease, "id"> | Uint8Array | undefined;
   /** Preserves the key's existing lease or TTL. */
   readonly keepTtl?: boolean | undefined;
@@ -307,7 +307,7 @@ export function putOperation<In>(
 function leaseId(lease: Pick<Lease, "id"> | Uint8Array): Uint8Array {
   const id = isUint8Array(lease) ? lease : lease.id;
   if (isUint8Array(id) && id.length > 0) return id;
-  throw new ClerkError("INVALID_ARGUMENT", "expected a lease or a lease id: was it awaited?");
+  throw new ClerkError("INVALID_ARGUMENT", "expected a lease or a lease ID: was it awaited?");
 }
 
 /** Builds a transaction that resets a key's TTL only if the key exists. */
@@ -367,15 +367,13 @@ function afterWriting(error: unknown): unknown {
   return new ClerkError(error.code, explanation, details);
 }
 
-/** Occurs only if the reply was lost and its revision was compacted before the retry. */
+/** Error for a transaction whose reply was lost and whose revision was compacted before the retry. */
 function readsCompacted(): ClerkError {
   const explanation = "the transaction was applied, but its read results are no longer available";
   return new ClerkError("COMPACTED", explanation, { mayHaveHappened: true });
 }
 
-/**
- * Emulates sequential order. On the wire, a read sees either all of the transaction's writes or, with `previous`, none.
- */
+/** Emulates sequential execution. On the wire, a read sees all of the transaction's writes, or none with `previous`. */
 function inOrder(operations: readonly Operation[]): readonly Operation[] {
   if (operations.length < 2) return operations;
   return operations.map((operation, index) => {

@@ -106,7 +106,7 @@ export class Updates {
     } catch (error) {
       if (isAboutValue(error)) {
         if (updates.length > 1) return this.#bisectBatch(key, updates, options);
-        // The rejected value may have been computed from a stale one.
+        // Retry with a fresh read, because the rejected value may have been computed from stale state.
         if (before !== null) return this.#applyBatch(key, updates, null, options);
       }
       for (const { reject } of updates) reject(error);

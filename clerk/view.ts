@@ -49,7 +49,7 @@ export interface KeyValue<Value> {
    * Remaining TTL in milliseconds. Undefined if the key was written without `ttlMs`, and in reads of past revisions.
    */
   readonly ttlMs: number | undefined;
-  /** Id of the lease that the key is attached to. */
+  /** ID of the lease that the key is attached to. */
   readonly lease: Buffer | undefined;
   /**
    * Upper bound on the entry's staleness when the request arrived, in milliseconds. Set only for reads with `maxAgeMs`.
@@ -186,7 +186,7 @@ export function toBytes(data: Key, name: string): Uint8Array {
   throw new ClerkError("INVALID_ARGUMENT", `${name} must be a string or a Uint8Array`);
 }
 
-/** Up to this length, a JavaScript loop encodes ASCII faster than the native encoder: 3 times for a typical key. */
+/** Maximum length for which a JavaScript loop encodes ASCII faster than the native encoder (3x for a typical key). */
 const maxShortText = 64;
 
 function encodeUtf8(text: string): Buffer {

@@ -24,7 +24,7 @@ npm install -D @peculiar/x509 reflect-metadata
   node DIR -f NODES [-i N]
                      issue a certificate, valid for one year, for node N or for
                      every node in the config file, in DIR/node0 and so on. Adds
-                     missing node ids to the config file
+                     missing node IDs to the config file
   node DIR --new NAME [--host HOST]
                      issue a certificate in DIR/NAME for a node that will join
                      later. etcd clients require HOST to match the address that
@@ -141,7 +141,7 @@ async function issueNodes(provided: CertContext): Promise<string> {
   return `Created ${written.join(", ")}. Copy each directory and the config file to its node, and pass the directory with --certs`;
 }
 
-/** On renewal, keeps the node id of the existing certificate, and its host unless `--host` is given. */
+/** On renewal, keeps the node ID of the existing certificate, and its host unless `--host` is given. */
 async function issueNewNode({
   CertificateAuthority,
   directory,
@@ -156,14 +156,14 @@ async function issueNewNode({
   const old = await readFile(join(own, "tls.crt")).catch(() => null);
   const names = old === null ? "" : (new X509Certificate(old).subjectAltName ?? "");
   const [id] = /[0-9a-f]{32}/.exec(names) ?? [randomBytes(16).toString("hex")];
-  // The host is the third subject alternative name, after the two that every node certificate has.
+  // The host is the third subject alternative name; the first two identify the node.
   const host = provided ?? names.split(", ")[2]?.replace(/^(?:DNS|IP Address):/, "");
   const issued = await ca.issueNode(id, host === undefined ? {} : { host });
   await writeIdentity(own, ca.ca, issued);
   return `Created ${own}. Copy it to the new machine, with the cluster key, and start the node there with: mprpc server --join HOST:PORT --certs ${name}`;
 }
 
-/** Generates an id for a node and appends it to the config file. */
+/** Generates an ID for a node and appends it to the config file. */
 async function assignNodeId(node: number, configPath: string): Promise<string> {
   const id = randomBytes(16).toString("hex");
   const text = await readFile(configPath, "latin1");

@@ -22,7 +22,7 @@ export const commands: Readonly<Record<string, string>> = {
 };
 
 export async function loadCommand(name: string): Promise<Command> {
-  // The path is not a literal, because the build runs "gen" before the other commands can be compiled.
+  // Use a computed path, because the build runs "gen" before the other commands can be compiled.
   const path = `./${name}.js`;
   const { command } = (await import(path)) as { command: Command };
   return command;

@@ -28,7 +28,7 @@ Inspects and exports the data directory of a stopped node. The directory is not
 modified, but it is locked, so the node can't start until the command exits.
 
   list DIR [--json]
-      show the node id, term, vote, log, segments, snapshots and any corruption
+      show the node ID, term, vote, log, segments, snapshots and any corruption
   dump DIR [--from I] [--to I] [--keys]
       print the log entries, one per line. --keys: print lengths instead of
       values

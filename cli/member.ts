@@ -40,7 +40,7 @@ Lists and changes the members of a running cluster.
       remove a member, which then shuts down. Rejected if the remaining voters
       would have no quorum. --force: remove it even if quorum is lost
   replace ID HOST:PORT
-      atomically replace a member with a new node. A learner's id may be given
+      atomically replace a member with a new node. A learner's ID may be given
       instead of HOST:PORT
 
 Each change prints the fault tolerance before and after, asks for confirmation
@@ -172,7 +172,7 @@ function parseMemberId(text = ""): number {
 
 /**
  * Prints the effect of a membership change, applies it, and waits for it to complete.
- * @param make applies the change and resolves to the id of the added or promoted node, if any.
+ * @param make applies the change and resolves to the ID of the added or promoted node, if any.
  */
 async function change(
   context: MemberContext,

@@ -88,7 +88,7 @@ async function copy(
   const copied: Uint8Array[] = [];
   let verified = 0;
   try {
-    // One request at a time: each one blocks a thread that a C++ node also needs for Raft.
+    // Copy sequentially: each request blocks a C++ node thread that is shared with Raft.
     for (const key of keys) {
       const value = await fromSource(key);
       if (value === undefined) report(terminal, key, "not found in the C++ cluster");
@@ -119,7 +119,7 @@ async function readKeys(
   const list = await (file === "-" ? readInput(terminal, maxKeyListBytes) : readFile(file));
   const lines = new Set(list.toString().split(/\r?\n/));
   lines.delete("");
-  if (lines.size === 0) throw new UsageError(`${file} lists no keys: write one key per line`);
+  if (lines.size === 0) throw new UsageError(`${file} lists no keys: expected one key per line`);
   return [...lines].map((line) => parseBytes(line, values));
 }
 
@@ -144,15 +144,16 @@ async function check(
     const values = `the C++ leader serves ${quote(served)}, the new node has ${quote(stored)}`;
     report(terminal, key, values);
   }
-  // The values above came from a C++ node only if the leader has not changed since.
+  // Verify that the leader is still a C++ node; otherwise the comparison is invalid.
   await requireCppLeader(clerk);
   if (differing.length === 0) {
-    await terminal.writeOut(`Checked ${keys.length} keys: the new node has every served value.\n`);
+    await terminal.writeOut(`Checked ${keys.length} keys: the new node matches the C++ leader.\n`);
     return exitCodes.done;
   }
   const count = `${differing.length} of ${keys.length} keys`;
   if (!repair) {
-    const advice = "stop all writers, and run this command with --repair to keep its values";
+    const advice =
+      "stop all writers, and run this command with --repair to keep the C++ leader's values";
     throw new Error(`${count} differ. Do not stop the C++ leader yet: ${advice}`);
   }
   for (const { key, served } of differing)
@@ -174,7 +175,7 @@ async function replayLog(
     throw new Error(`the node in ${directory} has not caught up: ${advice}; ${otherwise}`);
   }
   if (start.snapshot !== null)
-    throw new Error(`${directory} has a snapshot; the check needs a node with the whole log`);
+    throw new Error(`${directory} has a snapshot; the check requires an uncompacted log`);
   const keys = new Map<string, Uint8Array>();
   for (const entry of start.entries) {
     const content = readEntry(entry);

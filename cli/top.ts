@@ -31,7 +31,7 @@ const flags = {
   json: { type: "boolean" },
 } as const;
 
-/** Duration for which each node samples requests before it responds. */
+/** Per-node request sampling window. */
 const samplingMs = 1_000;
 const maxLines = 10;
 const clearScreen = "\x1b[H\x1b[2J";

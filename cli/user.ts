@@ -18,10 +18,10 @@ import { findSubcommand } from "./subcommands.js";
 
 const help = `Usage: mprpc user COMMAND [options]
 
-  list               list the users in "user set" syntax, with their token ids
+  list               list the users in "user set" syntax, with their token IDs
   set NAME [options] create a user, or update the given attributes
   remove NAME        remove a user
-  revoke NAME ID     revoke the token with this id
+  revoke NAME ID     revoke the token with this ID
 
 Options of "set":
   --admin, --no-admin
@@ -180,7 +180,7 @@ async function remove({ access, name }: UserContext): Promise<string> {
 
 async function revoke({ access, name, id }: UserContext): Promise<string> {
   if (!/^([0-9a-f]{2})+$/i.test(id))
-    throw new UsageError(`ID must be a token id from "user list", not ${JSON.stringify(id)}`);
+    throw new UsageError(`ID must be a token ID from "user list", not ${JSON.stringify(id)}`);
   await access.change({ remove_secret: { user: name, id: Buffer.from(id, "hex") } });
   return "";
 }

@@ -77,7 +77,7 @@ async function buildEntryPoints() {
   const entryPoints = Object.entries(JSON.parse(fs.readFileSync("package.json", "utf8")).exports);
 
   fs.rmSync("dist/cjs", { recursive: true, force: true });
-  // Each entry point is a function, so a client runs no server code and needs no optional peer dependency.
+  // Wrap each entry point in a lazy loader, so that clients load neither server code nor optional peer dependencies.
   const loaders = entryPoints.map(
     ([name, { module }]) => `exports["${name}"] = () => require("${module}");`,
   );
@@ -98,11 +98,11 @@ async function buildEntryPoints() {
   });
   fs.writeFileSync("dist/cjs/package.json", '{ "type": "commonjs" }\n');
 
-  // Below that package.json, TypeScript reads the same declarations as CommonJS.
+  // Copy the declarations into dist/cjs, where package.json makes TypeScript treat them as CommonJS.
   for (const folder of libraries)
     fs.cpSync(`dist/${folder}`, `dist/cjs/${folder}`, { recursive: true, filter: holdsTypes });
 
-  // An ES module can import only the names that Node.js finds in the text of a CommonJS file.
+  // List the exports explicitly, because Node.js detects CommonJS named exports by static analysis.
   const load = createRequire(import.meta.url)(bundle);
   for (const [name, { default: file }] of entryPoints) {
     const bundlePath = path.relative(path.dirname(file), bundle).replaceAll(path.sep, "/");
@@ -131,14 +131,14 @@ async function buildUi() {
   });
 }
 
-/** Written last, so its modification time is that of the last complete build. */
+/** Written last, so its mtime marks the last complete build. */
 const licensesFile = "dist/ui/licenses.txt";
 
 async function buildPackage() {
   await generate();
   await runNode("node_modules/typescript/bin/tsc", ["-p", "tsconfig.build.json"]);
   copyGenerated("dist");
-  // npm sets the mode only on the first `npx mprpc`, which a later clean build would undo.
+  // Restore the executable bit after a clean build; npm sets it only on the first `npx mprpc`.
   fs.chmodSync("dist/cli/main.js", 0o755);
   await buildEntryPoints();
   await buildUi();

@@ -67,7 +67,7 @@ if (!Object.hasOwn(groups[group], name)) {
     console.log(`  ${key.padEnd(13)}${description}`);
   process.exit(name === "--help" ? 0 : 2);
 }
-// Ctrl-C also reaches the command. Wait until it has stopped its nodes.
+// Ignore SIGINT: the child receives it too, and needs time to stop its nodes.
 process.on("SIGINT", () => {});
 const script = `${groups[group][name][0]} "$@"`;
 process.exitCode = spawnSync("sh", ["-c", script, name, ...args], { stdio: "inherit" }).status ?? 1;

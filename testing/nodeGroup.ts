@@ -4,12 +4,12 @@ import type { Raft } from "../raft/raft.js";
 
 const pollMs = 2;
 
-/** The lifecycle of Raft nodes that run in this process: start, stop, partition, election and cleanup. */
+/** Manages a group of in-process Raft nodes: startup, shutdown, partitions and cleanup. */
 export abstract class NodeGroup<Node extends { readonly raft: Raft; stop(): Promise<void> }> {
   declare readonly [Symbol.asyncDispose]: () => Promise<void>;
-  /** Indexed by node id; null while a node is stopped. */
+  /** Indexed by node ID; null while a node is stopped. */
   protected readonly slots: (Node | null)[];
-  /** A generous bound: with a connected quorum, an election completes much sooner. */
+  /** Timeout for leader election. With a connected quorum, an election completes much sooner. */
   protected readonly maxLeaderMs: number = 30_000;
   protected partition: ReadonlySet<number> = new Set();
   /** The latest start or stop of each node, used to serialize these operations. Never rejects. */
@@ -29,7 +29,7 @@ export abstract class NodeGroup<Node extends { readonly raft: Raft; stop(): Prom
     this.#changes = this.slots.map(() => Promise.resolve());
   }
 
-  /** Waits for a leader that is confirmed by a quorum, and returns its id. */
+  /** Waits for a leader that is confirmed by a quorum, and returns its ID. */
   async leader(): Promise<number> {
     const until = performance.now() + this.maxLeaderMs;
     while (performance.now() < until) {
@@ -88,13 +88,13 @@ export abstract class NodeGroup<Node extends { readonly raft: Raft; stop(): Prom
     return this.partition.has(from) !== this.partition.has(to);
   }
 
-  /** Closes `client` before the nodes stop. */
+  /** Registers `client` to be closed before the nodes stop. */
   protected closeFirst<T extends { close(): unknown }>(client: T): T {
     this.#clients.push(client);
     return client;
   }
 
-  /** Runs `cleanup` after the nodes have stopped. */
+  /** Registers `cleanup` to run after the nodes have stopped. */
   protected defer(cleanup: () => Promise<void>): void {
     this.#cleanups.push(cleanup);
   }

@@ -71,7 +71,7 @@ export class TestCluster extends NodeGroup<KvNode> {
     checkOptionNames("startTestCluster", options, optionNames);
     const { nodes = 3, log = silentLogger } = options;
     if (!Number.isInteger(nodes) || nodes < 1)
-      throw new RangeError(`nodes is ${nodes}; it must be a positive integer`);
+      throw new RangeError(`nodes must be a positive integer, not ${nodes}`);
     const config = await createConfigFile(nodes, { ...defaultSettings, ...options.settings });
     const settings = readSettings(config);
     const dataDir = await mkdtemp(path.join(tmpdir(), "mprpc-test-cluster-"));
@@ -83,7 +83,7 @@ export class TestCluster extends NodeGroup<KvNode> {
     return this.closeFirst(new Clerk(this.nodes, settings));
   }
 
-  /** Node addresses, indexed by node id. */
+  /** Node addresses, indexed by node ID. */
   get nodes(): readonly { readonly host: string; readonly port: number }[] {
     return this.#common.config.nodes;
   }
@@ -107,7 +107,7 @@ export class TestCluster extends NodeGroup<KvNode> {
     return node;
   }
 
-  /** Clients can use all features only after the leader has raised the cluster version. */
+  /** Also waits for the cluster version upgrade, which enables all client features. */
   protected override async isLeader(node: KvNode): Promise<boolean> {
     return node.raft.clusterVersion >= node.raft.knownVersion && super.isLeader(node);
   }

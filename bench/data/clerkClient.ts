@@ -14,8 +14,8 @@ import { rpcDefaults } from "../../rpc/options.js";
 import type { DataClient, KeyRange, Lease, SwapResult } from "./client.js";
 
 /**
- * Wraps a Clerk. It issues lease RPCs directly, because the Clerk's leases renew automatically, and it reads ranges
- * without building result objects, because the etcd client builds none either.
+ * Benchmark adapter for the Clerk. To match the etcd client, it issues lease RPCs directly (no automatic renewal) and
+ * builds no result objects for range reads.
  */
 export class ClerkClient implements DataClient {
   readonly #clerk: Clerk;

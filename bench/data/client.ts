@@ -10,7 +10,7 @@ export interface SwapResult {
 /** A half-open key range. */
 export type KeyRange = readonly [from: string, to: string];
 
-/** A client of a store that has revisions, ranges, leases and locks. */
+/** Common client interface for stores with revisions, ranges, leases and locks. */
 export interface DataClient extends Caller {
   /** Sets `key` if its mod revision equals `revision`; 0 requires that the key does not exist. */
   swap(key: string, value: Uint8Array, revision: number): Promise<SwapResult>;
@@ -28,7 +28,7 @@ export interface DataClient extends Caller {
   /** Sets keys with a per-key TTL in one transaction. Null if the store does not support this. */
   readonly putFor:
     ((keys: readonly string[], value: Uint8Array, ttlMs: number) => Promise<unknown>) | null;
-  /** Renews leases the way the store's own client does; the Clerk batches them into one call. */
+  /** Renews leases as the store's native client does. The Clerk batches them into one call. */
   keepAlive(leases: readonly Lease[]): Promise<unknown>;
   /** Acquires and releases the lock `name`. Concurrent calls contend for it. */
   lockAndUnlock(name: string): Promise<unknown>;

@@ -1,6 +1,6 @@
 /**
- * Compares transactions, ranges and leases with etcd. Each store runs as three processes. Each workload has its own
- * warm-up, because V8 optimizes code only once it is used.
+ * Benchmarks transactions, ranges and leases against etcd, on three-node clusters. Each workload has its own JIT
+ * warm-up.
  */
 import { randomBytes } from "node:crypto";
 import { parseArgs } from "node:util";
@@ -92,7 +92,7 @@ function formatFigure(figure: Figure | undefined): string[] {
   return [text, p99 === undefined ? "" : inMs(p99)];
 }
 
-/** Formats the factor by which `one` outperforms `other`. */
+/** Formats the speedup of `one` over `other`. */
 function formatRatio(one: Figure | undefined, other: Figure | undefined): string {
   if (one === undefined || other === undefined) return "";
   const ratio = one.unit === "/s" ? one.value / other.value : other.value / one.value;

@@ -11,12 +11,12 @@ export interface WatcherData {
   readonly prefix: string;
 }
 
-/** The worker's report, sent once it has been given the expected event count. */
+/** Delivery statistics, reported after the main thread has sent the expected event count. */
 export interface DeliveryReport extends Latency {
   readonly missing: number;
 }
 
-/** Events that take longer count as lost. */
+/** Events not delivered within this time count as lost. */
 const deliveryTimeoutMs = 20_000;
 
 const { store, address, watchers, prefix } = workerData as WatcherData;

@@ -13,7 +13,7 @@ import type { GetterData } from "./getter.js";
 import { monotonicMs, stamped } from "./sentTime.js";
 import type { DeliveryReport, WatcherData } from "./watcher.js";
 
-/** Context of a workload: a warmed-up cluster with all keys preloaded. */
+/** Workload context: a warmed-up cluster with all keys preloaded. */
 export interface WorkloadContext {
   readonly store: string;
   /** The leader's address. */
@@ -164,7 +164,7 @@ async function measureExpiryDelay(
 const leasesEnding = 10_000;
 const shortTtlMs = 5_000;
 
-/** Measures how late the last of many leases expires. */
+/** Measures the maximum expiry delay across many leases. */
 const expireLeases: Workload = async ({ client, value }) => {
   let next = 0;
   const grant = async (): Promise<void> => {
@@ -179,7 +179,7 @@ const expiringKeys = 100_000;
 const keysPerWrite = 50;
 const dueInMs = 20_000;
 
-/** Measures how late the last of many keys with the same deadline expires. */
+/** Measures the maximum expiry delay across many keys with the same deadline. */
 const expireKeys: Workload = async ({ client, value }) => {
   const { putFor } = client;
   if (putFor === null) return null;
@@ -194,7 +194,7 @@ const expireKeys: Workload = async ({ client, value }) => {
     }
   };
   await Promise.all(Array.from({ length: 8 }, fill));
-  // The machine is too busy for this measurement.
+  // Skip the measurement if the machine was too slow to write all keys in time.
   if (next < expiringKeys) return null;
   await new Promise((resolve) => setTimeout(resolve, due - performance.now()));
   return measureExpiryDelay(client, ["due", "duf"], due);
@@ -248,9 +248,7 @@ function watchedPuts(watchers: number): Workload {
   };
 }
 
-/**
- * In table order. Concurrent variants run before the sequential one, which would need a minute to warm up the nodes.
- */
+/** Workloads in report order. Concurrent variants run first, because they warm up the nodes much faster. */
 export const workloads: Readonly<Record<string, Workload>> = {
   "put, 64 in flight": loop(64, put),
   "put, 256 in flight": loop(256, put),

@@ -20,7 +20,7 @@ const followers = ports.map((port) => connect({ host: "127.0.0.1", port: +port, 
 let received = 0;
 let acknowledged = 0;
 
-/** Sends a one-byte acknowledgement for each of the first `records` records that lacks one. */
+/** Sends one acknowledgment byte per unacknowledged record, up to record number `records`. */
 function acknowledge(client: Socket, records: number): void {
   if (records <= acknowledged) return;
   client.write(Buffer.alloc(records - acknowledged));

@@ -1,6 +1,6 @@
 /**
- * Compares a single client's puts with the minimum cost of a replicated write across three Node.js processes on this
- * machine. This bounds any workload of sequential writes, such as lock and unlock.
+ * Compares single-client put throughput with a minimal replicated write across three Node.js processes. The latter is
+ * an upper bound for sequential write workloads, such as lock and unlock.
  */
 import { fork, type ChildProcess } from "node:child_process";
 import { once } from "node:events";

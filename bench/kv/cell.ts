@@ -24,7 +24,7 @@ export interface Cell extends LoadResult {
 /** Puts in flight while the keys are preloaded. */
 const fillInFlight = 64;
 
-/** Drives one running target. */
+/** Generates load against one running target. */
 export class Bench {
   readonly #target: Target;
   readonly #setup: Setup;
@@ -41,7 +41,7 @@ export class Bench {
     this.#keys = Array.from({ length: setup.keys }, (_, n) => formatKey(n));
   }
 
-  /** Writes all keys after the first `written`. */
+  /** Preloads the keys, skipping the first `written`. */
   async fill(written = 0): Promise<void> {
     const [caller] = await this.#target.connect(1);
     let n = written;
@@ -60,7 +60,7 @@ export class Bench {
     return cell;
   }
 
-  /** Distributes calls round-robin over the callers, and leaves them open. */
+  /** Distributes calls round-robin over the callers. Does not close them. */
   async drive(
     callers: readonly Caller[],
     work: WorkloadKind,

@@ -15,10 +15,10 @@ export async function issueCertificates(
   await write("client", await testCa.issueClient("client"));
 }
 
-/** With more concurrent TLS handshakes, this process would hit the server's handshake timeout. */
+/** Limit on concurrent TLS handshakes, to stay within the server's handshake timeout. */
 const maxHandshakes = 50;
 
-/** Opens TLS connections in small batches, and plaintext connections all concurrently. */
+/** Opens connections concurrently; with TLS, in batches of `maxHandshakes`. */
 export async function openAll<T>(
   count: number,
   tls: boolean,

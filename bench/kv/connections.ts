@@ -46,9 +46,9 @@ const counts = values.connections.split(",").map(Number);
 const active = Number(values.active);
 const nodes = Number(values.nodes);
 const workloads: readonly WorkloadKind[] = ["put", "get"];
-/** File descriptors reserved for everything but the connections. */
+/** File descriptors reserved for uses other than client connections. */
 const reservedFileDescriptors = 200;
-/** Time for garbage collection. Every idle connection is pinged within twice this time. */
+/** Settling time for garbage collection. Twice this interval covers one keepalive ping per idle connection. */
 const settleMs = 5_000;
 const KiB = 1024;
 
@@ -64,7 +64,7 @@ const setup: Setup = {
 interface Row {
   readonly target: string;
   readonly connections: number;
-  /** Additional sockets on the leader. */
+  /** Increase in the leader's open socket count. */
   readonly open: number;
   readonly connectSeconds: number;
   /** Leader memory per connection. */
@@ -115,7 +115,7 @@ async function measure(target: Target, bench: Bench, count: number): Promise<Row
   return { target: target.name, connections: count, ...cost, cells };
 }
 
-/** Skips the sizes that a target can't handle, and prints the reason. */
+/** Measures each connection count. Logs and skips counts at which the target fails. */
 async function measureAll(target: Target): Promise<Row[]> {
   const rows: Row[] = [];
   await target.start();

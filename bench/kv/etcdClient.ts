@@ -70,7 +70,7 @@ interface StatusFields {
 /** The gRPC message prefix: compression flag and length. */
 export const prefixBytes = 5;
 
-/** Fits the largest reply, so that flow control never blocks the server. */
+/** Flow-control window, large enough that the biggest reply never blocks the server. */
 const windowBytes = 16 * 1024 * 1024;
 
 export function framed(message: Uint8Array): Buffer {

@@ -14,7 +14,7 @@ interface Member {
   readonly executable: ManagedProcess;
 }
 
-/** etcd with its defaults, on loopback, with a fast client (see `LeanEtcdClient`). */
+/** An etcd cluster on loopback with default settings, accessed through `LeanEtcdClient`. */
 export class EtcdCluster implements Target {
   readonly name: string;
   readonly #file: string;

@@ -7,7 +7,7 @@ export interface Latency {
 
 const chunkLength = 65_536;
 
-/** Stores raw latencies in ms, because a histogram would take CPU time away from the nodes. */
+/** Records raw latencies in ms. Updating a histogram would compete with the nodes for CPU. */
 export class LatencyRecorder {
   /** Chunked, because growing a single array would stall the measurement for many ms. */
   #chunks: Float64Array[] = [];

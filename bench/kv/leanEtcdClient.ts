@@ -223,7 +223,7 @@ function fieldBytes(length: number): number {
   return 1 + varintBytes(length) + length;
 }
 
-/** The key is the first field of a `PutRequest` and of a `RangeRequest`. */
+/** Writes the key, which is field 1 in both `PutRequest` and `RangeRequest`. */
 function writeKey(writer: ByteWriter, key: string): ByteWriter {
   writer.byte(tag.bytes1).uint32(key.length);
   for (let at = 0; at < key.length; at++) writer.byte(key.charCodeAt(at));

@@ -1,6 +1,6 @@
 /**
  * Compares puts and linearizable gets with other stores. The stores run one after another on the same machine, as real
- * processes, and fsync before every acknowledgement.
+ * processes, and fsync before every acknowledgment.
  */
 import { writeFile } from "node:fs/promises";
 import { cpus } from "node:os";

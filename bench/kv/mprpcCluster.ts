@@ -7,7 +7,7 @@ import { issueCertificates, openAll } from "./certificates.js";
 import { eventually, maxRestartMs, restartPollMs } from "./processes.js";
 import type { Caller, Counters, Processes, Target } from "./target.js";
 
-/** Only a paused node exceeds this timeout. */
+/** Status request timeout, normally reached only by a paused node. */
 const statusTimeoutMs = 1_000;
 
 /** An mprpc-raft cluster and its Clerk. */

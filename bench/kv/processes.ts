@@ -2,7 +2,7 @@ import { spawn, type ChildProcess } from "node:child_process";
 import { accessSync, constants, readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 
-/** The unit in which Linux reports CPU time. */
+/** Clock ticks per second (USER_HZ), the unit of CPU times in /proc. */
 const ticksPerSecond = 100;
 const pageBytes = 4096;
 
@@ -12,7 +12,7 @@ function statFields(pid: number): string[] {
   return text.slice(text.lastIndexOf(")") + 2).split(" ");
 }
 
-/** CPU seconds that a process has used: proc(5), fields 14 and 15. */
+/** Returns a process's CPU time in seconds (proc(5), fields 14 and 15). */
 export function cpuSeconds(pid: number): number {
   const fields = statFields(pid);
   return (Number(fields[11]) + Number(fields[12])) / ticksPerSecond;
@@ -78,7 +78,7 @@ export class ManagedProcess {
   }
 }
 
-/** Short, because the benchmark measures the time until a node is ready. */
+/** Readiness polling interval. Kept short, because it limits the resolution of restart times. */
 export const restartPollMs = 5;
 /** Timeout for a restarted node to become ready. */
 export const maxRestartMs = 120_000;

@@ -7,7 +7,7 @@ import { freePorts } from "../../lib/freePorts.js";
 import { ManagedProcess, eventually, maxRestartMs, restartPollMs } from "./processes.js";
 import type { Caller, Processes, Target } from "./target.js";
 
-/** A single Redis that fsyncs before replying. It is not replicated, so it only serves as an upper bound. */
+/** A single Redis server that fsyncs before replying. Unreplicated, so it serves only as an upper bound. */
 export class RedisNode implements Target {
   readonly name = "redis";
   readonly #file: string;
@@ -74,7 +74,7 @@ interface Waiting {
   readonly reject: (error: Error) => void;
 }
 
-/** Completed calls that may accumulate in the pending list before it is compacted. */
+/** Number of completed calls at which the pending list is compacted. */
 const maxCompleted = 4096;
 const lineEnd = Buffer.from("\r\n");
 

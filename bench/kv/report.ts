@@ -16,7 +16,7 @@ function medianOrNull(values: readonly (number | null)[]): number | null {
   return known.length === 0 ? null : median(known);
 }
 
-/** Merges the cells of several rounds into their medians. */
+/** Aggregates results across rounds by taking medians. */
 export function medians(cells: readonly Cell[]): Cell[] {
   const result: Cell[] = [];
   for (const cell of cells) {

@@ -115,7 +115,7 @@ async function getLag(target: MprpcCluster, follower?: number): Promise<Lag> {
   return { term: status.Term, follower: peer.NodeId, entries };
 }
 
-/** Waits until the follower lags only by the entries in flight. */
+/** Waits until the follower's lag is no larger than the number of in-flight entries. */
 async function caughtUp(target: MprpcCluster, follower: number, load: number): Promise<number> {
   const startedAt = performance.now();
   await eventually(

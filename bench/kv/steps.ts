@@ -17,7 +17,7 @@ const batch = 10_000;
 /** Enough iterations for JIT warm-up and a stable mean. */
 const batches = 30;
 
-/** Puts of one session, with sequence numbers as a Clerk assigns them. */
+/** Generates put commands for one session, with Clerk-style sequence numbers. */
 class Steps {
   readonly #machine = new KvStateMachine();
   readonly #value: Uint8Array;
@@ -59,7 +59,7 @@ class Steps {
 export function stepTimes(keys: number, value: Uint8Array): StepTimes {
   const steps = new Steps(value);
   const stride = findStride(keys);
-  // Existing keys use every other number; the numbers in between are new keys.
+  // Even-numbered keys are preloaded; odd-numbered keys are used for inserts.
   const some = (from: number, count: number, shift = 0): Uint8Array[] =>
     Array.from({ length: count }, (_, i) =>
       Buffer.from(formatKey(2 * (((from + i) * stride) % keys) + shift)),

@@ -1,14 +1,14 @@
 /** A store under test, with its processes and clients. */
 export interface Target {
   readonly name: string;
-  /** Starts the store empty, and resolves when it is ready. */
+  /** Starts the store with no data and resolves when it is ready. */
   start(): Promise<void>;
   /** Opens `connections` sockets to the leader. Each allows any number of calls in flight. */
   connect(connections: number): Promise<Caller[]>;
   processes(): Promise<Processes>;
   /** The leader's counters since startup, or null if the store has none. */
   counters(): Promise<Counters | null>;
-  /** Kills one follower, if there is one, or all nodes. */
+  /** Kills one follower (the only node, if unreplicated) or all nodes. */
   kill(which: "one" | "all"): Promise<void>;
   /** Restarts the killed nodes, and resolves when they serve all their data. */
   revive(): Promise<void>;

@@ -1,4 +1,4 @@
-/** In the order in which a put traverses them. */
+/** Layers in write-path order. */
 export const layers = [
   "socket",
   "frame",

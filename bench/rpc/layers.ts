@@ -25,7 +25,7 @@ export interface LayerCost {
 
 const limits = { maxHeaderBytes: 16_384, maxBodyBytes: 1 << 22 };
 const timeoutMs = 30_000;
-/** Frames per chunk, which simulates this many calls in flight. */
+/** Frames per chunk; simulates the same number of in-flight calls. */
 const frames = 64;
 
 class EchoService extends echo {

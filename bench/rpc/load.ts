@@ -11,7 +11,7 @@ export interface LoadResult {
   readonly calls: number;
 }
 
-/** Latency sampling interval, in calls. Reading the clock costs a tenth of the fastest call. */
+/** Latency is sampled every Nth call, because reading the clock adds 10% to the fastest calls. */
 const sampleEvery = 8;
 
 /** Keeps `inFlight` calls in flight for `durationMs`: each reply starts the next call. */

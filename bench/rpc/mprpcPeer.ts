@@ -4,7 +4,7 @@ import { echo, echo_Stub, echoMethods } from "./gen/services.js";
 import { MprpcController } from "../../rpc/index.js";
 import { failed, type Caller, type Peer } from "./peer.js";
 
-/** Runs with default deadlines, limits and status handling. */
+/** Echo service with the default deadlines, limits and status handling. */
 class EchoService extends echo {
   override Echo(request: EchoMessage): EchoMessage {
     return request;

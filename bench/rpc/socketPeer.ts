@@ -1,6 +1,6 @@
 /**
- * The upper bound for this machine: echoes length-prefixed frames, with one write per received chunk. There are no call
- * IDs, message codecs, limits or deadlines.
+ * Raw-socket baseline: echoes length-prefixed frames, with one write per received chunk. It has no call IDs, message
+ * codecs, limits or deadlines.
  */
 import { once } from "node:events";
 import { connect as connectSocket, createServer, type AddressInfo, type Socket } from "node:net";

@@ -42,7 +42,7 @@ const rate = Number(values.rate);
 const times = { warmUpMs: 1_000, measureMs: Number(values.seconds) * 1000 };
 const value = randomBytes(Number(values["value-bytes"]));
 const fillInFlight = 256;
-/** Coprime to 10, so that all keys are visited, and without locality. */
+/** Key stride for scattered access. Coprime to 10, so every key is visited. */
 const stride = 618_033;
 
 const script = fileURLToPath(new URL("node.js", import.meta.url));
@@ -122,7 +122,7 @@ function row({ name, load, reports }: Part, leader: number): string[] {
 
 console.error(`writing ${keys} keys`);
 await fill();
-// The first snapshot compacts the unusually long log of the initial writes.
+// Take an unmeasured snapshot first, to compact the long log left by preloading.
 broadcast({ kind: "snapshots", on: true });
 broadcast({ kind: "snapshots", on: false });
 await compacted();

@@ -79,7 +79,7 @@ export class SqliteStore implements Store {
   }
 }
 
-/** One synchronous LevelDB write batch per batch. */
+/** Writes each batch as one LevelDB write batch with `sync` enabled. */
 export class LevelStore implements Store {
   readonly name = "classic-level";
   #database: LevelDatabase | null = null;

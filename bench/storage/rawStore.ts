@@ -5,7 +5,7 @@ import type { Store } from "./store.js";
 const zeros = new Uint8Array(1024 * 1024);
 const fileBytes = 64 * zeros.length;
 
-/** The upper bound: one unformatted write and one fdatasync into a zero-filled file. */
+/** Raw-disk baseline: one write and one fdatasync per batch, into a preallocated file. */
 export class RawStore implements Store {
   readonly name = "write + fdatasync";
   #fd = -1;

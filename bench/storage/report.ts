@@ -16,7 +16,7 @@ function isSameWorkload(a: Cell, b: Cell): boolean {
   return a.store === b.store && a.batch === b.batch;
 }
 
-/** Merges the cells of several rounds into their medians. */
+/** Aggregates results across rounds by taking medians. */
 export function medians(cells: readonly Cell[]): Cell[] {
   const firsts = cells.filter(
     (cell, at) => cells.findIndex((one) => isSameWorkload(one, cell)) === at,

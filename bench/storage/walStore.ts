@@ -2,7 +2,7 @@ import type { LogEntry } from "../../raft/core/index.js";
 import { WalPersister } from "../../raft/persister/walPersister.js";
 import type { Store } from "./store.js";
 
-/** The project's WAL, driven the way Raft drives it. */
+/** This project's WAL, with Raft's access pattern. */
 export class WalStore implements Store {
   readonly name = "mprpc-raft";
   #persister: WalPersister | null = null;

@@ -33,8 +33,8 @@ interface AttemptOwner {
 }
 
 /**
- * An attempt at a slow node lasts at most this many times `attemptTimeoutMs`. By default that covers two syncs of 5 s,
- * the current one and the write's own. A partition also looks like a slow node, so a higher cap delays recovery.
+ * Cap on a slow node's attempt timeout, as a multiple of `attemptTimeoutMs`. The default allows for two consecutive 5 s
+ * fsyncs. A higher cap would delay failover, because a partitioned node is indistinguishable from a slow one.
  */
 const maxAttemptTimeouts = 6;
 
@@ -67,7 +67,7 @@ const unknownProtocolVersion: AttemptFailure = {
  *     next -> (probe) -> send -> ended -> succeed, fail, start over
  *      ^------- wait <--- failed, wrong leader
  *
- * A protocol v1 node ignores unknown methods and tracks only each client's last request id. The Clerk therefore sends
+ * A protocol v1 node ignores unknown methods and tracks only each client's last request ID. The Clerk therefore sends
  * only Gets to a node whose protocol version is still unknown.
  */
 export class Attempts {
@@ -210,8 +210,8 @@ export class Attempts {
     this.#watch.onAttemptStarted();
     // Keep the original send time if an earlier attempt of this write may have been applied.
     if (!call.isWrite || !call.ambiguous) call.sentAt = now;
-    // Allow time to transfer all outstanding requests, which are queued ahead of this one. Their progress is unknown,
-    // because the kernel may buffer megabytes.
+    // Extend the timeout by the transfer time of all in-flight requests to this node: any of them may still be queued
+    // ahead of this one in the kernel's send buffer.
     const bytes = (node.bytesOut += call.bytes);
     const attemptMs = this.#attemptTimeoutMs(node, call) + Math.floor(maxTransferMs(bytes));
     const timeoutMs = Math.min(attemptMs, call.deadline - now);
@@ -221,12 +221,12 @@ export class Attempts {
       : call.send(stub, timeoutMs);
   }
 
-  /** A retry can't speed up a slow disk, so a write's timeout is twice the latency of the last write on this node. */
+  /** Adapts write timeouts to twice the node's last write latency, because retrying does not help with a slow disk. */
   #attemptTimeoutMs({ slowWriteMs }: KnownNode, call: Call): number {
     const { attemptTimeoutMs } = this.#options;
     if (slowWriteMs === 0 || !waitsForDisk(call)) return attemptTimeoutMs;
     const maxMs = maxAttemptTimeouts * attemptTimeoutMs;
-    // A retried OpenSession has a new id and starts from scratch, so each timeout would waste a whole commit.
+    // OpenSession gets the maximum timeout: each retry uses a new ID, which discards the previous attempt's commit.
     return call.isWrite ? Math.min(2 * slowWriteMs, maxMs) : maxMs;
   }
 
@@ -270,7 +270,7 @@ export class Attempts {
       case Outcome.comparedFalse:
         return this.#succeeded(call, reply);
       case Outcome.wrongLeader:
-        // A protocol v1 node also returns this for a write that was appended but not committed in time.
+        // The outcome is unknown: a protocol v1 node also replies "wrong leader" when a write's commit times out.
         if (stub.protocolVersion !== 2) call.ambiguous = true;
         return this.#wrongLeader(call, reply.leader);
       case Outcome.sessionExpired:
@@ -319,7 +319,7 @@ export class Attempts {
     return this.#schedule.some((call) => call.node === node && call.attempt !== null);
   }
 
-  /** Moves all calls away from `node`, which is no longer the leader. */
+  /** Redirects all calls pending on `node` to other nodes. */
   #leave(node: KnownNode, text: string): void {
     this.#probed(node, null, { ...noResponse, text });
     for (const call of this.#schedule.calls()) {
@@ -368,7 +368,7 @@ export class Attempts {
     this.#recordFailure(call, call.isForAnyNode ? noLeaderContact : notLeader);
     if (call.isForAnyNode) this.#nodeFailed(call, node);
     else this.#leader.onNotLeader(node, hint);
-    // A hint that points to an unknown node, or to its own sender, means that the member list is stale.
+    // The member list is stale if the leader hint names an unknown node or the responding node itself.
     if (hint > 0 && (leader === undefined || leader === node)) this.#members.refresh(node);
     this.#retry(call);
   }
@@ -377,7 +377,7 @@ export class Attempts {
     this.#recordFailure(call, failure);
     if (mayHaveExecuted(failure)) this.#becomeAmbiguous(call);
     const remedy = getRemedy(failure);
-    // Another node may have capacity for a watch.
+    // Fail over if a watch's node is overloaded, since another node may have capacity.
     if (remedy === "wait" && call.preferredNode !== null) this.#nodeFailed(call, call.node!);
     if (remedy === "wait") return this.#sleep(call);
     if (remedy !== "nextNode") return this.#owner.fail(call, remedy);
@@ -395,7 +395,7 @@ export class Attempts {
 
   #becomeAmbiguous(call: Call): void {
     call.ambiguous = true;
-    // Use a new session id for the next attempt. Otherwise a delayed duplicate of this request could reopen the session
+    // Use a new session ID for the next attempt. Otherwise a delayed duplicate of this request could reopen the session
     // after it has expired, and delayed writes would be applied again.
     if (call instanceof OpenSessionCall)
       call.clientId = this.#environment.randomBytes(sessionIdBytes);

@@ -10,7 +10,7 @@ function ignore(): void {}
 /** Fields common to all replies. */
 export interface NodeReply {
   readonly outcome: Outcome;
-  /** The leader's id plus 1; 0 if unknown. */
+  /** The leader's ID plus 1; 0 if unknown. */
   readonly leader: number;
 }
 
@@ -38,12 +38,12 @@ export abstract class Call<Result = never> implements AbortListener {
   readonly bytes: number;
   readonly timeoutMs: number | undefined;
   readonly signal: AbortSignal | undefined;
-  /** Measured on the environment's clock. Set on submission, as are `resolve` and `reject`. */
+  /** Absolute deadline on the environment's clock. Set on submission. */
   deadline = Infinity;
   resolve: (result: Result) => void = ignore;
   reject: (error: Error) => void = ignore;
   settled = false;
-  /** Whether the call counts towards `maxCallsInFlight`. */
+  /** Whether the call counts toward `maxCallsInFlight`. */
   inFlight = false;
 
   /** Links of the intrusive list that holds the call. Maintained by `CallList`. */
@@ -53,11 +53,11 @@ export abstract class Call<Result = never> implements AbortListener {
   /** Order of submission. */
   sequence = 0;
 
-  /** Time of the call's next wake-up or deadline. Maintained by `Schedule`, as is the index below. */
+  /** Time of the call's next wake-up or deadline. Maintained by `Schedule`. */
   dueAt = 0;
   scheduleIndex = -1;
 
-  /** Set while a write has a request id. */
+  /** The session that allocated this write's request ID; null if it has none. */
   session: Session | null = null;
   requestId = 0;
 
@@ -77,9 +77,9 @@ export abstract class Call<Result = never> implements AbortListener {
   failuresInRound = 0;
   /** Number of backoffs so far. */
   rounds = 0;
-  /** Whether a node may have received an attempt. */
+  /** Whether any attempt may have reached a node. */
   reached = false;
-  /** Whether an attempt of a write has an unknown outcome. */
+  /** Whether any attempt of this write has an unknown outcome. */
   ambiguous = false;
   /** The node that caused `lastFailure`. */
   failedNode: KnownNode | null = null;

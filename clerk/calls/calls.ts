@@ -46,7 +46,7 @@ export class Calls {
     return this.#dispatcher.nearest();
   }
 
-  /** Submits the call that `make` returns. If `make` throws, the promise rejects with that error. */
+  /** Submits the call returned by `createCall`. Synchronous exceptions become rejections. */
   run<Result>(createCall: () => Call<Result>): Promise<Result> {
     return new Promise((resolve, reject) => {
       const call = createCall();
@@ -65,8 +65,8 @@ export class Calls {
   }
 
   /**
-   * Returns a session for a caller that sends a write's first attempt itself, or null if the write would be queued. The
-   * caller allocates an id with `begin`, then must either call `succeeded` or submit a call with that session and id.
+   * Fast path for callers that send a write's first attempt directly. Returns null if the write must be queued. After
+   * allocating an ID with `begin`, the caller must call `succeeded` or submit a call with that session and ID.
    */
   getAvailableSession(): Session | null {
     return this.#dispatcher.getAvailableSession();

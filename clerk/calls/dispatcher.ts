@@ -21,8 +21,8 @@ const permanentErrors: ReadonlySet<ClerkErrorCode> = new Set([
 ]);
 
 /**
- * Queues calls, starts them in order as far as `maxCallsInFlight` and the session allow, and
- * settles each exactly once. `Attempts` sends them to the nodes.
+ * Queues calls, starts them in order subject to `maxCallsInFlight` and session capacity, and settles each exactly once.
+ * `Attempts` sends them to the nodes.
  */
 export class Dispatcher {
   readonly #options: ClerkOptions;
@@ -72,10 +72,10 @@ export class Dispatcher {
       return call.reject(this.#error("CANCELLED", call, call.signal.reason));
     }
     call.sequence = this.#submitted++;
-    // Do this first, because it throws if `signal` is not an AbortSignal.
+    // Register the abort listener first, because this throws for an invalid `signal`.
     this.#listen(call);
     this.#schedule.add(call);
-    // A write that already has an id must not queue for session capacity, which only its own completion may free.
+    // Writes that already hold a request ID bypass the queue; waiting for session capacity could deadlock.
     if (call.isUrgent || call.session !== null) return this.#start(call);
     if (call.isWrite) this.#sessions.discardIfIdle();
     this.#queue.add(call);
@@ -126,7 +126,7 @@ export class Dispatcher {
     const { firstRead, firstWrite } = this.#queue;
     const readIsOlder = firstRead !== null && firstRead.sequence < (firstWrite?.sequence ?? 0);
     if (firstWrite === null || readIsOlder) return this.#queue.takeRead();
-    // Reads need no session, so they overtake writes that wait for a session.
+    // Reads need no session, so they may bypass writes that are blocked on one.
     return this.#sessions.getAvailable() === null
       ? this.#queue.takeRead()
       : this.#queue.takeWrite();
@@ -198,7 +198,7 @@ export class Dispatcher {
   #sessionExpired(call: Call): void {
     if (call.session === null) return this.#fail(call, "REJECTED");
     this.#sessions.expired(call.session);
-    // The deduplication state is gone with the session, so a retry could apply the write twice.
+    // Session expiry discards the deduplication state, so a retry could apply the write twice.
     if (call.ambiguous) this.#fail(call, "SESSION_EXPIRED");
     else this.#startOver(call);
   }
@@ -248,7 +248,7 @@ export class Dispatcher {
     listenToAbort(signal, call);
   }
 
-  /** Returns the call whose attempts explain the failure: `call` itself, or the OpenSession that it is waiting for. */
+  /** Returns the call to take failure details from: `call` itself, or the OpenSession call blocking it. */
   #diagnosis(call: Call): Call {
     const { opening } = this.#sessions;
     return call.isWrite && call.lastFailure === null && opening !== null ? opening : call;

@@ -4,7 +4,7 @@ import type { KnownNode, NodeTable } from "./nodeTable.js";
  * Tracks the presumed leader. When a node goes down, many calls fail on it, but only the first failure changes
  * `current`: reports about other nodes are ignored.
  *
- * A leader hint is a member id. Until the member list is known, it is interpreted as an index into the Clerk's address
+ * A leader hint is a member ID. Until the member list is known, it is interpreted as an index into the Clerk's address
  * list, which may be ordered differently. A hint can also be stale. After following one hint, the Clerk therefore tries
  * all other nodes round-robin before it follows another.
  */
@@ -40,13 +40,13 @@ export class LeaderTracker {
     if (this.#nodesBeforeNextHint > 0) this.#nodesBeforeNextHint--;
   }
 
-  /** Records that `node` is not the leader. `hint` is the leader's id plus 1, or 0 if unknown. */
+  /** Records that `node` is not the leader. `hint` is the leader's ID plus 1, or 0 if unknown. */
   onNotLeader(node: KnownNode, hint: number): void {
     if (this.#current !== node) return;
     if (hint === 0 || this.#nodesBeforeNextHint > 0) return this.failed(node);
     this.#nodesBeforeNextHint = this.#table.all.length - 1;
     const leader = this.#table.find(hint - 1);
-    // A non-leader whose hint points to itself means that the Clerk's ids differ from the cluster's.
+    // A non-leader that names itself as leader indicates that the Clerk's node IDs differ from the cluster's.
     if (leader === undefined || leader === node) return this.failed(node);
     this.#current = leader;
     this.#isConfirmed = false;

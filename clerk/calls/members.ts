@@ -2,7 +2,7 @@ import { mprpc } from "../../proto/index.js";
 
 /** A cluster member. */
 export interface ClusterMember {
-  /** Member id. Ids are never reused after a removal. */
+  /** Member ID. IDs are never reused after a removal. */
   readonly id: number;
   /**
    * Voters count toward the quorum. Learners replicate all data but do not vote. A leaving member is a former voter
@@ -13,7 +13,7 @@ export interface ClusterMember {
   readonly addresses: readonly string[];
   /** Whether this learner will be promoted once it has caught up. */
   readonly becomesVoter: boolean;
-  /** Id of the voter that is removed when this learner is promoted. */
+  /** ID of the voter that is removed when this learner is promoted. */
   readonly replaces: number | undefined;
   /** Whether the member has recently responded to the leader. Undefined unless the leader reported it. */
   readonly reachable: boolean | undefined;
@@ -23,13 +23,13 @@ export interface ClusterMember {
 
 /** One node's view of the cluster membership. */
 export interface MemberList {
-  /** Id of the responding node; -1 if it has no id yet. */
+  /** ID of the responding node; -1 if it has no ID yet. */
   readonly reportedBy: number;
-  /** The leader's id; undefined if the node knows no leader. */
+  /** The leader's ID; undefined if the node knows no leader. */
   readonly leader: number | undefined;
   /** Log index of this configuration; 0 for the initial members from the config file. Higher is newer. */
   readonly index: number;
-  /** Sorted by id. */
+  /** Sorted by ID. */
   readonly members: readonly ClusterMember[];
   /** The outgoing voters during joint consensus, whose majority is also required. Otherwise empty. */
   readonly oldVoters: readonly number[];
@@ -42,7 +42,7 @@ const roles = new Map<mprpc.cluster.v1.Member.Role, ClusterMember["role"]>([
   [Role.LEAVING, "leaving"],
 ]);
 
-/** Decodes an optional number, which is sent plus 1 so that 0 can mean "none". */
+/** Decodes an optional number, encoded as value + 1 with 0 meaning absent. */
 function optional(sent: number): number | undefined {
   return sent === 0 ? undefined : sent - 1;
 }

@@ -49,7 +49,7 @@ export class Membership {
     const now = this.#environment.now();
     if (this.#isRefreshing || this.#isStopped) return;
     this.needsRefresh = false;
-    // Defer the refresh instead of dropping it, because no later call may come to trigger it.
+    // Defer a rate-limited refresh instead of dropping it, since an idle Clerk would not trigger another.
     if (now < this.#nextRefreshAt) return this.#scheduleRefresh(this.#nextRefreshAt - now);
     this.#timer?.();
     this.#isRefreshing = true;
@@ -64,7 +64,7 @@ export class Membership {
     this.#timer?.();
   }
 
-  /** Protocol v1 nodes would not respond. A cluster with a membership entry in its log has no such nodes. */
+  /** Protocol v1 nodes ignore ListMembers. They can be ruled out once the log contains a membership entry. */
   #supportsListMembers({ stub }: KnownNode): boolean {
     const isNew =
       stub.protocolVersion === 2 || (stub.protocolVersion === 0 && this.#table.index > 0);
@@ -78,7 +78,7 @@ export class Membership {
       if (!hasResponded) return this.#queryNext(others);
       // Lift the rate limit while the membership is changing.
       if (this.#table.index !== index) this.#nextRefreshAt = -Infinity;
-      // Identify the seed addresses too: the cluster may list those nodes under addresses that the Clerk can't reach.
+      // Query the seed addresses too, since the members' advertised addresses may be unreachable from this client.
       for (const seed of this.#table.seeds) this.#queryNode(seed, () => {});
       this.#ended();
     });

@@ -62,7 +62,7 @@ export class Nearest {
   #roundTripMs(node: KnownNode): Promise<number> {
     const { stub } = node;
     return new Promise((resolve, reject) => {
-      // Time a second request, because the first may include connection setup. It requires protocol v2.
+      // Measure a second request (protocol v2 only), because the first may include connection setup.
       this.#probes.send(node, () => {
         if (stub.protocolVersion !== 2) return reject(new Error("no response"));
         const sentAt = this.#environment.now();

@@ -4,7 +4,7 @@ import type { ServerNode } from "./serverNode.js";
 
 /** Maximum number of previous addresses retained per member. */
 const maxLearned = 8;
-/** Placeholder id for a node that is not a member. */
+/** Placeholder ID for a node that is not a member. */
 const noMember = -1;
 
 /** A node's network address. */
@@ -18,13 +18,13 @@ type Connect = (addresses: () => readonly ClerkNode[]) => ServerNode;
 
 /** The Clerk's state for one cluster node. */
 export class KnownNode {
-  /** Member id. Until the member list is known, the node's index in the configured addresses. */
+  /** Member ID. Until the member list is known, the node's index in the configured addresses. */
   id: number;
   addresses: readonly ClerkNode[];
   readonly stub: ServerNode;
   /** Total size of the in-flight requests to this node. */
   bytesOut = 0;
-  /** Time until the last write's response or timeout, in ms; 0 while writes are fast. */
+  /** Latency of the last write (or its timeout), in ms; 0 unless writes are slow. */
   slowWriteMs = 0;
 
   constructor(id: number, addresses: readonly ClerkNode[], connect: Connect) {
@@ -40,13 +40,13 @@ export class KnownNode {
  *
  * The Clerk may reach a node at a different address than the cluster advertises, for example behind NAT. Each
  * ListMembers response identifies the member behind the address that was called. Until then, a configured address is
- * assumed to belong to the member whose id equals its index.
+ * assumed to belong to the member whose ID equals its index.
  */
 export class NodeTable {
   readonly #connect: Connect;
   readonly #accepts: (address: ClerkNode) => boolean;
   readonly #configured: readonly ClerkNode[];
-  /** Maps each configured address to the id of the member that responded there. */
+  /** Maps each configured address to the ID of the member that responded there. */
   readonly #memberIdByAddress = new Map<string, number>();
   #all: readonly KnownNode[];
   #seeds: readonly KnownNode[] = [];
@@ -127,7 +127,7 @@ export class NodeTable {
     for (const { stub } of [...this.#all, ...this.#seeds]) stub.close();
   }
 
-  /** Removes and returns the node with this id from `free`, preferring a connected one, or creates a new node. */
+  /** Removes and returns the node with this ID from `free`, preferring a connected one, or creates a new node. */
   #take(free: Set<KnownNode>, id: number, addresses: readonly ClerkNode[]): KnownNode {
     const known = Array.from(free).filter((each) => each.id === id);
     const node = known.find(({ stub }) => stub.protocolVersion !== 0) ?? known[0];
@@ -137,13 +137,13 @@ export class NodeTable {
     return node;
   }
 
-  /** A former member gets a new stub, because its old one has been closed. */
+  /** Returns the seed node for `address`. Former members get a new stub, because theirs has been closed. */
   #seedAt(address: ClerkNode): KnownNode {
     const known = this.#seeds.find(({ addresses }) => addresses[0] === address);
     return known ?? new KnownNode(noMember, [address], this.#connect);
   }
 
-  /** Maps each configured address to its member's id, or to `noMember`. */
+  /** Maps each configured address to its member's ID, or to `noMember`. */
   #mapConfiguredAddresses(members: readonly ClusterMember[]): ReadonlyMap<string, number> {
     const owners = new Map<string, number>();
     for (const address of this.#configured.map(formatNode)) {

@@ -44,7 +44,7 @@ const permanentErrors: ReadonlyMap<RpcStatus, ClerkErrorCode> = new Map([
   [RpcStatus.FAILED_PRECONDITION, "NOT_SUPPORTED"],
 ]);
 
-/** RESOURCE_EXHAUSTED is permanent if its message names one of these limits. Otherwise the node is overloaded. */
+/** Size limits that make RESOURCE_EXHAUSTED permanent, matched by message. Any other message indicates overload. */
 const limits: readonly (readonly [RegExp, ClerkErrorCode])[] = [
   [/max(Request|Reply|Header)Bytes/, "TOO_LARGE"],
   [/maxDataBytes/, "STORE_FULL"],

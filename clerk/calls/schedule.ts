@@ -3,7 +3,7 @@ import { type ClerkEnvironment, type Timer, maxTimerMs } from "../../lib/environ
 
 /** Maximum number of due calls handled per event-loop iteration. */
 const maxDuePerTick = 1_000;
-/** The timer interval grows by 1 ms per this many calls, which bounds the share of time spent scanning them. */
+/** The timer interval grows by 1 ms for every `callsPerMs` pending calls, which bounds the scanning overhead. */
 const callsPerMs = 5_000;
 
 /**
@@ -46,7 +46,7 @@ export class Schedule {
     this.#arm(call.dueAt);
   }
 
-  /** Makes the call due at `time`, or at its deadline if that is earlier. */
+  /** Schedules the call for `time` or its deadline, whichever is earlier. */
   wakeAt(call: Call, time: number): void {
     call.dueAt = Math.min(time, call.deadline);
     this.#arm(call.dueAt);

@@ -4,7 +4,7 @@ import { v1ClientId } from "../cpp/v1.js";
 export const sessionIdBytes = 16;
 
 /**
- * Allocates request ids for one client's writes, and tracks which writes have finished.
+ * Allocates request IDs for one client's writes, and tracks which writes have finished.
  *
  *     1 ........ firstUnfinished ........ nextId
  *     finished   some finished, some not  unallocated;  the window is at most maxWindow wide
@@ -34,7 +34,7 @@ export class Session {
     return new Session(clientId, false, maxWindow);
   }
 
-  /** Creates a pseudo-session for protocol v1 nodes, which track only each client's last request id. */
+  /** Creates a pseudo-session for protocol v1 nodes, which track only each client's last request ID. */
   static ofV1(): Session {
     return new Session(v1ClientId(), true, 1);
   }
@@ -47,12 +47,12 @@ export class Session {
     return this.#nextId - this.#unfinished < this.#maxWindow;
   }
 
-  /** For `PutAppendArgs.FirstUnfinished`. */
+  /** Lowest unfinished request ID, sent as `PutAppendArgs.FirstUnfinished`. */
   get firstUnfinished(): number {
     return this.isV1 ? 0 : this.#unfinished;
   }
 
-  /** Allocates the next request id. Requires `hasCapacity`. */
+  /** Allocates the next request ID. Requires `hasCapacity`. */
   begin(): number {
     const id = this.#nextId++;
     this.#finished[id % this.#maxWindow] = 0;

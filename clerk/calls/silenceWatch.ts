@@ -11,13 +11,13 @@ export interface WatchedAttempts {
   isWaiting(): boolean;
   /** Probes whether `node` is the leader. The reply is null if it did not respond or uses protocol v1. */
   probe(node: KnownNode, done: (reply: NodeReply | null) => void): void;
-  /** Called when `newLeader` is confirmed. Attempts waiting for `silent` must move to it. */
+  /** Called when `newLeader` is confirmed, to redirect attempts pending on the unresponsive node. */
   found(silent: KnownNode, newLeader: KnownNode): void;
 }
 
 /** Initial interval between probes, as a fraction of `silenceMs`. */
 const firstPauseShare = 1 / 2;
-/** Backoff factor for the probe interval, because the leader may just be slow. */
+/** Backoff factor for the probe interval, which limits probe traffic when the leader is merely slow. */
 const pauseGrowth = 1.25;
 
 /**

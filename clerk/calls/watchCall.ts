@@ -16,8 +16,8 @@ interface FirstReply extends NodeReply {
 }
 
 /**
- * Opens or resumes a watch. The result is the first reply of the stream that was opened last. As a call it shares
- * failover, backoff and member discovery with all other requests. It has no deadline.
+ * Opens or resumes a watch stream and resolves to its first reply. Modeled as a call without a deadline, so that it
+ * reuses failover, backoff and member discovery.
  */
 export class WatchCall extends Call<WatchReply> {
   /** The failure of the previous stream to `preferredNode`. It counts as the first failed attempt. */

@@ -16,7 +16,7 @@ interface SessionOwner {
 }
 
 /**
- * Manages the session that allocates request ids for writes. It is opened lazily, on the first write. While any node
+ * Manages the session that allocates request IDs for writes. It is opened lazily, on the first write. While any node
  * uses protocol v1 or rejects sessions, writes use a v1 pseudo-session instead.
  */
 export class WriteSessions {
@@ -68,7 +68,7 @@ export class WriteSessions {
     this.#expiries = 0;
   }
 
-  /** Called when `session` has expired. Its other in-flight writes find out from their own replies. */
+  /** Called when `session` has expired. Other in-flight writes detect the expiry from their own replies. */
   expired(session: Session): void {
     if (session === this.#v1) this.#v1 = null;
     if (session !== this.#session) return;
@@ -88,7 +88,7 @@ export class WriteSessions {
     return false;
   }
 
-  /** Uses a fresh client id each time, so that delayed writes from an old session can't be applied in the new one. */
+  /** Uses a fresh client ID each time, so that delayed writes from an old session can't be applied in the new one. */
   #open(): void {
     const call = new OpenSessionCall(this.#environment.randomBytes(sessionIdBytes));
     call.resolve = () => {
@@ -98,7 +98,7 @@ export class WriteSessions {
       this.#owner.opened();
     };
     call.reject = (error) => {
-      // Clear the call only afterwards, because the queued writes' errors are built from it.
+      // Fail the queued writes before clearing the OpenSession call, which supplies their error details.
       this.#owner.openFailed(error);
       this.#openingCall = null;
     };

@@ -8,7 +8,7 @@ import { convertReplies } from "../calls/serverReplies.js";
 import { V1Reads } from "./v1.js";
 
 /**
- * Calls C++ nodes, and nodes that share their log with them. They support only plain calls: a single put, append or
+ * Sends calls to C++ nodes and to nodes in C++-compatible mode, which support only plain calls: a single put, append or
  * get.
  */
 export class PlainCalls {

@@ -1,6 +1,6 @@
 /**
  * Support for protocol v1 nodes, such as C++ nodes. They have no sessions, and deduplicate requests using only each
- * client's last request id.
+ * client's last request ID.
  */
 import { randomInt } from "node:crypto";
 import type { GetRequest } from "../calls/serverNode.js";
@@ -11,7 +11,7 @@ const maxV1RequestBytes = 60_000;
 
 const idDigits = 39;
 
-/** Generates a random decimal client id. The C++ clerk's ids are predictable, because its generator is unseeded. */
+/** Generates a random decimal client ID. The C++ clerk's IDs are predictable, because its generator is unseeded. */
 export function v1ClientId(): Uint8Array {
   const digits = Array.from({ length: idDigits }, (_, position) =>
     position === 0 ? randomInt(1, 10) : randomInt(10),
@@ -24,7 +24,7 @@ export function isTooLargeForV1(bytes: number): boolean {
   return bytes + clerkLimits.requestOverheadBytes > maxV1RequestBytes;
 }
 
-/** Creates read requests under a separate client id, because reads also advance a client's last request id. */
+/** Creates read requests under a separate client ID, because reads also advance a client's last request ID. */
 export class V1Reads {
   readonly #clientId = v1ClientId();
   #count = 0;

@@ -24,10 +24,10 @@ export const leaseOptionNames: OptionNames<LeaseOptions> = { ttlMs: true, signal
 /** A lease that the Clerk renews automatically. Attached keys are deleted when it expires or is revoked. */
 export interface Lease {
   readonly [Symbol.asyncDispose]: () => Promise<void>;
-  /** Lease id, for the `lease` option of `put`. */
+  /** Lease ID, for the `lease` option of `put`. */
   readonly id: Uint8Array;
   /**
-   * Aborted when the lease is revoked, or before it can expire unless this process is paused. The reason is a
+   * Aborted when the lease is revoked or is about to expire (late, if this process is paused). The reason is a
    * `ClerkError` with code LEASE_EXPIRED, or CLOSED if the Clerk was closed.
    */
   readonly signal: AbortSignal;
@@ -61,7 +61,7 @@ export class ManagedLease implements Lease, AbortListener {
   renewAt = Infinity;
   /** The lock key held under this lease. If it is deleted, the lease is revoked too. */
   lockKey: LockKey | null = null;
-  /** Id of the history in which this client saw its predecessors leave the queue; empty if it did not wait. */
+  /** History ID at the time the lock was acquired, used to detect restores. Empty if acquired without waiting. */
   acquiredInHistory = noBytes;
   readonly #keeper: LeaseKeeper;
   readonly #controller = new AbortController();

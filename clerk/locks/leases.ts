@@ -188,7 +188,7 @@ export class LeaseManager implements LeaseKeeper {
       }
       await this.#checkLockKeys(leases, timeoutMs);
     } catch {
-      // The leases remain valid until their last guaranteed deadline, so retry later.
+      // Retry after a backoff; the leases remain valid until their current deadlines.
       const soon = environment.now() + options.maxBackoffMs;
       for (const lease of leases) if (this.#kept.has(lease)) lease.renewAt = soon;
       if (leases.some((lease) => this.#kept.has(lease))) this.#wakeAt(soon);
@@ -196,8 +196,8 @@ export class LeaseManager implements LeaseKeeper {
   }
 
   /**
-   * Detects lost locks whose leases are still alive: either the lock's key was deleted, or a restore may have brought
-   * back the keys of previous holders.
+   * Detects locks that were lost despite a live lease: the lock key was deleted, or a backup restore may have
+   * reinstated previous holders.
    */
   async #checkLockKeys(leases: readonly ManagedLease[], timeoutMs: number): Promise<void> {
     const holders = leases.filter(({ lockKey: place }) => place !== null);
@@ -219,7 +219,7 @@ export class LeaseManager implements LeaseKeeper {
         continue;
       }
       if (result?.entries[0]?.createRevision === lease.lockKey!.token) continue;
-      // The key exists but did not fit into the reply, so check it again.
+      // The reply was truncated before this key, so check it again.
       if (result?.more === true) unchecked.push(lease);
       else void lease.revoke(createLeaseError("the lock's key was deleted"));
     }

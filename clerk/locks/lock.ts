@@ -31,8 +31,8 @@ export class Held {
   }
 
   /**
-   * Aborted on release, or before another client can acquire the lock unless this process is paused. The reason is a
-   * `ClerkError` with code LEASE_EXPIRED, or CLOSED if the Clerk was closed.
+   * Aborted on release, or before another client can acquire the lock (late, if this process is paused). The reason is
+   * a `ClerkError` with code LEASE_EXPIRED, or CLOSED if the Clerk was closed.
    */
   get signal(): AbortSignal {
     return this.#lease.signal;

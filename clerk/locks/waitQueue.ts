@@ -128,8 +128,8 @@ export class WaitQueue {
         const ahead = entries.filter(({ createRevision }) => createRevision < token);
         if (ahead.length < permits) break;
         ahead.sort((a, b) => a.createRevision - b.createRevision);
-        // Watching only the nearest `permits` predecessors avoids a thundering herd on release. Watching one more tells
-        // this client when it is next, which saves a read when it becomes a holder.
+        // Watch only the nearest `permits` predecessors, to avoid a thundering herd on release. One extra predecessor
+        // reveals when this client is next in line, which saves a read on acquisition.
         const watched = ahead.slice(-permits - 1);
         if (departures === undefined || !departures.covers(watched)) {
           departures?.stop();
@@ -154,8 +154,8 @@ export class WaitQueue {
   // --- reading
 
   /**
-   * Reads the queue at `revision`, or at the latest revision for 0. The leader serves past revisions without a quorum
-   * check, and they suffice because a departed client never regains its position.
+   * Reads the queue at `revision` (0 for the latest). Reading a past revision skips the quorum check, and is safe
+   * because a deleted waiter never regains its position.
    */
   async #readAt(revision: number, signal: AbortSignal): ReturnType<typeof readState> {
     try {
@@ -181,7 +181,7 @@ export class WaitQueue {
   }
 }
 
-/** Watches for specific clients to leave a queue. */
+/** Watches for the deletion of specific waiters' keys. */
 class Departures {
   readonly #changes: Changes;
   readonly #own: Uint8Array;
@@ -207,8 +207,8 @@ class Departures {
   }
 
   /**
-   * Resolves to a revision at which one of `others` left, or to 0 if that history has been compacted. Rejects if this
-   * client's own key was deleted too, as happens when the whole queue is deleted.
+   * Resolves to the revision at which one of `others` was deleted, or 0 if it has been compacted. Rejects if this
+   * client's own key was also deleted, for example with the whole queue.
    */
   async oneLeaves(others: readonly KvEntry[]): Promise<number> {
     const keys = toKeySet(others);

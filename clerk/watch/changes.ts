@@ -30,7 +30,7 @@ export class Changes implements AbortListener {
   readonly #ranges: readonly Range[];
   readonly #previous: boolean;
   readonly #signal: AbortSignal | undefined;
-  /** Id of the history that `from` belongs to; empty if unknown. */
+  /** ID of the history that `from` belongs to; empty if unknown. */
   #history: Uint8Array = noBytes;
   /** The node that serves the watch. Chosen at random by default, to spread the load. */
   #node: KnownNode;
@@ -64,7 +64,7 @@ export class Changes implements AbortListener {
     if (signal !== undefined) listenToAbort(signal, this);
   }
 
-  /** Id of the history that the last reply belongs to; empty if unknown. */
+  /** ID of the history that the last reply belongs to; empty if unknown. */
   get history(): Uint8Array {
     return this.#history;
   }
@@ -115,7 +115,7 @@ export class Changes implements AbortListener {
 
   // --- stream handling
 
-  /** Opens a stream at any node that can serve it, and returns its first reply. */
+  /** Opens a stream to any available node and returns its first reply. */
   async #connect(): Promise<WatchReply> {
     const { signal } = (this.#opening = new AbortController());
     const call = new WatchCall((node) => this.#open(node), this.#node, this.#interruption, signal);

@@ -19,7 +19,7 @@ import {
 
 export type ChangeRequest = mprpc.access.v1.ChangeRequest.$Properties;
 
-/** Statuses that justify trying another node: this one is down or is not the leader. */
+/** Statuses that trigger failover: the node is down or is not the leader. */
 const failoverStatuses: ReadonlySet<RpcStatus> = new Set([
   RpcStatus.UNAVAILABLE,
   RpcStatus.DEADLINE_EXCEEDED,

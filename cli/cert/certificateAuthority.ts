@@ -98,7 +98,7 @@ export class CertificateAuthority {
     id: string,
     { host, days = certificateValidityDays }: NodeCertificateOptions = {},
   ): Promise<Issued> {
-    // Certificates can't represent an IPv6 zone id ("fe80::1%eth0"), so strip it.
+    // Certificates can't represent an IPv6 zone ID ("fe80::1%eth0"), so strip it.
     const hosts = host === undefined ? [] : [host.replace(/%.*/, "")];
     return this.issueServer(`node ${id}`, [getNodeDnsName(id), anyNodeName, ...hosts], days);
   }

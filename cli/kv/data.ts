@@ -21,7 +21,7 @@ import { parseBytes, parseLeaseId, quoted } from "./notation.js";
 import { Printer } from "./printer.js";
 import { parseTransaction } from "./transaction.js";
 
-/** An escaped byte takes four characters. */
+/** Input size limit, allowing four characters per escaped byte. */
 const maxInputBytes = rpcDefaults.maxRequestBytes * 4;
 const maxNumber = Number.MAX_SAFE_INTEGER;
 

@@ -62,15 +62,15 @@ export function holdLease(context: KvContext): Promise<number> {
 }
 
 /**
- * Unlike keys, `namespace("app/").lock("x")` and `lock("app/x")` are not the same. Guessing the wrong one would run the
- * command while the application holds its lock.
+ * Rejects ambiguous lock names. `namespace("app/").lock("x")` and `lock("app/x")` are different locks, so choosing the
+ * wrong one would break mutual exclusion.
  */
 function checkName(name: string, { namespace }: KvValues): void {
   const split = Math.max(name.lastIndexOf("/"), name.lastIndexOf(":")) + 1;
   if (namespace !== undefined || split === 0) return;
   const [whole, prefix, rest] = [name, name.slice(0, split), name.slice(split)].map(quoted);
   throw new UsageError(
-    `the name ${whole} is ambiguous without --namespace: write ${rest} --namespace ${prefix} if the ` +
+    `the name ${whole} is ambiguous without --namespace: use ${rest} --namespace ${prefix} if the ` +
       `application uses clerk.namespace(${prefix}), or ${whole} --namespace "" if it uses no namespace`,
   );
 }
@@ -158,7 +158,7 @@ function waitForExit(child: ChildProcess): Promise<number> {
 
 function forwardSignals(child: ChildProcess): () => void {
   const forward = (signal: NodeJS.Signals): void => {
-    // A terminal already sends SIGINT to both processes, and many programs skip cleanup on a second one.
+    // Don't forward a terminal's SIGINT: the child already received it, and a second one often skips cleanup.
     if (signal !== "SIGINT" || !process.stdin.isTTY) child.kill(signal);
   };
   for (const signal of stopSignals) process.on(signal, forward);

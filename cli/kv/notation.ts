@@ -14,12 +14,14 @@ export function parseBytes(text: string, { hex, escaped }: Notation): Uint8Array
   // Node.js replaces invalid UTF-8 in command-line arguments with U+FFFD.
   if (text.includes("\ufffd")) {
     const problem = "contains invalid UTF-8";
-    throw new UsageError(`${quoted(text)} ${problem}; use --escaped and write such bytes as \\xNN`);
+    throw new UsageError(
+      `${quoted(text)} ${problem}; use --escaped and encode such bytes as \\xNN`,
+    );
   }
   if (escaped === true) {
     const bytes = unescapeBytes(text);
     if (bytes !== null) return bytes;
-    throw new UsageError(`unescaped backslash in ${quoted(text)}; write it as \\x5c`);
+    throw new UsageError(`unescaped backslash in ${quoted(text)}; escape it as \\x5c`);
   }
   if (hex !== true) return Buffer.from(text, "utf8");
   if (/^([0-9a-f]{2})*$/i.test(text)) return Buffer.from(text, "hex");
@@ -27,11 +29,11 @@ export function parseBytes(text: string, { hex, escaped }: Notation): Uint8Array
 }
 
 /**
- * Parses a hexadecimal lease id.
- * @throws UsageError also if the id is empty, because the key would then never expire.
+ * Parses a hexadecimal lease ID.
+ * @throws UsageError also if the ID is empty, because the key would then never expire.
  */
 export function parseLeaseId(text: string): Uint8Array {
-  if (text === "") throw new UsageError("the lease id is empty");
+  if (text === "") throw new UsageError("the lease ID is empty");
   return parseBytes(text, { hex: true });
 }
 

@@ -9,9 +9,9 @@ export interface ClusterState {
 }
 
 export interface PlannedChange {
-  /** Id of the learner to promote, or "new" for a new node, which is assumed to reach all peers. */
+  /** ID of the learner to promote, or "new" for a new node, which is assumed to reach all peers. */
   readonly adds?: number | "new";
-  /** Id of the member to remove. */
+  /** ID of the member to remove. */
   readonly removes?: number;
 }
 
@@ -44,7 +44,7 @@ function getFaultTolerance(
   const { list, reachability } = state;
   const isSilent = (id: number): boolean =>
     list.members.some((member) => member.id === id && member.reachable === false);
-  // A learner is promoted only once it has caught up, so one that is down now counts as a new node.
+  // Count an unreachable learner as a new node, because it is promoted only after it has caught up.
   const promoted = list.members
     .filter(({ id, role }) => id === adds && role === "learner" && !isSilent(id))
     .map(({ id }) => id);

@@ -66,7 +66,7 @@ spec:
               ln -sf /etc/mprpc/ca.crt /data/certs/ca.crt
               ln -sf "/etc/mprpc/$POD_NAME.crt" /data/certs/tls.crt
               ln -sf "/etc/mprpc/$POD_NAME.key" /data/certs/tls.key
-              # Secret files are mounted group-readable, which the node rejects for a cluster key.
+              # Secrets are mounted group-readable, but the cluster key must be readable only by its owner.
               install -m 600 /etc/mprpc/cluster.key /data/cluster.key
               domain=mprpc.mprpc.svc.cluster.local
               id=${POD_NAME##*-}

@@ -132,7 +132,7 @@ class Client:
         return self.result(self.start(service, method, message, **options))
 
     def start(self, service, method, message=b"", timeout_ms=0, metadata=(), credit=0):
-        """Sends a request and returns its call id, for `result` or `cancel`."""
+        """Sends a request and returns its call ID, for `result` or `cancel`."""
         call_id = self._register()
         self._send(service, method, message, call_id, timeout_ms, metadata, credit=credit)
         return call_id
@@ -247,7 +247,7 @@ class Client:
             return
         frames = self._calls.get(call_id)
         if frames is None:
-            return  # the call was cancelled
+            return  # the call was canceled
         error = None
         if status != 0:
             text = first(header, 3, b"").decode()

@@ -100,7 +100,7 @@ it.each([
 
 it("a missing node id does not mean node 0", async () => {
   expect(await rejectionOf((clerk, id) => clerk.members.remove(id), undefined)).toContain(
-    "node id",
+    "node ID",
   );
 });
 

@@ -116,7 +116,7 @@ describe("put, append, get", () => {
     [["put", "k", "v", "--timeout", "1e3"], /--timeout/],
     [["put", "xy", "00", "--hex"], /"xy" is not hexadecimal/],
     [["get", "0", "--hex"], /"0" is not hexadecimal/],
-    [["get", "--escaped", "a\\b"], /write it as \\x5c/],
+    [["get", "--escaped", "a\\b"], /escape it as \\x5c/],
     [["get", "--escaped", "--hex", "00"], /mutually exclusive/],
     // Node.js decodes invalid UTF-8 in arguments as U+FFFD.
     [["put", "k", "a\ufffd"], /invalid UTF-8.*--escaped/],

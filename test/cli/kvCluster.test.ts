@@ -124,7 +124,7 @@ describe("list, count and del", () => {
     const put = await kv(["put", "by mistake", "1", "--lease", ""]);
     expect(put).toMatchObject({
       code: 2,
-      err: expect.stringContaining("lease id is empty") as string,
+      err: expect.stringContaining("lease ID is empty") as string,
     });
     expect(await clerk.get("by mistake")).toBeUndefined();
   });
@@ -307,7 +307,7 @@ describe("lock, elect and lease", () => {
     async (line) => {
       const ran = await kv([...line.split(" "), "--", "true"]);
       expect(ran.code).toBe(2);
-      expect(ran.err).toMatch(/write "mig" --namespace "app[/:]" if the application/);
+      expect(ran.err).toMatch(/use "mig" --namespace "app[/:]" if the application/);
     },
   );
 

@@ -181,7 +181,7 @@ it("preserves what the C++ leader served after several clerk processes", async (
 
   for (const follower of followers) await replaceWhilePaused(follower);
   const { id } = followers[0]!;
-  const out = "Checked 21 keys: the new node has every served value.\n";
+  const out = "Checked 21 keys: the new node matches the C++ leader.\n";
   expect(await check(id)).toEqual({ code: 0, out, err: "" });
   await replaceWhilePaused(leader);
   expect(await readAll()).toEqual(served);

@@ -123,7 +123,7 @@ it("rejects invalid operations", async () => {
 });
 
 it.each([
-  [{ nodes: 0 }, "nodes is 0"],
+  [{ nodes: 0 }, "nodes must be a positive integer, not 0"],
   [{ settings: { heartbeatMs: -1 } }, "heartbeatMs is "],
   [{ settings: { heartbeat: 1 } }, "unknown setting heartbeat"],
 ])("rejects %j", async (options, message) => {
