@@ -97,9 +97,9 @@ describe("over TCP", () => {
     const table = formatStatus([first!, second!, third!]).split("\n");
     expect(table[1]).toMatch(/^0 +127\.0\.0\.1:[0-9]+ +leader +7 +0 +0 +0 +0 +1 +0 B +0 +\S+ +2\b/);
     const [week, years] = [7.5, 3000.5].map((days) => Date.now() + days * 24 * 3600 * 1000);
-    const cleanups = { CertificateExpiresAtMs: week!, CaExpiresAtMs: years!, Insecure: true };
-    expect(formatStatus([{ ...first!, status: { ...first!.status!, ...cleanups } }])).toMatch(
-      / 7\/3000 d, plain {2}The certificate of node 0 ends in 7 days\n/,
+    const expiry = { CertificateExpiresAtMs: week!, CaExpiresAtMs: years!, Insecure: true };
+    expect(formatStatus([{ ...first!, status: { ...first!.status!, ...expiry } }])).toMatch(
+      / 7\/3000 d, plain {2}The certificate of node 0 expires in 7 days\n/,
     );
     const status = { Keys: 1, Leases: 0, Peers: [{ NodeId: 5, NextIndex: 0 }] };
     expect(JSON.parse(jsonLines([first!]))).toMatchObject({ id: 0, problem: null, status });

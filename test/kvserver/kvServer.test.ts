@@ -401,11 +401,11 @@ function followingPeer(): RaftPeer {
   };
 }
 
-/** Lowers the memory limit from 32 GiB to two slabs of 256 KiB. */
+/** Lowers the memory limit from 32 GiB to 32 MiB, which is still more than the MVCC history retains. */
 function limitMemory(): void {
   const fullness = Object.getOwnPropertyDescriptor(ByteArena.prototype, "fullness")!;
   vi.spyOn(ByteArena.prototype, "fullness", "get").mockImplementation(function (this: ByteArena) {
-    return (fullness.get!.call(this) * 2 ** 17) / 2;
+    return fullness.get!.call(this) * 1024;
   });
 }
 

@@ -63,7 +63,7 @@ describe("a call", () => {
     expect(text(reply.Value)).toBe("key");
     expect(seen?.protocolVersion).toBe(2);
     expect(seen?.peer).toMatch(/^127\.0\.0\.1:\d+$/);
-    expect(running.stub.channel).toMatchObject({ revision: 2, state: "ready" });
+    expect(running.stub.channel).toMatchObject({ protocolVersion: 2, state: "ready" });
   });
 
   test("carries empty, binary and large values", async () => {

@@ -62,7 +62,7 @@ it("serves a cluster overview and streams updates", async () => {
     return found.leader !== null && found;
   });
   expect(overview).toMatchObject({ node: 0, leader: 0, verdict: "ok", faultTolerance: 0 });
-  expect(overview.nodes).toMatchObject([{ id: 0, role: "leader", isSelf: true, responses: true }]);
+  expect(overview.nodes).toMatchObject([{ id: 0, role: "leader", isSelf: true, reachable: true }]);
 
   const events = await fetch(`http://127.0.0.1:${port}/api/events`);
   const reader = events.body!.getReader();

@@ -18,10 +18,10 @@ class SilentWatch implements StreamSource {
 
   start(output: StreamOutput): void {
     this.#output = output;
-    this.showProgress();
+    this.sendProgress();
   }
 
-  showProgress(reached = revision): void {
+  sendProgress(reached = revision): void {
     if (!this.#output!.ready) return;
     this.#output!.send({ outcome: Outcome.ok, revision: reached, events: [], history: noBytes });
   }
@@ -48,7 +48,7 @@ function storeWith(watch: StreamSource): Store {
     watch: () => watch,
     kvServer: {
       machine: { data: { floor: 4, changesFloor: 3 } },
-      watches: { canBegin: true, showProgress: (each: SilentWatch) => each.showProgress() },
+      watches: { canBegin: true, sendProgress: (each: SilentWatch) => each.sendProgress() },
     },
   } as unknown as Store;
 }
@@ -107,7 +107,7 @@ test.each([
     stream.start({ ready: true, send: (each: unknown) => sent.push(received(each)), end() {} });
     await new Promise((resolve) => setImmediate(resolve));
     // The store reports progress every few seconds.
-    watch.showProgress(9);
+    watch.sendProgress(9);
     expect(sent).toEqual([{ ...created, watch_id: 7 }, ...notices]);
   },
 );

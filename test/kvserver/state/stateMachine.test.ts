@@ -123,7 +123,7 @@ describe("KvStateMachine", () => {
     const unknownKind = Uint8Array.of(5, 0, 0, 0, 0, 0, 0);
     const unknownField = encodeWrite(0, Uint8Array.of(0x78, 1));
     for (const newer of [unknownKind, unknownField])
-      expect(() => machine.apply(newer, 7)).toThrow(/entry 7 .* newer version/);
+      expect(() => machine.apply(newer, 7)).toThrow(/entry 7: .* newer version/);
   });
 
   test("rejects a value above the limit, and a retry gets the same result", () => {

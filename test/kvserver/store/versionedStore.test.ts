@@ -236,7 +236,7 @@ describe("SkipList as a versioned store", () => {
     expect(() => list.changes(2)).toThrow(RangeError);
     list.put(bytes("key"), bytes("d"));
     list.commit();
-    expect(() => slow.next()).toThrow(/no longer/);
+    expect(() => slow.next()).toThrow(/has been compacted/);
   });
 });
 
