@@ -5,20 +5,13 @@ import { Attempts } from "./attempts.js";
 import { backoffMs } from "../../lib/backoff.js";
 import { CallQueue, type Call, type NodeReply } from "./call.js";
 import type { ClerkEnvironment } from "../../lib/environment.js";
-import { ClerkError, type ClerkErrorCode } from "../errors.js";
+import { ClerkError, isTemporary, type ClerkErrorCode } from "../errors.js";
 import type { MemberList } from "./members.js";
 import type { KnownNode, NodeTable } from "./nodeTable.js";
 import { OpenSessionCall } from "./requests.js";
 import { Schedule } from "./schedule.js";
 import type { Session } from "./session.js";
 import { WriteSessions } from "./writeSessions.js";
-
-/** Permanent OpenSession errors. They fail all queued writes, because writes need a session. */
-const permanentErrors: ReadonlySet<ClerkErrorCode> = new Set([
-  "REJECTED",
-  "PERMISSION_DENIED",
-  "UNAUTHENTICATED",
-]);
 
 /**
  * Queues calls, starts them in order subject to `maxCallsInFlight` and session capacity, and settles each exactly once.
@@ -209,8 +202,9 @@ export class Dispatcher {
     this.#sessions.dropped();
   }
 
+  /** Writes need a session, so a permanent OpenSession error fails all queued writes. */
   #failWaitingWrites(error: Error): void {
-    if (!(error instanceof ClerkError) || !permanentErrors.has(error.code)) return;
+    if (!(error instanceof ClerkError) || isTemporary(error)) return;
     for (let left = this.#queue.size; left > 0; left--) {
       const call = this.#queue.firstWrite;
       if (call === null) return;
