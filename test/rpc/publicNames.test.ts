@@ -18,11 +18,11 @@ it.each([
       "ChannelCredentials ChannelOptions ChannelState ClientTlsOptions Codec ErrorDetail InterceptedCall " +
       "InterceptedReply Interceptor MessageStream Metadata MetadataEntry MethodDescriptor MethodKind " +
       "MprpcChannel MprpcChannelOptions MprpcController NamedCodec PeerIdentity Principal RetryPolicy RpcChannel " +
-      "RpcError RpcErrorOptions RpcProvider RpcProviderOptions RpcService RpcStatus RpcStatusName " +
+      "RpcError RpcErrorOptions RpcOptions RpcProvider RpcProviderOptions RpcService RpcStatus RpcStatusName " +
       "ServerAddress ServerErrorContext ServerTlsOptions ServiceDescriptor StreamFlow StreamOutput " +
       "StreamReply StreamSink StreamSource TlsCredentials TlsFilePaths TlsFiles TlsSource UnaryChannel UnaryReply " +
       "anyNodeName getCertificateExpiry createClientTlsOptions detail findDetail interceptChannel getCertificateNodeIds getNodeDnsName " +
-      "streamsReplies streamsRequests tlsDirectory traceChannel traceService",
+      "rpcDefaults streamsReplies streamsRequests tlsDirectory traceChannel traceService",
   ],
   [
     "runtime.ts",
@@ -31,5 +31,5 @@ it.each([
       "integerKey protobuf toRequestSource settle unimplemented utilWithoutLong",
   ],
 ])("%s exports these names and no others", (file, names) => {
-  expect(exportedNames(file).join(" ")).toBe(names);
+  expect(exportedNames(file).join(" ")).toBe(names.split(" ").toSorted().join(" "));
 });
