@@ -94,8 +94,7 @@ export class SkipList implements CapturedStore {
 
   /**
    * True when small values occupy 7/8 of the 32 GiB arena. Beyond 32 GiB, each value needs a separate allocation, which
-   * costs several times as much. The last eighth is headroom for in-flight writes and for replicas with more
-   * fragmentation.
+   * is several times as expensive. The remainder is headroom for in-flight writes and for more fragmented replicas.
    */
   get isNearlyFull(): boolean {
     return this.#versions.fullness > maxFullness;

@@ -84,7 +84,7 @@ export class AccessControl {
 
   getUserForOrigin(origin: CallOrigin): User {
     const user = resolveUser(origin, this.users, this.#config.options.v1User);
-    // A node that is still replaying its log may be at a state from before access control was enabled.
+    // A node that is still replaying its log may not have reached the entry that enabled access control.
     const isTooEarly =
       user === unrestrictedUser && this.#isLoadingUsers && origin.principal?.privileged !== true;
     return isTooEarly ? loadingUser : user;
@@ -188,7 +188,7 @@ export class AccessControl {
     this.#config.audit.denied("login", { user, peer, method: "Login" }, wrongLoginText);
   }
 
-  /** Audits a change made through the etcd API. The leader can't do so, because it sees only the forwarding node. */
+  /** Audits a change made through the etcd API. The leader sees only the forwarding node, not the client. */
   changed(user: User, controller: MprpcController, method: string, names: object = {}): void {
     const fields = { user: user.name, peer: controller.peer, method, ...names };
     this.#config.audit.changed(fields, "change made through the etcd API");
@@ -207,8 +207,8 @@ export class AccessControl {
 
   get #isLoadingUsers(): boolean {
     const { raft, state, usersLoggedAt } = this.#config;
-    // The access control entry may have been uncommitted and since truncated. The log can't grow while all requests are
-    // rejected, so also stop waiting once the whole log is applied.
+    // The access control entry may have been uncommitted and later truncated. Rejecting all requests also stops the log
+    // from growing, so stop waiting once the whole log is applied.
     return state.lastApplied < usersLoggedAt && state.lastApplied < raft.status().lastLogIndex;
   }
 

@@ -63,7 +63,7 @@ export class AccessService extends Access {
       added && (await passwords.createSecret(added.id, added.password, added.is_token));
     const { name: user } = access.getUser(controller);
     let outcome: PackedOutcome | null;
-    // Retry on conflict, and authorize again each time: a concurrent change may have removed this administrator.
+    // Retry on conflict. Reauthorize each attempt, because a concurrent change may have removed this administrator.
     do {
       await requireAdmin(this.#config, "Change", controller);
       const { if_revision: expected } = request;

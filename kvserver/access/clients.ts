@@ -25,7 +25,7 @@ const noSuchUser = createDeniedUser(
 export class UserPrincipal implements Principal {
   readonly privileged = false;
   readonly name: string;
-  /** Id of the password or token used to log in. Null for certificate authentication and for protocol v1 clients. */
+  /** ID of the password or token used to log in. Null for certificate authentication and for protocol v1 clients. */
   readonly secretId: Uint8Array | null;
   /** Cached lookup result, valid as long as the current users are `#users`. */
   #user = unrestrictedUser;
@@ -56,7 +56,7 @@ export class UserPrincipal implements Principal {
  *
  * | connection                                    | auth off     | auth on                  |
  * | --------------------------------------------- | ------------ | ------------------------ |
- * | logged in                                      | full access  | that user                |
+ * | logged in                                     | full access  | that user                |
  * | with a client certificate                     | full access  | the certificate's user   |
  * | protocol v1, which has no login               | as below     | the user `v1User`        |
  * | from a cluster member                         | full access  | full access              |

@@ -13,7 +13,7 @@ const maxPasswordChars = 1024;
 /** Tokens use a fast hash, so they must be long enough to resist brute force. */
 const minTokenChars = 32;
 const maxWaiting = 16;
-/** Per-host limit, so that a brute-force attack from one machine can't lock out other clients. */
+/** Per-host limit on pending logins, so that a brute-force attack from one host can't lock out other clients. */
 const maxWaitingPerHost = maxWaiting / 2;
 const maxCachedLogins = 10_000;
 

@@ -21,7 +21,7 @@ type KeyPermission = "read" | "write";
 
 export interface Denial {
   readonly permission: KeyPermission | "admin";
-  /** What the permission is needed for, such as `key "a"`. Never reveals keys that are not in the request. */
+  /** The resource that access was denied to, such as `key "a"`. Never reveals keys that are not in the request. */
   readonly target: string;
 }
 
@@ -77,7 +77,7 @@ function checkOperations(
   const usable = new Set<number>();
   const check = (operation: KvOperation): Denial | null =>
     checkOperation(operation, user, state, usable);
-  // Check the grant last: when acquiring a lock, the put's denial is more useful because it names the key.
+  // Check lease grants last, so that a denied lock acquisition reports the put, whose error names the key.
   const hasGrant = operations.some(({ kind }) => kind === OperationKind.grant);
   return findDenial(operations, check) ?? (hasGrant ? checkWriter(user) : null);
 }
@@ -110,14 +110,14 @@ function checkOperation(
       return checkLease("write", lease, user, state);
     }
     default:
-      // These also need read permission, because the outcome or an unchanged revision reveals the previous value.
+      // Also require read permission, because the outcome or an unchanged revision reveals the previous value.
       return (
         checkRangeAccess("write", operation, user) ?? checkRangeAccess("read", operation, user)
       );
   }
 }
 
-/** Whether a put can leak information: about the previous entry or, when its lease expires, about later writes. */
+/** Whether a put can leak information about the previous entry or, through lease expiry, about later writes. */
 function revealsEntry({ previous, keepValue, keepLease, lease }: KvOperation): boolean {
   return previous || keepValue || keepLease || lease.length > 0;
 }

@@ -46,7 +46,7 @@ const nobody: User = {
   rejection: null,
 };
 
-/** The user that all clients act as while access control is disabled. */
+/** The effective user of all clients while access control is disabled. */
 export const unrestrictedUser: User = { ...nobody, isAdmin: true, read: allKeys, write: allKeys };
 
 export function createDeniedUser(status: RpcStatus, text: string): User {

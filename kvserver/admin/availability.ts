@@ -79,8 +79,8 @@ function describeNoLeader(
   if (isNew && awaited.length > 0)
     return {
       ...finding,
-      what: `The cluster is new, and is waiting for ${formatNodes(awaited)}`,
-      why: "nodes without data elect their first leader only after they have heard from every voter. A majority is not enough, because a missing node might hold the data of an existing cluster",
+      what: `The cluster is bootstrapping and waiting for ${formatNodes(awaited)}`,
+      why: "bootstrapping requires a response from every voter. A majority is not enough, because an unreachable node might hold data from an existing cluster",
       remedy: awaited.every((id) => missing.includes(id))
         ? `Start ${formatNodes(awaited)}. If already started, see the other findings`
         : finding.remedy,
@@ -90,15 +90,15 @@ function describeNoLeader(
     return {
       ...finding,
       ...(unseen.length >= quorum && {
-        what: `No leader and no quorum can be reached from here: ${formatNodes(missing)} can't be contacted`,
+        what: `No leader or quorum is reachable from this host: no response from ${formatNodes(missing)}`,
       }),
       why: `only ${running} of ${voters.length} voters can be reached, and a quorum is ${quorum}${unseen.length >= quorum ? ". The others are either down or on the other side of a network partition" : ""}`,
-      remedy: `Bring back ${formatNodes(missing)}: see the other findings`,
+      remedy: `Restore connectivity to ${formatNodes(missing)}: see the other findings`,
     };
   if (joining.length > 0 && running - joining.length < quorum && !isNew)
     return {
       ...finding,
-      why: `there is no data on ${formatNodes(joining)}. A node without data does not vote until a leader has brought it up to date, and the other running voters are fewer than the quorum of ${quorum}`,
+      why: `there is no data on ${formatNodes(joining)}. An uninitialized node does not vote until it has caught up with a leader, and the remaining voters can't form a quorum of ${quorum}`,
       remedy:
         "Start the voters that have data, and check that each node uses its own data directory (--data-dir). Do not delete any data directory",
     };
@@ -110,7 +110,7 @@ function describeNoLeader(
   return {
     ...finding,
     why: `${running} of ${voters.length} voters are running, which is a quorum: an election may be in progress`,
-    remedy: "Check again in a few seconds. If there is still no leader, read the logs of the nodes",
+    remedy: "Check again in a few seconds. If there is still no leader, check the node logs",
   };
 }
 
@@ -131,8 +131,8 @@ function describeSilentNode(
     return {
       ...finding,
       id: "node-unreachable",
-      what: `Node ${node} can be reached only by other nodes, not from here`,
-      why: `it is running. The error here: ${cause.problem}`,
+      what: `Node ${node} is reachable from its peers, but not from this host`,
+      why: `the node is running, but connecting to it failed: ${cause.problem}`,
       remedy: cause.advice,
     };
   if (/certificate has expired/.test(cause.problem)) return describeExpired(node);
@@ -152,23 +152,23 @@ function describeSilentNode(
   if (isMixed)
     return {
       ...down,
-      remedy: `${advice}. Do not restart it before you know the cause: ${cppWarning}`,
+      remedy: `${advice}. Do not restart it until the cause is known: ${cppWarning}`,
     };
   const steps = [
     advice,
-    'If its process has exited, the last line of its log and its exit code say why (docs/guides/cluster.md, "Exit codes"); then start it again',
+    'If the process has exited, check its exit code and last log line (docs/guides/cluster.md, "Exit codes"), then restart it',
   ];
   const directory = guessDataDirectory(node, reports);
   if (directory !== null)
     steps.push(
-      `If its machine is set up like the others, its data is in ${directory}, and its log in ${describeLogLocation(directory)}`,
+      `Expected data directory: ${directory}. Expected log location: ${describeLogLocation(directory)}`,
     );
   if (isConfirmed && hasLeader)
-    steps.push("If you know that its machine is lost, replace the node (docs/guides/members.md)");
+    steps.push("If the machine is permanently lost, replace the node (docs/guides/members.md)");
   return { ...down, remedy: steps.join(". ") };
 }
 
-/** Links to a node that is down are covered by the finding about that node. */
+/** Reports broken links between running nodes. Nodes that are down have their own finding. */
 function linkFindings(reachability: Reachability): Finding[] {
   const running = reachability.nodes.map(({ id }) => id).filter((id) => reachability.isRunning(id));
   const broken = reachability.brokenLinks.filter(({ to }) => running.includes(to));
@@ -177,7 +177,7 @@ function linkFindings(reachability: Reachability): Finding[] {
   const isolated = running.filter((id) =>
     running.every((other) => other === id || isBroken(id, other)),
   );
-  // If all nodes are isolated, no single one is to blame.
+  // If every node is isolated, don't report them individually.
   const cutOff = isolated.length < running.length ? isolated : [];
   const findings = cutOff.map((node): Finding => ({
     id: "node-cut-off",
@@ -201,7 +201,7 @@ function explainLinks(links: readonly BrokenLink[]): Pick<Finding, "severity" | 
   const { from, to } = links.find((link) => link.problem === problem)!;
   return {
     severity: "warning",
-    why: `node ${from} reports about node ${to}: ${problem}`,
+    why: `node ${from} can't connect to node ${to}: ${problem}`,
     remedy: peerAdvice ?? advice,
   };
 }
@@ -211,8 +211,8 @@ function describeJoining(node: number): Finding {
     id: "node-joining",
     severity: "warning",
     node,
-    what: `Node ${node} does not vote yet`,
-    why: "it started without data, and counts toward a quorum only after the leader has brought it up to date",
+    what: `Node ${node} is not voting yet`,
+    why: "it started uninitialized, and does not count toward the quorum until it has caught up with the leader",
     remedy: "Wait, and do not stop another node in the meantime",
   };
 }
@@ -223,7 +223,7 @@ function describeStalled(node: number): Finding {
     severity: "warning",
     node,
     what: `Node ${node} does not acknowledge the leader's requests`,
-    why: "the leader reaches it, but has had no response to heartbeats or entries for an election timeout",
+    why: "the node is reachable, but has not acknowledged heartbeats or log entries within the election timeout",
     remedy: `Check the disk, the CPU load and the log of node ${node}`,
   };
 }
@@ -236,13 +236,13 @@ function cppFindings(nodes: readonly NodeStatus[]): Finding[] {
       id: "cpp-nodes",
       severity: "notice",
       what: `The C++ implementation runs on ${formatNodes(ids)}`,
-      why: "C++ nodes respond to requests, but report neither their status nor which peers they reach",
-      remedy: `Nothing. Keep these nodes running: ${cppWarning}`,
+      why: "C++ nodes respond to requests, but do not report their status or peer connectivity",
+      remedy: `No action is required. Keep these nodes running: ${cppWarning}`,
     },
   ];
 }
 
-/** Formats ids as "node 2" or "nodes 1, 2 and 4". */
+/** Formats IDs as "node 2" or "nodes 1, 2 and 4". */
 export function formatNodes(ids: readonly number[]): string {
   return ids.length === 1
     ? `node ${ids[0]}`

@@ -11,10 +11,10 @@ export function getRenewalAdvice(node: number): string {
   return `Run "mprpc cert node DIR -f NODES -i ${node}", where DIR is the directory with ca.key and NODES is the config file. Copy DIR/node${node} to the machine of node ${node}. No restart is required`;
 }
 
-/** The finding for a node whose expired certificate is known only from connection errors. */
+/** Reports an expired certificate that was detected through connection errors. */
 export function describeExpired(node: number): Finding {
   const what = `The certificate of node ${node} has expired`;
-  const remedy = `Check the clocks first ("date -u"): a clock that is ahead makes a valid certificate look expired. ${getRenewalAdvice(node)}`;
+  const remedy = `Check the clocks first ("date -u"): clock skew can make a valid certificate look expired. ${getRenewalAdvice(node)}`;
   return certificateFinding(node, "critical", what, remedy);
 }
 

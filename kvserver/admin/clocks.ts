@@ -5,7 +5,7 @@ interface NodeClock extends ClockOffset {
   readonly id: number;
 }
 
-/** Well above the error of clocks that are synchronized by NTP. */
+/** Clock skew threshold, well above the typical NTP error. */
 const maxSkewMs = 2_000;
 /** The clock that all offsets are relative to. */
 const localClock: ClockOffset = { minMs: 0, maxMs: 0 };
@@ -14,14 +14,14 @@ const impact =
   "Raft, leases and TTLs do not depend on the wall clock, but certificate validation and the timestamps of logs and backups do";
 
 /**
- * Reports wall clocks that disagree. A node is blamed only if a majority agrees on another time, and a slow response
- * is never mistaken for skew.
+ * Reports clock skew. A node is flagged only if its clock deviates from a majority. Network latency is never mistaken
+ * for skew.
  */
 export function clockFindings(nodes: readonly NodeStatus[]): Finding[] {
   const clocks = nodes.flatMap(({ id, clockOffset }) =>
     clockOffset === undefined ? [] : [{ id, ...clockOffset }],
   );
-  // A slow response gives a wide interval that overlaps every clock, so it must not be the reference.
+  // Sort by precision: a slow response yields a wide offset interval, which is unsuitable as the reference.
   clocks.sort((a, b) => a.maxMs - a.minMs - (b.maxMs - b.minMs));
   const [mostPrecise] = clocks;
   if (mostPrecise === undefined) return [];
@@ -33,7 +33,7 @@ export function clockFindings(nodes: readonly NodeStatus[]): Finding[] {
         id: "clock-skew",
         severity: "warning",
         what: `The cluster's clock is ${describeSkew(mostPrecise, localClock)} this machine's`,
-        why: `either this machine or the cluster has the wrong time. ${impact}`,
+        why: `there is clock skew between this machine and the cluster. ${impact}`,
         remedy: "Check time synchronization on this machine and on the nodes (timedatectl)",
       },
     ];
@@ -58,7 +58,7 @@ export function clockFindings(nodes: readonly NodeStatus[]): Finding[] {
       id: "clock-skew",
       severity: "warning",
       what: `The clock of node ${a.id} is ${describeSkew(a, b)} that of node ${b.id}`,
-      why: `no majority of the nodes agrees on the time, so it is unknown which clock is right. ${impact}`,
+      why: `no majority of the node clocks is in sync, so the skewed clock can't be identified. ${impact}`,
       remedy: "Check time synchronization on all nodes (timedatectl)",
     },
   ];

@@ -18,7 +18,7 @@ const causes: readonly ConnectionCause[] = [
     pattern: /certificate has expired|CERT_HAS_EXPIRED|not yet valid|CERT_NOT_YET_VALID/i,
     isRejection: true,
     advice:
-      'Compare the clocks of the machines ("date -u"): a wrong clock makes a valid certificate look expired or not yet valid. If they are right, renew the certificate ("mprpc cert --help")',
+      'Compare the system clocks ("date -u"): clock skew can make a valid certificate look expired or not yet valid. If the clocks are correct, renew the certificate ("mprpc cert --help")',
   },
   {
     id: "untrusted-certificate",
@@ -35,7 +35,7 @@ const causes: readonly ConnectionCause[] = [
     isRejection: true,
     advice:
       "If the cluster uses TLS, pass --certs DIR or set KV_CERTS. Otherwise check the port in the address",
-    peerAdvice: "Start either all nodes with --certs, or none",
+    peerAdvice: "Use --certs on all nodes or on none",
   },
   {
     id: "tls-unsupported",
@@ -43,19 +43,20 @@ const causes: readonly ConnectionCause[] = [
     isRejection: true,
     advice:
       "If the cluster does not use TLS, omit --certs and unset KV_CERTS. Otherwise check the port in the address",
-    peerAdvice: "Start either all nodes with --certs, or none",
+    peerAdvice: "Use --certs on all nodes or on none",
   },
   {
     id: "cluster-key",
     pattern: /cluster key|different keys/,
     isRejection: true,
-    advice: "Give all nodes the same cluster key: compare their cluster.key files (--cluster-key)",
+    advice:
+      "Use the same cluster key on all nodes: compare their cluster.key files (--cluster-key)",
   },
   {
     id: "config-mismatch",
     pattern: /node list|config file|are both node|is not a known member/,
     isRejection: true,
-    advice: "Give all nodes the same config file, and each node its own id (-i)",
+    advice: "Use the same config file on all nodes, and a unique ID (-i) for each",
   },
   {
     id: "login",
@@ -81,7 +82,7 @@ const causes: readonly ConnectionCause[] = [
     pattern: /ECONNREFUSED|connection refused/,
     isRejection: false,
     advice:
-      "Nothing accepts connections at this address. Check the host and the port, that the node is running, and that no firewall rejects the connection",
+      "No server is listening at this address. Check the host and the port, that the node is running, and that no firewall rejects the connection",
   },
 ];
 

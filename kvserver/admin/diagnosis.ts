@@ -19,7 +19,7 @@ export interface Verdict {
   readonly severity: Severity;
   /** One-line summary, such as "Healthy. Tolerates 1 node failure." */
   readonly sentence: string;
-  /** Number of additional voter failures that are certain to be tolerated: see `Reachability.getFaultTolerance`. */
+  /** Guaranteed number of additional voter failures tolerated: see `Reachability.getFaultTolerance`. */
   readonly faultTolerance: number;
   /** Sorted by severity, most severe first. */
   readonly findings: readonly Finding[];
@@ -29,7 +29,7 @@ export interface Verdict {
 const nearlyFull = 0.8;
 /** A rolling upgrade causes at most this many elections in ten minutes. */
 const maxExpectedElections = 5;
-/** With any of these findings, the effect of the next failure depends on which node fails, and when. */
+/** Findings that make fault tolerance depend on which node fails next, and when. */
 const uncertainFindings = new Set(["links-broken", "node-cut-off", "node-behind", "node-stalled"]);
 const severities: readonly Severity[] = ["critical", "warning", "notice", "ok"];
 
@@ -49,7 +49,7 @@ export function diagnose(nodes: readonly NodeStatus[], nowMs: number): Verdict {
     (best, { status }) => (best === null || status.CommitIndex > best.CommitIndex ? status : best),
     null,
   );
-  // A brief status has no voters.
+  // The brief status reply omits the voter list.
   const voters = newest?.Voters.length ? newest.Voters : nodes.map(({ id }) => id);
   const reachability = new Reachability(nodes);
   const tolerance = reachability.getFaultTolerance(voters);
@@ -116,7 +116,7 @@ function lowercaseTitle({ what }: Pick<Finding, "what">): string {
   return `${what.charAt(0).toLowerCase()}${what.slice(1)}`;
 }
 
-/** A client that is not allowed to see the status must not conclude that the cluster is healthy. */
+/** Reports missing permissions, so that an incomplete status is not mistaken for a healthy cluster. */
 function permissionFindings(reports: readonly NodeStatusReply[]): Finding[] {
   const brief = reports.filter(({ status }) => isBrief(status)).map(({ id }) => id);
   if (brief.length === 0) return [];

@@ -10,7 +10,7 @@ const maxQueueMs = 20;
 const maxBusyWithQueue = 0.5;
 /** Minimum share of all requests or bytes for a client to be reported as the cause of an overload. */
 const floodShare = 0.5;
-/** Clients below both rates are never blamed, because a node can also be overloaded by CPU starvation. */
+/** Minimum request and byte rates for a client to be reported. CPU starvation can also overload a node. */
 const floodCallsPerS = 100;
 const floodBytesPerS = 1_000_000;
 

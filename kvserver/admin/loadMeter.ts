@@ -82,7 +82,7 @@ export class LoadMeter {
       MemoryBytes: process.memoryUsage.rss(),
       // Utilization is unreliable over less than a second.
       Busy: seconds < 1 ? 0 : busy,
-      // A hanging sync never reaches the histogram, so the time of the sync in progress counts too.
+      // Include the fsync in progress, because a hung fsync is never recorded in the histogram.
       SyncP50Ms: Math.max(syncingMs, this.#syncs.quantileMs(0.5)),
       SyncP99Ms: Math.max(syncingMs, this.#syncs.quantileMs(0.99)),
       Connections: provider.clients,

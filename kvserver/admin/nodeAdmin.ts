@@ -123,10 +123,7 @@ export class NodeAdmin {
       "/api/leases": (_, { user }) => listLeases(kvServer, user),
       "/api/keys": (query, { user }) => {
         if (user.read.isEmpty)
-          throw new HttpError(
-            403,
-            user.rejection?.text ?? "you have no read permission for any key",
-          );
+          throw new HttpError(403, user.rejection?.text ?? "no read permission for any key");
         return listKeys(
           kvServer,
           user,

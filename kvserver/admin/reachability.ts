@@ -107,7 +107,7 @@ export class Reachability {
   }
 }
 
-/** Finds the size of a maximum clique. It branches only at missing links, so a healthy cluster of any size is cheap. */
+/** Returns the maximum clique size. Branches only on missing links, so it is fast for a healthy cluster. */
 function getLargestCliqueSize(
   ids: readonly number[],
   reaches: (from: number, to: number) => boolean,

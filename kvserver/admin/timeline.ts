@@ -20,7 +20,7 @@ export class Timeline {
   #members: Members | null = null;
   readonly #startedMs = new Map<number, number>();
   readonly #backupMs = new Map<number, number>();
-  /** Findings of the last observation, and findings recorded in `events`; both keyed by finding id and node. */
+  /** Findings by ID and node: `#found` from the last observation, `#noted` already recorded in `events`. */
   #found = new Map<string, string>();
   readonly #noted = new Map<string, string>();
 

@@ -10,7 +10,7 @@ export function watcherFindings({ id, status: { Load } }: NodeStatusReply): Find
   const port = peer.slice(peer.lastIndexOf(":") + 1);
   const locate =
     peer === ""
-      ? 'An administrator sees its address in "mprpc doctor"'
+      ? 'Run "mprpc doctor" as an administrator to see the client address'
       : `On ${getPeerHost(peer)}, "ss -tnp sport = :${port}" shows the process`;
   return [
     {
@@ -18,8 +18,8 @@ export function watcherFindings({ id, status: { Load } }: NodeStatusReply): Find
       severity: "warning",
       node: id,
       what: `${count === 1 ? "A watcher" : `${count} watchers`} on node ${id} ${count === 1 ? "is" : "are"} not reading events`,
-      why: `${subject} has left events unread for ${Math.round(StalledWatcherMs / 1000)} s. Its application works with stale data, and misses events once the history is compacted. Other clients are not affected`,
-      remedy: `Make the application consume or cancel its watch. ${locate}`,
+      why: `${subject} has not read its pending events for ${Math.round(StalledWatcherMs / 1000)} s. It has stale data, and will miss events once the history is compacted. Other clients are not affected`,
+      remedy: `Fix the application to consume the events or cancel the watch. ${locate}`,
     },
   ];
 }

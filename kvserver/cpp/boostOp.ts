@@ -9,7 +9,7 @@ import type { OpName } from "../../proto/operations.js";
 import { OpCodecError, type Op } from "../op/op.js";
 import { archiveFirstByte, ArchiveError, ArchiveReader, ArchiveWriter } from "./boostArchive.js";
 
-/** The request that carries a command to a C++ node must stay below 60,000 bytes. */
+/** Keeps an AppendEntries request to a C++ node below 60,000 bytes. */
 export const maxCommandBytes = 59_500;
 
 /**

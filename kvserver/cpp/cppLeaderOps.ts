@@ -9,7 +9,7 @@ import { stampedId } from "./incarnations.js";
 /** The outcome recorded for a Get. Its revision is a placeholder. */
 const executed = packOutcome(Outcome.ok, 1);
 
-/** Also true for `mixedNoop`, which is harmless because it has no effect. */
+/** Returns true if a C++ leader wrote the op. Also matches `mixedNoop`, which has no effect. */
 export function isFromCppLeader(command: Uint8Array, op: Op): boolean {
   return isBoostOp(command) && op.logTimeMs === 0 && op.firstUnfinished === 0;
 }

@@ -34,7 +34,7 @@ export function getClientIdLength(name: Uint8Array): number {
   return name[bytes] === hash && name[bytes + 1 + termDigits] === dot ? bytes : -1;
 }
 
-/** Covers all int32 request IDs of C++ clerks, while keeping stamped IDs within the safe integer range. */
+/** Large enough for any int32 request ID, and small enough that stamped IDs remain safe integers. */
 export const maxStampableId = 2 ** 32;
 const stampBits = 20;
 

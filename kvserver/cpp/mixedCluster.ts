@@ -28,7 +28,7 @@ export function rejectIncompatibleWrite(op: Op, write: PendingWrite): boolean {
       "in a cluster with C++ nodes, a write requires a ClientId and a RequestId of at least 1";
     write.reject(RpcStatus.INVALID_ARGUMENT, text);
   } else if (op.firstUnfinished > 0) {
-    // The session was opened before the cluster had C++ nodes.
+    // Expire sessions that were opened before C++ nodes joined the cluster.
     write.applied(packOutcome(Outcome.sessionExpired, 0));
   } else return false;
   return true;

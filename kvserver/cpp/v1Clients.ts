@@ -18,7 +18,7 @@ export interface V1Server extends SessionsOwner {
 
 interface Timeout {
   readonly at: number;
-  /** Null once the timeout has fired or been cancelled. */
+  /** Null once the timeout has fired or been canceled. */
   task: (() => void) | null;
 }
 

@@ -19,9 +19,9 @@ export interface NewDirectory {
   readonly temporary: string;
 }
 
-/** Upper bound on the entries that the old cluster may have appended since the data was copied. */
+/** Upper bound on the number of entries that the old cluster may have appended since the data was copied. */
 const indexStep = 1e12;
-/** Upper bound on the terms that the old cluster may have started since the data was copied. */
+/** Upper bound on how far the old cluster's term may have advanced since the data was copied. */
 const termStep = 2 ** 24;
 /** Upper bound on the revisions added since the data was copied: 115 days at 10,000 writes per second. */
 const revisionStep = 1e11;
@@ -73,7 +73,7 @@ export async function moveWhenWritten<T>(
   }
 }
 
-/** Writes `state` as a snapshot at `beginning`, and an empty log that continues after it. */
+/** Writes `state` as a snapshot at `logStart`, followed by an empty log. */
 export async function writeDirectory(
   { id, temporary }: NewDirectory,
   logStart: SnapshotMeta,
@@ -124,5 +124,7 @@ async function moveTo(temporary: string, directory: string): Promise<void> {
 }
 
 function notEmpty(directory: string): DataError {
-  return new DataError(`${directory} is not empty and will not be overwritten: move it away first`);
+  return new DataError(
+    `${directory} is not empty and will not be overwritten: move or rename it first`,
+  );
 }

@@ -59,7 +59,7 @@ export async function recover(command: RecoverCommand, context: DataContext): Pr
       throw new DataError("none of these directories is usable: see the errors above");
     await context.writeOut(`\n${describeDataLoss(sources, newest)}\n`);
     const question = `Create a new cluster from ${newest.inspection.directory}?`;
-    if (!(await confirm(question))) throw new DataError("cancelled: no cluster was created");
+    if (!(await confirm(question))) throw new DataError("canceled: no cluster was created");
     const member = await createCluster(newest, dataDir, context);
     const hasJoined = await writeJoinRecord(newest, member, dataDir);
     await context.writeOut(nextSteps(member, hasJoined, dataDir));
@@ -97,7 +97,7 @@ function formatSources(inspections: readonly Inspection[], newest: Source | unde
   const notes = inspections.map((inspection) => {
     if (inspection === newest?.inspection) return "the newest log";
     if (toSource(inspection).length > 0) return null;
-    return inspection.errors[0]?.message ?? "nothing was ever stored";
+    return inspection.errors[0]?.message ?? "uninitialized";
   });
   return formatTable(["DIRECTORY", "NODE", "LAST ENTRY"], rows, notes);
 }
@@ -163,8 +163,8 @@ async function createCluster(
 }
 
 /**
- * A node that joined the old cluster with `--join` may not be in any config file, so it gets a join record for the new
- * cluster too. Returns false for an initial member.
+ * Writes a join record for a node that joined the old cluster with `--join`, since it may not be in any config file.
+ * Returns false for an initial member.
  */
 async function writeJoinRecord(
   { start }: Source,
@@ -191,7 +191,7 @@ function toSingleMember(old: Members | undefined, id: number, index: number): Me
   return { index, members: [alone], oldVoters: [], nextId: Math.max(old?.nextId ?? 0, id + 1) };
 }
 
-/** Bumps the revision of a history-less state past any that the old cluster's clients can have seen. */
+/** Advances a history-less state's revision past any that the old cluster's clients may have seen. */
 function* withLaterRevision(state: Iterable<Uint8Array>): Generator<Uint8Array> {
   let isFirst = true;
   for (const chunk of state) {

@@ -15,7 +15,7 @@ interface Verdict {
   /** True if a node could start from this directory. */
   readonly startable: boolean;
   readonly corruptions: readonly Corruption[];
-  /** Number of intact entries, and how many of their commands can't be decoded. */
+  /** Number of intact log entries. */
   readonly entries: number;
   readonly unreadableCommands: number;
   /** Number of keys in the latest snapshot, or null if there is none. */

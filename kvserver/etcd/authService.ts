@@ -294,7 +294,7 @@ export class AuthService extends Auth {
     }
   }
 
-  /** Detects a change that conflicts only with itself: a previous leader applied it but failed before responding. */
+  /** Detects a retry of a change that a previous leader applied but did not acknowledge. */
   async #isDone(change: Change, before: AccessRecord): Promise<boolean> {
     await this.#store.upToDate();
     const now = this.#store.kvServer.machine.access;

@@ -37,7 +37,7 @@ export interface Plan {
 
 export const noPlan: Plan = { taken: new Map(), past: new Map() };
 
-/** Builds the response to one operation from the result of the Write. */
+/** Builds the response to one operation from the Write result. */
 type ResponseBuilder = (outcome: WriteOutcome) => ResponseOp | Promise<ResponseOp>;
 
 /**
@@ -190,7 +190,7 @@ class WriteOutcome {
     this.#before = hasChanged ? reply.revision - 1 : reply.revision;
   }
 
-  /** @param previous true for the revision before the transaction. */
+  /** @param previous if true, returns the revision before the transaction. */
   revision(previous: boolean): number {
     return previous ? this.#before : this.#reply.revision;
   }

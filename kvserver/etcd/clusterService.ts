@@ -98,7 +98,7 @@ export class ClusterService extends Cluster {
       peerURLs: addresses.map((address) => `http://${address}`),
       isLearner: role === "learner",
     };
-    // As in etcd, a member that has not started has no client URLs, so clients don't connect to it.
+    // As in etcd, omit the client URLs of a member that has not started, so that clients don't connect to it.
     if (role === "learner" && reachable !== true) return member;
     const clientURLs = addresses.map((address) => this.#store.clientUrlOf(address));
     return { ...member, name: `node${id}`, clientURLs };

@@ -33,7 +33,7 @@ export class EtcdWrite extends WriteCall<KvReply> {
   rejection: unknown = null;
   readonly #controller: MprpcController;
   readonly #permissions: Permissions;
-  /** The permission check is valid only on this node and in this term. 0 means it is valid on any node. */
+  /** The term in which this node checked the permissions as leader. 0 if the check is valid on any node. */
   #term = 0;
 
   constructor(
@@ -100,7 +100,7 @@ export class EtcdWrite extends WriteCall<KvReply> {
   }
 }
 
-/** An attempt that can be cancelled before it has started. */
+/** An attempt that can be canceled before it has started. */
 class DelayedAttempt implements Attempt {
   #started: Attempt | null = null;
   #isCancelled = false;

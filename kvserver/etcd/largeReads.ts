@@ -7,7 +7,7 @@ import { rpcDefaults } from "../../rpc/options.js";
 /** Maximum number of concurrent large reads. */
 const maxCalls = 2;
 const slowClientPauseMs = 50;
-/** Exceeds the reply size limit, because a call may sort or filter the entries and return only a few. */
+/** Per-call buffer limit. Higher than the reply size limit, because a call may filter out most of the entries. */
 const maxCallBytes = 4 * rpcDefaults.maxReplyBytes;
 /** Bytes charged per entry in addition to its key and value. Exceeds the encoding overhead in a reply. */
 const entryOverheadBytes = 128;

@@ -9,9 +9,9 @@ import { MprpcController } from "../../rpc/mprpcController.js";
 import { encoded, ownOrigin } from "./localCalls.js";
 
 /**
- * The first attempt at a plain put on the leader. It nearly always succeeds, so it calls the `KeyValue` service
- * directly and falls back to the Clerk only on failure, which makes puts at least 10% faster. The put has a request ID
- * in the Clerk's session, so retries are deduplicated.
+ * Fast path for a plain put on the leader. Calls the `KeyValue` service directly and falls back to the Clerk only on
+ * failure, which makes puts at least 10% faster. The put has a request ID in the Clerk's session, so retries are
+ * deduplicated.
  */
 export class LeaderPut implements ReceivedWrite {
   readonly session: Session;

@@ -7,7 +7,7 @@ import { leaseIdBytes, leaseIdOf, leaseNumberOf, newLeaseNumber } from "./leaseI
 import { numberOf } from "./ranges.js";
 import type { Store } from "./store.js";
 
-/** The TTL limits of etcd with its default settings. */
+/** etcd's default TTL limits. */
 const minTtlSeconds = 2;
 const maxTtlSeconds = 9_000_000_000;
 

@@ -79,7 +79,7 @@ export class EtcdWaitQueue {
           if (version === 0) break;
       }
     } catch (error) {
-      // The client's call is already cancelled, so the deletion needs its own controller.
+      // The client's call is already canceled, so the deletion needs its own controller.
       const controller = new MprpcController();
       controller.origin = this.#controller.origin;
       const steps = { compares: [isOf(key, revision)], operations: [deletion(key)] };
@@ -157,5 +157,5 @@ function isOf(key: Uint8Array, revision: number): Init<Compare> {
 }
 
 function cancelled(): RpcError {
-  return new RpcError(RpcStatus.CANCELLED, "the client cancelled the wait");
+  return new RpcError(RpcStatus.CANCELLED, "the client canceled the wait");
 }

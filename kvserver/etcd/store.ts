@@ -370,7 +370,7 @@ export class Store {
     const shown = controller.metadata.find(({ key }) => key === "token" || key === "authorization");
     if (shown === undefined) return origin;
     const principal = this.#config.tokens.principalOf(Buffer.from(shown.value).toString());
-    // Clients reauthenticate only on this error, which matters if, say, the password was reset to the same value.
+    // Report an invalid token, the only error on which clients reauthenticate (for example, after a password reset).
     if (principal === null || principal.resolve(users).rejection !== null)
       throw etcdError("invalidToken");
     return { ...origin, principal };

@@ -150,7 +150,7 @@ async function runPlanned(
 class Planner implements Plan {
   readonly taken = new Map<TxnRequest, boolean>();
   readonly past = new Map<etcdserverpb.RangeRequest, etcdserverpb.RangeResponse.$Properties>();
-  /** Comparisons that hold only while the same branches would be selected. */
+  /** Guard comparisons, which hold only while the same branches would be selected. */
   readonly guards: Init<Compare>[] = [];
   readonly #store: Store;
   readonly #controller: MprpcController;
@@ -210,7 +210,7 @@ class Planner implements Plan {
     else if (request_put) await this.#preparePut(request_put);
   }
 
-  /** The store would detect the same errors, but not in operation order as etcd does. */
+  /** Validates a put in advance, so that errors are reported in operation order, as in etcd. */
   async #preparePut(request: etcdserverpb.PutRequest): Promise<void> {
     await checkLease(this.#store, request, this.#controller);
     if (!keepsSomething(request)) return;

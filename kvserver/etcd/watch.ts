@@ -19,7 +19,7 @@ export type WatchResponse = etcdserverpb.WatchResponse.$Properties | EventsRespo
 
 /** The stream that several watches share. */
 export interface WatchOwner {
-  /** Returns true if the client can receive more. Otherwise the watch's `onReady` is called once it can. */
+  /** Returns false under backpressure. The watch's `onReady` is then called when the client can receive more. */
   hasCapacity(watch: Watch): boolean;
   /** May be called only after `hasCapacity` returned true. */
   send(response: WatchResponse): void;
@@ -121,8 +121,8 @@ export class Watch implements StreamOutput {
     const { status } = this.#controller;
     if (status !== RpcStatus.OK)
       return this.#stream.ended(this.#id, { status, text: this.#controller.errorText() });
-    // The store closes a watch without a status if it can't deliver the reason because of backpressure. That happens
-    // only when the events that the watch needs have been compacted.
+    // A close without a status means that backpressure suppressed the final reply. That happens only when the events
+    // that the watch needs have been compacted.
     this.#stream.compacted(this.#id, oldestChange(this.#store.kvServer.machine.data));
   }
 

@@ -39,9 +39,7 @@ export class WatchStream implements StreamSource, WatchOwner {
   #taken: () => void = () => {};
   #nextId = 0n;
   #hasEnded = false;
-  /**
-   * The revision that all watches must reach before the pending progress request is answered, or 0 if there is none.
-   */
+  /** The revision that all watches must reach before the pending progress request completes; 0 if none is pending. */
   #progressDue = 0;
 
   constructor(

@@ -17,7 +17,7 @@ import { leaseIdOf } from "./leaseIds.js";
 import { rangeOf } from "./ranges.js";
 import type { Store } from "./store.js";
 
-/** Decoding fills in all fields, including those of nested messages, but the generated types don't express that. */
+/** A decoded transaction. Unlike the generated type, it declares all fields as present, including nested ones. */
 export interface TxnRequest {
   readonly compare: readonly etcdserverpb.Compare[];
   readonly success: readonly RequestOp[];

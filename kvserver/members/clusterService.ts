@@ -23,7 +23,7 @@ type MemberList = mprpc.cluster.v1.MemberList.$Properties;
 
 /** Polling interval while waiting for a change to commit. */
 const pollMs = 2;
-/** How long a request waits for an earlier change to complete. */
+/** Maximum time that a request waits for an earlier membership change to complete. */
 const maxEarlierChangeMs = 5_000;
 
 const noCertificateText =

@@ -3,23 +3,23 @@ import type { Member, Members } from "../../raft/core/members.js";
 import { preconditionError } from "../access/accessChange.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 
-/** Maximum number of removed members' certificate ids kept on the deny list. */
+/** Maximum size of the deny list, which holds the certificate IDs of removed members. */
 const maxFormerCertificates = 1_000;
 
 export interface NewMember {
   readonly addresses: readonly string[];
   /** Undefined when an administrator adds a node that has not started yet. */
   readonly storageId: string | undefined;
-  /** The id in the node's certificate; undefined without TLS. */
+  /** The ID in the node's certificate; undefined without TLS. */
   readonly certificateId: string | undefined;
   readonly staysLearner: boolean;
-  /** Id of the member to replace. */
+  /** ID of the member to replace. */
   readonly replaces: number | undefined;
 }
 
 /*
- * Each function returns the next configuration, or `now` itself if the change is already in effect, which makes
- * requests idempotent. An invalid change throws an RpcError.
+ * Each function returns the next configuration, or `current` if the change is already in effect, which makes requests
+ * idempotent. An invalid change throws an RpcError.
  */
 
 /**
@@ -94,7 +94,7 @@ export function removeMember(
   return { ...withFormer(current, removed), members };
 }
 
-/** Applies the addresses and certificate ids that members have reported. Returns `now` if nothing changed. */
+/** Applies the addresses and certificate IDs that members have reported. Returns `current` if nothing changed. */
 export function withPeerUpdates(
   current: Members,
   getUpdate: (id: number) => {

@@ -24,9 +24,7 @@ export const headBytes = 7;
 const revisionBytes = 6;
 const two32 = 2 ** 32;
 
-/**
- * A newer version wrote this command. The node must stop, because skipping it would diverge from the other replicas.
- */
+/** Thrown for a command written by a newer version. The node must stop, because skipping it would cause divergence. */
 export class UnknownCommandError extends Error {
   override readonly name = "UnknownCommandError";
   readonly code = "ERR_UNKNOWN_COMMAND";
@@ -44,7 +42,7 @@ export function encodeWrite(logTimeMs: number, request: Uint8Array): Uint8Array 
   return command;
 }
 
-/** @param leases the ids of shared leases. */
+/** @param leases the IDs of shared leases. */
 export function encodeExpire(logTimeMs: number, leases: readonly Uint8Array[]): Uint8Array {
   const bytes = leases.reduce((sum, id) => sum + 1 + id.length, 0);
   const command = withHead(expireKind, logTimeMs, bytes);

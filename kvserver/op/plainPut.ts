@@ -20,7 +20,7 @@ const cursor: ByteCursor = { at: 0 };
  */
 export function decodePlainPut(command: Uint8Array): PlainPut | null {
   cursor.at = headBytes;
-  // The `buffer` getter costs as much as creating a view, so call it only once.
+  // The `buffer` getter is as slow as creating a view, so call it only once.
   const { buffer } = command;
   const clientId = readField(command, buffer, tag.bytes1);
   const requestId = readNumber(command, tag.varint2);

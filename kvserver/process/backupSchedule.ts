@@ -109,7 +109,7 @@ export class BackupSchedule {
   }
 
   /**
-   * Lists this node's backups, oldest first. A backup dated in the future (due to a wrong clock) sorts as the oldest;
+   * Lists this node's backups, oldest first. A backup dated in the future (due to clock skew) sorts as the oldest;
    * otherwise it would suppress new backups until that date.
    */
   async #backups(): Promise<{ readonly name: string; readonly atMs: number }[]> {

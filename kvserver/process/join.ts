@@ -40,7 +40,7 @@ export interface JoinOptions {
   /** Addresses advertised to other nodes, as `host:port`. If empty, the listen address is used. */
   readonly advertise: readonly string[];
   readonly staysLearner: boolean;
-  /** The id of the member that the new node replaces. */
+  /** The ID of the member that the new node replaces. */
   readonly replaces: number | undefined;
 }
 
@@ -81,7 +81,7 @@ export async function joinCluster(
     throw new ConfigError("--join", 0, `${problem}: finish the migration first`);
   }
   const before = await readJoined(dataDir);
-  // If the node is already running, report that rather than the busy port.
+  // Check the directory lock first, so that an already running node is not reported as a port conflict.
   if (before?.id !== undefined) await assertNotInUse(path.join(dataDir, `node${before.id}`));
   const own = await ownAddress(options, before);
   const site = { ...own.listen, source: { name: "--listen", line: 0 }, nodes: [] };

@@ -11,7 +11,7 @@ import { isQuarantined } from "./quarantine.js";
 
 /** The content of `joined.json`. */
 export interface JoinState {
-  /** Hexadecimal id of the data directory. The cluster uses it to deduplicate retried join requests. */
+  /** Storage ID of the data directory, in hex. The cluster uses it to deduplicate retried join requests. */
   readonly storageId: string;
   readonly port: number;
   /** Absent until the leader has added the node. */

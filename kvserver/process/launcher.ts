@@ -10,7 +10,7 @@ import { ChildNode } from "./childNode.js";
 export interface LaunchedStatus {
   readonly role: string;
   readonly term: number;
-  /** Pid of the responding process, used to detect that an unrelated process holds the port. */
+  /** PID of the responding process, used to detect that an unrelated process holds the port. */
   readonly processId?: number;
 }
 

@@ -50,12 +50,12 @@ const removedNodeDrainMs = 8_000;
 export type BootstrapMode = "join" | "newCluster" | "rebuild";
 
 export interface NodeConfig {
-  /** The node's id, addresses and initial members. */
+  /** The node's ID, addresses and initial members. */
   readonly bootstrap: NodeBootstrap;
   /** Parent data directory. This node's files are in its `node<id>` subdirectory. */
   readonly dataDir: string;
   readonly newNode: BootstrapMode;
-  /** Id to assign to a new data directory. Default: random. */
+  /** ID to assign to a new data directory. Default: random. */
   readonly storageId?: Uint8Array | undefined;
   /** The cluster's shared secret, or a getter to support key rotation; null for a single-node cluster. */
   readonly clusterKey: ClusterKey | (() => ClusterKey) | null;
@@ -70,7 +70,7 @@ export interface NodeConfig {
   readonly connect?: (node: number, options: RaftRpcUtilOptions) => RaftPeer;
 }
 
-/** The newest cluster version that this binary supports. docs/upgrading.md says when to increase it. */
+/** The highest cluster version that this binary supports. See docs/upgrading.md for when to increase it. */
 export const knownVersion: number = nativeVersion;
 /** Maximum time that a stopping leader waits for the leadership transfer. */
 const maxHandoverMs = 500;
@@ -263,7 +263,7 @@ export class KvNode {
     peerDirectory.hasNoData = () => raft.isJoining;
     peerDirectory.onExistingCluster = () => raft.reportExistingCluster();
     peerDirectory.onLostMembership = (members) => {
-      // Ignore this until Raft is running: before that, the peer directory has not seen the members in the log.
+      // Ignore data loss reports until Raft has started and the peer directory has loaded the membership from the log.
       if (raft.isRunning) this.#fail(new DataLostError(me, config.dataDir, members));
     };
     raft.onMembers = () => this.#followMembers(peerDirectory);
@@ -359,7 +359,7 @@ export class KvNode {
       addresses: peerDirectory.getAdvertisedAddresses(id),
       certificateId: peerDirectory.getCertificateId(id),
     }));
-    // Raft rejects this while another change is in progress; the next interval retries it.
+    // Raft rejects the proposal while another change is in progress. It is retried on the next interval.
     if (next !== members) this.raft.changeMembers(next);
   }
 
@@ -387,8 +387,8 @@ export class KvNode {
   }
 
   /**
-   * Transfers leadership, to avoid an election timeout without a leader. Waits until the new leader is known, so that
-   * clients can be redirected, and has committed an entry, which is faster while this node still acknowledges.
+   * Transfers leadership, so that the cluster need not wait for an election timeout. Waits until the new leader is
+   * known (to redirect clients) and has committed an entry (which is faster with this node's acknowledgment).
    */
   async #transferLeadership(): Promise<void> {
     const { raft } = this;

@@ -9,7 +9,7 @@ export interface NodeBootstrap {
   /** The listen address. */
   readonly host: string;
   readonly port: number;
-  /** Addresses advertised to peers. If empty, they use the address they already have or the one in the config file. */
+  /** Addresses advertised to peers. If empty, peers use the last known address or the one in the config file. */
   readonly addresses: readonly string[];
   /** The initial members of a new cluster, or the members received when joining. */
   readonly members: Members;

@@ -53,9 +53,9 @@ export class Peers {
   }
 
   /**
-   * While there is no leader, queries the peers and `seeds` for the current members and their addresses. Even if every
-   * address has changed, it is enough for each member to reach one other. This is also how a removed node learns of its
-   * removal.
+   * Runs peer discovery while there is no leader: queries the peers and `seeds` for the current members and their
+   * addresses. Discovery succeeds as long as each member can reach one other, even if all addresses have changed. It
+   * also lets a node detect that it has been removed.
    */
   findLeader(seeds: readonly ServerAddress[], isLeaderKnown: () => boolean): void {
     const { peerDirectory } = this.#config;

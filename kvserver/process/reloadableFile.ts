@@ -24,7 +24,7 @@ export class ReloadableFile<T> {
     path: string,
     load: (path: string) => T | Promise<T>,
   ): Promise<ReloadableFile<T>> {
-    // Stat before reading, so that the first `refresh` detects a change between the two.
+    // Stat before reading, so that a concurrent modification is detected by the first `refresh`.
     const version = await getFingerprint(path);
     return new ReloadableFile(path, load, version, await load(path));
   }

@@ -19,7 +19,7 @@ import { packageVersion } from "../../lib/version.js";
 export const logLevels = ["trace", "debug", "info", "warn", "error", "fatal", "silent"] as const;
 export type LogLevel = (typeof logLevels)[number];
 
-/** For `readSettings`, when all settings come from flags and the environment. */
+/** Placeholder config file for `readSettings`, used when all settings come from flags and the environment. */
 export const noConfigFile = { fileName: "", options: new Map() };
 
 /** The parsed flags and environment variables of `mprpc server`. */

@@ -25,7 +25,7 @@ export class DataLostError extends Error {
     const address = members.find(({ id }) => id !== node)?.addresses[0] ?? "HOST:PORT";
     const directory = path.join(dataDir, `node${node}`);
     super(
-      `node ${node} has lost its data, and other nodes have the data of its cluster: delete ${directory}, ` +
+      `node ${node} has lost its data, but its cluster still exists on other nodes: delete ${directory}, ` +
         `and rejoin with "mprpc server --join ${address} --replace ${node}". ` +
         "If you restored a backup to replace this cluster, stop the other nodes permanently instead",
     );

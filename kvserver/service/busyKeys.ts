@@ -13,7 +13,7 @@ interface Count {
 const periodMs = 1_000;
 const maxKeys = 1_000;
 const keysShown = 20;
-/** Longer keys are truncated to this prefix. */
+/** Longer keys are truncated to this length. */
 const maxKeyBytes = 256;
 
 /**

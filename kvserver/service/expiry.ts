@@ -86,7 +86,7 @@ export class LeaseExpiry implements SharedLeaseObserver {
     if (leases === null) return;
     if (this.#proposed.length > 0 && this.#state.lastApplied >= this.#proposed[0]!) {
       this.#proposed = this.#proposed.filter((index) => index > this.#state.lastApplied);
-      // One entry may not have covered all leases that were due at the last check.
+      // A single Expire entry may not have covered all leases that were due at the last check.
       const arePrivateDue = leases.nextPrivateMs <= this.#lastCheckMs;
       const entries = arePrivateDue ? maxEntriesAhead : 1;
       for (let left = entries - this.#proposed.length; left > 0; left--) this.#expire(leases);
@@ -209,7 +209,7 @@ export class LeaseExpiry implements SharedLeaseObserver {
     return due;
   }
 
-  /** Checks for a pause first: after one, renewals may arrive before the overdue timer fires. */
+  /** Returns the pause-adjusted time. Checks for a pause first, since renewals may precede the overdue timer. */
   #awakeNowMs(): number {
     this.#notePause();
     return this.#awakeMs(this.#clock.timeMs);

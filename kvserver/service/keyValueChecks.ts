@@ -189,8 +189,8 @@ function selectSteps(
 }
 
 /**
- * After a restart, a node's history may start later than when it first applied an entry. A replayed COMPACT can then
- * fail although it originally succeeded, which would also drop any other operations in its transaction.
+ * Rejects COMPACT combined with other operations. After a restart, the history floor may be higher, so a replayed
+ * COMPACT can fail although it originally succeeded. That would also abort the rest of its transaction.
  */
 function checkCompact(name: string, operations: readonly KvOperation[]): string | null {
   const index = operations.findIndex(({ kind }) => kind === OperationKind.compact);

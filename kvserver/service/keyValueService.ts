@@ -187,7 +187,7 @@ export class KeyValueService implements RpcService {
     if (isPast && (isForAnyNode || raft.getState().isLeader))
       return this.#read(request, controller, done);
     if (isForAnyNode) {
-      // The requested revision may exist on other nodes, so catch up fully before reporting it as a future one.
+      // Other nodes may already have the requested revision, so catch up before rejecting it as a future revision.
       const maxAgeMs = revision > 0 ? 0 : request.maxAgeMs;
       return reads.whenRecent(maxAgeMs, (ageMs) => {
         if (ageMs < 0) this.#replyWrongLeader(done);

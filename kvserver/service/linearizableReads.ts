@@ -6,7 +6,7 @@ export class LinearizableReads {
   readonly #raft: Raft;
   readonly #state: Pick<AppliedState, "whenApplied" | "lastApplied">;
   readonly #now: () => number;
-  /** The last applied index that was confirmed to be current, and when. Used for bounded-staleness reads. */
+  /** The last applied index confirmed to be current, with the confirmation time. Used for bounded-staleness reads. */
   #upToDate = { index: 0, atMs: -Infinity };
 
   constructor(

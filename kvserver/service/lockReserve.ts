@@ -10,9 +10,9 @@ const maxItemBytes = 2_048;
 
 interface Item {
   readonly isLease: boolean;
-  /** The lease id or the key. */
+  /** The lease ID or the key. */
   readonly name: Uint8Array;
-  /** The item is in flight until this log index is applied, and counts even though it does not exist yet. */
+  /** Log index of the write that creates the item. Until it is applied, the item is counted as in flight. */
   readonly index: number;
 }
 

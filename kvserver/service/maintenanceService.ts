@@ -149,7 +149,7 @@ export class MaintenanceService extends Maintenance implements BackupReport {
     for (const chunk of capture) {
       yield chunk;
       this.#readMs = environment.now();
-      // Abort if a snapshot replaced the state, or both states would stay in memory.
+      // Abort if a snapshot has been installed, to avoid holding both the old and the new state in memory.
       if (state.machine !== machine)
         throw unavailable("backup aborted: this node is installing a snapshot");
       if (!capture.isOpen)

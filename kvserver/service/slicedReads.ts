@@ -6,9 +6,9 @@ type Slice = (isTimeUp: () => boolean) => boolean;
 /** Time budget for reads per event-loop iteration, so that heartbeats and other calls are not starved. */
 const maxTickMs = 4;
 /**
- * Minimum slice length. A long read runs for as long as the other work since its last slice took. On an idle node this
- * keeps single gets fast. On a busy node long reads get half of the time, so they finish before their revision is
- * compacted.
+ * Minimum slice duration. Each slice of a long read lasts as long as the other work since its previous slice. This
+ * keeps point reads fast on an idle node, and gives long reads 50% of a busy node's time, so that they finish before
+ * their revision is compacted.
  */
 const minSliceMs = 0.2;
 /**

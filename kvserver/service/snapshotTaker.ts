@@ -18,7 +18,7 @@ export interface LogSinceSnapshot {
 const trailingShare = 1 / 2;
 /** At this average entry size or above, replaying the log is as fast as loading a snapshot of equal size. */
 const largeEntryBytes = 32_768;
-/** A snapshot includes the history only if that is at most this fraction of `maxHistoryBytes`. */
+/** A snapshot includes the history only if its size is at most this fraction of `maxHistoryBytes`. */
 const writtenHistoryShare = 1 / 4;
 /** Log growth after which a pending history-less snapshot is abandoned, as a multiple of `maxHistoryBytes`. */
 const waitingHistories = 2;
@@ -77,7 +77,7 @@ export class SnapshotTaker {
   #waiting: WaitingSnapshot | null = null;
   /** The current or most recent capture for a snapshot or backup. */
   #capture: StateCapture | null = null;
-  /** True if the last history-less snapshot was abandoned, because the log grew but the history floor hardly moved. */
+  /** True if the last history-less snapshot was abandoned because the history floor advanced too slowly. */
   #wasAbandoned = false;
 
   constructor(config: SnapshotTakerConfig) {

@@ -32,7 +32,7 @@ export interface StateChecksConfig {
   readonly everyMs: number;
 }
 
-/** Number of recent hashes retained. A follower that lags further is checked when it applies the logged results. */
+/** Number of recent hashes retained. A follower with a larger lag is checked when it applies the logged results. */
 const hashesKept = 64;
 
 /** The last Check that this node has applied. */
@@ -62,7 +62,7 @@ export class StateChecks {
   readonly #config: StateChecksConfig;
   readonly #hashes = new Map<number, number>();
   #last: LastCheck | null = null;
-  /** The change counter when the current pass started. Initially that of an empty store, which needs no check. */
+  /** The change counter at the start of the current pass. Initialized so that an empty store is not checked. */
   #begunAt = 1;
   /** Index of the last Check on which all voters agreed. */
   #agreedIndex = 0;
@@ -188,7 +188,7 @@ export class StateChecks {
     if (isEqual && known.length * 2 <= hashes.length) return;
     if (isEqual && known.length === hashes.length) this.#agreedIndex = last.index;
     const mustReport = !isEqual || this.differing.length > 0;
-    // After a mismatch, the same part is rechecked until all nodes agree.
+    // After a mismatch, the same key range is rechecked until all nodes agree.
     if (mustReport || this.#hasMore())
       this.#propose(isEqual ? last.next : last.from, last.index, hashes);
   }

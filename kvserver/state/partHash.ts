@@ -4,13 +4,13 @@ import { copyBytes } from "../store/freshBytes.js";
 import type { KvStateMachine } from "./stateMachine.js";
 
 export interface PartHash {
-  /** Never 0, which means "unknown". */
+  /** Nonzero, because 0 denotes an unknown hash. */
   readonly hash: number;
-  /** The first key after the part; empty if there is none. */
+  /** The first key after the hashed range; empty at the end of the keyspace. */
   readonly next: Uint8Array;
 }
 
-/** Limits on the size of one part, so that hashing it takes about a millisecond. */
+/** Size limits of a hashed range, chosen so that hashing takes about 1 ms. */
 const maxPartKeys = 1_000;
 const maxPartBytes = 256 * 1024;
 

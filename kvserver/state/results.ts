@@ -48,11 +48,11 @@ interface PlannedRead {
   readonly isUnsliced: boolean;
 }
 
-/** Keys read per tick, which takes a few milliseconds. */
+/** Maximum number of keys read per tick (a few milliseconds of work). */
 const maxKeysPerTick = 4096;
-/** The clock is checked only this often, because reading it costs as much as reading a key. */
+/** Number of keys between clock checks. Reading the clock is as expensive as reading a key. */
 const keysPerClockCheck = 64;
-/** Counting keys is this many times as fast as reading them. */
+/** Cost ratio between reading a key and counting it. */
 const keysCountedPerRead = 16;
 const maxCountedKeys = maxKeysPerTick * keysCountedPerRead;
 /** Estimated encoding overhead of an entry in a reply, excluding its key and value. */
@@ -143,8 +143,8 @@ export class IncrementalRead {
 
   /**
    * Runs one slice. Returns the encoded results, one per read or operation, which must be consumed before the next
-   * `Reading` starts. Returns undefined if the read is incomplete and must be resumed on a later tick, or null if its
-   * revision has been compacted.
+   * `IncrementalRead` starts. Returns undefined if the read is incomplete and must be resumed on a later tick, or null
+   * if its revision has been compacted.
    * @param isTimeUp polled periodically to end the slice early.
    */
   next(isTimeUp?: () => boolean): ByteWriter | null | undefined {
@@ -162,7 +162,7 @@ export class IncrementalRead {
         if (keysLeft <= 0 && !planned.isUnsliced) return undefined;
         this.#results.begin(planned.read.end.length > 0 ? rangeBytesExpected : 0);
         this.#cursor = this.#open(planned);
-        // Charge the cost of opening: a historical cursor scans the newer changes, and keys may have been counted.
+        // Charge the cursor's setup cost: scanning newer changes for a historical read, and counting keys.
         const age = this.#state.data.revision - planned.revision;
         keysLeft -= age + this.#count / keysCountedPerRead;
       }
@@ -230,7 +230,7 @@ export class IncrementalRead {
 
   /**
    * Returns the remaining TTL of a key with a private lease. Returns 0 for a shared lease, whose renewals only the
-   * leader knows, and for an old version, whose lease handle may have been reused.
+   * leader tracks, and for an old version, whose lease handle may have been reused.
    */
   #ttlMs({ key, modRevision, lease }: Version): number {
     const { data, leases } = this.#state;

@@ -9,9 +9,9 @@ export interface SessionRecord {
   readonly clientId: Uint8Array;
   /** Whether the client has called OpenSession. */
   readonly opened: boolean;
-  /** The client has finished all requests with lower ids. */
+  /** The client has finished all requests with lower IDs. */
   readonly floor: number;
-  /** In log time. */
+  /** Time of the last request, in log time. */
   readonly lastActiveMs: number;
   /**
    * Outcomes of the requests from `floor` on, with 0 for one that has not been applied. There are no trailing zeros.

@@ -86,7 +86,7 @@ export class SharedLeases {
     return this.#ids.subarray(start, start + this.#idLengths[lease]!);
   }
 
-  /** Returns true if the row already held its current lease at `revision`, as opposed to an earlier one. */
+  /** Returns true if the row's current lease existed at `revision`, that is, the row has not been reused since. */
   existedAt(lease: number, revision: number): boolean {
     return revision > this.#since[lease]!;
   }

@@ -129,7 +129,7 @@ export function encodeLease({ id, ttlMs, deadlineMs }: SharedLease): Uint8Array 
 
 export function decodeLease(record: Uint8Array): SharedLease {
   const length = getU32(record, 0);
-  check(length > 0 && length <= maxLeaseIdBytes, "a lease ID's length");
+  check(length > 0 && length <= maxLeaseIdBytes, "the lease ID length");
   const id = record.subarray(8, 8 + length);
   return { id, ttlMs: getInt64(record, 24), deadlineMs: getInt64(record, 32) };
 }
@@ -157,7 +157,7 @@ export function encodeSession(session: SessionRecord): Uint8Array {
 export function sessionBodyBytes(bytes: Uint8Array, at: number): number {
   const idBytes = getU32(bytes, at);
   const outcomes = getU32(bytes, at + 4);
-  check(idBytes > 0 && idBytes <= replicated.maxSessionNameBytes, "a client id's length");
+  check(idBytes > 0 && idBytes <= replicated.maxSessionNameBytes, "the client ID length");
   check(outcomes <= replicated.maxSessionWindow, "a session's outcome count");
   return idBytes + 8 * outcomes;
 }

@@ -45,7 +45,7 @@ export async function restoreState(
 }
 
 function begin(machine: KvStateMachine, header: SnapshotHeader): void {
-  // Set the clock before restoring sessions, or it would expire idle ones that other replicas still have.
+  // Set the clock first: advancing it later would expire restored sessions that other replicas still have.
   machine.sessions.advanceClock(header.logTimeMs);
   machine.data.restoreHistory(header.floor, header.revision);
   machine.raiseVersion(header.clusterVersion);

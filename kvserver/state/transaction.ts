@@ -50,7 +50,7 @@ export class Transactions {
     const outcome = this.#check(chosen);
     if (outcome !== Outcome.ok) return outcome;
     for (const operation of chosen) this.#perform(operation);
-    // Revoke last, so that a key that this transaction detaches from the lease survives.
+    // Revoke leases last, so that keys detached earlier in the transaction are not deleted.
     for (const lease of this.#ended) this.#state.leases.end(lease, this.#state.data);
     return holds ? Outcome.ok : Outcome.comparedFalse;
   }

@@ -34,8 +34,8 @@ const maxIdleSlabs = 16;
 /** Maximum number of slabs that a handle can address: 32 GiB in total. */
 const maxAddressableSlabs = 1 << (31 - slabShift);
 /**
- * Number of blocks in a sparse slab that each release scans for relocation. Four would be enough to keep pace with the
- * fragmentation that releases cause.
+ * Number of blocks in a sparse slab that each release scans for relocation. At least four are needed to keep pace with
+ * fragmentation.
  */
 const blocksPerRelease = 8;
 /** The slab being filled and the slab being evacuated are excluded from the utilization check. */

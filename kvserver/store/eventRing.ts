@@ -3,7 +3,7 @@
  *
  *     event    | f64 revision |   and   | i32 cost | i32 block before | i32 block now |
  *
- * Event numbers increase monotonically. Pages are addressed by the low bits of the number, so the 30-bit id from
+ * Event numbers increase monotonically. Pages are addressed by the low bits of the number, so the 30-bit ID from
  * `toEventId` identifies an event for as long as it is in the buffer.
  */
 const pageShift = 12;
@@ -16,7 +16,7 @@ const intsPerEvent = 3;
 const eventBytes = 8 + 4 * intsPerEvent;
 const idMask = (1 << 30) - 1;
 /**
- * The first event number. The second page starts at 2^32, so that numbers above 32 bits and id wraparound are exercised
+ * The first event number. The second page starts at 2^32, so that numbers above 32 bits and ID wraparound are exercised
  * right away rather than after hours of uptime.
  */
 const firstEvent = 2 ** 32 - eventsPerPage;
@@ -91,7 +91,7 @@ export class EventRing {
     this.#getPage(event).ints[indexOf(event) + nowField] = block;
   }
 
-  /** Resolves an id to its event number, or null if the event is older than `from`. */
+  /** Resolves an ID to its event number, or null if the event is older than `from`. */
   find(id: number, from: number): number | null {
     const event = from + ((id - toEventId(from)) & idMask);
     return event < this.#end ? event : null;

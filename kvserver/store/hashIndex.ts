@@ -1,17 +1,17 @@
 const segmentCount = 256;
 const minSlots = 8;
 
-/** One shard of the table: (hash, id) pairs, where id 0 marks an empty slot. */
+/** One shard of the table: (hash, ID) pairs, where ID 0 marks an empty slot. */
 interface Segment {
   pairs: Int32Array;
   count: number;
 }
 
 /**
- * Maps hashes to ids. This is an open-addressing hash table with linear probing, stored in typed arrays so that the
+ * Maps hashes to IDs. This is an open-addressing hash table with linear probing, stored in typed arrays so that the
  * garbage collector does not have to trace it.
  *
- * The high bits of the hash select a segment, and each segment grows independently: rehashing a million ids at once
+ * The high bits of the hash select a segment, and each segment grows independently: rehashing a million IDs at once
  * would stall the event loop, but rehashing four thousand does not.
  */
 export class HashIndex {
@@ -27,7 +27,7 @@ export class HashIndex {
     this.#probeSegment = this.#segments[0]!;
   }
 
-  /** Returns the first id for `hash`, or 0. `next` returns the rest; the caller must compare keys. */
+  /** Returns the first ID for `hash`, or 0. `next` returns the rest; the caller must compare keys. */
   first(hash: number): number {
     this.#probeSegment = this.#segments[hash >>> 24]!;
     this.#probeHash = hash;
@@ -35,7 +35,7 @@ export class HashIndex {
     return this.next();
   }
 
-  /** Returns the next id for the hash passed to `first`, or 0. */
+  /** Returns the next ID for the hash passed to `first`, or 0. */
   next(): number {
     const { pairs } = this.#probeSegment;
     const mask = (pairs.length >> 1) - 1;
@@ -89,14 +89,14 @@ function grow(segment: Segment): void {
   }
 }
 
-/** Backward-shift deletion: clears slot `gap` and moves back ids that would become unreachable. */
+/** Backward-shift deletion: clears slot `gap` and moves back IDs that would become unreachable. */
 function closeGap(segment: Segment, gap: number): void {
   const { pairs } = segment;
   const mask = (pairs.length >> 1) - 1;
   let hole = gap;
   for (let slot = (gap + 1) & mask; pairs[2 * slot + 1] !== 0; slot = (slot + 1) & mask) {
     const home = homeSlot(segment, pairs[2 * slot]!);
-    // This id's probe sequence starts after the hole, so it does not need to move.
+    // This ID's probe sequence starts after the hole, so it does not need to move.
     if (((slot - home) & mask) < ((slot - hole) & mask)) continue;
     pairs[2 * hole] = pairs[2 * slot]!;
     pairs[2 * hole + 1] = pairs[2 * slot + 1]!;

@@ -11,7 +11,7 @@ import { noBlock, type Versions } from "./versions.js";
 
 /** Block owners at or above this value are history events; lower values are skip list nodes. */
 export const firstEventOwner = 1 << 30;
-/** Evicted versions freed per write. Freeing is incremental because one large write can evict 100,000. */
+/** Number of evicted versions freed per write, to amortize the cost: one write can evict 100,000 versions. */
 const freedPerChange = 16;
 /** Larger versions are freed immediately on eviction, which limits the memory awaiting release. */
 const maxWaitingBytes = 1024;
@@ -181,7 +181,7 @@ export class History {
     };
     const next = (): Change | null => {
       if (event === end) {
-        // Unpin now: reading the pairs can take minutes, during which gigabytes may be overwritten.
+        // Unpin the history now: reading the key-value pairs can take minutes, during which it could grow by gigabytes.
         close();
         return null;
       }
@@ -202,7 +202,7 @@ export class History {
     this.movedFrom(from, block);
   }
 
-  /** Points the event that created a version to the version's relocated block. */
+  /** Updates the event that created a version after the version's block has been relocated. */
   movedFrom(from: number, block: number): void {
     const event = this.#events.find(this.#versions.event(block), this.#events.begin);
     if (event !== null && this.#events.now(event) === from) this.#events.setNow(event, block);

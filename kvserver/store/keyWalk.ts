@@ -1,4 +1,4 @@
-/** The live keys, as an ordered list of node ids. Node 0 marks the end. */
+/** The live keys, as an ordered list of node IDs. Node 0 marks the end. */
 export interface OrderedKeys {
   /** A modification counter, incremented whenever a key is inserted or deleted. */
   readonly modCount: number;

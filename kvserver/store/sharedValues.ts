@@ -25,7 +25,7 @@ export class SharedValues {
     return this.#total;
   }
 
-  /** Stores the concatenation of `start` and `tail` and returns its id. `tail` may be empty. */
+  /** Stores the concatenation of `start` and `tail` and returns its ID. `tail` may be empty. */
   add(start: Uint8Array, tail: Uint8Array): number {
     const id = this.#free.pop() ?? this.#values.length;
     const bytes = allocateBytes(start.length + tail.length);

@@ -4,9 +4,9 @@ import type { OrderedKeys } from "./keyWalk.js";
 import { maxLevels, prefixBytes, prefixInts, readPrefix, SkipListNodes } from "./skipListNodes.js";
 import type { Versions } from "./versions.js";
 
-/** Longer keys are compared natively. The call overhead equals comparing 100 bytes in JavaScript. */
+/** Longer keys use `Buffer.compare`, whose call overhead equals comparing about 100 bytes in JavaScript. */
 const maxInlineCompareBytes = prefixBytes + 100;
-/** `before` steps back to a node on this level, which is 16 keys on average. */
+/** `before` steps back to the previous node on this level, which covers 16 keys on average. */
 const reverseStepLevel = 2;
 /** A `Buffer` method, but it can be called on any `Uint8Array`. */
 const compareRanges = Buffer.prototype.compare;

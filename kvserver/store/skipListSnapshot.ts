@@ -1,6 +1,6 @@
 import type { Cursor, Version } from "./versionedStore.js";
 
-/** The list being snapshotted. Nodes are integer ids, and 0 marks the end. */
+/** The list being snapshotted. Nodes are integer IDs, and 0 marks the end. */
 export interface SnapshotSource {
   readonly first: number;
   readonly count: number;
@@ -105,7 +105,7 @@ export class SkipListSnapshot implements Cursor<Version> {
 
   #dropReadPair(): void {
     if (!this.#wasOldRead) return;
-    // The returned pair is still first, because only keys after the cursor have been added since.
+    // The last returned pair is still the smallest, because only keys after the cursor have been added since.
     this.#oldPairs.delete(this.#oldPairs.first()!.key);
     this.#wasOldRead = false;
   }

@@ -11,7 +11,7 @@ export interface Version {
   readonly modRevision: number;
   /** Number of writes to the key since it was created, starting at 1. 0 marks a tombstone. */
   readonly version: number;
-  /** The number of the key's lease in the lease table, or 0. Valid only for the latest version. */
+  /** The key's lease handle, or 0. Valid only for the latest version. */
   readonly lease: number;
 }
 
@@ -32,7 +32,7 @@ export interface Cursor<Item> {
 }
 
 /**
- * Notified when keys are attached to or detached from leases. `node` is a positive id that is stable while the key
+ * Notified when keys are attached to or detached from leases. `node` is a positive ID that is stable while the key
  * exists. A write that keeps the key's lease triggers no notification. The only store method that the listener may call
  * is `keyOfNode`.
  */
@@ -78,7 +78,7 @@ export interface VersionedStore {
   /** Reads the committed changes after `revision` (at least `changesFloor`) in order. The cursor survives writes. */
   changes(revision: number): Cursor<Change>;
 
-  /** @param lease the number of the lease to attach, or 0 for none. */
+  /** @param lease the handle of the lease to attach, or 0 for none. */
   put(key: Uint8Array, value: Uint8Array, lease?: number): void;
   /** Keeps the key's lease. Returns false, without writing, if the value would exceed `maxValueBytes`. */
   append(key: Uint8Array, tail: Uint8Array, maxValueBytes: number): boolean;

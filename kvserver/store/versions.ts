@@ -20,7 +20,7 @@ const leaseWord = 8;
 const keyLengthWord = 9;
 const valueLengthWord = 10;
 const headerBytes = 44;
-/** Size of a shared value's id, which is stored after the key in place of the value. */
+/** Size of a shared value's ID, which is stored after the key in place of the value. */
 const idBytes = 4;
 
 /**

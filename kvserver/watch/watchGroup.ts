@@ -10,7 +10,7 @@ import {
   type WatchedState,
 } from "./events.js";
 
-/** Recent events buffered for blocked watchers: per watcher, and per group. */
+/** Size limits for the recent events buffered for blocked watchers: per watcher and per group. */
 export const recentBytesPerWatcher = 4 * 1024;
 const maxRecentBytes = 1024 * 1024;
 

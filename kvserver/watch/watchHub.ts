@@ -26,7 +26,7 @@ const throttleFactor = 4;
 const maxThrottleMs = 5;
 /** With at least this many lagging groups, one history scan serves all of them. */
 const minCatchUpGroups = 16;
-/** A watcher is reported as stalled once its client has left events unread for this long. */
+/** A watcher is reported as stalled once its client has not read pending events for this long. */
 export const stalledAfterMs = 5_000;
 /** Interval between progress notifications on an idle watch. */
 const progressMs = 5_000;
@@ -224,9 +224,7 @@ export class WatchHub implements WatcherOwner {
     this.#serve(watcher, group);
   }
 
-  /**
-   * Defers watches at the current revision until the node has replayed its log, so that they don't report old changes.
-   */
+  /** Defers watches at the current revision until log replay is complete, so that they don't report old changes. */
   #awaitLog(): void {
     if (this.#isCatchingUp) return;
     this.#isCatchingUp = true;
@@ -424,7 +422,7 @@ export class WatchHub implements WatcherOwner {
   #sendAllProgress(): void {
     for (const group of this.#groups.values()) {
       for (const watcher of group.watchers) this.#sendProgress(watcher, group);
-      // Otherwise a stalled watcher could pin the batches in memory indefinitely.
+      // Drop the batches, which a stalled watcher could otherwise pin in memory indefinitely.
       group.dropBatches();
     }
   }

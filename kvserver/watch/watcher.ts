@@ -33,7 +33,7 @@ export class Watcher implements StreamSource {
   readonly #owner: WatcherOwner;
   readonly #limits: EventLimits;
   #output: StreamOutput | null = null;
-  /** The history id; cleared after it is sent with the first reply. */
+  /** The history ID; cleared after it is sent with the first reply. */
   #history = noBytes;
 
   constructor(
@@ -74,7 +74,7 @@ export class Watcher implements StreamSource {
     this.#history = noBytes;
   }
 
-  /** Called periodically. A user's rate limit is not a stall: only backpressure from the client counts. */
+  /** Updates `stalledMs`; called periodically. Only client backpressure counts as a stall, not rate limiting. */
   trackStall(elapsedMs: number): void {
     const isStalled = this.group?.isUpToDate(this.reached) === false && !this.#output!.ready;
     this.stalledMs = isStalled ? this.stalledMs + elapsedMs : 0;

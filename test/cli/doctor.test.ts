@@ -71,7 +71,7 @@ describe("a cluster without TLS", () => {
     await ClusterKey.create(path.join(directory, "cluster.key"));
     for (const id of [0, 1]) await cluster.startIn(directory, id);
     await expectDiagnosis(cluster.nodes, [
-      "The cluster is new, and is waiting for node 2.",
+      "The cluster is bootstrapping and waiting for node 2.",
       "Start node 2",
     ]);
   });
@@ -84,7 +84,7 @@ describe("a cluster without TLS", () => {
     await cluster.startIn(directory, 2);
     const texts = [
       "Node 2 is cut off",
-      "Give all nodes the same cluster key",
+      "Use the same cluster key on all nodes",
       '"faultTolerance":0',
     ];
     await expectDiagnosis(cluster.nodes, texts);

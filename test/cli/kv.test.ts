@@ -182,8 +182,8 @@ it("doctor reports the problem, its cause and the remedy", async () => {
 
 critical: Can't connect to any node, so the state of the cluster is unknown
   Why: connection refused
-  Do:  Nothing accepts connections at this address. Check the host and the port,
-       that the node is running, and that no firewall rejects the connection
+  Do:  No server is listening at this address. Check the host and the port, that
+       the node is running, and that no firewall rejects the connection
 `);
   const json = JSON.parse((await cluster.run(doctorCommand, ["--json"])).out) as Verdict;
   expect(json).toMatchObject({ severity: "critical", faultTolerance: 0 });

@@ -34,7 +34,7 @@ function expectOutput(
       "300",
     ]);
     expect(ran).toMatchObject({ code, out: expect.stringContaining(text) as string });
-    expect(ran.out).not.toMatch(/start it again|no majority|data recover/i);
+    expect(ran.out).not.toMatch(/then restart it|no majority|data recover/i);
     return ran;
   }, waitTimeoutMs);
 }

@@ -44,7 +44,7 @@ function Headline({ severity, children }: HeadlineProps) {
 
 interface FindingItemProps {
   readonly finding: Finding;
-  /** True for a sole finding, whose title is omitted because the headline already states it. */
+  /** True if this is the only finding. Its title is then omitted, because the headline repeats it. */
   readonly isAlone: boolean;
 }
 

@@ -72,7 +72,7 @@ export function Locks() {
   );
 }
 
-/** Returns the lock name. The Clerk appends the lease id to it to form each contender's key. */
+/** Returns the lock name. The Clerk appends the lease ID to it to form each contender's key. */
 function getLockName(key: string, lease: string): string {
   return key.endsWith(`/${lease}`) ? key.slice(0, -lease.length - 1) : key;
 }

@@ -112,7 +112,7 @@ async function readHistory(
       keep(change.now);
     }
   } catch (error) {
-    // A RangeError means that compaction has overtaken the scan.
+    // A RangeError means that the revisions being scanned have been compacted.
     if (!(error instanceof RangeError)) throw error;
   }
   const shown: KeyVersion[] = [];

@@ -1,17 +1,17 @@
 /**
  * JSON responses of the admin API, used by the admin UI and other clients. Keys and values are strings with
  * non-printable bytes escaped. Keys that serve as request parameters are also provided in base64url.
- * Timestamps are milliseconds since the Unix epoch. A number is -1 if
- * unknown, and a latency is 0 if nothing was measured.
+ * Timestamps are milliseconds since the Unix epoch. A number is -1 if unknown,
+ * and a latency is 0 if nothing was measured.
  *
- * | path                              | response                                     |
+ * | path                              | response                                    |
  * | --------------------------------- | ------------------------------------------- |
  * | `/api/overview`                   | `Overview`                                  |
  * | `/api/series`                     | `Series`                                    |
- * | `/api/keys?prefix=P&after=K`      | `KeyPage`; P and K in base64url, or omitted  |
+ * | `/api/keys?prefix=P&after=K`      | `KeyPage`; P and K in base64url, or omitted |
  * | `/api/key?key=K`                  | `KeyView`, or status 404                    |
- * | `/api/leases`                     | `Leases`                                    |
- * | `/api/timeline`                   | `Timeline`                                  |
+ * | `/api/leases`                     | `LeaseList`                                 |
+ * | `/api/timeline`                   | `TimelineResponse`                          |
  * | `/api/forecast`                   | `Forecasts`                                 |
  * | `/api/events`                     | server-sent events, each with an `Overview` |
  *
@@ -51,7 +51,7 @@ export interface NodeView {
   /** Whether the node has responded to the leader within the last election timeout. */
   reachable: boolean;
   lagEntries: number;
-  /** Empty until the node has reported its status; the following numbers are -1 until then. */
+  /** Empty until the node has reported its status. The numeric fields below are -1 until then. */
   version: string;
   startedMs: number;
   syncP99Ms: number;
@@ -61,7 +61,7 @@ export interface NodeView {
 
 export interface Overview {
   nowMs: number;
-  /** Id of the node that served this response. */
+  /** ID of the node that served this response. */
   node: number;
   leader: number | null;
   term: number;

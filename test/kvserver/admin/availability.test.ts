@@ -112,7 +112,7 @@ describe("a node that the caller can't reach", () => {
     expect(judge(hide(createStatuses(3, {}, { LeaderHint: 1 }), [0]))).toMatchObject({
       ids: ["node-unreachable"],
       sentence:
-        "The cluster is available, but node 0 can be reached only by other nodes, not from here. Fault tolerance can't be verified: it is at most 1 of 3 nodes.",
+        "The cluster is available, but node 0 is reachable from its peers, but not from this host. Fault tolerance can't be verified: it is at most 1 of 3 nodes.",
     });
   });
 
@@ -126,7 +126,7 @@ describe("a node that the caller can't reach", () => {
 describe("without a leader, the diagnosis", () => {
   it("does not claim that an unreachable majority is down", () => {
     const [finding] = judge(createStatuses(5, follower, {}, rejected, rejected, rejected)).findings;
-    expect(finding!.what).toContain("No leader and no quorum can be reached from here");
+    expect(finding!.what).toContain("No leader or quorum is reachable from this host");
     expect(finding!.why).toContain("only 2 of 5 voters can be reached, and a quorum is 3");
   });
 
@@ -154,7 +154,7 @@ it("suggests clock skew as a cause of certificate errors between nodes", () => {
   const problem = "TLS handshake with 10.0.0.1:1: certificate has expired";
   const { ids, findings } = judge(breakLinks(createStatuses(3), ["2>0", "2>1"], problem));
   expect(ids).toEqual(["node-cut-off"]);
-  expect(findings[0]!.remedy).toContain("a wrong clock");
+  expect(findings[0]!.remedy).toContain("clock skew");
 });
 
 it("explains why a single node withholds its status", () => {
@@ -167,5 +167,5 @@ it("explains why a single node withholds its status", () => {
 it("never advises restarting a node that may be a C++ node", () => {
   const { findings } = judge(createStatuses(3, { AllowsCppNodes: true }, {}, "timed out"));
   expect(findings[0]!.remedy).toContain("a restart erases the data of a C++ node");
-  expect(findings[0]!.remedy).not.toMatch(/start it again/i);
+  expect(findings[0]!.remedy).not.toMatch(/then restart it/i);
 });
