@@ -5,12 +5,12 @@ import { getErrorCode, getErrorMessage } from "../lib/errors.js";
 
 export const maxConfigFileBytes = 1024 * 1024;
 
-/** A node entry of the config file. Ids are consecutive, starting at 0. */
+/** A node entry of the config file. IDs are consecutive, starting at 0. */
 export interface NodeAddress {
   readonly id: number;
   readonly host: string;
   readonly port: number;
-  /** The id that the node's certificate must contain (`node<i>id`): 32 hexadecimal digits. */
+  /** The ID that the node's certificate must contain (`node<i>id`): 32 hexadecimal digits. */
   readonly nodeId?: string | undefined;
   /** Line number of the port entry; 0 if the node was not read from a file. */
   readonly line: number;
@@ -30,14 +30,14 @@ export interface ConfigValue {
  *     node0port=29016
  *     commandCodec=boost
  *
- * Ids are consecutive from 0. Lines may be in any order, and may have whitespace around `=` and CRLF endings.
+ * IDs are consecutive from 0. Lines may be in any order, and may have whitespace around `=` and CRLF endings.
  * `#` starts a comment at the start of a line or after whitespace. The first value of a duplicate
  * key wins. All other keys are settings: see `settings.ts`.
  */
 export class MprpcConfig {
   readonly fileName: string;
   readonly nodes: readonly NodeAddress[];
-  /** All entries other than node addresses and ids, by key. */
+  /** All entries other than node addresses and IDs, by key. */
   readonly options: ReadonlyMap<string, ConfigValue>;
   /** Non-fatal problems, each prefixed with the file name and line number. */
   readonly warnings: readonly string[];
@@ -100,7 +100,7 @@ export class MprpcConfig {
     throw new ConfigError(
       this.fileName,
       0,
-      `node ${id} is not defined: valid ids are 0 to ${last}`,
+      `node ${id} is not defined: valid IDs are 0 to ${last}`,
     );
   }
 
@@ -110,7 +110,7 @@ export class MprpcConfig {
   }
 }
 
-/** Serializes nodes in the format that `MprpcConfig.parse` reads. Each node's id is its index in `nodes`. */
+/** Serializes nodes in the format that `MprpcConfig.parse` reads. Each node's ID is its index in `nodes`. */
 export function formatConfigFile(nodes: readonly { host: string; port: number }[]): string {
   return nodes.map(({ host, port }, id) => `node${id}ip=${host}\nnode${id}port=${port}\n`).join("");
 }
@@ -167,7 +167,7 @@ function collectNodeKeys(
     if (field !== "ip" && field !== "port" && field !== "id") continue;
     const id = Number(digits);
     if (String(id) !== digits) {
-      throw new ConfigError(fileName, value.line, `${key}: write the number as ${id}`);
+      throw new ConfigError(fileName, value.line, `invalid node ID in ${key}: expected ${id}`);
     }
     const keys = found.get(id) ?? {};
     keys[field] = value;
@@ -179,8 +179,8 @@ function collectNodeKeys(
 function readNode(fileName: string, id: number, position: number, keys: NodeKeys): NodeAddress {
   const line = (keys.ip ?? keys.port ?? keys.id)?.line ?? 0;
   if (id !== position) {
-    const problem = `node${id} leaves a gap: node${position}ip and node${position}port are missing`;
-    throw new ConfigError(fileName, line, `${problem}; number the nodes from 0 without gaps`);
+    const problem = `gap before node${id}: node${position}ip and node${position}port are missing`;
+    throw new ConfigError(fileName, line, `${problem}; node IDs must be consecutive from 0`);
   }
   if (keys.ip === undefined) {
     throw new ConfigError(fileName, line, `node${id}ip is missing: add it next to node${id}port`);
@@ -206,7 +206,7 @@ function readNode(fileName: string, id: number, position: number, keys: NodeKeys
   return { id, host, port, nodeId, line: keys.port.line };
 }
 
-/** Warns about wildcard addresses. One is fine, since it may be the local node, but two can't connect to each other. */
+/** Warns if several nodes have wildcard addresses and so can't reach each other. A single one may be the local node. */
 function getWildcardWarnings(fileName: string, nodes: readonly NodeAddress[]): string[] {
   const hidden = nodes.filter(({ host }) => wildcardHosts.includes(host));
   if (hidden.length < 2) return [];

@@ -1,4 +1,4 @@
-/** Registers `end` as the `await using` disposer. Early Node.js 20 releases lack the symbol. */
+/** Registers `end` as the `await using` disposer, if the runtime has `Symbol.asyncDispose`. */
 export function setAsyncDispose<T extends object>(
   prototype: T,
   end: (this: T) => Promise<void>,

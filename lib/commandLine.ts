@@ -6,7 +6,7 @@ import { emptyBuffer } from "./bytes.js";
 import { getErrorMessage } from "./errors.js";
 import { escapeControls } from "./escape.js";
 
-/** The numbers follow sysexits.h where possible. `mprpc call` adds one for each RPC status. */
+/** Exit codes, following sysexits.h where possible. `mprpc call` adds one for each RPC status. */
 export const exitCodes = {
   done: 0,
   /** General failure. A write that exits with this code was not applied. */
@@ -56,8 +56,8 @@ export interface Terminal {
   /** Like `prompt`, but does not echo the input. */
   promptSecret(prompt: string): Promise<string | null>;
   /**
-   * Returns a signal that is aborted on Ctrl-C or a broken pipe, as in `mprpc ... | head -1`. A command that requests
-   * it must exit on its own; any other command is terminated immediately.
+   * Returns a signal that is aborted on Ctrl-C or a broken pipe, as in `mprpc ... | head -1`. Calling this disables the
+   * default termination, so the command must exit by itself.
    */
   interrupted(): AbortSignal;
 }
@@ -180,7 +180,7 @@ class ProcessTerminal implements Terminal {
     const discard = new Writable({ write: (_chunk, _encoding, done) => done() });
     const output = isSecret ? discard : process.stderr;
     const lines = createInterface({ input, output, terminal: true });
-    // Prompt only now that readline has disabled the TTY's own echo.
+    // Print the prompt only after readline has disabled TTY echo.
     if (isSecret) this.writeErr(prompt);
     lines.once("SIGINT", () => process.exit(exitCodes.interrupted));
     const response = await new Promise<string>((resolve) => {

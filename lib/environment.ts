@@ -28,7 +28,7 @@ export interface RaftEnvironment extends Environment {
 }
 
 export interface ClerkEnvironment extends Environment {
-  /** Random bytes for session ids. Must be unique across Clerks. */
+  /** Random bytes for session IDs. Must be unique across Clerks. */
   randomBytes(count: number): Uint8Array;
 }
 
@@ -47,7 +47,7 @@ export const realEnvironment: RaftEnvironment & ClerkEnvironment = {
   schedule: (task, soon) => tick.work(task, soon),
 };
 
-/** `setTimeout` would add a delay of at least 1 ms. */
+/** Runs `task` in the next event-loop iteration, avoiding the 1 ms minimum delay of `setTimeout`. */
 function nextTick(task: () => void): Timer {
   const immediate = setImmediate(task);
   return Object.assign(() => clearImmediate(immediate), {

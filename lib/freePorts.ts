@@ -1,9 +1,9 @@
 import { randomInt } from "node:crypto";
 import { createServer, type Server } from "node:net";
 
-/** Lower ports are commonly used by well-known services. */
+/** Lowest port to allocate. Lower ports are often used by well-known services. */
 const minPort = 10_000;
-/** Ports from this one up are reserved for the project's own tests. */
+/** Exclusive upper bound of the allocated ports. Higher ports are reserved for tests. */
 export const portsEnd = 22_000;
 
 /** Returns distinct local ports that were free at the time of the check. */

@@ -7,7 +7,7 @@ export type OptionNames<Options> = {
     : true;
 };
 
-/** Builds `OptionNames` from an object that has every option, such as the defaults. Does not mark flags. */
+/** Builds `OptionNames` from a complete options object, such as the defaults. No option is marked "boolean". */
 export function toOptionNames<Name extends string>(all: Record<Name, unknown>): Record<Name, true> {
   return Object.fromEntries(Object.keys(all).map((name) => [name, true])) as Record<Name, true>;
 }

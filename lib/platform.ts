@@ -9,7 +9,7 @@ import { totalmem } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import { getErrorCode } from "./errors.js";
 
-/** Placeholder for a boot id or start time that the OS does not provide. */
+/** Placeholder for a boot ID or start time that the OS does not provide. */
 const UNKNOWN = "unknown";
 
 /** Bytes that `unlink` frees per step, which takes 1 to 2 ms. */
@@ -48,14 +48,14 @@ export class Platform {
     return Math.min(totalmem(), limit);
   }
 
-  /** Returns an id that changes on every reboot, if the OS provides one. */
+  /** Returns an ID that changes on every reboot, if the OS provides one. */
   async bootId(): Promise<string> {
     const id = await this.#readProc("sys/kernel/random/boot_id");
     return id === null ? UNKNOWN : id.trim().replaceAll("-", "");
   }
 
   /**
-   * Returns a process's start time in clock ticks since boot, which detects pid reuse. Returns null if there is no such
+   * Returns a process's start time in clock ticks since boot, which detects PID reuse. Returns null if there is no such
    * process.
    */
   async getProcessStartTime(pid: number): Promise<string | null> {
@@ -136,7 +136,7 @@ export class Platform {
 
 export const platform = new Platform();
 
-/** Returns true if a process with this pid exists. */
+/** Returns true if a process with this PID exists. */
 export function isRunning(pid: number): boolean {
   try {
     process.kill(pid, 0);

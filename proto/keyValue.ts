@@ -77,7 +77,10 @@ interface OperationSpec {
   /** Bitmask of the allowed fields. Requests that set any other field are rejected. */
   readonly fields: number;
   readonly needed?: number;
-  /** Rejected when storage is full. Puts and adds are evaluated individually by `DataLimit`. */
+  /**
+   * If true, the operation is rejected when the storage quota is exceeded. `DataLimit` checks puts and adds
+   * individually.
+   */
   readonly addsData?: boolean;
 }
 

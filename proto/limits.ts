@@ -2,7 +2,7 @@ import { MiB } from "../lib/bytes.js";
 
 /** Limits that the state machine enforces. They are not configurable, because replicas would diverge. */
 export const replicated = {
-  /** Total size of the retained overwritten and deleted versions. The in-memory log is at least as large: see `SnapshotTaker`. */
+  /** Maximum total size of the MVCC history. The in-memory log is at least as large: see `SnapshotTaker`. */
   maxHistoryBytes: 24 * MiB,
   /** Maximum size of a value. An Append that would exceed it is rejected. */
   maxValueBytes: 16 * MiB,
@@ -10,25 +10,25 @@ export const replicated = {
   maxSessions: 100_000,
   /** A session expires after this much idle time, measured by the log's clock. */
   maxSessionIdleMs: 3_600_000,
-  /** Maximum distance between a request id and the session's oldest unfinished request id. */
+  /** Maximum distance between a request ID and the session's oldest unfinished request ID. */
   maxSessionWindow: 8192,
   /** Cached outcomes across all sessions. Above this count, the least recently used sessions are evicted. */
   maxSessionOutcomes: 4 * 1024 * 1024,
   /** Sessions evicted per command, to bound apply latency. */
   maxSessionDropsPerCommand: 64,
   /**
-   * Keys with their own TTL that one log entry may expire, to bound apply latency. Keys created by
-   * the same write with the same deadline always expire together.
+   * Maximum number of TTL keys expired per log entry, to bound apply latency. Keys created by the same write with the
+   * same deadline always expire together.
    */
   maxExpiredKeysPerEntry: 1000,
   maxClientIdBytes: 256,
-  /** A session name is the client id plus, for protocol v1, a suffix that identifies the process. */
+  /** Maximum session name size: the client ID plus, for protocol v1, a per-process suffix. */
   maxSessionNameBytes: 256 + 19,
-  /** Keys that one write may compare or delete through ranges and leases. More would delay heartbeats. */
+  /** Maximum number of keys that one write may touch through ranges and leases, to avoid delaying heartbeats. */
   maxKeysPerWrite: 10_000,
-  /** A lease with this many keys accepts no more. The write that reaches the limit may exceed it. */
+  /** Maximum number of keys per lease. A soft limit: the write that reaches it may exceed it. */
   maxKeysPerLease: 8192,
-  /** Compares, operations, ranges or leases in one `KeyValue` request. */
+  /** Maximum number of comparisons, operations, ranges or leases per `KeyValue` request. */
   maxRequestItems: 1024,
   /** Total size of all users and roles: enough for about 5,000 users. */
   maxAccessBytes: 1 * MiB,

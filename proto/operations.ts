@@ -1,5 +1,5 @@
 /**
- * Operations of `kvServerRpc`, the service inherited from the C++ original. This set is frozen: new operations belong
+ * Operations of `kvServerRpc`, inherited from the C++ implementation. This set is frozen: new operations belong
  * in the `KeyValue` service (see docs/README.md).
  */
 import { equalBytes } from "../lib/bytes.js";

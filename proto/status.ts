@@ -45,9 +45,7 @@ export interface NodeStatus {
   readonly clockOffset?: ClockOffset;
 }
 
-/**
- * Lower and upper bound on how far a node's wall clock is ahead of the caller's. They differ by the round-trip time.
- */
+/** Bounds on a node's clock skew relative to the caller (positive if ahead). They differ by the round-trip time. */
 export interface ClockOffset {
   readonly minMs: number;
   readonly maxMs: number;

@@ -1,7 +1,7 @@
 import { KiB, MiB } from "../lib/bytes.js";
 import { choice, getDefaults, integer, type OptionValues } from "../lib/options.js";
 
-/** Options of `Raft`, which does not validate them. The timing defaults match the C++ original. */
+/** Options of `Raft`, which does not validate them. The timing defaults match the C++ implementation. */
 export const raftTable = {
   heartbeatMs: integer(25, 1, 60_000, "Interval between the leader's heartbeats."),
   minElectionTimeoutMs: integer(
@@ -11,7 +11,7 @@ export const raftTable = {
     "Lower bound of the randomized election timeout, after which a follower without a leader starts an election. Must be more than twice heartbeatMs.",
   ),
   maxElectionTimeoutMs: integer(500, 3, 600_000, "Upper bound of the randomized election timeout."),
-  /** Limits of one AppendEntries request. A single larger entry is sent on its own. */
+  /** Maximum entries per AppendEntries request. */
   maxAppendEntries: 1024,
   maxAppendBytes: 256 * KiB,
   /** Unacknowledged AppendEntries requests per follower. */
@@ -35,14 +35,14 @@ export const raftTable = {
   ),
   /** Maximum clock rate difference between two nodes: 20 times the worst case of kernel slewing (±500 ppm). */
   maxLeaseClockDriftPpm: 20_000,
-  /** Timeout of a peer request, excluding transfer time and persisting a vote. At least one election timeout. */
+  /** Peer request timeout, excluding transfer time and vote persistence. At least one election timeout. */
   peerCallTimeoutMs: 1_000,
   snapshotChunkBytes: 256 * KiB,
   /** Unacknowledged snapshot bytes per follower. Allows 80 MB/s at a 50 ms round-trip time. */
   snapshotWindowBytes: 4 * MiB,
-  /** Timeout of each snapshot chunk but the last, excluding transfer time. */
+  /** Timeout for each snapshot chunk except the last, excluding transfer time. */
   snapshotChunkTimeoutMs: 10_000,
-  /** Timeout of the last chunk, for which the follower syncs the snapshot and resets its log. */
+  /** Timeout for the last chunk, which includes syncing the snapshot and resetting the follower's log. */
   snapshotInstallTimeoutMs: 120_000,
   /** A partly received snapshot is deleted after this long without a chunk from the leader. */
   snapshotReceiveTimeoutMs: 60_000,
@@ -62,7 +62,7 @@ export const raftTable = {
     600_000,
     "Added to cppStartMs once for the C++ node and once for each node after it in the config file.",
   ),
-  /** Limits of the queue of committed entries that await the state machine. */
+  /** Maximum number of committed entries queued for the state machine. */
   maxApplyEntries: 8192,
   maxApplyBytes: 16 * MiB,
 };

@@ -69,7 +69,7 @@ export class Raft {
   readonly #log: Logger;
   readonly #clock: CoreClock;
   readonly #peers = new Map<number, RaftPeer>();
-  /** The member list last reported through `onMembers`, and whether it was committed at the time. */
+  /** The member list last reported through `onMembers`. */
   #reportedMembers: Members | null = null;
   #reportedIsCommitted = false;
   #me = -1;
@@ -149,7 +149,7 @@ export class Raft {
     this.#schedule();
   }
 
-  // --- API of the original C++ class
+  // --- API of the C++ implementation
 
   /**
    * Proposes a command if this node is the leader. Once committed, the command is delivered on `applyChan` with the
@@ -215,7 +215,7 @@ export class Raft {
     return this.#feed.needsSnapshot(lastIncludedIndex);
   }
 
-  // --- Extensions to the original API
+  // --- Extensions to the C++ API
 
   /**
    * Requests a linearizable read (thesis §6.4). `done` receives the index that the state machine must apply before
@@ -381,7 +381,7 @@ export class Raft {
     return this.#state === "running";
   }
 
-  /** The leader's id plus 1, or 0 if there is no leader. Sent on the wire as LeaderHint. */
+  /** The leader's ID plus 1, or 0 if there is no leader. Sent on the wire as LeaderHint. */
   get leaderHint(): number {
     return this.#state === "running" ? this.#core.currentLeader + 1 : 0;
   }
@@ -462,7 +462,7 @@ export class Raft {
     this.#input((core) => core.timeoutNow(request, token));
   }
 
-  /** Called when a peer is found to hold this cluster's log. See `Joining`. */
+  /** Called when a peer reports that the cluster is already bootstrapped. See `Joining`. */
   reportExistingCluster(): void {
     const text =
       "found an existing cluster: waiting for its leader instead of bootstrapping a new one";
@@ -516,7 +516,7 @@ export class Raft {
     this.#clock.tick(this.#core, this.#persister.diskSteps);
   }
 
-  /** @param soon true for peer and disk input, where waiting longer would not improve batching. */
+  /** @param soon drain without the batching delay, which does not benefit peer and disk input. */
   #schedule(soon = false): void {
     if (this.#scheduled || this.#state !== "running") return;
     this.#scheduled = true;
@@ -667,7 +667,7 @@ export class Raft {
     }
   }
 
-  /** Commands that were already accepted are still replicated and stored, using the reserved space. */
+  /** Handles a change in disk space. Already accepted commands are still persisted, using the reserved space. */
   #spaceChanged(space: DiskSpace): void {
     this.#core.setDiskIsLow(space.isLow);
     const what = { node: this.#me, ...space };

@@ -34,12 +34,12 @@ export interface RaftPeer {
   /**
    * Requests the read index for a linearizable read. `done` receives -1 if the peer is not the leader or does not
    * respond. If this method is missing, only the leader can serve linearizable reads.
-   * @param from the id of the requesting node.
+   * @param from the ID of the requesting node.
    */
   ReadIndex?(from: number, done: (index: number) => void): void;
   /**
    * Checks that the peer is responsive. Resolves to "" on success or to an error message. Never rejects.
-   * @param from the id of the requesting node.
+   * @param from the ID of the requesting node.
    */
   probe?(from: number): Promise<string>;
   /** Opens any missing connections immediately, skipping the reconnect backoff. */

@@ -36,7 +36,7 @@ import {
 import { ThrottledLog } from "./transport/throttledLog.js";
 import type { RaftPeer } from "./raftPeer.js";
 
-/** A voter may have to finish a sync, save the new term, and save its vote before it responds. */
+/** Worst-case vote latency of three fsyncs: the one in progress, the new term and the vote. */
 const voteSyncsMs = 3 * maxSyncMs;
 
 /** The peer's address and connection options. */
@@ -162,8 +162,8 @@ export class RaftRpcUtil implements RaftPeer {
   }
 
   /**
-   * Queries the peer's term, which has no side effects but passes the same checks as a real vote request. Concurrent
-   * callers share one request, so that clients can't flood the connection that carries heartbeats.
+   * Checks the peer with a term query, which has no side effects but is validated like a vote request. Concurrent
+   * callers share one request, so that clients can't flood the heartbeat connection.
    */
   probe(from: number): Promise<string> {
     const request = toVoteArgs(createTermQuery(from));
@@ -196,7 +196,7 @@ export class RaftRpcUtil implements RaftPeer {
   }
 
   /**
-   * Operators raise the election timeout for high-latency links, so it is the lower bound for all call timeouts.
+   * Returns the call timeout: at least the election timeout, which operators raise for high-latency links.
    * @param extraMs additional time allowed for the network transfer or the disk.
    */
   protected callTimeoutMs(extraMs: number): number {

@@ -29,7 +29,7 @@ import { RpcError, RpcStatus } from "./api/status.js";
 import { rpcDefaults, rpcLimits, resolveRpcOptions, type RpcOptions } from "./options.js";
 import { clientTlsOptionNames, type ClientTlsOptions } from "./tls/tlsOptions.js";
 
-/** Draining connections per channel. Above this count, the oldest is closed. */
+/** Maximum number of draining connections per channel. Above it, the oldest is closed. */
 export const maxRetiredConnections = 16;
 
 export type MprpcChannelOptions = ChannelOptions & (ServerAddress | SeveralAddresses);
@@ -76,7 +76,7 @@ const optionNames: OptionNames<ChannelOptions & ServerAddress & SeveralAddresses
 export type ChannelState = "idle" | "connecting" | "ready" | "backoff" | "closed";
 
 /**
- * A client's channel to one server, like `MprpcChannel` in the C++ original. It connects lazily and reconnects on
+ * A client's channel to one server, like `MprpcChannel` in the C++ implementation. It connects lazily and reconnects on
  * demand, queuing up to `maxQueuedCalls` calls. An idle connection does not keep the process alive.
  *
  *     idle ── call ──► connecting ── connected ──► ready
@@ -306,7 +306,7 @@ export class MprpcChannel implements RpcChannel {
   }
 
   #dispatch(call: ClientCall, now: number): void {
-    // Not `<=`, which would accept a deadline of NaN.
+    // Negated comparison, so that a NaN deadline counts as expired.
     if (!(call.deadline > now)) {
       call.fail(deadlinePassedText, RpcStatus.DEADLINE_EXCEEDED, true);
     } else if (this.#waiting.length === 0 && this.#connection?.hasCapacity === true) {
@@ -350,9 +350,8 @@ export class MprpcChannel implements RpcChannel {
   }
 
   /**
-   * Dequeues the oldest call, with one exception. A connection is closed if its first call times out. If that keeps
-   * happening, the oldest queued call always has too little time left, so the call with the latest deadline is sent
-   * first.
+   * Dequeues the next call, normally the oldest. If connections keep closing because their first call times out, picks
+   * the call with the latest deadline instead, since the oldest would time out too.
    */
   #shiftWaiting({ protocolVersion }: ClientConnection): ClientCall | undefined {
     const isOldestLate = protocolVersion === undefined && this.#consecutiveSilent > 1;
@@ -490,7 +489,7 @@ export class MprpcChannel implements RpcChannel {
   #dropOldestRetired(): void {
     if (this.#retired.size <= maxRetiredConnections) return;
     const [oldest] = this.#retired;
-    const text = `${this.#address} has left calls unanswered on ${maxRetiredConnections} connections`;
+    const text = `${this.#address} is unresponsive: ${maxRetiredConnections} draining connections still have pending calls`;
     oldest?.destroy(new RpcError(RpcStatus.UNAVAILABLE, text));
   }
 
@@ -555,9 +554,7 @@ export class MprpcChannel implements RpcChannel {
   }
 }
 
-/**
- * @throws RangeError for an invalid port. Node would otherwise throw during the first call, and calls must not throw.
- */
+/** @throws RangeError for an invalid port, which Node would otherwise throw from the first call. */
 function takeAddresses(
   options: Partial<RpcOptions> & (ServerAddress | SeveralAddresses),
 ): [() => readonly ServerAddress[], Partial<RpcOptions>] {
@@ -581,7 +578,7 @@ function canExtendDeadline({ controller, carrier }: ClientCall, now: number): bo
   return controller.waitsForProgress && carrier?.isReceiving(now) === true;
 }
 
-const deadlinePassedText = "the deadline had passed before the call could be sent";
+const deadlinePassedText = "the deadline expired before the call could be sent";
 
 /** Statuses that do not imply that the server rejected the credentials. */
 const undecided: readonly RpcStatus[] = [

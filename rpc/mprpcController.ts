@@ -129,7 +129,7 @@ const noOrigin: CallOrigin = { protocolVersion: 2, peer: "" };
 const noOptions: CallOptions = {};
 
 /**
- * Holds the options and outcome of one call, like protobuf's `RpcController` in the C++ original. A client creates one
+ * Holds the options and outcome of one call, like protobuf's `RpcController` in C++. A client creates one
  * per call or reuses it after `reset`; the server passes one to each handler.
  */
 export class MprpcController {

@@ -27,7 +27,7 @@ export const rpcTable = {
     16_384,
     "Maximum number of client connections. Additional connections are closed. The file descriptor limit (ulimit -n) may impose a lower maximum.",
   ),
-  /** Per connection. At this limit a server stops reading and a client queues its calls. */
+  /** Maximum in-flight calls per connection. At the limit, a server stops reading and a client queues calls. */
   maxCallsInFlight: count(1024),
   /** Open streams are counted separately, against the same limit. */
   maxTotalCallsInFlight: count(
@@ -96,9 +96,7 @@ export function resolveRpcOptions(overrides: Partial<RpcOptions>): RpcOptions {
   }
   const { minBackoffMs, maxBackoffMs } = options;
   if (minBackoffMs > maxBackoffMs)
-    throw new RangeError(
-      `minBackoffMs (${minBackoffMs}) is more than maxBackoffMs (${maxBackoffMs})`,
-    );
+    throw new RangeError(`minBackoffMs (${minBackoffMs}) exceeds maxBackoffMs (${maxBackoffMs})`);
   return options;
 }
 

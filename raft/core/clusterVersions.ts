@@ -4,7 +4,7 @@ import type { ClusterVersion, LogEntry, SnapshotMeta } from "./types.js";
 
 /** Values of `LogEntry.type`, as encoded on the wire and on disk. Ordinary commands have no type. */
 export const EntryType = {
-  /** Upgrades the cluster version. The payload is the 4-byte version followed by the cluster id. */
+  /** Upgrades the cluster version. The payload is the 4-byte version followed by the cluster ID. */
   clusterVersion: 1,
   /** A membership change. The payload is an encoded `Members` record. */
   members: 2,
@@ -12,13 +12,13 @@ export const EntryType = {
 
 export const clusterIdBytes = 16;
 
-/** C++-compatible mode: the log holds only commands, and the cluster has no id. */
+/** C++-compatible mode: the log holds only commands, and the cluster has no ID. */
 export const firstVersion: ClusterVersion = { version: 1, id: new Uint8Array(clusterIdBytes) };
 
-/** Native mode: the log can also hold the typed entries. Later versions are for rolling upgrades. */
+/** Native mode: the log may also contain typed entries. Higher versions are reserved for rolling upgrades. */
 export const nativeVersion = 2;
 
-/** The id is all zeros until a leader has logged one: in C++-compatible mode, and right after a restore. */
+/** Returns false if the cluster ID is still all zeros, as in C++-compatible mode or right after a restore. */
 export function hasClusterId({ id }: ClusterVersion): boolean {
   return id.some((byte) => byte !== 0);
 }

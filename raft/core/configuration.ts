@@ -94,7 +94,7 @@ class Majority {
   reached(valueOf: (id: number) => number): number {
     const values = this.#values;
     for (let at = 0; at < values.length; at++) values[at] = valueOf(this.ids[at]!);
-    // With so few voters, counting is ten times faster than sorting.
+    // Voter sets are small, so counting is ten times faster than sorting.
     let largest = -Infinity;
     for (const value of values) {
       if (value <= largest) continue;

@@ -3,7 +3,7 @@ import type { PeerPolicy } from "./peerPolicy.js";
 import type { ReplicationLimits } from "./progress.js";
 import type { LogEntry, HardState, SnapshotMeta } from "./types.js";
 
-/** The highest fsync latency at which a cluster must still be able to keep a leader and commit. */
+/** Maximum tolerated fsync latency: up to this, a cluster must keep its leader and continue to commit. */
 export const maxSyncMs = 5_000;
 
 export interface CoreOptions extends ReplicationLimits {
@@ -12,7 +12,7 @@ export interface CoreOptions extends ReplicationLimits {
   readonly maxElectionTimeoutMs: number;
   readonly maxAppendEntries: number;
   readonly maxUncommittedBytes: number;
-  /** "lease" enables `RaftCore.leaseRead`, and a restarted node then honors any lease it may have granted. */
+  /** "lease" enables `RaftCore.leaseRead` and makes a restarted node honor leases granted before the restart. */
   readonly readMode: "readIndex" | "lease";
   /** Maximum clock drift between two nodes, in parts per million. */
   readonly maxLeaseClockDriftPpm: number;

@@ -1,6 +1,6 @@
 import type { RequestVote } from "./types.js";
 
-/** The value of `AppendEntries.admits` that tells a node that it has lost acknowledged entries. */
+/** Sentinel for `AppendEntries.admits`: the receiver has lost acknowledged entries. */
 export const lostEntries = -1;
 
 const maxNonce = 2 ** 48;
@@ -34,7 +34,7 @@ const maxNonce = 2 ** 48;
 export class Joining {
   /** Identifies this join attempt, so that a leader can distinguish it from earlier ones. In [1, 2^48]. */
   readonly nonce: number;
-  /** When to next query the peers for their terms. */
+  /** Time of the next term query to the peers. */
   nextQueryAt: number;
   /** The highest term that each peer has reported during this join attempt. */
   readonly #terms = new Map<number, number>();

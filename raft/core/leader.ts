@@ -109,7 +109,7 @@ export class Leader {
   #heartbeatAt: number;
   #quorumCheckAt: number;
   #uncommittedBytes = 0;
-  /** The entry whose commit latency is being measured, or 0, and when it was first sent. */
+  /** Index of the entry sampled for commit latency, or 0 if there is none. */
   #timedIndex = 0;
   #timedSince = 0;
   #lastCommitMs = 0;
@@ -149,8 +149,8 @@ export class Leader {
   }
 
   /**
-   * A term opens with a no-op. The first leader of a new or restored cluster logs the version and the id instead, so
-   * that no command precedes them. It waits for no member, because no binary has used this log before.
+   * Creates the term's first entry, normally a no-op. A new or restored cluster starts with a version entry instead, so
+   * that it precedes all commands. No version negotiation is needed, because the log is new.
    */
   #createOpeningEntry(): LogEntry {
     const { newest } = this.#log.versions;
@@ -200,7 +200,7 @@ export class Leader {
     return true;
   }
 
-  /** The time that a follower may need to finish its current sync, save new entries, and save a vote. */
+  /** Worst-case follower disk delay: finishing the current fsync, then persisting entries and a vote. */
   #diskWaitMs(now: number): number {
     return 3 * this.commitMs(now);
   }
@@ -297,7 +297,7 @@ export class Leader {
     const problem = validateChange(record, next);
     if (problem !== null) return problem;
     if (!this.#canElect(next))
-      return "too many of the new voters are unresponsive or have no data: try again when they can vote";
+      return "too many of the new voters are unresponsive or have no data: try again after they have caught up";
     return this.#logMembers(beginChange(record, next), now);
   }
 
@@ -345,7 +345,7 @@ export class Leader {
     return index;
   }
 
-  /** Thesis §4.2.1: a learner is promoted only when it is close enough not to delay commits. */
+  /** Promotes learners that have caught up enough not to delay commits (thesis §4.2.1). */
   #promoteLearners(now: number): void {
     const { record } = this.#configuration;
     const ready = record.members.filter(({ id, role, becomesVoter }) => {
@@ -360,8 +360,8 @@ export class Leader {
   }
 
   /**
-   * This leader is being removed, so another node must complete the change. An existing voter is preferred, because a
-   * new voter's process has just started and is still warming up.
+   * Transfers leadership when this leader is being removed, so that another node completes the change. Prefers an
+   * existing voter, because a newly added node is still warming up.
    */
   #handOverToStayingVoter(now: number): void {
     const { oldVoters } = this.#configuration.record;
@@ -593,7 +593,7 @@ export class Leader {
   #beginReadRound(outbox: Outbox): void {
     if (!this.#reads.canBegin) return;
     this.#reads.begin(Math.max(this.#log.commitIndex, this.termStartIndex));
-    // In a single-voter cluster, the round is confirmed immediately.
+    // A single-voter cluster confirms the read round immediately.
     const alone = this.confirmReads();
     if (alone !== null) outbox.reads.push(alone);
   }
@@ -613,8 +613,8 @@ export class Leader {
   }
 
   /**
-   * The leader's own disk is subject to the same in-flight limit as a follower. A quorum can commit without it (thesis
-   * §10.2.1), but its write backlog must stay bounded.
+   * Returns true if there are entries to send. The leader's unsynced entries are subject to the in-flight limit too: a
+   * quorum can commit without them (thesis §10.2.1), but the write backlog must stay bounded.
    */
   #hasEntriesFor(follower: Progress): boolean {
     const last = Math.min(
@@ -659,7 +659,7 @@ export class Leader {
     return true;
   }
 
-  /** Times one entry at a time, and never a retransmission, which the follower may have saved already. */
+  /** Samples commit latency, one entry at a time. Skips retransmissions, which may already be persisted. */
   #startTiming(index: number, now: number): void {
     if (index <= this.#lastSentIndex) return;
     this.#lastSentIndex = index;

@@ -6,15 +6,15 @@
 export type MemberRole = "voter" | "learner" | "leaving";
 
 export interface Member {
-  /** A non-negative integer. The id of a removed member is never reused. */
+  /** A non-negative integer. The ID of a removed member is never reused. */
   readonly id: number;
   readonly role: MemberRole;
   /** Candidate addresses, as `host:port`. */
   readonly addresses: readonly string[];
-  /** The id required in the node's certificate, as 32 hex digits. Absent if certificates are not used. */
+  /** The ID required in the node's certificate, as 32 hex digits. Absent if certificates are not used. */
   readonly certificateId?: string;
   /**
-   * The hex-encoded id of the node's data directory. Absent for the cluster's initial members and for members whose
+   * The hex-encoded ID of the node's data directory. Absent for the cluster's initial members and for members whose
    * node has not started yet.
    */
   readonly storageId?: string;
@@ -34,9 +34,9 @@ export interface Members {
    * "leaving" members still receive all entries.
    */
   readonly oldVoters: readonly number[];
-  /** The id to assign to the next new member. */
+  /** The ID to assign to the next new member. */
   readonly nextId: number;
-  /** The certificate ids of removed members. New nodes cannot join with them. */
+  /** Certificate IDs of removed members, which cannot be reused to join. */
   readonly formerCertificates?: readonly string[];
 }
 
@@ -66,7 +66,7 @@ export function validateChange(now: Members, next: Members): string | null {
   const again = next.members.find(({ id }) => id < now.nextId && isNew(id));
   return again === undefined
     ? null
-    : `member id ${again.id} has already been used: the next available id is ${now.nextId}`;
+    : `member ID ${again.id} has already been used: the next available ID is ${now.nextId}`;
 }
 
 /**
@@ -104,7 +104,7 @@ export function promote(now: Members, ids: ReadonlySet<number>): Members {
   return { ...now, members };
 }
 
-/** Returns the ids of the voters in the incoming configuration. */
+/** Returns the IDs of the voters in the incoming configuration. */
 export function getVoterIds({ members }: Pick<Members, "members">): number[] {
   return members.filter(({ role }) => role === "voter").map(({ id }) => id);
 }

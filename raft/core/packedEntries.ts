@@ -43,7 +43,7 @@ export class PackedEntries {
     this.#next = firstIndex;
   }
 
-  /** One past the last entry. */
+  /** The index after the last entry. */
   get nextIndex(): number {
     return this.#next;
   }

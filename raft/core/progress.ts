@@ -11,10 +11,7 @@ export interface ReplicationLimits {
   readonly maxInflightBytes: number;
 }
 
-/**
- * With at most this many bytes in flight, a request with entries doubles as a heartbeat. At 20 Mbit/s, this much data
- * arrives within 26 ms.
- */
+/** In-flight size up to which a request with entries doubles as a heartbeat (26 ms at 20 Mbit/s). */
 const maxPromptBytes = 64 * 1024;
 
 /**
@@ -57,7 +54,7 @@ export class Progress {
   knownVersion = 1;
   /** True if the follower can vote and its last reply in this term did not set `avoidLeadership`. */
   canTakeOver = false;
-  /** Number of in-flight requests, and the total size of their entries. */
+  /** Number of in-flight requests. */
   inflight = 0;
   inflightBytes = 0;
   /** Sequence number of the last request sent. */
@@ -110,7 +107,7 @@ export class Progress {
     return this.#limits.maxAppendBytes;
   }
 
-  /** True if entries can be sent now. An outdated binary gets none, because it would misinterpret them. */
+  /** True if entries can be sent now. False for a follower whose binary is too old to decode them. */
   get canSend(): boolean {
     if (this.#paused || this.state === "snapshot") return false;
     if (this.knownVersion < this.log.versions.newest.version) return false;

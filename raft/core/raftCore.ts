@@ -25,15 +25,15 @@ import type {
   TimeoutNow,
 } from "./types.js";
 
-/** The wire values of `VoteState` in the C++ project. */
+/** The wire values of `VoteState` in the C++ implementation. */
 const voteState = { rejected: 1, expired: 2, granted: 3 } as const;
 /** Maximum number of fast pre-vote retries, in case peers have not detected the leader's failure yet. */
 const maxQuickPreVotes = 8;
-/** A disk that has made no progress for this long is hung, not just slow. */
+/** A disk that makes no progress for this long is considered hung. */
 const hungDiskMs = 2 * maxSyncMs;
-/** A leader steps down if its disk lags by this many commit latencies; less does not justify an election. */
+/** A leader steps down if its disk lags by more than this multiple of the commit latency. */
 const maxLagInCommits = 10;
-/** The election back-off doubles at most this many times. */
+/** Maximum number of times that the election backoff doubles. */
 const maxBackoffDoublings = 3;
 /** The `UpdateNextIndex` value with which C++ nodes reject a stale term. */
 const staleTermHint = -100;
@@ -63,8 +63,8 @@ export class RaftCore {
   /** Non-null while this node is a pre-candidate. */
   #preVote: Campaign | null = null;
   /**
-   * This node's candidacy in the current term. It outlives the election timeout, because a voter with a slow disk
-   * responds late: votes count until the term changes or has a leader.
+   * This node's candidacy in the current term. It outlives the election timeout, so that late votes from nodes with
+   * slow disks still count until the term changes or a leader is elected.
    */
   #election: Campaign | null = null;
   /** Non-null while this node is joining and cannot vote. */
@@ -82,7 +82,7 @@ export class RaftCore {
   #reportedCommit: number;
   #lastSaveId = 0;
   #durableSaveId = 0;
-  /** The id and start time of the last save that included a hard state change. */
+  /** ID of the last save that included a hard state change. */
   #hardStateSaveId = 0;
   #hardStateSaveAt = 0;
   #steppedDown: SoftState["steppedDown"];
@@ -105,11 +105,11 @@ export class RaftCore {
     this.#reported = this.#softState();
     this.#reportedCommit = this.log.commitIndex;
     if (this.#currentTerm > 0) this.#peerPolicy.leaderSeen(-1, this.#currentTerm);
-    // A reply sent before the restart may still be backing a leader's lease.
+    // A leader may still hold a lease that this node acknowledged before the restart.
     if (options.readMode === "lease" && this.#currentTerm > 0) this.#leaderHeardAt = now;
     this.#resetElectionTimer();
     const isAlone = this.#mayCampaign && this.#otherVoters.length === 0;
-    // A partially replicated log may end at a point where this node was the only voter.
+    // Being the sole voter is not conclusive: a partially replicated log may end at an outdated configuration.
     const isNew = this.#currentTerm === 0 && this.log.lastIndex === 0;
     if (start.hardState.joining === true && !(isAlone && isNew)) this.#joining = this.#newJoining();
     else if (isAlone) this.#electionAt = now;
@@ -290,7 +290,7 @@ export class RaftCore {
     const result = appendToLog(this.log, request);
     this.#handleAdmission(request, result.success);
     const reply = this.#appendReply(result.success, result.updateNextIndex);
-    // A reply that reveals no unpersisted state is sent immediately, because a read may be waiting for it.
+    // Reply immediately unless the reply depends on unpersisted state, because a read may be waiting for it.
     const unsaved = this.#hardStateUnsaved || result.matchIndex > this.log.durableIndex;
     this.#outbox.reply(replyTo, reply, unsaved);
   }
@@ -599,8 +599,8 @@ export class RaftCore {
   }
 
   /**
-   * Like any other vote, a candidate's own vote counts once it is durable. Vote requests and replies are held until
-   * then, so the election timer restarts here.
+   * Counts the candidate's own vote once it is durable. Restarts the election timer, because vote requests and replies
+   * were held back until now.
    */
   #voteSaved(): void {
     this.#resetElectionTimer();
@@ -612,9 +612,8 @@ export class RaftCore {
   }
 
   /**
-   * Extra election timeout that lets other voters persist their votes. It is a multiple of the local save latency, so
-   * it is negligible on healthy disks. It doubles with each term that appends no entry, so a successful election resets
-   * it.
+   * Returns extra election timeout that lets other voters persist their votes. It scales with local fsync latency, so
+   * it is negligible on healthy disks. It doubles with each failed election and resets after a successful one.
    */
   #backoffMs(): number {
     const doublings = Math.min(this.#currentTerm - this.log.lastTerm, maxBackoffDoublings);
@@ -668,9 +667,9 @@ export class RaftCore {
 
   // --- Joining
 
-  /** Called when a peer holds this cluster's log. Returns true if this prevented a new cluster from bootstrapping. */
+  /** Called when a peer already has a log. Returns true if this prevented bootstrapping a new cluster. */
   reportExistingCluster(): boolean {
-    // Other empty nodes query this node's term, so term 1 tells them that the cluster exists.
+    // Advance to term 1: uninitialized peers take a nonzero term to mean that the cluster is already bootstrapped.
     return this.#joining !== null && this.#stepDownIfNewer(1);
   }
 
@@ -725,7 +724,7 @@ export class RaftCore {
    */
   #acceptLeader(term: number, from: number): boolean {
     if (term < this.#currentTerm) return false;
-    // A second leader in the same term can only be another process running with this node's id.
+    // A second leader in the same term can only be another process running with this node's ID.
     if (term === this.#currentTerm && this.#leader !== null) return false;
     this.#becomeFollower(term, from);
     this.#peerPolicy.leaderSeen(from, term);
@@ -752,7 +751,7 @@ export class RaftCore {
 
   #decidePreVote(request: RequestVote): boolean {
     if (this.#hasLiveLeader || request.term <= this.#currentTerm) return false;
-    // The vote that is being saved may decide the current election, which a new term would void.
+    // Do not start a new term while a vote is being persisted: it may still decide the current election.
     if (this.#isSavingVote) return false;
     if (!this.log.isUpToDate(request.lastLogIndex, request.lastLogTerm)) return false;
     if (this.#preVote !== null) this.#yieldTo(request);
@@ -761,7 +760,7 @@ export class RaftCore {
 
   /**
    * Two simultaneous pre-candidates could both win and then split the real vote. The one with the less up-to-date log
-   * therefore yields; if the logs are equal, the one with the lower id yields.
+   * therefore yields; if the logs are equal, the one with the lower ID yields.
    */
   #yieldTo({ from, lastLogIndex, lastLogTerm }: RequestVote): void {
     const equal = lastLogIndex === this.log.lastIndex && lastLogTerm === this.log.lastTerm;

@@ -213,7 +213,7 @@ export class RaftLog {
     return this.#saving < this.lastIndex;
   }
 
-  /** Returns the entries to persist. Call `saved` with the same id once they are durable. */
+  /** Returns the entries to persist. Call `saved` with the same ID once they are durable. */
   takeUnsaved(id: number): readonly LogEntry[] {
     const unsaved = this.#range(this.#saving + 1, this.lastIndex + 1);
     this.#saving = this.lastIndex;

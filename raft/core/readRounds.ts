@@ -41,7 +41,7 @@ export class ReadRounds {
 
   /**
    * Completes the open round if `quorumRound` has reached it and its read index is committed. Without the commit check,
-   * a leader failure could leave reads waiting for an index that no log ever reaches.
+   * a leader failure could leave reads waiting forever for an uncommitted index.
    */
   confirm(quorumRound: number, commitIndex: number): { round: number; index: number } | null {
     if (!this.#isOpen || quorumRound < this.#begun || commitIndex < this.#readIndex) return null;

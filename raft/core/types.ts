@@ -1,5 +1,5 @@
 /**
- * Input and output types of the Raft core. Times are in milliseconds on the driver's monotonic clock. Node ids are
+ * Input and output types of the Raft core. Times are in milliseconds on the driver's monotonic clock. Node IDs are
  * non-negative integers.
  */
 
@@ -19,13 +19,11 @@ export interface LogEntry {
  */
 export interface ClusterVersion {
   readonly version: number;
-  /**
-   * 16 random bytes that distinguish this cluster from others. The first version entry sets them.
-   */
+  /** 16 random bytes that identify the cluster. Set by the first version entry. */
   readonly id: Uint8Array;
 }
 
-/** State that must be durable before any message reveals it (Raft Figure 2, persistent state). */
+/** State that must be durable before any message that depends on it is sent (Raft Figure 2). */
 export interface HardState {
   readonly term: number;
   /** The candidate that this node voted for in `term`, or -1. */
@@ -78,7 +76,7 @@ export interface AppendContext {
 export interface AppendEntries {
   readonly type: "AppendEntries";
   readonly term: number;
-  /** The leader's id. */
+  /** The leader's ID. */
   readonly from: number;
   readonly prevLogIndex: number;
   readonly prevLogTerm: number;
@@ -194,7 +192,7 @@ export interface LeaseRead {
 export interface SoftState {
   readonly role: RaftRole;
   readonly term: number;
-  /** Id of the leader of `term`, or -1. */
+  /** ID of the leader of `term`, or -1. */
   readonly leader: number;
   /** Set if a leader stepped down without seeing a higher term. */
   readonly steppedDown?: "disk stalled" | "quorum lost";

@@ -60,7 +60,7 @@ export class CppNodeAddresses {
     if (host === undefined) return `${claim}, which is not in the config file`;
     const resolved = this.#addresses[id]!.join(", ") || "unresolved";
     const listed = isIP(host) === 0 ? `${host} (${resolved})` : host;
-    return `${claim}, whose address in the config file is ${listed}. If that node does send from ${source}, set cppSourceAddresses=${source}`;
+    return `${claim}, whose address in the config file is ${listed}. To allow this source address, set cppSourceAddresses=${source}`;
   }
 
   async #lookUp(): Promise<void> {

@@ -67,7 +67,7 @@ class CppProgress extends Progress {
     return this.inflight === 0;
   }
 
-  /** The entry before `nextIndex`, or the last log entry if that one has been compacted. */
+  /** The index before `nextIndex`, or the last log index if that entry has been compacted. */
   override get heartbeatIndex(): number {
     const isAtNext = this.state !== "snapshot" && this.log.term(this.nextIndex - 1) >= 0;
     return isAtNext ? this.nextIndex - 1 : this.log.lastIndex;
@@ -128,7 +128,7 @@ class BatchSize {
 
   acknowledged(bytes: number): void {
     this.#maxAckedBytes = Math.max(this.#maxAckedBytes, bytes);
-    // A batch far below the limit is no evidence that a larger one would succeed.
+    // Grow only after a nearly full batch: a small one does not show that a larger size would succeed.
     if (2 * bytes < this.#current) return;
     const step = this.#current < this.#threshold ? this.#current : appendBytesSafe;
     this.#current = Math.min(this.#current + step, this.#maxBytes);

@@ -40,7 +40,7 @@ export class CppRaftService extends RaftService {
   readonly #onRequest: (from: number) => void;
   readonly #errorLog: ThrottledLog;
 
-  /** @param onRequest called with the sender's id for each request from a C++ node. */
+  /** @param onRequest called with the sender's ID for each request from a C++ node. */
   constructor(
     raft: Raft,
     log: Logger,

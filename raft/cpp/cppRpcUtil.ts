@@ -19,7 +19,7 @@ export class CppRpcUtil extends RaftRpcUtil implements MonitoredPeer {
   onLost: () => void = () => {};
   readonly #channel: PeerChannel;
   #lastProtocolVersion: 1 | 2 | undefined = undefined;
-  /** Aborted when the peer process that the calls were intended for exits. */
+  /** Aborted when the peer's process exits, to fail the calls queued for it. */
   #process = new AbortController();
 
   constructor(options: RaftRpcUtilOptions, open = () => openChannel(options)) {
@@ -28,7 +28,7 @@ export class CppRpcUtil extends RaftRpcUtil implements MonitoredPeer {
     this.#channel = channel;
   }
 
-  /** A C++ node may drop a request, and starts an election unless another one arrives soon. */
+  /** Uses a short timeout, so that a dropped request is retried before the C++ node starts an election. */
   protected override callTimeoutMs(extraMs: number): number {
     // A connection's protocol version is unknown until the first reply.
     this.#lastProtocolVersion = this.#channel.protocolVersion ?? this.#lastProtocolVersion;

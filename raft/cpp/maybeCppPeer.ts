@@ -16,7 +16,7 @@ import type { CppPolicy } from "./cppPolicy.js";
 import type { PeerKind } from "./peerKind.js";
 
 export interface MaybeCppPeerOptions {
-  /** The peer's node id, for logging. */
+  /** The peer's node ID, for logging. */
   readonly id: number;
   /** The policy of the Raft core that uses this peer. */
   readonly policy: CppPolicy;
@@ -136,7 +136,7 @@ export class MaybeCppPeer implements RaftPeer {
     return this.#probe;
   }
 
-  /** C++ nodes drop some requests, and one long timeout would delay heartbeats, so retry with short ones. */
+  /** Probes a C++ node, which may drop requests. Retries with short timeouts to avoid delaying heartbeats. */
   async #probeCppNode(from: number): Promise<string> {
     for (let attempt = 0; attempt < maxProbeAttempts; attempt++) {
       if (this.#kind.name !== "cpp")

@@ -49,7 +49,7 @@ export class PeerKind implements ChannelCredentials {
       this.#become("typescript");
     } catch (error) {
       const timedOut = error instanceof RpcError && error.status === RpcStatus.DEADLINE_EXCEEDED;
-      // The channel will reconnect, because this connection is still waiting for the reply.
+      // The unanswered handshake blocks this connection, so the channel will reconnect.
       if (timedOut) this.#become("cpp");
       throw error;
     }

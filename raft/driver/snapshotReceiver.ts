@@ -112,7 +112,7 @@ export class SnapshotReceiver {
     return this.#transfer;
   }
 
-  /** A full disk is fatal, so check first. The leader can resend the snapshot later. */
+  /** Checks free space up front, because a full disk is fatal. The leader can resend the snapshot later. */
   #hasCapacity(bytes: number): boolean {
     const { space } = this.#persister;
     const fits = snapshotFits(bytes, space);

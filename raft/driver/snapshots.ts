@@ -20,7 +20,7 @@ const followerLogSnapshots = 2;
 
 /** The log entries needed by followers that are receiving a snapshot, and the cost of retaining them. */
 export interface NeededLog {
-  /** These followers have all entries up to this index, or will have them once their snapshot is installed. */
+  /** The index after which these followers need entries, once their snapshots are installed. */
   readonly after: number;
   /** Total log size, in bytes. */
   readonly logBytes: number;
@@ -184,7 +184,7 @@ export class Snapshots {
   /** Resolves to the value of `replaces`, or to false if the node shuts down first. */
   async #waitFor(replaces: Promise<boolean>, writer: SnapshotWriter): Promise<boolean> {
     const cancelled = new Promise<boolean>((resolve) => (this.#cancelWait = () => resolve(false)));
-    // The wait can be long, so flush now rather than leave dirty data behind.
+    // Flush dirty pages first, because the wait can be long.
     await writer.sync();
     return Promise.race([replaces, cancelled]);
   }

@@ -11,7 +11,7 @@ interface Held {
   readonly replies: OutgoingReply[];
 }
 
-/** Holds back outgoing messages until the state that they reveal is durable. */
+/** Holds back outgoing messages until the state that they depend on is durable. */
 export class HeldMessages {
   /** One element per in-flight save, oldest first. */
   #held: Held[] = [];

@@ -3,11 +3,11 @@ import { StorageError } from "./disk/storageError.js";
 /** The format number at byte 8 of every file: identity, WAL segment, snapshot, state and backup. */
 export const fileFormat = 5;
 
-/** Explains why a file in another format can't be read, and what to do. */
+/** Returns the error message for an unsupported file format. */
 export function describeUnsupportedFormat(format: number): string {
   return format > fileFormat
     ? `format ${format} was written by a newer release, and this one reads format ${fileFormat}: upgrade this binary`
-    : `format ${format} was written by a pre-release build, and can't be converted: read the keys with that build, and write them to a new cluster`;
+    : `format ${format} was written by a pre-release build, and can't be converted: export the keys with that build and import them into a new cluster`;
 }
 
 /** @throws StorageError UNSUPPORTED_FORMAT unless `format` is `fileFormat`. */

@@ -1,4 +1,4 @@
-/** The `identity` file records the node that owns a data directory and the storage id used in its other files. */
+/** The `identity` file records the node that owns a data directory and the storage ID used in its other files. */
 import { join } from "node:path";
 import { getU32, putU32 } from "../../lib/bytes.js";
 import { crc32c } from "../../lib/crc32c.js";
@@ -15,7 +15,7 @@ const CRC_AT = 60;
 
 export interface Identity {
   readonly nodeId: number;
-  /** A random id, stored in every WAL segment and snapshot in this directory. */
+  /** A random ID, stored in every WAL segment and snapshot in this directory. */
   readonly storageId: Uint8Array;
   /** False until the first WAL segment exists. Nothing can have been acknowledged before then. */
   readonly initialised: boolean;

@@ -106,7 +106,7 @@ class Inspector {
     const empty = { segments: [], snapshots: [], logs: [], torn: null, start: null };
     const common = { directory: this.#directory, names: this.#names, identity };
     const storageId = identity?.storageId ?? (await this.#storageIdInUse());
-    // An uninitialized directory has acknowledged nothing, and a node would reinitialize it.
+    // An uninitialized directory contains no acknowledged data, so a node would reinitialize it.
     const isInitialized = identity === null || identity.initialised;
     if (storageId === null || !isInitialized) return { ...common, ...empty, errors: this.#errors };
     const reader = this.#logReader(storageId);
@@ -147,7 +147,7 @@ class Inspector {
     return this.#collectErrors(() => readIdentity(this.#fs, this.#directory, this.#names));
   }
 
-  /** Reads the storage id from the first segment, as a fallback for a missing identity file. */
+  /** Reads the storage ID from the first segment, as a fallback for a missing identity file. */
   async #storageIdInUse(): Promise<Uint8Array | null> {
     const name = this.#names.find((each) => segmentSequence(each) !== null);
     if (name === undefined) return null;

@@ -20,7 +20,7 @@ export const storageTable = {
   ),
   /** Caps a batch, so that syncs keep completing under a flood of large entries and the disk does not appear stalled. */
   maxBatchBytes: 2 * MiB,
-  /** Larger buffers are freed after their batch. Fits a full batch with a large final entry. */
+  /** Maximum size of a pooled write buffer. Fits a full batch with a large final entry. */
   bufferBytesKept: 2.5 * MiB,
   /** Segments are zero-filled in advance while the average batch is at most this size. */
   maxFilledBatchBytes: 256 * KiB,

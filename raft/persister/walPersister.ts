@@ -30,7 +30,7 @@ import { reconcile } from "./reconcile.js";
 import { SnapshotStore } from "./snapshot/snapshotStore.js";
 
 export interface WalPersisterOptions extends Partial<StorageOptions> {
-  /** The node's member id. A directory can be opened only with the id that created it. */
+  /** The node's member ID. A directory can be opened only with the ID that created it. */
   readonly nodeId: number;
   /**
    * If true, a node with a new data directory may vote immediately. Use this only for the first start of a new cluster:
@@ -59,7 +59,7 @@ export interface WalPersisterOptions extends Partial<StorageOptions> {
 type Settings = StorageOptions & Required<WalPersisterOptions>;
 
 const firstSequence = 1;
-/** The segment fill level that triggers preallocation, by node id. See `prepareFromBytes`. */
+/** The segment fill level that triggers preallocation, by node ID. See `prepareFromBytes`. */
 const prepareShares = [3 / 8, 1 / 2, 1 / 4, 7 / 16, 5 / 16];
 /** Sparse segments are used only if the free space is at least this multiple of the reserve. */
 const ampleSpaceFactor = 4;
@@ -67,7 +67,7 @@ const emptyHardState: HardState = { term: 0, votedFor: -1 };
 const beginning = { index: 0, term: 0 };
 
 export class WalPersister implements Persister {
-  /** A random id generated with the data directory. A changed id tells peers that this node lost its data. */
+  /** A random ID generated with the data directory. A changed ID tells peers that this node lost its data. */
   readonly storageId: Uint8Array;
   readonly #latch: FailureLatch;
   readonly #wal: Wal;
@@ -306,7 +306,7 @@ function inBackground(ms: number, task: () => void): () => void {
   return () => clearInterval(timer);
 }
 
-/** Clears the joining flag that an earlier start without `newNodeVotes` set on a still unused directory. */
+/** Clears the joining flag if the directory is still unused. A start without `newNodeVotes` may have set it. */
 function votingIfBlank({ hardState, last }: RecoveredLog): HardState {
   return hardState.term === 0 && last.index === 0 ? emptyHardState : hardState;
 }
@@ -325,7 +325,7 @@ async function openDirectory(directory: string, settings: Settings): Promise<Ide
   const identity = { nodeId, storageId, initialised: false };
   await storeIdentity(fs, directory, identity);
   await beginLog(directory, names, identity, settings);
-  // From now on a missing log is an error.
+  // Mark the directory as initialized, so that a missing WAL is an error from now on.
   const initialised = { ...identity, initialised: true };
   await storeIdentity(fs, directory, initialised);
   return initialised;
@@ -374,7 +374,7 @@ async function beginLog(
 
 /**
  * Preallocating a segment slows down a node's fsyncs. All nodes fill their logs at the same rate, so preallocation is
- * staggered by node id to avoid slowing a majority at the same time.
+ * staggered by node ID to avoid slowing a majority at the same time.
  */
 function prepareFromBytes({ nodeId, segmentBytes }: Settings): number {
   return segmentBytes * prepareShares[nodeId % prepareShares.length]!;

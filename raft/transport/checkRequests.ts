@@ -8,9 +8,8 @@ import type { AppendEntries, InstallSnapshot, RequestVote } from "../core/types.
  */
 
 /**
- * Each election increments the term by one, so this many terms would take centuries. A larger jump means that the
- * message is corrupt or forged. Adopting such terms could push the term to the maximum safe integer, after which no
- * election would be possible.
+ * Maximum plausible term increase; this many elections would take centuries. A larger jump indicates a corrupt or
+ * forged message, which could push the term to the maximum safe integer and make elections impossible.
  */
 const maxTermJump = 2 ** 32;
 
@@ -30,7 +29,7 @@ function checkSender(from: number, term: number, receiver: Receiver): string | n
   const wrongTerm = checkTerm(term, receiver.term);
   if (wrongTerm !== null) return wrongTerm;
   return from === receiver.id
-    ? `the sender has this node's id ${from}: two nodes are running with the same id`
+    ? `duplicate node ID ${from}: the sender has the same ID as this node`
     : null;
 }
 
@@ -64,6 +63,6 @@ export function checkInstallSnapshot(request: InstallSnapshot, receiver: Receive
   if (lastIncludedIndex === 0 || lastIncludedTerm > term)
     return `invalid last included index/term ${lastIncludedIndex}/${lastIncludedTerm} for a snapshot sent in term ${term}`;
   if (request.clusterVersion && request.clusterVersion.id.length !== clusterIdBytes)
-    return "the cluster id has an invalid length";
+    return "invalid cluster ID length";
   return checkSender(request.from, term, receiver);
 }

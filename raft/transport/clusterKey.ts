@@ -10,7 +10,7 @@ import { nodeFs } from "../persister/disk/nodeFs.js";
 const clusterIdBytes = 16;
 const keyBytes = 32;
 const keyIdBytes = 8;
-/** Maximum key file size, far more than a hundred keys need. */
+/** Maximum key file size. Enough for several hundred keys. */
 const maxFileBytes = 64 * 1024;
 
 const explanation = `# Cluster key. Anyone who has it can read and overwrite all data in the cluster.
@@ -26,9 +26,9 @@ export type Prover = "client" | "server";
 /** The shared secret of a cluster's nodes, loaded from the key file. */
 export class ClusterKey {
   readonly clusterId: Buffer;
-  /** Keys by id. Private fields are not serialized, so the keys cannot leak into logs. */
+  /** Keys by ID. Private fields are not serialized, so the keys cannot leak into logs. */
   readonly #keys: ReadonlyMap<string, Buffer>;
-  /** The id of the key that this node authenticates with. */
+  /** The ID of the key that this node authenticates with. */
   readonly keyId: Buffer;
 
   private constructor(clusterId: Buffer, keys: readonly Buffer[]) {
@@ -47,7 +47,7 @@ export class ClusterKey {
   }
 
   /**
-   * Creates a key file with a new cluster id and a new key.
+   * Creates a key file with a new cluster ID and a new key.
    * @throws ConfigError if the file already exists or cannot be written.
    */
   static async create(file: string): Promise<void> {
@@ -82,7 +82,7 @@ export class ClusterKey {
   /** Computes the proof: an HMAC over both hello messages with the key `keyId`. */
   prove(prover: Prover, keyId: Uint8Array, hellos: readonly [Uint8Array, Uint8Array]): Buffer {
     const key = this.#keys.get(toHex(keyId));
-    if (key === undefined) throw new Error("unknown cluster key id");
+    if (key === undefined) throw new Error("unknown cluster key ID");
     const hmac = createHmac("sha256", key).update(`mprpc-raft handshake ${prover}\n`);
     const length = Buffer.alloc(4);
     for (const hello of hellos) {
@@ -120,7 +120,7 @@ export function isMissing(error: unknown): boolean {
   return error instanceof ConfigError && getErrorCode(error.cause) === "ENOENT";
 }
 
-/** The id is derived from the key, so the two can never be inconsistent. */
+/** Derives a key's ID from the key itself, so that the two are always consistent. */
 function deriveKeyId(key: Buffer): Buffer {
   return createHmac("sha256", key).update("mprpc-raft key id").digest().subarray(0, keyIdBytes);
 }

@@ -26,11 +26,11 @@ const maxProofMs = 5_000;
 
 /** A node that has authenticated on a connection. */
 export class NodeIdentity implements Principal {
-  /** Hex-encoded, as is `nodeId`. */
+  /** The hex-encoded cluster ID. */
   readonly clusterId: string;
   /** Identifies the node's data directory. */
   readonly nodeId: string;
-  /** The node's current or former member id, or -1 if it has never been a member. */
+  /** The node's current or former member ID, or -1 if it has never been a member. */
   readonly member: number;
   /** The node's software version. */
   readonly version: string;
@@ -149,7 +149,7 @@ export class NodeHandshake extends nodeHandshake {
     } else {
       this.#log.info(fields, "a non-member node has connected");
       if (directory?.mayHaveLostMembers === true) directory.handleIntroduction(node, args);
-      // Reject explicitly, or a node whose config file lists extra nodes would wait with no explanation.
+      // Reject explicitly, so that a node whose config file lists extra members gets an error instead of hanging.
       if (node >= 0 && directory?.isAlone === true) this.#reject(controller, unknownMember(node));
     }
     return directory?.introduction ?? noIntroduction;
@@ -170,7 +170,7 @@ export class NodeHandshake extends nodeHandshake {
     if (!key.clusterId.equals(hello.ClusterId)) {
       return this.#reject(
         controller,
-        "client and server belong to different clusters: their cluster keys have different ids",
+        "client and server belong to different clusters: their cluster keys have different IDs",
       );
     }
     if (!key.has(hello.KeyId)) {
@@ -189,7 +189,7 @@ export class NodeHandshake extends nodeHandshake {
   }
 
   /**
-   * Rejects a client whose claimed member id is invalid. A removed member may authenticate, so that it learns of its
+   * Rejects a client whose claimed member ID is invalid. A removed member may authenticate, so that it learns of its
    * removal from the member list. Unknown members are allowed if this node may have lost its own list.
    */
   #checkMember(hello: NodeHello, controller: MprpcController): void {
@@ -217,7 +217,7 @@ export class NodeHandshake extends nodeHandshake {
   #createMembershipCheck({ Member, KeyId }: NodeHello, origin: CallOrigin): () => boolean {
     const { directory } = this.#options;
     const ids = getCertificateNodeIds(origin.identity);
-    // This check runs on every Raft request, and the key id lookup would dominate its cost, so the result is cached
+    // This check runs on every Raft request, and the key ID lookup would dominate its cost, so the result is cached
     // until the cluster key changes.
     let searched: ClusterKey | null = null;
     let isFound = false;

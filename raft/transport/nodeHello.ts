@@ -17,13 +17,13 @@ export interface NodeHandshakeOptions {
   readonly key: ClusterKey | (() => ClusterKey);
   /** Tracks membership and receives updates from peers. By default, any node with the key is a member. */
   readonly directory?: PeerDirectory | undefined;
-  /** This node's id, or -1 if it is not a member yet. */
+  /** This node's ID, or -1 if it is not a member yet. */
   readonly me: number;
   /** `WalPersister.storageId`. */
   readonly nodeId: Uint8Array;
   /** The software version, which peers include in their logs. */
   readonly version?: string;
-  /** Is notified of peer connections and provides the cluster version that peers must support. */
+  /** Receives peer connection events and provides the cluster version that peers must support. */
   readonly raft?: Pick<
     Raft,
     "clusterVersion" | "knownVersion" | "setSupportedVersion" | "nodeConnected"

@@ -55,9 +55,8 @@ export class PeerDirectory {
   }
 
   /**
-   * What this node advertises to peers. A node that has never had a peer omits its member list: it may have been
-   * restored from the backup of a cluster that is still running, whose members would adopt the list and drop each
-   * other.
+   * The information advertised to peers. A node that has never had a peer omits its member list: if it was restored
+   * from a running cluster's backup, that cluster's members would adopt the list and remove each other.
    */
   get introduction(): Introduction {
     if (this.isAlone) return { Addresses: [...this.#ownAddresses], Members: noBytes };
@@ -141,7 +140,7 @@ export class PeerDirectory {
 
   /**
    * True if this node has been removed. This includes the case where a cluster restored from a backup has reassigned
-   * this node's id to a node with a different data directory.
+   * this node's ID to a node with a different data directory.
    */
   get isRemoved(): boolean {
     const [before, now] = [this.#first, this.#committed].map(
@@ -151,7 +150,7 @@ export class PeerDirectory {
     return isReplaced || this.wasRemoved(this.#me);
   }
 
-  /** Returns the id required in the certificate of `member`, or undefined if no certificate is accepted. */
+  /** Returns the ID required in the certificate of `member`, or undefined if no certificate is accepted. */
   getCertificateId(member: number): string | undefined {
     const found = this.find(member);
     if (found === undefined) return undefined;

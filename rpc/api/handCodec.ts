@@ -29,7 +29,7 @@ export const tag = {
 } as const;
 
 interface HandCodecOptions {
-  /** Decoded messages own their bytes: the whole message is copied once. */
+  /** If true, the input is copied once, so that decoded messages own their bytes. */
   readonly keepsBytes?: boolean;
   /** See `Codec.borrowsFields`. Not needed if the message's bytes are immutable. */
   readonly borrowsFields?: boolean;
@@ -75,7 +75,7 @@ export function handCodec<T, Init = T>(
   };
 }
 
-/** Omits the field if the value is 0. Here and below, `field` is a `tag` constant. */
+/** Writes a varint field, omitting it if 0. In all of these helpers, `field` is a `tag` constant. */
 export function writeNumber(writer: ByteWriter, field: number, value: number | undefined): void {
   if (value === undefined || value === 0) return;
   // Fast path for one-byte tags and positive values.

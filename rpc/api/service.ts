@@ -1,6 +1,6 @@
 /**
  * Interfaces shared by generated code, `RpcProvider` and `MprpcChannel`. They correspond to protobuf's generic services
- * (`Service`, `RpcChannel`, `MethodDescriptor`) in the C++ original.
+ * (`Service`, `RpcChannel`, `MethodDescriptor`) in the C++ implementation.
  */
 import type { ByteWriter } from "../protobuf/byteWriter.js";
 import type { CallOptions, MprpcController } from "../mprpcController.js";
@@ -41,7 +41,7 @@ export interface NamedCodec<T, Init = T> extends Codec<T, Init> {
   readonly fullName: string;
 }
 
-/** Which side of a call sends a stream of messages instead of one. */
+/** Specifies which sides of a call are streamed. */
 export type MethodKind = "unary" | "server_stream" | "client_stream" | "bidi_stream";
 
 export interface MethodDescriptor<Req = unknown, Res = unknown> {

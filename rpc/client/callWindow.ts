@@ -1,7 +1,7 @@
 import type { ClientCall } from "./clientCall.js";
 
 /**
- * A connection's in-flight calls, indexed by id. An id encodes a slot and that slot's generation, so a lookup is one
+ * A connection's in-flight calls, indexed by ID. An ID encodes a slot and that slot's generation, so a lookup is one
  * array access and a late reply to a completed call matches nothing.
  */
 export class CallWindow {
@@ -15,7 +15,7 @@ export class CallWindow {
     this.#calls = Array.from({ length: size }, () => null);
     // Reversed, because `add` pops from the end.
     this.#free = Array.from({ length: size }, (_, index) => size - 1 - index);
-    // Generations start at 1, because call id 0 is reserved for connection-level frames.
+    // Generations start at 1, because call ID 0 is reserved for connection-level frames.
     this.#generations = Array.from({ length: size }, () => 1);
   }
 
@@ -36,7 +36,7 @@ export class CallWindow {
     return this.#free.length === 0;
   }
 
-  /** Assigns `call` a slot and an id. The window must not be `full`. */
+  /** Assigns `call` a slot and an ID. The window must not be `full`. */
   add(call: ClientCall): void {
     const slot = this.#free.pop()!;
     this.#begun++;
@@ -45,7 +45,7 @@ export class CallWindow {
     call.id = this.#generations[slot]!++ * this.#calls.length + slot;
   }
 
-  /** Returns the call with this id, or null if it has completed. */
+  /** Returns the call with this ID, or null if it has completed. */
   find(id: number): ClientCall | null {
     const call = this.#calls[id % this.#calls.length];
     return call?.id === id ? call : null;
@@ -58,7 +58,7 @@ export class CallWindow {
     this.#free.push(slot);
   }
 
-  /** `visit` may remove the current call. */
+  /** Calls `visit` for each in-flight call. `visit` may remove that call. */
   forEach(visit: (call: ClientCall) => void): void {
     for (const call of this.#calls) if (call !== null) visit(call);
   }

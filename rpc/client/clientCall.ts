@@ -64,7 +64,7 @@ export class ClientCall implements AbortListener {
   readonly kind: CallKind;
   readonly controller: MprpcController;
   readonly request: unknown;
-  /** In `performance.now` time; Infinity for an established stream without a deadline. */
+  /** Deadline in `performance.now` time; Infinity for an established stream without one. */
   deadline: number;
   /** Null for a unary call. */
   readonly stream: ClientStream | null;
@@ -187,7 +187,7 @@ export class ClientCall implements AbortListener {
     if (this.#signal !== null) stopListeningToAbort(this.#signal, this);
   }
 
-  /** A throwing callback must not prevent the other calls in this tick from completing. */
+  /** Invokes `done`, isolating exceptions so that the other calls in this tick still complete. */
   #callDone(response: unknown): void {
     try {
       this.#done(response);
@@ -309,7 +309,7 @@ export class ClientStream implements StreamFlow {
     else this.#sink.onEnd();
   };
 
-  /** Reply metadata arrives in the first frame. */
+  /** Stores the reply metadata, which arrives in the first frame. */
   #keepReplyMetadata(call: ClientCall, header: ReplyHeader): void {
     if (this.#begun) return;
     this.#begun = true;

@@ -22,7 +22,7 @@ import type { MprpcController } from "../mprpcController.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 import { unavailable } from "../connection/systemError.js";
 
-/** A connection's view of its channel. */
+/** Callbacks from a connection to its channel. */
 export interface ClientConnectionOwner {
   readonly options: RpcOptions;
   /** `host:port`, for error messages. */
@@ -113,7 +113,7 @@ export class ClientConnection
     return this.protocolVersion === 2 ? !this.#window.full : this.#window.count === 0;
   }
 
-  /** Requires `hasCapacity`. Fails the call if the request can't be encoded. */
+  /** Sends a call, or fails it if the request can't be encoded. Requires `hasCapacity`. */
   send(call: ClientCall, now: number): void {
     const { controller, stream } = call;
     const v1 = this.protocolVersion === 1;
@@ -201,10 +201,10 @@ export class ClientConnection
       this.#onCallsEnded();
       return;
     }
-    // Protocol v1 has no call ids, so a late reply would be matched to the next call. In v2, the application could now
-    // modify a borrowed buffer that is still being written.
+    // Close the connection. In protocol v1, a late reply would be matched to the next call; in v2, the application
+    // could modify a borrowed buffer that is still being written.
     this.closedToCancel = true;
-    const text = `the connection to ${this.address} was closed because another call ended before its reply came`;
+    const text = `the connection to ${this.address} was closed because another call was canceled or timed out`;
     this.destroy(new RpcError(RpcStatus.UNAVAILABLE, text));
   }
 
@@ -278,7 +278,7 @@ export class ClientConnection
     this.#retire(new RpcError(RpcStatus.UNAVAILABLE, text));
   }
 
-  /** Resend only if the server is draining; otherwise it would reject the call on any connection. */
+  /** Resends a rejected call only if the server is draining; otherwise a new connection would not help. */
   onRejected(call: ClientCall): boolean {
     return this.#retired && this.#owner.onRejected(call);
   }

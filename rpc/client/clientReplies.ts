@@ -42,7 +42,7 @@ export interface ClientRepliesOwner {
  * Parses a connection's replies and completes their calls. The first byte of the first reply identifies the server's
  * protocol version.
  *
- *     unknown ── 0x00 ──► v2: frames, each tagged with a call id
+ *     unknown ── 0x00 ──► v2: frames, each tagged with a call ID
  *        └── other byte ► v1: unframed messages; at most one call in flight
  */
 export class ClientReplies implements FrameSink<ReplyHeader> {
@@ -142,7 +142,7 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
       return false;
     }
     if (isHttp2(chunk)) {
-      this.#failConnection(`${this.#owner.address} speaks HTTP/2, as gRPC does, and not mprpc`);
+      this.#failConnection(`${this.#owner.address} speaks HTTP/2 (probably gRPC), not mprpc`);
       return false;
     }
     if (chunk[0] !== replyMark) {

@@ -133,7 +133,7 @@ export class Dialer {
     }
   }
 
-  /** If new credentials are invalid, the old ones stay in use. */
+  /** Returns the TLS context, keeping the previous one if the new credentials are invalid. */
   #currentContext(): SecureContext {
     this.#staleHint = "";
     try {

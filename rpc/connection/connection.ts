@@ -51,7 +51,7 @@ export class Connection {
   /** Large output split into sequential writes, stored in reverse order. */
   #slices: Slice[] = [];
   #slicesBytes = 0;
-  /** Time by which all large output so far reaches the peer over the slowest supported link. */
+  /** Estimated time at which all large output has reached the peer, assuming the slowest supported link. */
   #arrivesBy = 0;
   /** True while the kernel has accepted only part of the last write. */
   #busy = false;
@@ -62,7 +62,6 @@ export class Connection {
   /** Called once buffered output falls to `#drainThresholdBytes`. */
   #onDrain: (() => void) | null = null;
   #drainThresholdBytes = 0;
-  /** See `needed`. */
   #needed = true;
   #referenced = true;
   #closing = false;

@@ -9,10 +9,7 @@ export interface FrameProgress {
   readonly paused: boolean;
 }
 
-/**
- * Timer checks per timeout. A long process pause counts as only one check, which leaves time to read the rest of the
- * frame from the socket.
- */
+/** Timer checks per timeout. A long process pause counts as one check, so it cannot cause a false timeout. */
 const checksPerTimeout = 4;
 
 /**

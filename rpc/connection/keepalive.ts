@@ -7,8 +7,8 @@ export interface KeepaliveOwner {
   /** True if the peer is known to support pings. */
   readonly canPing: boolean;
   /**
-   * True if silence implies a dead peer. False while reading is paused, or while output queued ahead of the ping is
-   * still in transit.
+   * True if a missing pong implies a dead peer. False while reading is paused, or while output queued ahead of the ping
+   * is still in transit.
    */
   readonly canDetectTimeout: boolean;
   ping(): void;
@@ -31,7 +31,7 @@ export class Keepalive {
   #timer: NodeJS.Timeout | null = null;
   #stopped = false;
   #lastActivityAt = performance.now();
-  /** 0 if no ping is outstanding. */
+  /** Send time of the outstanding ping, or 0. */
   #pingedAt = 0;
 
   /** An `idleMs` of 0 disables pings. */

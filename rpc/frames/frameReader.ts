@@ -155,7 +155,7 @@ export class FrameReader<Header extends FrameHeader> {
     return this.#enterBody(this.#head.take(), found.next, headEnd, chunk, end);
   }
 
-  /** The header is `bytes[start..end)`; the body starts at `position` in `chunk`. */
+  /** Parses the header in `bytes[start..end)` and starts reading the body at `position` in `chunk`. */
   #enterBody(bytes: Buffer, start: number, end: number, chunk: Buffer, position: number): number {
     if (!this.#header.decode(bytes, start, end)) {
       this.#fail(`a header can't be decoded, or has over ${rpcLimits.maxHeaderEntries} entries`);

@@ -87,7 +87,7 @@ export class RequestFramer<Req> {
   /** Encoded size of the previous request's arguments. */
   #argsSize = 0;
 
-  /** Omit the names for stream messages; only the opening frame carries them. */
+  /** Pass empty names for stream messages; only the opening frame carries the service and method name. */
   constructor({ request, serviceName, name }: FramedMethod<Req>) {
     this.#codec = request;
     this.borrowsFields = request.borrowsFields === true;

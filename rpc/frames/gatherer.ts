@@ -6,9 +6,8 @@ const minGatherBytes = 256;
 const maxGatherAhead = 4;
 
 /**
- * Reassembles a message from chunks. Allocates according to the bytes actually received, not the declared size, and
- * copies each byte at most about twice, however small the chunks are. Chunks that are contiguous in memory are not
- * copied.
+ * Reassembles a message from chunks. Allocation follows the bytes received rather than the declared size, and each byte
+ * is copied about twice at most. Chunks that are contiguous in memory are not copied.
  */
 export class Gatherer {
   #bytes: Buffer = emptyBuffer;

@@ -58,7 +58,7 @@ class Loader {
     this.#load(found, this.#importName(found));
   }
 
-  /** Returns the file's import name: `name`, unless it was already loaded under another. */
+  /** Loads a file and returns its import name, which differs from `name` if it was already loaded under an alias. */
   #load(path: string, name: string): string {
     const real = realpathSync(path);
     const known = this.#names.get(real);

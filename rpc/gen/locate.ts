@@ -39,7 +39,7 @@ export class Source {
     return start < 0 ? start : this.#search(createDeclarationPattern(object), start);
   }
 
-  /** Uses the line number in the parser's message, or else searches for the name or id that it mentions. */
+  /** Uses the line number in the parser's message, or else searches for the name or ID that it mentions. */
   parseError(error: unknown): SchemaError {
     const text = getErrorMessage(error);
     const located = /^(.*) \((?:.*, )?line (\d+)\)$/s.exec(text);
@@ -49,7 +49,7 @@ export class Source {
     return this.errorAt(this.#positionOfFault(text), text, error);
   }
 
-  /** `duplicate name 'x' in Type M` refers to the second x after M; other messages refer to the first. */
+  /** Locates a parser error: the second occurrence of x for `duplicate name 'x' in Type M`, otherwise the first. */
   #positionOfFault(text: string): number {
     const fault = /(?:name '([^']+)'|id (\d+)) .*in \w+ (\w+)$/.exec(text);
     if (fault === null) return -1;

@@ -47,7 +47,7 @@ export async function runPbjs(root: protobuf.Root, int64: Int64): Promise<Module
     : { js, dts: withoutLong(made.dts) };
 }
 
-/** Loaded lazily, because servers and clients are installed without this package. */
+/** Loads protobufjs-cli lazily, because it is an optional dependency. */
 async function loadGenerate(): Promise<Generate> {
   const loading = import("protobufjs-cli/pbjs.js");
   const pbjs = await optionalImport(loading, "the generator", ["protobufjs-cli"]);
@@ -62,7 +62,7 @@ function withoutComments(js: string): string {
     .replaceAll(/\n{2,}/g, "\n");
 }
 
-/** JavaScript map keys are strings, so they must be converted to their declared type before encoding. */
+/** Patches the encoders to convert map keys from JavaScript strings to their declared type. */
 function withStrictKeys(js: string, int64: Int64): string {
   const key64 = int64 === "bigint" ? "$bigintKey" : "$integerKey";
   return js
@@ -110,7 +110,7 @@ function capital(text: string): string {
 
 const longImport = 'import Long = require("long");\n';
 
-/** pbjs imports `long` even when unused, which would add a dependency. */
+/** Removes the `long` import, which pbjs emits even when it is unused. */
 function withoutLong(dts: string): string {
   return dts.replace(longImport, "");
 }

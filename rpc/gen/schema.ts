@@ -69,7 +69,7 @@ function collect(namespace: protobuf.NamespaceBase, found: Collected): void {
   }
 }
 
-/** Catches errors that the earlier checks miss; these have no line number. */
+/** Resolves type references. Errors that the earlier checks missed are reported without a line number. */
 function resolve(root: protobuf.Root): void {
   try {
     root.resolveAll();

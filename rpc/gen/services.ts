@@ -134,7 +134,7 @@ export const ${name}Descriptor = {
 `;
 }
 
-/** The schema is decoded lazily, to keep importing a service cheap. */
+/** Embeds the schema as base64. It is decoded lazily, to keep imports cheap. */
 function schemaJs(schema: Schema): string {
   const base64 = Buffer.from(schemaBytes(schema)).toString("base64");
   return `const $schema = "${base64}";\n`;
@@ -174,7 +174,7 @@ ${callStreamJs(service)}}
 `;
 }
 
-/** Empty for a service without streams. */
+/** Generates `callStream`, or an empty string if the service has no streaming methods. */
 function callStreamJs(service: protobuf.Service): string {
   if (!service.methodsArray.some(streams)) return "";
   return `  callStream(method, controller, request) {

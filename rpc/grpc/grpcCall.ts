@@ -45,7 +45,7 @@ export class GrpcCall
   begun = false;
   readonly #owner: GrpcCallOwner;
   readonly #http2: Http2Stream;
-  /** Null as long as each chunk has contained exactly one message. */
+  /** Created lazily, on the first chunk that is not exactly one message. */
   #frames: MessageFrames | null = null;
   /** The single request of a non-streaming client, held until the client half-closes. */
   #request: Buffer | null = null;
@@ -149,7 +149,7 @@ export class GrpcCall
     else if (request !== null) {
       this.releaseBuffers();
       this.#owner.onRequested(this, request, this.#start, this.#end);
-    } else this.onBadFrame(new RpcError(RpcStatus.UNIMPLEMENTED, "the client has sent no request"));
+    } else this.onBadFrame(new RpcError(RpcStatus.UNIMPLEMENTED, "missing request message"));
   }
 
   onReady(): void {

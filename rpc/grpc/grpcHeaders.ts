@@ -79,7 +79,7 @@ const msPerUnit: Readonly<Record<string, number>> = {
   n: 1e-6,
 };
 
-/** A malformed timeout is treated as no timeout. */
+/** Parses a grpc-timeout header. A malformed value is treated as no timeout. */
 function readTimeout(value: string): number {
   const unit = msPerUnit[value.at(-1) ?? ""];
   const count = Number(value.slice(0, -1));
@@ -148,7 +148,7 @@ function badMetadata(text: string): RpcError {
   return new RpcError(RpcStatus.INTERNAL, `metadata: ${text}`);
 }
 
-/** gRPC uses unpadded base64. */
+/** Encodes as unpadded base64, as gRPC requires. */
 function base64(value: Uint8Array): string {
   return Buffer.from(value).toString("base64").replace(/=+$/, "");
 }

@@ -65,7 +65,7 @@ export class Http2Violation extends Error {
   }
 }
 
-/** Constraints per frame type: whether it requires a stream id, and its exact payload size. */
+/** Constraints per frame type: whether it requires a stream ID, and its exact payload size. */
 const frameRules: Readonly<Record<number, { onStream?: boolean; bytes?: number }>> = {
   [FrameType.DATA]: { onStream: true },
   [FrameType.HEADERS]: { onStream: true },
@@ -95,7 +95,7 @@ export function checkFrame(type: number, streamId: number, length: number): void
     );
 }
 
-/** A stream must not depend on itself (RFC 7540, section 5.3.1); otherwise priorities are ignored. */
+/** Rejects a stream that depends on itself (RFC 7540, section 5.3.1). Priorities are otherwise ignored. */
 export function checkDependency(id: number, bytes: Buffer, at: number): void {
   if ((bytes.readUInt32BE(at) & maxWindowBytes) === id)
     throw new Http2Violation(Http2Error.PROTOCOL_ERROR, `stream ${id} depends on itself`);
@@ -161,7 +161,7 @@ export function writeSettingsAck(writer: ByteWriter): void {
   frameHeader(writer, FrameType.SETTINGS, Flag.ACK, 0, 0);
 }
 
-/** `content` is 8 opaque bytes, which the peer echoes. */
+/** Writes a PING frame. `content` is 8 opaque bytes, which the peer echoes. */
 export function writePing(writer: ByteWriter, flags: number, content: Uint8Array): void {
   frameHeader(writer, FrameType.PING, flags, 0, content.length).raw(content);
 }
@@ -174,7 +174,7 @@ export function writeReset(writer: ByteWriter, streamId: number, code: number): 
   uint32(frameHeader(writer, FrameType.RST_STREAM, 0, streamId, 4), code);
 }
 
-/** The client may safely retry requests on streams above `lastStreamId`. */
+/** Writes a GOAWAY frame. The client may safely retry requests on streams above `lastStreamId`. */
 export function writeGoAway(writer: ByteWriter, lastStreamId: number, code: number): void {
   uint32(uint32(frameHeader(writer, FrameType.GOAWAY, 0, 0, 8), lastStreamId), code);
 }

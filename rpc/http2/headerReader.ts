@@ -3,7 +3,7 @@ import { Http2Error, type HeaderList } from "../grpc/transport.js";
 import { checkDependency, endOfPadded, ErrorCode, Flag, Http2Violation } from "./frames.js";
 import { HpackDecoder } from "./hpackDecoder.js";
 
-/** A header list above `maxHeaderBytes` fails its request. One above this multiple of it closes the connection. */
+/** A header list above this multiple of `maxHeaderBytes` closes the connection instead of failing one request. */
 const maxHeaderBlockFactor = 4;
 
 export interface HeaderReaderOwner {
@@ -16,7 +16,7 @@ export class HeaderReader {
   readonly #owner: HeaderReaderOwner;
   readonly #decoder: HpackDecoder;
   readonly #maxBytes: number;
-  /** State of the incomplete header block: its stream, its END_STREAM flag, and the bytes received so far. */
+  /** Stream ID of the incomplete header block. */
   #streamId = 0;
   #endStream = false;
   readonly #bytes = new Gatherer();

@@ -8,9 +8,9 @@ import { decodeHuffman } from "./huffman.js";
 const maxTableBytes = 4096;
 /** Maximum number of table entries, since each one counts as at least 32 bytes. */
 const maxTableFields = maxTableBytes / 32;
-/** The last header list is cached if its encoded size is at most this. */
+/** Maximum encoded size of a cached header list. */
 const maxCachedBlockBytes = 256;
-/** Far larger than any length or index of a valid header list. */
+/** Maximum decoded integer, far above any valid length or index. */
 const maxInteger = 2 ** 28;
 
 /** The HPACK dynamic table. */

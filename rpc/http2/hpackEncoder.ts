@@ -20,7 +20,7 @@ export function encodedHeaders(list: HeaderList): Uint8Array {
   return block;
 }
 
-/** Shared, because most lists are shorter than a new writer's buffer. */
+/** Scratch writer, shared to avoid an allocation per header list. */
 const writer = new ByteWriter();
 
 function encodeHeaders(list: HeaderList): Uint8Array {

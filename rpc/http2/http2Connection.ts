@@ -179,7 +179,7 @@ class ServerSession
     } catch (error) {
       if (!(error instanceof Http2Violation)) throw error;
       const isTls = !this.#anyData && isTlsHello(chunk);
-      this.#fail(isTls ? new Error("a client speaks TLS, and this port does not") : error);
+      this.#fail(isTls ? new Error("received a TLS handshake on a plaintext port") : error);
       return;
     }
     this.#anyData = true;

@@ -54,7 +54,7 @@ export class Sender {
   readonly #owner: SenderOwner;
   readonly #limits: Pick<Http2Limits, "maxOutputBytes" | "slowReaderTimeoutMs">;
   readonly #queue = new Fifo<OutgoingResponse>();
-  /** Responses blocked until the total of buffered data falls below the limit. */
+  /** Responses that are blocked until the total buffered size falls below the limit. */
   readonly #blockedOnBuffer = new Set<OutgoingResponse>();
   #window = defaultWindowBytes;
   #waitingBytes = 0;
@@ -90,7 +90,7 @@ export class Sender {
     return this.#connection.outputFull || this.#waitingBytes > maxWaitingBytes;
   }
 
-  /** Without this limit, a client with small windows could make the server buffer a large message per stream. */
+  /** True if buffered data exceeds the limit. Stops a client with small windows from pinning a message per stream. */
   get #holdsTooMuch(): boolean {
     return this.#waitingBytes > this.#limits.maxOutputBytes;
   }
@@ -154,7 +154,7 @@ export class Sender {
     this.#releaseBuffered(bytes);
   }
 
-  /** Returns false if the window becomes larger than HTTP/2 allows. */
+  /** Grows the connection's send window. Returns false on overflow. */
   grant(bytes: number): boolean {
     this.#window += bytes;
     return this.#window <= maxWindowBytes;
@@ -190,7 +190,7 @@ export class Sender {
     if (this.#stuckTimer !== null) clearTimeout(this.#stuckTimer);
   }
 
-  /** Only completed responses time out. An open stream buffers little, so it may stay blocked indefinitely. */
+  /** Times out completed responses that are blocked by flow control. Open streams buffer little and are exempt. */
   #watchStuck(): void {
     if (this.#stuckTimer !== null) return;
     const before = this.#sentBytes;

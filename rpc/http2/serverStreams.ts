@@ -39,9 +39,9 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
   readonly #headers: HeaderReader;
   readonly #flood = new FloodGuard();
   readonly #streams = new StreamTable<ServerStream>();
-  /** Highest stream id that the client has opened. */
+  /** Highest stream ID that the client has opened. */
   #lastId = 0;
-  /** Highest id of a stream reset by the server; frames for it may still be in flight. */
+  /** Highest ID of a stream reset by the server; frames for it may still be in flight. */
   #cutOffId = 0;
   /** The client's INITIAL_WINDOW_SIZE: the send window of a new stream. */
   #window = defaultWindowBytes;
@@ -246,7 +246,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
     else if (!this.sender.grant(bytes)) throw tooWide();
   }
 
-  /** Returns false if the window becomes larger than HTTP/2 allows. */
+  /** Grows the stream's send window. Returns false on overflow. */
   #widen(stream: ServerStream, bytes: number): boolean {
     stream.window += bytes;
     this.sender.enqueue(stream);

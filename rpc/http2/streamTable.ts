@@ -1,15 +1,15 @@
-/** Exceeds the typical number of in-flight calls per connection. */
+/** Maximum ring size, above the typical number of in-flight calls per connection. */
 const maxSlots = 1024;
 
 /**
- * The open streams of one connection, indexed by id.
+ * The open streams of one connection, indexed by ID.
  *
  * With thousands of short streams per second, V8 keeps rehashing a Map, and the old tables retain closed streams and
  * their requests until the next full garbage collection. New streams therefore go into a ring buffer, and move to the
  * Map only if they are still open when a later stream needs their slot.
  */
 export class StreamTable<Stream extends { readonly id: number }> {
-  /** Its length is a power of two. */
+  /** Ring buffer whose length is a power of two. */
   #ring: (Stream | null)[] = [null];
   #inRing = 0;
   readonly #older = new Map<number, Stream>();
@@ -45,7 +45,7 @@ export class StreamTable<Stream extends { readonly id: number }> {
     return [...this.#older.values(), ...this.#ring.filter((stream) => stream !== null)];
   }
 
-  /** Client stream ids are odd, so the lowest bit is dropped. */
+  /** Client stream IDs are odd, so the lowest bit is dropped. */
   #getSlot(id: number): number {
     return (id >>> 1) & (this.#ring.length - 1);
   }

@@ -319,7 +319,7 @@ export class ByteWriter {
     return this.fixed32(low32(value)).fixed32(high32(value));
   }
 
-  /** The bigint methods are used by code generated with `--int64 bigint`. */
+  /** Writes a bigint as a varint. Used by code generated with `--int64 bigint`. */
   bigInt64(value: bigint): this {
     return this.#bigVarint(signed64(value));
   }

@@ -71,7 +71,7 @@ export class CallRunner implements ServerCallOwner {
   readonly #context: ProviderContext;
   readonly #owner: CallRunnerOwner;
   readonly #peer: string;
-  /** Shared by all connections, except those of privileged clients. */
+  /** Load counters shared by all unprivileged connections. */
   #load: CallLoad;
   readonly #calls = new ServerCalls();
   /** Number of streaming calls in `#calls`. */
@@ -111,8 +111,8 @@ export class CallRunner implements ServerCallOwner {
   }
 
   /**
-   * Number of calls counted toward `maxCallsInFlight`, which excludes abandoned and long-lived ones. Streams wait for
-   * the client's credit and lock requests for the holder, so they must not stop the server from reading.
+   * Number of calls counted toward `maxCallsInFlight`. Excludes abandoned calls, and long-lived ones (streams, lock
+   * requests), which may depend on further input and must not pause reading.
    */
   get inFlight(): number {
     return this.#calls.count - this.#streams - this.#waiting - this.#abandoned;
@@ -225,14 +225,14 @@ export class CallRunner implements ServerCallOwner {
   }
 
   /**
-   * Holds a call until there is capacity, and pauses reading in the meantime. Clients that respect `maxCallsInFlight`
-   * get here only through a service's `maxRequestBytesInFlight`.
+   * Holds a call until there is capacity, and pauses reading in the meantime. For clients that respect
+   * `maxCallsInFlight`, only a service's `maxRequestBytesInFlight` triggers this.
    */
   #park(call: ServerCall, request: unknown): void {
     this.#parked = { call, request };
     this.#owner.onCallsFull(true);
     this.#parkedTimer = setTimeout(() => {
-      // The wait is bounded, because cancels and pings are not read during it either.
+      // Bound the wait, because cancels and pings are not read while a call is parked.
       this.#unpark();
       this.#rejectStuck(call);
       this.#owner.onCallsFull(false);
@@ -312,7 +312,7 @@ export class CallRunner implements ServerCallOwner {
     this.#startParked();
   }
 
-  /** Returns the in-flight call with this id, or null. */
+  /** Returns the in-flight call with this ID, or null. */
   find(callId: number): ServerCall | null {
     return this.#calls.find(callId);
   }

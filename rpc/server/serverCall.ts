@@ -16,14 +16,14 @@ export interface CallStream {
   readonly replies: StreamSender<ServerCall> | null;
 }
 
-// Sentinel `callId` values for calls without a client-assigned id, which can't be canceled.
+// Sentinel `callId` values for calls without a client-assigned ID, which can't be canceled.
 export const oneWayId = -1;
 export const v1Id = -2;
 
 /** Server-side state of a call, from the arrival of its request until its reply is sent. */
 export class ServerCall {
   readonly offered: RegisteredMethod;
-  /** The client's id for the call, `oneWayId` or `v1Id`. */
+  /** The client's ID for the call, `oneWayId` or `v1Id`. */
   readonly callId: number;
   readonly controller: MprpcController;
   requestBytes: number;
@@ -145,7 +145,7 @@ export class ServerCalls {
     this.#requestBytes -= call.requestBytes;
   }
 
-  /** Returns the call with this id, or null. A linear search suffices, since only cancels use it. */
+  /** Returns the call with this ID, or null. A linear search suffices, since only cancels use it. */
   find(callId: number): ServerCall | null {
     let call = this.#first;
     while (call !== null && call.callId !== callId) call = call.next;

@@ -66,14 +66,14 @@ export class ServerConnection
   readonly #keepalive: Keepalive;
   readonly #idle: IdleTimer;
   readonly #peer: string;
-  /** Shared with the frame reader, which enforces them. */
+  /** Size limits, shared with the frame reader that enforces them. */
   readonly #limits: { readonly maxHeaderBytes: number; maxBodyBytes: number };
   #privileged = false;
   /** The client's protocol version; 0 until its first request. */
   #protocolVersion: 0 | 1 | 2 = 0;
   #anyData = false;
   #pauses = 0;
-  /** The tick of the last request, and the number of requests still allowed in that tick. */
+  /** The tick in which the last request arrived. */
   #tick = 0;
   #requestsLeft: number = maxRequestsPerTick;
   #ending = false;
@@ -175,7 +175,7 @@ export class ServerConnection
 
   #onFirstData(chunk: Buffer): void {
     this.#anyData = true;
-    if (isTlsHello(chunk)) this.onGarbage("a client speaks TLS, and this port does not");
+    if (isTlsHello(chunk)) this.onGarbage("received a TLS handshake on a plaintext port");
   }
 
   onEnd(): void {
@@ -319,8 +319,8 @@ export class ServerConnection
   }
 
   /**
-   * A client sends one call at a time until a frame reveals the server's protocol version. Send it a ping now, unless
-   * its first reply is already queued.
+   * Pings a new client unless a reply is already queued. The first frame reveals the server's protocol version, which
+   * lets the client start pipelining.
    */
   #greet(): void {
     const { closed, position } = this.#connection;

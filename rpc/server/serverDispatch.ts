@@ -26,7 +26,7 @@ import { RpcError, RpcStatus } from "../api/status.js";
 export interface ServerDispatchOwner {
   /** Backpressure signal: stop dispatching requests while `full` is true. */
   onCallsFull(full: boolean): void;
-  /** Stop dispatching requests: the connection is reset once the earlier ones have been replied to. */
+  /** Stop dispatching requests: the connection is reset after the pending replies are sent. */
   onCannotReply(): void;
   /** Called when a call completes, after its reply, if any, has been queued. */
   onCallEnded(): void;

@@ -13,7 +13,7 @@ export class ServerReplies {
   readonly #connection: Connection;
   readonly #limits: FrameLimits;
   readonly #onBroken: (call: ServerCall, error: unknown) => void;
-  /** -1 before the first reply. */
+  /** Reply size estimate; -1 before the first reply. */
   #replyBytes = -1;
 
   /** `onBroken` is called when a reply can't be sent. */

@@ -90,13 +90,13 @@ export class StreamingCalls implements StreamSenderOwner<ServerCall> {
   }
 
   remove(call: ServerCall): void {
-    // A misbehaving client may have reused the id for another stream.
+    // A misbehaving client may have reused the ID for another stream.
     if (this.#calls.get(call.callId) === call) this.#calls.delete(call.callId);
     const replies = call.stream?.replies;
     if (replies) this.#backpressure.remove(replies);
   }
 
-  /** Returns the open stream with this id, or null. */
+  /** Returns the open stream with this ID, or null. */
   find(callId: number): ServerCall | null {
     return this.#calls.get(callId) ?? null;
   }

@@ -4,7 +4,7 @@ import { Fifo } from "../connection/fifo.js";
 /** Time per tick for client requests, after which timers and privileged clients run. */
 const maxRequestMsPerTick = 10;
 
-/** Reading the clock for each request would slow down cheap calls. */
+/** Requests between clock reads, which are too slow to do per request. */
 const requestsPerClockCheck = 64;
 
 /**

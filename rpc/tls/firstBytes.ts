@@ -6,7 +6,7 @@ const maxWatchedBytes = 16_384;
 
 /**
  * Peeks at the first bytes of a connection (at least two) and buffers them until the socket is handed off. Until then,
- * it resets the connection if the peer closes it or stays silent for `timeoutMs` (0: no limit).
+ * the connection is reset if the peer closes it or is idle for `timeoutMs` (0: no limit).
  */
 export class FirstBytes {
   readonly #socket: Socket;

@@ -9,7 +9,7 @@ import { isTlsHello, tlsErrorText } from "./tlsError.js";
 import type { TlsCredentials } from "./tlsFiles.js";
 import { CredentialsCache, defaultTlsMinVersion, type ServerTlsOptions } from "./tlsOptions.js";
 
-/** A handshake costs milliseconds of CPU, so a burst of them must not delay heartbeats. */
+/** Handshake limit per tick. Each costs milliseconds of CPU, so a burst could delay heartbeats. */
 export const tlsHandshakesPerTick = 4;
 
 export interface TlsAcceptorOwner {
@@ -147,7 +147,7 @@ export class TlsAcceptor {
   ): Server {
     const { requestCert = false, rejectUnauthorized = true } = options;
     if (credentials.cert === undefined) {
-      throw new Error("the TLS credentials of a provider need cert and key");
+      throw new Error("server TLS credentials require both cert and key");
     }
     // Node defaults to the public root CAs, which would admit anyone with a website certificate.
     if (requestCert && rejectUnauthorized && credentials.ca === undefined) {
@@ -188,7 +188,7 @@ export class TlsAcceptor {
   }
 }
 
-/** A client that has sent nothing may use protocol v1 and would treat a FIN as an empty reply. */
+/** Closes a pending connection with an RST where needed, because a v1 client treats a FIN as an empty reply. */
 function destroyPending(socket: Socket): void {
   if (socket.bytesRead === 0) socket.resetAndDestroy();
   else socket.destroy();

@@ -19,7 +19,7 @@ export function checkCredentials(credentials: TlsCredentials, paths: TlsFilePath
     throw new Error(`${present} also requires ${missing}`);
   }
   if (own !== undefined && !own.checkPrivateKey(secret!)) {
-    throw new Error(`${keyName} is not the key of ${certName}`);
+    throw new Error(`${keyName} does not match the certificate ${certName}`);
   }
 }
 

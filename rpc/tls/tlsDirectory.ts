@@ -14,7 +14,7 @@ export function getNodeDnsName(id: string): string {
 
 const nodeName = /^DNS:([0-9a-f]{32})\.node\.mprpc\.internal$/;
 
-/** Returns the node ids that a certificate was issued for; empty for a client or untrusted certificate. */
+/** Returns the node IDs that a certificate was issued for; empty for a client or untrusted certificate. */
 export function getCertificateNodeIds(identity: PeerIdentity | undefined): readonly string[] {
   if (identity?.authorized !== true) return [];
   return identity.subjectAltNames.flatMap((name) => nodeName.exec(name)?.[1] ?? []);

@@ -1,6 +1,6 @@
 import { existsSync, readFileSync, statSync } from "node:fs";
 
-/** About four times the size of a bundle of all public CAs. */
+/** Maximum PEM file size: about four times a bundle of all public CAs. */
 const maxTlsFileBytes = 1024 * 1024;
 
 /** PEM-encoded certificate, private key and trusted CAs. */

@@ -20,7 +20,7 @@ interface V1Call {
 export interface V1Owner<Call> {
   /** Called when the call's reply has been sent or discarded. */
   onReplied(call: Call): void;
-  /** A request has no possible reply, so the connection will be reset; stop reading requests. */
+  /** Called when a request cannot be answered in protocol v1. Stop reading: the connection will be reset. */
   onCannotReply(): void;
   onReplyEncoded(bytes: number): void;
   /** The reply can't be encoded, or is too large. */
@@ -40,9 +40,9 @@ interface PendingReply<Call> {
 const noReply: Encode = () => null;
 
 /**
- * Server-side handling of protocol v1, the wire format of the C++ original.
+ * Server-side handling of protocol v1, the wire format of the C++ implementation.
  *
- * A v1 reply has no length prefix and no call id, and the client treats the result of one `recv` as one reply. Replies
+ * A v1 reply has no length prefix and no call ID, and the client treats the result of one `recv` as one reply. Replies
  * are therefore sent in request order, one write each, and are never empty. If there is no reply to send, the
  * connection is reset: v1 clients recover from a reset, but would otherwise wait forever.
  *

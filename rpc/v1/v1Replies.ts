@@ -31,7 +31,7 @@ export interface V1RepliesOwner {
 }
 
 /**
- * Reads a protocol v1 server's replies and completes their calls. Replies carry no call id, so only one call can be in
+ * Reads a protocol v1 server's replies and completes their calls. Replies carry no call ID, so only one call can be in
  * flight.
  */
 export class V1Replies<Call extends WaitingCall> {
@@ -53,11 +53,11 @@ export class V1Replies<Call extends WaitingCall> {
 
   push(chunk: Buffer): void {
     if (this.#window.count === 0) {
-      this.#owner.onGarbage("a reply without a request");
+      this.#owner.onGarbage("unsolicited reply");
       return;
     }
     const reply = this.#reader.push(chunk);
-    if (reply === undefined) this.#owner.onGarbage("a reply that is not a protobuf message");
+    if (reply === undefined) this.#owner.onGarbage("the reply is not a valid protobuf message");
     else if (this.#reader.minBytes > this.#maxReplyBytes) this.#onOversized();
     else if (reply !== null) this.#onReply(reply);
   }

@@ -6,8 +6,8 @@
  * race, at least one sees the other's file, so they never both succeed (both may fail). Names are never reused, so
  * removing a stale lock file cannot remove the lock of a live process.
  *
- * Because pids are recycled, a process is identified by its pid, start time and boot id. The lock does not work across
- * machines that share a network file system, or across containers with separate pid namespaces.
+ * Because PIDs are recycled, a process is identified by its PID, start time and boot ID. The lock does not work across
+ * machines that share a network file system, or across containers with separate PID namespaces.
  */
 import { randomBytes } from "node:crypto";
 import { readdir, rm, writeFile } from "node:fs/promises";

@@ -143,7 +143,7 @@ async function openFile(path: string, how: keyof typeof flags): Promise<StorageF
   }
 }
 
-/** `platform.unlink` truncates the file first, which would break a snapshot that is still being sent. */
+/** Avoids `platform.unlink` for open files: it truncates first, which would break a snapshot transfer. */
 function unlink(path: string): Promise<void> {
   return openFiles.has(path) ? fs.promises.unlink(path) : platform.unlink(path);
 }

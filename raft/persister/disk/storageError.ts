@@ -6,7 +6,7 @@ export const storageErrorCodes = {
   LOCKED: "the data directory is in use",
   /** The directory is inaccessible: permission denied, read-only file system, or not a directory. */
   UNUSABLE: "the data directory can't be used",
-  /** The directory was created by a node with a different id. */
+  /** The directory was created by a node with a different ID. */
   WRONG_NODE: "the data directory belongs to another node",
   /** Data changed on disk after it was synced. */
   CORRUPT: "the stored data is corrupt",

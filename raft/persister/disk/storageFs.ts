@@ -30,7 +30,7 @@ export interface StorageFs {
   /**
    * Locks the directory against other processes and other callers in this process. The lock is released when the
    * returned function is called or the process exits.
-   * @throws StorageError LOCKED, with the holder's pid.
+   * @throws StorageError LOCKED, with the holder's PID.
    */
   lock(directory: string): Promise<() => Promise<void>>;
   /** Returns the file names in unspecified order. */

@@ -43,7 +43,7 @@ export class BufferPool {
 
   /** Returns an uninitialized buffer of unspecified size. */
   take(): Uint8Array {
-    // Needing a third buffer means that the disk is slow, so the batch will be large. Start with a large buffer.
+    // If both buffers are in use, the disk is slow and the batch will be large, so allocate a large buffer.
     const bytes =
       this.#borrowed++ < buffersKept ? minBufferBytes : Math.max(minBufferBytes, this.#bytesKept);
     return this.#free.pop() ?? Buffer.allocUnsafeSlow(bytes);

@@ -144,7 +144,7 @@ export class LogReader {
     });
   }
 
-  /** A segment's seal is always synced before anything is written to the next segment. */
+  /** Checks that a non-final segment is sealed. The seal is always synced before the next segment is written. */
   #checkSealed(before: SegmentReading, onCorruption: OnCorruption): void {
     if (before.sealed) return;
     const why = "the segment is not sealed, but the log continues in the next segment";

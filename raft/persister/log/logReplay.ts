@@ -19,7 +19,7 @@ export class LogReplay {
   hardState: HardState = { term: 0, votedFor: -1 };
   last: LogEnd = { index: 0, term: 0 };
   readonly entries: LogEntry[] = [];
-  /** These three fields describe the current segment. See `SegmentReading`. */
+  /** Current segment state. See `SegmentReading`. */
   sealed = false;
   firstIndexOfSegment = 0;
   lastIndexOfSegment = 0;
@@ -164,7 +164,7 @@ export class LogReplay {
     }
   }
 
-  /** The record's checksum is valid, so this indicates a bug in the binary that wrote it. */
+  /** Reports a malformed record. Its checksum is valid, so this indicates a bug in the writer. */
   #throwCorrupt(explanation: string, record: RecordView): never {
     throw corruptionError(explanation, this.#file, record.offset);
   }

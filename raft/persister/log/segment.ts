@@ -23,7 +23,7 @@ const MARK_CRC_AT = 60;
 /** Binds records to their segment, so that a block from another segment fails its checksum. */
 export interface SegmentIdentity {
   readonly sequence: number;
-  /** The checksum of the storage id and sequence number, used as the seed of every record checksum. */
+  /** The checksum of the storage ID and sequence number, used as the seed of every record checksum. */
   readonly seed: number;
   /** The leading bytes of every record, which let a scan find candidate record boundaries. */
   readonly tag: number;
@@ -65,7 +65,7 @@ export function encodeSegmentHeader(
   return header;
 }
 
-/** @throws StorageError unless `bytes` starts with a valid header for this storage id and sequence. */
+/** @throws StorageError unless `bytes` starts with a valid header for this storage ID and sequence. */
 export function checkSegmentHeader(
   bytes: Uint8Array,
   storageId: Uint8Array,
@@ -84,7 +84,7 @@ export function checkSegmentHeader(
   checkFileFormat(getU32(bytes, 8), file);
   const id = bytes.subarray(16, 16 + storageIdBytes);
   if (Buffer.compare(id, storageId) !== 0) {
-    throw new StorageError("FOREIGN", "the segment has a different storage id", {
+    throw new StorageError("FOREIGN", "the segment has a different storage ID", {
       file,
       offset: 16,
     });
@@ -101,7 +101,7 @@ export function checkSegmentHeader(
   }
 }
 
-/** Returns the storage id from a segment header, or null if the header is corrupt. */
+/** Returns the storage ID from a segment header, or null if the header is corrupt. */
 export function readStorageId(header: Uint8Array): Uint8Array | null {
   const isIntact =
     header.length >= CRC_AT + 4 &&

@@ -25,9 +25,9 @@ export interface SyncPolicyOptions {
 
 /** Weight of the latest batch in the moving averages. */
 const NEWEST = 1 / 8;
-/** Latency samples are capped at this multiple of the limit, so that one outlier does not cause a switch. */
+/** Latency samples are capped at this multiple of the limit, so that one outlier does not suspend inline fsync. */
 const MAX_STALL = 4;
-/** A sync that takes this long on the event loop can cause an election, so a single one is enough to switch. */
+/** A single fsync this slow suspends inline fsync, because blocking that long can trigger an election. */
 const SLOW_SYNC_MS = 250;
 
 export class AdaptiveSync implements SyncPolicy {

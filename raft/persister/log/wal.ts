@@ -74,7 +74,7 @@ export class Wal {
   readonly #queue: BatchQueue;
   readonly #commit: GroupCommit;
   readonly maxCommandBytes: number;
-  /** The last segment that has records, and the last segment whose creation has started. */
+  /** Sequence number of the last segment that contains records. */
   #newestSequence: number;
   #preparedSequence: number;
 

@@ -82,7 +82,7 @@ export function snapshotSeed(header: Uint8Array): number {
   return getU32(header, HEADER_CRC_AT);
 }
 
-/** @throws StorageError unless `bytes` is a valid header for this storage id, index and term. */
+/** @throws StorageError unless `bytes` is a valid header for this storage ID, index and term. */
 export function checkSnapshotHeader(
   bytes: Uint8Array,
   storageId: Uint8Array,
@@ -99,7 +99,7 @@ export function checkSnapshotHeader(
     throw corruptionError("the snapshot has an unknown block size", file, 12);
   const id = bytes.subarray(16, 16 + storageIdBytes);
   if (Buffer.compare(id, storageId) !== 0) {
-    throw new StorageError("FOREIGN", "the snapshot has a different storage id", {
+    throw new StorageError("FOREIGN", "the snapshot has a different storage ID", {
       file,
       offset: 16,
     });

@@ -148,7 +148,7 @@ export class SnapshotStore {
     try {
       await this.#fs.unlink(path);
     } catch {
-      // The file is removed the next time the directory is opened.
+      // Best effort: a leftover file is removed the next time the directory is opened.
     }
   }
 }

@@ -47,7 +47,7 @@ export class FileSnapshotWriter implements SnapshotWriter {
   #buffered: number;
   /** Flush threshold, in bytes. */
   #bufferBytes: number;
-  /** Number of bytes written to the file, and number of bytes synced. */
+  /** Number of bytes written to the file. */
   #written = 0;
   #synced = 0;
   /** Checksums of the completed blocks. `#crc` is the running checksum of the current block. */
@@ -185,8 +185,8 @@ export class FileSnapshotWriter implements SnapshotWriter {
   }
 
   /**
-   * Each write takes one event-loop iteration. When iterations are long, small writes would slow the snapshot so much
-   * that compaction could not keep up with log growth.
+   * Grows the buffer after a slow write. Each write takes one event-loop iteration, so under load, small writes would
+   * prevent compaction from keeping up with log growth.
    */
   #adaptBuffer(writeMs: number): void {
     const { snapshotBufferBytes, maxSnapshotBufferBytes, maxSnapshotWriteMs } = this.#options;

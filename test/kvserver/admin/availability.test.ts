@@ -117,7 +117,7 @@ describe("a node that the caller can't reach", () => {
   });
 
   it("is described by its peers' error if that is more specific", () => {
-    const nodes = createStatuses(3, {}, {}, "their cluster keys have different ids");
+    const nodes = createStatuses(3, {}, {}, "their cluster keys have different IDs");
     const [finding] = judge(hide(nodes, [2])).findings;
     expect(finding!.remedy).toContain("same cluster key");
   });

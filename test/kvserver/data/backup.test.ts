@@ -297,7 +297,7 @@ describe("import", () => {
     expect(await created()).toEqual(["node1"]);
     const { code, err } = await importBackup(disk, ["-i", "3"]);
     expect(code).toBe(1);
-    expect(err).toContain("node 3 is not defined: valid ids are 0 to 2");
+    expect(err).toContain("node 3 is not defined: valid IDs are 0 to 2");
   });
 
   test("restores arbitrary keys and values", async () => {

@@ -196,7 +196,7 @@ describe("a leader", () => {
     [
       "the id of a removed node",
       record([...first.members, member(7)]),
-      /member id 7 has already been used/,
+      /member ID 7 has already been used/,
     ],
   ])("rejects a configuration with %s", (_, next, why) => {
     expect(node.core.changeMembers(next)).toMatch(why);

@@ -43,7 +43,7 @@ describe("options", () => {
 
   test("rejects a minimum backoff above the maximum", () => {
     expect(() => resolveRpcOptions({ minBackoffMs: 20, maxBackoffMs: 10 })).toThrow(
-      "minBackoffMs (20) is more than maxBackoffMs (10)",
+      "minBackoffMs (20) exceeds maxBackoffMs (10)",
     );
   });
 

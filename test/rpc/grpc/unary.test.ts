@@ -219,7 +219,7 @@ test("an mprpc client reports that the port speaks HTTP/2", async () => {
   const reply = new kvServerRpc_Stub(openChannel(port)).Get({});
   await expect(reply).rejects.toMatchObject({
     code: "UNAVAILABLE",
-    message: `127.0.0.1:${port} speaks HTTP/2, as gRPC does, and not mprpc`,
+    message: `127.0.0.1:${port} speaks HTTP/2 (probably gRPC), not mprpc`,
   });
 });
 

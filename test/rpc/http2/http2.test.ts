@@ -283,7 +283,7 @@ test.each(violations)("%s is a connection error", async (_, code, first, second 
 
 test.each([
   ["GET / HTTP/1.1\r\n\r\n", "HTTP/2 protocol violation by client: invalid connection preface"],
-  ["\x16\x03\x01\x02\x00\x01", "a client speaks TLS, and this port does not"],
+  ["\x16\x03\x01\x02\x00\x01", "received a TLS handshake on a plaintext port"],
 ])("a client that starts with %j is disconnected", async (input, message) => {
   const server = await TestServer.start();
   const client = await rawClient(server.port);

@@ -132,7 +132,7 @@ describe.runIf(hasOpenssl)("TLS", () => {
 
   test("the provider's constructor rejects invalid credentials", async () => {
     const { cert, key } = pki.server;
-    await expectRejected({ credentials: {} }, /need cert and key/);
+    await expectRejected({ credentials: {} }, /require both cert and key/);
     await expectRejected(
       { credentials: { cert } },
       /credentials.cert also requires credentials.key/,
@@ -143,7 +143,7 @@ describe.runIf(hasOpenssl)("TLS", () => {
     );
     await expectRejected(
       { credentials: { cert, key: pki.alice.key } },
-      /credentials.key is not the key of credentials.cert/,
+      /credentials.key does not match the certificate credentials.cert/,
     );
     await expectRejected({ credentials: { cert, key }, requestCert: true }, /credentials.ca/);
     await expectRejected(
@@ -192,7 +192,7 @@ describe.runIf(hasOpenssl)("peers without TLS, or with an unfinished handshake",
       message: expect.stringMatching(/TLS handshake .*does the server speak TLS/) as string,
     });
     await until(() => errors.length > 0, "the provider reports the error");
-    expect(errors[0]!.message).toBe("a client speaks TLS, and this port does not");
+    expect(errors[0]!.message).toBe("received a TLS handshake on a plaintext port");
     await openStub(port).Get({});
   });
 

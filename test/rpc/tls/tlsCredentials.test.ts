@@ -63,7 +63,7 @@ describe.runIf(hasOpenssl)("credentials", () => {
     expect(files({ cert: broken })).toThrow(`${broken}: `);
     expect(files({ ca: broken })).toThrow(`${broken}: `);
     expect(files({ key: cert })).toThrow(`${cert}: `);
-    expect(files({ key: other })).toThrow(`${other} is not the key of ${cert}`);
+    expect(files({ key: other })).toThrow(`${other} does not match the certificate ${cert}`);
     expect(files({ ca: directory })).toThrow(`${directory} is a directory`);
     expect(files({ ca: "/dev/null" })).toThrow("/dev/null is not a regular file");
     expect(files({ key: undefined })).toThrow(`${cert} also requires credentials.key`);

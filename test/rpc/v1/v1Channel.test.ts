@@ -151,7 +151,7 @@ describe("a channel to a protocol v1 server", () => {
     await stub.Get({});
     const lost = new Promise((resolve) => (channel.onConnectionLost = resolve));
     server.connections[0]!.send(reply("unasked"));
-    expect(String(await lost)).toContain("a reply without a request");
+    expect(String(await lost)).toContain("unsolicited reply");
     expect(text((await stub.Get({})).Value)).toBe("v");
     expect(server.connections).toHaveLength(2);
   });
