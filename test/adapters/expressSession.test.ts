@@ -89,7 +89,7 @@ test("touch extends a session, preserves concurrent writes, and does not resurre
   expect(await store.get!("gone")).toBe(null);
 });
 
-/** A session whose cookie has a `maxAge` of an hour, and expires in `leftMs`. */
+/** Creates a session whose cookie has a one-hour `maxAge` and expires in `leftMs`. */
 function rolling(user: string, leftMs: number): object {
   return {
     user,

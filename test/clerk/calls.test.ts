@@ -145,7 +145,7 @@ describe("a deadline", () => {
     const { clerk, nodes, clock } = await openedHarness(1);
     const before = clock.timerCount;
     const puts = Array.from({ length: 100 }, () => clerk.put("a", "1"));
-    // Each request has a timer in the fake node.
+    // The fake node holds one timer per request.
     expect(clock.timerCount).toBe(before + 100);
     for (const request of nodes[0]!.open) request.reply("OK");
     await Promise.all(puts);

@@ -136,7 +136,7 @@ it("deletes keys when their TTL or lease expires", async () => {
 it("applies each write once when the leader fails between the commit and the response", async () => {
   const count = 200;
   let isDropping = true;
-  /** The ids of the writes whose successful response was dropped, or delivered. */
+  /** IDs of successful writes, split by whether the response was dropped or delivered. */
   const [dropped, delivered] = [new Set<unknown>(), new Set<unknown>()];
   class LossyNode extends RaftServerRpcUtil {
     override write(...[request, timeoutMs, done]: Parameters<ServerNode["write"]>): Attempt {

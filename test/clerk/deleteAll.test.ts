@@ -16,7 +16,7 @@ it("a batched delete reports partial completion if a later batch fails", () =>
       if (isDeletion) deletions++;
       if (isDeletion && deletions === 1) request.replyKv({ outcome: Outcome.tooManyKeys });
       else if (deletions < 3) model.respond(request);
-      else request.fail(RpcStatus.PERMISSION_DENIED, "the user has lost its rights");
+      else request.fail(RpcStatus.PERMISSION_DENIED, "permission was revoked");
     };
     const failure = await getFailure(deleteAll(clerk, { prefix: "" }));
     expect(failure).toMatchObject({ code: "PERMISSION_DENIED", mayHaveHappened: true });

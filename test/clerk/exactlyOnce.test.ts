@@ -8,7 +8,7 @@ import { getSampleSize } from "../support/thorough.js";
 
 const appendCount = 60;
 
-/** The allowed number of occurrences of an append's token in the data, by result. */
+/** Allowed occurrence counts of an append's token, by outcome. */
 const timesAllowed = { acknowledged: [1], "did not happen": [0], "may have happened": [0, 1] };
 
 interface Outcome {

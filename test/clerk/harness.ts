@@ -43,7 +43,7 @@ export async function openedHarness(
   return fixture;
 }
 
-/** The error that `promise` rejects with. */
+/** Returns the error that `promise` rejects with. */
 export async function getFailure(promise: Promise<unknown>): Promise<ClerkError> {
   try {
     await promise;
@@ -63,7 +63,7 @@ export async function whileTimePasses<Result>(
 ): Promise<Result> {
   const over = new AbortController();
   const result = body().finally(() => over.abort());
-  // The error is thrown below.
+  // Suppress the unhandled rejection; the error is rethrown below.
   result.catch(() => {});
   for (let ms = 0; !over.signal.aborted; ms++) {
     if (ms === maxVirtualMs) throw new Error(`the test did not finish within ${ms} ms`);

@@ -54,7 +54,7 @@ describe("a Clerk", () => {
 
   it("finds each leader when only the configured addresses are reachable", async () => {
     const cluster = new ChangingCluster({ 0: 1, 1: 2, 2: 3 }, 0);
-    // As behind a NAT: these addresses work only within the cluster.
+    // Simulate NAT: these addresses are reachable only within the cluster.
     const inside = [0, 1, 2].map((id) => [id, { addresses: [`node:${id + 100}`] }]);
     cluster.details = Object.fromEntries(inside) as typeof cluster.details;
     for (const order of [

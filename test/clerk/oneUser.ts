@@ -5,7 +5,7 @@ import type { MprpcController } from "../../rpc/mprpcController.js";
 /** An `Access` service with one user, alice, whose password is "secret". */
 export class OneUser extends Access {
   readonly authenticates = true;
-  /** The names of the users who have logged in. */
+  /** User names of successful logins. */
   readonly logins: string[] = [];
 
   override Login(

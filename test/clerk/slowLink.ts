@@ -43,7 +43,7 @@ export class SlowLink {
     const timer = setInterval(() => {
       const left = Math.min(this.#bytesPerTick, from.readableLength);
       const chunk = left === 0 ? null : (from.read(left) as Buffer | null);
-      // Without this the stream stops reading from its socket.
+      // `read(0)` makes the stream resume reading from its socket.
       if (left === 0) from.read(0);
       if (chunk === null || to.destroyed) return;
       count(chunk.length);

@@ -22,7 +22,7 @@ import type { VirtualEnvironment } from "../support/virtualClock.js";
 import type { FakeRequest } from "../support/fakeNode.js";
 
 interface Session {
-  /** Deduplication low-water mark: requests with lower ids are ignored. */
+  /** Deduplication low-water mark: requests with lower IDs are ignored. */
   mark: number;
   readonly outcomes: Map<number, Pick<KvReply, "outcome" | "revision">>;
 }
@@ -33,11 +33,11 @@ const maxValueBytes = 1_000;
 export class StoreModel {
   readonly store: ModelStore;
   readonly #leases = new LeaseTable();
-  /** Lease deadlines, keyed by hex lease id. */
+  /** Lease deadlines, keyed by hex lease ID. */
   readonly #expiresAt = new Map<string, number>();
   /** See `ReadReply`. */
   history = noBytes;
-  /** Page size in entries: across all results for a read, per result for a write. */
+  /** Maximum entries per page. The limit applies to a whole read, but to each result of a write. */
   maxPage = 100;
   /** Called after each write and lease expiry. */
   onChange: () => void = () => {};

@@ -151,7 +151,7 @@ describe("a transaction", () => {
       model.maxPage = maxPage;
       nodes[0]!.onRequest = (request) => {
         if (request.reading === null) model.respond(request);
-        else request.fail(RpcStatus.PERMISSION_DENIED, "the user has lost its rights");
+        else request.fail(RpcStatus.PERMISSION_DENIED, "permission was revoked");
       };
       const data = clerk.withCodec(json<number>());
       const add = (): ReturnType<typeof data.transaction> => data.transaction().add("n", 1);

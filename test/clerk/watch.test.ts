@@ -20,7 +20,7 @@ interface Watched extends Harness {
   readonly restore: () => StoreModel;
 }
 
-/** Runs `test` with a Clerk of three nodes that share a store. */
+/** Runs `test` with a Clerk connected to three nodes that share a store. */
 async function withWatches(
   test: (fixture: Watched) => Promise<void>,
   maxHistoryBytes?: number,

@@ -1,4 +1,4 @@
-/** `mprpc doctor` against real nodes, so that the diagnosis is tested with the errors that really occur. */
+/** Runs `mprpc doctor` against real nodes, so that it diagnoses real errors. */
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, it, vi } from "vitest";
 import { CertificateAuthority } from "../../cli/cert/certificateAuthority.js";
@@ -16,7 +16,7 @@ import { startNodes } from "../support/fixtures.js";
 import type { InProcessCluster } from "../support/inProcessCluster.js";
 import { startSecured } from "../support/access.js";
 
-/** Runs the doctor until its verdict contains all `texts`, and returns that verdict. */
+/** Reruns `mprpc doctor` until its output contains all `texts`, and returns the output. */
 function expectDiagnosis(
   nodes: readonly Address[],
   texts: readonly string[],
@@ -128,12 +128,12 @@ describe("a healthy cluster with TLS is not reported as down", () => {
 
   it("with a wrong password", async () => {
     const env = { KV_USER: "root", KV_PASSWORD: "wrong" };
-    await expectRejection("Check the user name", ["--certs", cluster.certs("stranger")], env);
+    await expectRejection("Check the user name", ["--certs", cluster.certs("anonymous")], env);
   });
 
   it("without permissions", async () => {
     const texts = ["Authenticate as a user", "Fault tolerance can't be verified"];
-    await expectDiagnosis(cluster.nodes, texts, ["--certs", cluster.certs("stranger")]);
+    await expectDiagnosis(cluster.nodes, texts, ["--certs", cluster.certs("anonymous")]);
   });
 
   it("when a node rejects a peer's certificate, and the server's clock is reported", async () => {

@@ -24,7 +24,7 @@ const asLeader: Responder = (request, model) => {
   return request.reply("OK", 0, value);
 };
 
-/** Runs commands in virtual time against one `FakeNode`, whose responses the test chooses. */
+/** Runs commands in virtual time against a `FakeNode` with scripted responses. */
 class ScriptedCli {
   readonly model = new ExactlyOnceModel();
   answer: Responder = asLeader;

@@ -39,9 +39,7 @@ afterAll(() => {
   );
 });
 
-/**
- * Restarts a node with SIGTERM. A killed node sends a FIN, which terminates a C++ clerk; a graceful shutdown does not.
- */
+/** Restarts a node with SIGTERM. SIGKILL would close its sockets with a FIN, which terminates C++ clerks. */
 async function restart(id: number): Promise<void> {
   total.restarts++;
   await cluster.restart(id, "SIGTERM");
@@ -157,7 +155,7 @@ const expectOwnWrites = async (cppClerk: CppClerk, key: string): Promise<void> =
   await cppClerk.finish();
 };
 
-/** All C++ clerks share one client id, and each process numbers its requests from 1. */
+/** All C++ clerks share one client ID, and each process numbers its requests from 1. */
 describe.each(["compact", "boost"])("several C++ clerks, commandCodec=%s", (codec) => {
   const options = [`commandCodec=${codec}`, ...cppStartSettings];
 

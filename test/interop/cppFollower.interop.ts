@@ -132,7 +132,7 @@ describe("a C++ follower", () => {
         ]);
         const committed = /^entry (\d+) alone, committed at once$/.exec(what)?.[1];
         if (committed === undefined) continue;
-        // Entries that are applied together share a snapshot, so wait before the next entry.
+        // Wait before sending the next entry, so that each entry gets its own snapshot.
         const index = Number(committed);
         await eventually("its snapshot", async () => node.snapshotIndex === index);
       }

@@ -10,7 +10,7 @@ import { eventually } from "../support/eventually.js";
 
 export const cppBinary = path.join(path.dirname(fileURLToPath(import.meta.url)), "build/peer");
 
-/** The only address on which C++ nodes listen. Their connections come from 127.0.0.1. */
+/** Fixed listen address of C++ nodes. Their outgoing connections originate from 127.0.0.1. */
 export const cppHost = "127.0.1.1";
 
 export interface CppExit {
@@ -21,7 +21,7 @@ export interface CppExit {
 }
 
 export interface CppNodeOptions {
-  /** Startup delay before the node reads the config file, and the additional delay per subsequent node in the file. */
+  /** Startup delay before the config file is read; `peerMs` is added for each later node in the file. */
   readonly listMs?: number;
   readonly peerMs?: number;
   /** A snapshot is taken when the Raft state reaches a tenth of this size; -1 disables snapshots. */
@@ -83,7 +83,7 @@ export class CppNode extends CppProcess {
     this.id = id;
   }
 
-  /** True if the node exited on a slow put, as the original does (see `docs/reference/interop.md`). */
+  /** True if the node exited because a put timed out; see `docs/reference/interop.md`. */
   get timedOut(): boolean {
     return this.end?.rule.startsWith("a put was not committed within 500 ms") ?? false;
   }
@@ -147,7 +147,7 @@ export interface CppResult {
   readonly value: string;
 }
 
-/** Runs one call at a time. All C++ clerks share one client id. */
+/** Runs one call at a time. All C++ clerks share one client ID. */
 export class CppClerk extends CppProcess {
   /** Number of completed calls. */
   operations = 0;

@@ -23,7 +23,7 @@ const conflict =
 const assertion = "ORIGINAL-BUGS 35 and 7: the C++ node exited on a failed assertion";
 const brokenSnapshot =
   "the C++ node installs any data; the reply here is unreadable, so that no leader counts it";
-/** The tag of field number 0. */
+/** An invalid protobuf tag (field number 0). */
 const unreadable = "07";
 const noSnapshot = "nothing was installed: the log is still empty";
 
@@ -42,7 +42,7 @@ interface Group {
   readonly differences?: Readonly<Record<number, Difference>>;
 }
 
-/** From node 1 in term 1000. */
+/** A heartbeat from node 1 in term 1000. */
 const heartbeat = recorded.find(({ description }) => description === "heartbeat")!.requestHex;
 /** A RequestVote in term 11, which the recorded node had already reached. */
 const term11 = "180a0772616674527063120b52657175657374566f74651804080b1002";

@@ -3,7 +3,7 @@ import { Load, ClerkWriter } from "./load.js";
 import type { ProcessCluster } from "../support/processCluster.js";
 import { describeNodes, getNodeIds, restoreQuorum, stoppedCppNodes } from "./mixedCluster.js";
 
-/** Number of puts after which the acknowledging nodes are known to have all earlier puts. */
+/** Number of puts needed to ensure that the acknowledging nodes have replicated all earlier puts. */
 const catchUpPuts = 20;
 const maxAttempts = 10;
 
@@ -45,7 +45,7 @@ async function killCppLeader(cluster: ProcessCluster, leader: number): Promise<v
 /** Pauses JS leaders until a C++ node is elected. */
 export async function ensureCppLeader(cluster: ProcessCluster, load: Load): Promise<number> {
   for (let attempt = 0; attempt < maxAttempts; attempt++) {
-    // A C++ node that exited on a slow put must be restarted first.
+    // First restart any C++ node that exited after a put timed out.
     if (stoppedCppNodes(cluster).length > 0) await ensureJsLeader(cluster);
     const leader = await cluster.leader();
     if (cluster.kinds[leader] === "cpp") return leader;

@@ -9,7 +9,7 @@ import { CppClerk } from "./cppProcesses.js";
  */
 export abstract class Writer {
   readonly name: string;
-  /** The cluster must hold the keys 0 to `acknowledged - 1`. */
+  /** Number of acknowledged puts; keys 0 to `acknowledged - 1` must exist. */
   acknowledged = 0;
   protected stopping = false;
   #running: Promise<void> = Promise.resolve();
@@ -43,7 +43,7 @@ export abstract class Writer {
   }
 }
 
-/** This terminates a C++ clerk even on a pure C++ cluster. */
+/** An expected exit reason: a FIN terminates a C++ clerk even against an all-C++ cluster. */
 const finRule = "a send after the other side's FIN (SIGPIPE)";
 
 /** Delay between the puts of a `ClerkWriter`. */
@@ -58,7 +58,7 @@ export class ClerkWriter extends Writer {
     this.start();
   }
 
-  /** Several writers that share a Clerk, each with one put in flight. */
+  /** Creates writers that share one Clerk, each with one put in flight. */
   static together(names: readonly string[], nodes: readonly Address[]): ClerkWriter[] {
     const clerk = new Clerk(nodes, { timeoutMs: 10_000 });
     return names.map((name) => new ClerkWriter(name, clerk));
@@ -84,8 +84,8 @@ export class ClerkWriter extends Writer {
 }
 
 /**
- * Runs C++ clerk processes, one at a time. Each process restarts its request ids at 1, so C++ nodes discard its first
- * requests as duplicates; it therefore resends its put until it reaches an unused id.
+ * Runs C++ clerk processes, one at a time. Each process restarts its request IDs at 1, so C++ nodes discard its first
+ * requests as duplicates; it therefore resends its put until it reaches an unused ID.
  */
 export class CppWriter extends Writer {
   /** Number of processes terminated by a FIN, which is unavoidable when a node is killed. */
@@ -94,7 +94,7 @@ export class CppWriter extends Writer {
   unexpectedExit = "";
   readonly #nodesFile: string;
   #clerk: CppClerk;
-  /** High-water mark of the request ids that any process may have used. */
+  /** High-water mark of the request IDs that any process may have used. */
   #usedId = 0;
 
   constructor(name: string, nodesFile: string) {

@@ -175,7 +175,7 @@ it("preserves what the C++ leader served after several clerk processes", async (
   await appending.append("key1", "appended");
   await appending.finish();
   const served = await readAll();
-  // The C++ leader skips a process's writes until its first Get; its followers skip them all.
+  // The C++ leader discards a new process's writes as duplicates until its first Get; followers discard all of them.
   expect(served).toEqual([undefined, "appended", ...sampleKeys.slice(2).map(() => "second")]);
   for (const follower of followers) expect([...(await follower.pairs()).keys()]).toEqual(["x"]);
 
@@ -195,7 +195,7 @@ it("detects and repairs values on which the C++ leader diverges from the log", a
   const first = await waitForCppLeader(cppNodes);
   await runCppClerk(sampleKeys.slice(0, 3), "old");
   await runCppClerk(sampleKeys.slice(0, 4), "new");
-  // The next leader was a follower, and has skipped most writes of the second process.
+  // As a follower, the next leader discarded most of the second process's writes.
   first.child.kill("SIGSTOP");
   const others = cppNodes.filter((cppNode) => cppNode !== first);
   const leader = await waitForCppLeader(others);
@@ -219,7 +219,7 @@ it("detects and repairs values on which the C++ leader diverges from the log", a
 it("copies the keys of C++ nodes that take snapshots, as those of raftCoreRun do", async () => {
   await startCppNodes({ ...fastStartup, maxStateBytes: 500 });
   const leader = await waitForCppLeader(cppNodes);
-  // With one follower, every commit waits for it. A second one could lag, and crash on a snapshot.
+  // Keep a single follower, so that every commit waits for it. A second follower could lag and crash on a snapshot.
   const follower = cppNodes.find((cppNode) => cppNode !== leader)!;
   await follower.kill();
   await runCppClerk(sampleKeys.slice(0, 10), "first");

@@ -113,7 +113,7 @@ describe("two C++ nodes and one JS node", () => {
       const leader = await ensureJsLeader(cluster);
       expect(leader).toBe(2);
       await load.more(100);
-      // A C++ node restarts without data, under a leader that waits for it.
+      // A C++ node restarts without data; the JS leader waits until it is ready.
       await cluster.restart(round);
       await ensureJsLeader(cluster);
       await load.more(100);

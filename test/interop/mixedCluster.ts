@@ -19,7 +19,7 @@ export async function createMixedCluster(
   const cluster = await createProcesses(kinds, ["commandCodec=boost", ...settings], options);
   cluster.onExit = (node) => {
     if (!(node instanceof CppNode && node.timedOut)) return;
-    // With nodes paused, this exit could cause a loss of quorum.
+    // Resume paused nodes, because this exit could otherwise cause a loss of quorum.
     for (const id of cluster.paused) cluster.resume(id);
     restoreQuorum(cluster);
   };

@@ -81,7 +81,7 @@ describe("a JS node", () => {
       const { append } = request;
       if (append === null) return;
       largest = Math.max(largest, request.bytes);
-      // A new leader has a different log.
+      // Reset on a term change, because the new leader's log may differ.
       if (append.Term !== term) newestIndex = 0;
       term = append.Term;
       const last = append.PrevLogIndex + append.Entries.length;
@@ -103,7 +103,7 @@ describe("a JS node", () => {
       const before = probes.length;
       tap.hold(0, true);
       await eventually("a lost reply", async () => probes.length > before);
-      // More than one batch can hold.
+      // Together, these values exceed one batch.
       const value = Buffer.alloc(2_000, "v");
       const puts = Array.from({ length: 100 }, (_, i) =>
         cluster.client.put(`${round}.${i}`, value),
@@ -126,8 +126,8 @@ describe("a JS node", () => {
 });
 
 /**
- * Starts two C++ nodes and puts `value` under `count` keys. Returns false if the leader exited on a slow put, which can
- * happen on a busy machine.
+ * Starts two C++ nodes and puts `value` under `count` keys. Returns false if the leader exited after a put timed out,
+ * which can happen on a busy machine.
  */
 async function startCppNodesWith(count: number, value: Uint8Array): Promise<boolean> {
   cluster = await createMixedCluster(["cpp", "cpp", "js"]);
@@ -168,7 +168,7 @@ describe("a JS follower of a C++ leader", () => {
     const seen = { requests: 0, replies: 0 };
     /** False while the follower is down or frozen. */
     let runs = true;
-    /** False from a stop until the follower's next reply, since startup takes a moment. */
+    /** False from the time the follower is stopped until its first reply after restarting. */
     let isResponsive = true;
     const wrong: string[] = [];
     tap.onRequest = (id, { append }) => {
@@ -238,10 +238,10 @@ describe("a snapshot from a C++ leader", () => {
     cluster.resume(2);
     const then = cppNode.snapshotsSent;
     await eventually("snapshots to be resent", async () => cppNode.snapshotsSent > then + 20);
-    const complaint =
+    const warning =
       "the C++ leader has compacted its log, and its snapshots contain no data, so this node can't catch up: " +
       "keep the remaining C++ nodes running, and copy the keys to a new cluster with mprpc migrate copy";
-    await cluster.logs(2, complaint);
+    await cluster.logs(2, warning);
     expect(cppNode.installations).toEqual([]);
     // The leader keeps serving clients.
     await cluster.client.put("after", "1");

@@ -332,7 +332,7 @@ it("serves unauthenticated clients after a restart if the users in its log were 
   await appended({ ...fromStart, term: 1, from: 1, entries, leaderCommit: 0 });
   await server.stop();
   await start({}, peers);
-  // The next leader lacks these entries, and no client can write a third entry without being served first.
+  // The next leader lacks these entries. The log cannot regain its old length until a client is served.
   const other = [{ ...empty, index: 1, term: 2 }];
   await appended({ ...fromStart, term: 2, from: 2, entries: other, leaderCommit: 1 });
   const read = { stale: true, reads: [{ key: Buffer.from("x"), end: new Uint8Array(0) }] };

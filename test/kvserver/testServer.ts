@@ -49,7 +49,7 @@ export class TestServer {
     this.raft.init(peers, 0, persister, this.kvServer.applyChan);
   }
 
-  /** The service `kvServerRpc`. */
+  /** The `kvServerRpc` service. */
   get plain(): RpcService {
     return this.kvServer.services[0];
   }
@@ -91,7 +91,7 @@ export class TestServer {
     return this.call(kvServerRpcMethods.Get, request, origin, service);
   }
 
-  /** The value of `key` as text. */
+  /** Reads the value of `key` as a string. */
   async read(key: string): Promise<string> {
     return toText((await this.get(key)).response["Value"]);
   }

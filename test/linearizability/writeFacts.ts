@@ -7,7 +7,7 @@ import type { Link, UniqueReading } from "./observations.js";
 import { OutputReader, noPut } from "./observations.js";
 import type { Operation } from "./operation.js";
 
-/** The operations with their values, which all later steps refer to by rank. */
+/** Operations and their values. Later steps refer to values by rank. */
 export interface Ranked {
   readonly operations: readonly Operation[];
   /** Per operation: the rank of its output among the outputs, or of its value among the puts or appends. */
@@ -24,9 +24,9 @@ export interface Ranked {
 export const firstLineage = 0;
 
 export const seen = 0;
-/** Not seen by any get that belongs to a lineage. */
+/** Not observed by any get that belongs to a lineage. */
 export const unseenByRead = 1;
-/** Not seen by any get. */
+/** Not observed by any get. */
 export const unseen = 2;
 
 export interface WriteFacts {

@@ -4,7 +4,7 @@ const core = "raft/core/raftCore.ts";
 const progress = "raft/core/progress.ts";
 const layer = "joining";
 
-/** Safeguards that stop a node that lost its disk from causing the loss of committed entries. */
+/** Safeguards against losing committed entries after a node's disk is wiped. */
 export const joiningMutants: readonly Mutant[] = [
   {
     name: "wiped node votes immediately",

@@ -69,7 +69,7 @@ function shortened(text: string): string {
   return text.length <= maxMessage ? text : `${text.slice(0, maxMessage)}...`;
 }
 
-/** The mutant, the bug, and a cell for each suite. */
+/** Table columns: mutant name, bug description, and one result per suite. */
 type Row = readonly string[];
 
 const nothing = "-";

@@ -69,7 +69,7 @@ async function main(): Promise<void> {
     "test",
     files,
     {
-      // The projects in the config file would load the source without the plugin below.
+      // Ignore the config file, whose projects would bypass the mutation plugin below.
       config: false,
       setupFiles: "test/support/setup.ts",
       watch: false,

@@ -52,7 +52,7 @@ test.skipIf(!hasPromtool)("diverged replicas and a failed backup", async () => {
   cluster.start(1);
   const clerk = cluster.client;
   await clerk.put("key7", "7");
-  // Two diverged nodes have no majority, so there is no automatic repair.
+  // With two diverged nodes there is no majority, so automatic repair is impossible.
   const alerts = ["MprpcBackupFailed", "MprpcReplicasDiverged"];
   await expectAlerts(cluster.adminUrl(0), alerts);
 });

@@ -117,7 +117,7 @@ test("restoring a single node does not disrupt the cluster that was grown from i
   expect(await survivor.getString("key")).toBe("new");
 });
 
-// It would be elected with stale data, because its log starts beyond that of the running cluster.
+// The restored node could win an election with stale data, because its log starts at a higher index than the cluster's.
 test("restoring a single node is rejected while its peers are running", async () => {
   const cluster = await startProcesses(3);
   const clerk = cluster.clerk();

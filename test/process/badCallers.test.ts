@@ -19,7 +19,7 @@ const maxRequestBytes = 64 * KiB;
 const dist = new URL("../../dist/", import.meta.url).href;
 const closers: (() => unknown)[] = [];
 
-/** One server for all tests, so that a leak in one test shows in the next. */
+/** All tests share one server, so that leaks accumulate and are detected. */
 let child: ChildProcess;
 let port: number;
 

@@ -134,7 +134,7 @@ it("the package has what users need, and no sources, tests or examples", () => {
   expect(packed.unpackedSize).toBeLessThan(10_000_000);
 });
 
-/** A test file of an application. `test` comes from the test runner. */
+/** A sample application test. `test` is provided by the test runner. */
 const applicationTest = `
 test("uses a test cluster", async () => {
   const cluster = await startTestCluster();

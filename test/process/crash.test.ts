@@ -5,7 +5,7 @@ import { ProcessCluster } from "../support/processCluster.js";
 import { Workload } from "./workload.js";
 import { closeAfterTest } from "../support/fixtures.js";
 
-/** Real processes, killed and paused under load; `killLoop.test.ts` kills them at random. */
+/** Kills and pauses real processes under load. See `killLoop.test.ts` for randomized kills. */
 
 let cluster: ProcessCluster;
 let clerk: Clerk;

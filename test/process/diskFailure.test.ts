@@ -6,7 +6,7 @@ import { type ProcessCluster, type NodeProcess } from "../support/processCluster
 import { createProcesses } from "../support/fixtures.js";
 import { mountSmallDisks, type Tmpfs } from "../support/tmpfs.js";
 
-/** The smallest allowed segment. `ulimit -f` has the same value, so that one segment fits. */
+/** The minimum segment size. `ulimit -f` is set to the same value, so exactly one segment fits. */
 const segmentBytes = 65_536;
 const limit = `ulimit -f ${segmentBytes / 1024}`;
 const options = [`segmentBytes=${segmentBytes}`, "diskReserveBytes=0"];
@@ -65,7 +65,7 @@ describe("a node with a file size limit", () => {
     expect(keys).toHaveLength(20);
     const stop = new AbortController();
     void node.exited.then(() => stop.abort());
-    // A record that is larger than a segment gets a larger segment.
+    // An oversized record needs a larger segment, which exceeds the file size limit.
     const large = clerk.put("large", Buffer.alloc(2 * segmentBytes), { signal: stop.signal });
     await expect(large).rejects.toBeInstanceOf(ClerkError);
     await expectFull(node, /wal-\d+\.log/);

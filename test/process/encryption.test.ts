@@ -94,7 +94,7 @@ test("a removed node is locked out even if it kept its credentials", async () =>
   expect(await cluster.processes.get(2)!.exited).toEqual({ code: 78, signal: null });
   await clerk.put("x", "2");
 
-  // Its certificate can't be used to join as a new node. A new machine gets its own certificate.
+  // The removed node's certificate cannot be used to join again; a new machine needs its own.
   const join = async (id: number, name: string) =>
     cluster.join(id, ["--certs", cluster.certs(name)], cluster.nodes.slice(0, 2));
   const thief = await join(3, "node2");

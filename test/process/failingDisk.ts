@@ -40,12 +40,12 @@ export class FailingDisk {
     await this.#give(`${call} ${constants.errno[errno]} ${part}`);
   }
 
-  /** Blocks each `call` on a matching file until `goOn` is called. */
+  /** Blocks each `call` on a matching file until `resume` is called. */
   async stall(call: DiskCall, part: string): Promise<void> {
     await this.#give(`${call} 0 ${part}`);
   }
 
-  /** Delays each `call` on a matching file by `ms` until `goOn` is called. */
+  /** Delays each `call` on a matching file by `ms` until `resume` is called. */
   async slow(call: DiskCall, ms: number, part: string): Promise<void> {
     await this.#give(`${call} -${ms} ${part}`);
   }

@@ -31,7 +31,7 @@ async function createCluster(): Promise<void> {
   clerk = cluster.client;
 }
 
-/** Appends numbers to a new key, and fills the log. */
+/** Starts a load that appends numbers to a new key and grows the log. */
 function startAppender(): BackgroundLoad {
   const key = `marks${++appenders}`;
   return new BackgroundLoad(async (index) => {
@@ -61,7 +61,7 @@ interface Case {
   readonly who: "leader" | "follower";
   readonly call: DiskCall;
   readonly errno: "EIO" | "ENOSPC";
-  /** Part of the file's path. */
+  /** A substring of the file path. */
   readonly file: string;
   readonly rebuild: boolean;
 }
@@ -171,7 +171,7 @@ function getBallastPath(id: number): string {
   return path.join(cluster.nodeDir(id), "ballast");
 }
 
-/** Fills the disk that `file` is on. */
+/** Fills the file system that contains `file`. */
 async function fill(file: string): Promise<void> {
   const failure = writeFile(file, Buffer.alloc(5_000_000));
   await expect(failure).rejects.toMatchObject({ code: "ENOSPC" });

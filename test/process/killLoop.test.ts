@@ -11,13 +11,13 @@ import { BackgroundLoad } from "../support/backgroundLoad.js";
 const kills = Number(process.env["KILLS"] ?? 6);
 const seed = Number(process.env["KILL_SEED"] ?? 1);
 
-/** Small limits, so that kills often hit the creation or deletion of segments and snapshots. */
+/** Small limits make kills more likely to interrupt segment and snapshot creation or deletion. */
 const options = ["snapshotLogBytes=300000", "trailingEntries=50", "segmentBytes=65536"];
 /** Maximum number of operations to run before a killed node is restarted. */
 const maxOperationsWithout = 200;
 const maxPauseMs = 300;
 
-/** Appends numbers to `key`, and fills the log. */
+/** Starts a load that appends numbers to `key` and grows the log. */
 function appendMarks(clerk: Clerk, key: string): BackgroundLoad {
   const filling = Buffer.alloc(2_000, "f");
   return new BackgroundLoad(async (i) => {

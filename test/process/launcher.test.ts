@@ -35,7 +35,7 @@ async function launchTwo(
   const [program, ...before] = command;
   const child = spawn(program!, [...before, ...args], {
     cwd: root,
-    // An interactive shell gives each command its own process group, too.
+    // Use a separate process group, as an interactive shell does.
     detached: true,
     stdio: ["ignore", "pipe", "inherit"],
   });

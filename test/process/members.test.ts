@@ -37,7 +37,7 @@ test.each(["a follower", "the leader"])(
     expect(node.errors).toContain(
       `node ${removed} was removed from the cluster: its data directory`,
     );
-    // After a restart, it learns of its removal from its peers.
+    // After a restart, the removed node learns of its removal from its peers.
     expect(await cluster.start(removed).exited).toEqual({ code: 78, signal: null });
     await clerk.put("x", "2");
     await expect(remove((removed + 1) % 3)).resolves.toBeUndefined();
@@ -53,7 +53,7 @@ test("a joining node catches up and then becomes a voter", async () => {
   await waitForVoters(cluster, 0, 1, 2, 3);
   await writes;
   expect(await clerk.getString("log")).toBe(values.join(""));
-  // It rejoins with the same identity even if none of its join addresses is reachable.
+  // The node rejoins with the same identity even if none of its join addresses is reachable.
   const dead = await deadAddress();
   for (const seed of [dead, { ...dead, host: "replaced-long-ago.invalid" }]) {
     await cluster.stop(3, "SIGKILL");

@@ -8,7 +8,7 @@ import { createProcesses } from "../support/fixtures.js";
 
 const maxFiles = 256;
 const KiB = 1024;
-/** Small, so that the node often has to open a new file. */
+/** Small limits force the node to open new files frequently. */
 const options = [`segmentBytes=${64 * KiB}`, `snapshotLogBytes=${64 * KiB}`];
 
 async function callIn(port: number): Promise<void> {

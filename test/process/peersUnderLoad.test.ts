@@ -29,8 +29,8 @@ it("two of three nodes replicate a maximum-size put", async () => {
   const request = { Key: bytes("k"), Op: bytes("Put"), Value: new Uint8Array(4 << 20) };
   const writer = new ByteWriter();
   PutAppendArgsCodec.encode(request, writer);
-  const room = rpcDefaults.maxRequestBytes - writer.length;
-  request.Value = new Uint8Array(request.Value.length + room);
+  const spareBytes = rpcDefaults.maxRequestBytes - writer.length;
+  request.Value = new Uint8Array(request.Value.length + spareBytes);
   const stubs = cluster.nodes.map(
     (node) => new kvServerRpc_Stub(closeAfterTest(new MprpcChannel(node))),
   );

@@ -63,7 +63,7 @@ test("a node with a corrupt log fails to start, and --rebuild recovers it", asyn
   await expectAllWithout((id + 1) % 3);
 });
 
-// Its config file lists no peers, so the original command line alone would bootstrap a new cluster.
+// The founding node's config file lists no peers, so without --rebuild it would bootstrap a new cluster.
 test("--rebuild recovers the founding node of a single-node cluster that has grown", async () => {
   cluster = await startProcesses(1);
   await cluster.join(1);
@@ -105,7 +105,7 @@ const killedWhileRebuilding = [
     };`)}`,
 ];
 
-// Without a data directory, node 0 would bootstrap a new cluster and node 2 would join under a new id.
+// Without a data directory, node 0 would bootstrap a new cluster and node 2 would join under a new ID.
 test("an interrupted rebuild resumes on the next start", async () => {
   cluster = await startProcesses(1);
   await cluster.join(1);

@@ -32,7 +32,7 @@ async function install(id: number, version: number) {
   return cluster.start(id);
 }
 
-/** Waits until all running nodes can vote and have the cluster version. */
+/** Waits until all running nodes can vote and report cluster version `version`. */
 async function waitForVersion(version: number): Promise<void> {
   await eventually(`version ${version} on all nodes`, async () => {
     const nodes = await clerk.status({ timeoutMs: 1_000 });
@@ -81,7 +81,7 @@ it("an operator raises the version while an old node is down, which is then reje
   await eventually("the version to be raised", async () => (await raiseVersion()).code === 0);
   await waitForVersion(next);
 
-  // Its own log ends before the version entry.
+  // The old node's log does not contain the version entry yet.
   await install(2, current);
   const logsWhy = (id: number): boolean => reason.test(cluster.processes.get(id)!.output);
   await eventually("both sides to log the reason", async () => logsWhy(2) && [0, 1].some(logsWhy));

@@ -11,7 +11,7 @@ import { BackgroundLoad } from "../support/backgroundLoad.js";
 /** Gives each workload fresh keys, because the checker assumes that keys are initially absent. */
 let workloads = 0;
 
-/** Clerks that put, append and get on a few shared keys, each one call at a time, until `finish`. */
+/** Runs Clerks that issue sequential puts, appends and gets on a few shared keys until `finish` is called. */
 export class Workload {
   /** Operations that succeeded. */
   completed = 0;

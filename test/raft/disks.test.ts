@@ -130,7 +130,7 @@ it("leadership moves to a node with free disk space, and writes fail if there is
       const started = cluster.currentLeader()?.raft.start(Buffer.from("perhaps"));
       return started?.rejection === "diskIsLow";
     });
-    for (const { raft } of nodes) raft.start(Buffer.from("refused"));
+    for (const { raft } of nodes) raft.start(Buffer.from("rejected"));
     await readsGoOn();
     const nodeWithSpace = prng.pick(nodes);
     diskOf(nodeWithSpace).freeBytes = () => much;
@@ -144,6 +144,6 @@ it("leadership moves to a node with free disk space, and writes fail if there is
   await allHave("b5");
   for (const { applied, failure } of nodes) {
     expect(failure).toBeNull();
-    expect(applied).not.toContain("refused");
+    expect(applied).not.toContain("rejected");
   }
 });

@@ -1,4 +1,4 @@
-/** A message with a term that no real cluster reaches must not change a node's own term. */
+/** A message with an implausibly large term must not change the node's term. */
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { ApplyChan } from "../../raft/applyChan.js";
 import type { AppendEntriesReply, RequestVoteReply } from "../../raft/core/types.js";

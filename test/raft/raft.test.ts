@@ -81,7 +81,7 @@ describe("Raft", () => {
     cluster.disks[wiped]!.wipe();
     await cluster.start(wiped);
     await cluster.start(behind);
-    // These two form a majority, but neither has the entry any more.
+    // These two nodes form a majority, but one lost the entry and the other never received it.
     const elected = eventually("a leader", async () => cluster.currentLeader(), 1_000);
     await expect(elected).rejects.toThrow("not within");
     await cluster.start(leader.raft.id);

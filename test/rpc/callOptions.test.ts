@@ -155,7 +155,7 @@ describe("retry", () => {
       const isFirst = upload.controllers.length === 1;
       for await (const { Key } of requests) {
         if (!isFirst) yield { Value: Key };
-        // All requests together fit in half a window.
+        // The requests total less than half the flow-control window.
         else if (text(Key) === many.at(-1)) throw unavailable;
       }
     };

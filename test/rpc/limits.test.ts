@@ -32,7 +32,7 @@ function replies(stream: Buffer): ReplyFrame[] {
   return readReplies(stream).filter(({ call_id }) => call_id !== 0);
 }
 
-/** Maps each call id in `stream` to its reply status. */
+/** Maps each call ID in `stream` to its reply status. */
 function statuses(stream: Buffer): Map<number, number> {
   return new Map(replies(stream).map(({ call_id, status }) => [call_id, status]));
 }
@@ -140,7 +140,7 @@ describe("provider limits", () => {
     for (let id = 1; id <= 2000; id++) client.send(get(id, bytes("k")));
     await until(() => calls > 0, "the provider has started handling calls");
     await until(() => provider.connections === 0, "the provider has closed the connection");
-    // All 2,000 replies would take 200 MB.
+    // Buffering all 2,000 replies would use 200 MB.
     expect(calls).toBeLessThan(500);
     expect(bufferBytesInUse() - before).toBeLessThan(64 << 20);
   });

@@ -16,7 +16,7 @@ const beyond = (of: "request" | "reply") => ({
   ) as string,
 });
 
-/** Starts a provider and a channel to it, on which the call "held" is running. */
+/** Starts a provider and a channel with one call ("held") in flight. */
 async function withCallInFlight() {
   const running = await startFeed();
   const channel = openChannel(running.port);
@@ -107,7 +107,7 @@ describe("request metadata over maxHeaderBytes", () => {
     const call = (size: number) =>
       get(openChannel(port), "k", { metadata: [{ key: "k", value: new Uint8Array(size) }] });
     let size = limit;
-    // Shrink by one byte until the channel sends it. The provider must then accept it.
+    // Shrink the metadata until the channel sends it; the provider must then accept it too.
     for (; size > limit - 100; size--) {
       const found = await call(size).catch((error: unknown) => error);
       if (!(found instanceof Error)) break;

@@ -297,7 +297,7 @@ describe("when a request stream terminates early, both sides get the reason", ()
     await expect(join(channel, broken())).rejects.toMatchObject({ code: "INTERNAL", cause });
     await until(() => seen.error !== null, "the end of the handler's loop");
     expect(seen.error).toMatchObject({ code: "CANCELLED" });
-    const rejected = new RpcError(RpcStatus.DATA_LOSS, "the file is damaged");
+    const rejected = new RpcError(RpcStatus.DATA_LOSS, "the file is corrupt");
     async function* corrupt() {
       yield* keys("a");
       throw rejected;
@@ -349,7 +349,7 @@ test("a client that exceeds its credit fails the call", async () => {
   const names = { service_name: bytes("Upload"), method_name: bytes("Join(stream)") };
   client.send(frame({ ...names, call_id: 1 }));
   const request = frame({ call_id: 1, flags: 32 }, new Uint8Array([0x0a, 0]));
-  // Each costs 2 + 16 bytes of the 65,536.
+  // Each request consumes 2 + 16 bytes of the 65,536-byte window.
   const allowed = Math.ceil(65_536 / 18);
   for (let sent = 0; sent < allowed; sent++) client.send(request);
   client.send(frame({ call_id: 2, flags: 4 }));

@@ -10,10 +10,10 @@ import { bytes, closeLater, openChannel, startProvider, text, until } from "./su
 const seconds = Number(process.env["SOAK_SECONDS"] ?? 2);
 const seed = Number(process.env["SOAK_SEED"] ?? 1);
 const lanes = 32;
-/** With fewer replies the test would prove little. */
+/** Minimum number of replies for the run to be meaningful. */
 const minReplies = 200;
 
-/** A relay that resets either all connections together, or one in the middle of a chunk. */
+/** Starts a proxy that randomly resets all connections, or a single one mid-chunk. */
 async function startRelay(port: number, prng: Prng) {
   const pairs = new Set<readonly [Socket, Socket]>();
   let cuts = 0;

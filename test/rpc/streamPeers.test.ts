@@ -22,7 +22,7 @@ import {
   replyFrame,
 } from "./wireFrames.js";
 
-/** Starts a server that calls `answer` for each request, and a channel to it. */
+/** Starts a server with scripted replies, and opens a channel to it. */
 async function startScriptedServer(
   response: (header: RpcHeader, connection: RawSocket) => void,
   options: Parameters<typeof openChannel>[1] = {},

@@ -360,7 +360,7 @@ describe("a stream's deadline", () => {
     for (let calls = 0; calls < earlier; calls++) await get(channel, "k", { timeoutMs: 10_000 });
     feed.get = () => new Promise(() => {});
     const stream = watch(channel);
-    // The stream is older than this call, and still open after the call has timed out.
+    // The stream must outlive this later call, which hits the default timeout.
     await expect(get(channel, "k")).rejects.toMatchObject({ code: "DEADLINE_EXCEEDED" });
     gate.resolve();
     expect((await collect(stream)).values).toEqual(["Infinity"]);

@@ -89,7 +89,7 @@ export class TestService extends kvServerRpc {
 type Handler = (request: never, controller: MprpcController) => unknown;
 
 interface HeldCalls {
-  /** One per started call, whether or not it is held. */
+  /** The controller of every started call, including those that are not held. */
   readonly controllers: readonly MprpcController[];
   /** Unblocks the held calls and all later ones. */
   readonly release: () => void;

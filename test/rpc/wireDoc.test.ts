@@ -34,7 +34,7 @@ import { scriptedServer } from "./wireFrames.js";
 
 /** Checks the examples in docs/reference/wire.md, the specification for other implementations. */
 
-/** The hex digits are in the first columns of a line; explanations follow. */
+/** Width of the hex column in the examples; the rest of each line is commentary. */
 const hexColumns = 24;
 
 function readExamples(): ReadonlyMap<string, Buffer> {
@@ -202,7 +202,7 @@ describe("a channel", () => {
       if (header.call_id === 0) return;
       const id = header.call_id;
       connection.send(example("server-ping"));
-      // The examples need the id that the channel has chosen.
+      // Patch the examples with the call ID that the channel assigned.
       const method = Buffer.from(header.method_name).toString();
       if (method === "Check") connection.send(withCallId(example("reply-error"), id));
       if (method !== "Watch") return;

@@ -37,7 +37,7 @@ beforeAll(async () => {
 });
 afterAll(() => cluster?.close());
 
-/** Changes the certificate id that node `member` is required to present. */
+/** Changes the certificate ID that node `member` is required to present. */
 async function replaceCertificate(member: number, certificateId: string): Promise<void> {
   await eventually("the leader to accept the change", async () => {
     const { raft } = cluster.node(await cluster.leader());
@@ -52,7 +52,7 @@ function getErrorCode(error: unknown): string {
   return error instanceof RpcError ? error.code : String(error);
 }
 
-/** Votes as node `me`, with the cluster key and the certificate of `certs`. */
+/** Sends a vote request as node `me`, using the cluster key and the certificate in `certs`. */
 async function voteAs(me: number, certs: string): Promise<string> {
   const to = (me + 1) % 3;
   const credentials = await nodeCredentials(cluster, me, to);
@@ -75,7 +75,7 @@ async function received(server: Server, sockets: "connection" | "secureConnectio
   closeAfterTest(server);
   const { port } = server.address() as AddressInfo;
   const clerk = new Clerk([{ host: "127.0.0.1", port }], {
-    tls: cluster.certs("stranger"),
+    tls: cluster.certs("anonymous"),
     login: { user: "ada", password: "sesame" },
     timeoutMs: 1_000,
   });
@@ -88,7 +88,7 @@ async function received(server: Server, sockets: "connection" | "secureConnectio
 describe("Raft messages are rejected", () => {
   it("from anyone but the claimed sender, even with a stolen cluster key", async () => {
     expect(await voteAs(0, "node0")).toBe("answered");
-    for (const certs of ["node2", "root", "stranger", "mallory"])
+    for (const certs of ["node2", "root", "anonymous", "mallory"])
       expect(`${certs}: ${await voteAs(0, certs)}`).toBe(`${certs}: UNAUTHENTICATED`);
   });
 
@@ -205,7 +205,7 @@ describe("revoked permissions", () => {
       await ada.put("a/x", "allowed");
       await revokePermissions();
       await cluster.changeLeader();
-      expect(await getFailure(ada.put("a/x", "refused"))).toMatchObject({
+      expect(await getFailure(ada.put("a/x", "rejected"))).toMatchObject({
         code: "PERMISSION_DENIED",
       });
       await grantPermissions();
@@ -220,7 +220,7 @@ describe("hundreds of concurrent logins with wrong passwords", () => {
     await changeAccess(cluster, { add_secret: { ...login, id: randomBytes(16) } });
     const leader = await cluster.leader();
     const { term } = cluster.node(leader).raft.status();
-    const connect = () => new Access_Stub(cluster.connect(leader, { certs: "stranger" }));
+    const connect = () => new Access_Stub(cluster.connect(leader, { certs: "anonymous" }));
     await connect().Login(login);
     const guesses = Array.from({ length: 30 }, connect).flatMap((stub, client) =>
       Array.from({ length: 10 }, (_, guess) =>
@@ -231,7 +231,7 @@ describe("hundreds of concurrent logins with wrong passwords", () => {
     );
     expect(await Promise.race(guesses)).toMatch(/UNAVAILABLE|UNAUTHENTICATED/);
     await connect().Login(login);
-    await cluster.clerkAs("stranger", { login }).put("a/x", "1");
+    await cluster.clerkAs("anonymous", { login }).put("a/x", "1");
     expect(cluster.node(leader).raft.status()).toMatchObject({ role: "leader", term });
   });
 });

@@ -22,7 +22,7 @@ import { startNodes } from "../support/fixtures.js";
 const inputs = getSampleSize(1_500);
 const inParallel = 16;
 
-/** A call, and its encoded request. */
+/** An RPC method and its encoded request. */
 interface Message {
   readonly method: MethodDescriptor;
   readonly request: Buffer;

@@ -62,9 +62,9 @@ interface Role {
 
 let cluster: InProcessCluster;
 let leader: number;
-/** Id of the peer that plays the "node" role. */
+/** ID of the peer that plays the "node" role. */
 let other: number;
-/** In table column order. */
+/** Roles in the order of the table's columns. */
 let roles: readonly Role[];
 
 beforeAll(async () => {
@@ -74,7 +74,7 @@ beforeAll(async () => {
   other = (leader + 1) % 3;
   const credentials = await nodeCredentials(cluster, other, leader);
   const node = { certs: `node${other}`, credentials };
-  roles = [{ certs: "stranger" }, { certs: "ada" }, { certs: "root" }, node];
+  roles = [{ certs: "anonymous" }, { certs: "ada" }, { certs: "root" }, node];
   const add_secret = { user: "ada", id: randomBytes(8), password: token, is_token: true };
   await changeAccess(cluster, { add_secret });
   const operations = [

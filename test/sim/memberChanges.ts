@@ -69,7 +69,7 @@ export class MemberChanges {
     return able.length * 2 > voters.length;
   }
 
-  /** Starts a new node once its id is committed. A removed node may keep running, unaware of its removal. */
+  /** Starts a new node once its ID is committed. A removed node may keep running, unaware of its removal. */
   #manageNodes(): void {
     const prng = this.#prng;
     const { members } = this.#cluster.invariants.members.committed;
@@ -163,7 +163,7 @@ export class MemberChanges {
   }
 }
 
-/** Returns the ids of the members that are neither leaving nor being replaced. */
+/** Returns the IDs of the members that are neither leaving nor being replaced. */
 export function getRemainingIds(members: readonly Member[]): number[] {
   const isReplaced = (id: number): boolean => members.some(({ replaces }) => replaces === id);
   return members

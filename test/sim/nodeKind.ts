@@ -23,7 +23,7 @@ export interface MemberTuning {
   /** Maximum interval between membership changes; Infinity disables them. */
   readonly maxIntervalMs: number;
   readonly maxVoters: number;
-  /** Exclusive upper bound on the ids of added members. */
+  /** Exclusive upper bound on the IDs of added members. */
   readonly maxIds: number;
 }
 

@@ -21,7 +21,7 @@ export class TestCa {
   readonly #days: number;
   #issued = 0;
 
-  constructor(name = "test authority", days = 2) {
+  constructor(name = "test CA", days = 2) {
     this.#days = days;
     this.root = this.#make("root", `/CN=${name}`, ["-addext", "basicConstraints=critical,CA:true"]);
   }

@@ -24,7 +24,7 @@ export class ChangingCluster {
   details: Readonly<Record<number, mprpc.cluster.v1.Member.$Properties>> = {};
   /** Broken links, as [from, to] member IDs. */
   brokenLinks: readonly (readonly [number, number])[] = [];
-  /** The id assigned to the next added node. */
+  /** The ID assigned to the next added node. */
   nextId = 9;
   /** If set, the leader rejects changes with this error. */
   rejection: AttemptFailure | null = null;

@@ -40,7 +40,7 @@ export class ExactlyOnceModel {
     return "OK";
   }
 
-  /** Protocol v1 clients: every id up to the last applied one is a duplicate. */
+  /** Protocol v1 clients: every ID up to the last applied one is a duplicate. */
   #applyV1(clientId: string, request: PutAppendRequest): string {
     if (request.RequestId > (this.#lastIds.get(clientId) ?? 0)) {
       this.#lastIds.set(clientId, request.RequestId);

@@ -44,7 +44,7 @@ export const text = (value: Uint8Array): string => new TextDecoder().decode(valu
 export const steadyLeader = { minElectionTimeoutMs: 300_000, maxElectionTimeoutMs: 600_000 };
 
 export interface InProcessOptions {
-  /** Issues certificates for the nodes and "root". The identity "stranger" has only the CA certificate. */
+  /** Issues certificates for the nodes and "root". The identity "anonymous" has only the CA certificate. */
   readonly tls?: boolean;
   /** Serves the etcd API at `etcdAddresses`. */
   readonly etcd?: boolean;
@@ -269,6 +269,6 @@ export class InProcessCluster extends TestCluster {
         await certificateAuthority.issueNode(nodeId!, { host }),
       );
     await this.addCertificate("root");
-    await writeIdentity(this.certs("stranger"), certificateAuthority.ca);
+    await writeIdentity(this.certs("anonymous"), certificateAuthority.ca);
   }
 }

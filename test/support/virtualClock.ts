@@ -6,7 +6,7 @@ interface Event {
   readonly at: number;
   /** Tie-breaker: simultaneous events run in scheduling order. */
   readonly order: number;
-  /** Null once the event is cancelled. */
+  /** Null once the event is canceled. */
   task: (() => void) | null;
 }
 

@@ -17,7 +17,7 @@ const gib = 1024 ** 3;
 /** Describes how a state differs from a healthy three-node cluster. */
 interface Incident {
   overview?: Partial<Overview>;
-  /** Per-node overrides, keyed by node id. */
+  /** Per-node overrides, keyed by node ID. */
   nodes?: Readonly<Record<number, Partial<NodeView>>>;
   size?: number;
   /** Latency multiplier for each stage of a put, from `sinceMs` on. */

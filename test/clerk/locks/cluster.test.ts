@@ -10,7 +10,7 @@ beforeEach(async () => {
   cluster = await startNodes(3, settings);
 });
 
-/** Repeatedly increments "count" with a read and a write that only the lock makes atomic. */
+/** Repeatedly increments "count" with a read-modify-write that is protected only by the lock. */
 async function count(clerk: Clerk, work: { done: number; isOver: boolean }): Promise<void> {
   while (!work.isOver) {
     const lock = await clerk.lock("count");

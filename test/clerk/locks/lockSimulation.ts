@@ -8,7 +8,7 @@ import { WatchModel } from "../watchModel.js";
 import { whileTimePasses } from "../harness.js";
 import { roundTrip } from "../../support/encoding.js";
 
-/** Client processes in virtual time that share a model cluster, which expires leases as early as allowed. */
+/** Simulates client processes in virtual time against a model cluster that expires leases as early as allowed. */
 export class LockSimulation {
   readonly clock = new VirtualEnvironment();
   readonly model = new StoreModel(this.clock);

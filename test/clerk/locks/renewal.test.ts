@@ -36,7 +36,7 @@ describe("a lock's abort signal", () => {
     },
   );
 
-  // The npm package redlock measures every renewal from the time of the first.
+  // Guards against a bug in the redlock npm package, which times every renewal from the first one.
   it("is never aborted while renewals succeed (redlock issues 299 and 310)", async () => {
     const simulation = new LockSimulation();
     const client = simulation.client();
@@ -120,7 +120,7 @@ describe("a lock's abort signal", () => {
   });
 });
 
-/** Extracts the lease id, which is the hex suffix of the key. */
+/** Extracts the lease ID, which is the hex suffix of the key. */
 function leaseOf(key: Uint8Array): Buffer {
   return Buffer.from(Buffer.from(key).toString().split("/").at(-1)!, "hex");
 }

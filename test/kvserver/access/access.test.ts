@@ -171,7 +171,7 @@ describe("with users", () => {
       expect(await putMany(`${part}`)).toMatchObject({ status: "OK" });
     const compares = countCompares();
     expect((await putMany("last")).reply).toMatchObject({ outcome: Outcome.ok });
-    // Each key of the lease is checked once, not once per new key.
+    // Each key attached to the lease is checked only once, not once per new key.
     expect(compares()).toBeLessThan(200_000);
     expect(await store.call(keepAliveMethod, { leases: [id] }, app)).toMatchObject({
       status: "OK",
@@ -270,7 +270,7 @@ describe("with users", () => {
       store = await SecuredServer.open(store.disk);
       let response;
       do {
-        // Further event-loop iterations would bring the leader up to date.
+        // Wait only one event-loop iteration; more would let the leader catch up.
         await new Promise((resolve) => void setImmediate(resolve));
         response = await store.put("a/1", connection());
       } while (response.reply?.outcome === Outcome.wrongLeader);

@@ -51,7 +51,7 @@ const base64 = (text: string): string => Buffer.from(text).toString("base64url")
 it("reports liveness and readiness", async () => {
   expect(await get("/livez")).toEqual({ status: 200, text: "ok\n" });
   expect(await get("/readyz")).toEqual({ status: 200, text: "ok\n" });
-  // Results from joining a base URL with a trailing slash and a path.
+  // A double slash arises when a path is appended to a base URL with a trailing slash.
   expect(await get("//readyz")).toEqual({ status: 200, text: "ok\n" });
   expect((await get("//")).status).not.toBe(500);
 });

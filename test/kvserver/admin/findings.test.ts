@@ -14,7 +14,7 @@ function headline(...args: Parameters<typeof createStatuses>): string {
   return diagnose(createStatuses(...args), 0).sentence;
 }
 
-/** Each offset is exact, or a pair of bounds. */
+/** Each clock offset is either an exact value or a [min, max] pair. */
 function findSkew(...offsets: readonly (number | readonly [number, number])[]) {
   const nodes = createStatuses(offsets.length).map((node, id) => {
     const offset = offsets[id]!;

@@ -235,7 +235,8 @@ describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
         const expected: string[] = [];
         for (const { clerk: at, event } of steps) {
           const clerk = clerks[at]!;
-          // Each process writes its own text. The same text from another process would count as a retry.
+          // Each process uses a unique value, because an identical request from another process would be treated as a
+          // retry.
           const mark = `${clerk.birth};`;
           if (event === "restart") {
             await restart();

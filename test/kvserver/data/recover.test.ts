@@ -43,7 +43,7 @@ test("the new cluster has all data from the newest directory, and higher revisio
   });
   await cluster.stopAll();
 
-  // The node that was stopped first has the older log.
+  // The node that was stopped first has the less up-to-date log.
   const [left, other] = [0, 1, 2].filter((id) => id !== lost) as [number, number];
   const dataDir = path.join(cluster.dataDir, "new");
   const copy = path.join(cluster.dataDir, "copy");

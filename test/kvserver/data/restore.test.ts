@@ -1,4 +1,3 @@
-/** Returns the cluster's history id. */
 import { writeFile } from "node:fs/promises";
 import path from "node:path";
 import { expect, test } from "vitest";
@@ -12,6 +11,7 @@ import { bytes, run } from "./support.js";
 import { startNodes } from "../../support/fixtures.js";
 import type { InProcessCluster } from "../../support/inProcessCluster.js";
 
+/** Returns the cluster's history ID. */
 async function historyOf(cluster: InProcessCluster): Promise<Uint8Array> {
   const watch = callServerStream(cluster.channel(0), watchMethod, {
     ranges: [{ key: bytes("a") }],

@@ -117,7 +117,7 @@ export function splitLines(text: string): string[] {
   return text.split("\n").slice(0, -1);
 }
 
-/** A no-op, a=1 and b=2 with a snapshot at entry 3, then c=3 and a=4. */
+/** Creates a log with a no-op, a=1, b=2, c=3 and a=4, and a snapshot at index 3. */
 export async function createSampleStore({ close = true } = {}): Promise<Store> {
   const store = await Store.create();
   await store.put("a", "1");

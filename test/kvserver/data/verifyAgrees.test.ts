@@ -10,7 +10,7 @@ import { run, Store } from "./support.js";
 /** Only every nth corruption is tested. A prime stride covers all bit positions. */
 const stride = 907;
 
-/** Three segments, of which a snapshot covers the first. */
+/** Builds a directory with three segments and a snapshot that covers the first. */
 async function scene(closed: boolean): Promise<Files> {
   const store = await Store.create();
   for (let i = 0; i < 4; i++) await store.put(`key${i}`, "v".repeat(900));

@@ -5,7 +5,7 @@ import { InProcessCluster } from "../../support/inProcessCluster.js";
 /** A cluster shared by all tests in a file. `callers` and `cluster` are set before the first test runs. */
 export interface SharedPorts {
   cluster: InProcessCluster;
-  /** One etcd client per node, in id order. */
+  /** One etcd client per node, in ID order. */
   callers: readonly Caller[];
 }
 

@@ -132,7 +132,7 @@ describe.skipIf(!hasTool("etcdctl", "version"))("etcdctl over TLS", () => {
   });
   afterAll(() => cluster.close());
 
-  const trusting = (): string => `--cacert ${cluster.certs("stranger")}/ca.crt`;
+  const trusting = (): string => `--cacert ${cluster.certs("anonymous")}/ca.crt`;
 
   function asOwnerOf(user: string, command: string): Promise<string> {
     const directory = cluster.certs(user);

@@ -21,7 +21,7 @@ test("a put that was logged before the leader stepped down is retried and applie
     const status = await caller.call(MaintenanceDescriptor, "Status", {});
     return "reply" in status && !Object.hasOwn(status.reply as object, "leader");
   });
-  // The old leader has the longer log, so it wins, and commits the first attempt.
+  // The old leader has the longer log, so it is reelected and commits the first attempt.
   await cluster.start(followers[0]!);
   const outcome = await put;
   // On a busy machine, the election may outlast the put's timeout.

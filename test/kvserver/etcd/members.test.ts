@@ -9,7 +9,7 @@ import type { Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 import { steadyLeader } from "../../support/inProcessCluster.js";
 
-/** Node 0 is the initial leader. An etcd member id is the node id plus 1. */
+/** Node 0 is the initial leader. An etcd member ID is the node ID plus 1. */
 const ports = shareEtcdPorts(3, steadyLeader);
 
 const peerURLs = ["http://127.0.0.1:1"];

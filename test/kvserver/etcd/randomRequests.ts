@@ -6,7 +6,7 @@ import type { Prng } from "../../support/prng.js";
 const { SortOrder, SortTarget } = etcdserverpb.RangeRequest;
 const { CompareResult, CompareTarget } = etcdserverpb.Compare;
 
-/** Few keys, so that requests collide. They share prefixes, and one ends with the highest byte. */
+/** A small key set makes requests collide. The keys share prefixes, and one ends with the highest byte value. */
 const keys = ["a", "a/1", "a/2", "b", "b\u00ff", "c", "d"];
 const leases = [7n, 8n];
 

@@ -34,7 +34,7 @@ function followersOf(leader: RaftNode): RaftNode[] {
   return cluster.running().filter((node) => node !== leader);
 }
 
-// Otherwise the next leader could give the id to another node, and two nodes would vote under one id.
+// An early response would let the next leader assign the same ID to another node, so two nodes would vote under one ID.
 test("a retried request gets no response until the original is committed", async () => {
   const leader = await cluster.leaderNode();
   const { raft, persister } = leader;

@@ -13,7 +13,7 @@ import { runInTerminal } from "../../support/terminal.js";
 import { shareTempDir } from "../../support/tempDir.js";
 
 const directory = shareTempDir();
-/** The config line with the certificate id of node 0. */
+/** The config line with the certificate ID of node 0. */
 let idLine: string;
 
 beforeAll(async () => {
@@ -34,7 +34,7 @@ interface TestSetup {
   readonly warnings: string[];
 }
 
-/** Node 0 of a cluster, at `host`. */
+/** Creates the `NodeSecurity` for node 0 at `host`. */
 function create(host: string, lines: readonly string[] = [], certs?: string): TestSetup {
   const text = [`node0ip=${host}`, "node0port=1", ...lines].join("\n");
   const configFile = MprpcConfig.parse(text, "nodes.conf");

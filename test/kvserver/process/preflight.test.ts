@@ -13,7 +13,7 @@ import { runInTerminal } from "../../support/terminal.js";
 import { shareTempDir } from "../../support/tempDir.js";
 
 const dir = shareTempDir();
-/** Occupies a port. It is also the seed of `--join`, which must never be contacted. */
+/** Occupies a port. Also serves as the `--join` seed, which must never be contacted. */
 let busy: Server;
 let connections = 0;
 let ports: { busy: number; free: number };

@@ -55,7 +55,7 @@ describe.each([1, 3])("a cluster of %i", (size) => {
   const clientId = bytes("client");
   let requests = 0;
 
-  /** Sends a write in the session, with a new request id on each call. */
+  /** Sends a write in the session, with a new request ID on each call. */
   const write = (request: Init<WriteRequest>): Promise<KvReply> =>
     cluster.write({ clientId, requestId: ++requests, firstUnfinished: 1, ...request });
 

@@ -40,7 +40,7 @@ export class LeaseCluster {
     return this.nodes[this.#leader]!;
   }
 
-  /** Elects node `id`. An isolated old leader does not learn of it. */
+  /** Elects node `id`. An isolated former leader is not notified. */
   elect(id: number): void {
     const old = this.nodes[this.#leader];
     this.#leader = id;

@@ -3,7 +3,7 @@ import { Outcome, type KeepAliveReply } from "../../../proto/keyValue.js";
 import { Prng } from "../../support/prng.js";
 import { LeaseCluster, type LeaseNode } from "./leaseCluster.js";
 
-/** The reply to a KeepAlive, or undefined if there is none yet after `waitMs`. */
+/** Sends a KeepAlive and returns the reply, or undefined if none arrives within `waitMs`. */
 function keepAlive(
   cluster: LeaseCluster,
   id: string,

@@ -18,7 +18,7 @@ test("continues from the last time in the log", () => {
 test("advances with entries applied after the election, and never goes back", () => {
   let now = 0;
   const clock = new LogClock(() => now);
-  // The node was elected before it had read its own snapshot.
+  // The node is elected before it has loaded its snapshot.
   clock.lead(0);
   now += 10;
   clock.reached(86_400_000);

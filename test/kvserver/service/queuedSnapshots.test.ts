@@ -1,4 +1,4 @@
-/** Tests a slowly applying node that receives consecutive snapshots. */
+/** Tests a node that receives consecutive snapshots while its state machine lags. */
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { kvDefaults } from "../../../kvserver/options.js";
 import { realEnvironment } from "../../../lib/environment.js";

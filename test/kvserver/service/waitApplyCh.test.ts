@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { WaitApplyCh } from "../../../kvserver/service/waitApplyCh.js";
 
-/** A WaitApplyCh that records the calls of its waiters. */
+/** Creates a WaitApplyCh and records its waiter callbacks. */
 function watched(): {
   readonly channel: WaitApplyCh<string>;
   readonly reported: string[];
@@ -63,8 +63,8 @@ test("loseAll fails every waiter, and their indexes can be reused", () => {
   wait(6, 2);
   channel.loseAll();
   wait(5, 4);
-  channel.applied(5, 4, "anew");
-  expect(reported).toEqual(["5 lost", "6 lost", "5 anew"]);
+  channel.applied(5, 4, "again");
+  expect(reported).toEqual(["5 lost", "6 lost", "5 again"]);
 });
 
 test("holds thousands of waiters", () => {

@@ -134,7 +134,7 @@ test("an id can be granted again after its lease has expired", () => {
   store.expire(1000, "L");
   const again = store.leases.grant(bytes("L"), 1000, 1000);
   store.put("b", again);
-  // This Expire entry refers to the earlier lease with the same id.
+  // This Expire entry refers to the earlier lease with the same ID.
   expect(store.expire(1000, "L")).toEqual([]);
   expect(store.leases.keyCount(again)).toBe(1);
 });

@@ -18,7 +18,7 @@ test("a replica stops on an unknown entry, because its peers have applied it", (
   const machine = machineOfVersion2();
   const before = stateDigest(machine);
   const newKind = Uint8Array.of(5, 0, 0, 0, 0, 0, 0);
-  // Field 15 of a WriteRequest, which a later version may have.
+  // An unknown WriteRequest field (15), as a later version might add.
   const newField = Uint8Array.from([...createWrite(put({ key: bytes("a") })), 0x78, 1]);
   for (const command of [newKind, newField])
     expect(() => machine.apply(command, 1)).toThrow(UnknownCommandError);

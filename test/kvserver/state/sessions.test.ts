@@ -260,7 +260,7 @@ interface ModelSession {
   activeMs: number;
 }
 
-/** Reference model: a map from request id to result per client, ordered by activity. */
+/** Reference model: a map from request ID to result per client, ordered by activity. */
 class Model {
   readonly sessions = new Map<string, ModelSession>();
   clockMs = 0;
@@ -398,7 +398,7 @@ test("lookup agrees with admit", () => {
       for (const next of actions) {
         const before = sessions.lookup(client(String(next.client)), next.id, next.first);
         const [actual] = step(sessions, model, next);
-        // lookup does not use the request's own firstUnfinished to finish earlier ids.
+        // lookup does not use the request's own firstUnfinished to finish earlier IDs.
         const known = next.kind === "request" && before !== null && next.id >= next.first;
         expect(known ? before : actual).toBe(actual);
       }

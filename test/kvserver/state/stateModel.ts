@@ -20,7 +20,7 @@ interface Pair {
   readonly created: number;
   readonly modified: number;
   readonly version: number;
-  /** The id of a shared lease, or "". */
+  /** The ID of a shared lease, or "". */
   readonly lease: string;
   /** The expiry time of the key's own TTL, or 0 if it has none. */
   readonly deadlineMs: number;
@@ -33,7 +33,7 @@ export class StateModel {
   #state: State = new Map();
   /** The deadlines of the shared leases. */
   #leases: ReadonlyMap<string, number> = new Map();
-  /** Expiry times of keys with their own TTL. An entry is valid only while the key has one. */
+  /** Expiry times for per-key TTLs. Entries for keys that no longer have a TTL are ignored. */
   readonly #deadlines = new Map<string, number>();
 
   get pairs(): [string, Pair][] {

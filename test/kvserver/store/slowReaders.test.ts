@@ -98,7 +98,7 @@ function rangeReader({ list, past }: BusyStore, prng: Prng, range: Range): Reade
   };
 }
 
-/** Restores a second store from a capture, more slowly than the history is compacted. */
+/** Restores a second store from a capture, slowly enough that compaction overtakes it. */
 function captureReader({ list, pairs }: BusyStore): Reader {
   const capture = list.capture();
   const changes = changesOf(list);

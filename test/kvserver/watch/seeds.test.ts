@@ -83,7 +83,7 @@ class Follower {
 interface LoggedChange {
   readonly revision: number;
   readonly key: string;
-  /** As in `formatEvents`, without the previous value. */
+  /** The event in `formatEvents` format, without the previous value. */
   readonly event: string;
   /** The previous value, as in `formatEvents`. */
   readonly before: string;

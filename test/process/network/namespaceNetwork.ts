@@ -28,7 +28,7 @@ function ip(args: string, pid = process.pid): void {
  *                                     ├── veth1 ── eth0 10.99.0.11   node 1
  */
 export class NamespaceNetwork {
-  /** The command that a node's command line is appended to. */
+  /** Command prefix that runs a node in its own network namespace. */
   readonly wrapper = ["unshare", "--net", "bash", "-c", `${waitForAddress}; exec "$@"`, "bash"];
   readonly #pids = new Map<number, number>();
   readonly #cuts: [from: number, to: number][] = [];
@@ -47,7 +47,7 @@ export class NamespaceNetwork {
     return { host: getHost(id), port };
   }
 
-  /** Connects a process that was just started, and applies the current faults to it. */
+  /** Attaches a newly started process to the bridge and applies the active faults to it. */
   attach(id: number, pid: number): void {
     while (getNamespace(pid) === getNamespace("self")) execFileSync("sleep", ["0.005"]);
     this.#pids.set(id, pid);

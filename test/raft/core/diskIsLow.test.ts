@@ -11,7 +11,7 @@ import {
 
 const command = [new Uint8Array(1)];
 
-/** Advances time by `ms` while followers reply. Those in `low` report low disk space. */
+/** Advances time by `ms` while followers reply. Followers in `low` report low disk space. */
 function pass(node: TestNode, ms: number, low: readonly number[] = []): number[] {
   const timeouts: number[] = [];
   for (let passed = 0; passed < ms; passed += heartbeatMs) {

@@ -115,7 +115,7 @@ describe("replication to a matching follower is pipelined", () => {
     const [first] = node.appends();
     node.propose("b");
     const [second] = node.appends();
-    // The second request arrived first and was rejected. Its reply arrives last, when it would have matched.
+    // The second request arrived out of order and was rejected. The rejection is delivered last, when it is stale.
     node.acknowledge(first!);
     node.core.appendEntriesReplied(1, second!.context, mismatch(1, 2));
     node.elapse(heartbeatMs);

@@ -37,7 +37,7 @@ export const coreOptions: CoreOptions = {
 
 export interface Setup extends Partial<CoreOptions>, Partial<CoreStart> {
   readonly id?: number;
-  /** Defaults to 3 nodes with ids 0 to 2. Ignored if `configuration` is set. */
+  /** Defaults to 3 nodes with IDs 0 to 2. Ignored if `configuration` is set. */
   readonly clusterSize?: number;
 }
 
@@ -233,14 +233,14 @@ export function getVoteRequests({
   );
 }
 
-/** Creates a configuration with ids 0 to `size` - 1. */
+/** Creates a configuration with IDs 0 to `size` - 1. */
 export function createConfiguration(size: number): Configuration {
   return Configuration.of(Array.from({ length: size }).keys());
 }
 
 // --- messages
 
-/** Passes a request to the core, which will put `token` on its reply. */
+/** Passes a request to the core, which tags its reply with `token`. */
 export function deliverRequest(
   core: RaftCore,
   request: OutgoingRequest["request"],

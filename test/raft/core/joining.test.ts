@@ -1,4 +1,4 @@
-/** The hard state of a node that has lost its votes and acknowledgements. See `Joining`. */
+/** Tests nodes that have lost their votes and acknowledged entries. See `Joining`. */
 import { beforeEach, describe, expect, test } from "vitest";
 import { lostEntries } from "../../../raft/core/joining.js";
 import type { AppendEntries } from "../../../raft/core/index.js";
@@ -29,7 +29,7 @@ function append(term: number, admits?: number, count = 0, prevLogIndex = 0): App
 
 const candidate = (term: number) => requestVote(term, 2, [100, term], { leadershipTransfer: true });
 
-/** Replies to the node's term queries. `terms` is keyed by peer id. */
+/** Replies to the node's term queries. `terms` is keyed by peer ID. */
 function reportTerms(node: TestNode, terms: Readonly<Record<number, number>>): void {
   for (const { to, request } of getVoteRequests(node.settle())) {
     const term = terms[to];
@@ -197,7 +197,7 @@ describe("a leader", () => {
     node.propose("a");
     const last = toFirst();
     const reply = { type: "AppendEntriesReply", term: node.core.term, updateNextIndex: 1 } as const;
-    // The follower accepted the entry and crashed. The delayed heartbeat reached its next process.
+    // The follower accepted the entry and crashed. The delayed heartbeat arrived after its restart.
     node.core.appendEntriesReplied(1, overtaken.context, { ...reply, success: false, joining: 77 });
     node.core.appendEntriesReplied(1, last.context, { ...reply, success: true });
     expect(node.core.followers()[0]).toMatchObject({ joining: true, matchIndex: 0 });

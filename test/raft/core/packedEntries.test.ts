@@ -11,7 +11,7 @@ const step = fc.oneof(
   { weight: 1, arbitrary: fc.record({ jump: fc.nat(5) }) },
 );
 
-/** Every seventh entry has a type. */
+/** Every seventh entry has a non-default type. */
 function entryOf(index: number, term: number, bytes: number): LogEntry {
   const entry = { index, term, command: new Uint8Array(bytes).fill(index % 251) };
   return index % 7 === 0 ? { ...entry, type: index % 2 } : entry;

@@ -159,7 +159,7 @@ describe("a leader", () => {
     expect(toLearner.request).toMatchObject({ prevLogIndex: index - 1, leaderCommit: index });
   });
 
-  // Otherwise it would deny its vote to nodes that have lost this entry and still need that vote.
+  // A voter demoted early would deny its vote to nodes that have lost the entry and still count it as a voter.
   test("notifies a voter of its demotion only after the change is committed", () => {
     const without2 = record(
       first.members.map((one) => (one.id === 2 ? member(2, "learner") : one)),
@@ -215,7 +215,7 @@ describe("while the voters change from 0, 1, 2 to 3, 4, 5", () => {
     [0, 1, 2],
   );
 
-  /** Creates node `id` as a candidate whose log has the joint configuration, not known to be committed. */
+  /** Creates node `id` as a candidate whose log has a joint configuration not known to be committed. */
   function candidate(id: number): TestNode {
     const node = startNode(id);
     const append = appendEntries({ term: 1, from: 1, after: [2, 1] });

@@ -163,7 +163,7 @@ describe("the election timer", () => {
   });
 });
 
-/** Advances the leader's clock by `ms`. The followers in `answering` reply to every request. */
+/** Advances the leader's clock by `ms`. The followers in `responsive` reply to every request. */
 function beat(node: TestNode, ms: number, responsive: readonly number[]): void {
   for (let waited = 0; waited < ms && node.core.role === "leader"; waited += heartbeatMs) {
     node.elapse(heartbeatMs);
@@ -244,7 +244,7 @@ describe("CheckQuorum (thesis §6.2, original bug 10)", () => {
     };
     wait(maxSyncMs / maxElectionTimeoutMs + 1);
     expect(node.core.role).toBe("leader");
-    // Another leader may be able to send the snapshot that a follower needs and that this disk cannot read.
+    // This leader cannot read the snapshot that a follower needs, but another leader may be able to send it.
     wait(maxSyncMs / maxElectionTimeoutMs);
     expect(node.core.role).not.toBe("leader");
   });

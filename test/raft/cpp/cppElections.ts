@@ -87,7 +87,7 @@ export class CppNode extends CppFollower {
   }
 }
 
-/** The reply of `node` to a C++ leader. */
+/** Returns the reply that `node` sends to a C++ leader. */
 export function replyToCppLeader(node: TestNode, request: AppendEntries): AppendEntriesReply {
   const { admissionNonce } = node.core;
   const replies: AppendEntriesReply[] = [];
@@ -119,7 +119,7 @@ export class ElectionCluster {
     for (const cppNode of this.cppNodes) cppNode.received(cppNode.term, this.node.now);
   }
 
-  /** Ids of the nodes that consider themselves leader. */
+  /** IDs of the nodes that consider themselves leader. */
   get leaders(): number[] {
     const all = this.cppNodes.filter(({ role }) => role === "leader").map(({ id }) => id);
     if (this.node.core.role === "leader") all.unshift(0);

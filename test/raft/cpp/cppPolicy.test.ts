@@ -333,7 +333,7 @@ function electionCluster(seed: number, ...terms: readonly (readonly number[])[])
   return new ElectionCluster(terms, () => prng.float());
 }
 
-/** A new cluster of a TypeScript node and two C++ nodes, led by a C++ node. */
+/** Creates a cluster of one TypeScript node and two C++ nodes, with a C++ leader. */
 function ledByCppNode(seed: number): { cluster: ElectionCluster; leaderId: number } {
   const cluster = electionCluster(seed, [1], [1], [1]);
   cluster.paused.add(0);

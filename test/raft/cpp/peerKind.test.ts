@@ -166,7 +166,7 @@ test("a TypeScript node authenticates immediately and gets Raft requests", async
 
 test("a TypeScript node that was mistaken for a C++ node authenticates when it replies", async () => {
   const peer = peerAt(await startTypeScriptNode(), 60_000);
-  // The request was forged, or an earlier process sent it.
+  // The request was forged, or was sent by the peer's previous process.
   peer.onCppRequest();
   expect(await eventually("a heartbeat reply", () => beat(peer))).toBe(true);
 });

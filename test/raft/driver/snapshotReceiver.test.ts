@@ -7,7 +7,7 @@ import { SnapshotReceiver } from "../../../raft/driver/snapshotReceiver.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { open, readSnapshot } from "../persister/support.js";
 
-/** A follower receives snapshot chunks, in any order. */
+/** Tests snapshot reception on a follower, including out-of-order chunks. */
 
 const timeoutMs = 1_000;
 

@@ -1,4 +1,4 @@
-/** A leader sends snapshot chunks; the test plays the follower. */
+/** Tests snapshot sending on a leader, against a scripted follower. */
 import { setImmediate } from "node:timers/promises";
 import { beforeEach, expect, test } from "vitest";
 import type { InstallSnapshot, InstallSnapshotReply } from "../../../raft/core/types.js";

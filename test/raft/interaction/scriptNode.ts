@@ -185,7 +185,7 @@ export class ScriptNode {
     return this.#outlet.snapshot(this.id, to, term, meta);
   }
 
-  /** Takes a snapshot at `index`, and drops the entries up to there. */
+  /** Takes a snapshot at `index` and compacts the log through that index. */
   compact(index: number): void {
     this.#disk.writeSnapshot({ meta: this.core.log.metaAt(index)!, hash: 0 });
     this.core.compact(index);

@@ -49,7 +49,7 @@ test.each([
     disk.kill();
     const persister = await open(disk);
     expect(outline(persister.recovered.entries)).toBe("1@1 2@1 3@1");
-    // This record is as long as the lost one, so the log now ends where the torn record starts.
+    // This record has the same length as the lost one, so the log now ends exactly where the leftover record starts.
     await save(persister, { hardState });
     disk.crash(() => false);
     const again = await open(disk);

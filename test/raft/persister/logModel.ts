@@ -6,7 +6,7 @@ import { outline } from "./support.js";
 export interface LogState {
   readonly hardState: HardState;
   readonly log: readonly LogEntry[];
-  /** The entry before the log's first one. */
+  /** Index and term preceding the first log entry. */
   readonly base: SnapshotMeta;
 }
 

@@ -116,7 +116,7 @@ describe("a torn last write", () => {
     expect(outline(persister.recovered.entries)).toBe("1@1 2@1 3@1 4@1 5@1");
     expect(persister.recovered.hardState.term).toBe(1);
     expect(log).toHaveBeenCalledOnce();
-    // The new record is as long as the lost one. The records after it must not reappear.
+    // The new record has the same length as the lost one. The leftover records after it must not reappear.
     await save(persister, { hardState: { term: 4, votedFor: 1 } });
     disk.kill();
     const again = await open(disk);
@@ -404,7 +404,7 @@ describe("snapshot and log", () => {
     const disk = new MemoryDisk();
     const persister = await open(disk);
     await save(persister, { entries: entries(1, 20) });
-    // The node has acknowledged this snapshot; its own entries were never committed.
+    // The node has acknowledged this snapshot, which supersedes its uncommitted log entries.
     await writeSnapshot(persister, { index: 9, term: 3 }, undefined, "received");
     disk.kill();
     const file = `${directory}/snapshot-3-9`;

@@ -36,7 +36,7 @@ function handshakeOf(
   return new NodeHandshake({ key: its, me, nodeId, version: "1.2.3", ...more });
 }
 
-/** Records its callers. */
+/** A Raft service stub that records its callers. */
 class Listener extends raftRpc {
   readonly callers: unknown[] = [];
 
@@ -68,7 +68,7 @@ async function startNode(its: ClusterKey | null = key): Promise<{ port: number; 
   return { port: (await provider.run("127.0.0.1", 0)).port, node };
 }
 
-/** Calls the port as node `me`, expecting to reach node `member`. */
+/** Connects to `port` as node `me`, expecting node `member` at the other end. */
 async function call(port: number, me = 0, member = 1, its: ClusterKey = key): Promise<string> {
   const credentials = handshakeOf(me, its).credentialsFor(member);
   const channel = new MprpcChannel({ host: "127.0.0.1", port, credentials });
@@ -274,7 +274,7 @@ test("a replayed handshake does not authenticate another connection", async () =
   for (const chunk of tap.heard) thief.write(chunk);
   await eventually("the call arrives", async () => node.callers.length === 2);
   expect(node.callers[1]).toBeUndefined();
-  await eventually("a refusal", async () =>
+  await eventually("a rejection", async () =>
     Buffer.concat(replies).includes("invalid cluster key proof"),
   );
 });

@@ -1,4 +1,4 @@
-/** Per-connection authentication, and the exemptions of privileged clients. */
+/** Tests per-connection authentication and the limit exemptions for privileged clients. */
 import { describe, expect, test } from "vitest";
 import {
   MprpcController,
@@ -88,7 +88,7 @@ async function startGuarded(options: RpcProviderOptions = {}): Promise<Guarded> 
   provider.notifyService(new HealthService());
   // Replies with the client's name.
   service.get = (_request, { origin }) => ({
-    Value: bytes((origin.principal as Name | undefined)?.name ?? "a stranger"),
+    Value: bytes((origin.principal as Name | undefined)?.name ?? "anonymous"),
   });
   const stub: Guarded["stub"] = (name, more) =>
     new kvServerRpc_Stub(
@@ -120,7 +120,7 @@ describe("a channel with credentials", () => {
     const alice = stub("alice");
     const callers = await Promise.all([1, 2, 3].map(() => callerOf(alice)));
     expect(callers).toEqual(["alice", "alice", "alice"]);
-    expect(await callerOf(stub(null))).toBe("a stranger");
+    expect(await callerOf(stub(null))).toBe("anonymous");
     expect(door.passes).toBe(1);
     expect(provider.connections).toBe(2);
   });
@@ -225,12 +225,12 @@ describe("a privileged client", () => {
     expect((await failureOf(stub(null).Get({}))).code).toBe("RESOURCE_EXHAUSTED");
     expect(await callerOf(old)).toBe("node");
     expect(await callerOf(stub("node"))).toBe("node");
-    // A privileged client's calls don't count towards the limit of the others.
+    // Calls from privileged clients do not count toward the shared call limit.
     const own = Promise.all([1, 2, 3].map(() => old.PutAppend({})));
     await until(() => controllers.length === 6, "the privileged calls are in flight");
     release();
     await Promise.all([waiting, own]);
-    expect(await callerOf(stub(null))).toBe("a stranger");
+    expect(await callerOf(stub(null))).toBe("anonymous");
   });
 });
 
@@ -242,7 +242,7 @@ test("open streams don't count towards maxTotalCallsInFlight, but have a separat
   for (let i = 0; i < 4; i++)
     watchers.callStream(HealthMethods.Watch, new MprpcController(), {}, sink);
   await until(() => seen.length === 4, "all streams are open");
-  expect(await callerOf(stub(null))).toBe("a stranger");
+  expect(await callerOf(stub(null))).toBe("anonymous");
   const ends: MprpcController[] = [];
   const fifth = new MprpcController();
   watchers.callStream(HealthMethods.Watch, fifth, {}, { ...sink, onEnd: () => ends.push(fifth) });
@@ -312,5 +312,5 @@ test("clients need not authenticate once the count drops below the limit", async
   await until(() => provider.connections === 1, "the connection limit is reached");
   first.socket.destroy();
   await until(() => provider.connections === 0, "the connection is closed");
-  expect(await callerOf(stub(null))).toBe("a stranger");
+  expect(await callerOf(stub(null))).toBe("anonymous");
 });

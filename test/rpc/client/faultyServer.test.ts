@@ -38,7 +38,7 @@ function v1Reply(size: number): Buffer {
   return encode(GetReplyCodec, { Value: new Uint8Array(size) });
 }
 
-/** Starts a protocol v1 server that replies to the n-th request with `answer(n)`. */
+/** Starts a protocol v1 server that calls `response` for the nth request. */
 async function v1Server(response: (connection: RawSocket, n: number) => void) {
   let n = 0;
   return rawServer((connection) => connection.socket.on("data", () => response(connection, n++)));

@@ -60,7 +60,7 @@ describe("while the first call on a connection is running", () => {
   );
 });
 
-/** Starts a server that stops responding on a connection after a call with a short timeout. */
+/** Starts a server whose connections hang once they receive a call with a short timeout. */
 function silentAfterShortCall(): Promise<RawServer> {
   const silent = new Set<RawSocket>();
   return scriptedServer((connection, { call_id, timeout_ms }) => {

@@ -15,7 +15,7 @@ async function deadPort(): Promise<number> {
 function open(addresses: () => readonly ServerAddress[], refusedPort?: number) {
   const channel: MprpcChannel = new MprpcChannel({
     addresses,
-    // A long backoff, so that a test that needs a second round of attempts times out.
+    // A long backoff makes the test time out if a second round of attempts is needed.
     minBackoffMs: 60_000,
     maxBackoffMs: 60_000,
     credentials: {

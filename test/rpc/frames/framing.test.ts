@@ -40,9 +40,9 @@ interface Vector {
   readonly service: string;
   readonly method: string;
   readonly argsHex: string;
-  /** The whole frame, in frames.json. */
+  /** Hex-encoded frame (field name in frames.json). */
   readonly hex: string;
-  /** The whole frame, in wire.json. */
+  /** Hex-encoded frame (field name in wire.json). */
   readonly requestHex: string;
 }
 
@@ -255,12 +255,12 @@ describe("requests", () => {
   test("may have unknown fields, groups included", () => {
     const header = Buffer.concat([
       hex("0a0161"), // service_name "a"
-      hex("f80601"), // 111: varint
-      hex("f906" + "00".repeat(8)), // 111: fixed64
-      hex("fa0603616263"), // 111: bytes
-      hex("fb06080108021b1cfc06"), // 111: a group with fields and a group in it
-      hex("fd0600000000"), // 111: fixed32
-      hex("f806ffffffffffffffffff01"), // 111: a varint of 64 bits
+      hex("f80601"), // unknown field 111: varint
+      hex("f906" + "00".repeat(8)), // unknown field 111: fixed64
+      hex("fa0603616263"), // unknown field 111: bytes
+      hex("fb06080108021b1cfc06"), // unknown field 111: nested groups
+      hex("fd0600000000"), // unknown field 111: fixed32
+      hex("f806ffffffffffffffffff01"), // unknown field 111: 64-bit varint
       hex("120162"), // method_name "b"
     ]);
     const { reader, frames } = requests();

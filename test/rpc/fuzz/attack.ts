@@ -6,21 +6,21 @@ import { findFault, predict, isSatisfied, type Expectation } from "./expectation
 import type { Input } from "./mutate.js";
 import type { Limits } from "./wireModel.js";
 
-/** Far more time than a provider needs for one input, also on a busy machine. */
+/** Generous per-input timeout, to allow for a busy machine. */
 const inputTimeoutMs = 30_000;
 /** Sent after an input that ends on a frame boundary. The pong proves that the provider is at a boundary too. */
 const lastPingId = Number.MAX_SAFE_INTEGER - 2;
 const lastPing = frame({ call_id: lastPingId, flags: 4 });
 
 /**
- * `answered`: all expected replies arrived; `ended`: the provider closed the connection, as expected; `left`: the
+ * `responded`: all expected replies arrived; `ended`: the provider closed the connection, as expected; `left`: the
  * attacker closed it.
  */
 export type Ending = "responded" | "ended" | "left";
 
 export interface AttackResult {
   readonly ending: Ending;
-  /** Describes the provider's violation, or is null. */
+  /** Description of the provider's protocol violation, if any. */
   readonly fault: string | null;
   readonly frames: number;
   readonly oneWayHangs: number;

@@ -29,7 +29,7 @@ const windowDefault = 65_536;
 const messageOverhead = 16;
 /** The first bytes of a TLS handshake. A plaintext provider closes such a connection immediately. */
 const tlsHello = [0x16, 0x03];
-/** A deadline above this never expires while one input is processed. */
+/** Deadlines longer than this cannot expire while an input is being processed. */
 const deadlineMsFar = 60_000;
 
 const codecs: Readonly<Record<string, readonly [Codec<never>, Codec<unknown>]>> = {
@@ -43,7 +43,7 @@ const codecs: Readonly<Record<string, readonly [Codec<never>, Codec<unknown>]>> 
 /** A request stream opens with a frame that carries no request. */
 const opensStream = (method: string): boolean => method.endsWith("(stream)");
 
-/** The replies allowed for one call id. If an id is reused, the counts accumulate. */
+/** The replies allowed for one call ID. If an ID is reused, the counts accumulate. */
 interface ForId {
   /** Minimum and maximum number of final frames. */
   min: number;
@@ -90,13 +90,13 @@ class Predictor {
   readonly bare: Buffer[] = [];
   readonly canceled = new Set<number>();
   readonly granted = new Set<number>();
-  /** The latest request stream for each call id. */
+  /** The latest request stream for each call ID. */
   readonly #opened = new Map<number, Opened>();
   greeted = false;
   ends = false;
-  /** A protocol v1 call hangs, which blocks the replies to all later requests. */
+  /** True if a protocol v1 call is hanging, which blocks all later replies. */
   v1Blocked = false;
-  /** The provider stops reading after a protocol v1 request that it can't dispatch. */
+  /** True if the provider has stopped reading after a protocol v1 request that it cannot dispatch. */
   stopped = false;
   oneWayHangs = 0;
   framed = 0;

@@ -65,7 +65,7 @@ export function getBehavior(method: string, request: unknown): UnaryBehavior {
   return { when, status: RpcStatus.OK, reply };
 }
 
-/** Returns the messages of Watch. The first byte of the key gives their count, the second their size. */
+/** Returns the messages for a Watch call. The key's first byte is their count, and its second byte their size. */
 export function getWatchMessages(request: unknown): readonly GetReply.$Properties[] {
   const { Key } = request as GetArgs;
   const count = (Key[0] ?? 0) % 16;

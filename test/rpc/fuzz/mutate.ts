@@ -91,7 +91,7 @@ const onBytes: Readonly<
     const at = pickOffset(prng, bytes.length);
     return Buffer.concat([bytes.subarray(0, at), bytes.subarray(at + prng.int(1, 8))]);
   },
-  // Changes the length of a header.
+  // Corrupts a header's length prefix.
   length: (bytes, prng, starts) => {
     const at = Math.min(prng.pick(starts), bytes.length);
     const size = prng.pick(awkwardVarints);

@@ -1,4 +1,4 @@
-/** Sends many inputs to a provider, and checks its memory and its handlers after each batch. */
+/** Sends batches of inputs to a provider, checking for memory and handler leaks after each batch. */
 import { kvServerRpcMethods } from "../../../proto/index.js";
 import { MprpcChannel } from "../../../rpc/index.js";
 import { callUnary } from "../../../rpc/api/stub.js";
@@ -38,7 +38,7 @@ const concurrency = 32;
 const batchInputs = 2_000;
 /** Allowed growth of the provider's heap after the first batch. */
 const maxHeapGrowthBytes = 32 * 1024 * 1024;
-/** The call timeout of the ordinary client. */
+/** Call timeout of the well-behaved client. */
 const callTimeoutMs = 30_000;
 /** How long a provider may take to clean up closed connections. */
 const settleMs = 20_000;

@@ -6,7 +6,7 @@ import { RpcProvider, type RpcProviderOptions } from "../../../rpc/index.js";
 import { FuzzService } from "./fuzzService.js";
 import type { Limits } from "./wireModel.js";
 
-/** Small, so that inputs exceed them. */
+/** Small limits that fuzz inputs can exceed. */
 export const limits: Limits = { maxHeaderBytes: 1024, maxRequestBytes: 16_384 };
 
 /** Shorter than the time allowed for a provider to clean up closed connections. */
@@ -19,7 +19,7 @@ export interface TargetState {
   readonly hanging: number;
   /** Client errors that the provider has reported. */
   readonly errors: number;
-  /** After a garbage collection, if the process runs with --expose-gc. */
+  /** Heap size, measured after a GC if the process runs with --expose-gc. */
   readonly heapBytes: number;
   readonly rssBytes: number;
 }

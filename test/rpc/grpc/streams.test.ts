@@ -71,7 +71,7 @@ test("a handler is subject to backpressure, and is notified when the client disc
   const { port, service } = await startFeed();
   const messages = endless(10_000);
   service.watch = () => messages.iterable;
-  // grpc-js reads ahead without a limit.
+  // Use a raw HTTP/2 client, because grpc-js reads ahead without limit.
   const client = connect(`http://127.0.0.1:${port}`);
   closeLater(() => client.destroy());
   const stream = client.request(postTo("/test.Feed/Watch"));
@@ -143,7 +143,7 @@ test("a client can't send far ahead of the handler", async () => {
     for await (const { Key } of requests) read += Key.length;
     return {};
   };
-  // grpc-js would buffer a megabyte before sending anything.
+  // Use a raw socket, because grpc-js would buffer a megabyte before sending anything.
   const socket = createConnection(port, "127.0.0.1");
   const client = connect(`http://127.0.0.1:${port}`, { createConnection: () => socket });
   closeLater(() => client.destroy());

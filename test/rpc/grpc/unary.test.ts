@@ -266,7 +266,7 @@ test.each([
     const part = request.subarray(0, request.length - missing);
     await new Promise((resolve) => stream.write(part, resolve));
   }
-  await until(() => rejected > 0, "a refusal");
+  await until(() => rejected > 0, "a rejection");
   for (const stream of streams)
     if (stream.writable) stream.end(request.subarray(request.length - missing));
   await until(() => responded >= 10, "the other replies");

@@ -135,7 +135,7 @@ test("output counts as full while much of it is blocked by flow control", async 
   const [connection] = server.connections;
   expect(connection!.outputFull).toBe(true);
   client.send(frame(type.window, 0, 1, uint32(600)));
-  await until(() => server.timesDrained === 1, "room");
+  await until(() => server.timesDrained === 1, "the output to drain");
   expect(connection!.outputFull).toBe(false);
 });
 
@@ -151,7 +151,10 @@ test("one-byte windows don't make the server buffer a message per stream", async
   expect([1, 3, 5, 7].map((id) => client.data(id).length)).toEqual([1, 1, 0, 0]);
 
   client.send(frame(type.window, 0, 1, uint32(1000)));
-  await until(() => server.requests.slice(2).every(({ timesReady }) => timesReady === 1), "room");
+  await until(
+    () => server.requests.slice(2).every(({ timesReady }) => timesReady === 1),
+    "the output to drain",
+  );
   client.send(reset(3));
   await client.settled();
   expect(server.requests.map(({ stream }) => stream.ready)).toEqual([true, true, true, true]);

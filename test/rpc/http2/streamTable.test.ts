@@ -7,7 +7,7 @@ interface Stream {
 }
 
 const step = fc.oneof(
-  // A client may skip ids, including in a way that makes its streams collide in one slot.
+  // A client may skip IDs, including in a way that makes its streams collide in one slot.
   fc.record({ skips: fc.constantFrom(0, 0, 0, 1, 7, 1023), opens: fc.constantFrom(1, 3, 600) }),
   fc.record({ closesEach: fc.integer({ min: 1, max: 5 }) }),
 );

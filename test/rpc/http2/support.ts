@@ -193,7 +193,7 @@ export class FrameClient {
     return readFrames(this.raw.received);
   }
 
-  /** The frames of a stream. */
+  /** Returns the frames received on stream `id`. */
   of(id: number): Frame[] {
     return this.frames.filter((each) => each.id === id);
   }
@@ -234,7 +234,7 @@ export class FrameClient {
     );
   }
 
-  /** The error code in the GOAWAY frame of the server. */
+  /** Waits for the server's GOAWAY frame and returns its error code. */
   async goawayCode(): Promise<number> {
     const { content } = await this.next(type.goAway);
     await this.raw.ended();

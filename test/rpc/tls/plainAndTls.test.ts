@@ -84,7 +84,7 @@ async function manyClients(count: number) {
   };
   const { port } = await startProvider({ tls: { credentials: { load } }, maxConnections: count });
   const clients = await Promise.all(Array.from({ length: count }, () => rawClient(port)));
-  // The provider accepts in order, so once it rejects one more client, it has accepted these.
+  // Connections are accepted in order, so rejection of an extra client proves that the earlier ones were accepted.
   await (await rawClient(port)).ended();
   handshakes.begun = 0;
   return { port, clients, handshakes };

@@ -91,7 +91,7 @@ describe.runIf(hasOpenssl)("TLS", () => {
     expect(identity.subject).toBe("O=Tests\nCN=alice");
     expect(identity.subjectAltNames).toEqual(["URI:spiffe://example/alice", "DNS:alice.example"]);
     expect(identity.fingerprint256).toMatch(/^([0-9A-F]{2}:){31}[0-9A-F]{2}$/);
-    expect(identity.certificate.issuer).toBe("CN=test authority");
+    expect(identity.certificate.issuer).toBe("CN=test CA");
   });
 
   test("mTLS: a client without a certificate, or with one from another CA, is rejected", async () => {
@@ -101,7 +101,7 @@ describe.runIf(hasOpenssl)("TLS", () => {
       calls++;
       return {};
     };
-    const untrusted = new TestCa("strangers");
+    const untrusted = new TestCa("untrusted");
     try {
       const mallory = untrusted.issue("alice", "URI:spiffe://example/alice");
       for (const identity of [undefined, mallory]) {

@@ -96,7 +96,7 @@ describe.runIf(hasOpenssl)("credentials", () => {
   });
 
   test("a channel that still uses old credentials mentions that when a handshake fails", async () => {
-    const untrusted = new TestCa("strangers");
+    const untrusted = new TestCa("untrusted");
     try {
       const { port } = await startProvider({ tls: pki.serverTls() });
       const source = changing({ ca: untrusted.root.cert });
@@ -126,7 +126,7 @@ describe.runIf(hasOpenssl)("rejected clients", () => {
         tls: { ...pki.mutualTls(), minVersion: version },
         onError: (error, { peer }) => reported.push(`${peer} ${error.message}`),
       });
-      const untrusted = new TestCa("strangers");
+      const untrusted = new TestCa("untrusted");
       try {
         const tls = pki.clientTls(untrusted.issue("alice", "DNS:alice.example"));
         const stub = new kvServerRpc_Stub(openChannel(port, { tls }));

@@ -33,7 +33,7 @@ function replyOf(value: Uint8Array): Buffer {
   return encode(GetReplyCodec, { Err: bytes("OK"), Value: value });
 }
 
-/** Records the writes of this process to the client at `peerPort`. */
+/** Records this process's socket writes, and returns a lookup by peer port. */
 function watchWrites(): (peerPort: number) => Buffer[] {
   const write = vi.spyOn(Socket.prototype, "write");
   return (peerPort) =>
@@ -215,7 +215,7 @@ describe("a provider with a protocol v1 client", () => {
     await settled();
     expect(client.ending).toBe("open");
     release();
-    // Right after data, the client's socket may report the reset as EOF.
+    // A reset that immediately follows data may be reported as EOF.
     await client.ended();
     expect(reset).toHaveBeenCalledTimes(1);
     expect(client.received).toEqual(replyOf(bytes("first")));

@@ -271,7 +271,7 @@ export class SimServer implements ProcessHost {
 
   /** Flips one bit in this server's in-memory value of `key`. */
   flipBit(key: string, bit: number): void {
-    this.event("damage");
+    this.event("corrupt");
     this.#isCorrupt = true;
     this.#machine!.data.peek(Buffer.from(key))![0]! ^= 1 << bit;
   }

@@ -88,7 +88,7 @@ test("a path that is not a writable directory gives a clear error", async () => 
     name: "StorageError",
     file,
   });
-  // The superuser may write anywhere.
+  // Root bypasses permission checks.
   if (process.getuid?.() === 0) return;
   await chmod(path, 0o500);
   await expect(WalPersister.open(path, options)).rejects.toMatchObject({ code: "UNUSABLE" });

@@ -61,7 +61,7 @@ function brief(reading: Reading): Reading {
   return reading.snapshot ? { ...reading, snapshot: { index, term, cluster } } : reading;
 }
 
-/** Recovers a copy of the directory with the production code, because opening it modifies it. */
+/** Runs the production recovery on a copy of the directory, because recovery modifies files. */
 async function recovered(): Promise<Partial<Reading>> {
   const copy = await mkdtemp(path.join(tmpdir(), "kv-format-copy-"));
   try {
@@ -120,7 +120,7 @@ async function append(
   }
 }
 
-/** Elections, conflicts, several segments, a snapshot, and compaction. */
+/** Runs a workload with elections, log conflicts, several segments, a snapshot and compaction. */
 async function live(persister: WalPersister): Promise<Buffer> {
   await save(persister, { hardState: { term: 1, votedFor: 0 } });
   await append(persister, 1, 40, 1);

@@ -14,7 +14,7 @@ const sectorBytes = 512;
 /** Maximum choices per pattern of surviving changes: a prefix, a suffix, all but one, only one. */
 const maxChoices = 12;
 const randomChoices = 6;
-/** Up to this many directory changes, every subset is tried. */
+/** Maximum number of directory changes for which all subsets are enumerated. */
 const maxNameSubsets = 3;
 
 type NameChange = Extract<DiskOperation, { kind: "create" | "rename" | "unlink" }>;
@@ -99,7 +99,7 @@ export class DiskImage {
     }
   }
 
-  /** Killing the process loses nothing, because the kernel still writes back its page cache. */
+  /** Returns the files after a process kill. Nothing is lost, because the page cache survives. */
   killed(): Files {
     return this.#files(
       this.#namesWith(() => true),
@@ -192,7 +192,7 @@ function rename(names: Map<string, number>, change: NameChange): void {
   }
 }
 
-/** Yields subsets of `count` items: all of them up to `subsetsOf` items, a sample beyond that. */
+/** Yields subsets of `count` items: exhaustively if `count` is at most `subsetsOf`, otherwise a sample. */
 function* choices(
   count: number,
   subsetsOf: number,

@@ -43,7 +43,7 @@ interface Scene {
   readonly torn: readonly LogState[];
 }
 
-/** Three segments, a snapshot, and a last write with three records. */
+/** Builds a directory with three segments, a snapshot, and a final write of three records. */
 async function scene(compacted: boolean, closed: boolean): Promise<Scene> {
   const disk = new MemoryDisk();
   // Advance the clock so that every fsync but the last writes the segment's mark.

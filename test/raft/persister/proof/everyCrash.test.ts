@@ -29,11 +29,11 @@ function digest(files: Files): string {
 type Kind = CrashKind | "killed";
 
 interface Counts {
-  /** Disk operations; a crash is tried after each. */
+  /** Number of disk operations; a crash is simulated after each. */
   operations: number;
   states: number;
   readonly kinds: Record<Kind, number>;
-  /** Number of crashed recoveries, and of the states tried after them. */
+  /** Number of recoveries that were interrupted by a second crash. */
   recoveries: number;
   nested: number;
 }

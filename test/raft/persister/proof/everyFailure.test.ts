@@ -101,7 +101,7 @@ describe.each([true, false])("with blocking fsync: %s", (waits) => {
       let next = 0;
       for (const [name, fault] of Object.entries(failures)) {
         for (const [after, aftermath] of Object.entries(aftermaths)) {
-          // Start each fault at a different call, so that a sample covers different calls.
+          // Stagger the starting offset per fault, so that the sample covers different calls.
           for (let at = next++ % stride; at < length; at += stride) {
             const what = `${name}, call ${at} (${faulty.calls[at]}), ${after}`;
             if (await trying(what, () => tryFailure(waits, fault, at, aftermath))) states++;

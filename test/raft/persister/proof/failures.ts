@@ -26,7 +26,7 @@ export const shortWrites: Record<string, Fault> = {
   "a byte at a time": { kind: "short", takes: () => 1, lasts: true },
 };
 
-/** What happens after the failure. */
+/** Events that may occur between the failure and the next start. */
 export const aftermaths: Record<string, (disk: MemoryDisk, random: Prng) => void> = {
   "the process was killed": (disk) => disk.kill(),
   "the power failed": (disk) => disk.crash(() => false),

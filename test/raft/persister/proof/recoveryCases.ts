@@ -13,7 +13,7 @@ export interface RecoveryCase {
   /** Each trial starts from a copy of this disk. */
   readonly disk: MemoryDisk;
   readonly promised: Guarantees;
-  /** The disk calls of its recovery, in order. */
+  /** The disk calls made during recovery, in order. */
   readonly calls: readonly string[];
 }
 

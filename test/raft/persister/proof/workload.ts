@@ -1,4 +1,4 @@
-/** A miniature storage workload of a node, which tracks the durability guarantees at each step. */
+/** A miniature node storage workload that tracks the durability guarantees at each step. */
 import type { LogEntry, HardState, SnapshotMeta } from "../../../../raft/core/types.js";
 import type { StorageFs } from "../../../../raft/persister/disk/storageFs.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
@@ -11,7 +11,7 @@ import { type Recorded, RecordingDisk } from "../../../support/recordingDisk.js"
 export interface Guarantees {
   /** The last acknowledged state, and those saved since. */
   readonly states: readonly LogState[];
-  /** Each of these snapshots may be the newest one. */
+  /** The snapshots that recovery may return as the newest. */
   readonly snapshots: readonly (SnapshotMeta | null)[];
 }
 
@@ -23,7 +23,7 @@ export function openOptions(waits: boolean) {
     nodeId: 1,
     segmentBytes,
     now: () => 0,
-    // No timers: tens of thousands of simulated processes are killed, and would leak them.
+    // Disable timers, which tens of thousands of killed simulated processes would otherwise leak.
     every: () => () => {},
     randomBytes: (count: number) => new Uint8Array(count).fill(7),
     syncPolicy: { shouldSyncInline: () => waits, observe: () => {} },
@@ -106,7 +106,7 @@ export class StorageWorkload {
     }));
   }
 
-  /** Callers need not await the result. */
+  /** Writes a snapshot. Callers need not await the result. */
   snapshot(meta: SnapshotMeta, kind: "local" | "received"): Promise<void> {
     const taken = this.#takeSnapshot(meta, kind);
     taken.catch(() => {});
@@ -178,8 +178,8 @@ export async function record(
 }
 
 /**
- * Elections, single and grouped appends, an entry larger than a segment, conflicts, local and
- * received snapshots, compaction, and a restart.
+ * Exercises elections, single and batched appends, an entry larger than a segment, conflicts, local and received
+ * snapshots, compaction, and a restart.
  */
 export async function runWorkload(workload: StorageWorkload): Promise<void> {
   await workload.open();
@@ -219,7 +219,7 @@ export async function runWorkload(workload: StorageWorkload): Promise<void> {
   await workload.close();
 }
 
-/** Like `live`, but with random steps. */
+/** Like `runWorkload`, but with random steps. */
 export async function runRandomWorkload(workload: StorageWorkload, random: Prng): Promise<void> {
   await workload.open();
   let pending: Promise<unknown>[] = [];
