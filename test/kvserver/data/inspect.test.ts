@@ -42,7 +42,7 @@ describe("list", () => {
     expect(out).toMatch(
       /^snapshot +snapshot-3-3 {2}up to entry 3 \(term 3\), \d+ bytes of state$/m,
     );
-    expect(out).not.toMatch(/torn|damage/);
+    expect(out).not.toMatch(/torn|corrupt/);
   });
 
   test("--json prints machine-readable output", async () => {
