@@ -54,7 +54,7 @@ const causes: readonly ConnectionCause[] = [
   },
   {
     id: "config-mismatch",
-    pattern: /node list|config file|are both node|is not a known member/,
+    pattern: /config file|are both node|is not a known member/,
     isRejection: true,
     advice: "Use the same config file on all nodes, and a unique ID (-i) for each",
   },

@@ -2,6 +2,7 @@ import path from "node:path";
 import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
 import { encodeAccess } from "../../kvserver/op/entries.js";
 import { kvDefaults, resolveKvOptions, type KvOptions } from "../../kvserver/options.js";
+import { replicated } from "../../proto/limits.js";
 import { ByteArena } from "../../kvserver/store/byteArena.js";
 import { readMethod } from "../../proto/keyValueCodecs.js";
 import type { AppendEntries } from "../../raft/core/index.js";
@@ -401,11 +402,12 @@ function followingPeer(): RaftPeer {
   };
 }
 
-/** Lowers the memory limit from 32 GiB to 32 MiB, which is still more than the MVCC history retains. */
+/** Lowers the memory limit from 32 GiB to two slabs of 256 KiB, and the MVCC history accordingly. */
 function limitMemory(): void {
+  vi.spyOn(replicated as { maxHistoryBytes: number }, "maxHistoryBytes", "get").mockReturnValue(0);
   const fullness = Object.getOwnPropertyDescriptor(ByteArena.prototype, "fullness")!;
   vi.spyOn(ByteArena.prototype, "fullness", "get").mockImplementation(function (this: ByteArena) {
-    return fullness.get!.call(this) * 1024;
+    return (fullness.get!.call(this) * 2 ** 17) / 2;
   });
 }
 
