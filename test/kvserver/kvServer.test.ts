@@ -429,8 +429,8 @@ describe("a leader whose memory for small values is nearly full", () => {
       expect((await outcome).controller.error()).toMatchObject(rejection);
     expect(server.raft.status().lastLogIndex).toBe(lastLogIndex);
     expect((await server.get("k0")).response["Value"]).toHaveLength(10_000);
-    // Smaller values free memory.
-    for (let i = 0; i < n; i++) expect(await getErr(write("Put", i, 100))).toBe("OK");
+    // Smaller values free memory. A replaced version is freed two writes later.
+    for (let i = 0; i < n + 2; i++) expect(await getErr(write("Put", i % n, 100))).toBe("OK");
     expect(await getErr(write("Put", n, 10_000))).toBe("OK");
   });
 });
