@@ -4,7 +4,7 @@ import { sortBytes } from "./sortedBytes.js";
 import type { Ranked, WriteFacts } from "./writeFacts.js";
 import { findWriteFacts } from "./writeFacts.js";
 
-/** Rank of the output of a get that found no key. */
+/** Sentinel output index for a get that found no key. */
 export const noOutput = -1;
 
 const never = 0x7fffffff;

@@ -11,8 +11,8 @@
  * - An unknown write is tried last, and configurations reachable without it are not searched again.
  * - The output of the get that returns next must start with the current value, or with the value of
  *   a put that can still precede the get.
- * - No put is linearized while gets of the current lineage remain, and an observed append is
- *   linearized only at the position where it was observed (see `WriteFacts`).
+ * - No put is linearized while gets remain that read from the previous put (that put's "lineage", see
+ *   writeFacts.ts), and an observed append is linearized only at the position where it was observed.
  */
 import { ConfigCache } from "./configCache.js";
 import type { KeyHistory } from "./keyHistory.js";
@@ -38,11 +38,11 @@ export class KeySearch {
   readonly #states: ValueStates;
   readonly #cache: ConfigCache;
   readonly #byCall: OpLists;
-  /** List 0 holds the remaining gets in return order; list 1 + rank holds the remaining puts of that value. */
+  /** List 0 holds the remaining gets in return order; list 1 + i holds the remaining puts of `puts[i]`. */
   readonly #byNeed: OpLists;
-  /** The remaining gets of each lineage, the shortest output first. */
+  /** The remaining gets, grouped by the put that they read from (lineage), shortest output first. */
   readonly #byLineage: OpLists;
-  /** Index in `#byLineage` of the list of gets that belong to no lineage. */
+  /** Index in `#byLineage` of the list of gets that cannot be traced to a single put. */
   readonly #unread: number;
   /** The remaining optional writes; equal writes share a list. */
   readonly #alike: OpLists;

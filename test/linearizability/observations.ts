@@ -1,6 +1,6 @@
 /**
  * Infers the preceding writes from the output of a get. An output is the value of a put (or nothing, before the first
- * put) followed by the values of later appends. If an output has only one such decomposition, every linearization must
+ * put) followed by the values of later appends. If an output can be split like this in only one way, every linearization must
  * produce it that way. This alone decides nearly all histories in which each write has a unique value.
  */
 import { PrefixIndex } from "./sortedBytes.js";
@@ -14,17 +14,17 @@ export interface Link {
   readonly append: number;
   readonly start: number;
   readonly end: number;
-  /** Rank of an output that contains this append. */
+  /** Index in `outputs` of an output that contains this append. */
   readonly output: number;
   /** The earliest return of a get that observed the append; set by the caller. */
   seenBy: number;
 }
 
-/** The decomposition of an output: `ambiguous` if there are several, `impossible` if there is none. */
+/** The writes that produced an output: `ambiguous` if several sequences fit, `impossible` if none does. */
 export type Reading = "ambiguous" | "impossible" | UniqueReading;
 
 export interface UniqueReading {
-  /** Rank of the put, or `noPut`. */
+  /** Index of the initial value in `puts`, or `noPut`. */
   readonly base: number;
   /** The put wrote an empty value, so appends before the first put would give the same output. */
   readonly orNoPut: boolean;
@@ -32,7 +32,7 @@ export interface UniqueReading {
 }
 
 export class OutputReader {
-  /** The decomposition of each output. */
+  /** For each output, the writes that produced it. */
   readonly readings: Reading[] = [];
   /** All links; each comes after its `previous`. */
   readonly links: Link[] = [];
@@ -43,7 +43,7 @@ export class OutputReader {
   readonly #appends: readonly Buffer[];
   readonly #appendIndex: PrefixIndex;
 
-  /** All three arrays are sorted and deduplicated; a rank is an index into one of them. */
+  /** All three arrays are sorted and deduplicated; a value's "rank" is its index in its array. */
   constructor(outputs: readonly Buffer[], puts: readonly Buffer[], appends: readonly Buffer[]) {
     this.#outputs = outputs;
     this.#puts = puts;

@@ -1,7 +1,7 @@
-/** Sorted, deduplicated byte strings. The rank of a string is its index. */
+/** Sorted, deduplicated byte strings. A string's "rank" is its index in `sorted`. */
 export interface SortedBytes {
   readonly sorted: readonly Buffer[];
-  /** The rank of each input string. */
+  /** For each input string, its index in `sorted`. */
   readonly ranks: Int32Array;
 }
 
@@ -23,7 +23,7 @@ export function sortBytes(strings: readonly Uint8Array[]): SortedBytes {
 export class PrefixIndex {
   readonly maxLength: number;
   readonly #sorted: readonly Buffer[];
-  /** For each string, the rank of its longest proper prefix in the set, or -1. */
+  /** For each string, the index of its longest proper prefix in the set, or -1. */
   readonly #parents: Int32Array;
 
   constructor(sorted: readonly Buffer[]) {
@@ -40,7 +40,7 @@ export class PrefixIndex {
     return this.#parents[rank]!;
   }
 
-  /** Returns the ranks of all strings that occur in `bytes` at `offset`, longest first. */
+  /** Returns the indexes of all strings that occur in `bytes` at `offset`, longest first. */
   prefixesAt(bytes: Buffer, offset: number): number[] {
     let low = 0;
     let high = this.#sorted.length;

@@ -13,14 +13,14 @@ export class ValueStates {
   readonly #outputs: readonly Buffer[];
   readonly #puts: readonly Buffer[];
   readonly #appends: readonly Buffer[];
-  /** The half-open rank range of the outputs that have the state as a prefix. */
+  /** The half-open index range of the sorted outputs that have the state as a prefix. */
   readonly #lows: number[];
   readonly #highs: number[];
   readonly #lengths: number[];
   readonly #byRange = new Map<number, number>();
   readonly #appended = new Map<number, number>();
 
-  /** All three arrays are sorted and deduplicated; a rank is an index into one of them. */
+  /** All three arrays are sorted and deduplicated; a value's "rank" is its index in its array. */
   constructor(outputs: readonly Buffer[], puts: readonly Buffer[], appends: readonly Buffer[]) {
     this.#outputs = outputs;
     this.#puts = puts;

@@ -1,16 +1,18 @@
 /**
- * Facts about the operations on a key that can be derived before the search. A lineage is the period from one put to
- * the next. A get belongs to a lineage if its output has a unique decomposition and exactly one put writes its base
- * value.
+ * Constraints on the order of a key's operations, derived from get outputs before the search starts.
+ *
+ * A "lineage" is one put and everything up to the next put: the appends that extend its value and the gets that read
+ * it. A get is assigned to a lineage only if its output identifies the put: "ab" must split in exactly one way into a
+ * put value and appended values (put "a", append "b"), and only one put may have written "a".
  */
 import type { Link, UniqueReading } from "./observations.js";
 import { OutputReader, noPut } from "./observations.js";
 import type { Operation } from "./operation.js";
 
-/** Operations and their values. Later steps refer to values by rank. */
+/** Operations and their values. A value is identified by its "rank": its index in a sorted, deduplicated array. */
 export interface Ranked {
   readonly operations: readonly Operation[];
-  /** Per operation: the rank of its output among the outputs, or of its value among the puts or appends. */
+  /** Per operation: its value's index in `outputs`, `puts` or `appends`, depending on the operation's kind. */
   readonly ranks: Int32Array;
   readonly outputs: readonly Buffer[];
   readonly puts: readonly Buffer[];
@@ -18,13 +20,13 @@ export interface Ranked {
 }
 
 /**
- * The lineage before the first put. A put's lineage is 1 + the rank of its value. The number after the last lineage is
- * used for gets that belong to none.
+ * Lineage ID of the operations before the first put. A put of `puts[i]` starts lineage 1 + i. Gets that cannot be
+ * traced to a single put have the ID 1 + `puts.length`.
  */
 export const firstLineage = 0;
 
 export const seen = 0;
-/** Not observed by any get that belongs to a lineage. */
+/** May have been observed, but only by gets that cannot be traced to a single put. */
 export const unseenByRead = 1;
 /** Not observed by any get. */
 export const unseen = 2;
@@ -32,7 +34,7 @@ export const unseen = 2;
 export interface WriteFacts {
   /** True if some output can't be produced by any order of the writes. */
   readonly isImpossible: boolean;
-  /** Indexed by get. */
+  /** Per get: the lineage ID, which identifies the put that its output starts with. */
   readonly lineages: Int32Array;
   /**
    * The latest time at which each operation can take effect: its own return, or the return of a get that observed it,
@@ -43,7 +45,7 @@ export interface WriteFacts {
   readonly sightings: Uint8Array;
   /** Per append: where gets observed it. Null if none did, or if another append has the same value. */
   readonly links: readonly (Link | null)[];
-  /** Per output: the ranks of the puts that are a prefix of it. */
+  /** Per output: the indexes in `puts` of the values that are a prefix of it. */
   readonly basesOf: readonly (readonly number[])[];
 }
 
