@@ -44,7 +44,8 @@ const values = orUsage(help, () => {
       help: { type: "boolean", short: "h", default: false },
     },
   });
-  if (parsed.values.with === "" && !parsed.values.help) throw new Error("--with is missing");
+  if (parsed.values.with === "" && !parsed.values.help)
+    throw new Error("missing required option --with DIR");
   return parsed;
 });
 const workloads = values.work.split(",");

@@ -210,7 +210,7 @@ function connectOverTcp(
  * @throws ClerkError INVALID_ARGUMENT for an empty list or an invalid address.
  */
 export function listNodes(nodes: ClerkNodes): readonly ClerkNode[] {
-  if (!nodes) throw new ClerkError("INVALID_ARGUMENT", "no nodes were specified");
+  if (!nodes) throw new ClerkError("INVALID_ARGUMENT", "no nodes specified");
   if (typeof nodes === "string") {
     const addresses = nodes.split(",");
     const hasPort = addresses.some((address) => /:\d+\s*$/.test(address));
@@ -219,30 +219,30 @@ export function listNodes(nodes: ClerkNodes): readonly ClerkNode[] {
       : MprpcConfig.loadFile(nodes).nodes;
   }
   const list = Array.isArray(nodes) ? nodes : unwrapNodes(nodes as { readonly nodes: Addresses });
-  if (list.length === 0) throw invalidArgument("the list of nodes is empty");
+  if (list.length === 0) throw invalidArgument("empty node list");
   return list.map(toClerkNode);
 }
 
 function unwrapNodes(owner: { readonly nodes: Addresses }): Addresses {
   if (!Array.isArray(owner.nodes))
-    throw invalidArgument(`the first argument must list the nodes, such as ["10.0.0.1:29016"]`);
+    throw invalidArgument(`first argument must be a list of nodes, such as ["10.0.0.1:29016"]`);
   // Check only plain objects for misplaced settings: a class instance, such as a test cluster, may have any fields.
   const names = owner.constructor.name === "Object" ? Object.keys(owner) : [];
   const setting = names.find((name) => Object.hasOwn(settingNames, name));
   if (setting === undefined) return owner.nodes as Addresses;
-  throw invalidArgument(`"${setting}" belongs in the second argument of the Clerk`);
+  throw invalidArgument(`"${setting}" belongs in the second argument of the Clerk constructor`);
 }
 
 function toClerkNode(address: ClerkNode | string): ClerkNode {
   if (typeof address !== "object" || address === null) {
     const parsed = typeof address === "string" ? parseAddress(address.trim()) : null;
     if (parsed !== null) return parsed;
-    throw invalidArgument(`${formatValue(address)} is not a valid address: use HOST:PORT`);
+    throw invalidArgument(`invalid address ${formatValue(address)}: expected HOST:PORT`);
   }
   const { host, port } = address;
   const hasHost = typeof host === "string" && host !== "";
   if (hasHost && Number.isInteger(port) && port > 0 && port < 65_536) return address;
-  throw invalidArgument(`${host}:${formatValue(port)} is not a valid address`);
+  throw invalidArgument(`invalid address ${host}:${formatValue(port)}`);
 }
 
 function resolveClerkOptions(overrides: Overrides<ClerkOptions>): ClerkOptions {

@@ -24,9 +24,9 @@ export function json<T>(): ValueCodec<T> {
   return {
     encode(value) {
       // A promise would silently serialize as {}.
-      if (isPromise(value)) throw new TypeError("the value is a promise: await it first");
+      if (isPromise(value)) throw new TypeError("value is a promise (missing await?)");
       const encoded = JSON.stringify(value) as string | undefined;
-      if (encoded === undefined) throw new TypeError("the value is not JSON-serializable");
+      if (encoded === undefined) throw new TypeError("value is not JSON-serializable");
       return encoded;
     },
     decode: (value) => JSON.parse(value.toString("utf8")) as T,

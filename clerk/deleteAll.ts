@@ -38,6 +38,6 @@ async function deleteInSteps(
 /** Reports the partial deletion, because the failed batch's error alone would imply that nothing was deleted. */
 function afterDeleting(count: number, error: unknown): unknown {
   if (!(error instanceof ClerkError)) return error;
-  const explanation = `the range was only partially deleted (${count} keys): ${error.message}`;
+  const explanation = `range only partially deleted (${count} keys): ${error.message}`;
   return new ClerkError(error.code, explanation, { mayHaveHappened: true, cause: error });
 }

@@ -6,7 +6,7 @@ export const clerkErrorCodes = {
   /** A key, value, option or node address is invalid. */
   INVALID_ARGUMENT: "invalid argument",
   /** The namespace's codec failed to decode a stored value. */
-  UNDECODABLE: "the value can't be decoded",
+  UNDECODABLE: "failed to decode value",
   /** The request or the response exceeds the size limit. */
   TOO_LARGE: "too large",
   /** The store has reached its quota (`maxDataBytes`). Deletes are still accepted. */
@@ -14,7 +14,7 @@ export const clerkErrorCodes = {
   /** A write would affect over 10,000 keys, or a lease would hold over 8,192. Nothing was changed: use batches. */
   TOO_MANY_KEYS: "too many keys for one transaction or lease",
   /** An append or add would exceed the value size limit. Nothing was changed. */
-  VALUE_TOO_LARGE: "the value would become too large",
+  VALUE_TOO_LARGE: "value too large",
   /** The target of an add is not an integer, or the sum exceeds 2^53 - 1. Nothing was changed. */
   NOT_A_NUMBER: "not a number",
   /** A put referred to an expired, revoked or unknown lease. Nothing was changed. */
@@ -22,15 +22,15 @@ export const clerkErrorCodes = {
   /** A lease with this ID already exists. Nothing was changed. */
   LEASE_EXISTS: "lease already exists",
   /** A lock or lease has expired or was revoked, or may expire soon because it could not be renewed in time. */
-  LEASE_EXPIRED: "the lease is no longer valid",
+  LEASE_EXPIRED: "lease is no longer valid",
   /** The requested revision is older than the retained history. */
-  COMPACTED: "the revision has been compacted",
+  COMPACTED: "revision has been compacted",
   /** The requested revision is newer than the store's current revision. */
-  FUTURE_REVISION: "the revision is in the future",
+  FUTURE_REVISION: "revision is in the future",
   /** The operation is unavailable in C++-compatible mode or at the current cluster version. */
   NOT_SUPPORTED: "not supported by all nodes of the cluster",
   /** The queue already holds `maxQueuedCalls` calls. */
-  QUEUE_FULL: "the Clerk's call queue is full",
+  QUEUE_FULL: "call queue is full",
   /** The user lacks the required permission, or the client has not authenticated. */
   PERMISSION_DENIED: "permission denied",
   /** The user does not exist, or the password is incorrect or has been revoked. */
@@ -38,15 +38,15 @@ export const clerkErrorCodes = {
   /** A node rejected the call, and retrying would not help. */
   REJECTED: "request rejected",
   /** The deadline was exceeded before the call reached any node. */
-  UNREACHABLE: "no node could be reached before the deadline",
+  UNREACHABLE: "no node reachable before the deadline",
   /** The deadline was exceeded. */
   TIMEOUT: "deadline exceeded",
   /** The call's AbortSignal was aborted. */
-  CANCELLED: "canceled by its AbortSignal",
+  CANCELLED: "canceled by AbortSignal",
   /** The Clerk was closed before or during the call. */
   CLOSED: "the Clerk is closed",
   /** The session expired while the outcome of an earlier attempt was unknown, so the write can't be retried safely. */
-  SESSION_EXPIRED: "the session expired",
+  SESSION_EXPIRED: "session expired",
 } as const;
 
 export type ClerkErrorCode = keyof typeof clerkErrorCodes;

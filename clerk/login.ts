@@ -58,7 +58,7 @@ export function mayConnect({ tls, login }: Security, { host }: { readonly host: 
 export function mustBeLoopback(nodes: readonly { readonly host: string }[]): void {
   const remote = nodes.find(({ host }) => !isLoopbackHost(host));
   if (remote === undefined) return;
-  const problem = `the password would be sent to ${remote.host} without encryption: use TLS`;
+  const problem = `refusing to send password to ${remote.host} without encryption: use TLS`;
   throw new ClerkError("INVALID_ARGUMENT", problem);
 }
 

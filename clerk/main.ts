@@ -42,7 +42,7 @@ const command: Command<typeof flags> = {
     checkOperands("the Clerk test program", [], operands);
     const { key } = values;
     const nodes = values.file || terminal.env["KV_NODES"];
-    if (!nodes) throw new UsageError("-f FILE is missing: specify the config file");
+    if (!nodes) throw new UsageError("missing required option -f FILE (config file)");
     const count = parseInteger("-n", values.count, 1, 1_000_000_000);
     const clerk = new Clerk(nodes, {
       timeoutMs: parseInteger("--timeout", values.timeout, 1, 1_000_000_000),

@@ -157,7 +157,7 @@ export class ClusterMembers {
   #queryNode(node: KnownNode, timeoutMs: number): Promise<MemberList> {
     const { stub } = node;
     return new Promise((resolve, reject) => {
-      if (this.#calls.closing.aborted) throw new ClerkError("CLOSED", "can't list the members");
+      if (this.#calls.closing.aborted) throw new ClerkError("CLOSED", "failed to list members");
       if (stub.call === undefined || stub.protocolVersion === 1) throw notSupported();
       stub.call(ClusterMethods.ListMembers, {}, timeoutMs, (reply, failure) => {
         if (reply === null) return reject(toClerkError(stub, failure!));
@@ -234,7 +234,7 @@ function withoutLeader(responses: readonly PromiseSettledResult<MemberList>[]): 
 
 function checkAddress(address: string): string {
   if (parseAddress(address) !== null) return address;
-  throw new ClerkError("INVALID_ARGUMENT", `${address} is not of the form HOST:PORT`);
+  throw new ClerkError("INVALID_ARGUMENT", `invalid address ${address}: expected HOST:PORT`);
 }
 
 function toClerkError({ address }: ServerNode, failure: AttemptFailure): ClerkError {

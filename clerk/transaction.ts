@@ -150,7 +150,7 @@ export class Transaction<
   holding({ key, token }: Held): this {
     // Without a key, the comparison would always succeed.
     if (!isUint8Array(key))
-      throw new ClerkError("INVALID_ARGUMENT", "expected a lock or leadership: was it awaited?");
+      throw new ClerkError("INVALID_ARGUMENT", "expected a lock or leadership (missing await?)");
     const isThere = { target: Target.createRevision, relation: Relation.equal, number: token };
     this.#compares.push({ key, ...isThere });
     return this;
@@ -194,7 +194,7 @@ export class Transaction<
   ): Transaction<In, Out, Reads, Others> {
     const steps = build(new Transaction(this.#calls, this.#view));
     if (steps.#compares.length > 0 || steps.#otherwise !== null)
-      throw new ClerkError("INVALID_ARGUMENT", "`otherwise` can't have checks of its own");
+      throw new ClerkError("INVALID_ARGUMENT", "`otherwise` must not contain checks");
     this.#otherwise = steps;
     return this as unknown as Transaction<In, Out, Reads, Others>;
   }
@@ -307,7 +307,7 @@ export function putOperation<In>(
 function leaseId(lease: Pick<Lease, "id"> | Uint8Array): Uint8Array {
   const id = isUint8Array(lease) ? lease : lease.id;
   if (isUint8Array(id) && id.length > 0) return id;
-  throw new ClerkError("INVALID_ARGUMENT", "expected a lease or a lease ID: was it awaited?");
+  throw new ClerkError("INVALID_ARGUMENT", "expected a lease or a lease ID (missing await?)");
 }
 
 /** Builds a transaction that resets a key's TTL only if the key exists. */

@@ -110,7 +110,7 @@ export class View<In, Out> {
       return toBytes(this.#codec.encode(value), "value");
     } catch (error) {
       if (error instanceof ClerkError) throw error;
-      throw new ClerkError("INVALID_ARGUMENT", `the codec failed: ${getErrorMessage(error)}`, {
+      throw new ClerkError("INVALID_ARGUMENT", `codec failed: ${getErrorMessage(error)}`, {
         cause: error,
       });
     }

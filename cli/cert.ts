@@ -123,7 +123,7 @@ async function issueNodes(provided: CertContext): Promise<string> {
       "--host requires --new: the hosts of other nodes come from the config file",
     );
   if (values.file === undefined)
-    throw new UsageError("-f FILE is missing: specify the config file");
+    throw new UsageError("missing required option -f FILE (config file)");
   const only = parseNodeId(values.id);
   const config = MprpcConfig.loadFile(values.file);
   if (only !== null) config.requireNode(only);

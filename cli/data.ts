@@ -148,7 +148,8 @@ function runOne(
     return exportState({ directory: first, file: second, throughLog, force }, context);
   }
   const { file: configPath } = values;
-  if (configPath === undefined) throw new UsageError("-f FILE is missing: specify the config file");
+  if (configPath === undefined)
+    throw new UsageError("missing required option -f FILE (config file)");
   const nodeId = parseNodeId(values.id);
   const dataDir = resolveDataDir(values["data-dir"], context.env);
   return importState({ file: first, configPath, nodeId, dataDir }, context);

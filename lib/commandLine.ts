@@ -246,7 +246,7 @@ export async function readInput({ stdin }: Terminal, maxBytes: number): Promise<
   let bytes = 0;
   for await (const chunk of stdin) {
     bytes += chunk.length;
-    if (bytes > maxBytes) throw new Error(`standard input is longer than ${maxBytes} bytes`);
+    if (bytes > maxBytes) throw new Error(`standard input exceeds ${maxBytes} bytes`);
     chunks.push(chunk);
   }
   return Buffer.concat(chunks);
@@ -264,7 +264,7 @@ export async function* inputLines(
       yield rest.toString("utf8", 0, end);
       rest = rest.subarray(end + 1);
     }
-    if (rest.length > maxLineBytes) throw new Error(`a line is longer than ${maxLineBytes} bytes`);
+    if (rest.length > maxLineBytes) throw new Error(`input line exceeds ${maxLineBytes} bytes`);
   }
   if (rest.length > 0) yield rest.toString();
 }

@@ -47,7 +47,7 @@ export async function optionalImport<T>(
     const problem =
       getErrorCode(error) === "ERR_MODULE_NOT_FOUND"
         ? `${user} needs ${names}: npm install -D ${packages.join(" ")}`
-        : `${names} can't be loaded: ${getErrorMessage(error)}`;
+        : `failed to load ${names}: ${getErrorMessage(error)}`;
     throw new Error(problem, { cause: error });
   }
 }

@@ -26,16 +26,14 @@ export function checkOptionNames(
 ): void {
   if (options === undefined) return;
   if (typeof options !== "object" || options === null)
-    throw toError(`the options of ${owner} must be an object, not ${formatValue(options)}`);
+    throw toError(`${owner} options must be an object, not ${formatValue(options)}`);
   for (const name in options) {
     if (!Object.hasOwn(names, name))
       throw toError(`${owner} has no option "${name}"; ${suggest(name, Object.keys(names))}`);
     if (names[name] !== "boolean") continue;
     const value = (options as Record<string, unknown>)[name];
     if (value !== undefined && typeof value !== "boolean")
-      throw toError(
-        `the option "${name}" of ${owner} must be true or false, not ${formatValue(value)}`,
-      );
+      throw toError(`${owner} option "${name}" must be true or false, not ${formatValue(value)}`);
   }
 }
 
@@ -48,7 +46,7 @@ function suggest(unknown: string, names: readonly string[]): string {
     closest.find((name) => input.length > 2 && name.toLowerCase().startsWith(input)) ??
     closest.find((name) => input.startsWith(name.toLowerCase())) ??
     closest.find((name) => distanceTo(name) <= Math.ceil(input.length / 3));
-  return match === undefined ? `its options are ${names.join(", ")}` : `did you mean "${match}"?`;
+  return match === undefined ? `valid options: ${names.join(", ")}` : `did you mean "${match}"?`;
 }
 
 /** The Levenshtein distance. */

@@ -53,7 +53,7 @@ export function readPart<T>(reader: MessageReader, read: (reader: MessageReader)
   if (end > outerEnd) throw new RangeError("embedded message extends past the end of its parent");
   reader.len = end;
   const part = read(reader);
-  if (reader.pos !== end) throw new RangeError("embedded message ends in the middle of a field");
+  if (reader.pos !== end) throw new RangeError("truncated field in embedded message");
   reader.len = outerEnd;
   return part;
 }
@@ -62,13 +62,13 @@ export function readPart<T>(reader: MessageReader, read: (reader: MessageReader)
 export function add<T>(items: readonly T[], item: T, name: string): readonly T[] {
   if (items.length === 0) return [item];
   if (items.length >= replicated.maxRequestItems)
-    throw new RangeError(`there are more than ${replicated.maxRequestItems} ${name}`);
+    throw new RangeError(`more than ${replicated.maxRequestItems} ${name}`);
   (items as T[]).push(item);
   return items;
 }
 
 export function rejectUnknownField(field: number, message: string): never {
-  throw new RangeError(`${message} has the unknown field ${field >>> 3}, wire type ${field & 7}`);
+  throw new RangeError(`${message} has unknown field ${field >>> 3}, wire type ${field & 7}`);
 }
 
 // --- ranges

@@ -62,7 +62,7 @@ export class BalancedChannel implements RpcChannel {
   constructor(options: BalancedChannelOptions) {
     checkOptionNames("BalancedChannel", options, optionNames);
     const { addresses, policy = "pick_first", ...rest } = options;
-    if (addresses.length === 0) throw new RangeError("a channel needs at least one address");
+    if (addresses.length === 0) throw new RangeError("at least one address is required");
     this.channels = addresses.map(({ host, port }) => new MprpcChannel({ ...rest, host, port }));
     this.#policy = policy;
     this.callTimeoutMs = rest.callTimeoutMs ?? rpcDefaults.callTimeoutMs;

@@ -326,7 +326,7 @@ export class MprpcChannel implements RpcChannel {
     if (this.#closed) {
       call.fail("the channel is closed", RpcStatus.UNAVAILABLE, true);
     } else if (this.state === "backoff") {
-      const text = this.#lastError?.message ?? `${this.#address} can't be reached`;
+      const text = this.#lastError?.message ?? `${this.#address} is unreachable`;
       call.fail(text, RpcStatus.UNAVAILABLE, true, this.#lastError ?? undefined);
     } else if (this.#waiting.length >= this.#options.maxQueuedCalls) {
       const text = `too many calls queued for ${this.#address} (maxQueuedCalls is ${this.#options.maxQueuedCalls})`;
@@ -449,8 +449,7 @@ export class MprpcChannel implements RpcChannel {
         if (connection.hasCapacity) this.#send(connection, call, now);
         else
           call.failWith(
-            connection.lost ??
-              new Error("only one call at a time can be made while authenticating"),
+            connection.lost ?? new Error("concurrent calls are not allowed during authentication"),
             true,
           );
       },
@@ -473,7 +472,7 @@ export class MprpcChannel implements RpcChannel {
 
   #onRetired(connection: ClientConnection, error: RpcError | null): void {
     if (connection === this.#authenticating) {
-      connection.destroy(error ?? new RpcError(RpcStatus.UNAVAILABLE, "the connection was idle"));
+      connection.destroy(error ?? new RpcError(RpcStatus.UNAVAILABLE, "idle connection closed"));
       return;
     }
     this.#retired.add(connection);
@@ -564,7 +563,7 @@ function takeAddresses(
   }
   const { host, port, ...limits } = options;
   if (!Number.isInteger(port) || port < 1 || port > 65_535) {
-    throw new RangeError(`${formatValue(port)} is not a port`);
+    throw new RangeError(`invalid port ${formatValue(port)}`);
   }
   const addresses = [{ host, port }];
   return [() => addresses, limits];
@@ -578,7 +577,7 @@ function canExtendDeadline({ controller, carrier }: ClientCall, now: number): bo
   return controller.waitsForProgress && carrier?.isReceiving(now) === true;
 }
 
-const deadlinePassedText = "the deadline expired before the call could be sent";
+const deadlinePassedText = "deadline exceeded before the call was sent";
 
 /** Statuses that do not imply that the server rejected the credentials. */
 const undecided: readonly RpcStatus[] = [

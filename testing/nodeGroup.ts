@@ -44,7 +44,7 @@ export abstract class NodeGroup<Node extends { readonly raft: Raft; stop(): Prom
   start(id: number): Promise<void> {
     return this.#change(id, async () => {
       if (this.#closed !== null) throw new Error("the test cluster is closed");
-      if (this.slots[id] !== null) throw new Error(`node ${id} is running`);
+      if (this.slots[id] !== null) throw new Error(`node ${id} is already running`);
       this.slots[id] = await this.startNode(id);
     });
   }
@@ -101,7 +101,7 @@ export abstract class NodeGroup<Node extends { readonly raft: Raft; stop(): Prom
 
   #checkId(id: number): void {
     if (this.slots[id] === undefined)
-      throw new RangeError(`there is no node ${id}; the IDs are 0 to ${this.slots.length - 1}`);
+      throw new RangeError(`unknown node ${id}: expected an ID from 0 to ${this.slots.length - 1}`);
   }
 
   async #close(): Promise<void> {

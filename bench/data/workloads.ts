@@ -239,7 +239,7 @@ function watchedPuts(watchers: number): Workload {
       });
     };
     await openLoop(putStamped, putsPerSecond, times);
-    if (failure !== null) throw new Error("a put failed", { cause: failure });
+    if (failure !== null) throw new Error("put failed", { cause: failure });
     const delivery = once(worker, "message") as Promise<[DeliveryReport]>;
     worker.postMessage(measured * watchers, []);
     const [{ missing, p50, p99 }] = await delivery;

@@ -134,7 +134,7 @@ async function measureAll(target: Target): Promise<Row[]> {
 const needed = Math.max(...counts) + reservedFileDescriptors;
 if (platform.maxOpenFiles() < needed) {
   console.error(
-    `${needed} file descriptors are needed, but the limit is ${platform.maxOpenFiles()}: raise ulimit -n`,
+    `file descriptor limit too low: need ${needed}, have ${platform.maxOpenFiles()} (raise ulimit -n)`,
   );
   process.exit(2);
 }

@@ -60,7 +60,7 @@ export class LeanEtcdClient implements Caller {
     };
     const onread = { buffer: Buffer.allocUnsafeSlow(maxReadBytes), callback };
     this.#socket = connect({ host, port, noDelay: true, onread });
-    this.#socket.on("close", () => this.#fail(new Error("the connection is closed")));
+    this.#socket.on("close", () => this.#fail(new Error("connection closed")));
     this.#socket.on("error", (error) => this.#fail(error));
     const writer = this.#open().raw(Buffer.from(preface));
     writeSettings(writer, [
@@ -180,7 +180,7 @@ export class LeanEtcdClient implements Caller {
       this.#calls.delete(stream);
       // An error response carries no message.
       if (call.hasReply) call.resolve();
-      else call.reject(new Error("the call failed"));
+      else call.reject(new Error("call failed"));
     } else call.hasReply = true;
   }
 
@@ -188,7 +188,7 @@ export class LeanEtcdClient implements Caller {
     if ((flags & Flag.ACK) !== 0) return;
     if (type === FrameType.SETTINGS) writeSettingsAck(this.#open());
     else if (type === FrameType.PING) writePing(this.#open(), Flag.ACK, content);
-    else if (type === FrameType.GOAWAY) this.#fail(new Error("the server closed the connection"));
+    else if (type === FrameType.GOAWAY) this.#fail(new Error("connection closed by server"));
     else if (type === FrameType.WINDOW_UPDATE) {
       this.#window += content.readUInt32BE();
       this.#sendWaiting();

@@ -124,7 +124,7 @@ export class MprpcCluster implements Target {
   async #caughtUp(node: number): Promise<void> {
     const [one] = await this.#clerk!.status({ node, timeoutMs: 1_000 });
     if ((one?.status?.LastApplied ?? 0) < this.#committed)
-      throw new Error("the node has not caught up");
+      throw new Error("node has not caught up");
   }
 
   async stop(): Promise<void> {

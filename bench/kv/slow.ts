@@ -121,7 +121,7 @@ async function caughtUp(target: MprpcCluster, follower: number, load: number): P
   await eventually(
     async () => {
       if ((await getLag(target, follower)).entries > 2 * load)
-        throw new Error("the follower has not caught up");
+        throw new Error("follower has not caught up");
     },
     maxCatchUpMs,
     catchUpPollMs,

@@ -54,7 +54,7 @@ function repeat(action: (index: number) => void): () => void {
 }
 
 function onFailure(): never {
-  throw new Error("the stream is malformed");
+  throw new Error("malformed stream");
 }
 
 function createSink<H extends FrameHeader>(onFrame: FrameSink<H>["onFrame"]): FrameSink<H> {

@@ -62,7 +62,7 @@ function nextMessage<T>(child: ChildProcess): Promise<T> {
   return new Promise((resolve, reject) => {
     const onExit = (code: number | null): void => {
       child.off("message", onMessage);
-      reject(new Error(`a benchmark process exited with code ${code}`));
+      reject(new Error(`benchmark process exited with code ${code}`));
     };
     const onMessage = (message: unknown): void => {
       child.off("exit", onExit);

@@ -57,7 +57,7 @@ const onlyPlainCalls: AttemptFailure = {
 const noResponse = { status: RpcStatus.UNAVAILABLE, sent: false } as const;
 const unknownProtocolVersion: AttemptFailure = {
   status: RpcStatus.UNAVAILABLE,
-  text: "the connection was lost before the node's protocol version was known",
+  text: "connection lost before protocol version negotiation",
   sent: false,
 };
 
@@ -430,7 +430,7 @@ function waitsForDisk(call: Call): boolean {
 function unknownOutcome(outcome: Outcome): AttemptFailure {
   return {
     status: RpcStatus.INTERNAL,
-    text: `returned the unknown outcome ${outcome}`,
+    text: `returned unknown outcome ${outcome}`,
     sent: true,
   };
 }

@@ -106,12 +106,12 @@ export class Calls {
   }
 
   #tooLarge(bytes: number): ClerkError {
-    const explanation = `the keys and values total ${bytes} bytes; the limit is ${this.#maxBytes}`;
+    const explanation = `keys and values too large: ${bytes} bytes (limit ${this.#maxBytes})`;
     return new ClerkError("TOO_LARGE", explanation);
   }
 }
 
 export function checkTimeout(timeoutMs: number): number {
   if (typeof timeoutMs === "number" && !Number.isNaN(timeoutMs)) return timeoutMs;
-  throw new ClerkError("INVALID_ARGUMENT", `timeoutMs must not be ${formatValue(timeoutMs)}`);
+  throw new ClerkError("INVALID_ARGUMENT", `invalid timeoutMs: ${formatValue(timeoutMs)}`);
 }

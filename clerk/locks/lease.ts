@@ -102,10 +102,10 @@ export class ManagedLease implements Lease, AbortListener {
 
   onAbort(): void {
     const cause = this.#acquireSignal?.reason as unknown;
-    void this.revoke(new ClerkError("CANCELLED", "the acquisition was aborted", { cause }));
+    void this.revoke(new ClerkError("CANCELLED", "acquisition aborted", { cause }));
   }
 
-  revoke(reason = createLeaseError("it was revoked by this process")): Promise<void> {
+  revoke(reason = createLeaseError("revoked by this process")): Promise<void> {
     if (this.#ended !== null) return this.#ended;
     this.acquired();
     // Cancel in-flight calls first, so that the nodes ignore any that arrive after the revocation.

@@ -95,13 +95,13 @@ export class LeaseManager implements LeaseKeeper {
 
   checkExpiry(lease: ManagedLease): void {
     if (this.#calls.environment.now() < lease.expiresAt) return;
-    void lease.revoke(createLeaseError("it could not be renewed in time"));
+    void lease.revoke(createLeaseError("not renewed in time"));
   }
 
   /** Revokes all leases, so that other clients need not wait for them to expire. */
   async close(): Promise<void> {
     this.#closed = true;
-    const reason = new ClerkError("CLOSED", "the lease was revoked");
+    const reason = new ClerkError("CLOSED", "lease revoked");
     for (const lease of this.#kept) void lease.revoke(reason);
     await new Promise<void>((resolve) => {
       const cancelTimer = this.#calls.environment.setTimer(maxCloseMs, resolve);
@@ -116,9 +116,9 @@ export class LeaseManager implements LeaseKeeper {
 
   #create({ ttlMs = clerkLimits.leaseTtlMs, signal }: LeaseOptions): ManagedLease {
     checkInteger(ttlMs, clerkLimits.minLeaseTtlMs, "ttlMs");
-    if (this.#closed) throw new ClerkError("CLOSED", "can't grant a lease");
+    if (this.#closed) throw new ClerkError("CLOSED", "failed to grant lease");
     if (signal?.aborted === true)
-      throw new ClerkError("CANCELLED", "the acquisition was aborted", { cause: signal.reason });
+      throw new ClerkError("CANCELLED", "acquisition aborted", { cause: signal.reason });
     const id = this.#calls.environment.randomBytes(leaseIdBytes);
     const lease = new ManagedLease(this, id, ttlMs, signal);
     this.#kept.add(lease);
@@ -184,7 +184,7 @@ export class LeaseManager implements LeaseKeeper {
       const ttls = await this.#calls.run(() => call);
       for (const [i, lease] of leases.entries()) {
         if (ttls[i]! > 0) this.#extend(lease, call.sentAt, ttls[i]!);
-        else void lease.revoke(createLeaseError("the cluster expired or revoked it"));
+        else void lease.revoke(createLeaseError("expired or revoked by the cluster"));
       }
       await this.#checkLockKeys(leases, timeoutMs);
     } catch {
@@ -221,7 +221,7 @@ export class LeaseManager implements LeaseKeeper {
       if (result?.entries[0]?.createRevision === lease.lockKey!.token) continue;
       // The reply was truncated before this key, so check it again.
       if (result?.more === true) unchecked.push(lease);
-      else void lease.revoke(createLeaseError("the lock's key was deleted"));
+      else void lease.revoke(createLeaseError("lock key deleted"));
     }
     await this.#checkLockKeys(unchecked, timeoutMs);
   }

@@ -239,7 +239,7 @@ function toKeySet(entries: readonly KvEntry[]): Set<string> {
 const unknownRevision: ReadonlySet<ClerkErrorCode> = new Set(["COMPACTED", "FUTURE_REVISION"]);
 
 function hasLeft(): ClerkError {
-  return createLeaseError("the client is no longer in the queue");
+  return createLeaseError("no longer in the wait queue");
 }
 
 function getPermits({ permits = 1 }: QueueOptions): number {

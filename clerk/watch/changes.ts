@@ -168,7 +168,7 @@ export class Changes implements AbortListener {
   }
 
   #checkAborted(): void {
-    const explanation = "the watch was stopped";
+    const explanation = "watch stopped";
     if (this.#calls.closing.aborted) throw new ClerkError("CLOSED", explanation);
     if (this.#stopped || this.#signal?.aborted === true)
       throw new ClerkError("CANCELLED", explanation, { cause: this.#signal?.reason });
@@ -201,7 +201,7 @@ class TimedStream implements ReplyStream {
     try {
       const { value } = await this.#stream.next();
       if (value !== undefined) return value;
-      throw new RpcError(RpcStatus.UNAVAILABLE, "the node closed the watch stream");
+      throw new RpcError(RpcStatus.UNAVAILABLE, "watch stream closed by the node");
     } finally {
       this.#waitsSince = Infinity;
     }

@@ -66,7 +66,7 @@ const causes: readonly ConnectionCause[] = [
   },
   {
     id: "wrong-protocol",
-    pattern: /speaks HTTP|violated the protocol|can't be decoded|no service|no method/,
+    pattern: /speaks HTTP|violated the protocol|failed to decode|unknown service|no method/,
     isRejection: true,
     advice:
       "Check the port in the address: it must be the node's RPC port, not its admin port or etcd port",

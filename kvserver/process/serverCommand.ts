@@ -218,7 +218,7 @@ export function runArguments(values: ServerFlags, env: Terminal["env"]): RunArgu
   const nodeId = parseNodeId(values.id);
   const join = parseJoinOptions(values, nodeId === null);
   if (values.file === undefined && join === undefined)
-    throw new UsageError("-f FILE is missing: specify the config file");
+    throw new UsageError("missing required option -f FILE (config file)");
   const newNodes = values.nodes === undefined ? null : parseInteger("-n", values.nodes, 1, 100);
   if (nodeId !== null && newNodes !== null)
     throw new UsageError(

@@ -290,7 +290,7 @@ export class Leader {
   /** See `RaftCore.changeMembers`. */
   changeMembers(next: Members, now: number): number | string {
     if (this.#log.versions.newest.version < nativeVersion)
-      return "the members can't change while the cluster is in C++-compatible mode";
+      return "membership changes are not supported in C++-compatible mode";
     if (this.#isChanging) return membersBusy.isChanging;
     if (!this.#acceptsEntries) return membersBusy.notAcceptingWrites;
     const { record } = this.#configuration;

@@ -120,7 +120,7 @@ export class MaybeCppPeer implements RaftPeer {
     else if (this.#kind.name === "typescript")
       this.#peer.InstallSnapshot(request, done, inflightBytes);
     else {
-      this.#logCannotCatchUp("the entries that it needs have been compacted");
+      this.#logCannotCatchUp("required entries have been compacted");
       this.#failLater(failureBackoffMs, done);
     }
   }
@@ -146,7 +146,7 @@ export class MaybeCppPeer implements RaftPeer {
       );
       if (reply !== null) return "";
     }
-    return "the C++ node does not respond";
+    return "C++ node is not responding";
   }
 
   /** Called when a protocol v1 Raft request arrives from this peer. */

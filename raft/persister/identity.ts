@@ -34,7 +34,7 @@ function encodeIdentity(identity: Identity): Uint8Array {
 
 function decodeIdentity(bytes: Uint8Array, file: string): Identity {
   if (bytes.length !== BYTES || Buffer.compare(bytes.subarray(0, MAGIC.length), MAGIC) !== 0) {
-    throw corruptionError("the file is not a valid identity file", file, 0);
+    throw corruptionError("invalid identity file", file, 0);
   }
   if (getU32(bytes, CRC_AT) !== crc32c(bytes, 0, CRC_AT)) {
     throw corruptionError("checksum mismatch in the identity file", file, 0);
@@ -60,7 +60,7 @@ export async function readIdentity(
   if (!names.includes(FILE)) {
     const other = names.find((name) => /^(wal|snapshot)-/.test(name));
     if (other === undefined) return null;
-    const why = `${other} exists, but the identity file does not; ${corruptionAdvice}`;
+    const why = `found ${other} but no identity file; ${corruptionAdvice}`;
     throw new StorageError("MISSING", why, { file: path });
   }
   return withFile(fs, path, "read", async (file) =>

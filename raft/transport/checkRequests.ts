@@ -36,7 +36,7 @@ function checkSender(from: number, term: number, receiver: Receiver): string | n
 export function checkAppendEntries(request: AppendEntries, receiver: Receiver): string | null {
   const { term, prevLogIndex, prevLogTerm, entries, leaderCommit } = request;
   if (![term, prevLogIndex, prevLogTerm, leaderCommit].every(isCount))
-    return "a term or an index is negative or too large";
+    return "term or index out of range";
   let lastTerm = prevLogTerm;
   for (let i = 0; i < entries.length; i++) {
     const entry = entries[i]!;
@@ -51,15 +51,14 @@ export function checkAppendEntries(request: AppendEntries, receiver: Receiver): 
 
 export function checkRequestVote(request: RequestVote, receiver: Receiver): string | null {
   const { term, lastLogIndex, lastLogTerm } = request;
-  if (![term, lastLogIndex, lastLogTerm].every(isCount))
-    return "a term or an index is negative or too large";
+  if (![term, lastLogIndex, lastLogTerm].every(isCount)) return "term or index out of range";
   return checkSender(request.from, term, receiver);
 }
 
 export function checkInstallSnapshot(request: InstallSnapshot, receiver: Receiver): string | null {
   const { term, lastIncludedIndex, lastIncludedTerm, offset, totalSize } = request;
   if (![term, lastIncludedIndex, lastIncludedTerm, offset, totalSize].every(isCount))
-    return "a term, an index or a size is negative or too large";
+    return "term, index or size out of range";
   if (lastIncludedIndex === 0 || lastIncludedTerm > term)
     return `invalid last included index/term ${lastIncludedIndex}/${lastIncludedTerm} for a snapshot sent in term ${term}`;
   if (request.clusterVersion && request.clusterVersion.id.length !== clusterIdBytes)

@@ -110,10 +110,10 @@ export class NodeHandshake extends nodeHandshake {
   ): raftRpcProctoc.HelloReply.$Properties {
     const { origin } = controller;
     if (this.#challenges.has(origin))
-      return this.#reject(controller, "a handshake was already attempted on this connection");
+      return this.#reject(controller, "handshake already attempted on this connection");
     this.#challenges.set(origin, null);
     if (Hello.length > maxHelloBytes)
-      return this.#reject(controller, `the hello message exceeds ${maxHelloBytes} bytes`);
+      return this.#reject(controller, `hello message exceeds ${maxHelloBytes} bytes`);
     const key = getClusterKey(this.#options);
     // Copy `Hello`: it is a view of the receive buffer, which will be reused.
     const clientHello = Uint8Array.from(Hello);
@@ -131,7 +131,7 @@ export class NodeHandshake extends nodeHandshake {
     const challenge = this.#challenges.get(origin) ?? null;
     this.#challenges.set(origin, null);
     if (challenge === null || performance.now() > challenge.until)
-      return this.#reject(controller, "the proof has no preceding hello, or the hello has expired");
+      return this.#reject(controller, "proof received without a hello, or after the hello expired");
     const { key, client, hellos } = challenge;
     if (!key.verifyProof(args.Proof, "client", client.KeyId, hellos))
       return this.#reject(controller, "invalid cluster key proof");
@@ -144,10 +144,10 @@ export class NodeHandshake extends nodeHandshake {
     const fields = { node, nodeId, version, peer: origin.peer };
     if (identity.isMember) {
       if (directory?.handleIntroduction(node, args) === true) directory.onMoved(node);
-      this.#log.info(fields, `node ${node} has connected`);
+      this.#log.info(fields, `node ${node} connected`);
       raft?.nodeConnected(node);
     } else {
-      this.#log.info(fields, "a non-member node has connected");
+      this.#log.info(fields, "non-member node connected");
       if (directory?.mayHaveLostMembers === true) directory.handleIntroduction(node, args);
       // Reject explicitly, so that a node whose config file lists extra members gets an error instead of hanging.
       if (node >= 0 && directory?.isAlone === true) this.#reject(controller, unknownMember(node));
@@ -161,7 +161,7 @@ export class NodeHandshake extends nodeHandshake {
     try {
       hello = NodeHelloCodec.decode(bytes);
     } catch {
-      return this.#reject(controller, "the hello message can't be decoded");
+      return this.#reject(controller, "failed to decode hello message");
     }
     if (hello.Protocol !== protocolVersion) {
       const text = `handshake version mismatch: client ${hello.Protocol}, server ${protocolVersion}`;
@@ -179,7 +179,7 @@ export class NodeHandshake extends nodeHandshake {
     if (hello.Random.length !== randomBytesCount) {
       return this.#reject(
         controller,
-        `the hello message must contain ${randomBytesCount} random bytes`,
+        `hello message must contain ${randomBytesCount} random bytes`,
       );
     }
     if (hello.Member > 0) this.#checkMember(hello, controller);
@@ -199,14 +199,14 @@ export class NodeHandshake extends nodeHandshake {
     if (directory?.wasRemoved(member) === true) return;
     const untrusted = controller.origin.identity?.authorizationError;
     if (directory !== undefined && untrusted !== undefined) {
-      const clock = `the clock of node ${me} shows ${new Date().toISOString()}`;
-      this.#reject(controller, `the client's certificate is not trusted: ${untrusted} (${clock})`);
+      const clock = `current time on node ${me}: ${new Date().toISOString()}`;
+      this.#reject(controller, `client certificate is not trusted: ${untrusted} (${clock})`);
     }
     if (directory?.mayHaveLostMembers === true) return;
     if (directory !== undefined && directory.find(member) === undefined)
       this.#reject(controller, unknownMember(member));
     if (this.#createMembershipCheck(hello, controller.origin)()) return;
-    const text = `the client's certificate does not belong to node ${member}: see "mprpc member list"`;
+    const text = `client certificate does not belong to node ${member}: see "mprpc member list"`;
     this.#reject(controller, text);
   }
 
@@ -235,7 +235,7 @@ export class NodeHandshake extends nodeHandshake {
   }
 
   #reject({ origin }: MprpcController, reason: string): never {
-    this.#warnings.add({ peer: origin.peer }, `rejected a node's handshake: ${reason}`);
+    this.#warnings.add({ peer: origin.peer }, `rejected peer handshake: ${reason}`);
     throw new RpcError(RpcStatus.UNAUTHENTICATED, reason);
   }
 }

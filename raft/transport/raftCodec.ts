@@ -140,7 +140,7 @@ function readAppendEntries(reader: MessageReader): AppendEntries {
 
 function readEntry(reader: MessageReader): LogEntry {
   const end = reader.uint32() + reader.pos;
-  if (end > reader.len) throw new RangeError("an entry extends past the end of the message");
+  if (end > reader.len) throw new RangeError("entry extends past the end of the message");
   let command: Uint8Array = noBytes;
   let term = 0;
   let index = 0;
@@ -153,7 +153,7 @@ function readEntry(reader: MessageReader): LogEntry {
     else if (field === typeTag) type = reader.int32();
     else reader.skipType(field & 7);
   }
-  if (reader.pos !== end) throw new RangeError("a field extends past the end of its entry");
+  if (reader.pos !== end) throw new RangeError("field extends past the end of its entry");
   return type === 0 ? { index, term, command } : { index, term, command, type };
 }
 

@@ -52,10 +52,10 @@ export function chainInterceptors(interceptors: readonly Interceptor[], last: Ca
 
 export function unaryMessage(reply: InterceptedReply): unknown {
   if (reply.kind === "unary") return reply.message;
-  throw new TypeError("an interceptor returned a stream for a unary call");
+  throw new TypeError("interceptor returned a stream for a unary call");
 }
 
 export function streamMessages(reply: InterceptedReply): AsyncIterable<unknown> {
   if (reply.kind === "server_stream") return reply.messages;
-  throw new TypeError("an interceptor returned a single message for a streaming call");
+  throw new TypeError("interceptor returned a single message for a streaming call");
 }

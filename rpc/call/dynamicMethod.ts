@@ -35,7 +35,7 @@ export function findMethod({ root, serviceName }: ServiceSchema, path: string): 
 export function splitPath(path: string): { readonly service: string; readonly method: string } {
   const at = Math.max(path.lastIndexOf("."), path.lastIndexOf("/"));
   if (at > 0) return { service: path.slice(0, at), method: path.slice(at + 1) };
-  throw new SchemaError(`${path} is not of the form Service.Method`);
+  throw new SchemaError(`invalid method name ${path}: expected Service.Method`);
 }
 
 /**
@@ -47,7 +47,7 @@ export function findService(root: protobuf.Root, name: string): protobuf.Service
   const found =
     all.find((service) => service.fullName === `.${name}`) ??
     all.find((service) => service.name === name);
-  if (found === undefined) throw new SchemaError(`there is no service ${name}`);
+  if (found === undefined) throw new SchemaError(`unknown service ${name}`);
   return found;
 }
 

@@ -71,7 +71,7 @@ function parse(fileDescriptorSet: Uint8Array): protobuf.Root {
     return protobuf.Root.fromDescriptor({ file }, { keepCase: true });
   } catch (error) {
     const why = getErrorMessage(error);
-    throw new SchemaError(`the server's schema can't be read: ${why}`, { cause: error });
+    throw new SchemaError(`failed to read server schema: ${why}`, { cause: error });
   }
 }
 

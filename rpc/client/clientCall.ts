@@ -125,7 +125,7 @@ export class ClientCall implements AbortListener {
       response = decodePart(this.kind.response, bytes, start, end);
     } catch (error) {
       const text = getErrorMessage(error);
-      this.fail(`the reply can't be decoded: ${text}`, RpcStatus.INTERNAL, false, error);
+      this.fail(`failed to decode reply: ${text}`, RpcStatus.INTERNAL, false, error);
       return;
     }
     this.succeed(response);
@@ -163,7 +163,7 @@ export class ClientCall implements AbortListener {
   }
 
   onAbort(): void {
-    this.#cancel("the call's AbortSignal was aborted");
+    this.#cancel("call canceled by AbortSignal");
   }
 
   #cancel(reason: string): void {
@@ -263,7 +263,7 @@ export class ClientStream implements StreamFlow {
     if (this.#sink === null) return streamForUnaryCall();
     const cost = this.#window.receive(end - start);
     if (cost < 0) {
-      return new RpcError(RpcStatus.INTERNAL, "the server exceeded its flow-control credit");
+      return new RpcError(RpcStatus.INTERNAL, "server exceeded its flow-control credit");
     }
     this.requests?.commit();
     this.#keepReplyMetadata(call, header);
@@ -272,7 +272,7 @@ export class ClientStream implements StreamFlow {
       message = decodePart(call.kind.response, bytes, start, end);
     } catch (cause) {
       const text = getErrorMessage(cause);
-      return new RpcError(RpcStatus.INTERNAL, `a message can't be decoded: ${text}`, { cause });
+      return new RpcError(RpcStatus.INTERNAL, `failed to decode message: ${text}`, { cause });
     }
     try {
       this.#sink.onMessage(message as never, cost);
@@ -318,5 +318,5 @@ export class ClientStream implements StreamFlow {
 }
 
 export function streamForUnaryCall(): RpcError {
-  return new RpcError(RpcStatus.INTERNAL, "the server sent a stream in response to a unary call");
+  return new RpcError(RpcStatus.INTERNAL, "received a stream in response to a unary call");
 }

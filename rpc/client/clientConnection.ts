@@ -274,7 +274,7 @@ export class ClientConnection
   }
 
   onGoAway(): void {
-    const text = `${this.address} accepts no new calls on this connection`;
+    const text = `${this.address} is draining this connection`;
     this.#retire(new RpcError(RpcStatus.UNAVAILABLE, text));
   }
 

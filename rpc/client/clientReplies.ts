@@ -65,9 +65,7 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
     const { maxHeaderBytes, maxReplyBytes: maxBodyBytes, frameTimeoutMs } = owner.options;
     this.#frames = new FrameReader(new ReplyHeader(), true, { maxHeaderBytes, maxBodyBytes }, this);
     this.#watch = new FrameWatch(this.#frames, frameTimeoutMs, () => {
-      this.#failConnection(
-        `${owner.address} sent a partial reply and did not complete it within ${frameTimeoutMs} ms`,
-      );
+      this.#failConnection(`incomplete reply from ${owner.address} after ${frameTimeoutMs} ms`);
     });
   }
 
@@ -228,7 +226,7 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
 function messageForStream(): RpcError {
   return new RpcError(
     RpcStatus.INTERNAL,
-    "the server sent a single message in response to a streaming call",
+    "received a single message in response to a streaming call",
   );
 }
 

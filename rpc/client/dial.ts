@@ -121,7 +121,7 @@ export class Dialer {
   #open(tls: ClientTlsOptions | undefined): Socket {
     const { address } = this;
     try {
-      if (address === unknownAddress) throw new Error("no address is known");
+      if (address === unknownAddress) throw new Error("no address to connect to");
       if (tls === undefined) return connectWithReadBuffer({ ...address });
       const { rejectUnauthorized = true } = tls;
       const name = serverName(tls, address.host);
@@ -140,7 +140,7 @@ export class Dialer {
       return this.#context.refresh();
     } catch (error) {
       if (this.#context.current === null) throw error;
-      this.#staleHint = ` (new credentials are not in use: ${getErrorMessage(error)})`;
+      this.#staleHint = ` (failed to reload credentials: ${getErrorMessage(error)})`;
       return this.#context.current;
     }
   }

@@ -83,7 +83,7 @@ class InterceptedChannel implements RpcChannel {
     try {
       message = unaryMessage(await this.#unary(call));
       if (message === null || message === undefined)
-        throw new TypeError("an interceptor returned no message");
+        throw new TypeError("interceptor returned no message");
       // An interceptor may have retried after a failed attempt.
       call.controller.clearFailure();
     } catch (thrown) {
@@ -193,7 +193,7 @@ class StreamPump implements StreamFlow, AbortListener {
 
 function fail(controller: MprpcController, thrown: unknown): void {
   if (thrown instanceof RpcError) controller.setThrown(thrown);
-  else controller.setFailed("an interceptor failed", RpcStatus.INTERNAL, thrown);
+  else controller.setFailed("interceptor failed", RpcStatus.INTERNAL, thrown);
 }
 
 function guard(callback: () => void): void {

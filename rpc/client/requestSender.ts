@@ -49,7 +49,7 @@ export class RequestSender implements StreamSenderOwner<ClientCall> {
           if (thrown instanceof RpcError) call.failWith(thrown, false);
           else
             call.fail(
-              `the requests can't be read: ${getErrorMessage(thrown)}`,
+              `failed to read request stream: ${getErrorMessage(thrown)}`,
               RpcStatus.INTERNAL,
               false,
               thrown,

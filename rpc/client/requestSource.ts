@@ -47,7 +47,7 @@ export class RequestSource<Req = unknown> implements AsyncIterable<Req> {
 
   [Symbol.asyncIterator](): AsyncIterator<Req> {
     if (!this.replayable) {
-      const text = "the call can't be retried because its request stream was already consumed";
+      const text = "cannot retry call: request stream already consumed";
       throw new RpcError(RpcStatus.FAILED_PRECONDITION, text);
     }
     this.#begun = true;

@@ -332,7 +332,7 @@ export class Connection {
     this.#slowTimer = null;
     if (!watch || this.#closed) return;
     this.#slowTimer = setTimeout(() => {
-      this.reset(new Error(`the peer has read nothing for ${this.#slowReaderTimeoutMs} ms`));
+      this.reset(new Error(`peer stopped reading for ${this.#slowReaderTimeoutMs} ms`));
     }, this.#slowReaderTimeoutMs);
     this.#slowTimer.unref();
   }

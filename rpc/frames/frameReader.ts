@@ -128,7 +128,7 @@ export class FrameReader<Header extends FrameHeader> {
   /** Returns the end offset of the head at `position`, or -1 if its length prefix is incomplete. */
   #findHeadEnd(bytes: Buffer, position: number): number {
     if (this.#markBytes === 1 && bytes[position] !== replyMark) {
-      this.#fail("a reply does not begin with a zero byte");
+      this.#fail("invalid reply: expected a leading zero byte");
       return -1;
     }
     readVarint(bytes, position + this.#markBytes, bytes.length, found);
@@ -136,7 +136,7 @@ export class FrameReader<Header extends FrameHeader> {
       return found.next + found.value;
     }
     if (found.value !== varintIncomplete) {
-      this.#fail(`a header is larger than ${this.#limits.maxHeaderBytes} bytes`);
+      this.#fail(`header exceeds ${this.#limits.maxHeaderBytes} bytes`);
     }
     return -1;
   }
@@ -158,7 +158,7 @@ export class FrameReader<Header extends FrameHeader> {
   /** Parses the header in `bytes[start..end)` and starts reading the body at `position` in `chunk`. */
   #enterBody(bytes: Buffer, start: number, end: number, chunk: Buffer, position: number): number {
     if (!this.#header.decode(bytes, start, end)) {
-      this.#fail(`a header can't be decoded, or has over ${rpcLimits.maxHeaderEntries} entries`);
+      this.#fail(`header is malformed or has over ${rpcLimits.maxHeaderEntries} entries`);
       return chunk.length;
     }
     const { bodySize } = this.#header;

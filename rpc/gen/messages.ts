@@ -51,7 +51,7 @@ function selfContained(js: string): string {
 }
 
 function unknownPbjs(): Error {
-  return new Error("unsupported pbjs version: its output imports protobufjs in an unknown way");
+  return new Error("unsupported pbjs version: unrecognized protobufjs import in its output");
 }
 
 /**

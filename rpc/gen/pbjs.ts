@@ -92,9 +92,7 @@ function withBigints(js: string): string {
       "$1 !== 0n",
     );
   if (/\bLong\b|\.low\b/.test(changed.replaceAll("$util.longToHash", ""))) {
-    throw new Error(
-      "unsupported pbjs version: its output handles 64-bit integers in an unknown way",
-    );
+    throw new Error("unsupported pbjs version: unrecognized 64-bit integer handling in its output");
   }
   return changed;
 }

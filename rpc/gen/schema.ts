@@ -81,22 +81,23 @@ function resolve(root: protobuf.Root): void {
 function checkMessage(schema: Schema, message: protobuf.Type): void {
   for (const field of message.fieldsArray) {
     if (reservedFields.has(field.name)) {
-      throw errorAt(schema, field, `${getFullName(field)}: the name is reserved`);
+      throw errorAt(schema, field, `${getFullName(field)}: reserved name`);
     }
     if (Object.hasOwn(protobuf.types.basic, field.type)) continue;
     const type = message.lookup(field.type, [protobuf.Type, protobuf.Enum]);
-    if (type === null) throw errorAt(schema, field, `${getFullName(field)}: no type ${field.type}`);
+    if (type === null)
+      throw errorAt(schema, field, `${getFullName(field)}: unknown type ${field.type}`);
   }
 }
 
 function checkService(schema: Schema, service: protobuf.Service): void {
   for (const method of service.methodsArray) {
     if (reservedMethods.has(method.name)) {
-      throw errorAt(schema, method, `${getFullName(method)}: the name is reserved`);
+      throw errorAt(schema, method, `${getFullName(method)}: reserved name`);
     }
     for (const type of [method.requestType, method.responseType]) {
       if (service.lookup(type, [protobuf.Type]) !== null) continue;
-      throw errorAt(schema, method, `${getFullName(method)}: no message ${type}`);
+      throw errorAt(schema, method, `${getFullName(method)}: unknown message type ${type}`);
     }
   }
 }

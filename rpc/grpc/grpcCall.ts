@@ -102,7 +102,7 @@ export class GrpcCall
       this.#start = start;
       this.#end = end;
     } else {
-      const text = "the method accepts one request, but the client sent several";
+      const text = "too many request messages: expected one";
       this.onBadFrame(new RpcError(RpcStatus.UNIMPLEMENTED, text));
     }
   }
@@ -144,7 +144,7 @@ export class GrpcCall
     if (this.replied) return;
     const request = this.#request;
     if (this.#frames !== null && this.#frames.incompleteBytes > 0) {
-      this.onBadFrame(new RpcError(RpcStatus.INVALID_ARGUMENT, "the last request is incomplete"));
+      this.onBadFrame(new RpcError(RpcStatus.INVALID_ARGUMENT, "truncated request message"));
     } else if (this.stream?.requests) this.stream.requests.messages.end();
     else if (request !== null) {
       this.releaseBuffers();

@@ -164,7 +164,7 @@ export class GrpcConnection
     const offered = this.#find(path);
     const controller = new MprpcController();
     if (offered === null) {
-      controller.setFailed(`there is no method ${path}`, RpcStatus.UNIMPLEMENTED);
+      controller.setFailed(`unknown method ${path}`, RpcStatus.UNIMPLEMENTED);
       stream.end([...replyHeaders, ...statusTrailers(controller, this.options.maxHeaderBytes)]);
       return ignored;
     }

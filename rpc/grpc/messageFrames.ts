@@ -91,7 +91,7 @@ export class MessageFrames {
 }
 
 function compressed(): RpcError {
-  const text = "the request is compressed, and this server accepts only grpc-encoding: identity";
+  const text = "compressed requests are not supported: use grpc-encoding: identity";
   return new RpcError(RpcStatus.UNIMPLEMENTED, text);
 }
 

@@ -56,7 +56,7 @@ export class GrpcReflection extends ServerReflection {
     const symbol = request.file_containing_symbol ?? "";
     const first = request.file_by_filename ?? declaredIn.get(symbol) ?? "";
     if (!encoded.has(first)) {
-      const error_message = `the server has no schema for ${symbol || first || "extensions"}`;
+      const error_message = `no schema for ${symbol || first || "extensions"}`;
       return { error_response: { error_code: RpcStatus.NOT_FOUND, error_message } };
     }
     // Set iteration also visits the paths added during the loop, which yields the transitive imports.

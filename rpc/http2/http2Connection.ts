@@ -84,7 +84,7 @@ class ServerSession
     });
     this.#splitter = new FrameSplitter(this.#streams);
     this.#frameWatch = new FrameWatch(this, limits.frameTimeoutMs, () => {
-      this.destroy(new Error(`a frame was incomplete for ${limits.frameTimeoutMs} ms`));
+      this.destroy(new Error(`incomplete frame after ${limits.frameTimeoutMs} ms`));
     });
     this.#keepalive = new Keepalive(this, limits.keepaliveMs, limits.keepaliveTimeoutMs);
     this.#keepalive.start();
@@ -124,7 +124,7 @@ class ServerSession
 
   onStuck(): void {
     const ms = this.#limits.slowReaderTimeoutMs;
-    this.destroy(new Error(`the client's flow-control window stayed closed for ${ms} ms`));
+    this.destroy(new Error(`client flow-control window exhausted for ${ms} ms`));
   }
 
   get framesRead(): number {
@@ -156,7 +156,7 @@ class ServerSession
   }
 
   onDead(silentMs: number): void {
-    this.destroy(new Error(`the client has sent nothing for ${Math.round(silentMs)} ms`));
+    this.destroy(new Error(`no data from client for ${Math.round(silentMs)} ms`));
   }
 
   onData(chunk: Buffer): void {

@@ -180,7 +180,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
       if (stream !== null) this.#onTrailers(stream, endStream, rules);
       return;
     }
-    if (id % 2 === 0) throw violation(`invalid client stream id ${id}`);
+    if (id % 2 === 0) throw violation(`invalid client stream ID ${id}`);
     this.#lastId = id;
     const rejection = this.#rejection(rules);
     if (headers === null || rejection !== null) {

@@ -199,11 +199,11 @@ export class MessageReader extends PlainReader {
         return;
       }
     }
-    throw new RangeError("a varint is longer than ten bytes");
+    throw new RangeError("varint exceeds 10 bytes");
   }
 }
 
 function safe(value: number): number {
-  if (!Number.isSafeInteger(value)) throw new RangeError("an integer exceeds 2^53");
+  if (!Number.isSafeInteger(value)) throw new RangeError("integer exceeds 2^53");
   return value;
 }

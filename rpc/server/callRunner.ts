@@ -371,7 +371,7 @@ export class CallRunner implements ServerCallOwner {
   }
 
   #expire(call: ServerCall): void {
-    call.controller.setFailed("the deadline passed", RpcStatus.DEADLINE_EXCEEDED);
+    call.controller.setFailed("deadline exceeded", RpcStatus.DEADLINE_EXCEEDED);
     this.endEarly(call);
   }
 

@@ -88,7 +88,7 @@ function ownCopy(method: MethodDescriptor, controller: MprpcController, message:
     method.response.encode(message, writer);
     return method.response.decode(writer.finish());
   } catch (error) {
-    controller.setFailed("the reply can't be encoded", RpcStatus.INTERNAL, error);
+    controller.setFailed("failed to encode reply", RpcStatus.INTERNAL, error);
     return null;
   }
 }

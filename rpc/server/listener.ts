@@ -126,7 +126,7 @@ export class Listener<C extends AcceptedConnection> {
    */
   async listen(host: string, port: number): Promise<Address> {
     if (this.#closing !== null) throw new Error("the server was closed");
-    if (this.#server !== null) throw new Error("the server is already listening");
+    if (this.#server !== null) throw new Error("server is already listening");
     const server = createServer({ allowHalfOpen: true });
     this.#server = server;
     server.on("connection", (socket) => this.#accept(socket));

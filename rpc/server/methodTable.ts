@@ -45,8 +45,7 @@ export class MethodTable {
   add(service: RpcService): void {
     const { name, fullName, methods } = service.descriptor;
     const other = this.#services.get(name);
-    if (other?.fullName === fullName)
-      throw new Error(`the service ${fullName} is already registered`);
+    if (other?.fullName === fullName) throw new Error(`service ${fullName} is already registered`);
     if (other !== undefined) throw new Error(formatNameConflict(name, fullName, other.fullName));
     this.#services.set(name, service.descriptor);
     if (service.authenticates === true) this.authenticates = true;

@@ -124,12 +124,12 @@ export class ServerConnection
 
   #onStuck(): void {
     const { frameTimeoutMs } = this.#owner.options;
-    const text = `a request was still incomplete after frameTimeoutMs (${frameTimeoutMs} ms)`;
+    const text = `incomplete request after frameTimeoutMs (${frameTimeoutMs} ms)`;
     this.#fail(new RpcError(RpcStatus.DEADLINE_EXCEEDED, text));
   }
 
   onDead(silentMs: number): void {
-    const text = `the client has sent nothing for ${Math.round(silentMs)} ms`;
+    const text = `no data from client for ${Math.round(silentMs)} ms`;
     this.#fail(new RpcError(RpcStatus.UNAVAILABLE, text));
   }
 

@@ -226,7 +226,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     const { serviceName, methodName } = header;
     const text = this.#context.methods.hasService(serviceName)
       ? `service ${serviceName} has no method ${methodName}`
-      : `there is no service ${serviceName}`;
+      : `unknown service ${serviceName}`;
     return new RpcError(RpcStatus.UNIMPLEMENTED, text);
   }
 

@@ -16,7 +16,7 @@ export function shuttingDown(): RpcError {
 }
 
 export function overloaded(maxCalls: number): RpcError {
-  const text = `the server is overloaded: it has ${maxCalls} calls in flight (maxTotalCallsInFlight)`;
+  const text = `server overloaded: ${maxCalls} calls in flight (maxTotalCallsInFlight)`;
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }
 
@@ -51,13 +51,13 @@ export function callsStalled(maxCalls: number): RpcError {
 
 export function undecodable(cause: unknown): RpcError {
   const text = getErrorMessage(cause);
-  return new RpcError(RpcStatus.INVALID_ARGUMENT, `the request can't be decoded: ${text}`);
+  return new RpcError(RpcStatus.INVALID_ARGUMENT, `failed to decode request: ${text}`);
 }
 
 /** Returns the client-facing error for an unsendable reply. Size errors pass through; encoding errors are masked. */
 export function unsendable(cause: unknown): RpcError {
   if (cause instanceof RpcError && cause.status === RpcStatus.RESOURCE_EXHAUSTED) return cause;
-  return new RpcError(RpcStatus.INTERNAL, "the reply can't be encoded", { cause });
+  return new RpcError(RpcStatus.INTERNAL, "failed to encode reply", { cause });
 }
 
 /** Returns true if the call failed with an unexpected exception rather than an RpcError or a cancellation. */

@@ -78,7 +78,7 @@ export class StreamingCalls implements StreamSenderOwner<ServerCall> {
       receive: (bytes) => {
         const cost = window.receive(bytes);
         if (cost < 0)
-          return streamError("INVALID_ARGUMENT", "the client exceeded its flow-control credit");
+          return streamError("INVALID_ARGUMENT", "client exceeded its flow-control credit");
         return this.#owner.hold(call, cost) ?? cost;
       },
       take: (cost) => {
@@ -125,7 +125,7 @@ export class StreamingCalls implements StreamSenderOwner<ServerCall> {
 
 /** Creates the error for a client that grants more than `maxStreamCredit`. */
 export function creditOverflow(): RpcError {
-  return streamError("INVALID_ARGUMENT", `a stream's credit exceeds ${maxStreamCredit} bytes`);
+  return streamError("INVALID_ARGUMENT", `stream credit exceeds ${maxStreamCredit} bytes`);
 }
 
 function streamError(status: keyof typeof RpcStatus, text: string): RpcError {

@@ -52,8 +52,7 @@ export class StreamSender<Call> implements StreamOutput, DrainWaiter {
 
   send(message: unknown): void {
     if (this.#stopped || this.#ended) return;
-    if (this.#credit <= 0)
-      throw new Error("send() was called on a stream with no flow-control credit");
+    if (this.#credit <= 0) throw new Error("send() called without flow-control credit");
     const size = this.#owner.sendMessage(this.#call, message);
     if (size < 0) return;
     this.#begun = true;

@@ -151,7 +151,9 @@ export class TlsAcceptor {
     }
     // Node defaults to the public root CAs, which would admit anyone with a website certificate.
     if (requestCert && rejectUnauthorized && credentials.ca === undefined) {
-      throw new Error("requestCert needs credentials.ca, the CA that issues client certificates");
+      throw new Error(
+        "requestCert requires credentials.ca, the CA that issues client certificates",
+      );
     }
     const server = createServer({
       ...credentials,
@@ -180,7 +182,7 @@ export class TlsAcceptor {
     // After a timeout Node leaves the socket open.
     socket.destroy();
     if (reason === null) return;
-    this.#owner.onError(new Error(`the TLS handshake failed: ${reason}`, { cause: error }), peer);
+    this.#owner.onError(new Error(`TLS handshake failed: ${reason}`, { cause: error }), peer);
   }
 
   #removePending(connectionKey: string, socket: Socket): void {
@@ -198,8 +200,7 @@ function destroyPending(socket: Socket): void {
 function getFailureReason(error: Error, socket: TLSSocket): string | null {
   // After rejecting a certificate, Node closes the connection and reports ECONNRESET.
   const verifyError: unknown = socket.authorizationError;
-  if (typeof verifyError === "string")
-    return `the client's certificate was rejected: ${verifyError}`;
+  if (typeof verifyError === "string") return `client certificate rejected: ${verifyError}`;
   if (isSystemError(error) || getErrorCode(error) === "ECONNRESET") return null;
   return tlsErrorText(error);
 }

@@ -333,7 +333,7 @@ describe("the node addresses", () => {
     expect(() => new Clerk([{ host: "h", port: 65_536 }])).toThrow(/h:65536/);
     expect(() => new Clerk([{ host: "h", port: "7788" as never }])).toThrow(/h:"7788"/);
     // For example, process.env.KV_NODES when it is unset.
-    expect(() => new Clerk(undefined as never)).toThrow("no nodes were specified");
+    expect(() => new Clerk(undefined as never)).toThrow("no nodes specified");
   });
 
   it("may be a string, with spaces", async () => {

@@ -86,10 +86,10 @@ it.each([
   ["put", { keepTTL: true }, 'did you mean "keepTtl"?'],
   ["get", { timeout: 5 }, 'did you mean "timeoutMs"?'],
   ["list", { limti: 5 }, 'did you mean "limit"?'],
-  ["watch", { revision: 5 }, "its options are fromRevision,"],
+  ["watch", { revision: 5 }, "valid options: fromRevision,"],
   ["login", { username: "a" }, 'did you mean "user"?'],
   ["a key range", { from: "a", too: "b" }, 'did you mean "to"?'],
-  ["lock", { timeoutMs: 5 }, "its options are ttlMs, signal, permits"],
+  ["lock", { timeoutMs: 5 }, "valid options: ttlMs, signal, permits"],
   ["put", 500, "must be an object, not 500"],
   ["members.remove", { force: "false" }, 'must be true or false, not "false"'],
   ["get", { revision: 1.5 }, "revision must be an integer"],
@@ -121,11 +121,11 @@ describe("the nodes argument of a Clerk", () => {
   });
 
   it.each([
-    [["a"], '"a" is not a valid address'],
-    ["a:1,b", '"b" is not a valid address'],
-    ["http://a:1", '"http://a:1" is not a valid address'],
-    [[{ hostname: "a", port: 1 }], "is not a valid address"],
-    [{ hosts: ["a:1"] }, "must list the nodes"],
+    [["a"], 'invalid address "a"'],
+    ["a:1,b", 'invalid address "b"'],
+    ["http://a:1", 'invalid address "http://a:1"'],
+    [[{ hostname: "a", port: 1 }], "invalid address"],
+    [{ hosts: ["a:1"] }, "must be a list of nodes"],
     [{ nodes: ["a:1"], tls: "certs" }, '"tls" belongs in the second argument'],
   ])("may not be %j", async (nodes, text) => {
     expect(await rejectionOf((_, provided) => new Clerk(provided), nodes)).toContain(text);

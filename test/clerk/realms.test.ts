@@ -19,5 +19,5 @@ test("a Uint8Array from another realm is a key, not a range", () => {
 });
 
 test("a promise from another realm is not stored as an empty object", () => {
-  expect(() => json().encode(runInNewContext("Promise.resolve(1)"))).toThrow("await it first");
+  expect(() => json().encode(runInNewContext("Promise.resolve(1)"))).toThrow("missing await?");
 });

@@ -175,7 +175,7 @@ describe("mprpc cert", () => {
     );
     await cert("init", directory);
     expect(await errorOf("init", directory)).toContain("ca.crt already exists");
-    expect(await errorOf("node", directory)).toContain("-f FILE is missing");
+    expect(await errorOf("node", directory)).toContain("missing required option -f FILE");
     expect(await errorOf("node", directory, "-f", configFile, "-i", "2")).toContain(
       "node 2 is not defined",
     );

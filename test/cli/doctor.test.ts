@@ -143,7 +143,7 @@ describe("a healthy cluster with TLS is not reported as down", () => {
     await vi.waitFor(async () => {
       cluster.node(2).reconnect();
       expect(await cluster.node(2).raft.probe(0)).toContain(
-        "CERT_HAS_EXPIRED (the clock of node 0 shows",
+        "CERT_HAS_EXPIRED (current time on node 0:",
       );
     }, waitTimeoutMs);
   });

@@ -102,7 +102,7 @@ describe("put, append, get", () => {
     expect((await cluster.kv(["put", "--hex", "78", "-"], "zz")).code).toBe(2);
     const endless = await cluster.kv(["put", "x", "-"], "x".repeat(17 * 1024 * 1024));
     expect(endless).toMatchObject({ code: 1 });
-    expect(endless.err).toMatch(/^mprpc: standard input is longer than .*\n$/);
+    expect(endless.err).toMatch(/^mprpc: standard input exceeds .*\n$/);
   });
 
   it.each([
@@ -141,7 +141,7 @@ describe("a failure", () => {
     const ran = await cluster.kv(["put", "x", "1", "--timeout", "100"]);
     expect(ran).toMatchObject({ code: 1, out: "" });
     expect(ran.err).toMatch(
-      /^mprpc: no node could be reached before the deadline: the put was not applied; .*connection refused\n$/,
+      /^mprpc: no node reachable before the deadline: the put was not applied; .*connection refused\n$/,
     );
   });
 

@@ -324,7 +324,7 @@ describe("lock, elect and lease", () => {
     await clerk.delete({ prefix: "locks/lost/" });
     expect(await running.exitCode()).toBe(75);
     expect(running.out).toContain("got SIGTERM");
-    expect(running.err).toContain("the lease is no longer valid");
+    expect(running.err).toContain("lease is no longer valid");
   });
 
   it("without a command, elect holds the leadership until Ctrl-C", async () => {

@@ -46,7 +46,7 @@ test.each([
   await start(config, 0, clusterKey);
   const logged = await start(config, 1, clusterKey);
   const connected = await eventually("node 0 has connected to node 1", async () =>
-    logged.some((line) => line.includes("node 0 has connected")),
+    logged.some((line) => line.includes("node 0 connected")),
   );
   expect(connected).toBe(true);
 });

@@ -182,7 +182,7 @@ describe.each(Object.entries({ ...requests, ...replies }))("%s", (name, codecs) 
   });
 
   test("may have unknown fields only if it is a reply", () => {
-    const text = `${name}: the request has the unknown field 127, wire type 0`;
+    const text = `${name}: the request has unknown field 127, wire type 0`;
     expect(getDecodeError(ours, unknownField)).toBe(name in replies ? null : text);
   });
 });
@@ -206,5 +206,5 @@ test.each([
   const most = Buffer.from(item.repeat(replicated.maxRequestItems), "hex");
   expect(getDecodeError(codec, most)).toBeNull();
   const tooMany = Buffer.concat([most, Buffer.from(item, "hex")]);
-  expect(getDecodeError(codec, tooMany)).toContain(`there are more than 1024 ${items}`);
+  expect(getDecodeError(codec, tooMany)).toContain(`more than 1024 ${items}`);
 });

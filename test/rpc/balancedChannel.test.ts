@@ -227,5 +227,5 @@ test("calls on a closed channel fail, and an empty address list is rejected", as
     code: "UNAVAILABLE",
     message: "the channel is closed",
   });
-  expect(() => balance([])).toThrow("a channel needs at least one address");
+  expect(() => balance([])).toThrow("at least one address is required");
 });

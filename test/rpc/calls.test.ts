@@ -150,7 +150,7 @@ describe("a call fails", () => {
     expect(noMethod.errorText()).toBe("service kvServerRpc has no method Missing");
     const noService = await call({ serviceName: "raftRpc" });
     expect(noService.status).toBe(RpcStatus.UNIMPLEMENTED);
-    expect(noService.errorText()).toBe("there is no service raftRpc");
+    expect(noService.errorText()).toBe("unknown service raftRpc");
   });
 
   test("with INVALID_ARGUMENT when the request can't be decoded, and the connection stays open", async () => {

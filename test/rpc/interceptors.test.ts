@@ -108,8 +108,8 @@ describe("channel interceptors", () => {
     const plain = openChannel(port);
     const cases = [
       [rejecting, "PERMISSION_DENIED", "not you"],
-      [throwing, "INTERNAL", "an interceptor failed"],
-      [crossed({ kind: "unary", message: undefined }), "INTERNAL", "an interceptor failed"],
+      [throwing, "INTERNAL", "interceptor failed"],
+      [crossed({ kind: "unary", message: undefined }), "INTERNAL", "interceptor failed"],
     ] as const;
     for (const [interceptor, code, message] of cases) {
       const channel = interceptChannel(plain, interceptor);
@@ -307,7 +307,7 @@ describe("provider interceptors", () => {
     expect(text((await callUnary(channel, method, {})).Value)).toBe("as it was");
     await expect(callUnary(channel, method, {})).rejects.toMatchObject({
       code: "INTERNAL",
-      message: "the reply can't be encoded",
+      message: "failed to encode reply",
     });
   });
 

@@ -119,7 +119,7 @@ describe("provider limits", () => {
     });
     expect(await Promise.all(halves)).toEqual(["RST", "RST", "RST"]);
     expect(idle.ending).toBe("open");
-    expect(errors.join("\n")).toContain("a request was still incomplete");
+    expect(errors.join("\n")).toContain("incomplete request after");
   });
 
   test("a client that reads nothing is disconnected, and uses little memory until then", async () => {

@@ -90,9 +90,7 @@ describe("a service with push-based streams", () => {
     await settled();
     expect(source.ready).toBe(0);
     while (source.output.ready) source.output.send(message(new Uint8Array(400)));
-    expect(() => source.output.send(message("more"))).toThrow(
-      "a stream with no flow-control credit",
-    );
+    expect(() => source.output.send(message("more"))).toThrow("called without flow-control credit");
     await settled();
     expect(source.ready).toBe(0);
     await stream.next();

@@ -85,7 +85,7 @@ describe("server-side flow control", () => {
     for (const id of [1, 2]) {
       expect(endOf(readReplies(client.received), id)).toMatchObject({
         status: 3,
-        error_text: "a stream's credit exceeds 2147483647 bytes",
+        error_text: "stream credit exceeds 2147483647 bytes",
       });
     }
     await until(() => forever.closed === 1, "the handler's iterator was closed");

@@ -91,7 +91,7 @@ describe("a client-side stream", () => {
       "sends a message that can't be decoded",
       (id) => replyFrame({ call_id: id, flags: 1 }, bytes("\xff\xff")),
       "INTERNAL",
-      "can't be decoded",
+      "failed to decode",
     ],
     [
       "sends a message over the limit",

@@ -174,7 +174,7 @@ describe("a stream fails", () => {
     feed.watch = () => forever.iterable;
     await expect(callUnary(channel, watchAsUnary, {})).rejects.toMatchObject({
       code: "INTERNAL",
-      message: "the server sent a stream in response to a unary call",
+      message: "received a stream in response to a unary call",
     });
     await until(() => forever.closed === 1, "the server stopped");
     const { error } = await collect(callServerStream(channel, getAsStream, { Key: bytes("k") }));

@@ -84,7 +84,7 @@ it("serializes start and stop calls that are not awaited", async () => {
   await cluster.clerk().put("x", "1");
   void cluster.stop(0);
   const again = cluster.start(0);
-  await expect(cluster.start(0)).rejects.toThrow("node 0 is running");
+  await expect(cluster.start(0)).rejects.toThrow("node 0 is already running");
   await again;
   expect(await cluster.clerk().getString("x")).toBe("1");
 });
@@ -115,9 +115,9 @@ it("leaks no handles or files", async () => {
 
 it("rejects invalid operations", async () => {
   const cluster = await startTestCluster({ nodes: 1 });
-  await expect(cluster.start(0)).rejects.toThrow("node 0 is running");
-  await expect(cluster.stop(1)).rejects.toThrow("there is no node 1");
-  expect(() => cluster.cutOff(1)).toThrow("there is no node 1");
+  await expect(cluster.start(0)).rejects.toThrow("node 0 is already running");
+  await expect(cluster.stop(1)).rejects.toThrow("unknown node 1");
+  expect(() => cluster.cutOff(1)).toThrow("unknown node 1");
   await cluster.close();
   await cluster.close();
 });

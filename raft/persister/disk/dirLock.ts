@@ -38,7 +38,7 @@ export async function lockDirectory(
       if (pid === undefined || name === own) continue;
       const file = join(directory, name);
       if (holderBoot === boot && (await system.getProcessStartTime(Number(pid))) === start) {
-        throw new StorageError("LOCKED", `process ${pid} has ${directory} open`, { file });
+        throw new StorageError("LOCKED", `${directory} is locked by process ${pid}`, { file });
       }
       await rm(file, { force: true });
     }

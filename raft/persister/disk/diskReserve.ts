@@ -89,7 +89,7 @@ export class DiskReserve {
     } catch (error) {
       // Not fatal: if the disk really is full, a write will fail.
       if (!this.#hasWarned)
-        log("cannot determine the free disk space", { directory, why: getErrorCode(error) });
+        log("failed to determine free disk space", { directory, why: getErrorCode(error) });
       this.#hasWarned = true;
     }
   }

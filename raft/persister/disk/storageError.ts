@@ -3,24 +3,24 @@ import { getErrorCode } from "../../../lib/errors.js";
 /** Storage error codes and their message prefixes. The codes are stable. */
 export const storageErrorCodes = {
   /** Another running process has the directory open. */
-  LOCKED: "the data directory is in use",
+  LOCKED: "data directory is in use",
   /** The directory is inaccessible: permission denied, read-only file system, or not a directory. */
-  UNUSABLE: "the data directory can't be used",
+  UNUSABLE: "unusable data directory",
   /** The directory was created by a node with a different ID. */
-  WRONG_NODE: "the data directory belongs to another node",
+  WRONG_NODE: "data directory belongs to another node",
   /** Data changed on disk after it was synced. */
-  CORRUPT: "the stored data is corrupt",
+  CORRUPT: "stored data is corrupt",
   /** A file that other files refer to does not exist. */
   MISSING: "stored data is missing",
   /** A file was copied here from another data directory. */
-  FOREIGN: "a file belongs to another data directory",
+  FOREIGN: "file belongs to another data directory",
   /** A newer release or a pre-release build wrote the file. */
   UNSUPPORTED_FORMAT: "unsupported file format",
   DISK_FULL: "the disk is full",
   /** A read, write or sync failed. */
   IO: "disk I/O error",
   /** The persister was used after `close`. */
-  CLOSED: "the persister is closed",
+  CLOSED: "persister is closed",
   /** A call violated the `Persister` contract, e.g. noncontiguous entries or a second snapshot writer. */
   MISUSE: "invalid use of the persister",
 } as const;

@@ -214,10 +214,7 @@ export class GroupCommit {
         callback();
       }
     } catch (cause) {
-      this.#fail(
-        new StorageError("MISUSE", "a save callback threw an exception", { cause }),
-        batch,
-      );
+      this.#fail(new StorageError("MISUSE", "save callback threw an exception", { cause }), batch);
     }
   }
 

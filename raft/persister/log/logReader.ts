@@ -114,11 +114,11 @@ export class LogReader {
   ): boolean {
     const path = this.#options.path(sequence);
     if (provedBy !== null) {
-      const why = `a synced record is corrupt: a later write follows it at byte ${provedBy}`;
+      const why = `corrupt synced record (followed by a later write at byte ${provedBy})`;
       onCorruption(corruptionError(why, path, end));
     } else if (marked > end) {
       onCorruption(
-        corruptionError(`the log was synced up to byte ${marked}, but ends here`, path, end),
+        corruptionError(`unexpected end of log: synced up to byte ${marked}`, path, end),
       );
     } else {
       return true;
@@ -137,8 +137,7 @@ export class LogReader {
     return withFile(this.#fs, path, "read", async (file) => {
       const size = await file.size();
       const maxSize = 2 ** 30 + this.#options.maxRecordBytes;
-      if (size > maxSize)
-        throw corruptionError(`the segment is too large (${size} bytes)`, path, maxSize);
+      if (size > maxSize) throw corruptionError(`segment too large (${size} bytes)`, path, maxSize);
       const bytes = new Uint8Array(Buffer.allocUnsafeSlow(size).buffer);
       return bytes.subarray(0, await file.read(bytes, 0));
     });
@@ -147,7 +146,7 @@ export class LogReader {
   /** Checks that a non-final segment is sealed. The seal is always synced before the next segment is written. */
   #checkSealed(before: SegmentReading, onCorruption: OnCorruption): void {
     if (before.sealed) return;
-    const why = "the segment is not sealed, but the log continues in the next segment";
+    const why = "unsealed segment is followed by another segment";
     onCorruption(corruptionError(why, this.#options.path(before.sequence), before.end));
   }
 
@@ -160,7 +159,7 @@ export class LogReader {
     const [first] = sequences;
     if (last === undefined && readings.length === sequences.length && first !== undefined) {
       const path = this.#options.path(first);
-      onCorruption(corruptionError("the log contains no records", path, segmentHeaderBytes));
+      onCorruption(corruptionError("log contains no records", path, segmentHeaderBytes));
     }
     // The next segment is always created before the seal is written, so it must exist.
     if (last?.sealed === true && last.sequence === sequences.at(-1)) {

@@ -91,10 +91,7 @@ export class LogReplay {
       last.index !== this.last.index ||
       last.term !== this.last.term
     ) {
-      this.#throwCorrupt(
-        "the segment does not continue from the end of the previous segment",
-        record,
-      );
+      this.#throwCorrupt("segment is not contiguous with the previous segment", record);
     }
   }
 
@@ -102,7 +99,7 @@ export class LogReplay {
     const bytes = this.#segment;
     const { payloadStart, payloadEnd } = record;
     if (payloadEnd - payloadStart < entriesHeaderBytes)
-      this.#throwCorrupt("a record is too short", record);
+      this.#throwCorrupt("record too short", record);
     const first = getU64(bytes, payloadStart);
     const term = getU64(bytes, payloadStart + 8);
     const count = getU32(bytes, payloadStart + 16);
@@ -119,8 +116,7 @@ export class LogReplay {
     for (let i = 0; i < count; i++) {
       const commandAt = at + entryHeaderBytes;
       at = commandAt <= payloadEnd ? commandAt + getU32(bytes, commandAt - 4) : Infinity;
-      if (at > payloadEnd)
-        this.#throwCorrupt("an entry extends past the end of its record", record);
+      if (at > payloadEnd) this.#throwCorrupt("entry extends past the end of its record", record);
       // The constructor is 20% faster than `subarray`, which speeds up restarts.
       const command = new Uint8Array(buffer, byteOffset + commandAt, at - commandAt);
       const entry = { index: first + i, term, command };
@@ -160,7 +156,7 @@ export class LogReplay {
   #checkEnd(record: RecordView): void {
     const { index, term } = this.last;
     if (!Number.isSafeInteger(index) || !Number.isSafeInteger(term)) {
-      this.#throwCorrupt("an index or term exceeds 2^53", record);
+      this.#throwCorrupt("index or term exceeds 2^53", record);
     }
   }
 

@@ -72,10 +72,9 @@ export function checkSegmentHeader(
   sequence: number,
   file: string,
 ): void {
-  if (bytes.length < segmentHeaderBytes)
-    throw corruptionError("the segment has no header", file, 0);
+  if (bytes.length < segmentHeaderBytes) throw corruptionError("missing segment header", file, 0);
   if (Buffer.compare(bytes.subarray(0, MAGIC.length), MAGIC) !== 0) {
-    throw corruptionError("the file is not a log segment", file, 0);
+    throw corruptionError("not a log segment", file, 0);
   }
   // Verify the checksum first, so that a bit flip is not mistaken for a newer version.
   if (getU32(bytes, CRC_AT) !== crc32c(bytes, 0, CRC_AT)) {
@@ -84,19 +83,19 @@ export function checkSegmentHeader(
   checkFileFormat(getU32(bytes, 8), file);
   const id = bytes.subarray(16, 16 + storageIdBytes);
   if (Buffer.compare(id, storageId) !== 0) {
-    throw new StorageError("FOREIGN", "the segment has a different storage ID", {
+    throw new StorageError("FOREIGN", "storage ID mismatch in the segment header", {
       file,
       offset: 16,
     });
   }
   const found = getU64(bytes, 32);
   if (found !== sequence) {
-    const explanation = `the segment header has sequence number ${found}, which does not match the file name`;
+    const explanation = `segment sequence number ${found} does not match the file name`;
     throw new StorageError("FOREIGN", explanation, { file, offset: 32 });
   }
   const size = getU64(bytes, SIZE_AT);
   if (bytes.length < size) {
-    const explanation = `the segment is truncated: expected ${size} bytes, found ${bytes.length}`;
+    const explanation = `truncated segment: expected ${size} bytes, found ${bytes.length}`;
     throw corruptionError(explanation, file, bytes.length);
   }
 }

@@ -211,7 +211,7 @@ export class Wal {
         throw misuse(`invalid entry: index ${index}, term ${term}`);
       if (command.length > this.maxCommandBytes) {
         throw misuse(
-          `entry ${index} has ${command.length} bytes, which exceeds the limit of ${this.maxCommandBytes}`,
+          `entry ${index} too large: ${command.length} bytes (limit ${this.maxCommandBytes})`,
         );
       }
     }

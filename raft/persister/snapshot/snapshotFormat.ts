@@ -68,7 +68,7 @@ export function decodeCluster(
   file: string,
 ): Pick<SnapshotMeta, "clusterVersion" | "members"> {
   if (crc32c(cluster) !== getU32(header, CLUSTER_CRC_AT) || cluster.length < clusterIdBytes)
-    throw corruptionError("the snapshot's cluster section is corrupt", file, snapshotHeaderBytes);
+    throw corruptionError("corrupt cluster section in snapshot", file, snapshotHeaderBytes);
   const version = getU32(header, CLUSTER_VERSION_AT);
   const record = cluster.subarray(clusterIdBytes);
   return {
@@ -93,19 +93,19 @@ export function checkSnapshotHeader(
     bytes.length === snapshotHeaderBytes &&
     Buffer.compare(bytes.subarray(0, MAGIC.length), MAGIC) === 0 &&
     getU32(bytes, HEADER_CRC_AT) === crc32c(bytes, 0, HEADER_CRC_AT);
-  if (!isHeader) throw corruptionError("the snapshot header is corrupt", file, 0);
+  if (!isHeader) throw corruptionError("corrupt snapshot header", file, 0);
   checkFileFormat(getU32(bytes, 8), file);
   if (getU32(bytes, 12) !== snapshotBlockBytes)
-    throw corruptionError("the snapshot has an unknown block size", file, 12);
+    throw corruptionError("unsupported snapshot block size", file, 12);
   const id = bytes.subarray(16, 16 + storageIdBytes);
   if (Buffer.compare(id, storageId) !== 0) {
-    throw new StorageError("FOREIGN", "the snapshot has a different storage ID", {
+    throw new StorageError("FOREIGN", "storage ID mismatch in the snapshot header", {
       file,
       offset: 16,
     });
   }
   if (getU64(bytes, 32) !== meta.index || getU64(bytes, 40) !== meta.term) {
-    const explanation = "the index or term in the snapshot header does not match the file name";
+    const explanation = "snapshot index or term does not match the file name";
     throw new StorageError("FOREIGN", explanation, { file, offset: 32 });
   }
 }
@@ -145,11 +145,11 @@ export function decodeSnapshotTrailer(
     Buffer.compare(trailer.subarray(0, END_MAGIC.length), END_MAGIC) === 0 &&
     getU32(trailer, TRAILER_CRC_AT) === crc32c(trailer, 0, TRAILER_CRC_AT, seed);
   if (!isTrailer)
-    throw corruptionError("the snapshot trailer is missing or corrupt", file, Math.max(0, at));
+    throw corruptionError("missing or corrupt snapshot trailer", file, Math.max(0, at));
   const size = getU64(trailer, 8);
   if (stateAt + size + blockCount(size) * 4 !== at) {
     throw corruptionError(
-      `the snapshot's state size of ${size} bytes does not match the file size`,
+      `snapshot state size (${size} bytes) does not match the file size`,
       file,
       at + 8,
     );

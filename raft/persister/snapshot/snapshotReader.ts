@@ -74,7 +74,7 @@ export class FileSnapshotReader implements SnapshotReader {
       const tableAt = stateAt + size;
       const table = await readPart(file, tableAt, end - tableAt);
       if (crc32c(table, 0, table.length, seed) !== tableCrc) {
-        throw corruptionError("the snapshot's checksum table is corrupt", path, tableAt);
+        throw corruptionError("corrupt snapshot checksum table", path, tableAt);
       }
       return new FileSnapshotReader(file, whole, size, seed, stateAt, table);
     } catch (error) {
@@ -110,7 +110,7 @@ export class FileSnapshotReader implements SnapshotReader {
     length: number,
     memory: (bytes: number) => Uint8Array,
   ): Promise<Uint8Array> {
-    if (this.#closed) throw new StorageError("CLOSED", "the snapshot reader was closed");
+    if (this.#closed) throw new StorageError("CLOSED", "snapshot reader is closed");
     const from = Math.min(Math.max(0, offset), this.size);
     const to = Math.min(from + Math.max(0, length), this.size);
     if (from === to) return noBytes;

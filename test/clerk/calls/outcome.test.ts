@@ -76,7 +76,7 @@ describe("mayHaveHappened", () => {
     const failure = getFailure(clerk.put("x", "1", { timeoutMs: 300 }));
     await clock.advance(300);
     expect(await failure).toMatchObject({ code: "TIMEOUT", mayHaveHappened: true });
-    expect((await failure).message).toContain("returned the unknown outcome 99");
+    expect((await failure).message).toContain("returned unknown outcome 99");
   });
 
   it("is irrelevant when a retry with the same id succeeds", async () => {

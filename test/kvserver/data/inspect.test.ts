@@ -312,7 +312,7 @@ describe("a data directory", () => {
     const { code, err } = await run(null, ["verify", dir], { fs: nodeFs });
     await unlock();
     expect(code).toBe(77);
-    expect(err).toContain(`process ${process.pid} has ${dir} open; stop the node first`);
+    expect(err).toContain(`${dir} is locked by process ${process.pid}; stop the node first`);
     expect(await run(null, ["verify", dir], { fs: nodeFs })).toMatchObject({ code: 0 });
   });
 

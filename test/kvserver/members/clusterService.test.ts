@@ -7,7 +7,7 @@ const leaving = 2;
 
 test("a C++-compatible cluster rejects membership changes with an explanation", async () => {
   const cluster = await startNodes(3, { commandCodec: "boost" });
-  const why = "the members can't change while the cluster is in C++-compatible mode";
+  const why = "membership changes are not supported in C++-compatible mode";
   const removal = atLeader(cluster.nodes, (stub) => stub.RemoveMember({ id: 1, force: true }));
   await expect(removal).rejects.toMatchObject({ code: "FAILED_PRECONDITION", message: why });
 });

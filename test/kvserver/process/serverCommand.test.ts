@@ -78,7 +78,7 @@ describe("the command line", () => {
   });
 
   test.each([
-    ["-i 1", "-f FILE is missing"],
+    ["-i 1", "missing required option -f FILE"],
     ["-f a -i 1 -n 3", "-i and -n are mutually exclusive"],
     ["-f a -i x", '-i must be an integer from 0 to 1000000, not "x"'],
     ["-f a -i -1", "-i"],

@@ -269,7 +269,7 @@ describe("a C++ node", () => {
     ]);
     vi.advanceTimersByTime(6_000);
     peer.InstallSnapshot(chunk, () => {});
-    expect(lines[1]).toContain("the entries that it needs have been compacted");
+    expect(lines[1]).toContain("required entries have been compacted");
   });
 
   test("no reply is delivered after `close`", async () => {

@@ -439,7 +439,7 @@ describe("API misuse", () => {
     const closed = persister.close();
     const wasClosed = { code: "CLOSED" };
     expect(() => persister.save({ hardState: null, entries: [] }, () => {})).toThrow(
-      /the persister is closed/,
+      /persister is closed/,
     );
     await saved;
     await Promise.all([closed, persister.close()]);

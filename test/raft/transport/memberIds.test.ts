@@ -92,12 +92,12 @@ function connect(certificate?: Issued, own?: PeerDirectory): () => Promise<strin
 
 test("a node is accepted only with its own certificate", async () => {
   const foreign = await CertificateAuthority.create();
-  const rejection = /^UNAUTHENTICATED.*the client's certificate does not belong to node 0/;
+  const rejection = /^UNAUTHENTICATED.*client certificate does not belong to node 0/;
   expect(await connect(certificates[0])()).toBe("answered");
   expect(await connect(certificates[2])()).toMatch(rejection);
   expect(await connect(await testCa.issueClient("node 0"))()).toMatch(rejection);
   expect(await connect(await foreign.issueNode(idOfNode(0)))()).toMatch(
-    /^UNAUTHENTICATED.*the client's certificate is not trusted/,
+    /^UNAUTHENTICATED.*client certificate is not trusted/,
   );
   expect(await connect()()).toMatch(rejection);
 });
@@ -107,9 +107,7 @@ test("a replaced node is denied access, even on an open connection", async () =>
   expect(await send()).toBe("answered");
   change(({ members }) => members.map((member) => ({ ...member, certificateId: idOfNode(7) })));
   expect(await send()).toMatch(/^UNAUTHENTICATED: node 0 is no longer authorized/);
-  expect(await send()).toMatch(
-    /^UNAUTHENTICATED.*the client's certificate does not belong to node 0/,
-  );
+  expect(await send()).toMatch(/^UNAUTHENTICATED.*client certificate does not belong to node 0/);
 });
 
 test("a removed node is denied access and notified of its removal", async () => {

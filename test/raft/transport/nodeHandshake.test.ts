@@ -293,9 +293,9 @@ describe("a connection allows", () => {
   test("only one handshake, even after a failed one", async () => {
     const connection = await open();
     const rubbish = { Hello: Buffer.from("rubbish") };
-    await expect(callUnary(connection, Hello, rubbish)).rejects.toThrow("can't be decoded");
+    await expect(callUnary(connection, Hello, rubbish)).rejects.toThrow("failed to decode");
     await expect(honest.authenticate(connection)).rejects.toThrow(
-      "a handshake was already attempted on this connection",
+      "handshake already attempted on this connection",
     );
   });
 
@@ -310,14 +310,14 @@ describe("a connection allows", () => {
       },
     };
     await expect(honest.authenticate(guessFirst)).rejects.toThrow(
-      "the proof has no preceding hello, or the hello has expired",
+      "proof received without a hello, or after the hello expired",
     );
   });
 
   test("no proof without a hello, and no oversized hello", async () => {
     const connection = await open();
     await expect(callUnary(connection, Prove, { Proof: Buffer.alloc(32) })).rejects.toThrow(
-      "the proof has no preceding hello, or the hello has expired",
+      "proof received without a hello, or after the hello expired",
     );
     const large = { Hello: Buffer.alloc(2_000) };
     await expect(callUnary(await open(), Hello, large)).rejects.toThrow("exceeds 1024 bytes");

@@ -142,7 +142,7 @@ describe("appendEntriesCodec", () => {
     // An Entries field of 3 bytes whose Command claims 4; the rest looks like further fields.
     const torn = Buffer.from("2a030a0461616161", "hex");
     expect(() => appendEntriesCodec.decode(torn)).toThrow(
-      "AppendEntriesArgs: a field extends past the end of its entry",
+      "AppendEntriesArgs: field extends past the end of its entry",
     );
   });
 

@@ -153,7 +153,7 @@ describe("a channel with credentials", () => {
     const plain = new kvServerRpc_Stub(openChannel(port, { credentials }));
     expect(await failureOf(plain.Get({}))).toMatchObject({
       code: "UNAUTHENTICATED",
-      message: `authenticating with 127.0.0.1:${port}: there is no service door`,
+      message: `authenticating with 127.0.0.1:${port}: unknown service door`,
     });
     const silent = await startGuarded();
     const never = deferred();

@@ -113,9 +113,7 @@ describe("a header over the limit", () => {
       expect(call).toMatchObject({
         reason: {
           code: "UNAVAILABLE",
-          message: expect.stringContaining(
-            "violated the protocol: a header is larger than 1000",
-          ) as string,
+          message: expect.stringContaining("violated the protocol: header exceeds 1000") as string,
         },
       });
     }
@@ -140,7 +138,7 @@ describe("a reply that arrives in tiny chunks", () => {
     await stub.Get({});
     await expect(stub.Get({}, { timeoutMs: 60_000 })).rejects.toMatchObject({
       code: "UNAVAILABLE",
-      message: expect.stringContaining("did not complete it within 100 ms") as string,
+      message: expect.stringMatching(/incomplete reply from \S+ after 100 ms/) as string,
     });
     await stub.Get({});
   });

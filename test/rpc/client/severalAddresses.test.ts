@@ -70,6 +70,6 @@ describe("a server with several addresses", () => {
   });
 
   test("fails calls when the address list is empty", async () => {
-    await expect(open(() => []).get("a")).rejects.toThrow("no address is known");
+    await expect(open(() => []).get("a")).rejects.toThrow("no address to connect to");
   });
 });

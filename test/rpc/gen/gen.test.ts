@@ -206,7 +206,7 @@ describe("mprpc gen", () => {
     [
       "a method name that collides with a class member",
       'syntax = "proto3"; message M {} service S { rpc callMethod(M) returns (M); }',
-      "S.callMethod: the name is reserved",
+      "S.callMethod: reserved name",
     ],
   ])("rejects an invalid file and reports the cause: %s", async (_name, content, text) => {
     const file = join(mkdtempSync(join(folder, "bad-")), "bad.proto");

@@ -253,7 +253,7 @@ describe("an error in a file reports its line", () => {
     [
       "an unknown type",
       `${head}// m Missing m = 1\nmessage M {\n  Missing m = 1;\n}`,
-      "bad.proto:5: p.M.m: no type Missing",
+      "bad.proto:5: p.M.m: unknown type Missing",
     ],
     [
       "a missing import",
@@ -278,17 +278,17 @@ describe("an error in a file reports its line", () => {
     [
       "an unknown message type in a method",
       `${head}message M {}\nservice S {\n  rpc A(M) returns (N);\n}`,
-      "bad.proto:5: p.S.A: no message N",
+      "bad.proto:5: p.S.A: unknown message type N",
     ],
     [
       "an enum as a request",
       `${head}enum E { Z = 0; }\nmessage M {}\nservice S {\n  rpc A(E) returns (M);\n}`,
-      "bad.proto:6: p.S.A: no message E",
+      "bad.proto:6: p.S.A: unknown message type E",
     ],
     [
       "a field name that collides with a class member",
       `${head}message M {\n  string constructor = 1;\n}`,
-      "bad.proto:4: p.M.constructor: the name is reserved",
+      "bad.proto:4: p.M.constructor: reserved name",
     ],
   ])("%s", async (_name, content, expected) => {
     protos.write({ "bad.proto": content });
@@ -303,6 +303,6 @@ describe("an error in a file reports its line", () => {
       "inner.proto": `${head}message I {\n  Nope n = 1;\n}`,
     });
     const { err } = await protos.generate("bad", protos.path("outer.proto"));
-    expect(err).toContain("inner.proto:4: p.I.n: no type Nope");
+    expect(err).toContain("inner.proto:4: p.I.n: unknown type Nope");
   });
 });

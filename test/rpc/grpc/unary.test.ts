@@ -139,7 +139,7 @@ test("an unknown method is UNIMPLEMENTED", async () => {
   const client = new GrpcClient(port, "shop.Shop");
   expect(await failure(client.call(Get, {}))).toMatchObject({
     code: status.UNIMPLEMENTED,
-    details: "there is no method /shop.Shop/Get",
+    details: "unknown method /shop.Shop/Get",
   });
 });
 

@@ -166,7 +166,7 @@ test("a client that never opens its window is disconnected", async () => {
   client.send(request(1, hello));
   await until(() => server.endings.length === 1, "the connection is closed");
   expect(server.endings[0]).toMatchObject({
-    message: "the client's flow-control window stayed closed for 20 ms",
+    message: "client flow-control window exhausted for 20 ms",
   });
 });
 
@@ -177,11 +177,11 @@ test("a client that sends a partial frame, or ignores pings, is disconnected", a
   const other = await rawClient(server.port);
   other.send(preface.subarray(0, 10));
   await until(() => server.endings.length === 2, "both connections are closed");
-  expect(server.endings[0]).toMatchObject({ message: "a frame was incomplete for 20 ms" });
+  expect(server.endings[0]).toMatchObject({ message: "incomplete frame after 20 ms" });
 
   const silent = await TestServer.start({ keepaliveMs: 20, keepaliveTimeoutMs: 20 }, echo);
   const mute = await FrameClient.connect(silent.port);
   mute.send(request(1, hello));
   await until(() => silent.endings.length === 1, "the connection is closed");
-  expect(String(silent.endings[0])).toContain("the client has sent nothing for");
+  expect(String(silent.endings[0])).toContain("no data from client for");
 });

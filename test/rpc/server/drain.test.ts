@@ -39,7 +39,7 @@ describe("a channel that receives a goaway", () => {
     finish!();
     await old;
     expect(await server.connections[0]!.ended()).toBe("FIN");
-    expect(lost[0]!.message).toContain("accepts no new calls");
+    expect(lost[0]!.message).toContain("is draining this connection");
   });
 
   test("retries a rejected call on the next connection", async () => {
@@ -99,7 +99,7 @@ test("a provider rejects calls over maxTotalCallsInFlight, and the client knows 
   const controller = new MprpcController();
   await expect(stubs[2]!.Get({}, controller)).rejects.toMatchObject({
     code: "RESOURCE_EXHAUSTED",
-    message: "the server is overloaded: it has 2 calls in flight (maxTotalCallsInFlight)",
+    message: "server overloaded: 2 calls in flight (maxTotalCallsInFlight)",
   });
   expect(controller.notSent).toBe(true);
   release();

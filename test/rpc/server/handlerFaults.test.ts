@@ -15,7 +15,7 @@ function unsafeCast(value: unknown): never {
 }
 
 const noBytes: Metadata = unsafeCast([{ key: "k", value: "no bytes" }]);
-const unencodable = { code: "INTERNAL", message: "the reply can't be encoded" };
+const unencodable = { code: "INTERNAL", message: "failed to encode reply" };
 
 const faults: [string, (controller: MprpcController) => unknown, object][] = [
   [

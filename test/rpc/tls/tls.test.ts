@@ -180,7 +180,7 @@ describe.runIf(hasOpenssl)("peers without TLS, or with an unfinished handshake",
       message: expect.stringContaining("may accept only TLS") as string,
     });
     expect(errors.map(({ message }) => message)).toEqual([
-      "the TLS handshake failed: wrong version number",
+      "TLS handshake failed: wrong version number",
     ]);
     await openStub(port, pki.clientTls()).Get({});
   });
@@ -210,7 +210,7 @@ describe.runIf(hasOpenssl)("peers without TLS, or with an unfinished handshake",
     const { port, errors, client } = await withUnfinished(100);
     await client.ended();
     expect(errors.map(({ message }) => message)).toEqual([
-      "the TLS handshake failed: TLS handshake timeout",
+      "TLS handshake failed: TLS handshake timeout",
     ]);
     // The slot is free again. Retry, because a real handshake may also exceed 100 ms on a busy machine.
     await eventually("a call", () => {
@@ -304,7 +304,7 @@ describe.runIf(hasOpenssl)("output over TLS", () => {
     const calls = Array.from({ length: 50 }, () => stub.Get({}).catch((error: unknown) => error));
     await until(() => provider.connections === 1, "connected");
     await until(() => provider.connections === 0, "the provider has closed the connection");
-    expect(errors.map(({ message }) => message)).toEqual(["the peer has read nothing for 200 ms"]);
+    expect(errors.map(({ message }) => message)).toEqual(["peer stopped reading for 200 ms"]);
     await proxy.close();
     await Promise.all(calls);
   });

@@ -102,11 +102,11 @@ describe.runIf(hasOpenssl)("credentials", () => {
       const source = changing({ ca: untrusted.root.cert });
       const channel = openChannel(port, { tls: { credentials: source } });
       const stub = new kvServerRpc_Stub(channel);
-      await expect(stub.Get({})).rejects.toThrow(/^(?!.*new credentials)/);
+      await expect(stub.Get({})).rejects.toThrow(/^(?!.*reload credentials)/);
       source.now = { ca: "" };
       channel.connectNow();
       await expect(stub.Get({})).rejects.toThrow(
-        /certificate.* \(new credentials are not in use: credentials.ca contains no PEM certificate/,
+        /certificate.* \(failed to reload credentials: credentials.ca contains no PEM certificate/,
       );
       source.now = { ca: pki.testCa.root.cert };
       channel.connectNow();
@@ -136,7 +136,7 @@ describe.runIf(hasOpenssl)("rejected clients", () => {
       }
       await until(() => reported.length > 0, "the provider has reported the error");
       expect(reported[0]).toMatch(
-        /^127\.0\.0\.1:\d+ the TLS handshake failed: the client's certificate was rejected: [A-Z_]+$/,
+        /^127\.0\.0\.1:\d+ TLS handshake failed: client certificate rejected: [A-Z_]+$/,
       );
     },
   );

@@ -320,7 +320,7 @@ function call(
   controller.origin = { protocolVersion: 2, peer: "", principal };
   const service = services.find(({ descriptor }) => descriptor.name === method.serviceName);
   if (service === undefined) {
-    respond(null, RpcStatus.UNIMPLEMENTED, `there is no service ${method.serviceName}`);
+    respond(null, RpcStatus.UNIMPLEMENTED, `unknown service ${method.serviceName}`);
     return;
   }
   service.callMethod(method, controller, method.request.decode(bytes), (reply) => {

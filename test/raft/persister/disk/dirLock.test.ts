@@ -33,7 +33,7 @@ async function otherProcess() {
 test("a second open is rejected, and the error names the directory and the process", async () => {
   const persister = await WalPersister.open(path, options);
   await expect(WalPersister.open(path, options)).rejects.toThrow(
-    `the data directory is in use: process ${process.pid} has ${path} open`,
+    `data directory is in use: ${path} is locked by process ${process.pid}`,
   );
   await persister.close();
   expect(await locks()).toEqual([]);
@@ -48,7 +48,7 @@ test.each(["linux", "darwin", "win32"] as const)(
     const start = await system.getProcessStartTime(child.pid!);
     await lockOf({ pid: child.pid!, start: start! }, system);
     await expect(lockDirectory(path, system)).rejects.toThrow(
-      `the data directory is in use: process ${child.pid} has ${path} open`,
+      `data directory is in use: ${path} is locked by process ${child.pid}`,
     );
     expect(await locks()).toHaveLength(1);
     child.kill("SIGKILL");

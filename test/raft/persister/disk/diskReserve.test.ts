@@ -94,7 +94,7 @@ describe("free disk space", () => {
     const persister = await watched.open();
     await watched.check();
     expect(persister.space.isLow).toBe(false);
-    expect(watched.logged).toEqual(["cannot determine the free disk space"]);
+    expect(watched.logged).toEqual(["failed to determine free disk space"]);
     await persister.close();
   });
 
