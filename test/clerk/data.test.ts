@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import { json, text, type ClerkErrorCode, type ListOptions } from "../../clerk/index.js";
 import { getFailure } from "./harness.js";
-import { withStore } from "./storeHarness.js";
+import { withStore } from "./fakeCluster.js";
 
 describe("a write", () => {
   it("returns the store revision, which is recorded on each key", () =>
@@ -112,7 +112,7 @@ describe("a read at a past revision", () => {
   ])("fails if revision %i is unavailable: %s", (revision, code) =>
     withStore(async ({ clerk, model }) => {
       for (let value = 0; value < 3; value++) await clerk.put("x", "1");
-      model.store.changesFloor = 3;
+      model.store.compact(3);
       expect((await getFailure(clerk.get("x", { revision }))).code).toBe(code);
     }),
   );
@@ -182,7 +182,8 @@ describe("list", () => {
       for (const key of keys) await clerk.put(key, "1");
       const loop = clerk.list({ prefix: "" });
       await loop.next();
-      model.store.changesFloor = 100;
+      model.store.delete(Buffer.from("k00"));
+      model.store.compact(model.store.commit());
       expect((await getFailure(loop.toArray())).code).toBe("COMPACTED");
     }));
 });

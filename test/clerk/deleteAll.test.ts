@@ -3,7 +3,7 @@ import { deleteAll } from "../../clerk/deleteAll.js";
 import { OperationKind, Outcome } from "../../proto/keyValue.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { getFailure } from "./harness.js";
-import { withStore } from "./storeHarness.js";
+import { withStore } from "./fakeCluster.js";
 
 it("a batched delete reports partial completion if a later batch fails", () =>
   withStore(async ({ clerk, model, nodes }) => {

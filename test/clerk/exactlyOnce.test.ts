@@ -2,8 +2,7 @@ import * as fc from "fast-check";
 import { expect, it } from "vitest";
 import { ClerkError } from "../../clerk/errors.js";
 import type { ProtocolVersion } from "../../clerk/calls/serverNode.js";
-import { FaultyCluster, type Faults } from "./faultyCluster.js";
-import { harness } from "./harness.js";
+import { FakeCluster, type Faults } from "./fakeCluster.js";
 import { getSampleSize } from "../support/thorough.js";
 
 const appendCount = 60;
@@ -28,9 +27,15 @@ async function outcomeOf(token: string, append: Promise<unknown>): Promise<Outco
 
 async function run(seed: number, faults: Faults, inFlight: number, revisions: ProtocolVersion[]) {
   const settings = { timeoutMs: 3_000, attemptTimeoutMs: 300, maxCallsInFlight: inFlight };
-  const { clerk, clock, nodes } = harness(revisions.length, settings, seed);
-  nodes.forEach((node, id) => (node.speaks = revisions[id]!));
-  const cluster = new FaultyCluster(clock, nodes, faults);
+  const ports = revisions.map((_, id) => id + 1);
+  const cluster = new FakeCluster(Object.fromEntries(ports.entries()), 0, seed);
+  cluster.faults = faults;
+  // The nodes have no member list, so the Clerk must rely on their hints.
+  revisions.forEach((speaks, id) =>
+    Object.assign(cluster.node(id + 1), { speaks, call: undefined }),
+  );
+  const { clock, model } = cluster;
+  const clerk = cluster.clerk(ports, settings);
   const outcomes: Promise<Outcome>[] = [];
   for (let n = 0; n < appendCount; n++) {
     const aborter = new AbortController();
@@ -42,16 +47,12 @@ async function run(seed: number, faults: Faults, inFlight: number, revisions: Pr
   }
   // Longer than every deadline and the delay of every duplicate request.
   await clock.advance(30_000);
-  return {
-    outcomes: await Promise.all(outcomes),
-    model: cluster.model,
-    duplicates: cluster.duplicates,
-  };
+  return { outcomes: await Promise.all(outcomes), model };
 }
 
 /** Returns the appends whose tokens occur an invalid number of times. */
-function wrongOutcomes(outcomes: readonly Outcome[], data: ReadonlyMap<string, string>): string[] {
-  const everything = [...data.values()].join("");
+function wrongOutcomes(outcomes: readonly Outcome[], data: Record<string, string>): string[] {
+  const everything = Object.values(data).join("");
   return outcomes.flatMap(({ token, result }) => {
     const times = everything.split(token).length - 1;
     return timesAllowed[result].includes(times) ? [] : [`${token} ${result}, ${times} times`];
@@ -75,8 +76,8 @@ it("acknowledged appends are applied exactly once, failed ones never, and indete
       fc.constantFrom(1, 8, 64),
       clustersArbitrary,
       async (seed, faults, inFlight, revisions) => {
-        const { outcomes, model, duplicates } = await run(seed, faults, inFlight, revisions);
-        allDuplicates += duplicates;
+        const { outcomes, model } = await run(seed, faults, inFlight, revisions);
+        allDuplicates += model.duplicates;
         expect(model.violations).toEqual([]);
         expect(wrongOutcomes(outcomes, model.data)).toEqual([]);
       },

@@ -4,7 +4,7 @@ import { CertificateAuthority } from "../../cli/cert/certificateAuthority.js";
 import { writeIdentity } from "../../cli/cert/identityDirectory.js";
 import { Clerk, type ClerkSettings } from "../../clerk/index.js";
 import { tlsDirectory } from "../../rpc/tls/tlsDirectory.js";
-import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
+import { StoreModel } from "../support/storeModel.js";
 import { getFailure } from "./harness.js";
 import { OneUser } from "./oneUser.js";
 import { closeAfterTest } from "../support/fixtures.js";
@@ -24,7 +24,7 @@ describe("a Clerk with TLS and access control", () => {
     const strange = await CertificateAuthority.create();
     await writeIdentity(join(directory, "strange"), strange.ca, await strange.issueClient("alice"));
     const tls = { credentials: tlsDirectory(join(directory, "node")) };
-    server = await serveModel(new ExactlyOnceModel(), { tls, services: [access] });
+    server = await serveModel(new StoreModel(), { tls, services: [access] });
   });
   afterAll(() => server.close());
 

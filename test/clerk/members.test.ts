@@ -2,58 +2,61 @@ import { describe, expect, it } from "vitest";
 import { memberRefreshMs } from "../../clerk/calls/membership.js";
 import { Clerk } from "../../clerk/index.js";
 import { RpcStatus } from "../../rpc/api/status.js";
-import { ChangingCluster } from "../support/changingCluster.js";
+import { FakeCluster } from "./fakeCluster.js";
 import { getFailure, knownHarness, whileTimePasses } from "./harness.js";
 
-async function valueOf(cluster: ChangingCluster, clerk: Clerk): Promise<string | undefined> {
-  return whileTimePasses(cluster.clock, () => clerk.getString("x", { timeoutMs: 5_000 }));
+/** Reads a key, and returns the member that served the read. */
+async function servedBy(cluster: FakeCluster, clerk: Clerk): Promise<number> {
+  await cluster.wait(clerk.get("x", { timeoutMs: 5_000 }));
+  return cluster.lastServedBy;
 }
 
 describe("a Clerk", () => {
   it("discovers a leader that is not in its configured addresses", async () => {
-    const cluster = new ChangingCluster({ 0: 1, 5: 7 }, 5);
+    const cluster = new FakeCluster({ 0: 1, 5: 7 }, 5);
     const clerk = cluster.clerk([1]);
-    expect(await valueOf(cluster, clerk)).toBe("from 5");
+    expect(await servedBy(cluster, clerk)).toBe(5);
     expect(cluster.clock.now()).toBeLessThan(10);
   });
 
   it("keeps working when all configured nodes are replaced while it is idle", async () => {
-    const cluster = new ChangingCluster({ 0: 1, 1: 2, 2: 3 }, 0);
+    const cluster = new FakeCluster({ 0: 1, 1: 2, 2: 3 }, 0);
     const clerk = cluster.clerk([1, 2, 3]);
-    expect(await valueOf(cluster, clerk)).toBe("from 0");
+    expect(await servedBy(cluster, clerk)).toBe(0);
     cluster.change({ 2: 3, 3: 4, 4: 5 }, 2);
     await cluster.clock.advance(memberRefreshMs);
     cluster.change({ 4: 5, 5: 6, 6: 7 }, 6);
     await cluster.clock.advance(memberRefreshMs);
     cluster.change({ 6: 7 }, 6);
-    expect(await valueOf(cluster, clerk)).toBe("from 6");
+    expect(await servedBy(cluster, clerk)).toBe(6);
     expect(Array.from(cluster.nodes.values(), ({ closed }) => closed)).toContain(true);
   });
 
   it("polls the members even if its only call had to wait for the cluster to start", async () => {
-    const cluster = new ChangingCluster({}, 0);
+    const cluster = new FakeCluster({}, 0);
     const clerk = cluster.clerk([1]);
     const first = clerk.getString("x");
     await cluster.clock.advance(10);
     cluster.change({ 0: 1 }, 0);
-    expect(await whileTimePasses(cluster.clock, () => first)).toBe("from 0");
+    await cluster.wait(first);
+    expect(cluster.lastServedBy).toBe(0);
     cluster.change({ 0: 1, 1: 2 }, 1);
     await cluster.clock.advance(memberRefreshMs);
     cluster.change({ 1: 2 }, 1);
-    expect(await valueOf(cluster, clerk)).toBe("from 1");
+    expect(await servedBy(cluster, clerk)).toBe(1);
   });
 
   it("follows hints immediately when its addresses are not in id order", async () => {
-    const cluster = new ChangingCluster({ 0: 3, 1: 2, 2: 1 }, 2);
+    const cluster = new FakeCluster({ 0: 3, 1: 2, 2: 1 }, 2);
     const clerk = cluster.clerk([1, 2, 3]);
-    expect(await valueOf(cluster, clerk)).toBe("from 2");
+    expect(await servedBy(cluster, clerk)).toBe(2);
     cluster.change({ 0: 3, 1: 2, 2: 1 }, 0);
-    expect(await valueOf(cluster, clerk)).toBe("from 0");
+    expect(await servedBy(cluster, clerk)).toBe(0);
     expect(cluster.node(2).requests).toHaveLength(0);
   });
 
   it("finds each leader when only the configured addresses are reachable", async () => {
-    const cluster = new ChangingCluster({ 0: 1, 1: 2, 2: 3 }, 0);
+    const cluster = new FakeCluster({ 0: 1, 1: 2, 2: 3 }, 0);
     // Simulate NAT: these addresses are reachable only within the cluster.
     const inside = [0, 1, 2].map((id) => [id, { addresses: [`node:${id + 100}`] }]);
     cluster.details = Object.fromEntries(inside) as typeof cluster.details;
@@ -65,54 +68,54 @@ describe("a Clerk", () => {
       const clerk = cluster.clerk(order);
       for (const leader of [0, 1, 2, 0, 2, 1]) {
         cluster.change({ 0: 1, 1: 2, 2: 3 }, leader);
-        expect(await valueOf(cluster, clerk)).toBe(`from ${leader}`);
+        expect(await servedBy(cluster, clerk)).toBe(leader);
       }
       await clerk.close();
     }
   });
 
   it("falls back to the configured addresses when no member responds", async () => {
-    const cluster = new ChangingCluster({ 3: 4 }, 3);
+    const cluster = new FakeCluster({ 3: 4 }, 3);
     const clerk = cluster.clerk([9, 4]);
-    expect(await valueOf(cluster, clerk)).toBe("from 3");
+    expect(await servedBy(cluster, clerk)).toBe(3);
     cluster.change({ 4: 9 }, 4);
-    expect(await valueOf(cluster, clerk)).toBe("from 4");
+    expect(await servedBy(cluster, clerk)).toBe(4);
   });
 
   it("polls at most once per second while the membership is unchanged", async () => {
-    const cluster = new ChangingCluster({ 0: 1, 1: 2 }, 8);
+    const cluster = new FakeCluster({ 0: 1, 1: 2 }, 8);
     const clerk = cluster.clerk([1, 2]);
-    await valueOf(cluster, clerk).catch(() => {});
+    await servedBy(cluster, clerk).catch(() => {});
     expect(cluster.takeListRequestCount()).toBeLessThanOrEqual(7);
     await cluster.clock.advance(10 * memberRefreshMs);
     expect(cluster.takeListRequestCount()).toBeLessThanOrEqual(11);
   });
 
   it("never sends a password to another machine without encryption", async () => {
-    const cluster = new ChangingCluster({ 0: 1, 1: 2 }, 1);
+    const cluster = new FakeCluster({ 0: 1, 1: 2 }, 1);
     const clerk = new Clerk([{ host: "localhost", port: 1 }], {
       connect: ({ port }) => cluster.node(port),
       environment: cluster.clock,
       login: { user: "a", password: "b" },
     });
-    await expect(valueOf(cluster, clerk)).rejects.toMatchObject({ code: "TIMEOUT" });
+    await expect(servedBy(cluster, clerk)).rejects.toMatchObject({ code: "TIMEOUT" });
     expect([...cluster.nodes.keys()]).toEqual([1]);
   });
 });
 
 describe("when a member leaves", () => {
   it("its in-flight calls are retried on another node, and writes keep their request ids", async () => {
-    const cluster = new ChangingCluster({ 0: 1, 1: 2 }, 0);
+    const cluster = new FakeCluster({ 0: 1, 1: 2 }, 0);
     const clerk = cluster.clerk([1, 2], { silenceMs: Infinity, attemptTimeoutMs: 1e6 });
-    expect(await valueOf(cluster, clerk)).toBe("from 0");
+    expect(await servedBy(cluster, clerk)).toBe(0);
     const [old, next] = [cluster.node(1), cluster.node(2)];
-    await whileTimePasses(cluster.clock, () => clerk.put("x", "1"));
+    await cluster.wait(clerk.put("x", "1"));
     // The old leader stops responding, as if partitioned.
     old.onRequest = null;
     const put = clerk.append("x", "2", { timeoutMs: 1e6 });
     cluster.change({ 1: 2 }, 1);
     await cluster.clock.advance(memberRefreshMs);
-    await whileTimePasses(cluster.clock, () => put);
+    await cluster.wait(put);
     expect(old.closed).toBe(true);
     const [provided, taken] = [old, next].map(({ requests }) => requests.at(-1)!.write);
     expect(taken).toEqual(provided);
@@ -121,9 +124,9 @@ describe("when a member leaves", () => {
 
 describe("clerk.members", () => {
   it("returns the leader's view of the members, regardless of the configured nodes", async () => {
-    const cluster = new ChangingCluster({ 1: 2, 5: 7 }, 5);
+    const cluster = new FakeCluster({ 1: 2, 5: 7 }, 5);
     const { members } = cluster.clerk([2]);
-    const list = await whileTimePasses(cluster.clock, () => members.list());
+    const list = await cluster.wait(members.list());
     expect(list).toMatchObject({ reportedBy: 5, leader: 5, oldVoters: [] });
     expect(list.members).toMatchObject([
       { id: 1, role: "voter", addresses: ["node:2"], becomesVoter: false, replaces: undefined },
@@ -132,16 +135,16 @@ describe("clerk.members", () => {
   });
 
   it("lists the members without a leader, and reports which are reachable", async () => {
-    const cluster = new ChangingCluster({ 0: 1, 1: 2 }, -1);
+    const cluster = new FakeCluster({ 0: 1, 1: 2 }, -1);
     cluster.cutOff(2);
     const { members } = cluster.clerk([1, 2]);
-    const list = await whileTimePasses(cluster.clock, () => members.list());
+    const list = await cluster.wait(members.list());
     expect(list.leader).toBeUndefined();
     expect(list.members.map(({ reachable }) => reachable)).toEqual([true, false]);
   });
 
   it("sends each change to the leader", async () => {
-    const cluster = new ChangingCluster({ 0: 1, 1: 2 }, 1);
+    const cluster = new FakeCluster({ 0: 1, 1: 2 }, 1);
     cluster.nextId = 1;
     const { members } = cluster.clerk([1]);
     await whileTimePasses(cluster.clock, async () => {
@@ -161,11 +164,11 @@ describe("clerk.members", () => {
   });
 
   it("fails with the leader's error when a change is rejected", async () => {
-    const cluster = new ChangingCluster({ 0: 1, 1: 2 }, 1);
+    const cluster = new FakeCluster({ 0: 1, 1: 2 }, 1);
     const { members } = cluster.clerk([1, 2]);
     const text = "node 1 is the last voter: add another one first";
     cluster.rejection = { status: RpcStatus.FAILED_PRECONDITION, text, sent: true };
-    const failure = await whileTimePasses(cluster.clock, () => getFailure(members.remove(1)));
+    const failure = await cluster.wait(getFailure(members.remove(1)));
     expect(failure).toMatchObject({ code: "REJECTED", message: `request rejected: ${text}` });
   });
 
@@ -181,7 +184,7 @@ describe("clerk.members", () => {
   });
 
   it("validates addresses before sending them", async () => {
-    const { members } = new ChangingCluster({ 0: 1 }, 0).clerk([1]);
+    const { members } = new FakeCluster({ 0: 1 }, 0).clerk([1]);
     expect((await getFailure(members.add("node"))).code).toBe("INVALID_ARGUMENT");
   });
 

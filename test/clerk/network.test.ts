@@ -1,13 +1,13 @@
 import { beforeEach, describe, expect, it } from "vitest";
 import { Clerk } from "../../clerk/clerk.js";
 import { formatStatus, jsonLines } from "../../cli/status.js";
-import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
+import { StoreModel } from "../support/storeModel.js";
 import { getFailure } from "./harness.js";
 import { serveModel, V1Server, type ModelServer } from "../support/kvServices.js";
 import { closeAfterTest } from "../support/fixtures.js";
 
 describe("over TCP", () => {
-  let model: ExactlyOnceModel;
+  let model: StoreModel;
   let leadership: { leader: number; hints: boolean };
   let servers: ModelServer[];
   let clerk: Clerk;
@@ -15,7 +15,7 @@ describe("over TCP", () => {
     closeAfterTest(await serveModel(model, { id, port, leadership }));
 
   beforeEach(async () => {
-    model = new ExactlyOnceModel();
+    model = new StoreModel();
     leadership = { leader: 0, hints: true };
     servers = await Promise.all([0, 1, 2].map((id) => serve(id)));
     clerk = closeAfterTest(new Clerk(servers.map(({ address }) => address)));
@@ -42,16 +42,16 @@ describe("over TCP", () => {
   it("keeps thousands of writes in flight, each applied once", async () => {
     const appends = Array.from({ length: 5_000 }, (_, n) => clerk.append(`k${n % 10}`, `<${n}>`));
     await Promise.all(appends);
-    const everything = [...model.data.values()].join("");
+    const everything = Object.values(model.data).join("");
     expect(everything.split("<")).toHaveLength(5_001);
     expect(new Set(everything.split("<")).size).toBe(5_001);
     expect(model.violations).toEqual([]);
   });
 
   it("continues when the leader stops under load and another node takes over", async () => {
-    const apply = model.apply.bind(model);
+    const apply = model.write.bind(model);
     let executions = 0;
-    model.apply = (write) => {
+    model.write = (write) => {
       const result = apply(write);
       if (++executions !== 100) return result;
       leadership.leader = 1;
@@ -60,7 +60,7 @@ describe("over TCP", () => {
     };
     await Promise.all(Array.from({ length: 1_000 }, (_, n) => clerk.append("x", `<${n}>`)));
     expect(executions, "some writes were executed again").toBeGreaterThan(1_000);
-    const tokens = model.data.get("x")!.split("<").slice(1);
+    const tokens = model.data.x!.split("<").slice(1);
     expect(tokens).toHaveLength(1_000);
     expect(new Set(tokens).size).toBe(1_000);
   });
@@ -71,7 +71,7 @@ describe("over TCP", () => {
     const put = clerk.put("x", "2");
     await serve(0, servers[0]!.address.port);
     await put;
-    expect(model.data.get("x")).toBe("2");
+    expect(model.data.x).toBe("2");
   });
 
   it("sends a multi-megabyte value, and rejects one above the limit", async () => {
@@ -114,7 +114,7 @@ describe("over TCP", () => {
 
 describe("over TCP, with a limit on one side only", () => {
   it("fails immediately when a frame exceeds the server's or the client's limit", async () => {
-    const model = new ExactlyOnceModel();
+    const model = new StoreModel();
     const server = closeAfterTest(await serveModel(model, { maxRequestBytes: 1_000 }));
     const clerk = closeAfterTest(new Clerk([server.address], { rpc: { maxReplyBytes: 500 } }));
     await clerk.put("x", "1");
@@ -129,7 +129,7 @@ describe("over TCP, with a limit on one side only", () => {
 
 describe("over TCP, with a protocol v1 server", () => {
   it("sends one request at a time, and only PutAppend and Get", async () => {
-    const model = new ExactlyOnceModel();
+    const model = new StoreModel();
     const server = closeAfterTest(await V1Server.start(model));
     const clerk = closeAfterTest(new Clerk([{ host: "127.0.0.1", port: server.port }]));
     const writes = ["1", "2", "3"].map((digit) => clerk.append("x", digit));

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { Clerk } from "../../clerk/index.js";
-import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
+import { StoreModel } from "../support/storeModel.js";
 import { openedHarness } from "./harness.js";
 import { SlowLink } from "./slowLink.js";
 import { closeAfterTest } from "../support/fixtures.js";
@@ -45,7 +45,7 @@ describe("an attempt", () => {
 
 describe("over a slow link", () => {
   it("large values arrive in both directions, even with a short attemptTimeoutMs", async () => {
-    const server = closeAfterTest(await serveModel(new ExactlyOnceModel()));
+    const server = closeAfterTest(await serveModel(new StoreModel()));
     const link = closeAfterTest(new SlowLink(server.address, 2 * MiB));
     const clerk = closeAfterTest(new Clerk([await link.open()], { attemptTimeoutMs: 300 }));
     const large = Buffer.alloc(3 * MiB, "v");
@@ -54,7 +54,7 @@ describe("over a slow link", () => {
   });
 
   it("sending a large value does not count as silence, although the kernel buffers it immediately", async () => {
-    const server = closeAfterTest(await serveModel(new ExactlyOnceModel()));
+    const server = closeAfterTest(await serveModel(new StoreModel()));
     const link = closeAfterTest(new SlowLink(server.address, MiB));
     const rpc = { keepaliveMs: 200, keepaliveTimeoutMs: 100 };
     const clerk = closeAfterTest(new Clerk([await link.open()], { rpc, timeoutMs: 20_000 }));

@@ -3,7 +3,7 @@ import { json } from "../../clerk/index.js";
 import { Outcome } from "../../proto/keyValue.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { getFailure } from "./harness.js";
-import { withStore } from "./storeHarness.js";
+import { withStore } from "./fakeCluster.js";
 
 describe("a transaction", () => {
   it("executes its steps only if all checks pass", () =>

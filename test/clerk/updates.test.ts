@@ -1,7 +1,7 @@
 import { expect, it } from "vitest";
 import { json } from "../../clerk/index.js";
 import { getFailure } from "./harness.js";
-import { withStore, type StoreHarness } from "./storeHarness.js";
+import { withStore, type StoreHarness } from "./fakeCluster.js";
 
 function writesOf({ nodes }: StoreHarness): number {
   return nodes[0]!.requests.filter(({ write }) => write !== null).length;

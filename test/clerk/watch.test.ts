@@ -1,54 +1,16 @@
 import { describe, expect, it } from "vitest";
 import { minMemberRefreshMs } from "../../clerk/calls/membership.js";
-import { json, type Clerk, type ClerkSettings, type WatchEvent } from "../../clerk/index.js";
+import { json, type Clerk, type WatchEvent } from "../../clerk/index.js";
 import type { WatchStream } from "../../clerk/calls/serverNode.js";
 import { watchSilenceMs } from "../../clerk/watch/changes.js";
 import type { WatchRequest } from "../../proto/keyValue.js";
-import { watchRequestCodec, type Init } from "../../proto/keyValueCodecs.js";
+import type { Init } from "../../proto/keyValueCodecs.js";
 import { RpcStatus } from "../../rpc/api/status.js";
-import { ChangingCluster } from "../support/changingCluster.js";
-import { getFailure, harness, whileTimePasses, type Harness } from "./harness.js";
-import { StoreModel } from "./storeModel.js";
-import { WatchModel } from "./watchModel.js";
-import { roundTrip } from "../support/encoding.js";
+import { FakeCluster, withStore } from "./fakeCluster.js";
+import { getFailure } from "./harness.js";
 
-interface Watched extends Harness {
-  readonly model: StoreModel;
-  /** All streams so far, in the order in which they were opened. */
-  readonly streams: WatchModel[];
-  /** Replaces the store with an empty one, which resets the revision. */
-  readonly restore: () => StoreModel;
-}
-
-/** Runs `test` with a Clerk connected to three nodes that share a store. */
-async function withWatches(
-  test: (fixture: Watched) => Promise<void>,
-  maxHistoryBytes?: number,
-  settings: ClerkSettings = {},
-): Promise<void> {
-  const fixture = harness(3, settings);
-  const streams: WatchModel[] = [];
-  let histories = 0;
-  const restore = (): StoreModel => {
-    const model = new StoreModel(fixture.clock, maxHistoryBytes);
-    model.history = Uint8Array.of(++histories);
-    for (const node of fixture.nodes) {
-      node.onRequest = (request) => model.respond(request);
-      node.onWatch = (request) => {
-        const stream = new WatchModel(model, roundTrip(watchRequestCodec, request));
-        streams.push(stream);
-        return stream;
-      };
-    }
-    model.onChange = () => {
-      for (const stream of streams) stream.changed();
-    };
-    return model;
-  };
-  const model = restore();
-  await whileTimePasses(fixture.clock, () => test({ ...fixture, model, streams, restore }));
-  await fixture.clerk.close();
-}
+/** Runs `test` with a Clerk of three nodes. */
+const withWatches: typeof withStore = (test, settings) => withStore(test, settings, 3);
 
 /** Formats an event as `put a=1@2`. */
 function textOf(event: WatchEvent<Buffer>): string {
@@ -108,16 +70,13 @@ describe("a watch", () => {
     }));
 
   it("fails over from an unresponsive node", () =>
-    withWatches(async ({ clerk, clock, model, streams }) => {
+    withWatches(async ({ clerk, clock, streams }) => {
       const events = clerk.watch("a");
       const first = take(events, 1);
       await clerk.put("a", "1");
       await first;
       const next = take(events, 1);
-      const silent = streams.at(-1)!;
-      model.onChange = () => {
-        for (const stream of streams) if (stream !== silent) stream.changed();
-      };
+      streams.at(-1)!.deliver = () => {};
       await clerk.put("a", "2");
       await clock.advance(watchSilenceMs + 1);
       expect(await next).toEqual(["put a=2@3"]);
@@ -153,20 +112,20 @@ describe("a watch", () => {
       await clerk.put("a", "1");
       expect(await first).toEqual(["put a=1@2"]);
       for (let value = 0; value < 20; value++) await clerk.put(`b${value % 3}`, String(value));
-      expect(model.store.floor).toBeGreaterThan(3);
+      model.store.compact(20);
       streams.at(-1)!.fail(RpcStatus.UNAVAILABLE);
       expect(await take(events, 1)).toEqual(["reset@22 a=1,b0=18,b1=19,b2=17"]);
       const next = take(events, 1);
       await clerk.put("c", "1");
       expect(await next).toEqual(["put c=1@23"]);
-    }, 1_000));
+    }));
 
   it("resynchronizes if an older backup is restored before its node responds", () =>
-    withWatches(async ({ clerk, restore }) => {
+    withWatches(async ({ clerk, cluster }) => {
       for (const value of ["1", "2", "3"]) await clerk.put("a", value);
       const events = clerk.watch("a", { initial: true });
       expect(await take(events, 1)).toEqual(["reset@4 a=3"]);
-      restore();
+      cluster.restore();
       await clerk.put("a", "restored");
       expect(await take(events, 1)).toEqual(["reset@2 a=restored"]);
       const next = take(events, 1);
@@ -175,26 +134,26 @@ describe("a watch", () => {
     }));
 
   it("resynchronizes if a restored store passes its revision before its node responds", () =>
-    withWatches(async ({ clerk, restore }) => {
+    withWatches(async ({ clerk, cluster }) => {
       await clerk.put("a", "1");
       const withState = clerk.watch({ prefix: "" }, { initial: true });
       expect(await take(withState, 1)).toEqual(["reset@2 a=1"]);
-      restore();
+      cluster.restore();
       for (const key of ["b", "c", "d"]) await clerk.put(key, "restored");
       const all = "b=restored,c=restored,d=restored";
       expect(await take(withState, 1)).toEqual([`reset@4 ${all}`]);
     }));
 
   it("resynchronizes if a restored store passes its start revision before its node responds", () =>
-    withWatches(async ({ clerk, nodes, restore }) => {
+    withWatches(async ({ clerk, nodes, cluster }) => {
       await clerk.put("a", "1");
       const restoreFirst = (request: Init<WatchRequest>): WatchStream => {
-        const { store } = restore();
+        const { store } = cluster.restore();
         for (const key of ["b", "c", "d"]) {
           store.put(Buffer.from(key), Buffer.from("restored"));
           store.commit();
         }
-        return nodes[0]!.onWatch!(request);
+        return cluster.watch(request);
       };
       for (const node of nodes) node.onWatch = restoreFirst;
       const events = clerk.watch({ prefix: "" });
@@ -239,30 +198,25 @@ describe("a watch", () => {
     }));
 
   it("discovers the member that has replaced its only node", async () => {
-    const cluster = new ChangingCluster({ 0: 1 }, 0);
-    const model = new StoreModel(cluster.clock);
-    const streams = new Map<number, WatchModel>();
-    for (const port of [1, 2]) {
-      cluster.node(port).onRequest = (request) => model.respond(request);
-      cluster.node(port).onWatch = (request) => {
-        const stream = new WatchModel(model, roundTrip(watchRequestCodec, request));
-        // Node 0 serves a single stream, and is then removed.
-        if (streams.has(port)) stream.fail(RpcStatus.UNAVAILABLE);
-        streams.set(port, stream);
-        return stream;
-      };
-    }
+    const cluster = new FakeCluster();
+    const { model, streams } = cluster;
+    // Node 0 serves a single stream, and is then removed.
+    cluster.node(1).onWatch = (request) => {
+      const stream = cluster.watch(request);
+      if (streams.length > 1) stream.fail(RpcStatus.UNAVAILABLE);
+      return stream;
+    };
     const clerk = cluster.clerk([1]);
     const next = take(clerk.watch("a"), 1);
     await cluster.clock.advance(minMemberRefreshMs + 100);
     cluster.change({ 0: 1, 1: 2 }, 1);
-    streams.get(1)!.fail(RpcStatus.UNAVAILABLE);
+    streams[0]!.fail(RpcStatus.UNAVAILABLE);
     await cluster.clock.advance(100);
     cluster.change({ 1: 2 }, 1);
     model.store.put(Buffer.from("a"), Buffer.from("1"));
     model.store.commit();
-    streams.get(2)?.changed();
-    expect(await whileTimePasses(cluster.clock, () => next)).toEqual(["put a=1@2"]);
+    model.onChange();
+    expect(await cluster.wait(next)).toEqual(["put a=1@2"]);
     await clerk.close();
   });
 
@@ -277,7 +231,6 @@ describe("a watch", () => {
         await clerk.close();
         expect((await closed).code).toBe("CLOSED");
       },
-      undefined,
       { maxCallsInFlight: 1 },
     ));
 
@@ -288,11 +241,10 @@ describe("a watch", () => {
     }));
 
   it("fails when no node can serve it", () =>
-    withWatches(async ({ clerk, nodes }) => {
+    withWatches(async ({ clerk, cluster, nodes }) => {
       for (const node of nodes) {
-        const { onWatch } = node;
         node.onWatch = (request) => {
-          const stream = onWatch!(request) as WatchModel;
+          const stream = cluster.watch(request);
           stream.fail(RpcStatus.FAILED_PRECONDITION);
           return stream;
         };

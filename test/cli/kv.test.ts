@@ -9,25 +9,15 @@ import type { ServerNode } from "../../clerk/calls/serverNode.js";
 import type { ClerkSettings } from "../../clerk/clerk.js";
 import type { Command } from "../../lib/commandLine.js";
 import { RpcStatus } from "../../rpc/api/status.js";
-import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
+import { StoreModel } from "../support/storeModel.js";
 import { FakeNode, type FakeRequest } from "../support/fakeNode.js";
 import { settled, VirtualEnvironment } from "../support/virtualClock.js";
 import { runInTerminal, type CommandResult } from "../support/terminal.js";
 
-type Responder = (request: FakeRequest, model: ExactlyOnceModel) => void;
-
-const asLeader: Responder = (request, model) => {
-  if (request.put !== null) return request.reply(model.apply(request.put));
-  if (request.method === "OpenSession") model.open(request.clientId);
-  const value = model.data.get(request.key);
-  if (request.read !== null && value === undefined) return request.reply("ErrNoKey");
-  return request.reply("OK", 0, value);
-};
-
-/** Runs commands in virtual time against a `FakeNode` with scripted responses. */
+/** Runs commands in virtual time against one `FakeNode`, whose responses the test chooses. */
 class ScriptedCli {
-  readonly model = new ExactlyOnceModel();
-  answer: Responder = asLeader;
+  readonly model = new StoreModel();
+  answer = (request: FakeRequest): void => this.model.respond(request);
   stdoutIsTty = false;
   env: Record<string, string> = { KV_NODES: "config/nodes.conf" };
 
@@ -57,7 +47,7 @@ class ScriptedCli {
 
   #node(clock: VirtualEnvironment): ServerNode {
     const node = new FakeNode(clock, "10.0.0.1:1");
-    node.onRequest = (request) => this.answer(request, this.model);
+    node.onRequest = (request) => this.answer(request);
     return node;
   }
 }
@@ -84,7 +74,7 @@ describe("put, append, get", () => {
     const printed = (await cluster.kv(["get", "x", "--escaped"])).out;
     expect(printed).toBe("a\\x20\\x5c\\x0a\n");
     await cluster.kv(["put", "y", "--escaped", "-"], printed);
-    expect(cluster.model.data.get("y")).toBe("a \\\n");
+    expect(cluster.model.data.y).toBe("a \\\n");
     expect((await cluster.kv(["get", "79", "--hex"])).out).toBe("61205c0a\n");
   });
 
@@ -96,9 +86,9 @@ describe("put, append, get", () => {
   it("read a value from standard input", async () => {
     const cluster = new ScriptedCli();
     await cluster.kv(["put", "x", "-"], "from\nstdin\n");
-    expect(cluster.model.data.get("x")).toBe("from\nstdin\n");
+    expect(cluster.model.data.x).toBe("from\nstdin\n");
     await cluster.kv(["put", "--hex", "78", "-"], "6869\n");
-    expect(cluster.model.data.get("x")).toBe("hi");
+    expect(cluster.model.data.x).toBe("hi");
     expect((await cluster.kv(["put", "--hex", "78", "-"], "zz")).code).toBe(2);
     const endless = await cluster.kv(["put", "x", "-"], "x".repeat(17 * 1024 * 1024));
     expect(endless).toMatchObject({ code: 1 });
@@ -153,8 +143,8 @@ describe("a failure", () => {
 
   it("exits with 3 if the write may have been applied", async () => {
     const cluster = new ScriptedCli();
-    cluster.answer = (request, model) => {
-      if (request.method !== "Write") asLeader(request, model);
+    cluster.answer = (request) => {
+      if (request.method !== "Write") cluster.model.respond(request);
     };
     const ran = await cluster.kv(["put", "x", "1", "--timeout", "100"]);
     expect(ran).toMatchObject({ code: 3 });
@@ -195,8 +185,8 @@ describe("bench", () => {
     const args = ["-n", "50", "-c", "4", "--key-count", "7", "--value-bytes", "3"];
     const ran = await cluster.run(benchCommand, args);
     expect(ran).toMatchObject({ code: 0, err: "" });
-    expect(cluster.model.data.size).toBe(7);
-    expect([...cluster.model.data.values()]).toEqual(Array.from({ length: 7 }, () => "vvv"));
+    expect(cluster.model.store.size).toBe(7);
+    expect(Object.values(cluster.model.data)).toEqual(Array.from({ length: 7 }, () => "vvv"));
     for (const phase of ["put", "get"]) {
       expect(ran.out).toMatch(new RegExp(`^${phase}: [0-9,]+ ops/s \\(50 in [0-9.]+ s\\)$`, "m"));
     }
@@ -205,9 +195,9 @@ describe("bench", () => {
 
   it("counts failures, prints the first one and exits with an error", async () => {
     const cluster = new ScriptedCli();
-    cluster.answer = (request, model) => {
+    cluster.answer = (request) => {
       if (request.key === "bench-1") request.fail(RpcStatus.INVALID_ARGUMENT, "not that key");
-      else asLeader(request, model);
+      else cluster.model.respond(request);
     };
     const ran = await cluster.run(benchCommand, ["-n", "4", "--key-count", "2"]);
     expect(ran.code).toBe(1);

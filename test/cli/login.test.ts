@@ -6,7 +6,7 @@ import { writeIdentity } from "../../cli/cert/identityDirectory.js";
 import { command } from "../../cli/kv.js";
 import { formatConfigFile } from "../../config/mprpcConfig.js";
 import { tlsDirectory } from "../../rpc/tls/tlsDirectory.js";
-import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
+import { StoreModel } from "../support/storeModel.js";
 import { OneUser } from "../clerk/oneUser.js";
 import { runInTerminal, type CommandResult } from "../support/terminal.js";
 import { shareTempDir } from "../support/tempDir.js";
@@ -22,7 +22,7 @@ describe("command-line credentials", () => {
     const testCa = await CertificateAuthority.create();
     await writeIdentity(directory, testCa.ca, await testCa.issueNode("a".repeat(32)));
     const tls = { credentials: tlsDirectory(directory) };
-    server = await serveModel(new ExactlyOnceModel(), { tls, services: [access] });
+    server = await serveModel(new StoreModel(), { tls, services: [access] });
     writeFileSync(join(directory, "nodes.conf"), formatConfigFile([server.address]));
   });
   afterAll(() => server.close());

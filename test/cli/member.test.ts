@@ -1,22 +1,21 @@
 import { describe, expect, it } from "vitest";
 import { memberCommand } from "../../cli/member.js";
 import { RpcStatus } from "../../rpc/api/status.js";
-import { ChangingCluster } from "../support/changingCluster.js";
-import { whileTimePasses } from "../clerk/harness.js";
+import { FakeCluster } from "../clerk/fakeCluster.js";
 import { eventually } from "../support/eventually.js";
 import { runInTerminal, type CommandResult, type TestTerminal } from "../support/terminal.js";
 
 /** Runs `mprpc member` against `cluster`, with the node on port 29016 as the configured address. */
 function run(
-  cluster: ChangingCluster,
+  cluster: FakeCluster,
   args: readonly string[],
   provided: Partial<TestTerminal> = {},
 ): Promise<CommandResult> {
-  return whileTimePasses(cluster.clock, () => start(cluster, args, provided));
+  return cluster.wait(start(cluster, args, provided));
 }
 
 function start(
-  cluster: ChangingCluster,
+  cluster: FakeCluster,
   args: readonly string[],
   provided: Partial<TestTerminal> = {},
 ): Promise<CommandResult> {
@@ -28,13 +27,13 @@ function start(
   return runInTerminal(command, args, terminal);
 }
 
-function threeNodes(): ChangingCluster {
-  return new ChangingCluster({ 0: 29016, 1: 29017, 2: 29018 }, 0);
+function threeNodes(): FakeCluster {
+  return new FakeCluster({ 0: 29016, 1: 29017, 2: 29018 }, 0);
 }
 
 describe("member list", () => {
   it("shows each node and the cluster's fault tolerance", async () => {
-    const cluster = new ChangingCluster({ 0: 29016, 1: 29017, 2: 29018, 3: 4 }, 0);
+    const cluster = new FakeCluster({ 0: 29016, 1: 29017, 2: 29018, 3: 4 }, 0);
     cluster.cutOff(29018);
     cluster.details = { 2: { behind: 7 }, 3: { role: 1, becomes_voter: true, replaces: 3 } };
     const { out } = await run(cluster, ["list"]);
@@ -69,7 +68,7 @@ id  role     address     reachable  lag
 
 describe("a membership change", () => {
   it("prints the fault tolerance and the command that starts the new node", async () => {
-    const cluster = new ChangingCluster({ 0: 29016, 1: 29017, 2: 29018, 3: 4 }, 0);
+    const cluster = new FakeCluster({ 0: 29016, 1: 29017, 2: 29018, 3: 4 }, 0);
     cluster.details = { 3: { role: 1, becomes_voter: true } };
     cluster.cutOff(4);
     cluster.nextId = 3;
@@ -124,7 +123,7 @@ Node 3 was added to the cluster. Start it on its machine:
 
   it("waits no longer than --timeout for a leader", async () => {
     const ports = { 0: 29016, 1: 29017, 2: 29018, 3: 4 };
-    const cluster = new ChangingCluster(ports, 0);
+    const cluster = new FakeCluster(ports, 0);
     cluster.details = { 3: { role: 1, becomes_voter: true, behind: 5 } };
     cluster.nextId = 3;
     const ran = start(cluster, ["add", "node:4", "--timeout", "300"]);

@@ -1,15 +1,10 @@
 import { createServer, type Server, type Socket } from "node:net";
 import { KeyValueDescriptor, kvServerRpc, RPC, raftKVRpcProctoc as kv } from "../../proto/index.js";
-import {
-  OperationKind,
-  Outcome,
-  type ReadRequest,
-  type WriteRequest,
-} from "../../proto/keyValue.js";
-import { readMethod, writeMethod, type KvReplyInit } from "../../proto/keyValueCodecs.js";
-import { withMethods, type MethodDescriptor, type RpcService } from "../../rpc/api/service.js";
+import { Outcome, type ReadRequest, type WriteRequest } from "../../proto/keyValue.js";
+import { readMethod, writeMethod } from "../../proto/keyValueCodecs.js";
+import { withMethods, type RpcService } from "../../rpc/api/service.js";
 import { RpcProvider, type RpcProviderOptions } from "../../rpc/rpcProvider.js";
-import type { ExactlyOnceModel } from "./exactlyOnceModel.js";
+import type { StoreModel } from "./storeModel.js";
 
 /** Tracks the leader among fake servers that share one state. */
 interface Leadership {
@@ -20,10 +15,10 @@ interface Leadership {
 /** An in-memory `kvServerRpc` service for one node. */
 class ModelService extends kvServerRpc {
   readonly #id: number;
-  readonly #model: ExactlyOnceModel;
+  readonly #model: StoreModel;
   readonly #leadership: Leadership;
 
-  constructor(id: number, model: ExactlyOnceModel, leadership: Leadership) {
+  constructor(id: number, model: StoreModel, leadership: Leadership) {
     super();
     this.#id = id;
     this.#model = model;
@@ -32,14 +27,12 @@ class ModelService extends kvServerRpc {
 
   override Get(request: kv.GetArgs): kv.GetReply.$Properties {
     if (!this.#isLeader) return this.#wrongLeader;
-    const value = this.#model.data.get(Buffer.from(request.Key).toString());
-    if (value === undefined) return { Err: Buffer.from("ErrNoKey") };
-    return { Err: Buffer.from("OK"), Value: Buffer.from(value) };
+    return get(this.#model, request);
   }
 
   override OpenSession(request: kv.OpenSessionArgs): kv.OpenSessionReply.$Properties {
     if (!this.#isLeader) return this.#wrongLeader;
-    this.#model.open(Buffer.from(request.ClientId).toString("hex"));
+    this.#model.sessions.open(request.ClientId);
     return { Err: Buffer.from("OK") };
   }
 
@@ -57,7 +50,7 @@ class ModelService extends kvServerRpc {
       Role: this.#isLeader ? "leader" : "follower",
       Term: 7,
       LeaderHint: this.#leadership.leader + 1,
-      Keys: this.#model.data.size,
+      Keys: this.#model.store.size,
       ClusterVersion: 2,
       KnownVersion: 2,
       Insecure: true,
@@ -75,53 +68,22 @@ class ModelService extends kvServerRpc {
   }
 }
 
-/** The KeyValue service of one node. It supports only a single put, append or read. */
-class ModelKeyValue implements RpcService {
-  readonly descriptor = withMethods(KeyValueDescriptor, [writeMethod, readMethod]);
-  readonly #id: number;
-  readonly #model: ExactlyOnceModel;
-  readonly #leadership: Leadership;
+/** The writes and reads of one node's KeyValue service. */
+function createKeyValue(id: number, model: StoreModel, leadership: Leadership): RpcService {
+  return {
+    descriptor: withMethods(KeyValueDescriptor, [writeMethod, readMethod]),
+    callMethod({ name }, _controller, request, done) {
+      const { leader, hints } = leadership;
+      if (leader !== id) done({ outcome: Outcome.wrongLeader, leader: hints ? leader + 1 : 0 });
+      else if (name === "Write") done(model.write(request as WriteRequest));
+      else done(model.read(request as ReadRequest));
+    },
+  };
+}
 
-  constructor(id: number, model: ExactlyOnceModel, leadership: Leadership) {
-    this.#id = id;
-    this.#model = model;
-    this.#leadership = leadership;
-  }
-
-  callMethod(
-    method: MethodDescriptor,
-    _controller: unknown,
-    request: unknown,
-    done: (reply: KvReplyInit) => void,
-  ): void {
-    const { leader, hints } = this.#leadership;
-    if (leader !== this.#id) done({ outcome: Outcome.wrongLeader, leader: hints ? leader + 1 : 0 });
-    else if (method.name === "Write") done(this.#write(request as WriteRequest));
-    else done(this.#read(request as ReadRequest));
-  }
-
-  #write({ clientId, requestId, firstUnfinished, operations }: WriteRequest): KvReplyInit {
-    const { kind, key, value } = operations[0]!;
-    const err = this.#model.apply({
-      Key: key,
-      Value: value,
-      Op: Buffer.from(kind === OperationKind.append ? "Append" : "Put"),
-      ClientId: clientId,
-      RequestId: requestId,
-      FirstUnfinished: firstUnfinished,
-    });
-    return { outcome: err === "OK" ? Outcome.ok : Outcome.sessionExpired, revision: 1 };
-  }
-
-  #read({ reads }: ReadRequest): KvReplyInit {
-    const results = reads.map(({ key }) => {
-      const value = this.#model.data.get(Buffer.from(key).toString());
-      return {
-        entries: value === undefined ? [] : [{ key, value: Buffer.from(value), version: 1 }],
-      };
-    });
-    return { revision: 1, results };
-  }
+function get(model: StoreModel, { Key }: kv.GetArgs): kv.GetReply.$Properties {
+  const Value = model.store.get(Key);
+  return Value === undefined ? { Err: Buffer.from("ErrNoKey") } : { Err: Buffer.from("OK"), Value };
 }
 
 export interface ModelServerOptions extends RpcProviderOptions {
@@ -133,7 +95,7 @@ export interface ModelServerOptions extends RpcProviderOptions {
 }
 
 /** Serves `model` on loopback. `close` resets all connections. */
-export async function serveModel(model: ExactlyOnceModel, options: ModelServerOptions = {}) {
+export async function serveModel(model: StoreModel, options: ModelServerOptions = {}) {
   const {
     id = 0,
     port = 0,
@@ -142,7 +104,7 @@ export async function serveModel(model: ExactlyOnceModel, options: ModelServerOp
     ...rpc
   } = options;
   const provider = new RpcProvider(rpc);
-  const own = [ModelService, ModelKeyValue].map((Service) => new Service(id, model, leadership));
+  const own = [new ModelService(id, model, leadership), createKeyValue(id, model, leadership)];
   for (const service of [...own, ...services]) provider.notifyService(service);
   return { address: await provider.run("127.0.0.1", port), close: () => provider.close(0) };
 }
@@ -160,9 +122,9 @@ export class V1Server {
   readonly port: number;
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
-  readonly #model: ExactlyOnceModel;
+  readonly #model: StoreModel;
 
-  private constructor(server: Server, port: number, model: ExactlyOnceModel) {
+  private constructor(server: Server, port: number, model: StoreModel) {
     this.#server = server;
     this.port = port;
     this.#model = model;
@@ -173,7 +135,7 @@ export class V1Server {
     });
   }
 
-  static start(model: ExactlyOnceModel): Promise<V1Server> {
+  static start(model: StoreModel): Promise<V1Server> {
     const server = createServer();
     return new Promise((resolve, reject) => {
       server.listen(0, "127.0.0.1", () => {
@@ -197,18 +159,13 @@ export class V1Server {
     const method = Buffer.from(header.method_name).toString();
     this.methods.push(method);
     if (method === "PutAppend") socket.write(this.#putAppend(kv.PutAppendArgs.decode(args)));
-    if (method === "Get") socket.write(this.#get(kv.GetArgs.decode(args)));
+    if (method === "Get")
+      socket.write(kv.GetReply.encode(get(this.#model, kv.GetArgs.decode(args))).finish());
   }
 
   #putAppend(request: kv.PutAppendArgs): Uint8Array {
     this.writes.push(request);
-    const Err = Buffer.from(this.#model.apply(request));
-    return kv.PutAppendReply.encode({ Err }).finish();
-  }
-
-  #get(request: kv.GetArgs): Uint8Array {
-    const value = this.#model.data.get(Buffer.from(request.Key).toString());
-    const Err = Buffer.from(value === undefined ? "ErrNoKey" : "OK");
-    return kv.GetReply.encode({ Err, Value: Buffer.from(value ?? "") }).finish();
+    this.#model.putAppend(request);
+    return kv.PutAppendReply.encode({ Err: Buffer.from("OK") }).finish();
   }
 }

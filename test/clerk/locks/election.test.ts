@@ -1,28 +1,28 @@
 import { describe, expect, it } from "vitest";
 import type { Leadership } from "../../../clerk/index.js";
 import { getFailure } from "../harness.js";
-import { LockSimulation, type Client } from "./lockSimulation.js";
+import { FakeCluster, type Client } from "../fakeCluster.js";
 
 describe("an election", () => {
   it("is won by one candidate at a time, and the winner is visible to all", async () => {
-    const simulation = new LockSimulation();
-    const [a, b, observer] = [simulation.client(), simulation.client(), simulation.client()];
+    const cluster = new FakeCluster();
+    const [a, b, observer] = [cluster.client(), cluster.client(), cluster.client()];
     const election = observer.clerk.election("workers");
     const seen: (string | undefined)[] = [];
     const observed = (async () => {
       for await (const leader of election.observe()) seen.push(leader);
     })();
-    await simulation.until(() => seen.length === 1);
-    const first = await simulation.wait(a.clerk.election("workers").campaign("a:1"));
+    await cluster.until(() => seen.length === 1);
+    const first = await cluster.wait(a.clerk.election("workers").campaign("a:1"));
     const campaign = b.clerk.election("workers").campaign("b:1");
-    await simulation.clock.advance(100);
-    expect(await simulation.wait(election.leader())).toBe("a:1");
-    await simulation.wait(first.resign());
-    const second = await simulation.wait(campaign);
+    await cluster.clock.advance(100);
+    expect(await cluster.wait(election.leader())).toBe("a:1");
+    await cluster.wait(first.resign());
+    const second = await cluster.wait(campaign);
     expect(second.token).toBeGreaterThan(first.token);
-    expect(await simulation.wait(election.leader())).toBe("b:1");
-    await simulation.wait(second.resign());
-    expect(await simulation.wait(election.leader())).toBeUndefined();
+    expect(await cluster.wait(election.leader())).toBe("b:1");
+    await cluster.wait(second.resign());
+    expect(await cluster.wait(election.leader())).toBeUndefined();
     expect(seen).toEqual([undefined, "a:1", "b:1", undefined]);
     await observer.clerk.close();
     expect((await getFailure(observed)).code).toBe("CLOSED");
@@ -32,7 +32,7 @@ describe("an election", () => {
   it.each([1_000, 8_000, 30_000, 200_000])(
     "never has two winners after a cluster outage of %i ms (etcd3 issue 158)",
     async (awayMs) => {
-      const simulation = new LockSimulation();
+      const cluster = new FakeCluster();
       const leaders = new Set<Leadership>();
       let terms = 0;
       const run = async ({ clerk }: Client, name: string): Promise<void> => {
@@ -45,19 +45,19 @@ describe("an election", () => {
         }
       };
       const clients = [
-        simulation.client({ timeoutMs: Infinity }),
-        simulation.client({ timeoutMs: Infinity }),
+        cluster.client({ timeoutMs: Infinity }),
+        cluster.client({ timeoutMs: Infinity }),
       ];
       const runs = clients.map((client, i) => run(client, `worker ${i}`));
-      await simulation.until(() => terms === 1);
+      await cluster.until(() => terms === 1);
       for (const client of clients) client.cut();
-      await simulation.clock.advance(awayMs);
+      await cluster.clock.advance(awayMs);
       for (const client of clients) client.reconnect();
-      await simulation.clock.advance(20_000);
+      await cluster.clock.advance(20_000);
       expect([...leaders].filter(({ signal }) => !signal.aborted)).toHaveLength(1);
       expect(terms).toBe(awayMs < 5_000 ? 1 : 2);
       const codes = Promise.all(runs.map(async (one) => (await getFailure(one)).code));
-      await simulation.wait(Promise.all(clients.map(({ clerk }) => clerk.close())));
+      await cluster.wait(Promise.all(clients.map(({ clerk }) => clerk.close())));
       expect(await codes).toEqual(["CLOSED", "CLOSED"]);
     },
   );

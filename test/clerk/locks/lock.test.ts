@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import type { Lock } from "../../../clerk/index.js";
 import { getFailure } from "../harness.js";
-import { threeForOneLock, LockSimulation, type Client } from "./lockSimulation.js";
+import { threeForOneLock, FakeCluster, type Client } from "../fakeCluster.js";
 
 /** Tracks whether `promise` has settled. */
 function tracked(promise: Promise<unknown>): { settled: boolean } {
@@ -12,216 +12,215 @@ function tracked(promise: Promise<unknown>): { settled: boolean } {
 }
 
 /** Returns the keys of all lock holders and waiters. */
-function lockKeys({ model }: LockSimulation): string[] {
+function lockKeys({ model }: FakeCluster): string[] {
   return Object.keys(model.data).filter((key) => key.startsWith("locks/"));
 }
 
 describe("a lock", () => {
   it("has one holder at a time, in FIFO order", async () => {
-    const simulation = new LockSimulation();
+    const cluster = new FakeCluster();
     const order: number[] = [];
     let held = 0;
     const work = async (client: Client, number: number): Promise<void> => {
       const lock = await client.clerk.lock("x");
       expect(++held).toBe(1);
       order.push(number);
-      await simulation.clock.advance(20);
+      await cluster.clock.advance(20);
       held--;
       await lock.release();
     };
     const done: Promise<void>[] = [];
     for (let number = 0; number < 8; number++) {
-      done.push(work(simulation.client(), number));
-      await simulation.clock.advance(2);
+      done.push(work(cluster.client(), number));
+      await cluster.clock.advance(2);
     }
-    await simulation.wait(Promise.all(done));
+    await cluster.wait(Promise.all(done));
     expect(order).toEqual([0, 1, 2, 3, 4, 5, 6, 7]);
-    expect(lockKeys(simulation)).toEqual([]);
+    expect(lockKeys(cluster)).toEqual([]);
   });
 
   it("has one holder after a forced release, and all clients make progress", async () => {
-    const { context: simulation, second, third } = await threeForOneLock();
-    await simulation.wait(simulation.client().clerk.delete({ prefix: "locks/x/" }));
-    const next = await simulation.wait(Promise.race([second, third]));
-    expect(lockKeys(simulation)).toContain(Buffer.from(next.key).toString());
+    const { cluster, second, third } = await threeForOneLock();
+    await cluster.wait(cluster.client().clerk.delete({ prefix: "locks/x/" }));
+    const next = await cluster.wait(Promise.race([second, third]));
+    expect(lockKeys(cluster)).toContain(Buffer.from(next.key).toString());
     const states = [tracked(second), tracked(third)];
-    await simulation.clock.advance(1_000);
+    await cluster.clock.advance(1_000);
     expect(states.filter(({ settled }) => settled)).toHaveLength(1);
-    await simulation.wait(next.release());
-    await simulation.wait(Promise.all([second, third]));
+    await cluster.wait(next.release());
+    await cluster.wait(Promise.all([second, third]));
   });
 
   it("is lost on restore if its holder had to wait, since earlier holders may reappear", async () => {
-    const simulation = new LockSimulation();
-    simulation.model.history = Uint8Array.of(1);
-    const atOnce = await simulation.wait(simulation.client().clerk.lock("free"));
-    const first = await simulation.wait(simulation.client().clerk.lock("x"));
-    const second = simulation.client().clerk.lock("x");
-    await simulation.clock.advance(5);
-    await simulation.wait(first.release());
-    const { signal } = await simulation.wait(second);
-    await simulation.clock.advance(5_000);
+    const cluster = new FakeCluster();
+    const atOnce = await cluster.wait(cluster.client().clerk.lock("free"));
+    const first = await cluster.wait(cluster.client().clerk.lock("x"));
+    const second = cluster.client().clerk.lock("x");
+    await cluster.clock.advance(5);
+    await cluster.wait(first.release());
+    const { signal } = await cluster.wait(second);
+    await cluster.clock.advance(5_000);
     expect(signal.aborted).toBe(false);
-    simulation.model.history = Uint8Array.of(2);
-    await simulation.clock.advance(5_000);
+    cluster.model.history = Uint8Array.of(2);
+    await cluster.clock.advance(5_000);
     expect(String(signal.reason)).toContain("a backup was restored");
     expect(atOnce.signal.aborted).toBe(false);
   });
 
   it("wakes only the next two clients when it is released", async () => {
-    const simulation = new LockSimulation();
-    const holder = await simulation.wait(simulation.client().clerk.lock("x"));
-    const waiting = Array.from({ length: 5 }, () => simulation.client());
+    const cluster = new FakeCluster();
+    const holder = await cluster.wait(cluster.client().clerk.lock("x"));
+    const waiting = Array.from({ length: 5 }, () => cluster.client());
     const locks: Promise<Lock>[] = [];
     for (const { clerk } of waiting) {
       locks.push(clerk.lock("x"));
-      await simulation.clock.advance(5);
+      await cluster.clock.advance(5);
     }
     const requests = (): number[] => waiting.map(({ node }) => node.requests.length);
     const before = requests();
-    await simulation.wait(holder.release());
-    await simulation.wait(locks[0]!);
-    await simulation.clock.advance(5);
+    await cluster.wait(holder.release());
+    await cluster.wait(locks[0]!);
+    await cluster.clock.advance(5);
     expect(requests().slice(2)).toEqual(before.slice(2));
   });
 
   it("passes to the next waiter without another request from that waiter", async () => {
-    const { context: simulation, clients, first, second, third } = await threeForOneLock();
+    const { cluster, clients, first, second, third } = await threeForOneLock();
     const [, , c] = clients;
-    await simulation.wait(first.release());
-    await simulation.clock.advance(5);
+    await cluster.wait(first.release());
+    await cluster.clock.advance(5);
     const before = c.node.requests.length;
-    await simulation.wait((await second).release());
-    await simulation.wait(third);
+    await cluster.wait((await second).release());
+    await cluster.wait(third);
     expect(c.node.requests.length).toBe(before);
   });
 
   it("needs one request to acquire and one to release when uncontended", async () => {
-    const simulation = new LockSimulation();
-    const { clerk, node } = simulation.client();
-    await simulation.wait(clerk.put("warm", "up"));
+    const cluster = new FakeCluster();
+    const { clerk, node } = cluster.client();
+    await cluster.wait(clerk.put("warm", "up"));
     const before = node.requests.length;
-    const lock = await simulation.wait(clerk.lock("x"));
-    await simulation.wait(lock.release());
+    const lock = await cluster.wait(clerk.lock("x"));
+    await cluster.wait(lock.release());
     expect(node.requests.length - before).toBe(2);
   });
 
   it("stays with the holder when a client leaves the middle of the queue (etcd3 issue 176)", async () => {
-    const simulation = new LockSimulation();
-    const [a, b, c] = [simulation.client(), simulation.client(), simulation.client()];
-    const first = await simulation.wait(a.clerk.lock("x"));
+    const cluster = new FakeCluster();
+    const [a, b, c] = [cluster.client(), cluster.client(), cluster.client()];
+    const first = await cluster.wait(a.clerk.lock("x"));
     const leaving = new AbortController();
     const second = b.clerk.lock("x", { signal: leaving.signal });
-    await simulation.clock.advance(5);
+    await cluster.clock.advance(5);
     const third = c.clerk.lock("x");
     const state = tracked(third);
-    await simulation.clock.advance(5);
+    await cluster.clock.advance(5);
     leaving.abort(new Error("enough"));
     expect(await getFailure(second)).toMatchObject({
       code: "CANCELLED",
       cause: { message: "enough" },
     });
-    await simulation.clock.advance(1_000);
+    await cluster.clock.advance(1_000);
     expect(state.settled).toBe(false);
-    expect(lockKeys(simulation)).toHaveLength(2);
-    await simulation.wait(first.release());
-    await simulation.wait(third);
+    expect(lockKeys(cluster)).toHaveLength(2);
+    await cluster.wait(first.release());
+    await cluster.wait(third);
   });
 
   it.each([0, 10, 30])("is not leaked by a client that aborts after %i ms", async (ms) => {
-    const simulation = new LockSimulation();
-    const client = simulation.client();
-    await simulation.wait(client.clerk.put("warm", "up"));
+    const cluster = new FakeCluster();
+    const client = cluster.client();
+    await cluster.wait(client.clerk.put("warm", "up"));
     client.latencyMs = 20;
     const giveUp = new AbortController();
     const locked = client.clerk.lock("x", { signal: giveUp.signal });
-    await simulation.clock.advance(ms);
+    await cluster.clock.advance(ms);
     giveUp.abort();
     expect((await getFailure(locked)).code).toBe("CANCELLED");
-    await simulation.clock.advance(100);
-    expect(lockKeys(simulation)).toEqual([]);
+    await cluster.clock.advance(100);
+    expect(lockKeys(cluster)).toEqual([]);
   });
 
   it("is not leaked when the request arrives after the client has aborted", async () => {
-    const simulation = new LockSimulation();
-    const client = simulation.client();
-    await simulation.wait(client.clerk.put("warm", "up"));
+    const cluster = new FakeCluster();
+    const client = cluster.client();
+    await cluster.wait(client.clerk.put("warm", "up"));
     client.latencyMs = 500;
     const giveUp = new AbortController();
     const locked = client.clerk.lock("x", { signal: giveUp.signal });
-    await simulation.clock.advance(100);
+    await cluster.clock.advance(100);
     client.latencyMs = 10;
     giveUp.abort();
     expect((await getFailure(locked)).code).toBe("CANCELLED");
-    await simulation.clock.advance(1_000);
-    expect(lockKeys(simulation)).toEqual([]);
+    await cluster.clock.advance(1_000);
+    expect(lockKeys(cluster)).toEqual([]);
   });
 
   it("is not requested if the signal is already aborted", async () => {
-    const { clerk, node } = new LockSimulation().client();
+    const { clerk, node } = new FakeCluster().client();
     const failure = await getFailure(clerk.lock("x", { signal: AbortSignal.abort() }));
     expect(failure.code).toBe("CANCELLED");
     expect(node.requests).toEqual([]);
   });
 
   it("passes to a waiter that was disconnected for minutes", async () => {
-    const { context: simulation, clients, first, second, third } = await threeForOneLock();
+    const { cluster, clients, first, second, third } = await threeForOneLock();
     const [, b] = clients;
     b.cut();
-    await simulation.clock.advance(200_000);
+    await cluster.clock.advance(200_000);
     expect(tracked(second).settled).toBe(false);
     b.reconnect();
-    await simulation.wait(first.release());
-    await simulation.wait((await simulation.wait(third)).release());
-    expect((await simulation.wait(second)).signal.aborted).toBe(false);
+    await cluster.wait(first.release());
+    await cluster.wait((await cluster.wait(third)).release());
+    expect((await cluster.wait(second)).signal.aborted).toBe(false);
   });
 
   it("passes to the next waiter immediately when the holder's Clerk is closed", async () => {
-    const { context: simulation, clients, first, second, third } = await threeForOneLock();
+    const { cluster, clients, first, second, third } = await threeForOneLock();
     const [a, b] = clients;
     const closed = Promise.all([a.clerk.close(), b.clerk.close()]);
     expect(first.signal).toMatchObject({ aborted: true, reason: { code: "CLOSED" } });
     expect((await getFailure(second)).code).toBe("CLOSED");
-    await simulation.wait(third);
+    await cluster.wait(third);
     await closed;
     expect((await getFailure(a.clerk.lock("x"))).code).toBe("CLOSED");
     expect((await getFailure(a.clerk.get("x"))).code).toBe("CLOSED");
   });
 
   it("does not block `close` when the cluster is unreachable", async () => {
-    const simulation = new LockSimulation();
-    const client = simulation.client();
-    await simulation.wait(client.clerk.lock("x"));
+    const cluster = new FakeCluster();
+    const client = cluster.client();
+    await cluster.wait(client.clerk.lock("x"));
     client.cut();
     const closed = client.clerk.close();
-    await simulation.clock.advance(1_000);
+    await cluster.clock.advance(1_000);
     await closed;
     expect(client.node.closed).toBe(true);
   });
 
   it("is released when the TTL of a crashed holder expires", async () => {
-    const simulation = new LockSimulation();
-    const [a, b] = [simulation.client(), simulation.client()];
-    await simulation.wait(a.clerk.lock("x", { ttlMs: 3_000 }));
+    const cluster = new FakeCluster();
+    const [a, b] = [cluster.client(), cluster.client()];
+    await cluster.wait(a.clerk.lock("x", { ttlMs: 3_000 }));
     a.cut();
-    const since = simulation.clock.now();
-    await simulation.wait(b.clerk.lock("x"));
-    expect(simulation.clock.now() - since).toBeLessThanOrEqual(3_000);
+    const since = cluster.clock.now();
+    await cluster.wait(b.clerk.lock("x"));
+    expect(cluster.clock.now() - since).toBeLessThanOrEqual(3_000);
   });
 
   it("may have slashes in its name", async () => {
-    const simulation = new LockSimulation();
-    const { clerk } = simulation.client();
+    const cluster = new FakeCluster();
+    const { clerk } = cluster.client();
     const names = ["a", "a/b", "a%2Fb", ""];
-    for (const name of names) expect(await simulation.wait(clerk.tryLock(name))).toBeDefined();
-    for (const name of names) expect(await simulation.wait(clerk.tryLock(name))).toBeUndefined();
-    expect(await simulation.wait(clerk.namespace("app/").tryLock("a"))).toBeDefined();
+    for (const name of names) expect(await cluster.wait(clerk.tryLock(name))).toBeDefined();
+    for (const name of names) expect(await cluster.wait(clerk.tryLock(name))).toBeUndefined();
+    expect(await cluster.wait(clerk.namespace("app/").tryLock("a"))).toBeDefined();
   });
 
   it.each([{ ttlMs: 999 }, { ttlMs: 1_000.5 }, { permits: 0 }, { permits: 1.5 }])(
     "rejects %o",
     async (options) => {
-      const { clerk, node } = new LockSimulation().client();
+      const { clerk, node } = new FakeCluster().client();
       expect((await getFailure(clerk.lock("x", options))).code).toBe("INVALID_ARGUMENT");
       expect((await getFailure(clerk.tryLock("x", options))).code).toBe("INVALID_ARGUMENT");
       expect(node.requests).toEqual([]);
@@ -231,13 +230,13 @@ describe("a lock", () => {
 
 describe("tryLock", () => {
   it("returns undefined and leaves no key behind if the lock is held", async () => {
-    const simulation = new LockSimulation();
-    const [a, b] = [simulation.client(), simulation.client()];
-    const lock = await simulation.wait(a.clerk.tryLock("x"));
-    expect(await simulation.wait(b.clerk.tryLock("x"))).toBeUndefined();
-    expect(lockKeys(simulation)).toHaveLength(1);
-    await simulation.wait(lock!.release());
-    expect(await simulation.wait(b.clerk.tryLock("x"))).toBeDefined();
+    const cluster = new FakeCluster();
+    const [a, b] = [cluster.client(), cluster.client()];
+    const lock = await cluster.wait(a.clerk.tryLock("x"));
+    expect(await cluster.wait(b.clerk.tryLock("x"))).toBeUndefined();
+    expect(lockKeys(cluster)).toHaveLength(1);
+    await cluster.wait(lock!.release());
+    expect(await cluster.wait(b.clerk.tryLock("x"))).toBeDefined();
   });
 });
 
@@ -245,51 +244,49 @@ describe("a semaphore", () => {
   const permits = 3;
 
   it("has as many holders as there are permits", async () => {
-    const simulation = new LockSimulation();
+    const cluster = new FakeCluster();
     const held: number[] = [];
     let now = 0;
     const work = async (client: Client, ms: number): Promise<void> => {
       const lock = await client.clerk.lock("x", { permits });
       held.push(++now);
-      await simulation.clock.advance(ms);
+      await cluster.clock.advance(ms);
       now--;
       await lock.release();
     };
-    const clients = Array.from({ length: 12 }, () => simulation.client());
-    await simulation.wait(
-      Promise.all(clients.map((client, i) => work(client, 10 + ((i * 7) % 30)))),
-    );
+    const clients = Array.from({ length: 12 }, () => cluster.client());
+    await cluster.wait(Promise.all(clients.map((client, i) => work(client, 10 + ((i * 7) % 30)))));
     expect(held).toHaveLength(12);
     expect(Math.max(...held)).toBe(permits);
   });
 
   it("grants a permit to tryLock only if one is available", async () => {
-    const simulation = new LockSimulation();
-    const clients = Array.from({ length: 5 }, () => simulation.client());
+    const cluster = new FakeCluster();
+    const clients = Array.from({ length: 5 }, () => cluster.client());
     const attempts = clients.map(({ clerk }) => clerk.tryLock("x", { permits }));
-    const locks = await simulation.wait(Promise.all(attempts));
+    const locks = await cluster.wait(Promise.all(attempts));
     expect(locks.filter((lock) => lock !== undefined)).toHaveLength(permits);
-    await simulation.wait(locks.find((lock) => lock !== undefined)!.release());
-    expect(await simulation.wait(clients[0]!.clerk.tryLock("x", { permits }))).toBeDefined();
+    await cluster.wait(locks.find((lock) => lock !== undefined)!.release());
+    expect(await cluster.wait(clients[0]!.clerk.tryLock("x", { permits }))).toBeDefined();
   });
 
   it("may have more permits than the key limit of a request", async () => {
-    const simulation = new LockSimulation();
-    const [a, b] = [simulation.client().clerk, simulation.client().clerk];
+    const cluster = new FakeCluster();
+    const [a, b] = [cluster.client().clerk, cluster.client().clerk];
     const others = a.transaction();
     for (let i = 0; i < 1_024; i++) others.put(`locks/x/${i}`, "");
-    await simulation.wait(others.commit());
+    await cluster.wait(others.commit());
     let isHeld = false;
     const next = a.lock("x", { permits: 1_024 }).then(() => (isHeld = true));
-    await simulation.clock.advance(10);
+    await cluster.clock.advance(10);
     const givesUp = new AbortController();
     const last = getFailure(b.lock("x", { permits: 1_024, signal: givesUp.signal }));
-    await simulation.clock.advance(10);
+    await cluster.clock.advance(10);
     givesUp.abort();
-    expect(await simulation.wait(last)).toMatchObject({ code: "CANCELLED" });
-    await simulation.clock.advance(10);
+    expect(await cluster.wait(last)).toMatchObject({ code: "CANCELLED" });
+    await cluster.clock.advance(10);
     expect(isHeld).toBe(false);
-    await simulation.wait(a.delete("locks/x/7"));
-    await simulation.wait(next);
+    await cluster.wait(a.delete("locks/x/7"));
+    await cluster.wait(next);
   });
 });

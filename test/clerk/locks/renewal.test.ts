@@ -1,16 +1,15 @@
 import { describe, expect, it } from "vitest";
 import type { Lock } from "../../../clerk/index.js";
 import type { ClerkEnvironment } from "../../../lib/environment.js";
-import { threeForOneLock, LockSimulation } from "./lockSimulation.js";
+import { threeForOneLock, FakeCluster } from "../fakeCluster.js";
 
 /** Records when the lock is reported lost and when its key is deleted. */
-function watchLoss(simulation: LockSimulation, lock: Lock): { lostAt: number; deletedAt: number } {
+function watchLoss(cluster: FakeCluster, lock: Lock): { lostAt: number; deletedAt: number } {
   const seen = { lostAt: Infinity, deletedAt: Infinity };
-  lock.signal.addEventListener("abort", () => (seen.lostAt = simulation.clock.now()));
+  lock.signal.addEventListener("abort", () => (seen.lostAt = cluster.clock.now()));
   const follow = (): void => {
-    if (simulation.model.store.newest(lock.key) === undefined)
-      seen.deletedAt = simulation.clock.now();
-    else simulation.clock.setTimer(1, follow);
+    if (cluster.model.store.newest(lock.key) === undefined) seen.deletedAt = cluster.clock.now();
+    else cluster.clock.setTimer(1, follow);
   };
   follow();
   return seen;
@@ -21,15 +20,15 @@ describe("a lock's abort signal", () => {
     "is aborted before another client can acquire the lock, with a reply latency of %i ms",
     async (latencyMs) => {
       for (let cutAfterMs = 0; cutAfterMs < 6_000; cutAfterMs += 977) {
-        const simulation = new LockSimulation();
-        const client = simulation.client();
+        const cluster = new FakeCluster();
+        const client = cluster.client();
         client.latencyMs = latencyMs;
-        const lock = await simulation.wait(client.clerk.lock("x"));
-        const seen = watchLoss(simulation, lock);
-        await simulation.clock.advance(cutAfterMs);
+        const lock = await cluster.wait(client.clerk.lock("x"));
+        const seen = watchLoss(cluster, lock);
+        await cluster.clock.advance(cutAfterMs);
         expect(lock.signal.aborted).toBe(false);
         client.cut();
-        await simulation.until(() => seen.deletedAt < Infinity);
+        await cluster.until(() => seen.deletedAt < Infinity);
         expect(seen.lostAt).toBeLessThan(seen.deletedAt);
         expect(lock.signal.reason).toMatchObject({ code: "LEASE_EXPIRED" });
       }
@@ -38,84 +37,84 @@ describe("a lock's abort signal", () => {
 
   // Guards against a bug in the redlock npm package, which times every renewal from the first one.
   it("is never aborted while renewals succeed (redlock issues 299 and 310)", async () => {
-    const simulation = new LockSimulation();
-    const client = simulation.client();
+    const cluster = new FakeCluster();
+    const client = cluster.client();
     client.latencyMs = 300;
-    const lock = await simulation.wait(client.clerk.lock("x", { ttlMs: 3_000 }));
-    await simulation.clock.advance(60_000);
+    const lock = await cluster.wait(client.clerk.lock("x", { ttlMs: 3_000 }));
+    await cluster.clock.advance(60_000);
     expect(lock.signal.aborted).toBe(false);
-    expect(await simulation.wait(simulation.client().clerk.tryLock("x"))).toBeUndefined();
+    expect(await cluster.wait(cluster.client().clerk.tryLock("x"))).toBeUndefined();
   });
 
   it("is not aborted by a short cluster outage", async () => {
-    const simulation = new LockSimulation();
-    const client = simulation.client();
-    const lock = await simulation.wait(client.clerk.lock("x"));
+    const cluster = new FakeCluster();
+    const client = cluster.client();
+    const lock = await cluster.wait(client.clerk.lock("x"));
     for (let times = 0; times < 20; times++) {
       client.cut();
-      await simulation.clock.advance(3_000);
+      await cluster.clock.advance(3_000);
       client.reconnect();
-      await simulation.clock.advance(2_500);
+      await cluster.clock.advance(2_500);
       expect(lock.signal.aborted).toBe(false);
     }
   });
 
   it("is not aborted when the Clerk is overloaded", async () => {
-    const simulation = new LockSimulation();
-    const client = simulation.client({
+    const cluster = new FakeCluster();
+    const client = cluster.client({
       maxCallsInFlight: 1,
       maxQueuedCalls: 10,
       timeoutMs: Infinity,
     });
-    const lock = await simulation.wait(client.clerk.lock("x"));
+    const lock = await cluster.wait(client.clerk.lock("x"));
     client.latencyMs = 900;
     const gets = Array.from({ length: 10 }, () => client.clerk.get("x"));
-    await simulation.clock.advance(15_000);
+    await cluster.clock.advance(15_000);
     expect(lock.signal.aborted).toBe(false);
-    await simulation.wait(Promise.all(gets));
+    await cluster.wait(Promise.all(gets));
   });
 
   it.each(["the lease", "only the key"])(
     "is aborted when another client deletes %s",
     async (what) => {
-      const simulation = new LockSimulation();
-      const { clerk } = simulation.client();
-      const lock = await simulation.wait(clerk.lock("x"));
-      if (what === "the lease") simulation.model.endLease(leaseOf(lock.key));
-      else await simulation.wait(simulation.client().clerk.delete(lock.key));
+      const cluster = new FakeCluster();
+      const { clerk } = cluster.client();
+      const lock = await cluster.wait(clerk.lock("x"));
+      if (what === "the lease") cluster.model.endLease(leaseOf(lock.key));
+      else await cluster.wait(cluster.client().clerk.delete(lock.key));
       const put = clerk.transaction().holding(lock).put("data", "1");
-      expect(await simulation.wait(put.commit())).toMatchObject({ ok: false });
-      await simulation.clock.advance(2_500);
+      expect(await cluster.wait(put.commit())).toMatchObject({ ok: false });
+      await cluster.clock.advance(2_500);
       expect(lock.signal).toMatchObject({ aborted: true, reason: { code: "LEASE_EXPIRED" } });
-      expect(await simulation.wait(clerk.tryLock("x"))).toBeDefined();
+      expect(await cluster.wait(clerk.tryLock("x"))).toBeDefined();
     },
   );
 
   it("is not aborted when the keys of all locks do not fit into one reply", async () => {
-    const simulation = new LockSimulation();
-    simulation.model.maxPage = 2;
-    const { clerk } = simulation.client();
+    const cluster = new FakeCluster();
+    cluster.model.maxPage = 2;
+    const { clerk } = cluster.client();
     const names = ["a", "b", "c", "d", "e"];
-    const locks = await simulation.wait(Promise.all(names.map((name) => clerk.lock(name))));
-    await simulation.clock.advance(20_000);
+    const locks = await cluster.wait(Promise.all(names.map((name) => clerk.lock(name))));
+    await cluster.clock.advance(20_000);
     expect(locks.map(({ signal }) => signal.aborted)).toEqual(names.map(() => false));
-    await simulation.wait(clerk.delete(locks.at(-1)!.key));
-    await simulation.clock.advance(5_000);
+    await cluster.wait(clerk.delete(locks.at(-1)!.key));
+    await cluster.clock.advance(5_000);
     expect(locks.map(({ signal }) => signal.aborted)).toEqual([false, false, false, false, true]);
   });
 
   it("is not affected by a renewal that is in flight during the release", async () => {
-    const simulation = new LockSimulation();
-    const client = simulation.client();
-    const lock = await simulation.wait(client.clerk.lock("x"));
+    const cluster = new FakeCluster();
+    const client = cluster.client();
+    const lock = await cluster.wait(client.clerk.lock("x"));
     client.latencyMs = 200;
     const isRenewing = (): boolean => client.node.open.some(({ method }) => method === "KeepAlive");
-    await simulation.until(isRenewing);
-    await simulation.wait(Promise.all([lock.release(), lock.release()]));
-    await simulation.clock.advance(5_000);
+    await cluster.until(isRenewing);
+    await cluster.wait(Promise.all([lock.release(), lock.release()]));
+    await cluster.clock.advance(5_000);
     expect(isRenewing()).toBe(false);
-    const next = await simulation.wait(client.clerk.lock("x"));
-    await simulation.clock.advance(20_000);
+    const next = await cluster.wait(client.clerk.lock("x"));
+    await cluster.clock.advance(20_000);
     expect(next.signal.aborted).toBe(false);
   });
 });
@@ -127,75 +126,75 @@ function leaseOf(key: Uint8Array): Buffer {
 
 describe("a process that was paused", () => {
   it("can no longer write, and immediately detects that it has lost the lock", async () => {
-    const simulation = new LockSimulation();
-    const [a, b] = [simulation.client(), simulation.client()];
-    const lost = await simulation.wait(a.clerk.lock("x"));
+    const cluster = new FakeCluster();
+    const [a, b] = [cluster.client(), cluster.client()];
+    const lost = await cluster.wait(a.clerk.lock("x"));
     const write = (value: string, lock: Lock, { clerk }: typeof a) =>
       clerk.transaction().holding(lock).put("data", value).commit();
-    expect(await simulation.wait(write("a", lost, a))).toMatchObject({ ok: true });
+    expect(await cluster.wait(write("a", lost, a))).toMatchObject({ ok: true });
     a.process.pause();
-    const lock = await simulation.wait(b.clerk.lock("x"));
+    const lock = await cluster.wait(b.clerk.lock("x"));
     expect(lock.token).toBeGreaterThan(lost.token);
-    expect(await simulation.wait(write("b", lock, b))).toMatchObject({ ok: true });
+    expect(await cluster.wait(write("b", lock, b))).toMatchObject({ ok: true });
     const late = write("late", lost, a);
     a.process.resume();
     expect(lost.signal.aborted).toBe(true);
-    expect(await simulation.wait(late)).toMatchObject({ ok: false });
-    expect(simulation.model.data).toMatchObject({ data: "b" });
+    expect(await cluster.wait(late)).toMatchObject({ ok: false });
+    expect(cluster.model.data).toMatchObject({ data: "b" });
   });
 
   it("does not trust a renewal reply from before the pause", async () => {
-    const simulation = new LockSimulation();
-    const client = simulation.client();
+    const cluster = new FakeCluster();
+    const client = cluster.client();
     client.latencyMs = 100;
-    const lock = await simulation.wait(client.clerk.lock("x"));
-    await simulation.until(() => client.node.open.some(({ method }) => method === "KeepAlive"));
+    const lock = await cluster.wait(client.clerk.lock("x"));
+    await cluster.until(() => client.node.open.some(({ method }) => method === "KeepAlive"));
     client.process.pause();
-    await simulation.clock.advance(30_000);
+    await cluster.clock.advance(30_000);
     client.process.resume();
     expect(lock.signal.aborted).toBe(true);
   });
 
   it("moves to the back of the queue if it was waiting", async () => {
-    const { context: simulation, clients, first, second, third } = await threeForOneLock();
+    const { cluster, clients, first, second, third } = await threeForOneLock();
     const [, b] = clients;
     b.process.pause();
-    await simulation.clock.advance(20_000);
+    await cluster.clock.advance(20_000);
     b.process.resume();
-    await simulation.wait(first.release());
-    await simulation.wait((await simulation.wait(third)).release());
-    expect((await simulation.wait(second)).signal.aborted).toBe(false);
+    await cluster.wait(first.release());
+    await cluster.wait((await cluster.wait(third)).release());
+    expect((await cluster.wait(second)).signal.aborted).toBe(false);
   });
 });
 
 describe("a lease", () => {
   it("deletes its keys when it is released", async () => {
-    const simulation = new LockSimulation();
-    const { clerk } = simulation.client();
-    const lease = await simulation.wait(clerk.lease({ ttlMs: 2_000 }));
-    await simulation.wait(clerk.put("online/ada", "", { lease: lease.id }));
-    await simulation.clock.advance(10_000);
-    expect(simulation.model.data).toEqual({ "online/ada": "" });
-    await simulation.wait(lease.revoke());
+    const cluster = new FakeCluster();
+    const { clerk } = cluster.client();
+    const lease = await cluster.wait(clerk.lease({ ttlMs: 2_000 }));
+    await cluster.wait(clerk.put("online/ada", "", { lease: lease.id }));
+    await cluster.clock.advance(10_000);
+    expect(cluster.model.data).toEqual({ "online/ada": "" });
+    await cluster.wait(lease.revoke());
     expect(lease.signal.aborted).toBe(true);
-    expect(simulation.model.data).toEqual({});
+    expect(cluster.model.data).toEqual({});
   });
 
   it("is renewed in a batch with other leases", async () => {
-    const simulation = new LockSimulation();
-    const { clerk, node } = simulation.client();
+    const cluster = new FakeCluster();
+    const { clerk, node } = cluster.client();
     for (let i = 0; i < 50; i++) {
-      await simulation.wait(clerk.lease());
-      await simulation.clock.advance(20);
+      await cluster.wait(clerk.lease());
+      await cluster.clock.advance(20);
     }
     const before = node.requests.length;
-    await simulation.clock.advance(60_000);
+    await cluster.clock.advance(60_000);
     expect(node.requests.length - before).toBeLessThan(30 * 12);
   });
 
   it("of one year does not overflow setTimeout, which would fire immediately", async () => {
-    const simulation = new LockSimulation();
-    const { clock } = simulation;
+    const cluster = new FakeCluster();
+    const { clock } = cluster;
     const timers: number[] = [];
     const environment: ClerkEnvironment = {
       now: () => clock.now(),
@@ -206,9 +205,9 @@ describe("a lease", () => {
         return clock.setTimer(ms, task);
       },
     };
-    const { clerk } = simulation.client({ environment });
-    const lease = await simulation.wait(clerk.lease({ ttlMs: 365 * 24 * 3_600_000 }));
+    const { clerk } = cluster.client({ environment });
+    const lease = await cluster.wait(clerk.lease({ ttlMs: 365 * 24 * 3_600_000 }));
     expect(Math.max(...timers)).toBeLessThan(2 ** 31);
-    await simulation.wait(lease.revoke());
+    await cluster.wait(lease.revoke());
   });
 });

@@ -1,14 +1,17 @@
 import type { WatchStream } from "../../clerk/calls/serverNode.js";
-import { equalBytes } from "../../lib/bytes.js";
+import type { Version } from "../../kvserver/store/versionedStore.js";
+import { equalBytes, noBytes } from "../../lib/bytes.js";
 import { Outcome, type KvEntry, type WatchReply, type WatchRequest } from "../../proto/keyValue.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
-import { isInRange, drainCursor, type ModelStore } from "../support/modelStore.js";
-import { toKvEntry, type StoreModel } from "./storeModel.js";
+import { isInRange, drainCursor } from "./modelStore.js";
+import type { StoreModel } from "./storeModel.js";
 
 /** A watch stream on a `StoreModel`. Each reply carries all new events. */
 export class WatchModel implements WatchStream {
   readonly request: WatchRequest;
-  readonly #store: ModelStore;
+  /** Passes a change to the client. Replace it to delay or drop changes. */
+  deliver = (wake: () => void): void => wake();
+  readonly #store: StoreModel["store"];
   readonly #history: Uint8Array;
   #from: number;
   /** The first reply is sent immediately. */
@@ -43,7 +46,7 @@ export class WatchModel implements WatchStream {
 
   /** Called when the store may have changed. */
   changed(): void {
-    this.#wake();
+    this.deliver(() => this.#wake());
   }
 
   #reply(): WatchReply | null {
@@ -54,17 +57,18 @@ export class WatchModel implements WatchStream {
       return { outcome: Outcome.compacted, revision: floor, events: [], history };
     if (this.#from > revision + 1)
       return { outcome: Outcome.futureRevision, revision, events: [], history };
-    const changes = drainCursor(this.#store.changes(this.#from - 1));
-    const events = changes
-      .filter(({ now }) => this.request.ranges.some((range) => isInRange(now.key, range)))
-      .map(({ now, before }) => ({ entry: toKvEntry(now), previous: this.#previous(before) }));
+    const events = drainCursor(this.#store.changes(this.#from - 1), ({ now, before }) => ({
+      entry: toKvEntry(now),
+      previous: before !== null && this.request.previous ? toKvEntry(before) : null,
+    })).filter(({ entry }) => this.request.ranges.some((range) => isInRange(entry.key, range)));
     if (events.length === 0 && this.#hasStarted) return null;
     this.#hasStarted = true;
     this.#from = revision + 1;
     return { outcome: Outcome.ok, revision, events, history };
   }
+}
 
-  #previous(before: Parameters<typeof toKvEntry>[0] | null): KvEntry | null {
-    return before !== null && this.request.previous ? toKvEntry(before) : null;
-  }
+function toKvEntry(version: Version): KvEntry {
+  const [key, value] = [Buffer.from(version.key), Buffer.from(version.value)];
+  return { ...version, key, value, lease: noBytes, ttlMs: 0 };
 }
