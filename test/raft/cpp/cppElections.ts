@@ -2,6 +2,7 @@ import {
   createTermQuery,
   type AppendEntries,
   type AppendEntriesReply,
+  type HardState,
   type RequestVote,
   type RequestVoteReply,
 } from "../../../raft/core/index.js";
@@ -101,10 +102,12 @@ export function replyToCppLeader(node: TestNode, request: AppendEntries): Append
 
 const stepMs = 5;
 
-/** Node 0 is a TypeScript node, and the other two are C++ nodes. Calls complete instantly or are dropped. */
+/** Node 0 is a TypeScript node, and the other two are C++ nodes. `run` completes or drops each call at once. */
 export class ElectionCluster {
   readonly node: TestNode;
   readonly #policy = new CppPolicy();
+  /** The AppendEntries request in flight to each C++ node. */
+  readonly #inFlight = new Map<number, OutgoingAppend>();
   readonly cppNodes: readonly CppNode[];
   /** Broken links: "1>0" drops calls from node 1 to node 0. */
   readonly cut = new Set<string>();
@@ -112,9 +115,14 @@ export class ElectionCluster {
   readonly paused = new Set<number>();
 
   /** @param terms the entry terms of each node's log. */
-  constructor(terms: readonly (readonly number[])[], random: () => number) {
+  constructor(terms: readonly (readonly number[])[], random: () => number, hardState?: HardState) {
     const [own, ...others] = terms;
-    this.node = new TestNode({ peerPolicy: this.#policy, entries: createLog(own!), random });
+    this.node = new TestNode({
+      peerPolicy: this.#policy,
+      entries: createLog(own!),
+      random,
+      ...(hardState && { hardState }),
+    });
     this.cppNodes = others.map((log, i) => new CppNode(i + 1, log, random));
     for (const cppNode of this.cppNodes) cppNode.received(cppNode.term, this.node.now);
   }
@@ -131,9 +139,36 @@ export class ElectionCluster {
       if (until()) return true;
       this.node.elapse(stepMs);
       for (const cppNode of this.cppNodes) if (!this.paused.has(cppNode.id)) this.#act(cppNode);
-      this.#deliver();
+      while (this.send()) for (const { id } of this.cppNodes) this.deliver(id);
     }
     return until();
+  }
+
+  /** Sends the requests of node 0. Returns whether there were any. AppendEntries stay in flight until `deliver`. */
+  send(): boolean {
+    const { requests } = this.node.settle();
+    for (const out of requests) {
+      if ("context" in out) {
+        if (this.#inFlight.has(out.to)) throw new Error(`two requests are in flight to ${out.to}`);
+        this.#inFlight.set(out.to, out);
+      } else if (out.request.type === "RequestVote") this.#sendRequest(out.to, out.request);
+    }
+    return requests.length > 0;
+  }
+
+  /** Completes the request in flight to node `to`. Returns false if there is none. */
+  deliver(to: number, fate: "deliver" | "lose request" | "lose reply" = "deliver"): boolean {
+    const sent = this.#inFlight.get(to);
+    if (sent === undefined) return false;
+    this.#inFlight.delete(to);
+    const cppNode = this.cppNodes[to - 1]!;
+    const arrives = fate !== "lose request" && this.#reaches(0, to);
+    if (arrives) cppNode.received(sent.request.term, this.node.now);
+    const reply = arrives ? cppNode.append(sent.request) : null;
+    if (reply === null || fate === "lose reply")
+      this.node.core.appendEntriesFailed(to, sent.context);
+    else this.node.core.appendEntriesReplied(to, sent.context, reply);
+    return true;
   }
 
   #reaches(from: number, to: number): boolean {
@@ -174,23 +209,6 @@ export class ElectionCluster {
         count(other.vote(request, now));
     if (this.#reaches(candidate.id, 0)) count(this.node.vote(request));
     if (candidate.role === "candidate" && votes >= 2) candidate.role = "leader";
-  }
-
-  #deliver(): void {
-    for (let { requests } = this.node.settle(); requests.length > 0;) {
-      for (const out of requests) {
-        if ("context" in out) this.#append(out);
-        else if (out.request.type === "RequestVote") this.#sendRequest(out.to, out.request);
-      }
-      ({ requests } = this.node.settle());
-    }
-  }
-
-  #append({ to, request, context }: OutgoingAppend): void {
-    if (!this.#reaches(0, to)) return this.node.core.appendEntriesFailed(to, context);
-    const cppNode = this.cppNodes[to - 1]!;
-    cppNode.received(request.term, this.node.now);
-    this.node.core.appendEntriesReplied(to, context, cppNode.append(request));
   }
 
   /** Like `MaybeCppPeer`, replaces a pre-vote with a term query. */

@@ -412,51 +412,24 @@ const event = fc.oneof(
   { weight: 4, arbitrary: fc.constant("propose" as const) },
   { weight: 8, arbitrary: fc.constant("deliver" as const) },
   { weight: 2, arbitrary: fc.constant("lose request" as const) },
-  { weight: 2, arbitrary: fc.constant("lose answer" as const) },
+  { weight: 2, arbitrary: fc.constant("lose reply" as const) },
   { weight: 3, arbitrary: fc.constant("wait" as const) },
   { weight: 1, arbitrary: fc.constant("read" as const) },
   { weight: 1, arbitrary: fc.constant("restart" as const) },
 );
 
-/** A leader with two C++ followers, and a network that loses messages. */
-class LossyCluster {
-  readonly node: TestNode;
-  readonly followers: readonly CppFollower[];
-  readonly #out: (OutgoingAppend | null)[] = [null, null];
+type Event = typeof event extends fc.Arbitrary<infer Name> ? Name : never;
 
-  constructor(node: TestNode, followers: readonly CppFollower[]) {
-    this.node = node;
-    this.followers = followers;
-    this.#send();
-  }
-
-  step(what: string, at: number): void {
-    const sent = this.#out[at]!;
-    if (what === "propose") this.node.propose(`x${this.node.core.log.lastIndex}`);
-    else if (what === "wait") this.node.elapse(heartbeatMs);
-    else if (what === "read") this.node.core.requestRead();
-    else if (what === "restart") this.followers[at]!.restart();
-    else if (sent !== null) this.#response(sent, what, at);
-    this.#send();
-  }
-
-  #response(sent: OutgoingAppend, what: string, at: number): void {
-    this.#out[at] = null;
-    const reply = what === "lose request" ? null : this.followers[at]!.append(sent.request);
-    if (reply === null || what === "lose answer")
-      this.node.core.appendEntriesFailed(sent.to, sent.context);
-    else this.node.core.appendEntriesReplied(sent.to, sent.context, reply);
-    // By default, a C++ node takes a snapshot every 50 bytes.
-    this.followers[at]!.takeSnapshot();
-  }
-
-  #send(): void {
-    for (const sent of this.node.appends()) {
-      if (this.#out[sent.to - 1] !== null)
-        throw new Error(`two requests are in flight to ${sent.to}`);
-      this.#out[sent.to - 1] = sent;
-    }
-  }
+function step(cluster: ElectionCluster, what: Event, at: number): void {
+  const { node } = cluster;
+  const follower = cluster.cppNodes[at]!;
+  if (what === "propose") node.propose(`x${node.core.log.lastIndex}`);
+  else if (what === "wait") node.elapse(heartbeatMs);
+  else if (what === "read") node.core.requestRead();
+  else if (what === "restart") follower.restart();
+  // By default, a C++ node takes a snapshot every 50 bytes.
+  else if (cluster.deliver(follower.id, what)) follower.takeSnapshot();
+  cluster.send();
 }
 
 test("under arbitrary message loss, no C++ node crashes and all logs converge", () => {
@@ -469,25 +442,23 @@ test("under arbitrary message loss, no C++ node crashes and all logs converge", 
       (common, kept, tails, steps) => {
         // All logs share a prefix; some end with entries from an earlier leader.
         const terms = Array.from({ length: common }, (_, i) => (i < 3 ? 1 : 2));
-        const node = new TestNode({
-          peerPolicy: new CppPolicy(),
-          entries: createLog(terms),
-          hardState: { term: 4, votedFor: -1 },
-        }).elect();
-        const followers = kept.map((length, i) => {
-          const committed = Math.min(length, common);
-          const tail = Array.from({ length: tails[i]! }, () => 3);
-          return new CppFollower(
-            createLog([...terms.slice(0, committed), ...(committed === common ? tail : [])]),
-            committed,
-          );
-        });
-        const cluster = new LossyCluster(node, followers);
+        const logs = kept.map((length, i) =>
+          length < common
+            ? terms.slice(0, length)
+            : [...terms, ...Array<number>(tails[i]!).fill(3)],
+        );
+        const cluster = new ElectionCluster([terms, ...logs], () => 0.5, { term: 4, votedFor: -1 });
+        const { node, cppNodes: followers } = cluster;
+        // The entries from the earlier leader are not committed.
+        for (const follower of followers)
+          follower.commitIndex = Math.min(follower.lastIndex, common);
+        node.elect();
+        cluster.send();
         for (const [what, at] of steps) {
-          cluster.step(what, at);
+          step(cluster, what, at);
           expect(followers.map(({ crashReason: ended }) => ended)).toEqual(["", ""]);
         }
-        for (let i = 0; i < 200; i++) cluster.step(i % 4 < 2 ? "deliver" : "wait", i % 2);
+        for (let i = 0; i < 200; i++) step(cluster, i % 4 < 2 ? "deliver" : "wait", i % 2);
         const { log } = node.core;
         expect(log.commitIndex).toBe(log.lastIndex);
         for (const follower of followers) {
