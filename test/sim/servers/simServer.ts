@@ -273,7 +273,17 @@ export class SimServer implements ProcessHost {
   flipBit(key: string, bit: number): void {
     this.event("corrupt");
     this.#isCorrupt = true;
-    this.#machine!.data.peek(Buffer.from(key))![0]! ^= 1 << bit;
+    this.data.peek(Buffer.from(key))![0]! ^= 1 << bit;
+  }
+
+  /** Starts an election at once, as if the leader had sent TimeoutNow. */
+  campaign(): void {
+    const { term, currentLeader: from } = this.core!;
+    this.#process!.raft!.timeoutNow({ type: "TimeoutNow", term, from }, () => {});
+  }
+
+  get data(): KvStateMachine["data"] {
+    return this.#machine!.data;
   }
 
   get isCorrupt(): boolean {

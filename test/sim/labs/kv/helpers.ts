@@ -12,6 +12,7 @@ import type { LinkTuning } from "../../sockets/simTcp.js";
 import { electionMs } from "../seeds.js";
 
 const maxClockDrift = 0.01;
+const defaultMaxMs = 300_000;
 
 export interface ScenarioOptions extends Partial<ServerTuning> {
   readonly clients: number;
@@ -22,17 +23,17 @@ export interface ScenarioOptions extends Partial<ServerTuning> {
   readonly maxMs?: number;
 }
 
-/**
- * Runs `scenario` on a cluster of 3 servers, or of `options.nodes`, without random faults or load.
- * Then checks the invariants, and that the clients' history is linearizable.
- */
-export async function runScenario(
-  seed: number,
-  options: ScenarioOptions,
-  scenario: (cluster: ServerCluster, clients: readonly SimClient[]) => Promise<void>,
-): Promise<void> {
-  const { clients, unreliable, snapshotLogBytes = -1, maxMs = 300_000, raft, ...rest } = options;
-  const cluster = new SimCluster(Servers, seed, {
+/** Creates a cluster of 3 servers, or of `options.nodes`, without random faults or load. */
+export function createServers(seed: number, options: ScenarioOptions): ServerCluster {
+  const {
+    clients,
+    unreliable,
+    snapshotLogBytes = -1,
+    maxMs = defaultMaxMs,
+    raft,
+    ...rest
+  } = options;
+  return new SimCluster(Servers, seed, {
     nodes: 3,
     oldVersionNodes: 0,
     raft: {
@@ -56,6 +57,19 @@ export async function runScenario(
     client: { ...plainClients, clients, timeoutMs: maxMs },
     ...rest,
   });
+}
+
+/**
+ * Runs `scenario` on the cluster from `createServers`.
+ * Then checks the invariants, and that the clients' history is linearizable.
+ */
+export async function runScenario(
+  seed: number,
+  options: ScenarioOptions,
+  scenario: (cluster: ServerCluster, clients: readonly SimClient[]) => Promise<void>,
+): Promise<void> {
+  const { unreliable, maxMs = defaultMaxMs } = options;
+  const cluster = createServers(seed, options);
   let isOver = false;
   cluster.start();
   try {

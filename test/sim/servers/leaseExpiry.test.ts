@@ -1,0 +1,327 @@
+import { afterEach, expect, test, vi } from "vitest";
+import { expireKind } from "../../../kvserver/op/entries.js";
+import {
+  OperationKind,
+  Outcome,
+  type KeepAliveReply,
+  type KvOperation,
+} from "../../../proto/keyValue.js";
+import { keepAliveMethod, writeMethod } from "../../../proto/keyValueCodecs.js";
+import { replicated } from "../../../proto/limits.js";
+import { Raft } from "../../../raft/raft.js";
+import { bytes } from "../../kvserver/commands.js";
+import { encode } from "../../support/encoding.js";
+import { drainCursor } from "../../support/modelStore.js";
+import type { Prng } from "../../support/prng.js";
+import { settled } from "../../support/virtualClock.js";
+import { createServers } from "../labs/kv/helpers.js";
+import { reliableNetwork } from "../network.js";
+import type { ServerCluster } from "./servers.js";
+import { healthyDisk } from "./serverTuning.js";
+import type { SimServer } from "./simServer.js";
+
+let cluster: ServerCluster;
+const leader = (): SimServer => cluster.leader!;
+const advance = (ms: number) => cluster.runForAsync(ms);
+const has = (node: SimServer, key: string): boolean => node.data.has(bytes(key));
+const ended = (key: string) => () => cluster.nodes.every((node) => !has(node, key));
+
+afterEach(() => void vi.restoreAllMocks());
+
+/** Starts a cluster led by node 0. Its election timeouts are so long that only `elect` changes the leader. */
+async function start(nodes = 1, seed = 1): Promise<void> {
+  const raft = { heartbeatMs: 100, minElectionTimeoutMs: 100_000, maxElectionTimeoutMs: 200_000 };
+  const { maxHistoryBytes } = replicated;
+  const options = {
+    nodes,
+    clients: 0,
+    raft,
+    maxHistoryBytes,
+    maxClockDrift: 0,
+    newNodesVote: true,
+  };
+  cluster = createServers(seed, options);
+  cluster.start();
+  await settled();
+  await advance(100);
+  if (nodes > 1) await elect(0);
+}
+
+async function elect(id: number): Promise<void> {
+  const node = cluster.node(id)!;
+  if (node === cluster.leader) await elect((id + 1) % cluster.nodes.length);
+  const isAhead = ({ core }: SimServer) => core!.log.lastIndex > node.core!.log.lastIndex;
+  await cluster.mustReach("the candidate is behind", 5000, () => !cluster.reachable.some(isAhead));
+  node.campaign();
+  await cluster.mustReach("the election failed", 5000, () => cluster.leader === node);
+}
+
+/** Returns when the leader has applied the write. */
+async function write(...operations: Partial<KvOperation>[]): Promise<void> {
+  let outcome: Outcome | string | undefined;
+  leader().serve(writeMethod, encode(writeMethod.request, { operations }), (reply, _, error) => {
+    outcome = reply === null ? error : writeMethod.response.decode(reply).outcome;
+  });
+  await cluster.runForAsync(1000, () => outcome !== undefined);
+  expect(outcome).toBe(Outcome.ok);
+}
+
+function grant(id: string, ttlMs: number, ...keys: string[]): Partial<KvOperation>[] {
+  const puts = keys.map((key) => ({ kind: OperationKind.put, key: bytes(key), lease: bytes(id) }));
+  return [{ kind: OperationKind.grant, lease: bytes(id), ttlMs }, ...puts];
+}
+
+function putFor(key: string, ttlMs: number): Partial<KvOperation> {
+  return { kind: OperationKind.put, key: bytes(key), ttlMs };
+}
+
+function sendKeepAlive(node: SimServer, id: string, done: (reply: KeepAliveReply) => void): void {
+  const request = encode(keepAliveMethod.request, { leases: [bytes(id)] });
+  node.serve(keepAliveMethod, request, (reply) => done(keepAliveMethod.response.decode(reply!)));
+}
+
+/** The reply to a KeepAlive, or undefined if there is none yet after `waitMs`. */
+async function keepAlive(id: string, waitMs = 100, node = leader()) {
+  let response: KeepAliveReply | undefined;
+  sendKeepAlive(node, id, (reply) => (response = reply));
+  await advance(waitMs);
+  return response;
+}
+
+function expectWithin(ms: number, holds: () => boolean): Promise<void> {
+  return cluster.mustReach(`the condition does not hold after ${ms} ms`, ms, holds);
+}
+
+/** Returns a function that lists the proposer of each Expire entry from now on. */
+function recordProposals(): () => unknown[] {
+  const { mock } = vi.spyOn(Raft.prototype, "start");
+  return () =>
+    (mock.contexts as Raft[])
+      .filter((_, i) => mock.calls[i]![0][0] === expireKind)
+      .map((raft) => raft.consensus);
+}
+
+function setRoundTrip(ms: number): void {
+  cluster.network.tuning = { ...reliableNetwork, minDelayMs: ms / 2, maxDelayMs: ms / 2 };
+}
+
+function setSyncTime(ms: number): void {
+  for (const { diskFaults } of cluster.nodes)
+    diskFaults.tuning = { ...healthyDisk, minSyncMs: ms, maxSyncMs: ms, waitChance: 0 };
+}
+
+test("a key expires after its TTL, at the same revision on all nodes", async () => {
+  await start(3);
+  await write(putFor("a", 5000));
+  await write(putFor("b", 5000));
+  await advance(4980);
+  expect(cluster.nodes.map((node) => has(node, "a"))).toEqual([true, true, true]);
+  await expectWithin(1000, ended("a"));
+  const getHistory = ({ data }: SimServer): string[] =>
+    drainCursor(data.changes(1), ({ now }) => `${now.modRevision} ${now.key[0]} ${now.version}`);
+  for (const node of cluster.nodes) expect(getHistory(node)).toEqual(getHistory(leader()));
+});
+
+test("a lease that is not renewed expires with its keys after its TTL", async () => {
+  await start();
+  await write(...grant("L", 5000, "a", "b"));
+  await advance(4995);
+  expect(has(leader(), "a")).toBe(true);
+  await expectWithin(1000, ended("a"));
+  expect(has(leader(), "b")).toBe(false);
+  expect(await keepAlive("L")).toMatchObject({ outcome: Outcome.ok, ttlMs: [0] });
+});
+
+test("an expired lease can be granted again", async () => {
+  await start();
+  await write(...grant("L", 1000, "a"));
+  await expectWithin(2000, ended("a"));
+  await write(...grant("L", 3000, "b"));
+  await advance(2000);
+  expect(await keepAlive("L")).toMatchObject({ ttlMs: [2000] });
+  await advance(2900);
+  expect(has(leader(), "b")).toBe(true);
+  await expectWithin(1000, ended("b"));
+});
+
+test("a pause does not extend a lease that is renewed right after it", async () => {
+  await start(3);
+  await write(...grant("L", 5000, "a"));
+  await advance(210);
+  // The confirmation arrives during the pause, so the node renews the lease before it checks for expired ones.
+  let remainingMs = 0;
+  sendKeepAlive(leader(), "L", ({ ttlMs }) => (remainingMs = ttlMs[0]!));
+  await advance(0.9);
+  leader().pause();
+  await advance(60_000);
+  leader().resume();
+  await expectWithin(7000, ended("a"));
+  expect(remainingMs).toBeGreaterThan(0);
+});
+
+test("many keys with the same deadline expire within a second", async () => {
+  vi.spyOn(replicated, "maxExpiredKeysPerEntry", "get").mockReturnValue(10 as never);
+  await start();
+  await write(...Array.from({ length: 1000 }, (_, i) => putFor(`${i}`, 2000 + (i % 10))));
+  await advance(2010);
+  await expectWithin(1000, () => leader().data.size === 0);
+});
+
+test("many leases with the same deadline expire within a second", async () => {
+  await start();
+  const operations = Array.from({ length: 10_000 }, (_, i) => grant(`${i}`, 2000, `key ${i}`));
+  while (operations.length > 0) await write(...operations.splice(0, 500).flat());
+  await advance(1950);
+  expect(leader().data.size).toBe(10_000);
+  await expectWithin(1000, () => leader().data.size === 0);
+});
+
+test("nothing is proposed without leases, or by non-leaders", async () => {
+  const getProposers = recordProposals();
+  await start(3);
+  await advance(10_000);
+  expect(getProposers()).toHaveLength(0);
+  await write(putFor("a", 1000), ...grant("L", 1000));
+  await advance(10_000);
+  const before = getProposers();
+  expect(cluster.nodes.map(({ core }) => before.includes(core))).toEqual([true, false, false]);
+  await advance(10_000);
+  expect(getProposers()).toHaveLength(before.length);
+});
+
+test("the log clock advances across leader changes while a TTL is pending", async () => {
+  await start(2);
+  await write(putFor("a", 20_000));
+  for (let i = 0; i < 10; i++) {
+    await advance(1900);
+    await elect(i % 2);
+  }
+  // Each election loses at most one second of log time: the interval since the last tick.
+  await expectWithin(12_000, ended("a"));
+});
+
+test("a last-moment renewal counts even if its confirmation is slow", async () => {
+  await start(3);
+  await write(...grant("L", 3000, "a"));
+  setRoundTrip(700);
+  await advance(2980);
+  expect(await keepAlive("L", 2000)).toMatchObject({ ttlMs: [2000] });
+  expect(has(leader(), "a")).toBe(true);
+});
+
+test("a lease whose expiry has been proposed can't be renewed", async () => {
+  const getProposers = recordProposals();
+  await start();
+  await write(...grant("L", 3000, "a"));
+  await advance(2900);
+  setSyncTime(1000);
+  const ticks = getProposers().length;
+  await advance(700);
+  expect(getProposers().length).toBeGreaterThan(ticks);
+  expect(has(leader(), "a")).toBe(true);
+  expect(await keepAlive("L")).toMatchObject({ ttlMs: [0] });
+});
+
+test("while the leader rejects writes, nothing expires and leases can be renewed", async () => {
+  await start();
+  await write(...grant("L", 1000, "a"), ...grant("M", 1000, "b"));
+  const rejected = { index: -1, term: leader().core!.term, isLeader: true, rejection: null };
+  const rejecting = vi.spyOn(Raft.prototype, "start").mockReturnValue(rejected);
+  await advance(5000);
+  expect(await keepAlive("L")).toMatchObject({ ttlMs: [667] });
+  rejecting.mockRestore();
+  await expectWithin(500, ended("b"));
+  expect(has(leader(), "a")).toBe(true);
+  await expectWithin(2000, ended("a"));
+});
+
+test("a partitioned leader can't renew a lease", async () => {
+  await start(3);
+  await write(...grant("L", 1000, "a"));
+  await advance(500);
+  const old = leader();
+  cluster.disconnect(old);
+  await elect(1);
+  expect(await keepAlive("L", 100, old)).toBeUndefined();
+  await expectWithin(1500, () => !has(leader(), "a"));
+});
+
+test("a leader that is still applying earlier entries gives leases a grace period and renews them", async () => {
+  await start(3);
+  await write(...grant("L", 3000, "a"), putFor("b", 100_000));
+  for (let i = 0; i < 10; i++) {
+    await advance(1000);
+    expect(await keepAlive("L")).toMatchObject({ ttlMs: [2000] });
+  }
+  // After a restart, node 1 has the log but has not applied it.
+  const [old, behind] = [leader(), cluster.node(1)!];
+  cluster.disconnect(old);
+  cluster.crash(behind);
+  cluster.restart(behind);
+  await expectWithin(100, () => behind.core !== null);
+  await elect(1);
+  expect(behind.lastApplied).toBeLessThan(old.lastApplied);
+  await advance(1900);
+  expect(has(behind, "a")).toBe(true);
+  await elect(2);
+  expect(await keepAlive("L")).toMatchObject({ outcome: Outcome.ok, ttlMs: [2000] });
+});
+
+const ttlMs = 3000;
+
+/** Renews lease L every third of its TTL, on whichever node responds. It must not expire before `aliveUntilMs`. */
+function startOwner(): { aliveUntilMs: number } {
+  const { clock, nodes } = cluster;
+  const owner = { aliveUntilMs: clock.now + (ttlMs * 2) / 3 };
+  const renew = (): void => {
+    const sentMs = clock.now;
+    let hasResponse = false;
+    for (const node of nodes)
+      sendKeepAlive(node, "L", (reply) => {
+        if (reply.outcome !== Outcome.ok) return;
+        hasResponse = true;
+        owner.aliveUntilMs = Math.max(owner.aliveUntilMs, sentMs + reply.ttlMs[0]!);
+      });
+    clock.after(100, () => clock.after(hasResponse ? ttlMs / 3 - 100 : 0, renew));
+  };
+  clock.after(ttlMs / 3, renew);
+  return owner;
+}
+
+/** After each fault, the cluster has a leader that responds before the renewal deadline. */
+const faults: Readonly<Record<string, (random: Prng) => Promise<void> | void>> = {
+  "an election": (random) => elect(random.int(0, 2)),
+  "a paused leader": async (random) => {
+    leader().pause();
+    await advance(random.int(0, 20_000));
+    leader().resume();
+  },
+  "a leader that is replaced while paused": async (random) => {
+    const old = leader();
+    old.pause();
+    await advance(random.int(0, 500));
+    await elect((old.id + 1) % 3);
+    await advance(random.int(0, 5000));
+    old.resume();
+  },
+  "a slow disk": (random) => setSyncTime(random.int(0, 1000)),
+  "slow replies": (random) => setRoundTrip(random.int(0, 300)),
+};
+
+const isAlive = (node: SimServer) => has(node, "a");
+
+test.each(Object.keys(faults))("a lease that is kept alive survives %s", async (name) => {
+  for (let seed = 1; seed <= 10; seed++) {
+    await start(3, seed);
+    await write(...grant("L", ttlMs, "a"), putFor("b", 1_000_000));
+    const random = cluster.operatorPrng;
+    const owner = startOwner();
+    for (let round = 0; round < 10; round++) {
+      await advance(random.int(0, 4000));
+      await faults[name]!(random);
+      await advance(1500);
+      expect(cluster.nodes.every(isAlive), `seed ${seed}, round ${round}`).toBe(true);
+      expect(owner.aliveUntilMs).toBeGreaterThan(cluster.clock.now);
+    }
+  }
+});
