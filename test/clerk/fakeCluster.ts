@@ -1,5 +1,5 @@
 import { Clerk, type ClerkSettings } from "../../clerk/index.js";
-import type { AttemptFailure } from "../../clerk/calls/serverNode.js";
+import type { Attempt, AttemptDone, AttemptFailure } from "../../clerk/calls/serverNode.js";
 import { raftKVRpcProctoc, type mprpc } from "../../proto/index.js";
 import { watchRequestCodec } from "../../proto/keyValueCodecs.js";
 import { toStatus, type ServerStatus } from "../../proto/status.js";
@@ -105,14 +105,6 @@ export class FakeCluster {
     return whileTimePasses(this.clock, () => promise);
   }
 
-  /** Advances the clock until `done` returns true. */
-  async until(done: () => boolean, maxMs = 100_000): Promise<void> {
-    for (let left = maxMs; !done(); left--) {
-      if (left === 0) throw new Error(`condition not met within ${maxMs} ms`);
-      await this.clock.advance(1);
-    }
-  }
-
   watch(request: Parameters<FakeNode["watch"]>[0]): WatchModel {
     const stream = new WatchModel(this.model, roundTrip(watchRequestCodec, request));
     this.streams.push(stream);
@@ -125,24 +117,19 @@ export class FakeCluster {
     const node = new FakeNode(this.clock, `node:${port}`);
     node.onRequest = (request) => this.#respond(port, request);
     node.onWatch = (request) => this.watch(request);
-    node.call = ({ name }, request, _timeoutMs, done) => {
+    const attempt = <Reply>(done: AttemptDone<Reply>, serve: (id: number) => object): Attempt => {
       this.clock.setTimer(0, () => {
-        const respond = this.#serve(port, name, request);
-        if ("status" in respond) return done(null, respond);
+        const id = this.#idAt(port);
+        const result = id === undefined ? unavailable("connection refused", false) : serve(id);
+        if ("sent" in result) return done(null, result as AttemptFailure);
         node.protocolVersion = node.speaks;
-        return done(respond as never, null);
+        return done(result as Reply, null);
       });
       return { sent: true, startCancel: () => {} };
     };
-    node.status = (_timeoutMs, done) => {
-      const id = this.#idAt(port);
-      this.clock.setTimer(0, () =>
-        id === undefined
-          ? done(null, unavailable("connection refused", false))
-          : done(this.#getStatus(id), null),
-      );
-      return { sent: true, startCancel: () => {} };
-    };
+    node.call = ({ name }, request, _timeoutMs, done) =>
+      attempt(done, (id) => this.#serve(id, name, request));
+    node.status = (_timeoutMs, done) => attempt(done, (id) => this.#getStatus(id));
     this.nodes.set(port, node);
     return node;
   }
@@ -194,9 +181,7 @@ export class FakeCluster {
   }
 
   /** Handles a call to the `Cluster` service. */
-  #serve(port: number, method: string, request: unknown): AttemptFailure | object {
-    const id = this.#idAt(port);
-    if (id === undefined) return unavailable("connection refused", false);
+  #serve(id: number, method: string, request: unknown): AttemptFailure | object {
     if (method === "ListMembers") {
       this.#listRequests++;
       return this.#createMemberList(id);
@@ -296,8 +281,7 @@ export async function withStore(
 }
 
 /** Creates three clients for the lock "x": the first holds it, and the others wait in order. */
-export async function threeForOneLock() {
-  const cluster = new FakeCluster();
+export async function threeForOneLock(cluster: FakeCluster) {
   const clients = [cluster.client(), cluster.client(), cluster.client()] as const;
   const [a, b, c] = clients;
   const first = await cluster.wait(a.clerk.lock("x"));
@@ -305,7 +289,7 @@ export async function threeForOneLock() {
   await cluster.clock.advance(5);
   const third = c.clerk.lock("x");
   await cluster.clock.advance(5);
-  return { cluster, clients, first, second, third };
+  return { clients, first, second, third };
 }
 
 function unavailable(text: string, sent: boolean): AttemptFailure {

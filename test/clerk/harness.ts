@@ -56,18 +56,26 @@ export async function getFailure(promise: Promise<unknown>): Promise<ClerkError>
 
 const maxVirtualMs = 100_000;
 
-/** Runs `body` while advancing the virtual clock. Fails if it exceeds the virtual time limit. */
+/** Advances the virtual clock until `isDone`. Fails if it exceeds the virtual time limit. */
+export async function advanceUntil(
+  clock: VirtualEnvironment,
+  isDone: () => boolean,
+): Promise<void> {
+  for (let ms = 0; !isDone(); ms++) {
+    if (ms === maxVirtualMs) throw new Error(`the test did not finish within ${ms} ms`);
+    await clock.advance(1);
+  }
+}
+
+/** Runs `body` while advancing the virtual clock. */
 export async function whileTimePasses<Result>(
   clock: VirtualEnvironment,
   body: () => Promise<Result>,
 ): Promise<Result> {
-  const over = new AbortController();
-  const result = body().finally(() => over.abort());
-  // Suppress the unhandled rejection; the error is rethrown below.
+  let isOver = false;
+  const result = body().finally(() => (isOver = true));
+  // The error is thrown below.
   result.catch(() => {});
-  for (let ms = 0; !over.signal.aborted; ms++) {
-    if (ms === maxVirtualMs) throw new Error(`the test did not finish within ${ms} ms`);
-    await clock.advance(1);
-  }
+  await advanceUntil(clock, () => isOver);
   return result;
 }

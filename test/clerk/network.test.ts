@@ -129,9 +129,8 @@ describe("over TCP, with a limit on one side only", () => {
 
 describe("over TCP, with a protocol v1 server", () => {
   it("sends one request at a time, and only PutAppend and Get", async () => {
-    const model = new StoreModel();
-    const server = closeAfterTest(await V1Server.start(model));
-    const clerk = closeAfterTest(new Clerk([{ host: "127.0.0.1", port: server.port }]));
+    const server = closeAfterTest(new V1Server(new StoreModel()));
+    const clerk = closeAfterTest(new Clerk([{ host: "127.0.0.1", port: await server.listen() }]));
     const writes = ["1", "2", "3"].map((digit) => clerk.append("x", digit));
     await Promise.all(writes);
     expect(await clerk.getString("x")).toBe("123");

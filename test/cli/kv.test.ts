@@ -1,96 +1,71 @@
 import { Readable } from "node:stream";
-import { describe, expect, it } from "vitest";
+import { beforeEach, describe, expect, it } from "vitest";
 import { benchCommand } from "../../cli/bench.js";
 import { kvCommand } from "../../cli/kv.js";
 import { doctorCommand } from "../../cli/doctor.js";
 import type { Verdict } from "../../kvserver/admin/diagnosis.js";
 import { statusCommand } from "../../cli/status.js";
-import type { ServerNode } from "../../clerk/calls/serverNode.js";
 import type { ClerkSettings } from "../../clerk/clerk.js";
 import type { Command } from "../../lib/commandLine.js";
 import { RpcStatus } from "../../rpc/api/status.js";
-import { StoreModel } from "../support/storeModel.js";
-import { FakeNode, type FakeRequest } from "../support/fakeNode.js";
-import { settled, VirtualEnvironment } from "../support/virtualClock.js";
-import { runInTerminal, type CommandResult } from "../support/terminal.js";
+import { FakeCluster } from "../clerk/fakeCluster.js";
+import { runInTerminal, type CommandResult, type TestTerminal } from "../support/terminal.js";
 
-/** Runs commands in virtual time against one `FakeNode`, whose responses the test chooses. */
-class ScriptedCli {
-  readonly model = new StoreModel();
-  answer = (request: FakeRequest): void => this.model.respond(request);
-  stdoutIsTty = false;
-  env: Record<string, string> = { KV_NODES: "config/nodes.conf" };
+let cluster: FakeCluster;
 
-  kv(args: readonly string[], stdin = ""): Promise<CommandResult> {
-    return this.run(kvCommand, args, stdin);
-  }
+beforeEach(() => {
+  cluster = new FakeCluster();
+});
 
-  async run(
-    command: (settings: ClerkSettings) => Command,
-    args: readonly string[],
-    stdin = "",
-  ): Promise<CommandResult> {
-    const clock = new VirtualEnvironment();
-    const settings = { environment: clock, connect: () => this.#node(clock) };
-    const { env, stdoutIsTty } = this;
-    const results: CommandResult[] = [];
-    const terminal = { env, stdoutIsTty, stdin: Readable.from([Buffer.from(stdin)]) };
-    void runInTerminal(command(settings), args, terminal).then((ran) => results.push(ran));
-    for (let tick = 0; tick < 10_000 && results.length === 0; tick++) {
-      await settled();
-      await clock.advance(10);
-    }
-    const [result] = results;
-    if (result === undefined) throw new Error("the command did not finish");
-    return result;
-  }
+/** Runs a command in virtual time. All configured addresses lead to the cluster's only node. */
+function run(
+  command: (settings: ClerkSettings) => Command,
+  args: readonly string[],
+  terminal: Partial<TestTerminal> = {},
+): Promise<CommandResult> {
+  const settings = { environment: cluster.clock, connect: () => cluster.node(1) };
+  const env = { KV_NODES: "config/nodes.conf" };
+  return cluster.wait(runInTerminal(command(settings), args, { env, ...terminal }));
+}
 
-  #node(clock: VirtualEnvironment): ServerNode {
-    const node = new FakeNode(clock, "10.0.0.1:1");
-    node.onRequest = (request) => this.answer(request);
-    return node;
-  }
+function kv(args: readonly string[], stdin = ""): Promise<CommandResult> {
+  return run(kvCommand, args, { stdin: Readable.from([Buffer.from(stdin)]) });
 }
 
 describe("put, append, get", () => {
   it("store and print values", async () => {
-    const cluster = new ScriptedCli();
-    expect(await cluster.kv(["put", "x", "1"])).toMatchObject({ code: 0, err: "" });
-    expect(await cluster.kv(["append", "x", "-2"])).toMatchObject({ code: 0 });
-    expect(await cluster.kv(["append", "x", "--", "-y"])).toMatchObject({ code: 0 });
-    expect(await cluster.kv(["get", "x"])).toEqual({ code: 0, out: "1-2-y", err: "" });
+    expect(await kv(["put", "x", "1"])).toMatchObject({ code: 0, err: "" });
+    expect(await kv(["append", "x", "-2"])).toMatchObject({ code: 0 });
+    expect(await kv(["append", "x", "--", "-y"])).toMatchObject({ code: 0 });
+    expect(await kv(["get", "x"])).toEqual({ code: 0, out: "1-2-y", err: "" });
   });
 
   it("print a newline after the value on a terminal only", async () => {
-    const cluster = new ScriptedCli();
-    cluster.stdoutIsTty = true;
-    await cluster.kv(["put", "x", "12"]);
-    expect((await cluster.kv(["get", "x"])).out).toBe("12\n");
+    await kv(["put", "x", "12"]);
+    expect((await run(kvCommand, ["get", "x"], { stdoutIsTty: true })).out).toBe("12\n");
   });
 
   it("round-trip arbitrary bytes with --escaped and --hex", async () => {
-    const cluster = new ScriptedCli();
-    await cluster.kv(["put", "x", "--escaped", "a\\x20\\x5c\\x0a"]);
-    const printed = (await cluster.kv(["get", "x", "--escaped"])).out;
+    await kv(["put", "x", "--escaped", "a\\x20\\x5c\\x0a"]);
+    const printed = (await kv(["get", "x", "--escaped"])).out;
     expect(printed).toBe("a\\x20\\x5c\\x0a\n");
-    await cluster.kv(["put", "y", "--escaped", "-"], printed);
+    await kv(["put", "y", "--escaped", "-"], printed);
     expect(cluster.model.data.y).toBe("a \\\n");
-    expect((await cluster.kv(["get", "79", "--hex"])).out).toBe("61205c0a\n");
+    expect((await kv(["get", "79", "--hex"])).out).toBe("61205c0a\n");
   });
 
   it("report a missing key", async () => {
-    const ran = await new ScriptedCli().kv(["get", "x"]);
+    const ran = await kv(["get", "x"]);
     expect(ran).toEqual({ code: 1, out: "", err: "mprpc: key not found\n" });
   });
 
   it("read a value from standard input", async () => {
-    const cluster = new ScriptedCli();
-    await cluster.kv(["put", "x", "-"], "from\nstdin\n");
+    await kv(["put", "x", "-"], "from\nstdin\n");
     expect(cluster.model.data.x).toBe("from\nstdin\n");
-    await cluster.kv(["put", "--hex", "78", "-"], "6869\n");
+    await kv(["put", "--hex", "78", "-"], "6869\n");
     expect(cluster.model.data.x).toBe("hi");
-    expect((await cluster.kv(["put", "--hex", "78", "-"], "zz")).code).toBe(2);
-    const endless = await cluster.kv(["put", "x", "-"], "x".repeat(17 * 1024 * 1024));
+    expect((await kv(["put", "--hex", "78", "-"], "zz")).code).toBe(2);
+    const endless = await kv(["put", "x", "-"], "x".repeat(17 * 1024 * 1024));
     expect(endless).toMatchObject({ code: 1 });
     expect(endless.err).toMatch(/^mprpc: standard input exceeds .*\n$/);
   });
@@ -111,24 +86,22 @@ describe("put, append, get", () => {
     // Node.js decodes invalid UTF-8 in arguments as U+FFFD.
     [["put", "k", "a\ufffd"], /invalid UTF-8.*--escaped/],
   ])("reject %j", async (args, message) => {
-    const ran = await new ScriptedCli().kv(args);
+    const ran = await kv(args);
     expect(ran).toMatchObject({ code: 2, out: "" });
     expect(ran.err).toMatch(message);
   });
 
   it("read the node addresses from -f or KV_NODES", async () => {
-    const cluster = new ScriptedCli();
-    expect((await cluster.kv(["-f", "none.conf", "get", "x"])).err).toContain("none.conf: no such");
-    cluster.env = {};
-    expect((await cluster.kv(["get", "x"])).err).toContain("-f FILE or KV_NODES");
+    expect((await kv(["-f", "none.conf", "get", "x"])).err).toContain("none.conf: no such");
+    expect((await run(kvCommand, ["get", "x"], { env: {} })).err).toContain("-f FILE or KV_NODES");
   });
 });
 
 describe("a failure", () => {
   it("prints one line and exits with 1 if the write was not applied", async () => {
-    const cluster = new ScriptedCli();
-    cluster.answer = (request) => request.fail(RpcStatus.UNAVAILABLE, "connection\nrefused", false);
-    const ran = await cluster.kv(["put", "x", "1", "--timeout", "100"]);
+    cluster.node(1).onRequest = (request) =>
+      request.fail(RpcStatus.UNAVAILABLE, "connection\nrefused", false);
+    const ran = await kv(["put", "x", "1", "--timeout", "100"]);
     expect(ran).toMatchObject({ code: 1, out: "" });
     expect(ran.err).toMatch(
       /^mprpc: no node reachable before the deadline: the put was not applied; .*connection refused\n$/,
@@ -136,37 +109,34 @@ describe("a failure", () => {
   });
 
   it("escapes control characters in a node's error message", async () => {
-    const cluster = new ScriptedCli();
-    cluster.answer = (request) => request.fail(RpcStatus.INVALID_ARGUMENT, "\x1b[2Jgone\x9b");
-    expect((await cluster.kv(["get", "x"])).err).toContain("\\x1b[2Jgone\\x9b");
+    cluster.node(1).onRequest = (request) =>
+      request.fail(RpcStatus.INVALID_ARGUMENT, "\x1b[2Jgone\x9b");
+    expect((await kv(["get", "x"])).err).toContain("\\x1b[2Jgone\\x9b");
   });
 
   it("exits with 3 if the write may have been applied", async () => {
-    const cluster = new ScriptedCli();
-    cluster.answer = (request) => {
+    cluster.node(1).onRequest = (request) => {
       if (request.method !== "Write") cluster.model.respond(request);
     };
-    const ran = await cluster.kv(["put", "x", "1", "--timeout", "100"]);
+    const ran = await kv(["put", "x", "1", "--timeout", "100"]);
     expect(ran).toMatchObject({ code: 3 });
     expect(ran.err).toContain("may have been applied");
   });
 });
 
 it("status lists unreachable nodes and fails", async () => {
-  const cluster = new ScriptedCli();
-  cluster.answer = (request) => request.fail(RpcStatus.UNAVAILABLE, "connection refused", false);
-  const ran = await cluster.run(statusCommand, []);
+  cluster.cutOff(1);
+  const ran = await run(statusCommand, []);
   expect(ran.code).toBe(1);
   const lines = ran.out.split("\n");
   expect(lines[0]).toMatch(/^node +address +role +term +commit +applied +log +revision +keys/);
-  expect(lines[1]).toMatch(/^0 +10\.0\.0\.1:1 +connection refused$/);
+  expect(lines[1]).toMatch(/^0 +node:1 +connection refused$/);
   expect(lines[5]).toBe("Can't connect to any node, so the state of the cluster is unknown.");
 });
 
 it("doctor reports the problem, its cause and the remedy", async () => {
-  const cluster = new ScriptedCli();
-  cluster.answer = (request) => request.fail(RpcStatus.UNAVAILABLE, "connection refused", false);
-  const ran = await cluster.run(doctorCommand, []);
+  cluster.cutOff(1);
+  const ran = await run(doctorCommand, []);
   expect(ran).toMatchObject({ code: 1, err: "" });
   expect(ran.out).toBe(`Can't connect to any node, so the state of the cluster is unknown.
 
@@ -175,15 +145,14 @@ critical: Can't connect to any node, so the state of the cluster is unknown
   Do:  No server is listening at this address. Check the host and the port, that
        the node is running, and that no firewall rejects the connection
 `);
-  const json = JSON.parse((await cluster.run(doctorCommand, ["--json"])).out) as Verdict;
+  const json = JSON.parse((await run(doctorCommand, ["--json"])).out) as Verdict;
   expect(json).toMatchObject({ severity: "critical", faultTolerance: 0 });
 });
 
 describe("bench", () => {
   it("puts and gets, and prints rates and percentiles", async () => {
-    const cluster = new ScriptedCli();
     const args = ["-n", "50", "-c", "4", "--key-count", "7", "--value-bytes", "3"];
-    const ran = await cluster.run(benchCommand, args);
+    const ran = await run(benchCommand, args);
     expect(ran).toMatchObject({ code: 0, err: "" });
     expect(cluster.model.store.size).toBe(7);
     expect(Object.values(cluster.model.data)).toEqual(Array.from({ length: 7 }, () => "vvv"));
@@ -194,12 +163,11 @@ describe("bench", () => {
   });
 
   it("counts failures, prints the first one and exits with an error", async () => {
-    const cluster = new ScriptedCli();
-    cluster.answer = (request) => {
+    cluster.node(1).onRequest = (request) => {
       if (request.key === "bench-1") request.fail(RpcStatus.INVALID_ARGUMENT, "not that key");
       else cluster.model.respond(request);
     };
-    const ran = await cluster.run(benchCommand, ["-n", "4", "--key-count", "2"]);
+    const ran = await run(benchCommand, ["-n", "4", "--key-count", "2"]);
     expect(ran.code).toBe(1);
     expect(ran.out).toMatch(/2 failed; first error: .*not that key/);
   });
@@ -209,7 +177,7 @@ describe("bench", () => {
     ["-n 0", /--count/],
     ["-c 99999999999", /--concurrency/],
   ])("rejects %s", async (line, message) => {
-    const ran = await new ScriptedCli().run(benchCommand, line.split(" "));
+    const ran = await run(benchCommand, line.split(" "));
     expect(ran).toMatchObject({ code: 2, out: "" });
     expect(ran.err).toMatch(message);
   });

@@ -1,5 +1,11 @@
-import { createServer, type Server, type Socket } from "node:net";
-import { KeyValueDescriptor, kvServerRpc, RPC, raftKVRpcProctoc as kv } from "../../proto/index.js";
+import { once } from "node:events";
+import { createServer, type AddressInfo, type Socket } from "node:net";
+import {
+  KeyValueDescriptor,
+  kvServerRpcDescriptor,
+  RPC,
+  raftKVRpcProctoc as kv,
+} from "../../proto/index.js";
 import { Outcome, type ReadRequest, type WriteRequest } from "../../proto/keyValue.js";
 import { readMethod, writeMethod } from "../../proto/keyValueCodecs.js";
 import { withMethods, type RpcService } from "../../rpc/api/service.js";
@@ -12,72 +18,40 @@ interface Leadership {
   hints: boolean;
 }
 
-/** An in-memory `kvServerRpc` service for one node. */
-class ModelService extends kvServerRpc {
-  readonly #id: number;
-  readonly #model: StoreModel;
-  readonly #leadership: Leadership;
-
-  constructor(id: number, model: StoreModel, leadership: Leadership) {
-    super();
-    this.#id = id;
-    this.#model = model;
-    this.#leadership = leadership;
-  }
-
-  override Get(request: kv.GetArgs): kv.GetReply.$Properties {
-    if (!this.#isLeader) return this.#wrongLeader;
-    return get(this.#model, request);
-  }
-
-  override OpenSession(request: kv.OpenSessionArgs): kv.OpenSessionReply.$Properties {
-    if (!this.#isLeader) return this.#wrongLeader;
-    this.#model.sessions.open(request.ClientId);
+/** The `kvServerRpc` and `KeyValue` services of one node. */
+function createServices(id: number, model: StoreModel, leadership: Leadership): RpcService[] {
+  const respond = (method: string, request: unknown): object => {
+    const { leader, hints } = leadership;
+    const hint = hints ? leader + 1 : 0;
+    if (method === "Status") return getStatus(id, model, leader);
+    // Each service encodes only its own fields.
+    const wrongLeader = { Err: Buffer.from("ErrWrongLeader"), outcome: Outcome.wrongLeader };
+    if (leader !== id) return { ...wrongLeader, LeaderHint: hint, leader: hint };
+    if (method === "Write") return model.write(request as WriteRequest);
+    if (method === "Read") return model.read(request as ReadRequest);
+    if (method === "Get") return get(model, request as kv.GetArgs);
+    if (method !== "OpenSession") throw new Error(`unexpected call to ${method}`);
+    model.sessions.open((request as kv.OpenSessionArgs).ClientId);
     return { Err: Buffer.from("OK") };
-  }
-
-  override PutAppend(): never {
-    throw new Error("a Clerk with a session uses KeyValue.Write");
-  }
-
-  override RaiseVersion(): object {
-    return {};
-  }
-
-  override Status(): kv.StatusReply.$Properties {
-    return {
-      NodeId: this.#id,
-      Role: this.#isLeader ? "leader" : "follower",
-      Term: 7,
-      LeaderHint: this.#leadership.leader + 1,
-      Keys: this.#model.store.size,
-      ClusterVersion: 2,
-      KnownVersion: 2,
-      Insecure: true,
-      Peers: [{ NodeId: 5, State: "probe" }],
-    };
-  }
-
-  get #isLeader(): boolean {
-    return this.#leadership.leader === this.#id;
-  }
-
-  get #wrongLeader(): kv.PutAppendReply.$Properties {
-    const LeaderHint = this.#leadership.hints ? this.#leadership.leader + 1 : 0;
-    return { Err: Buffer.from("ErrWrongLeader"), LeaderHint };
-  }
+  };
+  const keyValue = withMethods(KeyValueDescriptor, [writeMethod, readMethod]);
+  return [kvServerRpcDescriptor, keyValue].map((descriptor) => ({
+    descriptor,
+    callMethod: ({ name }, _controller, request, done) => done(respond(name, request)),
+  }));
 }
 
-/** The writes and reads of one node's KeyValue service. */
-function createKeyValue(id: number, model: StoreModel, leadership: Leadership): RpcService {
+function getStatus(id: number, model: StoreModel, leader: number): kv.StatusReply.$Properties {
   return {
-    descriptor: withMethods(KeyValueDescriptor, [writeMethod, readMethod]),
-    callMethod({ name }, _controller, request, done) {
-      const { leader, hints } = leadership;
-      if (leader !== id) done({ outcome: Outcome.wrongLeader, leader: hints ? leader + 1 : 0 });
-      else if (name === "Write") done(model.write(request as WriteRequest));
-      else done(model.read(request as ReadRequest));
-    },
+    NodeId: id,
+    Role: id === leader ? "leader" : "follower",
+    Term: 7,
+    LeaderHint: leader + 1,
+    Keys: model.store.size,
+    ClusterVersion: 2,
+    KnownVersion: 2,
+    Insecure: true,
+    Peers: [{ NodeId: 5, State: "probe" }],
   };
 }
 
@@ -104,7 +78,7 @@ export async function serveModel(model: StoreModel, options: ModelServerOptions 
     ...rpc
   } = options;
   const provider = new RpcProvider(rpc);
-  const own = [new ModelService(id, model, leadership), createKeyValue(id, model, leadership)];
+  const own = createServices(id, model, leadership);
   for (const service of [...own, ...services]) provider.notifyService(service);
   return { address: await provider.run("127.0.0.1", port), close: () => provider.close(0) };
 }
@@ -119,31 +93,22 @@ export class V1Server {
   /** The names of the requested methods. */
   readonly methods: string[] = [];
   readonly writes: kv.PutAppendArgs[] = [];
-  readonly port: number;
-  readonly #server: Server;
   readonly #sockets = new Set<Socket>();
   readonly #model: StoreModel;
+  readonly #server = createServer((socket) => {
+    this.#sockets.add(socket);
+    socket.on("error", () => {});
+    socket.on("data", (chunk) => this.#respond(socket, chunk));
+  });
 
-  private constructor(server: Server, port: number, model: StoreModel) {
-    this.#server = server;
-    this.port = port;
+  constructor(model: StoreModel) {
     this.#model = model;
-    server.on("connection", (socket) => {
-      this.#sockets.add(socket);
-      socket.on("error", () => {});
-      socket.on("data", (chunk) => this.#respond(socket, chunk));
-    });
   }
 
-  static start(model: StoreModel): Promise<V1Server> {
-    const server = createServer();
-    return new Promise((resolve, reject) => {
-      server.listen(0, "127.0.0.1", () => {
-        const address = server.address();
-        if (address === null || typeof address === "string") return reject(new Error("no port"));
-        return resolve(new V1Server(server, address.port, model));
-      });
-    });
+  /** Returns the port. */
+  async listen(): Promise<number> {
+    await once(this.#server.listen(0, "127.0.0.1"), "listening");
+    return (this.#server.address() as AddressInfo).port;
   }
 
   close(): void {

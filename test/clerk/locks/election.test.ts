@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import type { Leadership } from "../../../clerk/index.js";
-import { getFailure } from "../harness.js";
+import { advanceUntil, getFailure } from "../harness.js";
 import { FakeCluster, type Client } from "../fakeCluster.js";
 
 describe("an election", () => {
@@ -12,7 +12,7 @@ describe("an election", () => {
     const observed = (async () => {
       for await (const leader of election.observe()) seen.push(leader);
     })();
-    await cluster.until(() => seen.length === 1);
+    await advanceUntil(cluster.clock, () => seen.length === 1);
     const first = await cluster.wait(a.clerk.election("workers").campaign("a:1"));
     const campaign = b.clerk.election("workers").campaign("b:1");
     await cluster.clock.advance(100);
@@ -49,7 +49,7 @@ describe("an election", () => {
         cluster.client({ timeoutMs: Infinity }),
       ];
       const runs = clients.map((client, i) => run(client, `worker ${i}`));
-      await cluster.until(() => terms === 1);
+      await advanceUntil(cluster.clock, () => terms === 1);
       for (const client of clients) client.cut();
       await cluster.clock.advance(awayMs);
       for (const client of clients) client.reconnect();

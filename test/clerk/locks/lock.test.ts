@@ -1,7 +1,10 @@
-import { describe, expect, it } from "vitest";
+import { beforeEach, describe, expect, it } from "vitest";
 import type { Lock } from "../../../clerk/index.js";
 import { getFailure } from "../harness.js";
 import { threeForOneLock, FakeCluster, type Client } from "../fakeCluster.js";
+
+let cluster: FakeCluster;
+beforeEach(() => void (cluster = new FakeCluster()));
 
 /** Tracks whether `promise` has settled. */
 function tracked(promise: Promise<unknown>): { settled: boolean } {
@@ -12,13 +15,12 @@ function tracked(promise: Promise<unknown>): { settled: boolean } {
 }
 
 /** Returns the keys of all lock holders and waiters. */
-function lockKeys({ model }: FakeCluster): string[] {
-  return Object.keys(model.data).filter((key) => key.startsWith("locks/"));
+function lockKeys(): string[] {
+  return Object.keys(cluster.model.data).filter((key) => key.startsWith("locks/"));
 }
 
 describe("a lock", () => {
   it("has one holder at a time, in FIFO order", async () => {
-    const cluster = new FakeCluster();
     const order: number[] = [];
     let held = 0;
     const work = async (client: Client, number: number): Promise<void> => {
@@ -36,14 +38,14 @@ describe("a lock", () => {
     }
     await cluster.wait(Promise.all(done));
     expect(order).toEqual([0, 1, 2, 3, 4, 5, 6, 7]);
-    expect(lockKeys(cluster)).toEqual([]);
+    expect(lockKeys()).toEqual([]);
   });
 
   it("has one holder after a forced release, and all clients make progress", async () => {
-    const { cluster, second, third } = await threeForOneLock();
+    const { second, third } = await threeForOneLock(cluster);
     await cluster.wait(cluster.client().clerk.delete({ prefix: "locks/x/" }));
     const next = await cluster.wait(Promise.race([second, third]));
-    expect(lockKeys(cluster)).toContain(Buffer.from(next.key).toString());
+    expect(lockKeys()).toContain(Buffer.from(next.key).toString());
     const states = [tracked(second), tracked(third)];
     await cluster.clock.advance(1_000);
     expect(states.filter(({ settled }) => settled)).toHaveLength(1);
@@ -52,7 +54,6 @@ describe("a lock", () => {
   });
 
   it("is lost on restore if its holder had to wait, since earlier holders may reappear", async () => {
-    const cluster = new FakeCluster();
     const atOnce = await cluster.wait(cluster.client().clerk.lock("free"));
     const first = await cluster.wait(cluster.client().clerk.lock("x"));
     const second = cluster.client().clerk.lock("x");
@@ -68,7 +69,6 @@ describe("a lock", () => {
   });
 
   it("wakes only the next two clients when it is released", async () => {
-    const cluster = new FakeCluster();
     const holder = await cluster.wait(cluster.client().clerk.lock("x"));
     const waiting = Array.from({ length: 5 }, () => cluster.client());
     const locks: Promise<Lock>[] = [];
@@ -85,7 +85,7 @@ describe("a lock", () => {
   });
 
   it("passes to the next waiter without another request from that waiter", async () => {
-    const { cluster, clients, first, second, third } = await threeForOneLock();
+    const { clients, first, second, third } = await threeForOneLock(cluster);
     const [, , c] = clients;
     await cluster.wait(first.release());
     await cluster.clock.advance(5);
@@ -96,7 +96,6 @@ describe("a lock", () => {
   });
 
   it("needs one request to acquire and one to release when uncontended", async () => {
-    const cluster = new FakeCluster();
     const { clerk, node } = cluster.client();
     await cluster.wait(clerk.put("warm", "up"));
     const before = node.requests.length;
@@ -106,7 +105,6 @@ describe("a lock", () => {
   });
 
   it("stays with the holder when a client leaves the middle of the queue (etcd3 issue 176)", async () => {
-    const cluster = new FakeCluster();
     const [a, b, c] = [cluster.client(), cluster.client(), cluster.client()];
     const first = await cluster.wait(a.clerk.lock("x"));
     const leaving = new AbortController();
@@ -122,13 +120,12 @@ describe("a lock", () => {
     });
     await cluster.clock.advance(1_000);
     expect(state.settled).toBe(false);
-    expect(lockKeys(cluster)).toHaveLength(2);
+    expect(lockKeys()).toHaveLength(2);
     await cluster.wait(first.release());
     await cluster.wait(third);
   });
 
   it.each([0, 10, 30])("is not leaked by a client that aborts after %i ms", async (ms) => {
-    const cluster = new FakeCluster();
     const client = cluster.client();
     await cluster.wait(client.clerk.put("warm", "up"));
     client.latencyMs = 20;
@@ -138,11 +135,10 @@ describe("a lock", () => {
     giveUp.abort();
     expect((await getFailure(locked)).code).toBe("CANCELLED");
     await cluster.clock.advance(100);
-    expect(lockKeys(cluster)).toEqual([]);
+    expect(lockKeys()).toEqual([]);
   });
 
   it("is not leaked when the request arrives after the client has aborted", async () => {
-    const cluster = new FakeCluster();
     const client = cluster.client();
     await cluster.wait(client.clerk.put("warm", "up"));
     client.latencyMs = 500;
@@ -153,18 +149,18 @@ describe("a lock", () => {
     giveUp.abort();
     expect((await getFailure(locked)).code).toBe("CANCELLED");
     await cluster.clock.advance(1_000);
-    expect(lockKeys(cluster)).toEqual([]);
+    expect(lockKeys()).toEqual([]);
   });
 
   it("is not requested if the signal is already aborted", async () => {
-    const { clerk, node } = new FakeCluster().client();
+    const { clerk, node } = cluster.client();
     const failure = await getFailure(clerk.lock("x", { signal: AbortSignal.abort() }));
     expect(failure.code).toBe("CANCELLED");
     expect(node.requests).toEqual([]);
   });
 
   it("passes to a waiter that was disconnected for minutes", async () => {
-    const { cluster, clients, first, second, third } = await threeForOneLock();
+    const { clients, first, second, third } = await threeForOneLock(cluster);
     const [, b] = clients;
     b.cut();
     await cluster.clock.advance(200_000);
@@ -176,7 +172,7 @@ describe("a lock", () => {
   });
 
   it("passes to the next waiter immediately when the holder's Clerk is closed", async () => {
-    const { cluster, clients, first, second, third } = await threeForOneLock();
+    const { clients, first, second, third } = await threeForOneLock(cluster);
     const [a, b] = clients;
     const closed = Promise.all([a.clerk.close(), b.clerk.close()]);
     expect(first.signal).toMatchObject({ aborted: true, reason: { code: "CLOSED" } });
@@ -188,7 +184,6 @@ describe("a lock", () => {
   });
 
   it("does not block `close` when the cluster is unreachable", async () => {
-    const cluster = new FakeCluster();
     const client = cluster.client();
     await cluster.wait(client.clerk.lock("x"));
     client.cut();
@@ -199,7 +194,6 @@ describe("a lock", () => {
   });
 
   it("is released when the TTL of a crashed holder expires", async () => {
-    const cluster = new FakeCluster();
     const [a, b] = [cluster.client(), cluster.client()];
     await cluster.wait(a.clerk.lock("x", { ttlMs: 3_000 }));
     a.cut();
@@ -209,7 +203,6 @@ describe("a lock", () => {
   });
 
   it("may have slashes in its name", async () => {
-    const cluster = new FakeCluster();
     const { clerk } = cluster.client();
     const names = ["a", "a/b", "a%2Fb", ""];
     for (const name of names) expect(await cluster.wait(clerk.tryLock(name))).toBeDefined();
@@ -220,7 +213,7 @@ describe("a lock", () => {
   it.each([{ ttlMs: 999 }, { ttlMs: 1_000.5 }, { permits: 0 }, { permits: 1.5 }])(
     "rejects %o",
     async (options) => {
-      const { clerk, node } = new FakeCluster().client();
+      const { clerk, node } = cluster.client();
       expect((await getFailure(clerk.lock("x", options))).code).toBe("INVALID_ARGUMENT");
       expect((await getFailure(clerk.tryLock("x", options))).code).toBe("INVALID_ARGUMENT");
       expect(node.requests).toEqual([]);
@@ -230,11 +223,10 @@ describe("a lock", () => {
 
 describe("tryLock", () => {
   it("returns undefined and leaves no key behind if the lock is held", async () => {
-    const cluster = new FakeCluster();
     const [a, b] = [cluster.client(), cluster.client()];
     const lock = await cluster.wait(a.clerk.tryLock("x"));
     expect(await cluster.wait(b.clerk.tryLock("x"))).toBeUndefined();
-    expect(lockKeys(cluster)).toHaveLength(1);
+    expect(lockKeys()).toHaveLength(1);
     await cluster.wait(lock!.release());
     expect(await cluster.wait(b.clerk.tryLock("x"))).toBeDefined();
   });
@@ -244,7 +236,6 @@ describe("a semaphore", () => {
   const permits = 3;
 
   it("has as many holders as there are permits", async () => {
-    const cluster = new FakeCluster();
     const held: number[] = [];
     let now = 0;
     const work = async (client: Client, ms: number): Promise<void> => {
@@ -261,7 +252,6 @@ describe("a semaphore", () => {
   });
 
   it("grants a permit to tryLock only if one is available", async () => {
-    const cluster = new FakeCluster();
     const clients = Array.from({ length: 5 }, () => cluster.client());
     const attempts = clients.map(({ clerk }) => clerk.tryLock("x", { permits }));
     const locks = await cluster.wait(Promise.all(attempts));
@@ -271,7 +261,6 @@ describe("a semaphore", () => {
   });
 
   it("may have more permits than the key limit of a request", async () => {
-    const cluster = new FakeCluster();
     const [a, b] = [cluster.client().clerk, cluster.client().clerk];
     const others = a.transaction();
     for (let i = 0; i < 1_024; i++) others.put(`locks/x/${i}`, "");

@@ -1,10 +1,14 @@
-import { describe, expect, it } from "vitest";
+import { beforeEach, describe, expect, it } from "vitest";
 import type { Lock } from "../../../clerk/index.js";
 import type { ClerkEnvironment } from "../../../lib/environment.js";
 import { threeForOneLock, FakeCluster } from "../fakeCluster.js";
+import { advanceUntil } from "../harness.js";
+
+let cluster: FakeCluster;
+beforeEach(() => void (cluster = new FakeCluster()));
 
 /** Records when the lock is reported lost and when its key is deleted. */
-function watchLoss(cluster: FakeCluster, lock: Lock): { lostAt: number; deletedAt: number } {
+function watchLoss(lock: Lock): { lostAt: number; deletedAt: number } {
   const seen = { lostAt: Infinity, deletedAt: Infinity };
   lock.signal.addEventListener("abort", () => (seen.lostAt = cluster.clock.now()));
   const follow = (): void => {
@@ -20,15 +24,15 @@ describe("a lock's abort signal", () => {
     "is aborted before another client can acquire the lock, with a reply latency of %i ms",
     async (latencyMs) => {
       for (let cutAfterMs = 0; cutAfterMs < 6_000; cutAfterMs += 977) {
-        const cluster = new FakeCluster();
+        cluster = new FakeCluster();
         const client = cluster.client();
         client.latencyMs = latencyMs;
         const lock = await cluster.wait(client.clerk.lock("x"));
-        const seen = watchLoss(cluster, lock);
+        const seen = watchLoss(lock);
         await cluster.clock.advance(cutAfterMs);
         expect(lock.signal.aborted).toBe(false);
         client.cut();
-        await cluster.until(() => seen.deletedAt < Infinity);
+        await advanceUntil(cluster.clock, () => seen.deletedAt < Infinity);
         expect(seen.lostAt).toBeLessThan(seen.deletedAt);
         expect(lock.signal.reason).toMatchObject({ code: "LEASE_EXPIRED" });
       }
@@ -37,7 +41,6 @@ describe("a lock's abort signal", () => {
 
   // Guards against a bug in the redlock npm package, which times every renewal from the first one.
   it("is never aborted while renewals succeed (redlock issues 299 and 310)", async () => {
-    const cluster = new FakeCluster();
     const client = cluster.client();
     client.latencyMs = 300;
     const lock = await cluster.wait(client.clerk.lock("x", { ttlMs: 3_000 }));
@@ -47,7 +50,6 @@ describe("a lock's abort signal", () => {
   });
 
   it("is not aborted by a short cluster outage", async () => {
-    const cluster = new FakeCluster();
     const client = cluster.client();
     const lock = await cluster.wait(client.clerk.lock("x"));
     for (let times = 0; times < 20; times++) {
@@ -60,7 +62,6 @@ describe("a lock's abort signal", () => {
   });
 
   it("is not aborted when the Clerk is overloaded", async () => {
-    const cluster = new FakeCluster();
     const client = cluster.client({
       maxCallsInFlight: 1,
       maxQueuedCalls: 10,
@@ -77,7 +78,6 @@ describe("a lock's abort signal", () => {
   it.each(["the lease", "only the key"])(
     "is aborted when another client deletes %s",
     async (what) => {
-      const cluster = new FakeCluster();
       const { clerk } = cluster.client();
       const lock = await cluster.wait(clerk.lock("x"));
       if (what === "the lease") cluster.model.endLease(leaseOf(lock.key));
@@ -91,7 +91,6 @@ describe("a lock's abort signal", () => {
   );
 
   it("is not aborted when the keys of all locks do not fit into one reply", async () => {
-    const cluster = new FakeCluster();
     cluster.model.maxPage = 2;
     const { clerk } = cluster.client();
     const names = ["a", "b", "c", "d", "e"];
@@ -104,12 +103,11 @@ describe("a lock's abort signal", () => {
   });
 
   it("is not affected by a renewal that is in flight during the release", async () => {
-    const cluster = new FakeCluster();
     const client = cluster.client();
     const lock = await cluster.wait(client.clerk.lock("x"));
     client.latencyMs = 200;
     const isRenewing = (): boolean => client.node.open.some(({ method }) => method === "KeepAlive");
-    await cluster.until(isRenewing);
+    await advanceUntil(cluster.clock, isRenewing);
     await cluster.wait(Promise.all([lock.release(), lock.release()]));
     await cluster.clock.advance(5_000);
     expect(isRenewing()).toBe(false);
@@ -126,7 +124,6 @@ function leaseOf(key: Uint8Array): Buffer {
 
 describe("a process that was paused", () => {
   it("can no longer write, and immediately detects that it has lost the lock", async () => {
-    const cluster = new FakeCluster();
     const [a, b] = [cluster.client(), cluster.client()];
     const lost = await cluster.wait(a.clerk.lock("x"));
     const write = (value: string, lock: Lock, { clerk }: typeof a) =>
@@ -144,11 +141,12 @@ describe("a process that was paused", () => {
   });
 
   it("does not trust a renewal reply from before the pause", async () => {
-    const cluster = new FakeCluster();
     const client = cluster.client();
     client.latencyMs = 100;
     const lock = await cluster.wait(client.clerk.lock("x"));
-    await cluster.until(() => client.node.open.some(({ method }) => method === "KeepAlive"));
+    await advanceUntil(cluster.clock, () =>
+      client.node.open.some(({ method }) => method === "KeepAlive"),
+    );
     client.process.pause();
     await cluster.clock.advance(30_000);
     client.process.resume();
@@ -156,7 +154,7 @@ describe("a process that was paused", () => {
   });
 
   it("moves to the back of the queue if it was waiting", async () => {
-    const { cluster, clients, first, second, third } = await threeForOneLock();
+    const { clients, first, second, third } = await threeForOneLock(cluster);
     const [, b] = clients;
     b.process.pause();
     await cluster.clock.advance(20_000);
@@ -169,7 +167,6 @@ describe("a process that was paused", () => {
 
 describe("a lease", () => {
   it("deletes its keys when it is released", async () => {
-    const cluster = new FakeCluster();
     const { clerk } = cluster.client();
     const lease = await cluster.wait(clerk.lease({ ttlMs: 2_000 }));
     await cluster.wait(clerk.put("online/ada", "", { lease: lease.id }));
@@ -181,7 +178,6 @@ describe("a lease", () => {
   });
 
   it("is renewed in a batch with other leases", async () => {
-    const cluster = new FakeCluster();
     const { clerk, node } = cluster.client();
     for (let i = 0; i < 50; i++) {
       await cluster.wait(clerk.lease());
@@ -193,7 +189,6 @@ describe("a lease", () => {
   });
 
   it("of one year does not overflow setTimeout, which would fire immediately", async () => {
-    const cluster = new FakeCluster();
     const { clock } = cluster;
     const timers: number[] = [];
     const environment: ClerkEnvironment = {

@@ -10,83 +10,12 @@ import { CppPolicy } from "../../../raft/cpp/cppPolicy.js";
 import { appendFromCppLeader } from "../../../raft/cpp/cppRaftService.js";
 import {
   appendEntries,
-  maxElectionTimeoutMs,
-  minElectionTimeoutMs,
   heartbeatMs,
   createLog,
   TestNode,
   type OutgoingAppend,
 } from "../core/harness.js";
-import { CppFollower } from "./cppFollower.js";
-
-/** Models a C++ node including elections. It implements neither PreVote nor CheckQuorum. */
-export class CppNode extends CppFollower {
-  readonly id: number;
-  role: "follower" | "candidate" | "leader" = "follower";
-  #votedFor = -1;
-  #electionAt = 0;
-  readonly #random: () => number;
-
-  constructor(id: number, terms: readonly number[], random: () => number) {
-    super(createLog(terms), terms.length);
-    this.id = id;
-    this.#random = random;
-    this.term = terms.at(-1) ?? 0;
-  }
-
-  get lastTerm(): number {
-    return this.entries.at(-1)?.term ?? 0;
-  }
-
-  isDue(now: number): boolean {
-    return this.role !== "leader" && now >= this.#electionAt;
-  }
-
-  campaign(now: number): RequestVote {
-    this.role = "candidate";
-    this.term++;
-    this.#votedFor = this.id;
-    this.#resetTimer(now);
-    return {
-      ...createTermQuery(this.id),
-      term: this.term,
-      lastLogIndex: this.lastIndex,
-      lastLogTerm: this.lastTerm,
-      preVote: false,
-    };
-  }
-
-  meet(term: number): void {
-    if (term > this.term) this.#votedFor = -1;
-    this.term = term;
-    this.role = "follower";
-  }
-
-  received(term: number, now: number): void {
-    if (term < this.term) return;
-    this.meet(term);
-    this.#resetTimer(now);
-  }
-
-  vote(request: RequestVote, now: number): RequestVoteReply {
-    if (request.term > this.term) this.meet(request.term);
-    const upToDate =
-      request.lastLogTerm > this.lastTerm ||
-      (request.lastLogTerm === this.lastTerm && request.lastLogIndex >= this.lastIndex);
-    const free = this.#votedFor === -1 || this.#votedFor === request.from;
-    const voteGranted = request.term === this.term && upToDate && free;
-    if (voteGranted) {
-      this.#votedFor = request.from;
-      this.#resetTimer(now);
-    }
-    return { type: "RequestVoteReply", term: this.term, voteGranted, voteState: 0 };
-  }
-
-  #resetTimer(now: number): void {
-    const spread = maxElectionTimeoutMs - minElectionTimeoutMs;
-    this.#electionAt = now + minElectionTimeoutMs + this.#random() * spread;
-  }
-}
+import { CppNode } from "./cppNode.js";
 
 /** Returns the reply that `node` sends to a C++ leader. */
 export function replyToCppLeader(node: TestNode, request: AppendEntries): AppendEntriesReply {

@@ -17,7 +17,7 @@ import {
 } from "../core/harness.js";
 import { Prng } from "../../support/prng.js";
 import { ElectionCluster, replyToCppLeader } from "./cppElections.js";
-import { CppFollower } from "./cppFollower.js";
+import { CppNode } from "./cppNode.js";
 import { getSampleSize } from "../../support/thorough.js";
 
 /** A leader whose followers may be C++ nodes. */
@@ -169,7 +169,7 @@ test("a restarted follower is resent the whole log while proposals continue", ()
   node.sync();
   node.propose("a", "b");
   node.sync();
-  const restarted = new CppFollower();
+  const restarted = new CppNode(1);
   for (let i = 0; i < 20; i++) {
     node.propose(`${i}`);
     for (const sent of node.appends()) {

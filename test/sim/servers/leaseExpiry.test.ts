@@ -80,7 +80,7 @@ function sendKeepAlive(node: SimServer, id: string, done: (reply: KeepAliveReply
   node.serve(keepAliveMethod, request, (reply) => done(keepAliveMethod.response.decode(reply!)));
 }
 
-/** The reply to a KeepAlive, or undefined if there is none yet after `waitMs`. */
+/** Sends a KeepAlive and returns the reply, or undefined if none arrives within `waitMs`. */
 async function keepAlive(id: string, waitMs = 100, node = leader()) {
   let response: KeepAliveReply | undefined;
   sendKeepAlive(node, id, (reply) => (response = reply));
@@ -117,9 +117,10 @@ test("a key expires after its TTL, at the same revision on all nodes", async () 
   await advance(4980);
   expect(cluster.nodes.map((node) => has(node, "a"))).toEqual([true, true, true]);
   await expectWithin(1000, ended("a"));
-  const getHistory = ({ data }: SimServer): string[] =>
-    drainCursor(data.changes(1), ({ now }) => `${now.modRevision} ${now.key[0]} ${now.version}`);
-  for (const node of cluster.nodes) expect(getHistory(node)).toEqual(getHistory(leader()));
+  const histories = cluster.nodes.map(({ data }) =>
+    drainCursor(data.changes(1), ({ now }) => `${now.modRevision} ${now.key[0]} ${now.version}`),
+  );
+  for (const history of histories) expect(history).toEqual(histories[0]);
 });
 
 test("a lease that is not renewed expires with its keys after its TTL", async () => {

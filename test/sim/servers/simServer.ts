@@ -278,8 +278,9 @@ export class SimServer implements ProcessHost {
 
   /** Starts an election at once, as if the leader had sent TimeoutNow. */
   campaign(): void {
-    const { term, currentLeader: from } = this.core!;
-    this.#process!.raft!.timeoutNow({ type: "TimeoutNow", term, from }, () => {});
+    const raft = this.#process!.raft!;
+    const request = { term: raft.getState().term, from: raft.leaderHint - 1 };
+    raft.timeoutNow({ type: "TimeoutNow", ...request }, () => {});
   }
 
   get data(): KvStateMachine["data"] {

@@ -1,8 +1,18 @@
-import type { AppendEntries, AppendEntriesReply, LogEntry } from "../../../raft/core/index.js";
+import {
+  createTermQuery,
+  type AppendEntries,
+  type AppendEntriesReply,
+  type LogEntry,
+  type RequestVote,
+  type RequestVoteReply,
+} from "../../../raft/core/index.js";
 import { clampCommitIndex } from "../../../raft/cpp/maybeCppPeer.js";
+import { createLog, maxElectionTimeoutMs, minElectionTimeoutMs } from "../core/harness.js";
 
-/** Models a C++ follower, which crashes on requests that the original does not handle. */
-export class CppFollower {
+/** Models a C++ node. It crashes on requests that the original does not handle, and has no PreVote or CheckQuorum. */
+export class CppNode {
+  readonly id: number;
+  role: "follower" | "candidate" | "leader" = "follower";
   /** The crash reason, or "" while running. */
   crashReason = "";
   commitIndex: number;
@@ -10,11 +20,17 @@ export class CppFollower {
   snapshotIndex = 0;
   /** All entries from index 1, including those covered by the snapshot. */
   readonly entries: LogEntry[];
-  term = 0;
+  term: number;
+  #votedFor = -1;
+  #electionAt = 0;
+  readonly #random: () => number;
 
-  constructor(entries: readonly LogEntry[] = [], commitIndex = 0) {
-    this.entries = [...entries];
-    this.commitIndex = commitIndex;
+  constructor(id: number, terms: readonly number[] = [], random = () => 0.5) {
+    this.id = id;
+    this.entries = createLog(terms);
+    this.commitIndex = terms.length;
+    this.term = this.lastTerm;
+    this.#random = random;
   }
 
   get lastIndex(): number {
@@ -46,6 +62,59 @@ export class CppFollower {
     for (const entry of entries) this.#take(entry);
     this.commitIndex = Math.max(this.commitIndex, Math.min(leaderCommit, this.lastIndex));
     return this.#reply(true, 0);
+  }
+
+  get lastTerm(): number {
+    return this.entries.at(-1)?.term ?? 0;
+  }
+
+  isDue(now: number): boolean {
+    return this.role !== "leader" && now >= this.#electionAt;
+  }
+
+  campaign(now: number): RequestVote {
+    this.role = "candidate";
+    this.term++;
+    this.#votedFor = this.id;
+    this.#resetTimer(now);
+    return {
+      ...createTermQuery(this.id),
+      term: this.term,
+      lastLogIndex: this.lastIndex,
+      lastLogTerm: this.lastTerm,
+      preVote: false,
+    };
+  }
+
+  meet(term: number): void {
+    if (term > this.term) this.#votedFor = -1;
+    this.term = term;
+    this.role = "follower";
+  }
+
+  received(term: number, now: number): void {
+    if (term < this.term) return;
+    this.meet(term);
+    this.#resetTimer(now);
+  }
+
+  vote(request: RequestVote, now: number): RequestVoteReply {
+    if (request.term > this.term) this.meet(request.term);
+    const upToDate =
+      request.lastLogTerm > this.lastTerm ||
+      (request.lastLogTerm === this.lastTerm && request.lastLogIndex >= this.lastIndex);
+    const free = this.#votedFor === -1 || this.#votedFor === request.from;
+    const voteGranted = request.term === this.term && upToDate && free;
+    if (voteGranted) {
+      this.#votedFor = request.from;
+      this.#resetTimer(now);
+    }
+    return { type: "RequestVoteReply", term: this.term, voteGranted, voteState: 0 };
+  }
+
+  #resetTimer(now: number): void {
+    const spread = maxElectionTimeoutMs - minElectionTimeoutMs;
+    this.#electionAt = now + minElectionTimeoutMs + this.#random() * spread;
   }
 
   #termAt(index: number): number {
