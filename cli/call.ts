@@ -194,7 +194,7 @@ class Caller {
       const found = findDeclared((await schemas.getSchema(service)).root, name);
       if (found !== null) return await this.#print(formatDeclaration(found));
     }
-    throw new SchemaError(`${name} is not declared in any of the server's schemas`);
+    throw new SchemaError(`symbol ${name} not found in the server's schemas`);
   }
 
   async call(path: string, argument: string): Promise<void> {
@@ -260,21 +260,23 @@ function parseJson(text: string): unknown {
   try {
     return JSON.parse(text);
   } catch (error) {
-    throw new UsageError(`the request is not valid JSON: ${getErrorMessage(error)}`);
+    throw new UsageError(`invalid JSON in request: ${getErrorMessage(error)}`);
   }
 }
 
 /** IPv6 addresses are enclosed in brackets: `[::1]:7788`. */
 function readAddress(text: string): { readonly host: string; readonly port: number } {
   const address = parseAddress(text);
-  if (address === null) throw new UsageError(`${text} is not of the form HOST:PORT`);
+  if (address === null) throw new UsageError(`invalid address ${text}: expected HOST:PORT`);
   return address;
 }
 
 function readMetadata(text: string): Metadata[number] {
   const [, key, value] = /^([a-z0-9_.-]+)=(.*)$/s.exec(text) ?? [];
   if (key === undefined || value === undefined)
-    throw new UsageError(`--metadata must be KEY=VALUE with a key of a-z, 0-9, _ . -, not ${text}`);
+    throw new UsageError(
+      `--metadata must be KEY=VALUE, where KEY matches [a-z0-9_.-]+ (got ${text})`,
+    );
   return { key, value: Buffer.from(value) };
 }
 

@@ -36,11 +36,11 @@ To renew a certificate, run "node" or "client" again and deploy the new files.
 Running nodes and clients reload them without a restart.
 
 To rotate the CA:
-  init DIR --add     create a new CA and keep trusting the old one. Deploy the
-                     directories in DIR to all nodes and users before you renew
-                     any certificate
+  init DIR --add     create a new CA and keep trusting the old one. Distribute
+                     each subdirectory of DIR to its node or user before
+                     renewing any certificate
   init DIR --only-newest
-                     then stop trusting the old CA, and deploy them again
+                     then stop trusting the old CA, and redistribute them
 
   -f, --file FILE    the config file
   -i, --id N         only node N
@@ -95,13 +95,13 @@ async function init({ CertificateAuthority, directory, values }: CertContext): P
     const { newest } = await CertificateAuthority.load(directory);
     await write(directory, "ca.crt", newest);
     await distributeCa(directory, newest);
-    return `${file} now contains only the newest CA. Deploy the directories in ${directory} to their nodes and users`;
+    return `${file} now contains only the newest CA. Distribute each subdirectory of ${directory} to the corresponding node or user`;
   }
   if (values.add === true) {
     const ca = await CertificateAuthority.create(undefined, await readFile(file, "latin1"));
     await writeCa(directory, ca);
     await distributeCa(directory, ca.ca);
-    return `${file} now contains both the new and the old CA. Deploy the directories in ${directory} to their nodes and users before you renew the certificates`;
+    return `${file} now contains both the new and the old CA. Distribute each subdirectory of ${directory} to the corresponding node or user before renewing any certificate`;
   }
   if (existsSync(file)) throw new Error(`${file} already exists; use --add to rotate the CA`);
   await writeCa(directory, await CertificateAuthority.create());
@@ -119,9 +119,7 @@ async function issueNodes(provided: CertContext): Promise<string> {
   const { CertificateAuthority, directory, values } = provided;
   if (values.new !== undefined) return issueNewNode({ ...provided, name: values.new });
   if (values.host !== undefined)
-    throw new UsageError(
-      "--host requires --new: the hosts of other nodes come from the config file",
-    );
+    throw new UsageError("--host requires --new: existing nodes use the host in the config file");
   if (values.file === undefined)
     throw new UsageError("missing required option -f FILE (config file)");
   const only = parseNodeId(values.id);
@@ -138,7 +136,7 @@ async function issueNodes(provided: CertContext): Promise<string> {
     await writeIdentity(own, ca.ca, issued);
     written.push(own);
   }
-  return `Created ${written.join(", ")}. Copy each directory and the config file to its node, and pass the directory with --certs`;
+  return `Created ${written.join(", ")}. Copy each directory to the corresponding node along with the config file, and start the node with --certs DIR`;
 }
 
 /** On renewal, keeps the node ID of the existing certificate, and its host unless `--host` is given. */
@@ -150,7 +148,7 @@ async function issueNewNode({
 }: CertContext): Promise<string> {
   const provided = values.host === undefined ? undefined : parseHost(values.host);
   if (provided === null)
-    throw new UsageError(`--host ${values.host} is not a valid host name or IP address`);
+    throw new UsageError(`invalid --host ${values.host}: expected a hostname or IP address`);
   const ca = await CertificateAuthority.load(directory);
   const own = getIdentityDirectory(directory, name);
   const old = await readFile(join(own, "tls.crt")).catch(() => null);
@@ -160,7 +158,7 @@ async function issueNewNode({
   const host = provided ?? names.split(", ")[2]?.replace(/^(?:DNS|IP Address):/, "");
   const issued = await ca.issueNode(id, host === undefined ? {} : { host });
   await writeIdentity(own, ca.ca, issued);
-  return `Created ${own}. Copy it to the new machine, with the cluster key, and start the node there with: mprpc server --join HOST:PORT --certs ${name}`;
+  return `Created ${own}. Copy it and the cluster key to the new machine, then run: mprpc server --join HOST:PORT --certs ${name}`;
 }
 
 /** Generates an ID for a node and appends it to the config file. */
@@ -186,5 +184,5 @@ async function issueClient({
   const ca = await CertificateAuthority.load(directory);
   const own = getIdentityDirectory(directory, name);
   await writeIdentity(own, ca.ca, await ca.issueClient(name));
-  return `Created ${own}. Give it to the user, who passes it with --certs`;
+  return `Created ${own}. Send this directory to the user for use with --certs`;
 }

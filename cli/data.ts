@@ -38,7 +38,7 @@ modified, but it is locked, so the node can't start until the command exits.
       verify all checksums, and that the files are consistent with each other
   export DIR FILE [--through-log] [--force]
       write a backup from the latest snapshot, which holds only committed data.
-      --through-log: also apply all later log entries, of which the last may be
+      --through-log: also apply all later log entries; the most recent may be
       uncommitted. Stop a majority of the nodes and export the one with the most
       up-to-date log, by term and then index (see list). --force: overwrite FILE
   import FILE -f NODES [-i N] [--data-dir DIR]
@@ -162,7 +162,8 @@ function recoverFrom(
   terminal: Terminal,
 ): Promise<number> {
   const { to: dataDir } = values;
-  if (dataDir === undefined) throw new UsageError("--to NEW is missing: specify a new directory");
+  if (dataDir === undefined)
+    throw new UsageError("missing required option --to NEW (output directory)");
   const ask = (question: string): Promise<boolean> => confirm(terminal, question, values);
   return recover({ directories, dataDir, confirm: ask }, context);
 }

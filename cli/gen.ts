@@ -39,7 +39,7 @@ export const command: Command<typeof flags> = {
   help,
   flags,
   async run({ out, int64, runtime, "proto-path": importPaths, "full-names": fullNames }, files) {
-    if (out === undefined) throw new UsageError("--out DIR is missing");
+    if (out === undefined) throw new UsageError("missing required option --out DIR");
     if (files.length === 0) throw new UsageError("specify at least one .proto file");
     if (int64 !== "number" && int64 !== "bigint")
       throw new UsageError(`--int64 must be number or bigint, not ${int64}`);

@@ -29,7 +29,7 @@ const help = `Usage: mprpc kv COMMAND [options]
 A VALUE of "-" is read from standard input. Put "--" before a non-numeric KEY or
 VALUE that starts with "-": mprpc kv put x -- -y
 
-  --namespace PREFIX work in the application's clerk.namespace(PREFIX): PREFIX
+  --namespace PREFIX use a namespace, as with clerk.namespace(PREFIX): PREFIX
                      is prepended to keys, and removed from the output
   --prefix           get, del, watch: all keys that start with KEY
   --keys             list: omit the values

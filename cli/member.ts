@@ -212,8 +212,8 @@ async function completion(context: MemberContext, id: number | null): Promise<st
     const now = await clerk.members.list().catch(() => null);
     if (now?.leader !== undefined) leaderSeenAt = performance.now();
     else if (performance.now() - leaderSeenAt > timeoutMs) {
-      const problem = `the cluster has had no leader for ${timeoutMs} ms`;
-      throw new Error(`the change has started, but ${problem}: see "mprpc doctor"`);
+      const problem = `no leader for ${timeoutMs} ms`;
+      throw new Error(`membership change started, but ${problem}: see "mprpc doctor"`);
     }
     const member = now?.members.find((each) => each.id === id);
     const isChanging = now === null || now.leader === undefined || now.oldVoters.length > 0;
@@ -239,7 +239,7 @@ function startText(
   const join = `mprpc server --join ${seeds.join(",")} --listen ${addresses[0]}`;
   const certs = getCertsDirectory(values, terminal.env) === undefined ? "" : " --certs DIR";
   return (
-    `Node ${id} was added to the cluster. Start it on its machine:\n` +
+    `Node ${id} was added to the cluster. To start it, run on the new machine:\n` +
     `  ${join} --data-dir DIR --cluster-key FILE${certs}\n`
   );
 }

@@ -81,7 +81,7 @@ async function copy(
   terminal: Terminal,
 ): Promise<number> {
   if (values.from === undefined)
-    throw new UsageError("--from is missing: specify the config file of the C++ cluster");
+    throw new UsageError("missing required option --from CPP_FILE (C++ cluster config file)");
   const keys = await readKeys(keyFile, values, terminal);
   const source = new Clerk(values.from, parseTimeout(values));
   const fromSource = (key: Uint8Array) => explain("read", key, "the C++ cluster", source.get(key));
@@ -108,7 +108,9 @@ async function copy(
   }
   await terminal.writeOut(`Copied and verified ${verified} of ${keys.length} keys.\n`);
   if (verified === keys.length) return exitCodes.done;
-  throw new Error("the copy is incomplete: keep the C++ nodes running, and check the keys above");
+  throw new Error(
+    "copy is incomplete: keep the C++ nodes running, and check the keys listed above",
+  );
 }
 
 async function readKeys(
@@ -119,7 +121,7 @@ async function readKeys(
   const list = await (file === "-" ? readInput(terminal, maxKeyListBytes) : readFile(file));
   const lines = new Set(list.toString().split(/\r?\n/));
   lines.delete("");
-  if (lines.size === 0) throw new UsageError(`${file} lists no keys: expected one key per line`);
+  if (lines.size === 0) throw new UsageError(`no keys found in ${file}: expected one key per line`);
   return [...lines].map((line) => parseBytes(line, values));
 }
 

@@ -72,7 +72,7 @@ export async function channelsTo(
 export function findConfigFile({ file }: ClusterValues, env: Terminal["env"]): string {
   const configPath = file ?? env["KV_NODES"];
   if (configPath !== undefined && configPath !== "") return configPath;
-  throw new UsageError("specify the config file or a node address with -f FILE or KV_NODES");
+  throw new UsageError("missing config file or node address: use -f FILE or set KV_NODES");
 }
 
 export function getCertsDirectory(
@@ -106,7 +106,7 @@ async function readLogin(file: string): Promise<Login> {
   const getField = (name: string): string => {
     const value = new RegExp(`^${name}=(.+?)\\r?$`, "m").exec(text)?.[1];
     if (value !== undefined) return value;
-    throw new Error(`${file} has no line "${name}=..."`);
+    throw new Error(`missing "${name}=..." line in ${file}`);
   };
   return { user: getField("user"), password: getField("password") };
 }

@@ -37,7 +37,7 @@ export const command: Command<typeof flags> = {
     const [file = ""] = operands;
     const { file: configPath } = values;
     if (configPath === undefined)
-      throw new UsageError("-f NODES is missing: specify the config file");
+      throw new UsageError("missing required option -f NODES (config file)");
     const nodeId = parseNodeId(values.id);
     const dataDir = resolveDataDir(values["data-dir"], terminal.env);
     await importState({ file, configPath, nodeId, dataDir }, createDataContext(terminal));

@@ -170,7 +170,7 @@ async function newPassword(terminal: Terminal): Promise<string> {
     return input.toString("utf8").replace(/\r?\n$/, "");
   }
   if (typed === (await terminal.promptSecret("Confirm password: "))) return typed;
-  throw new Error("the passwords do not match; nothing was changed");
+  throw new Error("passwords do not match; nothing was changed");
 }
 
 async function remove({ access, name }: UserContext): Promise<string> {

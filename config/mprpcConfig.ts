@@ -132,7 +132,7 @@ function parseLine(
   const value = text.slice(split + 1).trim();
   if (key === "") throw new ConfigError(fileName, line, 'missing key before "="');
   if (value === "") {
-    throw new ConfigError(fileName, line, `${key} has no value: set one or remove the line`);
+    throw new ConfigError(fileName, line, `missing value for ${key}`);
   }
   return { key, value };
 }
@@ -147,7 +147,7 @@ interface NodeKeys {
 function readNodes(fileName: string, values: ReadonlyMap<string, ConfigValue>): NodeAddress[] {
   const found = collectNodeKeys(fileName, values);
   if (found.size === 0) {
-    throw new ConfigError(fileName, 0, "no nodes: add node0ip=... and node0port=...");
+    throw new ConfigError(fileName, 0, "no nodes defined: add node0ip=... and node0port=...");
   }
   const nodes = [...found.keys()]
     .sort((a, b) => a - b)
@@ -183,10 +183,10 @@ function readNode(fileName: string, id: number, position: number, keys: NodeKeys
     throw new ConfigError(fileName, line, `${problem}; node IDs must be consecutive from 0`);
   }
   if (keys.ip === undefined) {
-    throw new ConfigError(fileName, line, `node${id}ip is missing: add it next to node${id}port`);
+    throw new ConfigError(fileName, line, `node${id}ip is missing (required with node${id}port)`);
   }
   if (keys.port === undefined) {
-    throw new ConfigError(fileName, line, `node${id}port is missing: add it next to node${id}ip`);
+    throw new ConfigError(fileName, line, `node${id}port is missing (required with node${id}ip)`);
   }
   const host = parseHost(keys.ip.value);
   if (host === null) {
@@ -228,7 +228,7 @@ function rejectDuplicates(
     if (value === undefined) continue;
     const owner = owners.get(value);
     if (owner !== undefined) {
-      const problem = `node${node.id} has the same ${what} as node${owner}, ${value}: change one of them`;
+      const problem = `node${node.id} has the same ${what} as node${owner} (${value})`;
       throw new ConfigError(fileName, node.line, problem);
     }
     owners.set(value, node.id);
@@ -238,8 +238,8 @@ function rejectDuplicates(
 function describeReadError(error: unknown): string {
   const code = getErrorCode(error);
   if (code === "ENOENT") return "no such file";
-  if (code === "EACCES") return "permission denied: check the file's permissions";
-  if (code === "EISDIR") return "is a directory: specify the config file itself";
+  if (code === "EACCES") return "permission denied";
+  if (code === "EISDIR") return "is a directory, expected a config file";
   return `can't be read: ${getErrorMessage(error)}`;
 }
 

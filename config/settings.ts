@@ -75,7 +75,7 @@ export class SettingsSchema<T extends Tables> {
   #parse(key: string, { value, source, line }: Input): unknown {
     const option = this.#options.get(key);
     if (option === undefined) {
-      const problem = `unknown setting ${key}: remove it or correct its name`;
+      const problem = `unknown setting ${key}`;
       throw new ConfigError(source, line, `${problem} (mprpc server --help lists all settings)`);
     }
     const parsed = parseAs(typeof option.default, value);

@@ -26,7 +26,7 @@ export const kvTable = {
     0,
     0,
     TiB,
-    "Storage quota. Above it, writes that add data are rejected. Each key counts as its key and value size plus 128 bytes. The lowest quota of all nodes applies. 0 selects half of the machine's memory.",
+    "Storage quota. Above it, writes that add data are rejected. Each entry is charged its key and value size plus 128 bytes. The lowest quota of all nodes applies. 0 selects half of the machine's memory.",
   ),
   /** A protocol v1 put that is not applied within this time fails with ErrWrongLeader. */
   consensusTimeoutMs: 500,

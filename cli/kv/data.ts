@@ -119,7 +119,7 @@ export async function txn(context: KvContext): Promise<number> {
   } else {
     const entries = reads.flat().filter((entry) => entry !== undefined);
     if (entries.length > 0) await printer.entries(entries);
-    if (!ok) printError(terminal, "a transaction condition was not met");
+    if (!ok) printError(terminal, "transaction condition not met");
   }
   return ok ? exitCodes.done : exitCodes.failed;
 }

@@ -70,7 +70,7 @@ function checkName(name: string, { namespace }: KvValues): void {
   if (namespace !== undefined || split === 0) return;
   const [whole, prefix, rest] = [name, name.slice(0, split), name.slice(split)].map(quoted);
   throw new UsageError(
-    `the name ${whole} is ambiguous without --namespace: use ${rest} --namespace ${prefix} if the ` +
+    `name ${whole} is ambiguous without --namespace: use ${rest} --namespace ${prefix} if the ` +
       `application uses clerk.namespace(${prefix}), or ${whole} --namespace "" if it uses no namespace`,
   );
 }

@@ -25,7 +25,7 @@ export function parseBytes(text: string, { hex, escaped }: Notation): Uint8Array
   }
   if (hex !== true) return Buffer.from(text, "utf8");
   if (/^([0-9a-f]{2})*$/i.test(text)) return Buffer.from(text, "hex");
-  throw new UsageError(`${quoted(text)} is not hexadecimal`);
+  throw new UsageError(`invalid hex string ${quoted(text)}`);
 }
 
 /**
@@ -33,7 +33,7 @@ export function parseBytes(text: string, { hex, escaped }: Notation): Uint8Array
  * @throws UsageError also if the ID is empty, because the key would then never expire.
  */
 export function parseLeaseId(text: string): Uint8Array {
-  if (text === "") throw new UsageError("the lease ID is empty");
+  if (text === "") throw new UsageError("empty lease ID");
   return parseBytes(text, { hex: true });
 }
 

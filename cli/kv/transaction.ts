@@ -98,7 +98,7 @@ function parse(json: string): unknown {
   try {
     return JSON.parse(json);
   } catch (error) {
-    throw new UsageError(`the transaction is not valid JSON: ${getErrorMessage(error)}`, {
+    throw new UsageError(`invalid JSON in transaction: ${getErrorMessage(error)}`, {
       cause: error,
     });
   }

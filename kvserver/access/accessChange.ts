@@ -88,13 +88,13 @@ function checkUser(user: UserEntry, roles: Roles): void {
   }
   if (grantCount <= maxGrantsPerUser) return;
   throw preconditionError(
-    `the roles of user "${user.name}" have ${grantCount} prefixes and ranges; the limit is ${maxGrantsPerUser}`,
+    `user "${user.name}" has too many key permissions (${grantCount}, max ${maxGrantsPerUser})`,
   );
 }
 
 function checkName(what: string, name: string): void {
   if (namePattern.test(name)) return;
-  const text = `a ${what} name must consist of 1 to 64 letters, digits, or . _ @ -`;
+  const text = `${what} name must consist of 1 to 64 letters, digits, or . _ @ -`;
   throw new RpcError(RpcStatus.INVALID_ARGUMENT, text);
 }
 

@@ -73,7 +73,7 @@ export class AccessService extends Access {
     if (outcome !== null)
       audit.changed(
         { user, peer: controller.peer, method: "Change", ...getAffectedNames(request) },
-        "users or roles were changed",
+        "users or roles changed",
       );
     return {};
   }

@@ -15,10 +15,10 @@ const noCertificate = createDeniedUser(
   RpcStatus.UNAUTHENTICATED,
   `no users exist yet: connect with a client certificate to create the first one (${help})`,
 );
-const revokedLogin = createDeniedUser(RpcStatus.UNAUTHENTICATED, "the login is no longer valid");
+const revokedLogin = createDeniedUser(RpcStatus.UNAUTHENTICATED, "login is no longer valid");
 const noSuchUser = createDeniedUser(
   RpcStatus.PERMISSION_DENIED,
-  "the certificate names a user that does not exist",
+  "unknown user in client certificate",
 );
 
 /** The identity of an authenticated client. */

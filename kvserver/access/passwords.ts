@@ -72,7 +72,7 @@ export class Passwords {
     const minChars = isToken ? minTokenChars : 1;
     if (password.length < minChars || password.length > maxPasswordChars) {
       const what = isToken ? "a token" : "a password";
-      const text = `${what} must have ${minChars} to ${maxPasswordChars} characters`;
+      const text = `${what} must be ${minChars} to ${maxPasswordChars} characters long`;
       throw new RpcError(RpcStatus.INVALID_ARGUMENT, text);
     }
     if (isToken) return { id, salt: noBytes, hash: hashToken(password), cost: 0 };

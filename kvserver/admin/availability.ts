@@ -68,7 +68,7 @@ function describeNoLeader(
     id: "no-leader",
     severity: "critical",
     what: "The cluster has no leader and is unavailable",
-    remedy: "Resolve the other findings. The nodes then elect a leader automatically",
+    remedy: "Resolve the other findings. A leader will then be elected automatically",
   } as const;
   const awaited = voters.filter((id) =>
     joining.some((from) => reachability.reaches(from, id) === false),
@@ -98,7 +98,7 @@ function describeNoLeader(
   if (joining.length > 0 && running - joining.length < quorum && !isNew)
     return {
       ...finding,
-      why: `there is no data on ${formatNodes(joining)}. An uninitialized node does not vote until it has caught up with a leader, and the remaining voters can't form a quorum of ${quorum}`,
+      why: `no data on ${formatNodes(joining)}. An uninitialized node does not vote until it has caught up with a leader, and the remaining voters can't form a quorum of ${quorum}`,
       remedy:
         "Start the voters that have data, and check that each node uses its own data directory (--data-dir). Do not delete any data directory",
     };
@@ -213,7 +213,7 @@ function describeJoining(node: number): Finding {
     node,
     what: `Node ${node} is not voting yet`,
     why: "it started uninitialized, and does not count toward the quorum until it has caught up with the leader",
-    remedy: "Wait, and do not stop another node in the meantime",
+    remedy: "Wait for it to catch up before stopping any other node",
   };
 }
 
@@ -224,7 +224,7 @@ function describeStalled(node: number): Finding {
     node,
     what: `Node ${node} does not acknowledge the leader's requests`,
     why: "the node is reachable, but has not acknowledged heartbeats or log entries within the election timeout",
-    remedy: `Check the disk, the CPU load and the log of node ${node}`,
+    remedy: `Check disk health, CPU load and logs on node ${node}`,
   };
 }
 
@@ -235,7 +235,7 @@ function cppFindings(nodes: readonly NodeStatus[]): Finding[] {
     {
       id: "cpp-nodes",
       severity: "notice",
-      what: `The C++ implementation runs on ${formatNodes(ids)}`,
+      what: `C++ implementation detected on ${formatNodes(ids)}`,
       why: "C++ nodes respond to requests, but do not report their status or peer connectivity",
       remedy: `No action is required. Keep these nodes running: ${cppWarning}`,
     },

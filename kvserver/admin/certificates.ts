@@ -8,7 +8,7 @@ export const caRotationAdvice = 'Rotate the CA by following the three steps in "
 
 /** Returns operator instructions for renewing a node's certificate. */
 export function getRenewalAdvice(node: number): string {
-  return `Run "mprpc cert node DIR -f NODES -i ${node}", where DIR is the directory with ca.key and NODES is the config file. Copy DIR/node${node} to the machine of node ${node}. No restart is required`;
+  return `Run "mprpc cert node DIR -f NODES -i ${node}", where DIR contains ca.key and NODES is the config file. Copy DIR/node${node} to that node. No restart is required`;
 }
 
 /** Reports an expired certificate that was detected through connection errors. */

@@ -48,7 +48,7 @@ export function clockFindings(nodes: readonly NodeStatus[]): Finding[] {
       node: clock.id,
       what: `The clock of node ${clock.id} is ${describeSkew(clock, majority)} the other nodes`,
       why: `most nodes agree to within ${formatDuration(maxSkewMs)}. ${impact}`,
-      remedy: `Check time synchronization on the machine of node ${clock.id} (timedatectl). No restart is required`,
+      remedy: `Check time synchronization on node ${clock.id} (timedatectl). No restart is required`,
     }));
   const [other] = findSkewed(mostPrecise);
   if (other === undefined) return [];
@@ -58,7 +58,7 @@ export function clockFindings(nodes: readonly NodeStatus[]): Finding[] {
       id: "clock-skew",
       severity: "warning",
       what: `The clock of node ${a.id} is ${describeSkew(a, b)} that of node ${b.id}`,
-      why: `no majority of the node clocks is in sync, so the skewed clock can't be identified. ${impact}`,
+      why: `no majority of nodes agrees on the time, so the skewed clock can't be identified. ${impact}`,
       remedy: "Check time synchronization on all nodes (timedatectl)",
     },
   ];

@@ -25,7 +25,8 @@ const causes: readonly ConnectionCause[] = [
     pattern:
       /self.signed|unable.to.(verify|get)|signature.failure|unknown ca|altnames|certificate (does not belong|is not trusted)/i,
     isRejection: true,
-    advice: "Check that --certs (or KV_CERTS) names a directory with the ca.crt of this cluster",
+    advice:
+      "Check that --certs (or KV_CERTS) points to a directory containing this cluster's ca.crt",
     peerAdvice:
       'Check that each node has its own certificate, and that all are issued by the same CA ("mprpc cert --help")',
   },
@@ -34,7 +35,7 @@ const causes: readonly ConnectionCause[] = [
     pattern: /may accept only TLS|speaks TLS, but/,
     isRejection: true,
     advice:
-      "If the cluster uses TLS, pass --certs DIR or set KV_CERTS. Otherwise check the port in the address",
+      "If the cluster uses TLS, pass --certs DIR or set KV_CERTS. Otherwise check that the port is correct",
     peerAdvice: "Use --certs on all nodes or on none",
   },
   {
@@ -42,7 +43,7 @@ const causes: readonly ConnectionCause[] = [
     pattern: /does the server speak TLS/,
     isRejection: true,
     advice:
-      "If the cluster does not use TLS, omit --certs and unset KV_CERTS. Otherwise check the port in the address",
+      "If the cluster does not use TLS, omit --certs and unset KV_CERTS. Otherwise check that the port is correct",
     peerAdvice: "Use --certs on all nodes or on none",
   },
   {
@@ -62,27 +63,26 @@ const causes: readonly ConnectionCause[] = [
     id: "login",
     pattern: /wrong user or password|login/i,
     isRejection: true,
-    advice: "Check the user name and the password (--login, or KV_USER and KV_PASSWORD)",
+    advice: "Check the username and password (--login, or KV_USER and KV_PASSWORD)",
   },
   {
     id: "wrong-protocol",
     pattern: /speaks HTTP|violated the protocol|failed to decode|unknown service|no method/,
     isRejection: true,
-    advice:
-      "Check the port in the address: it must be the node's RPC port, not its admin port or etcd port",
+    advice: "Check that the address uses the node's RPC port, not its admin or etcd port",
   },
   {
     id: "name-resolution",
     pattern: /ENOTFOUND|EAI_AGAIN/,
     isRejection: false,
-    advice: "Check the host name in the address, and DNS",
+    advice: "Check that the hostname is correct and resolves",
   },
   {
     id: "not-listening",
     pattern: /ECONNREFUSED|connection refused/,
     isRejection: false,
     advice:
-      "No server is listening at this address. Check the host and the port, that the node is running, and that no firewall rejects the connection",
+      "No server is listening at this address. Check that the host and port are correct, the node is running, and no firewall is blocking the connection",
   },
 ];
 
@@ -91,7 +91,7 @@ const unknownCause: ConnectionCause = {
   pattern: /^/,
   isRejection: false,
   advice:
-    "Check the host and the port, the network and firewalls in both directions, and that the process is not paused or overloaded",
+    "Check that the host and port are correct, firewalls allow traffic in both directions, and the process is not paused or overloaded",
 };
 
 /** Returns the most specific of the error messages, with its cause. */

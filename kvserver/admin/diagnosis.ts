@@ -130,7 +130,7 @@ function permissionFindings(reports: readonly NodeStatusReply[]): Finding[] {
         : "This client is not allowed to see the cluster status",
       why: "the detailed status requires read permission for all keys; other clients see only which node is the leader",
       remedy: isPartial
-        ? "The other nodes accept this client's credentials, so check the clock and ca.crt on the nodes that do not"
+        ? "The other nodes accept this client's credentials, so check the system clock and ca.crt on the nodes that reject them"
         : "Authenticate as a user with read permission for all keys (--login or --certs)",
     },
   ];
@@ -176,7 +176,7 @@ function connectionFindings({ id, status: { Load } }: NodeStatusReply): Finding[
       what: `Node ${id} is ${Load.Connections >= Load.MaxConnections ? "at" : "near"} its connection limit (${Load.Connections} of ${Load.MaxConnections})`,
       why: "at the limit, the node rejects new connections",
       remedy:
-        "Identify the clients that hold the connections (ss -tn on that machine), or raise maxConnections and the file descriptor limit (ulimit -n)",
+        "Identify the connected clients (run ss -tn on the node), or raise maxConnections and the file descriptor limit (ulimit -n)",
     },
   ];
 }
@@ -188,9 +188,9 @@ function backupFindings({ id, status: { BackupProblem } }: NodeStatusReply): Fin
       id: "backup-failed",
       severity: "warning",
       node: id,
-      what: `The last scheduled backup of node ${id} has failed`,
+      what: `The last scheduled backup of node ${id} failed`,
       why: BackupProblem,
-      remedy: `Free up space in the backupDir of node ${id}, or change that setting. The node retries every minute`,
+      remedy: `Free up space in backupDir on node ${id}, or configure a different directory. The node retries every minute`,
     },
   ];
 }
@@ -212,7 +212,7 @@ function followerFindings(reports: readonly NodeStatusReply[]): Finding[] {
           State === "snapshot"
             ? "it is receiving a snapshot, because the entries it needs have been compacted"
             : "its disk or network can't keep up with the write rate, or it has just started",
-        remedy: `Wait. If the lag does not decrease, check the disk and the network of node ${NodeId}`,
+        remedy: `Wait for it to catch up. If the lag persists, check disk and network performance on node ${NodeId}`,
       });
   }
   return findings;
@@ -255,10 +255,10 @@ function divergenceFindings(reports: readonly NodeStatusReply[]): Finding[] {
         ? `The data of node ${names} has diverged`
         : `The data of nodes ${names} differs`,
       why: isMinority
-        ? "it differs from the data of the majority, which indicates a bug or memory corruption"
+        ? "its state differs from the majority, which indicates a bug or memory corruption"
         : "no majority agrees, so the correct state is unknown. No data was modified",
       remedy: isMinority
-        ? "The node rebuilds its state from the others automatically. If this recurs, run a memory test on its machine"
+        ? "The node will rebuild its state from its peers automatically. If this recurs, run a memory test on the host"
         : 'Start the nodes that are down: once a majority agrees, the divergent nodes are rebuilt automatically. Otherwise compare the nodes (docs/guides/cluster.md, "Replica divergence")',
     },
   ];

@@ -27,7 +27,7 @@ function describeFullDisk(
     node: id,
     what: `The disk of node ${id} is full`,
     why: `only ${formatBytes(status.DiskFreeBytes)} free, which is below diskReserveBytes. ${affectsClients ? "The cluster rejects writes" : "The node can't become the leader"} until space is freed`,
-    remedy: `Free up space on the disk with ${Directory || "the data directory"}, or enlarge the disk. The node then resumes automatically and reports this in its log${Directory && `: ${describeLogLocation(Directory)}`}`,
+    remedy: `Free up space on the volume containing ${Directory || "the data directory"}, or expand it. The node will resume automatically${Directory && `. Log location: ${describeLogLocation(Directory)}`}`,
   };
 }
 
@@ -53,7 +53,7 @@ function slowDiskFindings(
       node: id,
       what: `The disk of node ${id} is slow`,
       why: `its median sync latency is ${syncMs.toFixed(1)} ms${usual}. ${others.length > 1 ? "The other nodes commit writes without it, but if some of them fail, writes will wait for this disk" : "Writes wait for this disk"}`,
-      remedy: `On the machine of node ${id}, check for write-heavy processes (iostat -x 1, iotop) and disk errors (dmesg, smartctl)${isLeader ? `. Node ${id} is the leader: restart it so that a node with a faster disk takes over` : ""}`,
+      remedy: `On node ${id}, check for write-heavy processes (iostat -x 1, iotop) and disk errors (dmesg, smartctl)${isLeader ? `. Node ${id} is the leader: restart it so that a node with a faster disk takes over` : ""}`,
     },
   ];
 }

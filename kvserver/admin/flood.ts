@@ -58,7 +58,9 @@ export function floodFindings(reports: readonly NodeStatusReply[]): Finding[] {
   const over = connections === 1 ? "" : ` over ${connections} connections`;
   const port = busiest.peer.slice(busiest.peer.lastIndexOf(":") + 1);
   const limit =
-    user === "" ? "" : `. Or rate-limit the user: "mprpc user set ${user} --requests N"`;
+    user === ""
+      ? ""
+      : `. Alternatively, rate-limit the user: "mprpc user set ${user} --requests N"`;
   return [
     {
       id: "client-flood",
@@ -66,7 +68,7 @@ export function floodFindings(reports: readonly NodeStatusReply[]): Finding[] {
       node: first.id,
       what: `The ${name} is flooding the cluster`,
       why: `it sends ${rate}${over}, ${percent(getShare(client))} of all ${measure}, and ${first.state}. This delays other clients`,
-      remedy: `Stop the client: on ${getPeerHost(busiest.peer)}, "ss -tnp sport = :${port}" shows the process${limit}`,
+      remedy: `Stop the client. To find its process, run "ss -tnp sport = :${port}" on ${getPeerHost(busiest.peer)}${limit}`,
     },
   ];
 }
@@ -77,7 +79,8 @@ function isHeavyClient({ callsPerS, bytesPerS }: Client): boolean {
 
 /** Describes a node's overload symptoms, or returns null if it is not overloaded. */
 function describeOverload(id: number, { Busy, RejectedPerS, Stages }: LoadStatus): string | null {
-  if (RejectedPerS >= 1) return `node ${id} rejects ${count(RejectedPerS)} requests per second`;
+  if (RejectedPerS >= 1)
+    return `node ${id} is rejecting ${count(RejectedPerS)} requests per second`;
   const queueMs = Stages.find(({ Name }) => Name === "queue")?.P50Ms ?? 0;
   if (Busy < (queueMs > maxQueueMs ? maxBusyWithQueue : maxBusy)) return null;
   const state = `node ${id} is busy ${percent(Busy)} of the time`;

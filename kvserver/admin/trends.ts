@@ -58,16 +58,16 @@ export class Trends {
 
   #diskForecast(id: number, { DiskFreeBytes }: ServerStatus, nowMs: number): Forecast {
     return {
-      what: `The disk of node ${id} fills up`,
+      what: `Node ${id} runs out of disk space`,
       atMs: this.#zeroAt(`disk ${id}`, nowMs),
       why: `${formatBytes(DiskFreeBytes)} free`,
-      remedy: `Free up space on the disk of node ${id}, or enlarge it`,
+      remedy: `Free up disk space on node ${id}, or expand the volume`,
     };
   }
 
   #dataForecast({ DataBytes, MaxDataBytes }: ServerStatus, nowMs: number): Forecast {
     return {
-      what: "Storage fills up",
+      what: "Storage quota is reached",
       atMs: this.#zeroAt("data", nowMs),
       why: `${formatBytes(DataBytes)} of ${formatBytes(MaxDataBytes)} used`,
       remedy: "Delete keys, or raise maxDataBytes on all nodes",

@@ -20,7 +20,7 @@ export function versionFindings(reports: readonly NodeStatusReply[]): Finding[] 
     {
       id: "mixed-versions",
       severity: "notice",
-      what: "The nodes run different software versions",
+      what: "Nodes are running different software versions",
       why: `${groups.join("; ")}. This is expected only during a rolling upgrade: new features stay disabled until all nodes support them`,
       remedy:
         'Upgrade the remaining nodes one at a time (docs/guides/cluster.md, "Upgrading a cluster")',

@@ -11,7 +11,7 @@ export function watcherFindings({ id, status: { Load } }: NodeStatusReply): Find
   const locate =
     peer === ""
       ? 'Run "mprpc doctor" as an administrator to see the client address'
-      : `On ${getPeerHost(peer)}, "ss -tnp sport = :${port}" shows the process`;
+      : `To find the process, run "ss -tnp sport = :${port}" on ${getPeerHost(peer)}`;
   return [
     {
       id: "watcher-stalled",

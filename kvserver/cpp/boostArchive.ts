@@ -41,11 +41,11 @@ export class ArchiveReader {
   constructor(bytes: Uint8Array) {
     this.#bytes = bytes;
     if (Buffer.compare(this.string(), signature) !== 0) {
-      throw new ArchiveError("not a Boost archive: the signature is missing");
+      throw new ArchiveError("not a Boost archive: missing signature");
     }
     this.#version = this.integer(0, 65_535);
     if (this.#version > maxArchiveVersion) {
-      throw new ArchiveError(`archive version ${this.#version} is not supported`);
+      throw new ArchiveError(`unsupported archive version ${this.#version}`);
     }
   }
 

@@ -34,7 +34,7 @@ export function isBoostOp(command: Uint8Array): boolean {
  */
 export function encodeBoostOp(op: Op, version = opArchiveVersion): Uint8Array {
   const name = operations.find(([operation]) => operation === op.operation)?.[1];
-  if (name === undefined) throw new OpCodecError(`${op.operation} can't be encoded`);
+  if (name === undefined) throw new OpCodecError(`cannot encode operation ${op.operation}`);
   if (!Number.isInteger(op.requestId) || op.requestId > maxInt32 || op.requestId < -maxInt32 - 1) {
     throw new OpCodecError(`RequestId ${op.requestId} is not an int32, which C++ nodes require`);
   }
@@ -42,7 +42,7 @@ export function encodeBoostOp(op: Op, version = opArchiveVersion): Uint8Array {
   if (op.firstUnfinished !== 0 || op.logTimeMs !== 0) archive.trailer(sessionPart(op));
   const command = archive.finish();
   if (command.length <= maxCommandBytes) return command;
-  const size = `the command is ${command.length} bytes`;
+  const size = `command too large: ${command.length} bytes`;
   throw new OpCodecError(`${size}, but C++ nodes accept at most ${maxCommandBytes}`);
 }
 
@@ -93,7 +93,7 @@ const maxSessionPartChars = 64;
 
 function sessionPart({ firstUnfinished, logTimeMs }: Op): string {
   if (!Number.isSafeInteger(firstUnfinished) || !Number.isSafeInteger(logTimeMs)) {
-    throw new OpCodecError("a numeric field of the operation is not a safe integer");
+    throw new OpCodecError("numeric operation field is not a safe integer");
   }
   return ` session ${firstUnfinished} ${logTimeMs}`;
 }

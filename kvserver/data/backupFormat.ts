@@ -99,7 +99,7 @@ export function decodeBackupHeader(bytes: Uint8Array, file: string): BackupHeade
   const meta = { index: getU64(bytes, 32), term: getU64(bytes, 40) };
   const revision = getU64(bytes, REVISION_AT);
   if (![meta.index, meta.term, revision].every((number) => Number.isSafeInteger(number))) {
-    throw new BackupError("an index, term or revision exceeds 2^53", file, 32);
+    throw new BackupError("index, term or revision exceeds 2^53", file, 32);
   }
   const storageId = bytes.slice(16, 16 + storageIdBytes);
   const throughLog = (getU32(bytes, 48) & throughLogFlag) !== 0;
@@ -140,7 +140,7 @@ export function decodeBackupTrailer(
     getU32(bytes, 0) === 0 &&
     Buffer.compare(bytes.subarray(8, 8 + END_MAGIC.length), END_MAGIC) === 0;
   if (!isTrailer) {
-    throw new BackupError("the backup is truncated: its trailer is missing", file, offset);
+    throw new BackupError("backup is truncated: missing trailer", file, offset);
   }
   const trailer = {
     keys: getU64(bytes, 16),
@@ -148,7 +148,7 @@ export function decodeBackupTrailer(
     digest: bytes.slice(32, 32 + digestBytes),
   };
   if (!Number.isSafeInteger(trailer.keys) || !Number.isSafeInteger(trailer.payloadBytes)) {
-    throw new BackupError("a count in the trailer exceeds 2^53", file, offset + 16);
+    throw new BackupError("trailer count exceeds 2^53", file, offset + 16);
   }
   return trailer;
 }

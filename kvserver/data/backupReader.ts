@@ -69,7 +69,7 @@ export class BackupReader {
     const isSame = Buffer.compare(hash.digest(), this.trailer.digest) === 0;
     if (isSame && bytes === this.trailer.payloadBytes) return;
     throw new BackupError(
-      "the content does not match the trailer",
+      "content does not match the trailer",
       this.#file.path,
       this.#trailerAt + 16,
     );

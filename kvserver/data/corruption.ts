@@ -17,7 +17,7 @@ export interface Corruption {
 const adviceByCode: { readonly [Code in StorageErrorCode]?: string } = {
   FOREIGN: "files from two data directories are mixed: move each back to its own directory",
   UNSUPPORTED_FORMAT: "use the binary that wrote this directory",
-  IO: "the disk failed to read the file: copy the readable files to another disk and verify the copy",
+  IO: "disk read error: copy the readable files to another disk and verify the copy",
   UNUSABLE: "check the file's owner and permissions",
 };
 

@@ -90,7 +90,7 @@ async function listDirectory(fs: StorageFs, directory: string): Promise<string[]
     return await fs.list(directory);
   } catch (error) {
     if (!(error instanceof StorageError) || getErrorCode(error.cause) !== "ENOENT") throw error;
-    throw new StorageError("UNUSABLE", "there is no such directory", { file: directory });
+    throw new StorageError("UNUSABLE", "no such directory", { file: directory });
   }
 }
 
@@ -103,8 +103,8 @@ async function lock(fs: StorageFs, directory: string): Promise<() => Promise<voi
     const file = error.file ?? directory;
     const advice =
       code === "LOCKED"
-        ? "stop the node first, because it modifies these files while running"
-        : "this command needs to create a lock file there: run it on a writable copy";
+        ? "stop the node first"
+        : "cannot create a lock file: run this command on a writable copy";
     throw new StorageError(code, `${explanation}; ${advice}`, { file, cause });
   }
 }

@@ -118,9 +118,7 @@ function warn(
     context.writeErr(`mprpc: the backup omits corrupt data: ${text}\n`);
   }
   if (throughLog) {
-    context.writeErr(
-      "mprpc: the last entries of the log may never have been committed; see --help\n",
-    );
+    context.writeErr("mprpc: the last log entries may be uncommitted; see --help\n");
   }
   if (logs.some(({ hardState }) => hardState.joining === true)) {
     const why = "this node is still joining, and may lack acknowledged data";
@@ -132,6 +130,6 @@ function warn(
 function warnOfMissing({ logs }: Inspection, meta: SnapshotMeta, context: DataContext): void {
   const last = logs.at(-1)?.last;
   if (last === undefined || last.index <= meta.index) return;
-  const rest = `entries ${meta.index + 1} to ${last.index} of the log are not in the backup`;
+  const rest = `log entries ${meta.index + 1} to ${last.index} are not in the backup`;
   context.writeErr(`mprpc: ${rest}; --through-log includes them (see --help)\n`);
 }

@@ -86,7 +86,7 @@ export class KeyOrder {
   /** @throws SnapshotFormatError unless `key` sorts after the previous key. */
   check(key: Uint8Array): void {
     if (this.#previous !== null && Buffer.compare(this.#previous, key) >= 0) {
-      throw new SnapshotFormatError("the keys are not in order");
+      throw new SnapshotFormatError("keys out of order");
     }
     this.#previous = Uint8Array.prototype.slice.call(key);
   }

@@ -55,8 +55,7 @@ export async function recover(command: RecoverCommand, context: DataContext): Pr
     const sources = inspections.flatMap(toSource);
     const newest = findNewest(sources);
     await context.writeOut(formatSources(inspections, newest));
-    if (newest === undefined)
-      throw new DataError("none of these directories is usable: see the errors above");
+    if (newest === undefined) throw new DataError("no usable data directory: see the errors above");
     await context.writeOut(`\n${describeDataLoss(sources, newest)}\n`);
     const question = `Create a new cluster from ${newest.inspection.directory}?`;
     if (!(await confirm(question))) throw new DataError("canceled: no cluster was created");
@@ -132,7 +131,7 @@ function nextSteps({ id, addresses }: Member, hasJoined: boolean, dataDir: strin
 Created a new cluster with node ${id} as its only member. The old cluster's nodes can't join it with their existing data.
 Start the node:
   mprpc server ${which} --data-dir ${dataDir}
-Then copy ${key} to each other machine and add a node there:
+Then copy ${key} to each additional machine and run:
   mprpc server --join ${addresses[0] ?? "HOST:PORT"} --data-dir DIR --cluster-key FILE
 Nodes with certificates also need --certs DIR.
 `;

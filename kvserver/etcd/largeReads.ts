@@ -43,7 +43,7 @@ export class LargeReads {
     const total = this.#running.get(call)! + bytes;
     this.#running.set(call, total);
     if (total <= maxCallBytes) return;
-    const text = "the range is too large: read it in pages, using a limit and sorting by key";
+    const text = "range is too large: paginate with a limit, sorted by key";
     throw new RpcError(RpcStatus.RESOURCE_EXHAUSTED, `etcdserver: ${text}`);
   }
 

@@ -157,5 +157,5 @@ function isOf(key: Uint8Array, revision: number): Init<Compare> {
 }
 
 function cancelled(): RpcError {
-  return new RpcError(RpcStatus.CANCELLED, "the client canceled the wait");
+  return new RpcError(RpcStatus.CANCELLED, "wait canceled by client");
 }

@@ -31,7 +31,7 @@ export function addMember(current: Members, wanted: NewMember): { id: number; ne
   const duplicate = current.members.find((member) => member.storageId === storageId);
   if (storageId !== undefined && duplicate !== undefined)
     return { id: duplicate.id, next: current };
-  if (addresses.length === 0) throw preconditionError("a member needs at least one address");
+  if (addresses.length === 0) throw preconditionError("member requires at least one address");
   for (const address of addresses) checkAddress(address);
   checkCertificate(current, certificateId);
   const old = replaces === undefined ? undefined : requireMember(current, replaces);
@@ -154,7 +154,7 @@ function withFormer(current: Members, old: Member | undefined): Members {
 function checkAddress(address: string): void {
   const host = parseAddress(address)?.host;
   if (host === undefined)
-    throw preconditionError(`${JSON.stringify(address)} is not of the form HOST:PORT`);
+    throw preconditionError(`invalid address ${JSON.stringify(address)}: expected HOST:PORT`);
   if (wildcardHosts.includes(host))
     throw preconditionError(`other nodes can't connect to ${address}: use a routable address`);
 }
@@ -164,10 +164,8 @@ function checkCertificate(current: Members, certificateId: string | undefined): 
   const owner = current.members.find((member) => member.certificateId === certificateId);
   const isFormer = current.formerCertificates?.includes(certificateId) === true;
   if (owner === undefined && !isFormer) return;
-  const whose = owner === undefined ? "a node that was removed" : `node ${owner.id}`;
-  throw preconditionError(
-    `this is the certificate of ${whose}: a new node needs its own certificate`,
-  );
+  const whose = owner === undefined ? "a removed node" : `node ${owner.id}`;
+  throw preconditionError(`certificate belongs to ${whose}: a new node needs its own certificate`);
 }
 
 function requireMember({ members }: Members, id: number): Member {

@@ -30,7 +30,7 @@ export class UnknownCommandError extends Error {
   readonly code = "ERR_UNKNOWN_COMMAND";
 
   constructor(index: number, cause?: unknown) {
-    const advice = "it was written by a newer version, so upgrade this node";
+    const advice = "written by a newer version; upgrade this node";
     super(`cannot decode log entry ${index}: ${advice}`, { cause });
   }
 }

@@ -38,7 +38,7 @@ const logTimeMsTag = 0x38;
 
 function encodeCompactOp(op: Op): Uint8Array {
   const number = operations.indexOf(op.operation);
-  if (number <= 0) throw new OpCodecError(`${op.operation} can't be encoded`);
+  if (number <= 0) throw new OpCodecError(`cannot encode operation ${op.operation}`);
   checkSafeIntegers(op);
   const command = freshBytes(compactBytes(op));
   command[0] = operationTag;
@@ -60,7 +60,7 @@ function checkSafeIntegers(op: Op): void {
   ) {
     return;
   }
-  throw new OpCodecError("a numeric field of the operation is not a safe integer");
+  throw new OpCodecError("numeric operation field is not a safe integer");
 }
 
 /** Returns the encoded size. proto3 omits empty and zero fields. */
@@ -140,7 +140,7 @@ function decodeCompactOp(command: Uint8Array): Op {
         skipField(command, op, tag);
     }
   }
-  if (op.operation === "Unknown") throw new OpCodecError("the command has an unknown operation");
+  if (op.operation === "Unknown") throw new OpCodecError("unknown operation in command");
   return op;
 }
 
@@ -159,7 +159,7 @@ function readBytes(command: Uint8Array, cursor: ByteCursor): Uint8Array {
 
 function advance(command: Uint8Array, cursor: ByteCursor, length: number): void {
   if (length < 0 || length > command.length - cursor.at) {
-    throw new OpCodecError("the command is truncated");
+    throw new OpCodecError("command is truncated");
   }
   cursor.at += length;
 }
@@ -167,12 +167,12 @@ function advance(command: Uint8Array, cursor: ByteCursor, length: number): void 
 /** Skips an unknown field, for forward compatibility. Groups don't exist in proto3. */
 function skipField(command: Uint8Array, cursor: ByteCursor, tag: number): void {
   const wireType = tag & 7;
-  if (tag < 8) throw new OpCodecError("the command is not a protobuf message: field number 0");
+  if (tag < 8) throw new OpCodecError("command is not a protobuf message: field number 0");
   if (wireType === 0) skipVarint(command, cursor);
   else if (wireType === 1) advance(command, cursor, 8);
   else if (wireType === 2) advance(command, cursor, readNumber(command, cursor));
   else if (wireType === 5) advance(command, cursor, 4);
-  else throw new OpCodecError(`the command is not a protobuf message: wire type ${wireType}`);
+  else throw new OpCodecError(`command is not a protobuf message: wire type ${wireType}`);
 }
 
 function skipVarint(command: Uint8Array, cursor: ByteCursor): void {

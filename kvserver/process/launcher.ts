@@ -202,7 +202,7 @@ class Launcher {
     }
     const stuck = this.#running();
     for (const child of stuck) {
-      this.#config.print(`Node ${child.id} did not stop and was killed; its log: ${child.logFile}`);
+      this.#config.print(`Node ${child.id} did not stop and was killed; see ${child.logFile}`);
       child.kill();
     }
     await Promise.all(this.#children.map(({ ended }) => ended));

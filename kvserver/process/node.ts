@@ -166,7 +166,7 @@ export class KvNode {
       ...(cppCluster === null ? {} : cppConnections),
       ...settings.rpc,
       maxConnections: getMaxConnections(settings, log),
-      onError: createCallErrorLogger(log, "a call failed"),
+      onError: createCallErrorLogger(log, "RPC handler failed"),
     });
     const node = new KvNode(raft, kvServer, provider, persister);
     try {

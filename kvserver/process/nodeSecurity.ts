@@ -121,7 +121,7 @@ export class NodeSecurity {
     const missing = nodes.find(({ nodeId }) => nodeId === undefined);
     if (missing !== undefined) {
       const advice = `add it with "npx mprpc cert node", then copy the config file to all machines`;
-      const problem = `node${missing.id}id is missing, but is required with certificates: ${advice}`;
+      const problem = `node${missing.id}id is missing (required for TLS): ${advice}`;
       throw new ConfigError(source.name, missing.line, problem);
     }
     if (settings.kv.commandCodec === "boost" && !this.#insecure) {
@@ -136,8 +136,8 @@ export class NodeSecurity {
     if (new X509Certificate(cert).checkHost(name) !== undefined) return;
     const problem =
       own === undefined
-        ? `this is not a node certificate: "npx mprpc cert node --new" creates one`
-        : `this is not the certificate of node ${id}: its name does not match node${id}id`;
+        ? `not a node certificate: create one with "npx mprpc cert node --new"`
+        : `wrong certificate for node ${id}: name does not match node${id}id`;
     throw new ConfigError(certs, 0, problem);
   }
 }

@@ -39,9 +39,8 @@ export async function checkCanServe(
       await once(probes.at(-1)!, "listening");
     } catch (error) {
       const reason =
-        getErrorCode(error) === "EADDRINUSE" ? "the port is in use" : getErrorMessage(error);
-      const advice =
-        source.name === "--listen" ? "with --listen HOST:PORT" : "in the configuration";
+        getErrorCode(error) === "EADDRINUSE" ? "port is in use" : getErrorMessage(error);
+      const advice = source.name === "--listen" ? "with --listen HOST:PORT" : "in the config file";
       const problem = `can't listen on ${formatAddress(host, wanted)}: ${reason}. Choose another address ${advice}`;
       throw new ConfigError(source.name, source.line, problem, { cause: error });
     }
@@ -73,7 +72,7 @@ export async function checkHasOtherVoters(
   if (start === null || start.hardState.joining === true) return;
   const members = membersAfter(start) ?? bootstrap.members;
   if ([...getVoterIds(members), ...members.oldVoters].some((id) => id !== bootstrap.id)) return;
-  const problem = `node ${bootstrap.id} is the only voter according to ${directory}, so no other node can send it the data`;
+  const problem = `node ${bootstrap.id} is the only voter according to ${directory}, so there is no peer to rebuild from`;
   const advice =
     'Start it without --rebuild, or use "mprpc restore". If other voters do exist, move the directory away first';
   throw new ConfigError("--rebuild", 0, `${problem}. ${advice}`);

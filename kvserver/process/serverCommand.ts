@@ -124,7 +124,7 @@ export const command: Command<typeof flags> = {
     const newKey = values["create-cluster-key"];
     if (newKey !== undefined) {
       await ClusterKey.create(newKey);
-      await terminal.writeOut(`Created ${newKey}: copy it to each machine of the cluster\n`);
+      await terminal.writeOut(`Created ${newKey}: copy it to every machine in the cluster\n`);
       return exitCodes.done;
     }
     const args = runArguments(values, terminal.env);

@@ -102,7 +102,7 @@ function addsData(
 function dataFullText(bytes: number, maxBytes: number): string {
   const [has, most] = [bytes, maxBytes].map(formatBytes);
   return (
-    `storage is full: the cluster holds ${has} and its limit is ${most} (maxDataBytes); delete keys, or ` +
+    `storage is full: ${has} used of ${most} (maxDataBytes); delete keys, or ` +
     `raise the limit on all nodes`
   );
 }

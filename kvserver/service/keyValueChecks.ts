@@ -36,13 +36,13 @@ export function checkWrite(request: WriteRequest, maxKeyBytes: number): string |
 
 export function checkRead(request: ReadRequest, maxKeyBytes: number): string | null {
   const { reads, revision, maxAgeMs } = request;
-  if (revision < 0) return `the revision must not be negative (got ${revision})`;
+  if (revision < 0) return `revision must not be negative (got ${revision})`;
   if (maxAgeMs < 0) return `max_age_ms must not be negative (got ${maxAgeMs})`;
   return findFirstError("reads", reads, checkRangeRead, maxKeyBytes);
 }
 
 export function checkWatch({ ranges, from }: WatchRequest, maxKeyBytes: number): string | null {
-  if (from < 0) return `the revision must not be negative (got ${from})`;
+  if (from < 0) return `revision must not be negative (got ${from})`;
   if (ranges.length === 0) return "a watch requires at least one range";
   return findFirstError("ranges", ranges, checkRange, maxKeyBytes);
 }
@@ -72,7 +72,7 @@ function checkRange(range: Range, maxKeyBytes: number): string | null {
   const maxBoundBytes = maxKeyBytes + 1;
   const error = checkKey(key, maxBoundBytes) ?? checkKey(end, maxBoundBytes);
   if (error !== null || end.length === 0 || isOpen(range)) return error;
-  return Buffer.compare(end, key) < 0 ? "the range end is before its start key" : null;
+  return Buffer.compare(end, key) < 0 ? "range end is before its start key" : null;
 }
 
 /** Returns true if the range has no upper bound. */
@@ -85,13 +85,13 @@ function isEmpty(range: Range): boolean {
 }
 
 function checkRangeRead(read: RangeRead, maxKeyBytes: number): string | null {
-  if (read.limit < 0) return `the limit must not be negative (got ${read.limit})`;
+  if (read.limit < 0) return `limit must not be negative (got ${read.limit})`;
   return checkRange(read, maxKeyBytes);
 }
 
 function checkLeaseId(id: Uint8Array): string | null {
   if (id.length > 0 && id.length <= maxLeaseIdBytes) return null;
-  return `the lease ID is ${id.length} bytes; it must be 1 to ${maxLeaseIdBytes}`;
+  return `lease ID must be 1 to ${maxLeaseIdBytes} bytes (got ${id.length})`;
 }
 
 // --- comparisons

@@ -133,8 +133,7 @@ export class KvServerRpcService implements RpcService {
   }
 
   #OpenSession(args: OpenSessionArgs, controller: MprpcController, done: ReplyCallback): void {
-    const invalid =
-      args.ClientId.length === 0 ? "the ClientId is empty" : checkClientId(args.ClientId);
+    const invalid = args.ClientId.length === 0 ? "ClientId is empty" : checkClientId(args.ClientId);
     if (invalid !== null) return rejectCall(controller, done, RpcStatus.INVALID_ARGUMENT, invalid);
     if (this.#isMixed) return rejectSession(controller, done);
     const { raft, newLeader } = this.#parts;

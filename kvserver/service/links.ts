@@ -25,7 +25,7 @@ export async function requestStatus(
 ): Promise<raftKVRpcProctoc.StatusReply> {
   const channel = raft.channelTo(via);
   if (channel === undefined)
-    throw new RpcError(RpcStatus.UNAVAILABLE, `this node has no connection to node ${via}`);
+    throw new RpcError(RpcStatus.UNAVAILABLE, `no connection to node ${via}`);
   const isDirect = via === member;
   const request = { ProbePeers: true, ForwardTo: isDirect ? 0 : member + 1 };
   // Allow one probe timeout for the probes and one for each hop.

@@ -153,7 +153,7 @@ export class MaintenanceService extends Maintenance implements BackupReport {
       if (state.machine !== machine)
         throw unavailable("backup aborted: this node is installing a snapshot");
       if (!capture.isOpen)
-        throw unavailable("backup aborted: it took too long, and the node had to take a snapshot");
+        throw unavailable("backup aborted: it took too long and was blocking a snapshot");
     }
   }
 }

@@ -62,7 +62,7 @@ export class Proposals {
     const { raft, persister, redirects, waitApplyCh } = this.#config;
     const { index, term, rejection } = raft.start(command);
     if (rejection === "tooLarge") {
-      const text = `the write's log entry is ${command.length} bytes; the limit is ${raft.maxCommandBytes}`;
+      const text = `log entry too large (${command.length} bytes, max ${raft.maxCommandBytes})`;
       return write.reject(RpcStatus.INVALID_ARGUMENT, text);
     }
     if (rejection === "handingOver") redirects.transferStarted();

@@ -6,17 +6,17 @@ import type { DiskSpace } from "../../raft/persister/persister.js";
 
 export function checkKey(key: Uint8Array, maxKeyBytes: number): string | null {
   if (key.length <= maxKeyBytes) return null;
-  return `the key is ${key.length} bytes; maxKeyBytes is ${maxKeyBytes}`;
+  return `key too long (${key.length} bytes, maxKeyBytes is ${maxKeyBytes})`;
 }
 
 export function checkClientId(clientId: Uint8Array): string | null {
   if (clientId.length <= replicated.maxClientIdBytes) return null;
-  return `the ClientId is ${clientId.length} bytes; the limit is ${replicated.maxClientIdBytes}`;
+  return `ClientId too long (${clientId.length} bytes, max ${replicated.maxClientIdBytes})`;
 }
 
 export function checkValue(value: Uint8Array): string | null {
   if (value.length <= replicated.maxValueBytes) return null;
-  return `the value is ${value.length} bytes; the limit is ${replicated.maxValueBytes}`;
+  return `value too large (${value.length} bytes, max ${replicated.maxValueBytes})`;
 }
 
 export function checkRequestId(id: number, firstUnfinished: number): string | null {

@@ -223,7 +223,7 @@ export function readVersion(bytes: Uint8Array, at: number): VersionRecord {
 // --- numbers
 
 export function check(holds: boolean, what: string): void {
-  if (!holds) throw new SnapshotFormatError(`the snapshot is corrupt: ${what} is out of range`);
+  if (!holds) throw new SnapshotFormatError(`snapshot is corrupt: ${what} is out of range`);
 }
 
 function setInt64(bytes: Uint8Array, at: number, value: number): void {

@@ -85,9 +85,9 @@ export class StateParser {
       throw new SnapshotFormatError("unexpected data after the end of the snapshot");
   }
 
-  /** @throws SnapshotFormatError if the snapshot is truncated. */
+  /** @throws SnapshotFormatError if snapshot is truncated. */
   finish(): void {
-    if (this.#section() !== undefined) throw new SnapshotFormatError("the snapshot is truncated");
+    if (this.#section() !== undefined) throw new SnapshotFormatError("snapshot is truncated");
   }
 
   /** Returns the current section, or undefined at the end. */

@@ -64,5 +64,5 @@ function toChange({ reference, ...before }: VersionRecord): Change {
 }
 
 function rejectDuplicate(isNew: boolean, what: string): void {
-  if (!isNew) throw new SnapshotFormatError(`the snapshot is corrupt: duplicate ${what}`);
+  if (!isNew) throw new SnapshotFormatError(`snapshot is corrupt: duplicate ${what}`);
 }

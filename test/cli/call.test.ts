@@ -266,8 +266,8 @@ message Order {
     ["an unknown field", ["Shop.Buy", '{"price":1}'], 67, "INVALID_ARGUMENT"],
     ["an unknown method", ["Shop.Sell"], 1, "shop.v1.Shop has no method Sell"],
     ["an unknown service", ["Bank.Pay"], 1, "Bank"],
-    ["an undeclared type", ["describe", "shop.v1.Bank"], 1, "shop.v1.Bank is not declared"],
-    ["invalid JSON", ["Shop.Buy", "{"], 2, "the request is not valid JSON"],
+    ["an undeclared type", ["describe", "shop.v1.Bank"], 1, "symbol shop.v1.Bank not found"],
+    ["invalid JSON", ["Shop.Buy", "{"], 2, "invalid JSON in request"],
     ["a missing method argument", [], 2, "expected HOST:PORT"],
     ["bad metadata", ["Shop.Buy", "--metadata", "A=b"], 2, "--metadata must be KEY=VALUE"],
     [

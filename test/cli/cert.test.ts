@@ -118,7 +118,7 @@ describe("mprpc cert", () => {
   it("rejects a host that is invalid or already in the config file", async () => {
     await cert("init", directory);
     expect(await errorOf("node", directory, "--new", "a", "--host", "b c")).toContain(
-      "not a valid host name",
+      "expected a hostname or IP address",
     );
     expect(await errorOf("node", directory, "-f", configFile, "--host", "b")).toContain(
       "--host requires --new",

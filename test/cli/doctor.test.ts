@@ -98,7 +98,7 @@ describe("a cluster without TLS", () => {
     const host = "127.0.0.1";
     await expectDiagnosis(
       [{ host, port: (await freePorts(1))[0]! }],
-      ["Can't connect", "Check the host and the port"],
+      ["Can't connect", "Check that the host and port are correct"],
     );
     await expect(cluster.call(kvServerRpcMethods.Status, { ForwardTo: 1 }, 0)).rejects.toThrow(
       "only members",
@@ -123,12 +123,12 @@ describe("a healthy cluster with TLS is not reported as down", () => {
 
   it("with another CA", async () => {
     await writeIdentity(cluster.certs("other"), (await CertificateAuthority.create()).ca);
-    await expectRejection("the ca.crt of this cluster", ["--certs", cluster.certs("other")]);
+    await expectRejection("this cluster's ca.crt", ["--certs", cluster.certs("other")]);
   });
 
   it("with a wrong password", async () => {
     const env = { KV_USER: "root", KV_PASSWORD: "wrong" };
-    await expectRejection("Check the user name", ["--certs", cluster.certs("anonymous")], env);
+    await expectRejection("Check the username", ["--certs", cluster.certs("anonymous")], env);
   });
 
   it("without permissions", async () => {

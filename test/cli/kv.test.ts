@@ -79,8 +79,8 @@ describe("put, append, get", () => {
     [["put", "k", "v", "--ttl", "1.5"], /--ttl must be an integer/],
     [["get", "k", "--ttl", "5"], /get does not accept --ttl/],
     [["put", "k", "v", "--timeout", "1e3"], /--timeout/],
-    [["put", "xy", "00", "--hex"], /"xy" is not hexadecimal/],
-    [["get", "0", "--hex"], /"0" is not hexadecimal/],
+    [["put", "xy", "00", "--hex"], /invalid hex string "xy"/],
+    [["get", "0", "--hex"], /invalid hex string "0"/],
     [["get", "--escaped", "a\\b"], /escape it as \\x5c/],
     [["get", "--escaped", "--hex", "00"], /mutually exclusive/],
     // Node.js decodes invalid UTF-8 in arguments as U+FFFD.
@@ -93,7 +93,7 @@ describe("put, append, get", () => {
 
   it("read the node addresses from -f or KV_NODES", async () => {
     expect((await kv(["-f", "none.conf", "get", "x"])).err).toContain("none.conf: no such");
-    expect((await run(kvCommand, ["get", "x"], { env: {} })).err).toContain("-f FILE or KV_NODES");
+    expect((await run(kvCommand, ["get", "x"], { env: {} })).err).toContain("set KV_NODES");
   });
 });
 
@@ -142,8 +142,8 @@ it("doctor reports the problem, its cause and the remedy", async () => {
 
 critical: Can't connect to any node, so the state of the cluster is unknown
   Why: connection refused
-  Do:  No server is listening at this address. Check the host and the port, that
-       the node is running, and that no firewall rejects the connection
+  Do:  No server is listening at this address. Check that the host and port are
+       correct, the node is running, and no firewall is blocking the connection
 `);
   const json = JSON.parse((await run(doctorCommand, ["--json"])).out) as Verdict;
   expect(json).toMatchObject({ severity: "critical", faultTolerance: 0 });

@@ -124,7 +124,7 @@ describe("list, count and del", () => {
     const put = await kv(["put", "by mistake", "1", "--lease", ""]);
     expect(put).toMatchObject({
       code: 2,
-      err: expect.stringContaining("lease ID is empty") as string,
+      err: expect.stringContaining("empty lease ID") as string,
     });
     expect(await clerk.get("by mistake")).toBeUndefined();
   });
@@ -162,7 +162,7 @@ describe("txn", () => {
     expect(rejected).toEqual({
       code: 1,
       out: "",
-      err: "mprpc: a transaction condition was not met\n",
+      err: "mprpc: transaction condition not met\n",
     });
     await clerk.put("txn/a", "1");
     await writeFile(path.join(directory, "swap.json"), swap);
@@ -191,7 +191,7 @@ describe("txn", () => {
   });
 
   it.each([
-    ["{", /not valid JSON/],
+    ["{", /invalid JSON in transaction/],
     ["[]", /is not an object with if, do, else/],
     ['{"then": []}', /is not an object/],
     ['{"do": [["put", "a"]]}', /nothing is not a string/],

@@ -68,6 +68,6 @@ describe("command-line credentials", () => {
     errors.push(await put(["--certs", directory, "--login", loginFile], {}));
     expect(errors.map(({ code }) => code)).toEqual([1, 2, 1]);
     for (const { out, err } of errors) expect(out + err).not.toContain("sesame");
-    expect(errors[2]!.err).toContain('has no line "password=..."');
+    expect(errors[2]!.err).toContain('missing "password=..." line');
   });
 });

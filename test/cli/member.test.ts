@@ -75,7 +75,7 @@ describe("a membership change", () => {
     const { out, code } = await run(cluster, ["add", "node:4"]);
     expect(code).toBe(0);
     expect(out).toBe(`The cluster tolerates 1 failure now, and 1 afterwards.
-Node 3 was added to the cluster. Start it on its machine:
+Node 3 was added to the cluster. To start it, run on the new machine:
   mprpc server --join node:29016,node:29017,node:29018 --listen node:4 --data-dir DIR --cluster-key FILE
 `);
   });
@@ -134,7 +134,7 @@ Node 3 was added to the cluster. Start it on its machine:
     const { code, err } = await ran;
     clearInterval(passing);
     expect(code).toBe(1);
-    expect(err).toContain("the change has started, but the cluster has had no leader for 300 ms");
+    expect(err).toContain("membership change started, but no leader for 300 ms");
   });
 
   it("replaces a node with a new node or an existing learner", async () => {

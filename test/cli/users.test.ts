@@ -128,7 +128,7 @@ it("change nothing if the password confirmation does not match", async () => {
     env: { KV_NODES: cluster.nodesFile, KV_USER: "root", KV_PASSWORD: "new" },
     secrets: ["newer", "never"],
   });
-  expect(err).toContain("the passwords do not match");
+  expect(err).toContain("passwords do not match");
 });
 
 it.runIf(hasTool("script"))("don't echo a password that is typed on a terminal", async () => {

@@ -126,7 +126,7 @@ describe("an invalid config file", () => {
     ["# nothing\nfoo=bar", "nodes.conf: no nodes"],
     [`${two}node1`, 'nodes.conf:5: expected key=value, found "node1"'],
     [`${two}=5`, 'nodes.conf:5: missing key before "="'],
-    [`${two}key=`, "nodes.conf:5: key has no value"],
+    [`${two}key=`, "nodes.conf:5: missing value for key"],
     [`${two}node2ip=::1`, "nodes.conf:5: node2port is missing"],
     [`${two}node2port=5`, "nodes.conf:5: node2ip is missing"],
     [`${two}node3ip=::1\nnode3port=5`, "nodes.conf:5: gap before node3: node2ip and node2port"],
@@ -144,14 +144,14 @@ describe("an invalid config file", () => {
     ["node0ip=[127.0.0.1]\nnode0port=5", "nodes.conf:1: node0ip must be"],
     ["node0ip=-x\nnode0port=5", "nodes.conf:1: node0ip must be"],
     ["node0ip=a..b\nnode0port=5", "nodes.conf:1: node0ip must be"],
-    ["node0ip=::1", "nodes.conf:1: node0port is missing: add it next to node0ip"],
+    ["node0ip=::1", "nodes.conf:1: node0port is missing (required with node0ip)"],
     [
       "node0ip=::1\nnode0port=5\nnode1ip=[0:0::1]\nnode1port=5",
-      "nodes.conf:4: node1 has the same address as node0, [::1]:5",
+      "nodes.conf:4: node1 has the same address as node0 ([::1]:5)",
     ],
     [
       "node0ip=Host\nnode0port=5\nnode1ip=hosT\nnode1port=05",
-      "nodes.conf:4: node1 has the same address as node0, host:5",
+      "nodes.conf:4: node1 has the same address as node0 (host:5)",
     ],
   ])("is rejected with file and line: %j", (text, message) => {
     expect(() => parse(text)).toThrow(ConfigError);

@@ -72,9 +72,7 @@ describe("KvServer", () => {
       const Key = "x";
       const { controller } = await server.putAppend({ Key, Value: Buffer.alloc(1_000) }, origin);
       expect(controller.status).toBe(RpcStatus.INVALID_ARGUMENT);
-      expect(controller.errorText()).toMatch(
-        /^the write's log entry is 10\d\d bytes; the limit is 9\d\d$/,
-      );
+      expect(controller.errorText()).toMatch(/^log entry too large \(10\d\d bytes, max 9\d\d\)$/);
       expect(await getErr(server.putAppend({ Key, Value: Buffer.alloc(900) }, origin))).toBe("OK");
     },
   );

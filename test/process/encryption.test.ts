@@ -99,7 +99,7 @@ test("a removed node is locked out even if it kept its credentials", async () =>
     cluster.join(id, ["--certs", cluster.certs(name)], cluster.nodes.slice(0, 2));
   const thief = await join(3, "node2");
   expect(await thief.exited).toEqual({ code: 1, signal: null });
-  expect(thief.errors).toContain("this is the certificate of a node that was removed");
+  expect(thief.errors).toContain("certificate belongs to a removed node");
   await cluster.runCert("node", "--new", "spare");
   await join(4, "spare");
   await eventually("the new node votes", async () => {

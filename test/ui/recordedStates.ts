@@ -49,7 +49,7 @@ const incidents: Readonly<Record<string, (nowMs: number) => Incident>> = {
         what: "The disk of node 0 is full",
         why: "only 12.1 MiB free, which is below diskReserveBytes. The cluster rejects writes until space is freed",
         remedy:
-          'Free up space on the disk with /var/lib/mprpc/node0, or enlarge the disk. The node then resumes automatically and reports this in its log: "journalctl -u mprpc" or /var/lib/mprpc/node0.log',
+          'Free up space on the volume containing /var/lib/mprpc/node0, or expand it. The node will resume automatically. Log location: "journalctl -u mprpc" or /var/lib/mprpc/node0.log',
       },
     ]),
     nodes: { 0: { diskFreeBytes: 12.1 * 1024 ** 2 } },
@@ -70,7 +70,7 @@ const incidents: Readonly<Record<string, (nowMs: number) => Incident>> = {
           what: "The disk of node 0 is slow",
           why: "its median sync latency is 310.0 ms, compared with 0.9 ms on other nodes. The other nodes commit writes without it, but if some of them fail, writes will wait for this disk",
           remedy:
-            "On the machine of node 0, check for write-heavy processes (iostat -x 1, iotop) and disk errors (dmesg, smartctl)",
+            "On node 0, check for write-heavy processes (iostat -x 1, iotop) and disk errors (dmesg, smartctl)",
         },
       ],
     ),
@@ -89,7 +89,7 @@ const incidents: Readonly<Record<string, (nowMs: number) => Incident>> = {
           what: "The certificate of node 2 has expired",
           why: "with an expired certificate, neither clients nor the other nodes can connect to the node",
           remedy:
-            'Run "mprpc cert node DIR -f NODES -i 2", where DIR is the directory with ca.key and NODES is the config file. Copy DIR/node2 to the machine of node 2. No restart is required',
+            'Run "mprpc cert node DIR -f NODES -i 2", where DIR contains ca.key and NODES is the config file. Copy DIR/node2 to that node. No restart is required',
         },
       ],
     ),
@@ -113,7 +113,7 @@ const incidents: Readonly<Record<string, (nowMs: number) => Incident>> = {
         atMs: nowMs + 3 * dayMs,
         why: "node certificates are valid for one year, CA certificates for ten",
         remedy:
-          'Run "mprpc cert node DIR -f NODES -i 0", where DIR is the directory with ca.key and NODES is the config file. Copy DIR/node0 to the machine of node 0. No restart is required',
+          'Run "mprpc cert node DIR -f NODES -i 0", where DIR contains ca.key and NODES is the config file. Copy DIR/node0 to that node. No restart is required',
       },
     ],
   }),
@@ -130,7 +130,7 @@ const incidents: Readonly<Record<string, (nowMs: number) => Incident>> = {
           what: "The user import is flooding the cluster",
           why: "it sends 48,200 requests and 11.8 MiB per second, 97 % of all requests, and node 0 is busy 99 % of the time. This delays other clients",
           remedy:
-            'Stop the client: on 10.0.7.31, "ss -tnp sport = :52144" shows the process. Or rate-limit the user: "mprpc user set import --requests N"',
+            'Stop the client. To find its process, run "ss -tnp sport = :52144" on 10.0.7.31. Alternatively, rate-limit the user: "mprpc user set import --requests N"',
         },
       ],
     ),
@@ -229,7 +229,7 @@ export function recordedState(name: string, nowMs = Date.now()): RecordedState {
       },
       ...(incident.forecasts ?? []),
       {
-        what: "Storage fills up",
+        what: "Storage quota is reached",
         atMs: nowMs + 64 * dayMs,
         why: "3.1 GiB of 8 GiB used",
         remedy: "Delete keys, or raise maxDataBytes on all nodes",

@@ -68,7 +68,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
   test("has no layout shift when its numbers update", async () => {
     const { page } = await openPage(browser, `${address}/slowDisk/`);
     await page.getByText("Node 2 joined").waitFor();
-    await page.getByText("Storage fills up").waitFor();
+    await page.getByText("Storage quota is reached").waitFor();
     await page.evaluate(`
       globalThis.moved = [];
       new PerformanceObserver((list) => {

@@ -58,7 +58,7 @@ describe.skipIf(chromiumPath === null)("with access control enabled, the admin U
   test("does not claim that there are no locks or watchers to a user who can't see them", async () => {
     const page = await keysOf("ada", "ada's password");
     await page.getByRole("link", { name: "Locks" }).click();
-    await page.getByText("Only leases on keys that you may read are shown.").waitFor();
+    await page.getByText("Leases are shown only for keys you have permission to read.").waitFor();
     expect(await page.getByText(/No (locks are held|watchers)/).count()).toBe(0);
   });
 

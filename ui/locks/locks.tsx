@@ -18,7 +18,7 @@ export function Locks() {
   return (
     <>
       {!value.showsAllLeases && (
-        <p class="quiet">Only leases on keys that you may read are shown.</p>
+        <p class="quiet">Leases are shown only for keys you have permission to read.</p>
       )}
       {value.omittedCount > 0 && (
         <p class="trouble">

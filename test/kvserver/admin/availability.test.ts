@@ -146,7 +146,7 @@ describe("without a leader, the diagnosis", () => {
     const { findings } = judge(
       createStatuses(3, { ...follower, Term: 4 }, { Joining: true }, rejected),
     );
-    expect(findings[0]!.why).toContain("there is no data on node 1");
+    expect(findings[0]!.why).toContain("no data on node 1");
   });
 });
 

@@ -102,7 +102,7 @@ describe("common incidents", () => {
       expect(flood).toMatchObject({ id: "client-flood", severity: "warning", node: 0 });
       expect(flood!.what).toBe("The client 10.0.0.9 is flooding the cluster");
       expect(flood!.why).toContain("1,500 requests and 0 B per second over 2 connections, 75 %");
-      expect(flood!.remedy).toContain('on 10.0.0.9, "ss -tnp sport = :5001"');
+      expect(flood!.remedy).toContain('"ss -tnp sport = :5001" on 10.0.0.9');
       expect(flood!.remedy).not.toContain("mprpc user set");
     });
 

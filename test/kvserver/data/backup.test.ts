@@ -77,7 +77,7 @@ describe("export", () => {
     expect(out).toMatch(
       /^\/backups\/b: 2 keys, .* as of entry 3 \(term 3\), sha256 [0-9a-f]{64}\n/,
     );
-    expect(err).toContain("entries 4 to 5 of the log are not in the backup");
+    expect(err).toContain("log entries 4 to 5 are not in the backup");
     const backup = readAsDocumented(disk.contents(file));
     expect(backup).toEqual({ index: 3n, flags: 0, pairs: [pairOf("a", "1"), pairOf("b", "2")] });
   });
@@ -87,7 +87,7 @@ describe("export", () => {
     const { code, out, err } = await run(disk, ["export", directory, file, "--through-log"]);
     expect(code).toBe(0);
     expect(out).toContain("3 keys");
-    expect(err).toContain("may never have been committed");
+    expect(err).toContain("may be uncommitted");
     const pairs = [pairOf("a", "4"), pairOf("b", "2"), pairOf("c", "3")];
     expect(readAsDocumented(disk.contents(file))).toEqual({ index: 5n, flags: 1, pairs });
   });
@@ -388,7 +388,7 @@ describe("import", () => {
     const one = [bytes("k"), bytes("1")] as const;
     const { code, err } = await importBackup(await backupOf([one, one]));
     expect(code).toBe(65);
-    expect(err).toContain("the keys are not in order");
+    expect(err).toContain("keys out of order");
   });
 
   test("leaves no directory when it is interrupted at any point", async () => {

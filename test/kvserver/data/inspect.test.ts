@@ -325,7 +325,7 @@ describe("a data directory", () => {
     expect(await readdir(dir)).toEqual(["node0"]);
     const missing = await run(null, ["list", path.join(dir, "nope")], { fs: nodeFs });
     expect(missing).toMatchObject({ code: 77 });
-    expect(missing.err).toContain("there is no such directory");
+    expect(missing.err).toContain("no such directory");
     await expect(stat(path.join(dir, "nope"))).rejects.toSatisfy(
       (e) => getErrorCode(e) === "ENOENT",
     );

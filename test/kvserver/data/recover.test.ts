@@ -148,7 +148,7 @@ describe("the data loss report", () => {
       path.join(directory, "new"),
     ]);
     expect(corrupted).toMatchObject({ code: 1 });
-    expect(corrupted.err).toContain("none of these directories is usable");
+    expect(corrupted.err).toContain("no usable data directory");
     expect(corrupted.out).toMatch(/node1 +\? +- +.*identity/);
     const used = await recover([path.join(directory, "node0"), "--to", directory, "--yes"]);
     expect(used.err).toContain("is not empty");

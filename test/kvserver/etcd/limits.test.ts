@@ -31,7 +31,7 @@ test("the total number of watches across all streams is limited", async () => {
 describe("a range that exceeds the reply size limit", () => {
   const keys = Array.from({ length: 72 }, (_, n) => `large/${String(n).padStart(2, "0")}`);
   const range = { key: Buffer.from("large/"), range_end: Buffer.from("large0") };
-  const tooLarge = { status: 8, text: expect.stringContaining("read it in pages") as string };
+  const tooLarge = { status: 8, text: expect.stringContaining("paginate with a limit") as string };
 
   beforeAll(async () => {
     const value = Buffer.alloc(1024 * 1024, "v");

@@ -49,7 +49,7 @@ describe("a joining node", () => {
   test.each([
     ["0.0.0.0:1", "other nodes can't connect to 0.0.0.0:1"],
     ["[::]:1", "other nodes can't connect to [::]:1"],
-    ["host", "is not of the form HOST:PORT"],
+    ["host", "expected HOST:PORT"],
   ])("is rejected with the address %s", (address, message) => {
     expect(() => addMember(three, reserved("a", { addresses: ["a:1", address] }))).toThrow(message);
   });
@@ -76,9 +76,9 @@ describe("a joining node", () => {
 
   test("needs a certificate that no current or former member has used", () => {
     const wanted = joining("a", { certificateId: "c2" });
-    expect(() => addMember(three, wanted)).toThrow("the certificate of node 2");
+    expect(() => addMember(three, wanted)).toThrow("certificate belongs to node 2");
     const two = removeMember(three, 2, all, false);
-    expect(() => addMember(two, wanted)).toThrow("of a node that was removed");
+    expect(() => addMember(two, wanted)).toThrow("belongs to a removed node");
   });
 });
 

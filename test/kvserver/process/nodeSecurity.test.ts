@@ -121,8 +121,8 @@ describe("with certificates, a node", () => {
 
   test.each([
     ["no id in the config file", "", "node0", "nodes.conf:2: node0id is missing"],
-    ["another node's certificate", "ID", "node1", "not the certificate of node 0"],
-    ["a user's certificate", "ID", "me", "not the certificate of node 0"],
+    ["another node's certificate", "ID", "node1", "wrong certificate for node 0"],
+    ["a user's certificate", "ID", "me", "wrong certificate for node 0"],
     ["a missing directory", "ID", "missing", "no such file"],
     ["C++ nodes", "ID\ncommandCodec=boost", "node0", "commandCodec=boost requires insecure=true"],
   ])("does not start with %s", (_name, lines, certs, problem) => {

@@ -62,14 +62,14 @@ async function failToStart(line: string, dataDir: string): Promise<string> {
 describe("--join contacts no member and writes nothing", () => {
   test.each([
     ["--listen 0.0.0.0:FREE", "the new node would listen on 0.0.0.0 without encryption"],
-    ["--listen 127.0.0.1:BUSY", "can't listen on 127.0.0.1:BUSY: the port is in use"],
+    ["--listen 127.0.0.1:BUSY", "can't listen on 127.0.0.1:BUSY: port is in use"],
     ["--listen 192.0.2.1:FREE --set insecure=true", "can't listen on 192.0.2.1:FREE"],
     ["--listen no-such-host.invalid:FREE", "no-such-host.invalid"],
     ["--listen 127.0.0.1:FREE,127.0.0.1:1", "--listen takes one address"],
     ["--listen 127.0.0.1:FREE --set etcdPort=BUSY", "etcdPort: can't listen on 127.0.0.1:BUSY"],
     ["--listen 127.0.0.1:FREE --set etcdPort=FREE", "etcdPort: can't listen on 127.0.0.1:FREE"],
     ["--listen 127.0.0.1:FREE --set etcdPort=-1 --set etcdHost=0.0.0.0", "etcdHost"],
-    ["--listen 127.0.0.1:FREE --certs TMP/certs/me", "this is not a node certificate"],
+    ["--listen 127.0.0.1:FREE --certs TMP/certs/me", "not a node certificate"],
     ["--listen 127.0.0.1:FREE --advertise 0.0.0.0:FREE", "other nodes can't connect to 0.0.0.0"],
     [
       "--listen 127.0.0.1:FREE --set commandCodec=boost",
@@ -95,13 +95,13 @@ describe("--join contacts no member and writes nothing", () => {
     const line = "--join 127.0.0.1:BUSY --cluster-key TMP/cluster.key";
     const err = await failToStart(line, newDataDir());
     blocker?.close();
-    expect(err).toMatch(/:29016: the port is in use.* --listen HOST:PORT/);
+    expect(err).toMatch(/:29016: port is in use.* --listen HOST:PORT/);
   });
 });
 
 describe("--rebuild leaves the data directory in place", () => {
   test.each([
-    ["node0port=BUSY node1ip=127.0.0.1 node1port=1", "the port is in use"],
+    ["node0port=BUSY node1ip=127.0.0.1 node1port=1", "port is in use"],
     ["node0port=FREE node1ip=127.0.0.1 node1port=1 etcdPort=BUSY", "etcdPort: can't listen"],
     ["node0port=FREE", "node 0 is the only voter"],
   ])("%s", async (lines, message) => {

@@ -190,7 +190,7 @@ describe("mprpc gen", () => {
   });
 
   test.each([
-    ["no --out", ["a.proto"], 2, "--out DIR is missing"],
+    ["no --out", ["a.proto"], 2, "missing required option --out DIR"],
     ["no file", ["--out", "x"], 2, "specify at least one .proto file"],
     ["an unknown flag", ["--frobnicate"], 2, "frobnicate"],
     ["a missing file", ["--out", "x", "missing.proto"], 1, "missing.proto"],
