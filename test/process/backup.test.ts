@@ -128,7 +128,7 @@ test("restoring a single node is rejected while its peers are running", async ()
   const args = ["import", backup, "-f", cluster.nodesFile, "--data-dir", cluster.dataDir];
   expect(await data(...args, "-i", "1")).toMatchObject({
     code: 1,
-    err: expect.stringMatching(/node [02] runs.* start it with --rebuild/) as string,
+    err: expect.stringMatching(/node [02] is running.* start it with --rebuild/) as string,
   });
   await cluster.stopAll("SIGTERM");
   await succeeds(...args, "-i", "1");

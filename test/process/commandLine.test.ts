@@ -142,7 +142,7 @@ describe("an invalid command line", () => {
       [2, "-f FILE", []],
       [1, "missing.conf", ["-f", path.join(dir, "missing.conf")]],
       [1, "gap.conf:3", ["-f", gap]],
-      [1, "no node 5", ["-f", one, "-i", "5"]],
+      [1, "node 5 is not defined", ["-f", one, "-i", "5"]],
       [1, "one.conf", ["-n", "3", "-f", one]],
       [77, "one.conf", ["-f", one, "-i", "0", "--cluster-key", key, "--data-dir", one]],
     ];
