@@ -32,7 +32,9 @@ export function describeCorruption(error: StorageError, isHarmless: boolean): Co
 }
 
 export function formatCorruption(corruption: Corruption): string {
-  return `corrupt ${formatLocation(corruption)}: ${corruption.what}\n        ${corruption.advice}\n`;
+  const { code, what, advice } = corruption;
+  const kind = code === "UNSUPPORTED_FORMAT" ? "unsupported format" : "corrupt";
+  return `${kind} ${formatLocation(corruption)}: ${what}\n        ${advice}\n`;
 }
 
 export function formatLocation({ file, offset }: Corruption): string {

@@ -88,6 +88,8 @@ function asText(directory: string, verdict: Verdict): string {
   if (unreadableCommands > 0) {
     notes.push(`${unreadableCommands} undecodable commands, which have no effect`);
   }
-  const head = `${good ? "good" : "CORRUPT"}    ${directory}: ${notes.join("; ")}\n`;
+  const isCorrupt = corruptions.some(({ code }) => code !== "UNSUPPORTED_FORMAT");
+  const problem = isCorrupt ? "CORRUPT" : "UNSUPPORTED FORMAT";
+  const head = `${good ? "good" : problem}    ${directory}: ${notes.join("; ")}\n`;
   return head + corruptions.map(formatCorruption).join("");
 }

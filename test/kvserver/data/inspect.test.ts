@@ -22,6 +22,9 @@ import {
   unescape,
 } from "./support.js";
 import { tempDir } from "../../support/tempDir.js";
+import { putU32 } from "../../../lib/bytes.js";
+import { crc32c } from "../../../lib/crc32c.js";
+import { fileFormat } from "../../../raft/persister/fileFormat.js";
 
 const snapshotFile = `${directory}/snapshot-3-3`;
 
@@ -230,6 +233,21 @@ describe("verify", () => {
     await store.close();
     corrupt(store.disk, `${directory}/snapshot-3-10`, 64);
     expect((await run(store.disk, ["verify", directory])).out).toContain("--rebuild");
+  });
+
+  test("reports an older format as unsupported, not as corrupt", async () => {
+    const disk = (await createSampleStore()).disk;
+    for (const file of [`${directory}/identity`, segmentPath(1), snapshotFile]) {
+      const older = disk.contents(file).slice();
+      putU32(older, 8, fileFormat - 1);
+      putU32(older, 60, crc32c(older, 0, 60));
+      disk.replace(file, older);
+    }
+    const { code, out } = await run(disk, ["verify", directory]);
+    expect(code).toBe(65);
+    expect(out).toMatch(/^UNSUPPORTED FORMAT /);
+    expect(out).toContain(`unsupported format ${directory}/identity at byte 8: `);
+    expect(out).not.toMatch(/corrupt|--rebuild/i);
   });
 
   test("detects missing and renamed segments", async () => {
