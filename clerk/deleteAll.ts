@@ -2,6 +2,7 @@ import { replicated } from "../proto/limits.js";
 import { ClerkError } from "./errors.js";
 import type { DeleteResult, Namespace } from "./namespace.js";
 import type { Key, KeyRange } from "./view.js";
+import { keyAfter } from "../proto/keyValue.js";
 
 /** Deletes a key or a range, in batches if it exceeds the per-write key limit. */
 export async function deleteAll(
@@ -26,7 +27,7 @@ async function deleteInSteps(
     for (;;) {
       const entries = await keys.list(target, { limit, keysOnly: true }).toArray();
       if (entries.length === 0) return deleted;
-      const to = Buffer.concat([entries.at(-1)!.keyBytes, Uint8Array.of(0)]);
+      const to = keyAfter(entries.at(-1)!.keyBytes);
       const step = await keys.delete({ from: entries[0]!.keyBytes, to });
       deleted = { count: deleted.count + step.count, revision: step.revision };
     }

@@ -2,6 +2,7 @@ import { equalBytes, noBytes } from "../lib/bytes.js";
 import type { OptionNames } from "../lib/optionNames.js";
 import {
   endOfKeys,
+  keyAfter,
   type KvEntry,
   type KvReply,
   type Range,
@@ -196,8 +197,7 @@ export function getRemainingRange(
   if (whole > 0 && whole <= entries.length) return null;
   // 0 means unlimited.
   const limit = whole === 0 ? 0 : whole - entries.length;
-  if (read.reverse !== true)
-    return { ...read, limit, key: Buffer.concat([last.key, Uint8Array.of(0)]) };
+  if (read.reverse !== true) return { ...read, limit, key: keyAfter(last.key) };
   // A range end of "\0" means unbounded, so request the only remaining key, the empty key, directly.
   return { ...read, limit, end: equalBytes(last.key, endOfKeys) ? noBytes : last.key };
 }

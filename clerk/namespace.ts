@@ -204,7 +204,8 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
 
   /** Performs a linearizable read of `key`. Returns `undefined` if the key does not exist. */
   get(key: Key, options?: ReadOptions): Promise<Out | undefined> {
-    return this.#getValue("get", key, (found) => this.#decodeValue(key, found), options);
+    const decode = ({ value }: Found) => value && this.#view.decode(key, value);
+    return this.#getValue("get", key, decode, options);
   }
 
   /** Like `get`, but decodes the value as UTF-8 regardless of the codec. */
@@ -362,10 +363,6 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
     const request = { reads, revision: checkRevision(options), ...toReadSource(options) };
     const read = ({ results, ageMs }: KvReply): Result => toResult(results[0]?.entries[0], ageMs);
     return new ReadCall("get", request, read, options);
-  }
-
-  #decodeValue(key: Key, { value }: Found): Out | undefined {
-    return value === undefined ? undefined : this.#view.decode(key, value);
   }
 }
 

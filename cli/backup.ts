@@ -17,11 +17,17 @@ import {
 import { crc32c } from "../lib/crc32c.js";
 import { getErrorMessage } from "../lib/errors.js";
 import { Maintenance_Stub, mprpc } from "../proto/index.js";
-import { RpcError, RpcStatus } from "../rpc/api/status.js";
 import type { MessageStream } from "../rpc/client/messageStream.js";
 import type { MprpcChannel } from "../rpc/mprpcChannel.js";
 import { createDataContext, getExitCode } from "./data.js";
-import { channelsTo, clusterFlags, clusterHelp, parseTimeout, withClerk } from "./openClerk.js";
+import {
+  canFailOver,
+  channelsTo,
+  clusterFlags,
+  clusterHelp,
+  parseTimeout,
+  withClerk,
+} from "./openClerk.js";
 
 const help = `Usage: mprpc backup FILE [options]
 
@@ -56,12 +62,6 @@ const flags = {
 /** Flow-control window of the backup stream. Allows 20 MB/s at a round-trip time of 50 ms. */
 const windowBytes = 1024 * 1024;
 
-/** Statuses after which the backup is retried on another node. */
-const failoverStatuses: ReadonlySet<RpcStatus> = new Set([
-  RpcStatus.UNAVAILABLE,
-  RpcStatus.DEADLINE_EXCEEDED,
-]);
-
 export const command = backupCommand();
 
 /** @param machine file system and clock; tests inject their own. */
@@ -69,7 +69,7 @@ export function backupCommand(machine?: Pick<DataContext, "fs" | "now">): Comman
   return {
     help,
     flags,
-    getExitCode: getExitCode,
+    getExitCode,
     async run(values, operands, terminal) {
       checkOperands("backup", ["FILE"], operands);
       const [file = ""] = operands;
@@ -86,8 +86,7 @@ export function backupCommand(machine?: Pick<DataContext, "fs" | "now">): Comman
           return exitCodes.done;
         } catch (error) {
           if (context.signal.aborted) throw new Interrupted();
-          const isLast = !(error instanceof RpcError) || !failoverStatuses.has(error.status);
-          if (isLast || at === nodes.length - 1) throw error;
+          if (!canFailOver(error) || at === nodes.length - 1) throw error;
           context.writeErr(
             `mprpc: node ${node.id}: ${getErrorMessage(error)}; trying another node\n`,
           );

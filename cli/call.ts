@@ -6,7 +6,6 @@ import {
   printError,
   exitCodes,
   inputLines,
-  parseInteger,
   readInput,
   UsageError,
   type Command,
@@ -39,6 +38,7 @@ import {
   type ErrorDetail,
   type Metadata,
 } from "../rpc/index.js";
+import { parseTimeout } from "./openClerk.js";
 
 /** Maximum size of one JSON request on standard input. */
 const maxRequestJsonBytes = 16 * 1024 * 1024;
@@ -111,17 +111,14 @@ export const command: Command<typeof flags> = {
       throw new UsageError(
         "expected HOST:PORT, then list, describe or a method, and at most one argument",
       );
-    const { timeout } = values;
     const options: CallOptions = {
-      timeoutMs:
-        timeout === undefined ? undefined : parseInteger("--timeout", timeout, 1, 1_000_000_000),
+      timeoutMs: parseTimeout(values).timeoutMs,
       metadata: values.metadata.map(readMetadata),
     };
     const tls = readTls(values);
-    const channel = new MprpcChannel({
-      ...readAddress(address),
-      ...(tls === undefined ? {} : { tls }),
-    });
+    const server = parseAddress(address);
+    if (server === null) throw new UsageError(`invalid address ${address}: expected HOST:PORT`);
+    const channel = new MprpcChannel({ ...server, ...(tls && { tls }) });
     const caller = new Caller(channel, values, options, terminal);
     try {
       if (target === "list") await caller.list(argument);
@@ -262,13 +259,6 @@ function parseJson(text: string): unknown {
   } catch (error) {
     throw new UsageError(`invalid JSON in request: ${getErrorMessage(error)}`);
   }
-}
-
-/** IPv6 addresses are enclosed in brackets: `[::1]:7788`. */
-function readAddress(text: string): { readonly host: string; readonly port: number } {
-  const address = parseAddress(text);
-  if (address === null) throw new UsageError(`invalid address ${text}: expected HOST:PORT`);
-  return address;
 }
 
 function readMetadata(text: string): Metadata[number] {

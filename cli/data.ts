@@ -95,15 +95,17 @@ export function dataCommand(context: Pick<DataContext, "fs" | "now">): Command<t
     help,
     flags,
     subcommands: commands,
-    getExitCode: getExitCode,
+    getExitCode,
     async run(values, operands, terminal) {
       findSubcommand("data", commands, operands, values);
       const whole = createDataContext(terminal, context);
       try {
         const [name, ...directories] = operands;
-        return name === "recover"
-          ? await recoverFrom(directories, values, whole, terminal)
-          : await runOne(operands, values, whole);
+        if (name !== "recover") return await runOne(operands, values, whole);
+        if (values.to === undefined)
+          throw new UsageError("missing required option --to NEW (output directory)");
+        const ask = (question: string): Promise<boolean> => confirm(terminal, question, values);
+        return await recover({ directories, dataDir: values.to, confirm: ask }, whole);
       } catch (error) {
         throw whole.signal.aborted ? new Interrupted() : error;
       }
@@ -153,19 +155,6 @@ function runOne(
   const nodeId = parseNodeId(values.id);
   const dataDir = resolveDataDir(values["data-dir"], context.env);
   return importState({ file: first, configPath, nodeId, dataDir }, context);
-}
-
-function recoverFrom(
-  directories: readonly string[],
-  values: Values<typeof flags>,
-  context: DataContext,
-  terminal: Terminal,
-): Promise<number> {
-  const { to: dataDir } = values;
-  if (dataDir === undefined)
-    throw new UsageError("missing required option --to NEW (output directory)");
-  const ask = (question: string): Promise<boolean> => confirm(terminal, question, values);
-  return recover({ directories, dataDir, confirm: ask }, context);
 }
 
 function parseIndex(flag: string, text: string | undefined): number | undefined {

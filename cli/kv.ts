@@ -2,10 +2,10 @@
 import type { ClerkSettings } from "../clerk/index.js";
 import { UsageError, type Command } from "../lib/commandLine.js";
 import { add, append, count, del, get, list, put, txn, watch } from "./kv/data.js";
-import type { KvSubcommand } from "./kv/context.js";
+import { flags, type KvSubcommand } from "./kv/context.js";
 import { campaign, holdLease, holdLock } from "./kv/hold.js";
 import { parseBytes } from "./kv/notation.js";
-import { clusterFlags, clusterHelp, getExitCode, withClerk } from "./openClerk.js";
+import { clusterHelp, getExitCode, withClerk } from "./openClerk.js";
 import { findSubcommand } from "./subcommands.js";
 
 const help = `Usage: mprpc kv COMMAND [options]
@@ -77,22 +77,6 @@ met; 2 usage error; 3 a write failed but may have been applied; 75 lock lost;
 otherwise the exit code of COMMAND.
 `;
 
-const flags = {
-  ...clusterFlags,
-  hex: { type: "boolean" },
-  escaped: { type: "boolean" },
-  json: { type: "boolean" },
-  namespace: { type: "string" },
-  prefix: { type: "boolean" },
-  keys: { type: "boolean" },
-  ttl: { type: "string" },
-  lease: { type: "string" },
-  from: { type: "string" },
-  initial: { type: "boolean" },
-  "max-age": { type: "string" },
-  permits: { type: "string" },
-  try: { type: "boolean" },
-} as const;
 const commonFlags = ["file", "certs", "login", "timeout", "namespace", "hex", "escaped", "json"];
 
 const subcommands: Readonly<Record<string, KvSubcommand>> = {

@@ -169,8 +169,8 @@ async function replayLog(
   directory: string,
 ): Promise<{ keys: Uint8Array[]; machine: KvStateMachine }> {
   const inspection = await inspect(nodeFs, directory, { readsSnapshots: true });
-  const { start, identity, errors: corruptions, logs } = inspection;
-  if (corruptions[0] !== undefined) throw corruptions[0];
+  const { start, identity, errors, logs } = inspection;
+  if (errors[0] !== undefined) throw errors[0];
   if (start === null || identity === null || logs.some(({ hardState }) => hardState.joining)) {
     const advice = 'wait until it logs "this node can now vote"';
     const otherwise = "if the C++ nodes take snapshots, it never will: use mprpc migrate copy";

@@ -4,9 +4,16 @@ import { ClerkError } from "../clerk/errors.js";
 import type { ClusterMember } from "../clerk/calls/members.js";
 import { channelSecurity, type Login } from "../clerk/login.js";
 import { parseAddress } from "../lib/address.js";
-import { exitCodes, parseInteger, UsageError, type Terminal } from "../lib/commandLine.js";
+import {
+  exitCodes,
+  parseInteger,
+  UsageError,
+  type Terminal,
+  type Values,
+} from "../lib/commandLine.js";
 import { readSecretFile } from "../lib/secretFile.js";
 import { MprpcChannel, type ChannelOptions } from "../rpc/mprpcChannel.js";
+import { RpcError, RpcStatus } from "../rpc/api/status.js";
 
 export const clusterFlags = {
   file: { type: "string", short: "f" },
@@ -25,12 +32,7 @@ export const clusterHelp = `  -f, --file FILE    the config file, or HOST:PORT o
 
 const maxLoginFileBytes = 64 * 1024;
 
-export interface ClusterValues {
-  readonly file?: string | undefined;
-  readonly certs?: string | undefined;
-  readonly login?: string | undefined;
-  readonly timeout?: string | undefined;
-}
+export type ClusterValues = Values<typeof clusterFlags>;
 
 /** Returns no options if `--timeout` was not given. */
 export function parseTimeout({ timeout }: ClusterValues): { readonly timeoutMs?: number } {
@@ -67,6 +69,12 @@ export async function channelsTo(
     const addresses = (): typeof nodes => nodes;
     return new MprpcChannel({ ...options, ...channelSecurity(security, nodes), addresses });
   };
+}
+
+/** Returns true if another node is worth trying: this one is down or is not the leader. */
+export function canFailOver(error: unknown): boolean {
+  if (!(error instanceof RpcError)) return false;
+  return error.status === RpcStatus.UNAVAILABLE || error.status === RpcStatus.DEADLINE_EXCEEDED;
 }
 
 export function findConfigFile({ file }: ClusterValues, env: Terminal["env"]): string {

@@ -31,7 +31,7 @@ const flags = {
 export const command: Command<typeof flags> = {
   help,
   flags,
-  getExitCode: getExitCode,
+  getExitCode,
   async run(values, operands, terminal) {
     checkOperands("restore", ["FILE"], operands);
     const [file = ""] = operands;

@@ -1,5 +1,5 @@
 /** Parses subcommands, such as `put` in `mprpc kv put`. */
-import { UsageError } from "../lib/commandLine.js";
+import { checkOperands, UsageError } from "../lib/commandLine.js";
 
 export interface Subcommand {
   /** Operand names. Brackets mark an optional operand, and "..." a variable number of them. */
@@ -26,12 +26,7 @@ export function findSubcommand<T extends Subcommand>(
     throw new UsageError(`${command} expects one of ${names}, not ${JSON.stringify(name)}`);
   }
   const { takes, flags = [] } = subcommand;
-  const required = takes.filter((operand) => !operand.startsWith("["));
-  const max = takes.at(-1)?.includes("...") === true ? Infinity : takes.length;
-  if (operands.length < required.length || operands.length > max) {
-    const wanted = takes.length === 0 ? "no operands" : takes.join(" ");
-    throw new UsageError(`${name} expects ${wanted}, but got ${operands.length} operands`);
-  }
+  checkOperands(name, takes, operands);
   const unsupported = Object.keys(values).find(
     (flag) => !common.includes(flag) && !flags.includes(flag),
   );

@@ -215,12 +215,12 @@ export class KvServer {
     forAccess: Pick<AccessServiceConfig, "passwords" | "audit">,
     version: string,
   ): KvServer["services"] {
-    const { raft, environment, state } = parts;
+    const { raft, environment, reads } = parts;
     const plain = new KvServerRpcService(parts, version);
     const keyValue = new KeyValueService({
       ...parts,
       slicedReads: new SlicedReads(environment),
-      keepAlives: new KeepAlives({ raft, environment, expiry: this.#expiry, state }),
+      keepAlives: new KeepAlives({ raft, environment, expiry: this.#expiry, reads }),
       watches: this.watches,
       writeOp: (op, write) => plain.write(op, write),
     });

@@ -10,12 +10,12 @@ import { SkipListKeys } from "./store/skipListKeys.js";
 import type { SkipListNodes } from "./store/skipListNodes.js";
 import { SkipListSnapshot, type SnapshotSource } from "./store/skipListSnapshot.js";
 import type {
-  CapturedStore,
   Change,
   Cursor,
   LeaseListener,
   StoreCapture,
   Version,
+  VersionedStore,
 } from "./store/versionedStore.js";
 import { noBlock, Versions } from "./store/versions.js";
 
@@ -34,7 +34,7 @@ const noHistory = { changeCount: 0, changes: { next: () => null }, close: () => 
  *
  * `SkipListKeys` holds the skip list levels, `Versions` the values, and `History` the old versions.
  */
-export class SkipList implements CapturedStore {
+export class SkipList implements VersionedStore {
   readonly #versions = new Versions((owner, block) => this.#moved(owner, block));
   readonly #keys: SkipListKeys;
   readonly #nodes: SkipListNodes;
@@ -171,14 +171,6 @@ export class SkipList implements CapturedStore {
     return false;
   }
 
-  /** Like `put`, but faster when keys are inserted in ascending order. */
-  putNext(key: Uint8Array, value: Uint8Array): boolean {
-    const node = this.#keys.insertLast(key);
-    if (node === 0) return this.put(key, value);
-    this.#add(node, key, value, 0);
-    return true;
-  }
-
   /**
    * Appends `tail` to the value; a missing key is treated as empty. Returns false, without modifying the list, if the
    * result would exceed `maxValueBytes`.
@@ -231,7 +223,7 @@ export class SkipList implements CapturedStore {
   }
 
   keyOfNode(node: number): Uint8Array {
-    return this.#getKey(node);
+    return this.#versions.key(this.#nodes.block(node));
   }
 
   /** Returns the pair with the smallest key, or null if the list is empty. */
@@ -259,7 +251,7 @@ export class SkipList implements CapturedStore {
       count: this.#keys.count,
       next: (node) => this.#nodes.next(node),
       isUnmodified: (node) => this.#nodes.epoch(node) !== this.#epoch,
-      getKey: (node) => this.#getKey(node),
+      getKey: (node) => this.keyOfNode(node),
       getNewest: (node) => this.#getNewest(node),
       closed: () => (this.#snapshot = null),
     };
@@ -267,6 +259,12 @@ export class SkipList implements CapturedStore {
     return this.#snapshot;
   }
 
+  /**
+   * Captures the store for a snapshot. To restore it, call `restoreHistory`, then `restoreChange` for each change, then
+   * `restorePair` for each pair.
+   * @param withHistory if false, omits the changes and sets `floor` to the current revision.
+   * @throws Error if another capture is open.
+   */
   capture(withHistory = true): StoreCapture {
     const pairs = this.snapshotIterator();
     const { changeCount, changes, close } = withHistory ? this.#history.capture() : noHistory;
@@ -290,10 +288,12 @@ export class SkipList implements CapturedStore {
     this.#history.startAt(floor);
   }
 
+  /** Reads only three fields of `change.now`: `key`, `modRevision` and `version` (0 for a deletion). */
   restoreChange(change: Change): void {
     this.#history.restore(change);
   }
 
+  /** Returns false if the key already exists. */
   restorePair(pair: Version): boolean {
     const { key, value, lease } = pair;
     let node = this.#keys.insertLast(key);
@@ -364,10 +364,6 @@ export class SkipList implements CapturedStore {
     if (this.#snapshot === null || this.#nodes.epoch(node) === this.#epoch) return;
     this.#snapshot.changing(node);
     this.#nodes.setEpoch(node, this.#epoch);
-  }
-
-  #getKey(node: number): Uint8Array {
-    return this.#versions.key(this.#nodes.block(node));
   }
 
   #getNewest(node: number): Version {

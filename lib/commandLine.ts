@@ -220,13 +220,15 @@ export async function confirm(
   return /^y(es)?$/i.test(response.trim());
 }
 
-/** @throws UsageError unless there is one operand for each of `names`. */
+/** @throws UsageError unless the operands match `names`. Brackets mark an optional name, and "..." a repeated one. */
 export function checkOperands(
   command: string,
   names: readonly string[],
   operands: readonly string[],
 ): void {
-  if (operands.length === names.length) return;
+  const min = names.filter((name) => !name.startsWith("[")).length;
+  const max = names.at(-1)?.includes("...") === true ? Infinity : names.length;
+  if (operands.length >= min && operands.length <= max) return;
   const wanted = names.length === 0 ? "no operands" : names.join(" ");
   throw new UsageError(`${command} expects ${wanted}, but got ${operands.length} operands`);
 }

@@ -19,17 +19,11 @@ export async function freePorts(count: number): Promise<number[]> {
   return [...found.keys()];
 }
 
-export async function isFree(port: number, host?: string): Promise<boolean> {
-  const server = await listenOn(port, host);
-  if (server !== null) await new Promise((done) => server.close(done));
-  return server !== null;
-}
-
 /** Returns null if the port is in use. */
-export function listenOn(port: number, host = "127.0.0.1"): Promise<Server | null> {
+export function listenOn(port: number): Promise<Server | null> {
   const server = createServer();
   return new Promise((resolve) => {
     server.once("error", () => resolve(null));
-    server.listen(port, host, () => resolve(server));
+    server.listen(port, "127.0.0.1", () => resolve(server));
   });
 }

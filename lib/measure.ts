@@ -48,20 +48,12 @@ export class HistogramWindow {
     this.#last = this.#histogram.buckets.slice();
   }
 
-  get count(): number {
-    return this.#counts.reduce((sum, count) => sum + count, 0);
-  }
-
   /** Returns the latency at the given quantile (0 to 1), or 0 if the window is empty. */
   quantileMs(quantile: number): number {
-    const counts = this.#counts;
+    const counts = this.#histogram.buckets.map((count, bucket) => count - this.#before[bucket]!);
     let left = counts.reduce((sum, count) => sum + count, 0) * quantile;
     if (left === 0) return 0;
     const bucket = counts.findIndex((count) => (left -= count) <= 0);
     return bucketLimitsMs[bucket] ?? bucketLimitsMs.at(-1)!;
-  }
-
-  get #counts(): Float64Array {
-    return this.#histogram.buckets.map((count, bucket) => count - this.#before[bucket]!);
   }
 }

@@ -18,6 +18,11 @@ export function varintBytes(value: number): number {
   return bytes;
 }
 
+/** Returns the size of a varint field with a one-byte tag. A zero value is omitted and has size 0. */
+export function varintFieldBytes(value: number): number {
+  return value === 0 ? 0 : 1 + varintBytes(value);
+}
+
 /** Writes `value`, a safe integer, to `into[at...]`; returns the position after it. */
 export function writeVarint(into: Uint8Array, at: number, value: number): number {
   if (value < 0) return writeNegative(into, at, value);

@@ -219,6 +219,16 @@ export function prefixRange(prefix: Uint8Array): Range {
   return { key: prefix, end };
 }
 
+/** Returns true if the range holds exactly the keys that start with `range.key`. */
+export function isPrefixRange({ key, end }: Range): boolean {
+  return equalBytes(end, prefixRange(key).end);
+}
+
+/** Returns the smallest key that sorts after `key`. */
+export function keyAfter(key: Uint8Array): Uint8Array {
+  return Buffer.concat([key, Uint8Array.of(0)]);
+}
+
 /** Checks `key` against the range's upper bound only. */
 export function isBeforeEnd(key: Uint8Array, range: Range): boolean {
   const { key: first, end } = range;

@@ -63,8 +63,9 @@ export class Raft {
    */
   onFailure: (error: Error) => void = () => {};
   readonly putTimes = new PutTimes();
+  /** The effective options, including defaults. */
+  readonly options: RaftOptions;
   readonly #config: RaftConfig;
-  readonly #options: RaftOptions;
   readonly #environment: RaftEnvironment;
   readonly #log: Logger;
   readonly #clock: CoreClock;
@@ -89,10 +90,10 @@ export class Raft {
 
   constructor(config: RaftConfig = {}) {
     this.#config = config;
-    this.#options = { ...raftDefaults, ...config.options };
+    this.options = { ...raftDefaults, ...config.options };
     this.#environment = config.environment ?? realEnvironment;
     this.#log = config.log ?? silentLogger;
-    const { minElectionTimeoutMs } = this.#options;
+    const { minElectionTimeoutMs } = this.options;
     this.#clock = new CoreClock(this.#environment, minElectionTimeoutMs, () => this.#drain());
   }
 
@@ -116,7 +117,7 @@ export class Raft {
     this.#core = new RaftCore(
       me,
       {
-        ...this.#options,
+        ...this.options,
         noop: this.#config.noop ?? noBytes,
         random: () => this.#environment.random(),
         peerPolicy: this.#config.peerPolicy,
@@ -133,7 +134,7 @@ export class Raft {
       },
       this.#environment.now(),
     );
-    this.#snapshots = new Snapshots(persister, this.#options, this.#environment, this.#log);
+    this.#snapshots = new Snapshots(persister, this.options, this.#environment, this.#log);
     this.#feed = new ApplyFeed(applyChan, this.#core.log, () => this.#snapshots.open());
     persister.onFailure = (error) => this.#fail(error);
     persister.onSpace = (space) => this.#spaceChanged(space);
@@ -197,7 +198,7 @@ export class Raft {
       () => this.#state === "running",
     );
     if (bytes === null) return false;
-    const activeSince = this.#environment.now() - this.#options.maxElectionTimeoutMs;
+    const activeSince = this.#environment.now() - this.options.maxElectionTimeoutMs;
     const followers = this.#core.followers().filter(({ lastAckAt }) => lastAckAt >= activeSince);
     const through = compactionPoint(this.#core.log, index, trailing, {
       after: this.#snapshots.neededAfter(index, followers),
@@ -254,18 +255,13 @@ export class Raft {
    */
   leaseRead(): LeaseRead | null {
     // Most clusters do not use leases, so check the mode before the relatively slow clock read.
-    if (this.#state !== "running" || this.#options.readMode !== "lease") return null;
+    if (this.#state !== "running" || this.options.readMode !== "lease") return null;
     return this.#core.leaseRead(this.#environment.now());
   }
 
   /** Returns true if the lease is still valid, which proves that reads since `leaseRead` are not stale. */
   leaseHolds(read: LeaseRead): boolean {
     return this.#state === "running" && this.#core.leaseHolds(read, this.#environment.now());
-  }
-
-  /** The effective options, including defaults. */
-  get options(): RaftOptions {
-    return this.#options;
   }
 
   /**
@@ -366,8 +362,8 @@ export class Raft {
   }
 
   /** Returns true if the follower has responded within the maximum election timeout. */
-  isResponsive({ hasResponded: hasResponded, lastAckAt }: FollowerStatus): boolean {
-    const activeSince = this.#environment.now() - this.#options.maxElectionTimeoutMs;
+  isResponsive({ hasResponded, lastAckAt }: FollowerStatus): boolean {
+    const activeSince = this.#environment.now() - this.options.maxElectionTimeoutMs;
     return hasResponded && lastAckAt > activeSince;
   }
 

@@ -50,7 +50,7 @@ export class WatchCall extends Call<WatchReply> {
     stream.next().then(
       (reply) => {
         // Compacted and future revisions are handled by the watch, so they don't fail the call.
-        const { compacted: compacted, futureRevision: futureRevision, ok } = Outcome;
+        const { compacted, futureRevision, ok } = Outcome;
         const isHandled = reply.outcome === compacted || reply.outcome === futureRevision;
         const first: FirstReply = { outcome: isHandled ? ok : reply.outcome, leader: 0, reply };
         return done(first, null);

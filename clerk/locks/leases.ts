@@ -175,8 +175,7 @@ export class LeaseManager implements LeaseKeeper {
 
   async #renew(leases: readonly ManagedLease[]): Promise<void> {
     const { environment, options } = this.#calls;
-    const timeoutMs =
-      Math.max(...leases.map(({ expiresAt: endsAt }) => endsAt)) - environment.now();
+    const timeoutMs = Math.max(...leases.map(({ expiresAt }) => expiresAt)) - environment.now();
     const ids = leases.map(({ id }) => id);
     const call = new KeepAliveCall(ids, { timeoutMs });
     for (const lease of leases) lease.renewAt = Infinity;
@@ -200,9 +199,9 @@ export class LeaseManager implements LeaseKeeper {
    * reinstated previous holders.
    */
   async #checkLockKeys(leases: readonly ManagedLease[], timeoutMs: number): Promise<void> {
-    const holders = leases.filter(({ lockKey: place }) => place !== null);
+    const holders = leases.filter(({ lockKey }) => lockKey !== null);
     if (holders.length === 0) return;
-    const reads = holders.map(({ lockKey: place }) => ({ key: place!.key, keysOnly: true }));
+    const reads = holders.map(({ lockKey }) => ({ key: lockKey!.key, keysOnly: true }));
     const read = (): ReadCall<KvReply> => new ReadCall("lock", { reads }, rawReply, { timeoutMs });
     const { results, history = noBytes } = await this.#calls.run(read);
     const unchecked: ManagedLease[] = [];

@@ -7,23 +7,17 @@ import { backoffMs } from "../../lib/backoff.js";
 import type { AccessDocument } from "../../kvserver/access/accessDocument.js";
 import type { Terminal } from "../../lib/commandLine.js";
 import { Access_Stub, type mprpc } from "../../proto/index.js";
-import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import {
+  canFailOver,
+  findConfigFile,
   getCertsDirectory,
   loadLogin,
-  findConfigFile,
   parseTimeout,
   type ClusterValues,
 } from "../openClerk.js";
 
 export type ChangeRequest = mprpc.access.v1.ChangeRequest.$Properties;
-
-/** Statuses that trigger failover: the node is down or is not the leader. */
-const failoverStatuses: ReadonlySet<RpcStatus> = new Set([
-  RpcStatus.UNAVAILABLE,
-  RpcStatus.DEADLINE_EXCEEDED,
-]);
 
 export async function withAccess<T>(
   values: ClusterValues,
@@ -73,8 +67,7 @@ export class AccessClient {
           const timeoutMs = Math.min(loginTimeoutMs, leftMs);
           return await call(new Access_Stub(channel), { timeoutMs });
         } catch (error) {
-          const isLast = !(error instanceof RpcError) || !failoverStatuses.has(error.status);
-          if (isLast || performance.now() >= this.#until) throw error;
+          if (!canFailOver(error) || performance.now() >= this.#until) throw error;
         }
       }
       const { minBackoffMs, maxBackoffMs } = clerkDefaults;

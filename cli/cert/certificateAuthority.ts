@@ -121,8 +121,8 @@ export class CertificateAuthority {
   }
 
   /** Issues a certificate that is valid only for client authentication. */
-  issueClient(user: string, days = certificateValidityDays): Promise<Issued> {
-    return this.#issue(user, days, [
+  issueClient(user: string): Promise<Issued> {
+    return this.#issue(user, certificateValidityDays, [
       new x509.ExtendedKeyUsageExtension([x509.ExtendedKeyUsage.clientAuth]),
     ]);
   }

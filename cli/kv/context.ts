@@ -1,24 +1,27 @@
 /** Arguments shared by the `mprpc kv` subcommand handlers. */
 import type { Namespace } from "../../clerk/index.js";
-import type { Terminal } from "../../lib/commandLine.js";
+import type { Terminal, Values } from "../../lib/commandLine.js";
 import type { Subcommand } from "../subcommands.js";
-import type { Notation } from "./notation.js";
+import { clusterFlags } from "../openClerk.js";
 
-/** Parsed command-line flags. */
-export interface KvValues extends Notation {
-  readonly timeout?: string | undefined;
-  readonly namespace?: string | undefined;
-  readonly json?: boolean | undefined;
-  readonly prefix?: boolean | undefined;
-  readonly keys?: boolean | undefined;
-  readonly initial?: boolean | undefined;
-  readonly ttl?: string | undefined;
-  readonly lease?: string | undefined;
-  readonly from?: string | undefined;
-  readonly "max-age"?: string | undefined;
-  readonly permits?: string | undefined;
-  readonly try?: boolean | undefined;
-}
+export const flags = {
+  ...clusterFlags,
+  hex: { type: "boolean" },
+  escaped: { type: "boolean" },
+  json: { type: "boolean" },
+  namespace: { type: "string" },
+  prefix: { type: "boolean" },
+  keys: { type: "boolean" },
+  ttl: { type: "string" },
+  lease: { type: "string" },
+  from: { type: "string" },
+  initial: { type: "boolean" },
+  "max-age": { type: "string" },
+  permits: { type: "string" },
+  try: { type: "boolean" },
+} as const;
+
+export type KvValues = Values<typeof flags>;
 
 export interface KvContext {
   /** The Clerk, scoped to `--namespace`. */

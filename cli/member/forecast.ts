@@ -33,10 +33,6 @@ export async function fetchClusterState(
   return { list: { ...list, leader, members }, reachability };
 }
 
-function getVoters({ members }: MemberList): number[] {
-  return members.filter(({ role }) => role === "voter").map(({ id }) => id);
-}
-
 function getFaultTolerance(
   state: ClusterState,
   { adds, removes }: PlannedChange = {},
@@ -48,7 +44,8 @@ function getFaultTolerance(
   const promoted = list.members
     .filter(({ id, role }) => id === adds && role === "learner" && !isSilent(id))
     .map(({ id }) => id);
-  const voters = [...getVoters(list), ...promoted].filter((id) => id !== removes);
+  const current = list.members.filter(({ role }) => role === "voter").map(({ id }) => id);
+  const voters = [...current, ...promoted].filter((id) => id !== removes);
   const newVoterCount = adds === undefined ? 0 : 1 - promoted.length;
   const { min, max } = reachability.getFaultTolerance(voters, newVoterCount);
   // The member list reports unreachable nodes even to clients without permission to see link status.

@@ -1,6 +1,5 @@
-import { equalBytes } from "../../lib/bytes.js";
 import { DocumentCodec, type mprpc } from "../../proto/index.js";
-import { prefixRange } from "../../proto/keyValue.js";
+import { isPrefixRange, prefixRange } from "../../proto/keyValue.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 
 /** A decoded protobuf message: every field is present, but nested messages may be null. */
@@ -34,21 +33,21 @@ export function encodeDocument(document: mprpc.access.v1.Document.$Properties): 
 
 /** Returns all of a role's grants, with prefixes converted to ranges. */
 export function getRangeGrants({ grants, range_grants }: Role): RangeGrant[] {
-  const prefixGrants = grants.map(({ prefix, read, write }) => {
-    return { ...prefixRange(prefix), read, write };
-  });
+  const prefixGrants = grants.map(({ prefix, read, write }) => ({
+    ...prefixRange(prefix),
+    read,
+    write,
+  }));
   return [...prefixGrants, ...range_grants];
 }
 
 /** Returns a copy of the role with its grants replaced. Ranges that match a prefix are stored as prefix grants. */
 export function withRangeGrants(role: Role, permissions: readonly RangeGrant[]): Role {
-  const isPrefixGrant = ({ key, end }: RangeGrant): boolean =>
-    equalBytes(prefixRange(key).end, end);
   return {
     ...role,
     grants: permissions
-      .filter(isPrefixGrant)
+      .filter(isPrefixRange)
       .map(({ key, read, write }) => ({ prefix: key, read, write })),
-    range_grants: permissions.filter((permission) => !isPrefixGrant(permission)),
+    range_grants: permissions.filter((permission) => !isPrefixRange(permission)),
   };
 }

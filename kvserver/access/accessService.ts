@@ -135,10 +135,6 @@ export function requireAdmin(
   );
 }
 
-function withoutHash({ id, cost }: Secret): Partial<Secret> {
-  return { id, cost };
-}
-
 class PendingChange extends PendingWrite {
   applied(outcome: PackedOutcome): void {
     this.done(outcome);
@@ -167,3 +163,5 @@ export function getAffectedNames(request: mprpc.access.v1.ChangeRequest.$Propert
   };
   return Object.fromEntries(Object.entries(names).filter(([, name]) => name));
 }
+
+const withoutHash = ({ id, cost }: Secret) => ({ id, cost });

@@ -1,5 +1,5 @@
 import { equalBytes } from "../../lib/bytes.js";
-import { endOfKeys, isBeforeEnd, type Range } from "../../proto/keyValue.js";
+import { endOfKeys, isBeforeEnd, keyAfter, type Range } from "../../proto/keyValue.js";
 
 /** A set of keys, represented as a union of ranges. */
 export class KeyRanges {
@@ -62,7 +62,7 @@ function withEnd(range: Range): Range[] {
   const { key, end } = range;
   if (end.length > 0) return isBeforeEnd(key, range) ? [range] : [];
   // The empty key can't be granted on its own, because its range end would equal `endOfKeys`.
-  return key.length === 0 ? [] : [{ key, end: Buffer.concat([key, Uint8Array.of(0)]) }];
+  return key.length === 0 ? [] : [{ key, end: keyAfter(key) }];
 }
 
 function isEndOfKeys(end: Uint8Array): boolean {

@@ -6,8 +6,8 @@ import { equalBytes, toHex, noBytes } from "../../lib/bytes.js";
 import { escapeBytes } from "../../lib/escape.js";
 import {
   endOfKeys,
+  isPrefixRange,
   OperationKind,
-  prefixRange,
   type KvOperation,
   type Range,
   type WriteRequest,
@@ -151,7 +151,7 @@ function findDenial<T>(items: readonly T[], check: (item: T) => Denial | null): 
 
 function describeRange({ key, end }: Range): string {
   if (end.length === 0) return `key ${quoteKey(key)}`;
-  if (equalBytes(end, prefixRange(key).end)) return `all keys with prefix ${quoteKey(key)}`;
+  if (isPrefixRange({ key, end })) return `all keys with prefix ${quoteKey(key)}`;
   const to = equalBytes(end, endOfKeys) ? "" : ` to ${quoteKey(end)}`;
   return `all keys from ${quoteKey(key)}${to}`;
 }

@@ -1,7 +1,6 @@
 /** Classifies connection errors by cause. Peers report their errors as strings, so this matches on the message. */
 
 export interface ConnectionCause {
-  readonly id: string;
   readonly pattern: RegExp;
   /** True if the server was reached but rejected the connection, so neither a network fix nor a restart will help. */
   readonly isRejection: boolean;
@@ -14,14 +13,12 @@ export interface ConnectionCause {
 /** Ordered from most to least specific. */
 const causes: readonly ConnectionCause[] = [
   {
-    id: "certificate-validity",
     pattern: /certificate has expired|CERT_HAS_EXPIRED|not yet valid|CERT_NOT_YET_VALID/i,
     isRejection: true,
     advice:
       'Compare the system clocks ("date -u"): clock skew can make a valid certificate look expired or not yet valid. If the clocks are correct, renew the certificate ("mprpc cert --help")',
   },
   {
-    id: "untrusted-certificate",
     pattern:
       /self.signed|unable.to.(verify|get)|signature.failure|unknown ca|altnames|certificate (does not belong|is not trusted)/i,
     isRejection: true,
@@ -31,7 +28,6 @@ const causes: readonly ConnectionCause[] = [
       'Check that each node has its own certificate, and that all are issued by the same CA ("mprpc cert --help")',
   },
   {
-    id: "tls-required",
     pattern: /may accept only TLS|speaks TLS, but/,
     isRejection: true,
     advice:
@@ -39,7 +35,6 @@ const causes: readonly ConnectionCause[] = [
     peerAdvice: "Use --certs on all nodes or on none",
   },
   {
-    id: "tls-unsupported",
     pattern: /does the server speak TLS/,
     isRejection: true,
     advice:
@@ -47,38 +42,32 @@ const causes: readonly ConnectionCause[] = [
     peerAdvice: "Use --certs on all nodes or on none",
   },
   {
-    id: "cluster-key",
     pattern: /cluster key|different keys/,
     isRejection: true,
     advice:
       "Use the same cluster key on all nodes: compare their cluster.key files (--cluster-key)",
   },
   {
-    id: "config-mismatch",
     pattern: /config file|are both node|is not a known member/,
     isRejection: true,
     advice: "Use the same config file on all nodes, and a unique ID (-i) for each",
   },
   {
-    id: "login",
     pattern: /wrong user or password|login/i,
     isRejection: true,
     advice: "Check the username and password (--login, or KV_USER and KV_PASSWORD)",
   },
   {
-    id: "wrong-protocol",
     pattern: /speaks HTTP|violated the protocol|failed to decode|unknown service|no method/,
     isRejection: true,
     advice: "Check that the address uses the node's RPC port, not its admin or etcd port",
   },
   {
-    id: "name-resolution",
     pattern: /ENOTFOUND|EAI_AGAIN/,
     isRejection: false,
     advice: "Check that the hostname is correct and resolves",
   },
   {
-    id: "not-listening",
     pattern: /ECONNREFUSED|connection refused/,
     isRejection: false,
     advice:
@@ -87,7 +76,6 @@ const causes: readonly ConnectionCause[] = [
 ];
 
 const unknownCause: ConnectionCause = {
-  id: "unknown",
   pattern: /^/,
   isRejection: false,
   advice:

@@ -40,7 +40,10 @@ export interface HttpCaller {
 export function rejectCrossSite(request: IncomingMessage, hostNames: ReadonlySet<string>): void {
   const { host = "", origin, "sec-fetch-site": site, "sec-fetch-mode": mode } = request.headers;
   // Guard against DNS rebinding: accept only IP addresses and known host names.
-  const name = parseHostName(host);
+  const name = host
+    .replace(/:\d+$/, "")
+    .replace(/^\[(.*)\]$/, "$1")
+    .toLowerCase();
   if (isIP(name) === 0 && name !== "localhost" && !hostNames.has(name))
     throw new HttpError(
       421,
@@ -52,13 +55,6 @@ export function rejectCrossSite(request: IncomingMessage, hostNames: ReadonlySet
     throw new HttpError(403, "cross-site requests are not allowed");
   if (origin !== undefined && origin.replace(/^https?:\/\//, "") !== host)
     throw new HttpError(403, "cross-site requests are not allowed");
-}
-
-function parseHostName(host: string): string {
-  return host
-    .replace(/:\d+$/, "")
-    .replace(/^\[(.*)\]$/, "$1")
-    .toLowerCase();
 }
 
 /** Authenticates a request by client certificate or HTTP Basic credentials. */

@@ -51,7 +51,7 @@ export class ArchiveReader {
 
   /** Reads a decimal integer in [min, max]. */
   integer(min: number, max: number): number {
-    this.#skipBlanks();
+    while (isBlank(this.#bytes[this.#at])) this.#at++;
     const negative = this.#bytes[this.#at] === minus;
     if (negative || this.#bytes[this.#at] === plus) this.#at++;
     const magnitude = this.#digits();
@@ -93,11 +93,6 @@ export class ArchiveReader {
     this.#trackedObjects++;
   }
 
-  /** Reads the item count of a collection. */
-  count(): number {
-    return this.integer(0, 2 ** 31 - 1);
-  }
-
   /** Reads a collection's item version, which is present in archive version 4 and later. */
   itemVersion(): void {
     if (this.#version >= 4) this.integer(0, maxUint32);
@@ -123,10 +118,6 @@ export class ArchiveReader {
   #digit(): number {
     const byte = this.#bytes[this.#at] ?? 0;
     return byte >= 0x30 && byte <= 0x39 ? byte - 0x30 : -1;
-  }
-
-  #skipBlanks(): void {
-    while (isBlank(this.#bytes[this.#at])) this.#at++;
   }
 }
 

@@ -81,12 +81,9 @@ function readOp(archive: ArchiveReader): Op {
   const clientId = archive.string();
   const requestId = archive.int32();
   const [firstUnfinished, logTimeMs] = readSessionPart(archive.rest());
-  const operation = operationNamed(name);
+  const operation =
+    operations.find(([, bytes]) => Buffer.compare(bytes, name) === 0)?.[0] ?? "Unknown";
   return { operation, key, value, clientId, requestId, firstUnfinished, logTimeMs };
-}
-
-function operationNamed(name: Uint8Array): OpName {
-  return operations.find(([, bytes]) => Buffer.compare(bytes, name) === 0)?.[0] ?? "Unknown";
 }
 
 const maxSessionPartChars = 64;

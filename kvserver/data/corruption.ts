@@ -3,6 +3,7 @@ import {
   type StorageError,
   type StorageErrorCode,
 } from "../../raft/persister/disk/storageError.js";
+import type { Inspection } from "../../raft/persister/inspection.js";
 
 /** A corruption, as reported by the `mprpc data` commands. */
 export interface Corruption {
@@ -20,6 +21,10 @@ const adviceByCode: { readonly [Code in StorageErrorCode]?: string } = {
   IO: "disk read error: copy the readable files to another disk and verify the copy",
   UNUSABLE: "check the file's owner and permissions",
 };
+
+export function listCorruptions({ errors, start }: Inspection): Corruption[] {
+  return errors.map((error) => describeCorruption(error, start !== null));
+}
 
 /** @param isHarmless true if the node can start despite the corruption. */
 export function describeCorruption(error: StorageError, isHarmless: boolean): Corruption {

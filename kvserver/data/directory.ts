@@ -65,7 +65,7 @@ export async function inspectAll(
 
 /** Returns the latest intact snapshot, or null. */
 export function newestSnapshot({ snapshots }: Inspection): SnapshotReport | null {
-  const intact = snapshots.filter(({ isIntact: isWhole }) => isWhole);
+  const intact = snapshots.filter(({ isIntact }) => isIntact);
   intact.sort((a, b) => b.meta.index - a.meta.index || b.meta.term - a.meta.term);
   return intact[0] ?? null;
 }

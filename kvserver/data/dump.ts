@@ -3,7 +3,7 @@ import { exitCodes } from "../../lib/commandLine.js";
 import type { AccessRecord } from "../state/accessRecord.js";
 import type { VersionRecord } from "../state/snapshotRecords.js";
 import { ignoreRecords } from "../state/stateParser.js";
-import { describeCorruption, formatCorruption } from "./corruption.js";
+import { formatCorruption, listCorruptions } from "./corruption.js";
 import { inspect, newestSnapshot, whileLocked } from "./directory.js";
 import { formatEntry, valueField } from "./formatEntry.js";
 import { escapeBytes } from "../../lib/escape.js";
@@ -43,9 +43,7 @@ async function dumpLog(command: DumpCommand, context: DataContext): Promise<numb
     }
   }
   await lines.flush();
-  for (const error of inspection.errors) {
-    context.writeErr(formatCorruption(describeCorruption(error, inspection.start !== null)));
-  }
+  for (const each of listCorruptions(inspection)) context.writeErr(formatCorruption(each));
   return inspection.errors.length === 0 ? 0 : exitCodes.corrupt;
 }
 

@@ -7,7 +7,7 @@ import type { StorageFs } from "../../raft/persister/disk/storageFs.js";
 import { restoreState } from "../state/stateRestore.js";
 import { KvStateMachine } from "../state/stateMachine.js";
 import { captureState } from "../state/stateSnapshot.js";
-import { describeCorruption, formatLocation } from "./corruption.js";
+import { formatLocation, listCorruptions } from "./corruption.js";
 import { inspectAll, newestSnapshot, whileLocked } from "./directory.js";
 import { snapshotChunks } from "./readState.js";
 import { DataError, type DataContext } from "./context.js";
@@ -59,9 +59,9 @@ function snapshotSource(inspection: Inspection, context: DataContext): BackupSou
 
 /** Exports the state after replaying the entire log, committed or not, in memory. */
 function logSource(inspection: Inspection, context: DataContext): BackupSource {
-  const { identity, start, errors: corruptions, directory } = inspection;
+  const { identity, start, errors, directory } = inspection;
   if (start === null || identity === null) {
-    const [first] = corruptions;
+    const [first] = errors;
     if (first !== undefined) throw first;
     throw new DataError(`${directory} has no data: its log was never initialized`);
   }
@@ -71,19 +71,16 @@ function logSource(inspection: Inspection, context: DataContext): BackupSource {
     throughLog: true,
     file: directory,
     bytes: newestSnapshot(inspection)?.size ?? 0,
-    chunks: (progress) => stateAfter(start, inspection, identity, progress.watch(context.fs)),
+    async *chunks(progress) {
+      const fs = progress.watch(context.fs);
+      yield* captureState(await machineAfter(start, inspection, identity, fs));
+    },
   };
 }
 
 /** Returns the last entry that a node would recover from the directory. */
 export function getLastEntry({ snapshot, last, logIsObsolete }: StartingPoint): SnapshotMeta {
   return snapshot !== null && (logIsObsolete || snapshot.index >= last.index) ? snapshot : last;
-}
-
-async function* stateAfter(
-  ...source: Parameters<typeof machineAfter>
-): AsyncGenerator<Uint8Array, void, undefined> {
-  yield* captureState(await machineAfter(...source));
 }
 
 /** Replays the entire log, including uncommitted entries, on top of the snapshot. */
@@ -107,20 +104,15 @@ export async function machineAfter(
   return machine;
 }
 
-function warn(
-  { errors: corruptions, logs, start }: Inspection,
-  throughLog: boolean,
-  context: DataContext,
-): void {
-  for (const error of corruptions) {
-    const corruption = describeCorruption(error, start !== null);
+function warn(inspection: Inspection, throughLog: boolean, context: DataContext): void {
+  for (const corruption of listCorruptions(inspection)) {
     const text = `${corruption.what} (${formatLocation(corruption)})`;
     context.writeErr(`mprpc: the backup omits corrupt data: ${text}\n`);
   }
   if (throughLog) {
     context.writeErr("mprpc: the last log entries may be uncommitted; see --help\n");
   }
-  if (logs.some(({ hardState }) => hardState.joining === true)) {
+  if (inspection.logs.some(({ hardState }) => hardState.joining === true)) {
     const why = "this node is still joining, and may lack acknowledged data";
     context.writeErr(`mprpc: ${why}; export from another node's directory\n`);
   }

@@ -46,10 +46,8 @@ export async function importState(command: ImportCommand, context: DataContext):
     context.writeErr(`mprpc: ${why}, so none can join this cluster\n`);
   }
   // The history ID is left unset. The first leader picks a random one, so two restores of one backup differ.
-  const mode =
-    kv.commandCodec === "boost"
-      ? {}
-      : { clusterVersion: { ...firstVersion, version: nativeVersion } };
+  const clusterVersion = { ...firstVersion, version: nativeVersion };
+  const mode = kv.commandCodec === "boost" ? {} : { clusterVersion };
   const beginnings = await moveWhenWritten(targets, (target) =>
     importNode(command.file, target, mode, storage, context),
   );

@@ -3,7 +3,7 @@ import path from "node:path";
 import { toHex } from "../../lib/bytes.js";
 import type { Inspection, LogReport, SegmentReport } from "../../raft/persister/inspection.js";
 import { exitCodes } from "../../lib/commandLine.js";
-import { describeCorruption, formatCorruption, type Corruption } from "./corruption.js";
+import { formatCorruption, listCorruptions, type Corruption } from "./corruption.js";
 import { inspect, whileLocked } from "./directory.js";
 import type { DataContext } from "./context.js";
 
@@ -16,9 +16,7 @@ export async function list(
   const inspection = await whileLocked(context, directory, () =>
     inspect(context.fs, directory, { readsSnapshots: false }),
   );
-  const corruptions = inspection.errors.map((error) =>
-    describeCorruption(error, inspection.start !== null),
-  );
+  const corruptions = listCorruptions(inspection);
   await context.writeOut(json ? asJson(inspection, corruptions) : asText(inspection, corruptions));
   return corruptions.length === 0 ? 0 : exitCodes.corrupt;
 }
@@ -33,9 +31,9 @@ function asText(inspection: Inspection, corruptions: readonly Corruption[]): str
   }
   for (const log of logs) rows.push(...logRows(log));
   for (const segment of segments) rows.push(["segment", segmentLine(segment)]);
-  for (const { meta, file, size, isIntact: isWhole } of snapshots) {
+  for (const { meta, file, size, isIntact } of snapshots) {
     const bytes = size === null ? "unreadable" : `${size} bytes of state`;
-    const whole = isWhole ? "" : ", corrupt";
+    const whole = isIntact ? "" : ", corrupt";
     const location = `up to entry ${meta.index} (term ${meta.term})`;
     rows.push(["snapshot", `${path.basename(file)}  ${location}, ${bytes}${whole}`]);
   }

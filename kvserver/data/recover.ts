@@ -53,7 +53,10 @@ export async function recover(command: RecoverCommand, context: DataContext): Pr
     for (const directory of directories)
       inspections.push(await inspectAll(context, directory, "check"));
     const sources = inspections.flatMap(toSource);
-    const newest = findNewest(sources);
+    // As in an election (Raft §5.4.1), the most up-to-date log has the highest term, then the highest index.
+    const [newest] = sources.toSorted(
+      (a, b) => b.last.term - a.last.term || b.last.index - a.last.index,
+    );
     await context.writeOut(formatSources(inspections, newest));
     if (newest === undefined) throw new DataError("no usable data directory: see the errors above");
     await context.writeOut(`\n${describeDataLoss(sources, newest)}\n`);
@@ -77,11 +80,6 @@ function toSource(inspection: Inspection): Source[] {
   return identity === null || start === null
     ? []
     : [{ inspection, identity, start, last: getLastEntry(start) }];
-}
-
-/** Picks the most up-to-date log, as in an election (Raft §5.4.1): highest term, then highest index. */
-function findNewest(sources: readonly Source[]): Source | undefined {
-  return sources.toSorted(({ last: a }, { last: b }) => b.term - a.term || b.index - a.index)[0];
 }
 
 // --- output

@@ -4,7 +4,12 @@ import { StorageError } from "../../raft/persister/disk/storageError.js";
 import { exitCodes } from "../../lib/commandLine.js";
 import type { VersionRecord } from "../state/snapshotRecords.js";
 import { ignoreRecords } from "../state/stateParser.js";
-import { describeCorruption, formatCorruption, type Corruption } from "./corruption.js";
+import {
+  describeCorruption,
+  formatCorruption,
+  listCorruptions,
+  type Corruption,
+} from "./corruption.js";
 import { inspectAll, newestSnapshot, whileLocked } from "./directory.js";
 import { readEntry } from "./formatEntry.js";
 import { KeyOrder, readState, snapshotChunks } from "./readState.js";
@@ -40,7 +45,7 @@ async function verifyDirectory(directory: string, context: DataContext): Promise
   const inspection = await inspectAll(context, directory, "verify");
   const { logs, torn, start } = inspection;
   const keys = await countKeys(context, inspection);
-  const corruptions = inspection.errors.map((error) => describeCorruption(error, start !== null));
+  const corruptions = listCorruptions(inspection);
   if (keys instanceof StorageError) corruptions.push(describeCorruption(keys, false));
   const entries = logs.flatMap((log) => log.entries);
   return {

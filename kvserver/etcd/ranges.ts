@@ -132,23 +132,18 @@ function isBetween(revision: number, min: bigint, max: bigint): boolean {
   return (min === 0n || revision >= min) && (max === 0n || revision <= max);
 }
 
-/** Executes a Range request. @param revision used if the request specifies none; 0 for the latest. */
+/** Executes a Range request. */
 export async function readRange(
   store: Store,
   request: RangeRequest,
   controller: MprpcController,
-  revision = 0,
 ): Promise<etcdserverpb.RangeResponse.$Properties> {
   const query = new RangeQuery(request);
   const requested = numberOf(request.revision);
   // Historical reads skip the quorum check, but the response header must carry the latest revision.
   if (requested > 0 && !request.serializable) await store.catchUp(controller);
   const reply = await store.read(
-    {
-      reads: query.reads,
-      revision: requested > 0 ? requested : revision,
-      stale: request.serializable,
-    },
+    { reads: query.reads, revision: Math.max(requested, 0), stale: request.serializable },
     controller,
   );
   const response = await buildRangeResponse(

@@ -4,6 +4,7 @@ import {
   areOverlapping,
   endOfKeys,
   isBeforeEnd,
+  keyAfter,
   OperationKind,
   type KvOperation,
   type Range,
@@ -116,8 +117,4 @@ function withoutOne(range: Range, other: Range): Range[] {
   if (!equalBytes(rest, endOfKeys) && isBeforeEnd(rest, range))
     left.push({ key: rest, end: range.end });
   return left;
-}
-
-function keyAfter(key: Uint8Array): Uint8Array {
-  return Buffer.concat([key, Uint8Array.of(0)]);
 }

@@ -182,7 +182,7 @@ export class ClusterService extends Cluster {
 
 /** Maps transient failures to UNAVAILABLE, which a joining node retries; it treats other rejections as fatal. */
 function toChangeError(why: string): RpcError {
-  const { isChanging, notAcceptingWrites: notAcceptingWrites } = membersBusy;
+  const { isChanging, notAcceptingWrites } = membersBusy;
   const isTemporary = why === isChanging || why === notAcceptingWrites;
   return isTemporary ? new RpcError(RpcStatus.UNAVAILABLE, why) : preconditionError(why);
 }

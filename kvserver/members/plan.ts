@@ -80,7 +80,10 @@ export function removeMember(
   const removed = requireMember(current, id);
   const members = current.members
     .filter((member) => member !== removed)
-    .map((member) => (member.replaces === id ? withoutReplaces(member) : member));
+    .map((member) => {
+      const { replaces, ...kept } = member;
+      return replaces === id ? kept : member;
+    });
   const voters = members.filter(({ role }) => role === "voter");
   if (voters.length === 0)
     throw preconditionError(`node ${id} is the last voter: add another one first`);
@@ -133,11 +136,6 @@ function getInitialRole(
   if (other !== undefined)
     throw preconditionError(`node ${other.id} is already replacing node ${old.id}`);
   return { role: "learner", becomesVoter: true, replaces: old.id };
-}
-
-function withoutReplaces(member: Member): Member {
-  const { replaces, ...kept } = member;
-  return replaces === undefined ? member : kept;
 }
 
 function withChanged(current: Members, member: Member, changed: Member): Members {

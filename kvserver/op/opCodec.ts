@@ -3,7 +3,13 @@
  * nodes (see `cpp/boostOp.ts`).
  */
 import { noBytes } from "../../lib/bytes.js";
-import { readInt64, varintBytes, writeVarint, type ByteCursor } from "../../lib/varint.js";
+import {
+  readInt64,
+  varintBytes,
+  varintFieldBytes,
+  writeVarint,
+  type ByteCursor,
+} from "../../lib/varint.js";
 import { operations, type OpName } from "../../proto/operations.js";
 import { decodeBoostOp, encodeBoostOp, isBoostOp } from "../cpp/boostOp.js";
 import { freshBytes } from "../store/freshBytes.js";
@@ -70,18 +76,14 @@ function compactBytes(op: Op): number {
     bytesFieldBytes(op.key) +
     bytesFieldBytes(op.value) +
     bytesFieldBytes(op.clientId) +
-    numberFieldBytes(op.requestId) +
-    numberFieldBytes(op.firstUnfinished) +
-    numberFieldBytes(op.logTimeMs)
+    varintFieldBytes(op.requestId) +
+    varintFieldBytes(op.firstUnfinished) +
+    varintFieldBytes(op.logTimeMs)
   );
 }
 
 function bytesFieldBytes(field: Uint8Array): number {
   return field.length === 0 ? 0 : 1 + varintBytes(field.length) + field.length;
-}
-
-function numberFieldBytes(field: number): number {
-  return field === 0 ? 0 : 1 + varintBytes(field);
 }
 
 function writeBytesField(into: Uint8Array, at: number, tag: number, field: Uint8Array): number {

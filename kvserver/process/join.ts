@@ -190,8 +190,8 @@ async function addToCluster(
   const raft = {
     clusterVersion: 1,
     knownVersion,
-    setSupportedVersion: ignore,
-    nodeConnected: ignore,
+    setSupportedVersion: () => {},
+    nodeConnected: () => {},
   };
   const credentials = new NodeHandshake({ key, me: -1, nodeId, version, raft }).credentialsFor(
     null,
@@ -202,7 +202,7 @@ async function addToCluster(
     replaces: (replaces ?? -1) + 1,
     storage_id: storageId,
   };
-  const candidates = new Map(seeds.map((seed) => [formatServer(seed), seed]));
+  const candidates = new Map(seeds.map((seed) => [formatAddress(seed.host, seed.port), seed]));
   for (;;) {
     let problem = "";
     for (const [text, { host, port }] of candidates) {
@@ -219,7 +219,7 @@ async function addToCluster(
         for (const address of known?.members.flatMap((member) => member.addresses ?? []) ?? []) {
           const parsed = parseAddress(address);
           // Map iteration also visits entries added during the loop.
-          if (parsed !== null) candidates.set(formatServer(parsed), parsed);
+          if (parsed !== null) candidates.set(formatAddress(parsed.host, parsed.port), parsed);
         }
       } finally {
         channel.close();
@@ -229,9 +229,3 @@ async function addToCluster(
     await sleep(retryMs);
   }
 }
-
-function formatServer({ host, port }: ServerAddress): string {
-  return formatAddress(host, port);
-}
-
-function ignore(): void {}

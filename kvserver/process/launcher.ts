@@ -101,7 +101,7 @@ class Launcher {
 
   #startAll(): void {
     const { nodes, dataDir, print } = this.#config;
-    print(`Starting ${formatCount(nodes.length, "node")}; data and logs in ${dataDir}`);
+    print(`Starting ${formatNodeCount(nodes.length)}; data and logs in ${dataDir}`);
     for (const node of nodes) {
       const child = new ChildNode(
         node.id,
@@ -194,7 +194,7 @@ class Launcher {
 
   async #stopAll(): Promise<number> {
     const running = this.#running();
-    if (running.length > 0) this.#config.print(`Stopping ${formatCount(running.length, "node")}`);
+    if (running.length > 0) this.#config.print(`Stopping ${formatNodeCount(running.length)}`);
     for (const child of running) child.stop();
     const deadline = performance.now() + this.#timing.graceMs;
     while (this.#running().length > 0 && performance.now() < deadline) {
@@ -231,6 +231,6 @@ function reason({ exited, logFile }: ChildNode): string {
   return `${exited?.how ?? ""}${error} (log: ${logFile})`;
 }
 
-function formatCount(count: number, what: string): string {
-  return count === 1 ? `1 ${what}` : `${count} ${what}s`;
+function formatNodeCount(count: number): string {
+  return count === 1 ? "1 node" : `${count} nodes`;
 }

@@ -1,6 +1,6 @@
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { ConfigError, formatAddress, type Logger } from "../../config/index.js";
+import { ConfigError, type Logger } from "../../config/index.js";
 import { nativeVersion } from "../../raft/core/clusterVersions.js";
 import { WalPersister } from "../../raft/persister/walPersister.js";
 import type { ClusterKey } from "../../raft/transport/clusterKey.js";
@@ -414,10 +414,6 @@ function getMaxConnections({ rpc }: Settings, log: Logger): number {
   if (maxConnections < wanted)
     log.warn({ maxFiles, maxConnections }, "connection limit reduced to fit ulimit -n");
   return maxConnections;
-}
-
-export function describeNode({ id, host, port }: NodeBootstrap): string {
-  return `node ${id} on ${formatAddress(host, port)}`;
 }
 
 /** Lazily loads the C++ compatibility code, which native clusters don't need. */

@@ -30,16 +30,16 @@ export interface NodeSecurityOptions {
 /** A node's TLS configuration, and the checks against exposing an unprotected port. */
 export class NodeSecurity {
   readonly #options: NodeSecurityOptions;
-  readonly #insecure: boolean;
-  /** Null if the node has no certificate. */
-  readonly #files: TlsFiles | null;
+  readonly isInsecure: boolean;
+  /** This node's certificate and private key; null without TLS. */
+  readonly files: TlsFiles | null;
 
   /** @throws ConfigError if the certificate is missing or belongs to another node. */
   constructor(options: NodeSecurityOptions) {
     const { certs, settings } = options;
     this.#options = options;
-    this.#insecure = settings.node.insecure === true;
-    this.#files = certs === undefined ? null : tlsDirectory(certs);
+    this.isInsecure = settings.node.insecure === true;
+    this.files = certs === undefined ? null : tlsDirectory(certs);
     if (certs !== undefined) this.#checkCertificate(certs);
   }
 
@@ -54,7 +54,7 @@ export class NodeSecurity {
     const { address } = await lookup(host).catch((error: unknown) => {
       throw new ConfigError(source.name, source.line, `${host}: ${getErrorMessage(error)}`);
     });
-    if (!isLoopback(address) && this.#insecure) {
+    if (!isLoopback(address) && this.isInsecure) {
       const text = `insecure=true: ${node} accepts unencrypted connections on ${address}`;
       log.warn({ address }, text);
     }
@@ -68,28 +68,19 @@ export class NodeSecurity {
 
   /** Whether listening on this address would expose the data to the network without TLS and without `insecure`. */
   exposesDataAt(address: string): boolean {
-    return !isLoopback(address) && this.#files === null && !this.#insecure;
-  }
-
-  /** This node's certificate and private key; null without TLS. */
-  get files(): TlsFiles | null {
-    return this.#files;
-  }
-
-  get isInsecure(): boolean {
-    return this.#insecure;
+    return !isLoopback(address) && this.files === null && !this.isInsecure;
   }
 
   /** TLS options for the RPC port; undefined if it accepts only plaintext connections. */
   get serverTls(): ServerTlsOptions | undefined {
-    if (this.#files === null) return undefined;
+    if (this.files === null) return undefined;
     return {
-      credentials: this.#files,
+      credentials: this.files,
       minVersion: "TLSv1.3",
       // Client certificates are optional, because users can log in with a password instead.
       requestCert: true,
       rejectUnauthorized: false,
-      allowPlain: this.#insecure,
+      allowPlain: this.isInsecure,
     };
   }
 
@@ -97,7 +88,7 @@ export class NodeSecurity {
   tlsTo(member: number | null, peerDirectory: PeerDirectory): ClientTlsOptions | undefined {
     const { certs } = this.#options;
     if (certs === undefined) return undefined;
-    const options = { ...createClientTlsOptions(certs), allowPlain: this.#insecure };
+    const options = { ...createClientTlsOptions(certs), allowPlain: this.isInsecure };
     if (member === null) return options;
     return {
       ...options,
@@ -107,11 +98,11 @@ export class NodeSecurity {
 
   /** Returns the security-related fields of the node's status. */
   status(): PortSecurity {
-    const expiry = this.#files === null ? null : getCertificateExpiry(this.#files);
+    const expiry = this.files === null ? null : getCertificateExpiry(this.files);
     return {
       certificateExpiresAtMs: expiry?.ownMs ?? 0,
       caExpiresAtMs: expiry?.caMs ?? 0,
-      insecure: expiry === null || this.#insecure,
+      insecure: expiry === null || this.isInsecure,
     };
   }
 
@@ -124,11 +115,11 @@ export class NodeSecurity {
       const problem = `node${missing.id}id is missing (required for TLS): ${advice}`;
       throw new ConfigError(source.name, missing.line, problem);
     }
-    if (settings.kv.commandCodec === "boost" && !this.#insecure) {
+    if (settings.kv.commandCodec === "boost" && !this.isInsecure) {
       const problem = "C++ nodes don't support TLS: commandCodec=boost requires insecure=true";
       throw new ConfigError(source.name, 0, problem);
     }
-    const { cert } = loadFiles(this.#files!, certs);
+    const { cert } = loadFiles(this.files!, certs);
     if (cert === undefined)
       throw new ConfigError(certs, 0, `tls.crt is missing: create it with "npx mprpc cert node"`);
     const own = nodes.find((node) => node.id === id)?.nodeId;

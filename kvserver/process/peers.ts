@@ -32,13 +32,14 @@ export class Peers {
 
   /** Implements `RaftConfig.connect`. Raft closes the stub when the peer is removed from the cluster. */
   connect(id: number): RaftPeer {
-    const { peerDirectory, handshake, security, options, connect = connectTo } = this.#config;
-    const peer = connect(id, {
+    const { peerDirectory, handshake, security, options, connect } = this.#config;
+    const peerOptions = {
       ...options,
       addresses: () => peerDirectory.getAddresses(id),
       credentials: handshake.credentialsFor(id),
       tls: security.tlsTo(id, peerDirectory),
-    });
+    };
+    const peer = connect?.(id, peerOptions) ?? new RaftRpcUtil(peerOptions);
     this.#peers.set(id, peer);
     return peer;
   }
@@ -91,8 +92,4 @@ export class Peers {
     channel.onConnectFailed = close;
     channel.connectNow();
   }
-}
-
-function connectTo(_node: number, options: RaftRpcUtilOptions): RaftPeer {
-  return new RaftRpcUtil(options);
 }

@@ -13,8 +13,9 @@ import { checkCanServe, checkHasOtherVoters } from "./preflight.js";
 import { assertNotInUse } from "./quarantine.js";
 import { StateDivergedError } from "../service/stateChecks.js";
 import { storageExitCode } from "./storageExitCode.js";
-import { describeNode, KvNode, type BootstrapMode, type NodeConfig } from "./node.js";
+import { KvNode, type BootstrapMode, type NodeConfig } from "./node.js";
 import { packageVersion } from "../../lib/version.js";
+import { formatAddress } from "../../lib/address.js";
 
 export const logLevels = ["trace", "debug", "info", "warn", "error", "fatal", "silent"] as const;
 export type LogLevel = (typeof logLevels)[number];
@@ -125,10 +126,9 @@ async function start(
     await checkHasOtherVoters(directory, bootstrap);
   }
   const running = new RunningNode(await KvNode.start(config), config);
-  log.info({ pid: process.pid }, `${describeNode(bootstrap)} is serving`);
-  running.follow(keyFile, (key, before) => {
-    if (!key.includes(before)) running.reconnect();
-  });
+  const { id, host, port } = bootstrap;
+  log.info({ pid: process.pid }, `node ${id} on ${formatAddress(host, port)} is serving`);
+  running.followClusterKey(keyFile);
   return running;
 }
 
@@ -168,11 +168,6 @@ export class RunningNode {
     this.#watch(node);
   }
 
-  /** Reconnects to all peers. */
-  reconnect(): void {
-    this.#node.reconnect();
-  }
-
   #watch(node: KvNode): void {
     node.onFailure = (error) => {
       if (error instanceof StateDivergedError && !this.#wasRebuilt && !this.#isStopping)
@@ -204,14 +199,14 @@ export class RunningNode {
     this.#end(storageExitCode(error, exitCodes.internalError));
   }
 
-  /** Polls `file` once a second, and calls `changed` with the new content after each change. */
-  follow<T>(file: ReloadableFile<T>, changed: (content: T, before: T) => void): void {
+  /** Reloads the key file once a second, and reconnects to all peers if a key has been revoked. */
+  followClusterKey(file: ReloadableFile<ClusterKey>): void {
     const poll = async (): Promise<void> => {
       const before = file.content;
       try {
         if (!(await file.refresh())) return;
         this.#log.info({}, `reloaded ${file.path}`);
-        changed(file.content, before);
+        if (!file.content.includes(before)) this.#node.reconnect();
       } catch (error) {
         this.#log.error({}, `${getErrorMessage(error)}; keeping the previous content`);
       }

@@ -139,6 +139,8 @@ export const command: Command<typeof flags> = {
   },
 };
 
+const exitNow = (): void => process.exit(exitCodes.done);
+
 async function runOne(args: RunArguments, start: () => Promise<RunningNode>): Promise<number> {
   const signals = signalsFor(args);
   // Install handlers before the possibly slow startup, because PID 1 in a container ignores unhandled signals.
@@ -148,10 +150,6 @@ async function runOne(args: RunArguments, start: () => Promise<RunningNode>): Pr
   stop = node.stop;
   stopWhenParentDies(stop);
   return node.ended;
-}
-
-function exitNow(): void {
-  process.exit(exitCodes.done);
 }
 
 async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {

@@ -94,7 +94,7 @@ export class LeaseExpiry implements SharedLeaseObserver {
     const hasLeases = leases.privateCount > 0 || this.#shared.size > 0;
     if (this.#cancelCheck !== null || !hasLeases) return;
     this.#lastCheckMs = this.#clock.timeMs;
-    this.#scheduleCheck();
+    this.#cancelCheck = this.#environment.setTimer(checkIntervalMs, () => this.#checkExpiry());
   }
 
   /**
@@ -169,10 +169,6 @@ export class LeaseExpiry implements SharedLeaseObserver {
     this.#pausedMs = 0;
     for (const lease of leases.allShared()) this.granted(lease);
     leases.observer = this;
-  }
-
-  #scheduleCheck(): void {
-    this.#cancelCheck = this.#environment.setTimer(checkIntervalMs, () => this.#checkExpiry());
   }
 
   #checkExpiry(): void {

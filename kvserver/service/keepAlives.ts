@@ -1,14 +1,14 @@
 import type { RaftEnvironment } from "../../lib/environment.js";
 import { Outcome, type KeepAliveReply, type KeepAliveRequest } from "../../proto/keyValue.js";
 import type { Raft } from "../../raft/raft.js";
-import type { AppliedState } from "./appliedState.js";
 import type { LeaseExpiry } from "./expiry.js";
+import type { LinearizableReads } from "./linearizableReads.js";
 
 export interface KeepAlivesConfig {
-  readonly raft: Pick<Raft, "leaseRead" | "leaseHolds" | "readIndex" | "leaderHint">;
+  readonly raft: Pick<Raft, "leaderHint">;
   readonly environment: Pick<RaftEnvironment, "schedule">;
   readonly expiry: Pick<LeaseExpiry, "hold" | "renew" | "peek">;
-  readonly state: Pick<AppliedState, "whenApplied">;
+  readonly reads: Pick<LinearizableReads, "whenUpToDate">;
 }
 
 type KeepAliveCallback = (reply: KeepAliveReply) => void;
@@ -41,25 +41,11 @@ export class KeepAlives {
   #confirm(): void {
     const batch = this.#arrived;
     this.#arrived = { requests: [], done: [] };
-    const { raft, expiry, state } = this.#config;
+    const { expiry, reads } = this.#config;
     const release = expiry.hold();
-    const respond = (isLeader: boolean): void => {
+    reads.whenUpToDate((isLeader) => {
       release();
       this.#respond(batch, isLeader);
-    };
-    const lease = raft.leaseRead();
-    if (lease === null) this.#confirmWithQuorum(respond);
-    else
-      state.whenApplied(lease.index, () => {
-        if (raft.leaseHolds(lease)) respond(true);
-        else this.#confirmWithQuorum(respond);
-      });
-  }
-
-  #confirmWithQuorum(respond: (isLeader: boolean) => void): void {
-    this.#config.raft.readIndex((index) => {
-      if (index < 0) respond(false);
-      else this.#config.state.whenApplied(index, () => respond(true));
     });
   }
 

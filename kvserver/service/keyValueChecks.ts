@@ -71,17 +71,14 @@ function checkRange(range: Range, maxKeyBytes: number): string | null {
   // Paging continues from the last key plus one byte, so a bound may be one byte longer than a key.
   const maxBoundBytes = maxKeyBytes + 1;
   const error = checkKey(key, maxBoundBytes) ?? checkKey(end, maxBoundBytes);
-  if (error !== null || end.length === 0 || isOpen(range)) return error;
+  if (error !== null || end.length === 0 || equalBytes(range.end, endOfKeys)) return error;
   return Buffer.compare(end, key) < 0 ? "range end is before its start key" : null;
 }
 
-/** Returns true if the range has no upper bound. */
-function isOpen({ end }: Range): boolean {
-  return equalBytes(end, endOfKeys);
-}
-
 function isEmpty(range: Range): boolean {
-  return range.end.length > 0 && !isOpen(range) && equalBytes(range.key, range.end);
+  return (
+    range.end.length > 0 && !equalBytes(range.end, endOfKeys) && equalBytes(range.key, range.end)
+  );
 }
 
 function checkRangeRead(read: RangeRead, maxKeyBytes: number): string | null {
@@ -146,13 +143,15 @@ function checkOperation(operation: KvOperation, maxKeyBytes: number): string | n
   if ((present & ~fields) !== 0)
     return `${name} does not accept ${getFieldName(present & ~fields)}`;
   if ((needed & ~present) !== 0) return `${name} requires ${getFieldName(needed & ~present)}`;
-  const { lease, ttlMs, read, end } = operation;
+  const { key, value, lease, ttlMs, read, end } = operation;
   if (ttlMs < 0) return `ttl_ms must not be negative (got ${ttlMs})`;
   return (
     (lease.length > 0 ? checkLeaseId(lease) : null) ??
     (operation.kind === OperationKind.put ? checkLifetime(present) : null) ??
     (read === null ? null : checkRangeRead(read, maxKeyBytes)) ??
-    (end.length > 0 ? checkRange(operation, maxKeyBytes) : checkKeyValue(operation, maxKeyBytes))
+    (end.length > 0
+      ? checkRange(operation, maxKeyBytes)
+      : (checkKey(key, maxKeyBytes) ?? checkValue(value)))
   );
 }
 
@@ -166,10 +165,6 @@ function checkLifetime(present: number): string | null {
     present & (operationFields.lease | operationFields.ttl_ms | operationFields.keep_lease);
   if ((lifetime & (lifetime - 1)) === 0) return null;
   return "PUT accepts only one of `lease`, `ttl_ms` and `keep_lease`";
-}
-
-function checkKeyValue({ key, value }: KvOperation, maxKeyBytes: number): string | null {
-  return checkKey(key, maxKeyBytes) ?? checkValue(value);
 }
 
 // --- conflicting operations

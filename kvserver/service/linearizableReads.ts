@@ -1,16 +1,18 @@
 import type { Raft } from "../../raft/raft.js";
 import type { AppliedState } from "./appliedState.js";
 
+type ReadIndexSource = Pick<Raft, "leaseRead" | "leaseHolds" | "readIndex" | "readIndexOfLeader">;
+
 /** Ensures that a read sees every write acknowledged before the read arrived (Raft dissertation §6.4). */
 export class LinearizableReads {
-  readonly #raft: Raft;
+  readonly #raft: ReadIndexSource;
   readonly #state: Pick<AppliedState, "whenApplied" | "lastApplied">;
   readonly #now: () => number;
   /** The last applied index confirmed to be current, with the confirmation time. Used for bounded-staleness reads. */
   #upToDate = { index: 0, atMs: -Infinity };
 
   constructor(
-    raft: Raft,
+    raft: ReadIndexSource,
     state: Pick<AppliedState, "whenApplied" | "lastApplied">,
     now: () => number,
   ) {

@@ -3,6 +3,7 @@ import type { PutAppendArgs } from "../../proto/kvCodecs.js";
 import { replicated } from "../../proto/limits.js";
 import { parseWriteOp, writes } from "../../proto/operations.js";
 import type { DiskSpace } from "../../raft/persister/persister.js";
+import { MiB } from "../../lib/bytes.js";
 
 export function checkKey(key: Uint8Array, maxKeyBytes: number): string | null {
   if (key.length <= maxKeyBytes) return null;
@@ -35,8 +36,6 @@ export function checkPutAppend(args: PutAppendArgs, maxKeyBytes: number): string
     checkClientId(args.ClientId)
   );
 }
-
-const MiB = 1024 * 1024;
 
 export function noSpaceText(node: number, space: DiskSpace): string {
   const { directory, freeBytes, resumeBytes } = space;

@@ -62,14 +62,7 @@ export class StateParser {
 
   constructor(visitor: StateVisitor) {
     this.#visitor = visitor;
-    this.#sections = [
-      {
-        left: 1,
-        headBytes: headerBytes,
-        bodyBytes: () => 0,
-        take: (bytes, at, end) => this.#begin(decodeHeader(bytes.subarray(at, end))),
-      },
-    ];
+    this.#sections = [records(1, headerBytes, noBody, (bytes) => this.#begin(decodeHeader(bytes)))];
   }
 
   /** @throws SnapshotFormatError, after which the parser is unusable. */
@@ -118,52 +111,37 @@ export class StateParser {
   }
 
   #begin(header: SnapshotHeader): void {
-    const { sessionCount, keyCount } = header;
-    this.#visitor.header(header);
+    const visitor = this.#visitor;
+    visitor.header(header);
     this.#sections = [
-      this.#versions(keyCount, (pair) => this.#visitor.pair(pair)),
-      this.#versions(header.changeCount, (change) => this.#visitor.change(change)),
-      this.#sessions(sessionCount),
-      this.#leases(header.leaseCount),
-      this.#access(header.hasAccess ? 1 : 0),
+      versions(header.keyCount, (pair) => visitor.pair(pair)),
+      versions(header.changeCount, (change) => visitor.change(change)),
+      records(header.sessionCount, sessionHeadBytes, sessionBodyBytes, (bytes) =>
+        visitor.session(decodeSession(bytes)),
+      ),
+      records(header.leaseCount, leaseBytes, noBody, (bytes) => visitor.lease(decodeLease(bytes))),
+      records(header.hasAccess ? 1 : 0, accessHeadBytes, accessBodyBytes, (bytes) =>
+        visitor.access(decodeAccessRecord(bytes)),
+      ),
     ];
   }
+}
 
-  #access(left: number): Section {
-    return {
-      left,
-      headBytes: accessHeadBytes,
-      bodyBytes: accessBodyBytes,
-      take: (bytes, at, end) => this.#visitor.access(decodeAccessRecord(bytes.subarray(at, end))),
-    };
-  }
+const noBody = (): number => 0;
 
-  #leases(left: number): Section {
-    return {
-      left,
-      headBytes: leaseBytes,
-      bodyBytes: () => 0,
-      take: (bytes, at, end) => this.#visitor.lease(decodeLease(bytes.subarray(at, end))),
-    };
-  }
+function records(
+  left: number,
+  headBytes: number,
+  bodyBytes: Section["bodyBytes"],
+  visit: (record: Uint8Array) => void,
+): Section {
+  return { left, headBytes, bodyBytes, take: (bytes, at, end) => visit(bytes.subarray(at, end)) };
+}
 
-  #sessions(left: number): Section {
-    return {
-      left,
-      headBytes: sessionHeadBytes,
-      bodyBytes: sessionBodyBytes,
-      take: (bytes, at, end) => this.#visitor.session(decodeSession(bytes.subarray(at, end))),
-    };
-  }
-
-  #versions(left: number, visit: (version: VersionRecord) => void): Section {
-    return {
-      left,
-      headBytes: versionHeadBytes,
-      bodyBytes: versionBodyBytes,
-      take: (bytes, at) => visit(readVersion(bytes, at)),
-    };
-  }
+/** Versions are read in place, because most records are versions. */
+function versions(left: number, visit: (version: VersionRecord) => void): Section {
+  const take = (bytes: Uint8Array, at: number): void => visit(readVersion(bytes, at));
+  return { left, headBytes: versionHeadBytes, bodyBytes: versionBodyBytes, take };
 }
 
 /** Emits the records that are entirely within `chunk`, starting at `from`. Returns the offset after them. */

@@ -116,7 +116,10 @@ export class Transactions {
         return this.#canAdd(parseInteger(data.peek(key)), number) ? Outcome.ok : Outcome.notANumber;
       case OperationKind.delete:
         // Collect the keys now. After the first modification, each range scan would also search the pending changes.
-        if (end.length > 0) this.#deleted.push(this.#keysIn(operation));
+        if (end.length > 0)
+          this.#deleted.push(
+            Array.from(this.#versionsIn(operation), (found) => copyBytes(found.key)),
+          );
         return Outcome.ok;
       case OperationKind.grant:
         if (leases.find(lease) !== 0) return Outcome.leaseExists;
@@ -175,10 +178,6 @@ export class Transactions {
       if (--this.#keysLeft < 0) return;
       yield next;
     }
-  }
-
-  #keysIn(range: Range): Uint8Array[] {
-    return Array.from(this.#versionsIn(range), ({ key }) => copyBytes(key));
   }
 
   // --- execution

@@ -161,15 +161,6 @@ export class ByteArena {
     return handle < 0 ? ownerBytes : ((handle & unitMask) << unitShift) + ownerBytes;
   }
 
-  /**
-   * Returns true if `size` bytes fall into the block's size class, so that it can be reused in place. Large blocks are
-   * never reused, which keeps views of them immutable.
-   */
-  isOverwritable(handle: number, size: number): boolean {
-    if (handle < 0 || size > maxSlabContentBytes) return false;
-    return this.#slabs[handle >>> slabShift]!.sizeClass === getSizeClass(size + ownerBytes);
-  }
-
   /** Returns the usable size of the block, in bytes. */
   getCapacity(handle: number): number {
     if (handle < 0) return this.#large[-1 - handle]!.bytes.length - ownerBytes;

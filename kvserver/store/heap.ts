@@ -7,10 +7,6 @@ export class Heap<Item> {
     this.#isBefore = isBefore;
   }
 
-  get size(): number {
-    return this.#items.length;
-  }
-
   first(): Item | undefined {
     return this.#items[0];
   }

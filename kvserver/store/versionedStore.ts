@@ -122,20 +122,3 @@ export interface StoreCapture {
   /** Releases the memory held by the capture. Idempotent. */
   close(): void;
 }
-
-/**
- * Snapshot support. To restore a store, call `restoreHistory`, then `restoreChange` for each change, then `restorePair`
- * for each pair.
- */
-export interface CapturedStore extends VersionedStore {
-  /**
-   * @param withHistory if false, omits the changes and sets `floor` to the current revision.
-   * @throws Error if another capture is open.
-   */
-  capture(withHistory?: boolean): StoreCapture;
-  restoreHistory(floor: number, revision: number): void;
-  /** Reads only three fields of `change.now`: `key`, `modRevision` and `version` (0 for a deletion). */
-  restoreChange(change: Change): void;
-  /** Returns false if the key already exists. */
-  restorePair(pair: Version): boolean;
-}

@@ -1,5 +1,5 @@
 import { toLatin1 } from "../../lib/bytes.js";
-import { isBeforeEnd, prefixRange, type Range } from "../../proto/keyValue.js";
+import { isBeforeEnd, isPrefixRange, type Range } from "../../proto/keyValue.js";
 
 interface RangeItem<Item> {
   readonly range: Range;
@@ -19,7 +19,7 @@ export class RangeIndex<Item> {
   add(range: Range, item: Item): void {
     const { key } = range;
     if (range.end.length === 0) return addTo(this.#keys, toLatin1(key), item);
-    if (!isPrefix(range)) return void this.#others.push({ range, item });
+    if (!isPrefixRange(range)) return void this.#others.push({ range, item });
     let prefixes = this.#prefixes.get(key.length);
     if (prefixes === undefined) this.#prefixes.set(key.length, (prefixes = new Map()));
     addTo(prefixes, toLatin1(key), item);
@@ -28,7 +28,7 @@ export class RangeIndex<Item> {
   remove(range: Range, item: Item): void {
     const { key } = range;
     if (range.end.length === 0) return removeFrom(this.#keys, toLatin1(key), item);
-    if (!isPrefix(range)) {
+    if (!isPrefixRange(range)) {
       this.#others = this.#others.filter((other) => other.item !== item || other.range !== range);
       return;
     }
@@ -59,10 +59,6 @@ export class RangeIndex<Item> {
 
 export function contains(range: Range, key: Uint8Array): boolean {
   return Buffer.compare(key, range.key) >= 0 && isBeforeEnd(key, range);
-}
-
-function isPrefix({ key, end }: Range): boolean {
-  return Buffer.compare(prefixRange(key).end, end) === 0;
 }
 
 function addTo<Item>(sets: Map<string, Set<Item>>, name: string, item: Item): void {

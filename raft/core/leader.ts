@@ -315,7 +315,7 @@ export class Leader {
    * have caught up, and leaves a joint configuration.
    */
   continueChange(now: number): void {
-    const { record, isJoint, hasPendingPromotions: hasPendingPromotions } = this.#configuration;
+    const { record, isJoint, hasPendingPromotions } = this.#configuration;
     const isFirst = record.index === 0;
     if (!isJoint && !hasPendingPromotions && !isFirst) return;
     if (this.#log.versions.newest.version < nativeVersion || !this.#acceptsEntries) return;
@@ -629,7 +629,7 @@ export class Leader {
    * lost that entry in a crash, the cluster would deadlock: they would still need its vote, which it would deny because
    * its log is longer (thesis §4.2.2).
    */
-  #lastFor({ id, maxIndexToSend: maxIndexToSend }: Progress): number {
+  #lastFor({ id, maxIndexToSend }: Progress): number {
     const last = this.#configuration.hasVote(id) ? Infinity : this.#log.commitIndex;
     return Math.min(last, maxIndexToSend);
   }

@@ -52,8 +52,6 @@ export interface StartingPoint extends LogReport, Omit<Reconciliation, "entries"
 
 export interface Inspection {
   readonly directory: string;
-  /** The names of all files in the directory. */
-  readonly names: readonly string[];
   /** Null if the identity file is corrupt or missing. */
   readonly identity: Identity | null;
   readonly segments: readonly SegmentReport[];
@@ -101,10 +99,12 @@ class Inspector {
   }
 
   async run(): Promise<Inspection | null> {
-    const identity = await this.#identity();
+    const identity = await this.#collectErrors(() =>
+      readIdentity(this.#fs, this.#directory, this.#names),
+    );
     if (identity === null && this.#errors.length === 0) return null;
     const empty = { segments: [], snapshots: [], logs: [], torn: null, start: null };
-    const common = { directory: this.#directory, names: this.#names, identity };
+    const common = { directory: this.#directory, identity };
     const storageId = identity?.storageId ?? (await this.#storageIdInUse());
     // An uninitialized directory contains no acknowledged data, so a node would reinitialize it.
     const isInitialized = identity === null || identity.initialised;
@@ -141,10 +141,6 @@ class Inspector {
       this.#errors.push(error);
       return null;
     }
-  }
-
-  #identity(): Promise<Identity | null> {
-    return this.#collectErrors(() => readIdentity(this.#fs, this.#directory, this.#names));
   }
 
   /** Reads the storage ID from the first segment, as a fallback for a missing identity file. */

@@ -240,7 +240,7 @@ export class WalPersister implements Persister {
       const options = {
         ...settings,
         diskIsBusy,
-        hasAmpleDiskSpace: hasAmpleDiskSpace,
+        hasAmpleDiskSpace,
         prepareFromBytes: prepareFromBytes(settings),
       };
       const wal = new Wal(storageId, found.position, files, settings.syncPolicy, latch, options);
@@ -317,7 +317,8 @@ async function openDirectory(directory: string, settings: Settings): Promise<Ide
   const names = await fs.list(directory);
   // Remove temporary files left by a killed process. Nothing refers to them until they are renamed.
   for (const name of names) {
-    if (isTemporary(name)) await fs.unlink(join(directory, name));
+    const isTemporary = name.endsWith(temporarySuffix) && /^(identity|wal-|snapshot-)/.test(name);
+    if (isTemporary) await fs.unlink(join(directory, name));
   }
   const found = await readOwnIdentity(fs, directory, names, nodeId);
   if (found?.initialised === true) return found;
@@ -329,10 +330,6 @@ async function openDirectory(directory: string, settings: Settings): Promise<Ide
   const initialised = { ...identity, initialised: true };
   await storeIdentity(fs, directory, initialised);
   return initialised;
-}
-
-function isTemporary(name: string): boolean {
-  return name.endsWith(temporarySuffix) && /^(identity|wal-|snapshot-)/.test(name);
 }
 
 /** Creates the first segment, which contains only a start record. */

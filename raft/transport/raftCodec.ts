@@ -4,7 +4,7 @@ import { noBytes } from "../../lib/bytes.js";
 import { handCodec, writeBorrowedBytes, tag, writeNumber } from "../../rpc/api/handCodec.js";
 import type { Codec } from "../../rpc/api/service.js";
 import type { MessageReader } from "../../rpc/protobuf/messageReader.js";
-import { varintBytes, maxVarintBytes } from "../../lib/varint.js";
+import { maxVarintBytes, varintBytes, varintFieldBytes } from "../../lib/varint.js";
 import type { AppendEntries, AppendEntriesReply, LogEntry } from "../core/types.js";
 
 /*
@@ -95,7 +95,7 @@ function encodeEntries(entries: readonly LogEntry[]): Uint8Array {
 
 function entrySize({ command, term, index, type = 0 }: LogEntry): number {
   const commandSize = command.length === 0 ? 0 : withPrefix(command.length);
-  return commandSize + numberSize(term) + numberSize(index) + numberSize(type);
+  return commandSize + varintFieldBytes(term) + varintFieldBytes(index) + varintFieldBytes(type);
 }
 
 /** Adds the size of the tag and the length prefix. */
@@ -109,10 +109,6 @@ function writeEntry(writer: ByteWriter, entry: LogEntry): void {
   writeNumber(writer, logTermTag, entry.term);
   writeNumber(writer, logIndexTag, entry.index);
   writeNumber(writer, typeTag, entry.type);
-}
-
-function numberSize(value: number): number {
-  return value === 0 ? 0 : 1 + varintBytes(value);
 }
 
 function readAppendEntries(reader: MessageReader): AppendEntries {

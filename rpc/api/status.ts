@@ -31,11 +31,7 @@ export type RpcStatus = (typeof RpcStatus)[keyof typeof RpcStatus];
 export type RpcStatusName = keyof typeof RpcStatus;
 
 const statuses: readonly RpcStatus[] = Object.values(RpcStatus);
-const names = Object.keys(RpcStatus).filter(isStatusName);
-
-function isStatusName(text: string): text is RpcStatusName {
-  return Object.hasOwn(RpcStatus, text);
-}
+const names = Object.keys(RpcStatus) as RpcStatusName[];
 
 /** Returns UNKNOWN for an unrecognized status code. */
 export function statusFromNumber(number: number): RpcStatus {

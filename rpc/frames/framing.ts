@@ -12,7 +12,7 @@ import { cancelFlag, creditFlag, replyMark, type FrameLimits } from "./frameHead
 import { noMetadata, type Metadata } from "../mprpcController.js";
 import { streamsRequests, type Codec, type MethodDescriptor } from "../api/service.js";
 import { noDetails, RpcError, RpcStatus, type ErrorDetail } from "../api/status.js";
-import { varintBytes } from "../../lib/varint.js";
+import { varintBytes, varintFieldBytes } from "../../lib/varint.js";
 
 export * from "./frameHeaders.js";
 
@@ -46,11 +46,6 @@ function writeEntry(writer: ByteWriter, tag: number, name: string, value: Uint8A
   if (name !== "") writer.byte(0x0a).string(name);
   if (value.length > 0) writer.byte(0x12).bytes(value);
   writer.ldelim();
-}
-
-/** Returns the size of a varint field with a one-byte tag. A zero value is omitted and has size 0. */
-function fieldSize(value: number): number {
-  return value === 0 ? 0 : 1 + varintBytes(value);
 }
 
 type FramedMethod<Req> = Pick<MethodDescriptor<Req>, "request"> &
@@ -114,13 +109,14 @@ export class RequestFramer<Req> {
   ): number {
     const start = writer.length;
     const extra = encodeEntries(0x32, metadata);
-    let fixed = this.#names.length + fieldSize(callId) + fieldSize(timeoutMs) + extra.length;
-    fixed += fieldSize(flags) + fieldSize(credit);
-    const guessed = withLength(fixed + fieldSize(this.#argsSize));
+    let fixed =
+      this.#names.length + varintFieldBytes(callId) + varintFieldBytes(timeoutMs) + extra.length;
+    fixed += varintFieldBytes(flags) + varintFieldBytes(credit);
+    const guessed = withLength(fixed + varintFieldBytes(this.#argsSize));
     try {
       this.#codec.encode(request, writer.skip(guessed));
       const argsSize = writer.length - start - guessed;
-      const headerSize = fixed + fieldSize(argsSize);
+      const headerSize = fixed + varintFieldBytes(argsSize);
       checkSizes("request", headerSize, argsSize, limits);
       this.#argsSize = argsSize;
       const headBytes = withLength(headerSize);
@@ -170,7 +166,7 @@ export function writeCredit(writer: ByteWriter, callId: number, credit: number):
 
 /** Appends a client control frame: cancel, credit, ping or pong. */
 export function writeControl(writer: ByteWriter, callId: number, flags: number, credit = 0): void {
-  writer.uint32(fieldSize(callId) + fieldSize(flags) + fieldSize(credit));
+  writer.uint32(varintFieldBytes(callId) + varintFieldBytes(flags) + varintFieldBytes(credit));
   writer.field(0x20, callId);
   writer.field(0x38, flags);
   writer.field(0x40, credit);
@@ -183,7 +179,9 @@ export function writeReplyControl(
   flags: number,
   credit = 0,
 ): void {
-  writer.byte(replyMark).uint32(fieldSize(callId) + fieldSize(flags) + fieldSize(credit));
+  writer
+    .byte(replyMark)
+    .uint32(varintFieldBytes(callId) + varintFieldBytes(flags) + varintFieldBytes(credit));
   writer.field(0x08, callId);
   writer.field(0x30, flags);
   writer.field(0x40, credit);
@@ -212,12 +210,12 @@ export class ReplyFramer {
   ): number {
     const start = writer.length;
     const extra = encodeEntries(0x2a, metadata);
-    const fixed = fieldSize(callId) + extra.length + fieldSize(flags);
-    const guessed = 1 + withLength(fixed + fieldSize(this.#replySize));
+    const fixed = varintFieldBytes(callId) + extra.length + varintFieldBytes(flags);
+    const guessed = 1 + withLength(fixed + varintFieldBytes(this.#replySize));
     try {
       this.#codec.encode(reply, writer.skip(guessed));
       const replySize = writer.length - start - guessed;
-      const headerSize = fixed + fieldSize(replySize);
+      const headerSize = fixed + varintFieldBytes(replySize);
       checkSizes("reply", headerSize, replySize, limits);
       this.#replySize = replySize;
       const headBytes = 1 + withLength(headerSize);
@@ -261,7 +259,8 @@ export function writeStatus(
   const { status, flags = 0 } = outcome;
   const text = Buffer.from(outcome.errorText.slice(0, maxErrorTextLength));
   const textSize = text.length === 0 ? 0 : 1 + withLength(text.length);
-  let size = fieldSize(callId) + fieldSize(status) + textSize + fieldSize(flags);
+  let size =
+    varintFieldBytes(callId) + varintFieldBytes(status) + textSize + varintFieldBytes(flags);
   const { details: allDetails = noDetails, metadata: wanted = noMetadata } = outcome;
   const tooMany = status !== RpcStatus.OK && wanted.length > rpcLimits.maxHeaderEntries;
   const details = ifFits(encodeDetails(allDetails), size, limits);

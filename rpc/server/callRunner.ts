@@ -289,15 +289,15 @@ export class CallRunner implements ServerCallOwner {
   }
 
   release(call: ServerCall): void {
-    const { streams, longLived: lasts, ended } = call.offered;
+    const { streams, longLived, ended } = call.offered;
     ended[call.controller.status]!++;
     this.#calls.remove(call);
     if (streams) {
       this.#streams--;
       this.#streamBytes -= call.requestBytes;
-    } else if (lasts) this.#waiting--;
+    } else if (longLived) this.#waiting--;
     if (call.abandoned) this.#abandoned--;
-    this.#load.add(lasts, -1);
+    this.#load.add(longLived, -1);
     // The handler may have returned without reading all requests.
     void call.stream?.requests?.messages.return();
     if (!streams) this.#startParked();
@@ -319,9 +319,9 @@ export class CallRunner implements ServerCallOwner {
 
   /** Sends the status in the call's controller immediately, and cancels the handler. */
   endEarly(call: ServerCall): void {
-    const { replied: responded } = call;
+    const { replied } = call;
     call.replied = true;
-    if (!responded) this.#owner.writeStatus(call);
+    if (!replied) this.#owner.writeStatus(call);
     this.#cancel(call);
   }
 
@@ -395,12 +395,12 @@ export class CallRunner implements ServerCallOwner {
     const shared = this.#load;
     this.#load = new CallLoad(Infinity);
     const lasting = this.#streams + this.#waiting;
-    for (const [lasts, count] of [
+    for (const [longLived, count] of [
       [true, lasting],
       [false, this.#calls.count - lasting],
     ] as const) {
-      shared.add(lasts, -count);
-      this.#load.add(lasts, count);
+      shared.add(longLived, -count);
+      this.#load.add(longLived, count);
     }
   }
 

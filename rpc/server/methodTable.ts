@@ -46,7 +46,10 @@ export class MethodTable {
     const { name, fullName, methods } = service.descriptor;
     const other = this.#services.get(name);
     if (other?.fullName === fullName) throw new Error(`service ${fullName} is already registered`);
-    if (other !== undefined) throw new Error(formatNameConflict(name, fullName, other.fullName));
+    if (other !== undefined)
+      throw new Error(
+        `${fullName} and ${other.fullName} both use the wire name ${name}: generate one of them with "mprpc gen --full-names"`,
+      );
     this.#services.set(name, service.descriptor);
     if (service.authenticates === true) this.authenticates = true;
     for (const method of methods) {
@@ -103,10 +106,6 @@ export class MethodTable {
   #bucket(serviceLength: number, methodLength: number): RegisteredMethod[] {
     return this.#buckets[(serviceLength * 31 + methodLength) % bucketsCount]!;
   }
-}
-
-function formatNameConflict(name: string, one: string, other: string): string {
-  return `${one} and ${other} both use the wire name ${name}: generate one of them with "mprpc gen --full-names"`;
 }
 
 function equals(bytes: Buffer, start: number, end: number, name: Buffer): boolean {

@@ -33,8 +33,8 @@ export const dataMutants: readonly Mutant[] = [
     breaks: "a deposed leader confirms a lease renewal that the new leader does not honor",
     layer,
     file: "kvserver/service/keepAlives.ts",
-    from: "if (lease === null) this.#confirmWithQuorum(respond);",
-    to: "if (lease === null) respond(true);",
+    from: "reads.whenUpToDate((isLeader) => {",
+    to: "[true].forEach((isLeader) => {",
   },
   {
     name: "lease expires before its deadline",

@@ -51,8 +51,8 @@ export const rpcMutants: readonly Mutant[] = [
     breaks: "a handler is not canceled when its deadline expires",
     layer,
     file: runner,
-    from: "if (!responded) this.#owner.writeStatus(call);\n    this.#cancel(call);",
-    to: "if (!responded) this.#owner.writeStatus(call);",
+    from: "if (!replied) this.#owner.writeStatus(call);\n    this.#cancel(call);",
+    to: "if (!replied) this.#owner.writeStatus(call);",
   },
   {
     name: "any certificate identifies a node",

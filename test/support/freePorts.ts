@@ -1,6 +1,6 @@
 import { randomInt } from "node:crypto";
 import type { Server } from "node:net";
-import { isFree, listenOn, portsEnd } from "../../lib/freePorts.js";
+import { listenOn, portsEnd } from "../../lib/freePorts.js";
 
 /**
  * Test ports are allocated in blocks; listening on a block's first port reserves the block. Ports from 32,768 up are
@@ -26,7 +26,10 @@ export async function freePorts(count: number): Promise<number[]> {
   const found: number[] = [];
   while (found.length < count) {
     const port = firstPort + 1 + (used++ % (blockPorts - 1));
-    if (await isFree(port)) found.push(port);
+    const server = await listenOn(port);
+    if (server === null) continue;
+    await new Promise((done) => server.close(done));
+    found.push(port);
   }
   return found;
 }

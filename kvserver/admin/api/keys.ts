@@ -1,7 +1,7 @@
 import { setImmediate as nextTick } from "node:timers/promises";
 import { equalBytes, noBytes } from "../../../lib/bytes.js";
 import { escapeBytes, escapeControls } from "../../../lib/escape.js";
-import { prefixRange } from "../../../proto/keyValue.js";
+import { keyAfter, prefixRange } from "../../../proto/keyValue.js";
 import type { User } from "../../access/users.js";
 import type { KvServer } from "../../kvServer.js";
 import type { Version, VersionedStore } from "../../store/versionedStore.js";
@@ -42,7 +42,7 @@ export function listKeys(
     const slash = key.indexOf(separator, prefix.length);
     if (slash < 0) {
       if (user.read.includes({ key, end: noBytes })) entries.push(toKeyEntry(key, found));
-      from = Buffer.concat([key, Uint8Array.of(0)]);
+      from = keyAfter(key);
       continue;
     }
     const below = prefixRange(key.subarray(0, slash + 1));

@@ -1,5 +1,5 @@
-import { equalBytes, toHex, toLatin1, noBytes } from "../../../lib/bytes.js";
-import { prefixRange, type Range } from "../../../proto/keyValue.js";
+import { toHex, toLatin1, noBytes } from "../../../lib/bytes.js";
+import { isPrefixRange, type Range } from "../../../proto/keyValue.js";
 import type { AccessControl } from "../../access/accessControl.js";
 import type { User } from "../../access/users.js";
 import type { KvServer } from "../../kvServer.js";
@@ -94,6 +94,6 @@ function watcherViews({ watches, access, machine }: Store, user: User): WatcherV
 /** Formats a range as "key", "prefix*" or "start … end". */
 function formatRange({ key, end }: Range): string {
   if (end.length === 0) return toDisplayText(key);
-  if (equalBytes(end, prefixRange(key).end)) return `${toDisplayText(key)}*`;
+  if (isPrefixRange({ key, end })) return `${toDisplayText(key)}*`;
   return `${toDisplayText(key)} … ${toDisplayText(end)}`;
 }

@@ -128,14 +128,11 @@ export class FileSnapshotReader implements SnapshotReader {
     for (let at = 0, block = firstBlock; at < expected; at += snapshotBlockBytes, block++) {
       const end = Math.min(at + snapshotBlockBytes, expected);
       const isIntact =
-        end <= bytes.length && crc32c(bytes, at, end, this.#seed) === this.#crc(block);
+        end <= bytes.length &&
+        crc32c(bytes, at, end, this.#seed) === getU32(this.#table, block * 4);
       if (isIntact) continue;
       const offset = this.#stateAt + block * snapshotBlockBytes;
       throw corruptionError("checksum mismatch in a snapshot block", this.#file.path, offset);
     }
-  }
-
-  #crc(block: number): number {
-    return getU32(this.#table, block * 4);
   }
 }

@@ -13,7 +13,7 @@ test("a heap returns the smallest item first", () => {
         if (item !== null) model.push(item);
         model.sort((a, b) => a - b);
         expect(item === null && heap.shift()).toBe(item === null && model.shift());
-        expect([heap.first(), heap.size]).toEqual([model[0], model.length]);
+        expect(heap.first()).toBe(model[0]);
       }
     }),
   );

@@ -57,9 +57,9 @@ export function readOriginalSnapshot(bytes: Uint8Array): OriginalSnapshot {
   archive.beginObject("snapshot");
   const pairs = readPairs(archive.string());
   archive.beginObject("map");
-  const count = archive.count();
+  const count = archive.integer(0, 2 ** 31 - 1);
   // Skip the bucket count of the writer's hash table.
-  archive.count();
+  archive.integer(0, 2 ** 31 - 1);
   archive.itemVersion();
   const lastRequests = [];
   for (let i = 0; i < count; i++) {
@@ -111,7 +111,7 @@ function readPairs(inner: Uint8Array): KeyValuePair[] {
 /** Does not preallocate, because the count is untrusted. */
 function readStrings(archive: ArchiveReader): Uint8Array[] {
   archive.beginObject("vector");
-  const count = archive.count();
+  const count = archive.integer(0, 2 ** 31 - 1);
   archive.itemVersion();
   const strings = [];
   for (let i = 0; i < count; i++) strings.push(archive.string());
