@@ -14,7 +14,7 @@ import { Calls, checkTimeout } from "./calls/calls.js";
 import { NodeTable, type ClerkNode, type KnownNode } from "./calls/nodeTable.js";
 import type { ServerNode } from "./calls/serverNode.js";
 import { bytes } from "./codecs.js";
-import { checkOptions, invalidArgument, ClerkError } from "./errors.js";
+import { checkOptions, ClerkError, invalidArgument } from "./errors.js";
 import { channelSecurity, mayConnect, type Security } from "./login.js";
 import { LeaseManager } from "./locks/leases.js";
 import { ClusterMembers } from "./members.js";
@@ -162,7 +162,7 @@ export class Clerk extends Namespace {
       if (table.find(id) === undefined) await learnMembers();
       const node = table.find(id);
       if (node !== undefined) return [await this.#nodeStatus(node, timeoutMs, probe)];
-      throw new ClerkError("INVALID_ARGUMENT", `node ${id} is not a member of the cluster`);
+      throw invalidArgument(`node ${id} is not a member of the cluster`);
     }
     const statuses = new Map<KnownNode, Promise<NodeStatus>>();
     const queryAll = (): Promise<NodeStatus>[] =>
@@ -210,7 +210,7 @@ function connectOverTcp(
  * @throws ClerkError INVALID_ARGUMENT for an empty list or an invalid address.
  */
 export function listNodes(nodes: ClerkNodes): readonly ClerkNode[] {
-  if (!nodes) throw new ClerkError("INVALID_ARGUMENT", "no nodes specified");
+  if (!nodes) throw invalidArgument("no nodes specified");
   if (typeof nodes === "string") {
     const addresses = nodes.split(",");
     const hasPort = addresses.some((address) => /:\d+\s*$/.test(address));
@@ -251,10 +251,7 @@ function resolveClerkOptions(overrides: Overrides<ClerkOptions>): ClerkOptions {
     const value = overrides[name];
     if (value === undefined) continue;
     if (typeof value !== "number" || !(value > 0)) {
-      throw new ClerkError(
-        "INVALID_ARGUMENT",
-        `${name} must be greater than 0, not ${formatValue(value)}`,
-      );
+      throw invalidArgument(`${name} must be greater than 0, not ${formatValue(value)}`);
     }
     options[name] = value;
   }

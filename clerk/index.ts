@@ -17,7 +17,8 @@ export type { Login } from "./login.js";
 export { Election, Leadership } from "./locks/election.js";
 export type { Lease, LeaseOptions } from "./locks/lease.js";
 export type { ReadSettings } from "./list.js";
-export { Lock, type Held, type LockOptions } from "./locks/lock.js";
+export { Lock, type Held } from "./locks/lock.js";
+export type { LockOptions } from "./locks/waitQueue.js";
 export type { AddOptions, ClusterMembers, RemoveOptions } from "./members.js";
 export {
   Namespace,

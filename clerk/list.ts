@@ -17,6 +17,7 @@ import { ReadCall, rawReply } from "./calls/requests.js";
 import type { ItemSource } from "./calls/itemStream.js";
 import { checkInteger } from "./errors.js";
 import type { Key, KeyRange, View } from "./view.js";
+import { delay } from "../lib/environment.js";
 
 /** Controls which node serves a read, and how stale the result may be. */
 export interface ReadSource {
@@ -167,7 +168,7 @@ export class Pages implements ItemSource<KvEntry> {
       this.#read = rest;
       this.#next = this.#page();
       // Yield to the event loop, so that the prefetch is sent before the application processes this page.
-      await new Promise<void>((resolve) => this.#calls.environment.setTimer(0, resolve));
+      await delay(this.#calls.environment, 0);
     }
     return entries;
   }

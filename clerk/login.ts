@@ -8,7 +8,7 @@ import { callUnary } from "../rpc/api/stub.js";
 import type { MprpcChannelOptions } from "../rpc/mprpcChannel.js";
 import { createClientTlsOptions, tlsDirectory } from "../rpc/tls/tlsDirectory.js";
 import { clientTlsOptionNames, type ClientTlsOptions } from "../rpc/tls/tlsOptions.js";
-import { checkOptions, ClerkError } from "./errors.js";
+import { checkOptions, ClerkError, invalidArgument } from "./errors.js";
 
 /** Login timeout. Allows for queueing, because a node verifies passwords serially. */
 export const loginTimeoutMs = 10_000;
@@ -59,7 +59,7 @@ export function mustBeLoopback(nodes: readonly { readonly host: string }[]): voi
   const remote = nodes.find(({ host }) => !isLoopbackHost(host));
   if (remote === undefined) return;
   const problem = `refusing to send password to ${remote.host} without encryption: use TLS`;
-  throw new ClerkError("INVALID_ARGUMENT", problem);
+  throw invalidArgument(problem);
 }
 
 /** Logs in on each new connection. */

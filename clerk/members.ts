@@ -11,7 +11,13 @@ import { readMembers, type ClusterMember, type MemberList } from "./calls/member
 import type { KnownNode } from "./calls/nodeTable.js";
 import { getRemedy } from "./calls/outcome.js";
 import type { Attempt, AttemptFailure, ServerNode } from "./calls/serverNode.js";
-import { checkOptions, checkInteger, ClerkError, type ClerkErrorCode } from "./errors.js";
+import {
+  checkInteger,
+  checkOptions,
+  ClerkError,
+  invalidArgument,
+  type ClerkErrorCode,
+} from "./errors.js";
 
 /** Added to the attempt timeout, because the leader may first wait for a previous membership change. */
 const maxChangeMs = 10_000;
@@ -118,14 +124,13 @@ export class ClusterMembers {
   async #learnerAddresses(id: number, replaced: number): Promise<readonly string[]> {
     // Reject self-replacement, which the cluster would treat as adding a new member that never starts.
     if (id === replaced)
-      throw new ClerkError(
-        "INVALID_ARGUMENT",
+      throw invalidArgument(
         `node ${id} can't replace itself: specify a learner or the address of a new node`,
       );
     const { members } = await this.list();
     const member = members.find((each) => each.id === id);
     if (member !== undefined) return member.addresses;
-    throw new ClerkError("INVALID_ARGUMENT", `node ${id} is not a member of the cluster`);
+    throw invalidArgument(`node ${id} is not a member of the cluster`);
   }
 
   #add(
@@ -234,7 +239,7 @@ function withoutLeader(responses: readonly PromiseSettledResult<MemberList>[]): 
 
 function checkAddress(address: string): string {
   if (parseAddress(address) !== null) return address;
-  throw new ClerkError("INVALID_ARGUMENT", `invalid address ${address}: expected HOST:PORT`);
+  throw invalidArgument(`invalid address ${address}: expected HOST:PORT`);
 }
 
 function toClerkError({ address }: ServerNode, failure: AttemptFailure): ClerkError {

@@ -23,8 +23,8 @@ import {
 import { Election } from "./locks/election.js";
 import type { Lease, LeaseOptions } from "./locks/lease.js";
 import type { LeaseManager } from "./locks/leases.js";
-import { lock, tryLock, type Lock, type LockOptions } from "./locks/lock.js";
-import { WaitQueue } from "./locks/waitQueue.js";
+import { lock, tryLock, type Lock } from "./locks/lock.js";
+import { WaitQueue, type LockOptions } from "./locks/waitQueue.js";
 import {
   putSettingNames,
   addOperation,
@@ -131,7 +131,8 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   touch(key: Key, ttlMs: number, options?: CallOptions): Promise<boolean> {
     return this.#calls.run(() => {
       checkOptions("touch", options, callOptionNames);
-      return new WriteCall("touch", touchSteps(this.#view, key, ttlMs), isOk, options);
+      const steps = touchSteps(this.#view, key, ttlMs);
+      return new WriteCall("touch", steps, ({ outcome }) => outcome === Outcome.ok, options);
     });
   }
 
@@ -396,10 +397,6 @@ interface WithValues {
 
 function toWriteResult({ revision }: KvReply): WriteResult {
   return { revision };
-}
-
-function isOk({ outcome }: KvReply): boolean {
-  return outcome === Outcome.ok;
 }
 
 function toText({ value }: Found): string | undefined {

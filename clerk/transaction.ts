@@ -16,7 +16,7 @@ import type { Init } from "../proto/keyValueCodecs.js";
 import { callOptionNames, type Call, type CallOptions } from "./calls/call.js";
 import type { Calls } from "./calls/calls.js";
 import { ReadCall, WriteCall, rawReply } from "./calls/requests.js";
-import { checkOptions, checkInteger, ClerkError } from "./errors.js";
+import { checkInteger, checkOptions, ClerkError, invalidArgument } from "./errors.js";
 import {
   readSettingNames,
   rangeRead,
@@ -135,7 +135,7 @@ export class Transaction<
     operand: Operand<In, Name>,
   ): this {
     if (!Object.hasOwn(targets, field) || !Object.hasOwn(relations, relation))
-      throw new ClerkError("INVALID_ARGUMENT", `unsupported comparison: ${field} ${relation}`);
+      throw invalidArgument(`unsupported comparison: ${field} ${relation}`);
     const { key, end } = this.#view.range(target);
     const { number, value } = this.#encodeOperand(field, operand);
     const how = relations[relation];
@@ -149,8 +149,7 @@ export class Transaction<
    */
   holding({ key, token }: Held): this {
     // Without a key, the comparison would always succeed.
-    if (!isUint8Array(key))
-      throw new ClerkError("INVALID_ARGUMENT", "expected a lock or leadership (missing await?)");
+    if (!isUint8Array(key)) throw invalidArgument("expected a lock or leadership (missing await?)");
     const isThere = { target: Target.createRevision, relation: Relation.equal, number: token };
     this.#compares.push({ key, ...isThere });
     return this;
@@ -185,7 +184,8 @@ export class Transaction<
   ): Transaction<In, Out, [...Reads, KeyValue<Out>[]], OtherwiseReads>;
   read(target: Key | KeyRange, settings?: ReadSettings): unknown {
     checkOptions("transaction.read", settings, readSettingNames);
-    return this.#add(readOperation(this.#view, target, settings));
+    const read = rangeRead(this.#view, target, settings ?? {});
+    return this.#add({ kind: OperationKind.read, read });
   }
 
   /** Sets the operations to execute if a check fails. `build` adds them, and must not add checks. */
@@ -194,7 +194,7 @@ export class Transaction<
   ): Transaction<In, Out, Reads, Others> {
     const steps = build(new Transaction(this.#calls, this.#view));
     if (steps.#compares.length > 0 || steps.#otherwise !== null)
-      throw new ClerkError("INVALID_ARGUMENT", "`otherwise` must not contain checks");
+      throw invalidArgument("`otherwise` must not contain checks");
     this.#otherwise = steps;
     return this as unknown as Transaction<In, Out, Reads, Others>;
   }
@@ -298,7 +298,7 @@ export function putOperation<In>(
   const { ttlMs, lease, keepTtl: keepLease } = settings;
   if (ttlMs !== undefined) checkInteger(ttlMs, 1, "ttlMs");
   if (Number(ttlMs !== undefined) + Number(lease !== undefined) + Number(keepLease === true) > 1)
-    throw new ClerkError("INVALID_ARGUMENT", "ttlMs, lease and keepTtl are mutually exclusive");
+    throw invalidArgument("ttlMs, lease and keepTtl are mutually exclusive");
   const kept = { ttlMs, lease: lease === undefined ? undefined : leaseId(lease), keepLease };
   return { kind, key: view.key(key), value: view.encode(value), ...kept };
 }
@@ -307,7 +307,7 @@ export function putOperation<In>(
 function leaseId(lease: Pick<Lease, "id"> | Uint8Array): Uint8Array {
   const id = isUint8Array(lease) ? lease : lease.id;
   if (isUint8Array(id) && id.length > 0) return id;
-  throw new ClerkError("INVALID_ARGUMENT", "expected a lease or a lease ID (missing await?)");
+  throw invalidArgument("expected a lease or a lease ID (missing await?)");
 }
 
 /** Builds a transaction that resets a key's TTL only if the key exists. */
@@ -335,15 +335,6 @@ export function addOperation(view: View<never, unknown>, key: Key, amount: numbe
 
 export function deleteOperation(view: View<never, unknown>, target: Key | KeyRange): Operation {
   return { kind: OperationKind.delete, ...view.range(target) };
-}
-
-export function readOperation(
-  view: View<never, unknown>,
-  target: Key | KeyRange,
-  settings: ReadSettings = {},
-): Operation {
-  const read = rangeRead(view, target, settings);
-  return { kind: OperationKind.read, read };
 }
 
 // --- helpers
@@ -385,6 +376,6 @@ function inOrder(operations: readonly Operation[]): readonly Operation[] {
     );
     if (!isWritten) return operation;
     if (read.end.length === 0) return { ...operation, previous: true };
-    throw new ClerkError("INVALID_ARGUMENT", "a range must be read after all writes to it");
+    throw invalidArgument("a range must be read after all writes to it");
   });
 }

@@ -5,6 +5,7 @@ import { bytes } from "./codecs.js";
 import { ClerkError, type ClerkErrorCode } from "./errors.js";
 import { Transaction } from "./transaction.js";
 import { View, type KeyValue } from "./view.js";
+import { delay } from "../lib/environment.js";
 
 /** Computes the new value from the current one. Returning undefined leaves the key unchanged. */
 type UpdateFunction = (value: Uint8Array | undefined) => Uint8Array | undefined;
@@ -65,7 +66,7 @@ export class Updates {
   async #drain(key: Uint8Array, name: string): Promise<void> {
     for (let seen: KeyState | null = null; ;) {
       // Yield to the event loop, so that follow-up updates issued by the application join the next batch.
-      await new Promise<void>((resolve) => this.#calls.environment.setTimer(0, resolve));
+      await delay(this.#calls.environment, 0);
       const updates = this.#waiting.get(name)!;
       if (updates.length === 0) break;
       this.#waiting.set(name, []);

@@ -10,7 +10,7 @@ import {
 import { keepBytes } from "../rpc/api/handCodec.js";
 import { rpcLimits } from "../rpc/options.js";
 import type { ValueCodec } from "./codecs.js";
-import { checkOptions, ClerkError } from "./errors.js";
+import { checkOptions, ClerkError, invalidArgument } from "./errors.js";
 
 /** Strings are encoded as UTF-8. Keys are sorted bytewise. */
 export type Key = string | Uint8Array;
@@ -89,10 +89,7 @@ export class View<In, Out> {
     const { prefix, from, to } = target;
     // Otherwise a mistake such as `{ prefix: undefined }` would delete all keys.
     if ((prefix === undefined) === (from === undefined && to === undefined))
-      throw new ClerkError(
-        "INVALID_ARGUMENT",
-        "a range requires either `prefix`, or `from` and/or `to`",
-      );
+      throw invalidArgument("a range requires either `prefix`, or `from` and/or `to`");
     if (prefix !== undefined) return prefixRange(this.key(prefix, "prefix"));
     const end = to === undefined ? prefixRange(this.#prefix).end : this.#end(to);
     return { key: this.key(from === undefined ? noBytes : from, "from"), end };
@@ -102,7 +99,7 @@ export class View<In, Out> {
   #end(to: Key): Uint8Array {
     const end = this.key(to, "to");
     if (end.length > 0 && !equalBytes(end, endOfKeys)) return end;
-    throw new ClerkError("INVALID_ARGUMENT", "`to` must not be empty or a single zero byte");
+    throw invalidArgument("`to` must not be empty or a single zero byte");
   }
 
   encode(value: In): Uint8Array {
@@ -183,7 +180,7 @@ export function withError<Fields extends object>(
 export function toBytes(data: Key, name: string): Uint8Array {
   if (typeof data === "string") return encodeUtf8(data);
   if (isUint8Array(data)) return data;
-  throw new ClerkError("INVALID_ARGUMENT", `${name} must be a string or a Uint8Array`);
+  throw invalidArgument(`${name} must be a string or a Uint8Array`);
 }
 
 /** Maximum length for which a JavaScript loop encodes ASCII faster than the native encoder (3x for a typical key). */

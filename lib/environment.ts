@@ -54,3 +54,8 @@ function nextTick(task: () => void): Timer {
     setRef: (alive: boolean) => void (alive ? immediate.ref() : immediate.unref()),
   });
 }
+
+/** Resolves after `ms` on the environment's clock. */
+export function delay(environment: Pick<Environment, "setTimer">, ms: number): Promise<void> {
+  return new Promise((resolve) => void environment.setTimer(ms, resolve));
+}

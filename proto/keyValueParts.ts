@@ -1,6 +1,6 @@
 /** Helpers shared by the `KeyValue` codecs: fields, ranges and entries. */
 import { noBytes } from "../lib/bytes.js";
-import { varintBytes } from "../lib/varint.js";
+import { varintFieldBytes } from "../lib/varint.js";
 import { tag, writeBytes, writeNumber } from "../rpc/api/handCodec.js";
 import type { ByteWriter } from "../rpc/protobuf/byteWriter.js";
 import type { MessageReader } from "../rpc/protobuf/messageReader.js";
@@ -146,9 +146,13 @@ export function readEntry(reader: MessageReader): KvEntry {
 export function writeEntryPart(writer: ByteWriter, field: number, entry: Init<KvEntry>): void {
   const { key = noBytes, value = noBytes, lease = noBytes } = entry;
   const { createRevision = 0, modRevision = 0, version = 0, ttlMs = 0 } = entry;
-  const lengths = fieldBytes(key.length) + fieldBytes(value.length) + fieldBytes(lease.length);
+  const lengths =
+    varintFieldBytes(key.length) + varintFieldBytes(value.length) + varintFieldBytes(lease.length);
   const numbers =
-    fieldBytes(createRevision) + fieldBytes(modRevision) + fieldBytes(version) + fieldBytes(ttlMs);
+    varintFieldBytes(createRevision) +
+    varintFieldBytes(modRevision) +
+    varintFieldBytes(version) +
+    varintFieldBytes(ttlMs);
   writer.uint32(field).uint32(lengths + key.length + value.length + lease.length + numbers);
   writer.field(tag.bytes1, key.length).raw(key);
   writer.field(tag.bytes2, value.length).borrowRaw(value);
@@ -157,11 +161,6 @@ export function writeEntryPart(writer: ByteWriter, field: number, entry: Init<Kv
   writeNumber(writer, tag.varint5, version);
   writeBytes(writer, tag.bytes6, lease);
   writeNumber(writer, tag.varint7, ttlMs);
-}
-
-/** Encoded size of a tag plus a varint (a value or a length). Zero values are omitted. */
-function fieldBytes(number: number): number {
-  return number === 0 ? 0 : 1 + varintBytes(number);
 }
 
 export const noEntry: KvEntry = {

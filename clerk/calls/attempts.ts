@@ -103,7 +103,7 @@ export class Attempts {
       this.#probed(...result);
     });
     this.#watch = this.#watchSilence();
-    this.#members = this.#followMembers();
+    this.#members = new Membership(table, options, environment, this);
     this.#nearest = new Nearest(table, environment, this.#probes);
   }
 
@@ -283,7 +283,10 @@ export class Attempts {
   /** Handles a call that the leader executed with an error result. */
   #onErrorReply(call: Call, { outcome }: NodeReply): void {
     const code = toErrorCode(outcome);
-    if (code === undefined) return this.#failed(call, unknownOutcome(outcome));
+    if (code === undefined) {
+      const text = `returned unknown outcome ${outcome}`;
+      return this.#failed(call, { status: RpcStatus.INTERNAL, text, sent: true });
+    }
     // This is the write's definitive result, so no earlier attempt can have succeeded.
     call.ambiguous = false;
     return this.#owner.fail(call, code);
@@ -331,16 +334,6 @@ export class Attempts {
       attempt.startCancel();
       this.#failed(call, { ...noResponse, text, sent });
     }
-  }
-
-  #followMembers(): Membership {
-    const leader = this.#leader;
-    return new Membership(this.#table, this.#options, this.#environment, {
-      get leader() {
-        return leader.current;
-      },
-      updateMembers: (from, members) => this.updateMembers(from, members),
-    });
   }
 
   // --- completion and retries
@@ -425,12 +418,4 @@ export class Attempts {
 
 function waitsForDisk(call: Call): boolean {
   return call.isWrite || call instanceof OpenSessionCall;
-}
-
-function unknownOutcome(outcome: Outcome): AttemptFailure {
-  return {
-    status: RpcStatus.INTERNAL,
-    text: `returned unknown outcome ${outcome}`,
-    sent: true,
-  };
 }

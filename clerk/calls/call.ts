@@ -106,7 +106,9 @@ export abstract class Call<Result = never> implements AbortListener {
   }
 
   /** Whether the call needs a session for deduplication. */
-  abstract get isWrite(): boolean;
+  get isWrite(): boolean {
+    return false;
+  }
 
   /** Whether the call bypasses the queue and `maxCallsInFlight`. */
   get isUrgent(): boolean {

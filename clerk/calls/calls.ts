@@ -1,7 +1,7 @@
 import type { ClerkEnvironment } from "../../lib/environment.js";
 import { formatValue } from "../../lib/errors.js";
 import type { RpcOptions } from "../../rpc/options.js";
-import { ClerkError } from "../errors.js";
+import { ClerkError, invalidArgument } from "../errors.js";
 import { clerkLimits, type ClerkOptions } from "../options.js";
 import type { Call, CallOptions } from "./call.js";
 import { Dispatcher } from "./dispatcher.js";
@@ -113,5 +113,5 @@ export class Calls {
 
 export function checkTimeout(timeoutMs: number): number {
   if (typeof timeoutMs === "number" && !Number.isNaN(timeoutMs)) return timeoutMs;
-  throw new ClerkError("INVALID_ARGUMENT", `invalid timeoutMs: ${formatValue(timeoutMs)}`);
+  throw invalidArgument(`invalid timeoutMs: ${formatValue(timeoutMs)}`);
 }

@@ -75,10 +75,6 @@ export class ReadCall<Result = never> extends Call<Result> {
     this.request = request;
   }
 
-  override get isWrite(): boolean {
-    return false;
-  }
-
   override send(node: ServerNode, timeoutMs: number): Attempt {
     return node.read(this.request, timeoutMs, this.done!);
   }
@@ -97,10 +93,6 @@ export class GetCall<Result = never> extends Call<Result> {
     this.key = key;
   }
 
-  override get isWrite(): boolean {
-    return false;
-  }
-
   override send(node: ServerNode, timeoutMs: number): Attempt {
     const request = { Key: this.key, ClientId: noBytes, RequestId: 0 };
     return node.get(request, timeoutMs, convertReplies(this.done!));
@@ -117,10 +109,6 @@ export class KeepAliveCall extends Call<readonly number[]> {
     super("keep-alive", 0, (reply: KeepAliveReply) => reply.ttlMs, options);
     this.leases = leases;
     this.#queryOnly = queryOnly;
-  }
-
-  override get isWrite(): boolean {
-    return false;
   }
 
   override get isUrgent(): boolean {
@@ -142,10 +130,6 @@ export class OpenSessionCall extends Call<void> {
   constructor(clientId: Uint8Array) {
     super("OpenSession", clientId.length, () => {}, undefined);
     this.clientId = clientId;
-  }
-
-  override get isWrite(): boolean {
-    return false;
   }
 
   override send(node: ServerNode, timeoutMs: number): Attempt {

@@ -36,10 +36,6 @@ export class WatchCall extends Call<WatchReply> {
     this.#open = open;
   }
 
-  override get isWrite(): boolean {
-    return false;
-  }
-
   override get isUrgent(): boolean {
     return true;
   }

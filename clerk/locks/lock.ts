@@ -2,16 +2,8 @@ import { hostname } from "node:os";
 import { setAsyncDispose } from "../../lib/asyncDispose.js";
 import type { OptionNames } from "../../lib/optionNames.js";
 import { checkOptions } from "../errors.js";
-import { leaseOptionNames, type ManagedLease, type LeaseOptions } from "./lease.js";
-import type { Waiter, WaitQueue } from "./waitQueue.js";
-
-export interface LockOptions extends LeaseOptions {
-  /**
-   * Maximum number of concurrent holders. Above 1, the lock acts as a semaphore. All clients must use the same value.
-   * Default: 1.
-   */
-  readonly permits?: number | undefined;
-}
+import { leaseOptionNames, type ManagedLease } from "./lease.js";
+import type { LockOptions, Waiter, WaitQueue } from "./waitQueue.js";
 
 const lockOptionNames: OptionNames<LockOptions> = { ...leaseOptionNames, permits: true };
 

@@ -15,11 +15,14 @@ import type { Steps } from "../calls/requests.js";
 import { checkInteger, ClerkError, isTemporary, type ClerkErrorCode } from "../errors.js";
 import { readRest, readState } from "../list.js";
 import { Changes } from "../watch/changes.js";
-import { canTryAgain, createLeaseError, type ManagedLease, type LeaseOptions } from "./lease.js";
+import { canTryAgain, createLeaseError, type LeaseOptions, type ManagedLease } from "./lease.js";
 import type { LeaseManager } from "./leases.js";
 
-export interface QueueOptions extends LeaseOptions {
-  /** Maximum number of concurrent holders. */
+export interface LockOptions extends LeaseOptions {
+  /**
+   * Maximum number of concurrent holders. Above 1, the lock acts as a semaphore. All clients must use the same value.
+   * Default: 1.
+   */
   readonly permits?: number | undefined;
 }
 
@@ -53,7 +56,7 @@ export class WaitQueue {
   }
 
   /** Resolves when the client becomes a holder. Once enqueued, it keeps waiting through cluster outages. */
-  async enter(value: Uint8Array, options: QueueOptions): Promise<Waiter> {
+  async enter(value: Uint8Array, options: LockOptions): Promise<Waiter> {
     const permits = getPermits(options);
     for (let hasJoined = false; ;) {
       try {
@@ -70,7 +73,7 @@ export class WaitQueue {
   }
 
   /** Like `enter`, but returns undefined instead of waiting. */
-  async tryEnter(value: Uint8Array, options: QueueOptions): Promise<Waiter | undefined> {
+  async tryEnter(value: Uint8Array, options: LockOptions): Promise<Waiter | undefined> {
     const permits = getPermits(options);
     const isNewer = { target: Target.createRevision, relation: Relation.less };
     for (let revision = 0; ;) {
@@ -90,7 +93,7 @@ export class WaitQueue {
     }
   }
 
-  async #join(value: Uint8Array, options: QueueOptions, steps: Steps): Promise<Joined> {
+  async #join(value: Uint8Array, options: LockOptions, steps: Steps): Promise<Joined> {
     const toKey = (id: Uint8Array): Buffer =>
       Buffer.concat([this.#keys.key, Buffer.from(toHex(id))]);
     const { lease, reply } = await this.#leases.grant("lock", options, (id) => {
@@ -106,7 +109,7 @@ export class WaitQueue {
 
   async #untilInFront(
     { member, reply }: Joined,
-    options: QueueOptions,
+    options: LockOptions,
     permits: number,
   ): Promise<Waiter> {
     try {
@@ -171,7 +174,7 @@ export class WaitQueue {
   async #getEntries(
     reply: KvReply,
     index: number,
-    options: QueueOptions,
+    options: LockOptions,
   ): Promise<readonly KvEntry[]> {
     const result = reply.results[index];
     // The original reply was lost, and its revision has since been compacted.
@@ -242,7 +245,7 @@ function hasLeft(): ClerkError {
   return createLeaseError("no longer in the wait queue");
 }
 
-function getPermits({ permits = 1 }: QueueOptions): number {
+function getPermits({ permits = 1 }: LockOptions): number {
   checkInteger(permits, 1, "permits");
   return permits;
 }

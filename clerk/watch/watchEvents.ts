@@ -8,7 +8,7 @@ import type {
 import { callOptionNames, type CallOptions } from "../calls/call.js";
 import type { Calls } from "../calls/calls.js";
 import type { ItemSource } from "../calls/itemStream.js";
-import { checkInteger, ClerkError, isTemporary } from "../errors.js";
+import { checkInteger, ClerkError, invalidArgument, isTemporary } from "../errors.js";
 import { fetchCurrentRevision, readState, type ReadSource } from "../list.js";
 import { withError, type KeyValue, type View } from "../view.js";
 import { Changes } from "./changes.js";
@@ -79,12 +79,8 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
   ) {
     const { fromRevision = 0, initial = false, previous = false, signal } = options;
     if (initial && fromRevision !== 0)
-      throw new ClerkError(
-        "INVALID_ARGUMENT",
-        "`initial` and `fromRevision` are mutually exclusive",
-      );
-    if (ranges.length === 0)
-      throw new ClerkError("INVALID_ARGUMENT", "a watch requires a key or range");
+      throw invalidArgument("`initial` and `fromRevision` are mutually exclusive");
+    if (ranges.length === 0) throw invalidArgument("a watch requires a key or range");
     checkInteger(fromRevision, 0, "fromRevision");
     this.#calls = calls;
     this.#view = view;

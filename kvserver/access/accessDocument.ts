@@ -1,6 +1,6 @@
 import { DocumentCodec, type mprpc } from "../../proto/index.js";
 import { isPrefixRange, prefixRange } from "../../proto/keyValue.js";
-import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import { encodeMessage } from "../../rpc/protobuf/byteWriter.js";
 
 /** A decoded protobuf message: every field is present, but nested messages may be null. */
 export type Decoded<T> = {
@@ -26,9 +26,7 @@ export function decodeDocument(bytes: Uint8Array): AccessDocument {
 }
 
 export function encodeDocument(document: mprpc.access.v1.Document.$Properties): Uint8Array {
-  const writer = new ByteWriter();
-  DocumentCodec.encode(document, writer);
-  return writer.finish();
+  return encodeMessage(DocumentCodec, document);
 }
 
 /** Returns all of a role's grants, with prefixes converted to ranges. */

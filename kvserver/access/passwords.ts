@@ -1,7 +1,7 @@
 import { createHash, createHmac, randomBytes, scrypt, timingSafeEqual } from "node:crypto";
 import { getPeerHost } from "../../lib/address.js";
 import { noBytes } from "../../lib/bytes.js";
-import type { Environment } from "../../lib/environment.js";
+import { delay, type Environment } from "../../lib/environment.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { Secret } from "./accessDocument.js";
 
@@ -135,7 +135,7 @@ export class Passwords {
     const rest = (): Promise<void> => {
       this.#waiting--;
       const tookMs = this.#environment.now() - startedMs;
-      return new Promise((resolve) => void this.#environment.setTimer(tookMs, resolve));
+      return delay(this.#environment, tookMs);
     };
     this.#last = hash.then(rest, rest);
     return hash;

@@ -1,3 +1,4 @@
+import { once } from "node:events";
 import { readdirSync, readFileSync } from "node:fs";
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import { createServer as createTlsServer } from "node:https";
@@ -92,14 +93,8 @@ export class AdminServer {
   static async start(config: AdminServerConfig, host: string, port: number): Promise<AdminServer> {
     const admin = new AdminServer(config);
     const server = admin.#server;
-    await new Promise<void>((resolve, reject) => {
-      server.once("error", reject);
-      server.listen({ host, port }, () => {
-        server.off("error", reject);
-        server.on("error", config.onError);
-        resolve();
-      });
-    });
+    await once(server.listen({ host, port }), "listening");
+    server.on("error", config.onError);
     // The admin server alone must not keep the process alive.
     server.unref();
     return admin;

@@ -4,7 +4,7 @@ import type { mprpc } from "../../proto/index.js";
 import { endOfKeys, type Range } from "../../proto/keyValue.js";
 import { equalBytes, noBytes } from "../../lib/bytes.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import { encodeMessage } from "../../rpc/protobuf/byteWriter.js";
 import { applyAccessChange, type ChangeRequest } from "../access/accessChange.js";
 import {
   decodeDocument,
@@ -311,9 +311,8 @@ export class AuthService extends Auth {
 
 /** Round-trips the change through its codec to fill in default field values. */
 function received(change: Change): ChangeRequest {
-  const writer = new ByteWriter();
-  AccessMethods.Change.request.encode(change, writer);
-  return AccessMethods.Change.request.decode(writer.finish()) as ChangeRequest;
+  const codec = AccessMethods.Change.request;
+  return codec.decode(encodeMessage(codec, change)) as ChangeRequest;
 }
 
 function newPassword(user: string, password: string): NonNullable<Change["add_secret"]> {

@@ -22,7 +22,7 @@ import type { Raft } from "../../raft/raft.js";
 import type { MethodDescriptor, StreamSource } from "../../rpc/api/service.js";
 import { RpcError } from "../../rpc/api/status.js";
 import { MprpcController, type CallOrigin } from "../../rpc/mprpcController.js";
-import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import { ByteWriter, encodeMessage } from "../../rpc/protobuf/byteWriter.js";
 import type { KvServer } from "../kvServer.js";
 import type { Version } from "../store/versionedStore.js";
 import { unrestrictedUser } from "../access/users.js";
@@ -60,6 +60,10 @@ const maxLeaderPutBytes = 1024 * 1024;
 export class Store {
   readonly events = new Events();
   readonly largeReads = new LargeReads();
+  readonly kvServer: KvServer;
+  readonly raft: Raft;
+  readonly calls: Calls;
+  readonly clientUrlOf: StoreConfig["clientUrlOf"];
   readonly #config: StoreConfig;
   readonly #clusterId: { history: Uint8Array; id: bigint } = { history: noBytes, id: 0n };
 
@@ -74,6 +78,10 @@ export class Store {
   constructor(config: StoreConfig) {
     this.#config = config;
     const { raft, kvServer } = config;
+    this.kvServer = kvServer;
+    this.raft = raft;
+    this.calls = config.calls;
+    this.clientUrlOf = config.clientUrlOf;
     this.#permissions = {
       leaderTerm: () => (kvServer.isLeaderWithCurrentUsers ? raft.term : 0),
       whenUpToDate: (go, fail) => this.#whenUpToDate(go, fail),
@@ -84,24 +92,8 @@ export class Store {
     };
   }
 
-  get kvServer(): KvServer {
-    return this.#config.kvServer;
-  }
-
-  get raft(): Raft {
-    return this.#config.raft;
-  }
-
-  get calls(): Calls {
-    return this.#config.calls;
-  }
-
   get hasWatchCapacity(): boolean {
     return this.kvServer.watches.size < this.#config.maxWatches;
-  }
-
-  clientUrlOf(address: string): string {
-    return this.#config.clientUrlOf(address);
   }
 
   /** The latest revision applied on this node. */
@@ -328,9 +320,7 @@ export class Store {
   /** Opens a watch on this node with the client's identity. @throws RpcError if permission is denied. */
   watch(request: Init<WatchRequest>, controller: MprpcController): StreamSource {
     controller.origin = this.#originOf(controller);
-    const encoded = new ByteWriter();
-    watchRequestCodec.encode(request, encoded);
-    const decoded = watchRequestCodec.decode(encoded.take());
+    const decoded = watchRequestCodec.decode(encodeMessage(watchRequestCodec, request));
     try {
       return this.kvServer.services[1].callStream(watchMethod, controller, decoded);
     } catch (error) {
@@ -391,11 +381,10 @@ export class Store {
   #checkPermissions(steps: Steps, origin: CallOrigin): void {
     const { access } = this.kvServer;
     if (access.getUserForOrigin(origin) === unrestrictedUser) return;
-    const encoded = new ByteWriter();
-    writeRequestCodec.encode(steps, encoded);
+    const request = writeRequestCodec.decode(encodeMessage(writeRequestCodec, steps));
     const controller = new MprpcController();
     controller.origin = origin;
-    const rejection = access.authorizeWrite(writeRequestCodec.decode(encoded.take()), controller);
+    const rejection = access.authorizeWrite(request, controller);
     if (rejection !== null) throw rejectionError(rejection.status, rejection.text);
   }
 }

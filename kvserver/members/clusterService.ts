@@ -18,6 +18,7 @@ import { requireAdmin, notLeader } from "../access/accessService.js";
 import type { Audit } from "../access/audit.js";
 import type { ServiceParts } from "../service/serviceParts.js";
 import { addMember, promoteMember, removeMember, type NewMember } from "./plan.js";
+import { delay } from "../../lib/environment.js";
 
 type MemberList = mprpc.cluster.v1.MemberList.$Properties;
 
@@ -150,7 +151,7 @@ export class ClusterService extends Cluster {
   async #waitAsLeader(term: number, isDone: () => boolean): Promise<void> {
     const { raft, environment } = this.#config;
     while (!isDone()) {
-      await new Promise<void>((resolve) => environment.setTimer(pollMs, resolve));
+      await delay(environment, pollMs);
       const now = raft.getState();
       if (!now.isLeader || now.term !== term || !raft.isRunning)
         throw new RpcError(RpcStatus.UNAVAILABLE, "the leader has changed: retry the request");

@@ -1,4 +1,4 @@
-import type { RaftEnvironment } from "../../lib/environment.js";
+import { delay, type RaftEnvironment } from "../../lib/environment.js";
 import type { mprpc } from "../../proto/index.js";
 
 type BusyKey = mprpc.maintenance.v1.BusyKey.$Properties;
@@ -50,7 +50,7 @@ export class BusyKeys {
     const counts = new Map<string, Count>();
     this.#counts = counts;
     const startMs = this.#environment.now();
-    await new Promise<void>((resolve) => this.#environment.setTimer(periodMs, resolve));
+    await delay(this.#environment, periodMs);
     this.#counts = null;
     this.#counting = null;
     const seconds = (this.#environment.now() - startMs) / 1000;

@@ -9,6 +9,7 @@ import type { Audit } from "../access/audit.js";
 import { snapshotBytes, type StateCapture } from "../state/stateSnapshot.js";
 import type { CapturedState } from "./appliedState.js";
 import type { BackupReport, ServiceParts } from "./serviceParts.js";
+import { delay } from "../../lib/environment.js";
 
 /** A point-in-time capture of the store, for a backup. */
 export interface BackupState {
@@ -119,7 +120,7 @@ export class MaintenanceService extends Maintenance implements BackupReport {
       if (environment.now() - this.#readMs > maxIdleMs) this.#capture?.close();
       if (environment.now() > until || !shouldContinue())
         throw unavailable("this node is busy with a snapshot or another backup");
-      await new Promise<void>((resolve) => environment.setTimer(pollMs, resolve));
+      await delay(environment, pollMs);
     }
   }
 

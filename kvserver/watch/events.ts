@@ -10,7 +10,7 @@ import {
 } from "../../proto/keyValueCodecs.js";
 import { writeBytes, writeNumber } from "../../rpc/api/handCodec.js";
 import type { Codec, MethodDescriptor } from "../../rpc/api/service.js";
-import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import { ByteWriter, encodeMessage } from "../../rpc/protobuf/byteWriter.js";
 import { watchLimits } from "../options.js";
 import type { LeaseTable } from "../state/leases.js";
 import type { Change, Version, VersionedStore } from "../store/versionedStore.js";
@@ -52,9 +52,7 @@ export const encodedWatchMethod: MethodDescriptor = { ...watchMethod, response: 
 
 /** Returns a map key that uniquely identifies a subscription. */
 export function getSubscriptionKey(subscription: Subscription): string {
-  const encoded = new ByteWriter();
-  watchRequestCodec.encode(subscription, encoded);
-  return encoded.finish().toString("latin1");
+  return encodeMessage(watchRequestCodec, subscription).toString("latin1");
 }
 
 /** The shared scratch buffer is replaced if it grows beyond this size. */

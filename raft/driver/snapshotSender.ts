@@ -1,5 +1,5 @@
 import { noBytes } from "../../lib/bytes.js";
-import type { RaftEnvironment } from "../../lib/environment.js";
+import { delay, type RaftEnvironment } from "../../lib/environment.js";
 import type { Persister, SnapshotReader } from "../persister/persister.js";
 import type { RaftPeer } from "../raftPeer.js";
 import type { InstallSnapshot, InstallSnapshotReply, SnapshotMeta } from "../core/types.js";
@@ -73,7 +73,7 @@ export class SnapshotSender {
     const { events } = transfer;
     let reached = 0;
     for (let failures = 0; failures < maxAttempts && events.isCurrent(); failures++) {
-      if (failures > 0) await this.#pause(failures);
+      if (failures > 0) await delay(this.#environment, this.#options.heartbeatMs * 2 ** failures);
       const held = await this.#sendChunk(transfer, 0, noBytes, false);
       // A rejection at offset 0 means that the follower is out of disk space. Retry after a backoff.
       if (held === null || (!held.accepted && held.nextOffset === 0)) continue;
@@ -138,11 +138,5 @@ export class SnapshotSender {
     });
     if (reply !== null) events.progressed(reply);
     return reply;
-  }
-
-  #pause(failures: number): Promise<void> {
-    return new Promise((resolve) => {
-      this.#environment.setTimer(this.#options.heartbeatMs * 2 ** failures, resolve);
-    });
   }
 }

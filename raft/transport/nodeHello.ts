@@ -2,7 +2,7 @@ import { randomBytes } from "node:crypto";
 import { noBytes } from "../../lib/bytes.js";
 import type { Logger } from "../../lib/logger.js";
 import { NodeHelloCodec, type raftRpcProctoc } from "../../proto/index.js";
-import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import { encodeMessage } from "../../rpc/protobuf/byteWriter.js";
 import type { Raft } from "../raft.js";
 import type { ClusterKey } from "./clusterKey.js";
 import type { Introduction, PeerDirectory } from "./peerDirectory.js";
@@ -60,8 +60,7 @@ export function encodeHello(
   keyId?: Uint8Array,
 ): Uint8Array {
   const { me, nodeId, version, raft, dataLimit } = options;
-  const writer = new ByteWriter();
-  const hello = {
+  return encodeMessage(NodeHelloCodec, {
     Protocol: protocolVersion,
     ClusterId: key.clusterId,
     NodeId: nodeId,
@@ -71,7 +70,5 @@ export function encodeHello(
     KeyId: keyId ?? noBytes,
     KnownVersion: raft?.knownVersion ?? 1,
     ...(dataLimit !== undefined && { MaxDataBytes: dataLimit.maxOwnBytes }),
-  };
-  NodeHelloCodec.encode(hello, writer);
-  return writer.finish();
+  });
 }

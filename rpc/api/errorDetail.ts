@@ -1,4 +1,4 @@
-import { ByteWriter } from "../protobuf/byteWriter.js";
+import { encodeMessage } from "../protobuf/byteWriter.js";
 import type { NamedCodec } from "./service.js";
 import { RpcError, type ErrorDetail } from "./status.js";
 
@@ -12,9 +12,7 @@ import { RpcError, type ErrorDetail } from "./status.js";
  * @throws RpcError with INVALID_ARGUMENT if the message can't be encoded.
  */
 export function detail<T, Init>(codec: NamedCodec<T, Init>, message: Init): ErrorDetail {
-  const writer = new ByteWriter();
-  codec.encode(message, writer);
-  return { type: codec.fullName, value: writer.finish() };
+  return { type: codec.fullName, value: encodeMessage(codec, message) };
 }
 
 /**

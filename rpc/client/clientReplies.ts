@@ -210,8 +210,10 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
     }
     stream?.finish(call, header);
     if (stream?.hasOneReply === true) call.complete(bytes, start, end);
-    else if (end > start) call.failWith(messageForStream(), false);
-    else call.succeed(null);
+    else if (end > start) {
+      const text = "received a single message in response to a streaming call";
+      call.failWith(new RpcError(RpcStatus.INTERNAL, text), false);
+    } else call.succeed(null);
   }
 
   /** Fails a call after a stream-level protocol violation, and cancels it on the server. */
@@ -221,13 +223,6 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
     writeCancel(this.#connection.open(), call.id);
     call.failWith(error, false);
   }
-}
-
-function messageForStream(): RpcError {
-  return new RpcError(
-    RpcStatus.INTERNAL,
-    "received a single message in response to a streaming call",
-  );
 }
 
 /** Returns true if `chunk` starts with an HTTP/2 SETTINGS frame. In mprpc the second byte is never 0. */

@@ -53,7 +53,8 @@ class Loader {
   }
 
   loadMain(file: string): void {
-    const found = existsSync(file) ? file : this.#inImportPaths(file);
+    const candidates = [file, ...this.#importPaths.map((path) => join(path, file))];
+    const found = candidates.find((candidate) => existsSync(candidate)) ?? null;
     if (found === null) throw new SchemaError(`${file}: no such file`);
     this.#load(found, this.#importName(found));
   }
@@ -131,11 +132,6 @@ class Loader {
     const shipped = join(protobufjsDir, target);
     const isShipped = protobuf.common.get(target) === null && target.startsWith("google/");
     return isShipped && existsSync(shipped) ? shipped : null;
-  }
-
-  #inImportPaths(file: string): string | null {
-    const candidates = this.#importPaths.map((path) => join(path, file));
-    return candidates.find((candidate) => existsSync(candidate)) ?? null;
   }
 
   /** Returns a file's import name, relative to the import path that contains it, if any. */

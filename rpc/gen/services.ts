@@ -95,14 +95,6 @@ function initType(message: protobuf.Type): string {
   return `messages.${getClassPath(message)}.$Properties`;
 }
 
-function getRequestType(method: protobuf.Method): protobuf.Type {
-  return method.resolvedRequestType!;
-}
-
-function getResponseType(method: protobuf.Method): protobuf.Type {
-  return method.resolvedResponseType!;
-}
-
 function streams(method: protobuf.Method): boolean {
   return method.responseStream === true;
 }
@@ -116,8 +108,8 @@ function descriptorJs(
   const methods = service.methodsArray.map(
     (method, index) => `  ${method.name}: {
     serviceName: "${nameInRequests}", name: "${method.name}", index: ${index},
-    request: ${names.get(getRequestType(method))!}Codec,
-    response: ${names.get(getResponseType(method))!}Codec,
+    request: ${names.get(method.resolvedRequestType!)!}Codec,
+    response: ${names.get(method.resolvedResponseType!)!}Codec,
     kind: "${getMethodKind(method)}",
   },\n`,
   );
@@ -143,7 +135,7 @@ function schemaJs(schema: Schema): string {
 function descriptorDts(service: protobuf.Service, name: string): string {
   const methods = service.methodsArray.map(
     (method) =>
-      `  readonly ${method.name}: MethodDescriptor<${initType(getRequestType(method))}, ${readType(getResponseType(method))}>;\n`,
+      `  readonly ${method.name}: MethodDescriptor<${initType(method.resolvedRequestType!)}, ${readType(method.resolvedResponseType!)}>;\n`,
   );
   return `/** The methods of ${name}, for \`RpcChannel.callMethod\`. */
 export declare const ${name}Methods: {
@@ -202,9 +194,9 @@ ${cases.join("")}      default:
 
 function serviceDts(service: protobuf.Service, name: string): string {
   const methods = service.methodsArray.map((method) => {
-    const init = initType(getResponseType(method));
+    const init = initType(method.resolvedResponseType!);
     const reply = streams(method) ? `AsyncIterable<${init}>` : init;
-    const read = readType(getRequestType(method));
+    const read = readType(method.resolvedRequestType!);
     const request =
       method.requestStream === true ? `requests: AsyncIterable<${read}>` : `request: ${read}`;
     return `${comment(method, "  ")}  abstract ${method.name}(${request}, controller: MprpcController): ${reply} | PromiseLike<${reply}>;\n`;
@@ -238,12 +230,12 @@ ${methods.join("")}}
 function stubDts(service: protobuf.Service, name: string): string {
   const methods = service.methodsArray.map((method) => {
     const result = streams(method) ? "MessageStream" : "Promise";
-    const init = initType(getRequestType(method));
+    const init = initType(method.resolvedRequestType!);
     const request =
       method.requestStream === true
         ? `requests: Iterable<${init}> | AsyncIterable<${init}>`
         : `request: ${init}`;
-    return `${comment(method, "  ")}  ${method.name}(${request}, options?: MprpcController | CallOptions): ${result}<${readType(getResponseType(method))}>;\n`;
+    return `${comment(method, "  ")}  ${method.name}(${request}, options?: MprpcController | CallOptions): ${result}<${readType(method.resolvedResponseType!)}>;\n`;
   });
   // Unary-only stubs must accept a UnaryChannel, the only kind available during authentication.
   const isUnary = service.methodsArray.every((method) => getMethodKind(method) === "unary");

@@ -474,3 +474,13 @@ export class ByteWriter {
     this.#length = position;
   }
 }
+
+/** Encodes one message into a new buffer. */
+export function encodeMessage<Init>(
+  codec: { encode(message: Init, writer: ByteWriter): void },
+  message: NoInfer<Init>,
+): Buffer {
+  const writer = new ByteWriter();
+  codec.encode(message, writer);
+  return writer.finish();
+}

@@ -1,4 +1,4 @@
-import { ByteWriter } from "../protobuf/byteWriter.js";
+import { encodeMessage } from "../protobuf/byteWriter.js";
 import {
   chainInterceptors,
   unaryMessage,
@@ -84,9 +84,7 @@ function runHandler(
 function ownCopy(method: MethodDescriptor, controller: MprpcController, message: unknown): unknown {
   if (controller.failed()) return null;
   try {
-    const writer = new ByteWriter();
-    method.response.encode(message, writer);
-    return method.response.decode(writer.finish());
+    return method.response.decode(encodeMessage(method.response, message));
   } catch (error) {
     controller.setFailed("failed to encode reply", RpcStatus.INTERNAL, error);
     return null;

@@ -178,7 +178,7 @@ export class Listener<C extends AcceptedConnection> {
   /** Awaits `listen` first, because a server can't be closed while it is resolving its host name. */
   async #stopListening(server: Server): Promise<void> {
     await this.#listenEnded;
-    if (server.listening) await closing(server);
+    if (server.listening) await new Promise((resolve) => server.close(resolve));
   }
 
   #accept(socket: Socket): void {
@@ -271,11 +271,5 @@ function listening(server: Server, host: string, port: number): Promise<void> {
       server.off("error", reject);
       resolve();
     });
-  });
-}
-
-function closing(server: Server): Promise<void> {
-  return new Promise((resolve) => {
-    server.close(() => resolve());
   });
 }

@@ -40,7 +40,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
   readonly #owner: ServerDispatchOwner;
   readonly #connection: Connection;
   readonly #peer: string;
-  readonly #origin: CallOrigin;
+  readonly origin: CallOrigin;
   readonly #runner: CallRunner;
   readonly #streams: StreamingCalls;
   readonly #replies: ServerReplies;
@@ -58,7 +58,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     this.#owner = owner;
     this.#connection = connection;
     this.#peer = peer;
-    this.#origin = {
+    this.origin = {
       ...createOrigin(connection.socket, peer),
       authenticate: (principal) => this.#authenticated(principal),
     };
@@ -80,10 +80,6 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
         this.#runner.endEarly(call);
       },
     });
-  }
-
-  get origin(): CallOrigin {
-    return this.#origin;
   }
 
   get callsRunning(): number {
@@ -266,7 +262,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
   }
 
   #authenticated(principal: Principal): void {
-    this.#origin.principal = principal;
+    this.origin.principal = principal;
     if (principal.privileged) this.#runner.detachFromSharedLoad();
     this.#owner.onAuthenticated(principal);
   }
@@ -280,7 +276,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
       this.#v1Connection().begin(call);
       return call;
     }
-    controller.origin = this.#origin;
+    controller.origin = this.origin;
     if (header.timeoutMs > 0) this.#runner.setDeadline(controller, header.timeoutMs);
     if (callId === oneWayId) call.replied = true;
     return call;
@@ -289,7 +285,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
   #v1Connection(): V1Connection<ServerCall> {
     this.#v1 ??= new V1Connection(
       this.#connection,
-      { ...this.#origin, protocolVersion: 1, principal: undefined, authenticate: undefined },
+      { ...this.origin, protocolVersion: 1, principal: undefined, authenticate: undefined },
       this.#context.options,
       {
         onReplied: (call) => this.#runner.release(call),
