@@ -1,6 +1,5 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { rmSync } from "node:fs";
 import { Readable } from "node:stream";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { command } from "../../cli/call.js";
@@ -20,6 +19,7 @@ import { hasOpenssl, TestPki } from "../support/certificates.js";
 import { mprpcScript } from "../support/processCluster.js";
 import { runInTerminal, type CommandResult } from "../support/terminal.js";
 import { encode } from "../support/encoding.js";
+import { serve } from "../rpc/support.js";
 
 /** Tests `mprpc call` against a service for which it has no generated code. */
 
@@ -50,7 +50,7 @@ const hostileText = "\x1b[2J\x9b2J\u202e";
 
 const protos = new Protos("call-test");
 let codecs: Record<string, unknown>;
-let shop: Running;
+let shop: Awaited<ReturnType<typeof start>>;
 
 class Shop implements RpcService {
   readonly descriptor: ServiceDescriptor = codecs["ShopDescriptor"] as ServiceDescriptor;
@@ -98,13 +98,7 @@ class Shop implements RpcService {
   }
 }
 
-interface Running {
-  readonly provider: RpcProvider;
-  /** `HOST:PORT` */
-  readonly address: string;
-}
-
-async function start(options: RpcProviderOptions = {}, reflection = true): Promise<Running> {
+async function start(options: RpcProviderOptions = {}, reflection = true) {
   const started = new RpcProvider(options);
   started.notifyService(new Shop());
   if (reflection) started.notifyService(new ReflectionService(started));
@@ -136,10 +130,7 @@ beforeAll(async () => {
   shop = await start();
 });
 
-afterAll(async () => {
-  await shop.provider.close(0);
-  rmSync(protos.directory, { recursive: true, force: true });
-});
+afterAll(() => shop.provider.close(0));
 
 describe("mprpc call", () => {
   it("lists services and methods", async () => {
@@ -158,12 +149,9 @@ describe("mprpc call", () => {
     const reported = await call("Shop.Buy", "{}", "--metadata", `key=${hostileText}`);
     expect(reported.out).toContain("key=\\u001b[2J\\u009b2J\\u202e");
     expect(JSON.parse(reported.out)).toMatchObject({ seen: `key=${hostileText}` });
-    const provider = new RpcProvider();
     const service = { name: "x", fullName: hostileText, methods: [] };
-    provider.notifyService(new ReflectionService({ services: [service] }));
-    const { host, port } = await provider.run("127.0.0.1", 0);
-    const listed = await run([`${host}:${port}`, "list"]);
-    await provider.close(0);
+    const { port } = await serve([new ReflectionService({ services: [service] })]);
+    const listed = await run([`127.0.0.1:${port}`, "list"]);
     expect(listed.out).toBe("\\x1b[2J\\x9b2J\\u202e\n");
   });
 
@@ -310,20 +298,13 @@ message Order {
     const { ShopDescriptor } = await protos.import("full");
     const service = new Shop();
     const descriptor = ShopDescriptor as ServiceDescriptor;
-    const provider = new RpcProvider();
-    provider.notifyService(Object.assign(service, { descriptor }));
+    const { provider, port } = await serve([Object.assign(service, { descriptor })]);
     provider.notifyService(new ReflectionService(provider));
-    const { host, port } = await provider.run("127.0.0.1", 0);
     for (const flags of [[], ["--proto", file, "--full-names"]]) {
-      const bought = await run([
-        ...flags,
-        `${host}:${port}`,
-        "Shop.Buy",
-        '{"lines":[{"count":2}]}',
-      ]);
+      const request = '{"lines":[{"count":2}]}';
+      const bought = await run([...flags, `127.0.0.1:${port}`, "Shop.Buy", request]);
       expect(bought).toMatchObject({ code: 0, out: '{"totalCount":"2"}\n' });
     }
-    await provider.close(0);
   });
 });
 

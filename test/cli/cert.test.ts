@@ -1,7 +1,6 @@
 import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import { readFileSync, statSync, writeFileSync } from "node:fs";
-import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { connect, createServer } from "node:tls";
 import { beforeEach, describe, expect, it } from "vitest";
@@ -10,6 +9,7 @@ import { MprpcConfig } from "../../config/mprpcConfig.js";
 import { anyNodeName, getNodeDnsName } from "../../rpc/tls/tlsDirectory.js";
 import { runInTerminal } from "../support/terminal.js";
 import { tempDir } from "../support/tempDir.js";
+import { listenOnLoopback } from "../support/listen.js";
 
 async function cert(...args: string[]): Promise<void> {
   const { code, err } = await runInTerminal(command, args);
@@ -56,8 +56,7 @@ describe("mprpc cert", () => {
         socket.end();
       });
     });
-    await once(listener.listen(0, "127.0.0.1"), "listening");
-    const { port } = listener.address() as AddressInfo;
+    const port = await listenOnLoopback(listener);
     const socket = connect({ ...filesOf(client), port, host: "127.0.0.1", servername: name });
     try {
       await once(socket, "secureConnect");

@@ -2,11 +2,10 @@ import { expect, onTestFinished, test } from "vitest";
 import { kvServerRpc_Stub } from "../../proto/index.js";
 import { realEnvironment } from "../../lib/environment.js";
 import { WalPersister } from "../../raft/persister/walPersister.js";
-import { MprpcChannel, RpcProvider } from "../../rpc/index.js";
 import { eventually } from "../support/eventually.js";
 import { TestServer } from "./testServer.js";
 import { tempDir } from "../support/tempDir.js";
-import { closeAfterTest } from "../support/fixtures.js";
+import { connectKv, serve } from "../rpc/support.js";
 
 const MiB = 1024 * 1024;
 
@@ -23,12 +22,8 @@ test("one client's large puts don't starve another client's small put", async ()
     environment: { ...realEnvironment, random: () => 0 },
   });
   onTestFinished(() => server.stop());
-  const provider = new RpcProvider();
-  onTestFinished(() => provider.close(0));
-  provider.notifyService(server.plain);
-  const { host, port } = await provider.run("127.0.0.1", 0);
-  const connect = () => new kvServerRpc_Stub(closeAfterTest(new MprpcChannel({ host, port })));
-  const [bulk, small] = [connect(), connect()];
+  const { port } = await serve([server.plain]);
+  const [bulk, small] = [connectKv(port).stub, connectKv(port).stub];
   await server.waitForLeadership();
   await put(small, "first", 1);
   // Stall the disk, so that every accepted write stays queued.

@@ -1,4 +1,5 @@
-import { connect, type Socket } from "node:net";
+import { once } from "node:events";
+import { connect } from "node:net";
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import type { Clerk } from "../../clerk/index.js";
 import {
@@ -8,11 +9,11 @@ import {
   PutAppendArgsCodec,
   PutAppendReplyCodec,
 } from "../../proto/index.js";
-import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { startTestCluster, type TestCluster } from "../../testing/index.js";
 import { waitTimeoutMs } from "../support/eventually.js";
 import { encode } from "../support/encoding.js";
+import { openChannel, RawSocket } from "../rpc/support.js";
 
 /** Tests real nodes with an independent client that implements only protocol v1 (docs/reference/wire.md). */
 
@@ -33,43 +34,18 @@ function frame(method: string, args: Buffer): Buffer {
   return Buffer.concat([Buffer.from(varint(header.length)), header, args]);
 }
 
-class V1Client {
-  readonly #socket: Socket;
-  #received = Buffer.alloc(0);
-  #wake: () => void = () => {};
+class V1Client extends RawSocket {
+  #taken = 0;
 
-  private constructor(socket: Socket) {
-    this.#socket = socket;
-    socket.on("data", (chunk: Buffer) => {
-      this.#received = Buffer.concat([this.#received, chunk]);
-      this.#wake();
-    });
-    socket.on("error", () => this.#wake());
+  constructor(port: number) {
+    super(connect({ host: "127.0.0.1", port }));
   }
 
-  static async open(port: number): Promise<V1Client> {
-    const socket = connect({ host: "127.0.0.1", port, noDelay: true });
-    await new Promise((resolve, reject) => socket.once("connect", resolve).once("error", reject));
-    return new V1Client(socket);
-  }
-
-  write(bytes: Buffer): void {
-    this.#socket.write(bytes);
-  }
-
-  /** Reads the next reply. Protocol v1 replies have no length prefix, so the caller supplies the length. */
+  /** Waits for the next `length` bytes. */
   async take(length: number): Promise<Buffer> {
-    while (this.#received.length < length)
-      await new Promise<void>((resolve) => {
-        this.#wake = resolve;
-      });
-    const reply = this.#received.subarray(0, length);
-    this.#received = this.#received.subarray(length);
-    return reply;
-  }
-
-  close(): void {
-    this.#socket.destroy();
+    const start = this.#taken;
+    this.#taken += length;
+    return (await this.receive(this.#taken)).subarray(start, this.#taken);
   }
 }
 
@@ -130,13 +106,11 @@ function getReply(value: Buffer): Buffer {
  */
 async function sendRequest(request: Buffer, length: number): Promise<Buffer> {
   for (;;) {
-    const client = await V1Client.open(portOf(await cluster.leader()));
-    client.write(request);
+    const client = new V1Client(portOf(await cluster.leader()));
+    client.send(request);
     const begin = await client.take(okReply.length);
-    const hasResponse = begin.equals(okReply);
-    const reply = hasResponse ? [begin, await client.take(length - begin.length)] : [];
-    client.close();
-    if (hasResponse) return Buffer.concat(reply);
+    if (begin.equals(okReply))
+      return Buffer.concat([begin, await client.take(length - begin.length)]);
   }
 }
 
@@ -154,47 +128,41 @@ describe("a protocol v1 client", () => {
   });
 
   it("appends, with a request that arrives one byte at a time", async () => {
-    const client = await V1Client.open(portOf(leader));
+    const client = new V1Client(portOf(leader));
+    await once(client.socket, "connect");
     for (const byte of putAppend("Append", "slow", Buffer.from("ab"))) {
-      client.write(Buffer.from([byte]));
+      client.send(Buffer.from([byte]));
       await new Promise((resolve) => setImmediate(resolve));
     }
     expect(await client.take(okReply.length)).toEqual(okReply);
-    client.write(putAppend("Append", "slow", Buffer.from("cd")));
+    client.send(putAppend("Append", "slow", Buffer.from("cd")));
     await client.take(okReply.length);
     expect(await clerk.getString("slow")).toBe("abcd");
-    client.close();
   });
 
   it("gets both replies, in order, to two requests in one write", async () => {
-    const client = await V1Client.open(portOf(leader));
-    client.write(Buffer.concat([putAppend("Put", "two", Buffer.from("v")), getFrame("slow")]));
+    const client = new V1Client(portOf(leader));
+    client.send(Buffer.concat([putAppend("Put", "two", Buffer.from("v")), getFrame("slow")]));
     expect(await client.take(okReply.length)).toEqual(okReply);
     const reply = await client.take(getReply(Buffer.from("abcd")).length);
     expect(Buffer.from(GetReplyCodec.decode(reply).Value).toString()).toBe("abcd");
-    client.close();
   });
 
   it("gets ErrWrongLeader from a follower", async () => {
-    const client = await V1Client.open(portOf((leader + 1) % 3));
-    client.write(putAppend("Put", "x", Buffer.from("v")));
+    const client = new V1Client(portOf((leader + 1) % 3));
+    client.send(putAppend("Put", "x", Buffer.from("v")));
     const expected = encode(PutAppendReplyCodec, {
       Err: Buffer.from(wrongLeader),
       LeaderHint: leader + 1,
     });
     const reply = PutAppendReplyCodec.decode(await client.take(expected.length));
     expect(Buffer.from(reply.Err).toString()).toBe(wrongLeader);
-    client.close();
   });
 });
 
 describe("a request over the limit", () => {
   it("is rejected with a status, and other calls on the connection succeed", async () => {
-    const channel = new MprpcChannel({
-      host: "127.0.0.1",
-      port: portOf(leader),
-      maxRequestBytes: 64 << 20,
-    });
+    const channel = openChannel(portOf(leader), { maxRequestBytes: 64 << 20 });
     const put = (bytes: number): Promise<MprpcController> => {
       const controller = new MprpcController({ timeoutMs: waitTimeoutMs });
       const request = {
@@ -213,7 +181,6 @@ describe("a request over the limit", () => {
     expect(small.failed() || other.failed()).toBe(false);
     expect(large.error().code).toBe("RESOURCE_EXHAUSTED");
     expect(large.errorText()).toContain("maxRequestBytes");
-    channel.close();
   });
 
   it("is rejected by the Clerk before it is sent", async () => {

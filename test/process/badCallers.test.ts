@@ -4,11 +4,12 @@ import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { connect, type Socket } from "node:net";
 import { createInterface } from "node:readline";
-import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, test } from "vitest";
 import { MprpcChannel } from "../../rpc/index.js";
 import { Health_Stub } from "../../rpc/services/index.js";
 import { frame } from "../rpc/wireFrames.js";
 import { eventually } from "../support/eventually.js";
+import { closeLater } from "../support/cleanup.js";
 
 /** The server disconnects misbehaving clients and bounds the memory they consume. */
 
@@ -17,7 +18,6 @@ const MiB = 1 << 20;
 /** Kept small, because the frame timeout grows with the request size. */
 const maxRequestBytes = 64 * KiB;
 const dist = new URL("../../dist/", import.meta.url).href;
-const closers: (() => unknown)[] = [];
 
 /** All tests share one server, so that leaks accumulate and are detected. */
 let child: ChildProcess;
@@ -27,9 +27,6 @@ beforeAll(async () => {
   ({ child, port } = await startProvider());
 });
 afterAll(() => child.kill("SIGKILL"));
-afterEach(() => {
-  for (const close of closers.splice(0).toReversed()) close();
-});
 
 const script = `
   const { RpcProvider } = await import(process.argv[1] + "rpc/index.js");
@@ -92,14 +89,14 @@ test.each(misdeeds)(
   "%s: disconnects ten such clients and keeps serving the others",
   async (_name, misbehave) => {
     const channel = new MprpcChannel({ host: "127.0.0.1", port });
-    closers.push(() => channel.close());
+    closeLater(() => channel.close());
     const health = new Health_Stub(channel);
     await health.Check({});
     const before = residentBytes(child);
     let gone = 0;
     for (let caller = 0; caller < 10; caller++) {
       const socket = connect({ host: "127.0.0.1", port });
-      closers.push(() => socket.destroy());
+      closeLater(() => socket.destroy());
       socket.on("error", () => {});
       socket.on("close", () => gone++);
       misbehave(socket);

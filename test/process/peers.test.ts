@@ -1,57 +1,47 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { createServer, type Server, type Socket } from "node:net";
+import type { Socket } from "node:net";
 import path from "node:path";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
-import { afterEach, expect, it } from "vitest";
+import { expect, it } from "vitest";
 import { FiendServiceRpc_Stub } from "../../examples/friend/gen/services.js";
-import { MprpcChannel, type MprpcChannelOptions } from "../../rpc/index.js";
+import type { MprpcChannelOptions } from "../../rpc/index.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { eventually, waitTimeoutMs } from "../support/eventually.js";
+import { openChannel, rawServer } from "../rpc/support.js";
+import { closeLater } from "../support/cleanup.js";
 
 /** Client-side errors when the server is killed, is paused, or sends garbage. */
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
-const closers: (() => unknown)[] = [];
 
-afterEach(async () => {
-  for (const close of closers.splice(0).toReversed()) await close();
-});
+function connect(port: number, options: Partial<MprpcChannelOptions> = {}) {
+  return new FiendServiceRpc_Stub(openChannel(port, options));
+}
 
 async function startCallee(): Promise<{ child: ChildProcess; port: number }> {
   const script = path.join(root, "dist/examples/friend/callee.js");
   const child = spawn(process.execPath, [script, "0", "127.0.0.1"], {
     stdio: ["ignore", "pipe", "inherit"],
   });
-  closers.push(() => child.kill("SIGKILL"));
+  closeLater(() => child.kill("SIGKILL"));
   const [line] = (await once(createInterface(child.stdout), "line")) as [string];
   return { child, port: Number(line.split(":").at(-1)) };
-}
-
-function connect(port: number, options: Partial<MprpcChannelOptions> = {}) {
-  const channel = new MprpcChannel({ host: "127.0.0.1", port, ...options });
-  closers.push(() => channel.close());
-  return new FiendServiceRpc_Stub(channel);
 }
 
 async function startGarbage(
   reply: Uint8Array,
   then: (socket: Socket) => void = () => {},
 ): Promise<number> {
-  const server: Server = createServer((socket) => {
-    socket.on("error", () => undefined);
+  const { port } = await rawServer(({ socket }) => {
     socket.once("data", () => {
       socket.write(reply);
       then(socket);
     });
-    closers.push(() => socket.destroy());
   });
-  server.listen(0, "127.0.0.1");
-  await once(server, "listening");
-  closers.push(() => server.close());
-  return (server.address() as { port: number }).port;
+  return port;
 }
 
 const friends = { userid: 1000 };

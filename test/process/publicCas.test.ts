@@ -1,19 +1,16 @@
 import { execFile } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import { afterAll, beforeAll, expect, test } from "vitest";
-import { hasOpenssl, TestPki } from "../support/certificates.js";
+import { expect, test } from "vitest";
+import { hasOpenssl } from "../support/certificates.js";
+import { sharePki } from "../support/fixtures.js";
 
 /** Anyone can obtain a certificate from a public CA that Node.js trusts, so it must not authenticate clients. */
 
 const run = promisify(execFile);
 const dist = new URL("../../dist/", import.meta.url);
 
-let pki: TestPki;
-beforeAll(() => {
-  if (hasOpenssl) pki = new TestPki();
-});
-afterAll(() => pki?.remove());
+const pki = sharePki();
 
 /** Calls its own server with a client certificate, and prints the identity that the handler sees. */
 const script = `

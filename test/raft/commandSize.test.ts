@@ -1,5 +1,5 @@
 /** A command must fit in both a WAL record and an AppendEntries request. */
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { ApplyChan } from "../../raft/applyChan.js";
 import type { AppendEntries } from "../../raft/core/types.js";
 import type { WalPersister } from "../../raft/persister/walPersister.js";
@@ -12,20 +12,16 @@ import { eventually } from "../support/eventually.js";
 import { MemoryDisk } from "../support/memoryDisk.js";
 import { open } from "./persister/support.js";
 import { success } from "./core/harness.js";
+import { closeLater } from "../support/cleanup.js";
 
 const raft = { minElectionTimeoutMs: 50, maxElectionTimeoutMs: 100 };
-const closing: (() => Promise<void>)[] = [];
-
-afterEach(async () => {
-  for (const close of closing.splice(0).toReversed()) await close();
-});
 
 async function startLeader(
   peers: readonly (RaftPeer | null)[],
   persister: WalPersister,
 ): Promise<Raft> {
   const node = new Raft({ options: raft });
-  closing.push(() => node.stop());
+  closeLater(() => node.stop());
   node.init(peers, 0, persister, new ApplyChan({ maxApplyEntries: 64, maxApplyBytes: 1 << 20 }));
   await eventually("the node to become leader", async () => node.getState().isLeader);
   return node;
@@ -62,7 +58,7 @@ test("command size is limited by the peer request size, including overhead", asy
     },
   });
   const { port } = await provider.run("127.0.0.1", 0);
-  closing.push(() => provider.close(0));
+  closeLater(() => provider.close(0));
   const peer = new RaftRpcUtil({ host: "127.0.0.1", port, rpc });
   const node = await startLeader([null, peer], await open(new MemoryDisk()));
   expect(node.maxCommandBytes).toBeGreaterThan(1_900);

@@ -10,6 +10,7 @@ import { startFeed, watch } from "./streamSupport.js";
 import {
   bytes,
   closeLater,
+  deadPort,
   deferred,
   rawServer,
   settled,
@@ -28,12 +29,6 @@ async function startAll(count: number): Promise<Running[]> {
     all.push(running);
   }
   return all;
-}
-
-async function deadPort(): Promise<number> {
-  const server = await rawServer();
-  await server.close();
-  return server.port;
 }
 
 function balance(

@@ -10,21 +10,14 @@ import {
 import { echo, join, keys, startUpload } from "./requestSupport.js";
 import { collect, get, startFeed, texts, watch } from "./streamSupport.js";
 import { collectGarbage } from "../support/memory.js";
-import { bytes, closeLater, openChannel, settled, text, until } from "./support.js";
+import { bytes, closeLater, deadPort, openChannel, settled, text, until } from "./support.js";
 import { replyFrame, scriptedServer } from "./wireFrames.js";
-
-/** Returns a port with no listener. */
-async function freePort(): Promise<number> {
-  const { provider, port } = await startFeed();
-  await provider.close(0);
-  return port;
-}
 
 const unavailable = new RpcError(RpcStatus.UNAVAILABLE, "not now");
 
 describe("waitForReady", () => {
   test("waits for a server that starts later, for unary and streaming calls", async () => {
-    const port = await freePort();
+    const port = await deadPort();
     const options = { waitForReady: true };
     const channel = openChannel(port);
     const balanced = new BalancedChannel({ addresses: [{ host: "127.0.0.1", port }] });
@@ -39,7 +32,7 @@ describe("waitForReady", () => {
   });
 
   test("fails at the deadline and reports the connection error", async () => {
-    const channel = openChannel(await freePort());
+    const channel = openChannel(await deadPort());
     const reply = get(channel, "k", { waitForReady: true, timeoutMs: 500 });
     await expect(reply).rejects.toMatchObject({
       code: "DEADLINE_EXCEEDED",
@@ -50,7 +43,7 @@ describe("waitForReady", () => {
   });
 
   test("fails immediately when the call is canceled or the channel is closed", async () => {
-    const channel = openChannel(await freePort());
+    const channel = openChannel(await deadPort());
     const abort = new AbortController();
     const controller = new MprpcController({ waitForReady: true });
     const replies = [
@@ -71,8 +64,7 @@ describe("retry", () => {
   const retry = { maxAttempts: 3, initialBackoffMs: 1 };
 
   test("retries retryable failures up to maxAttempts, and no others", async () => {
-    const { feed, port } = await startFeed();
-    const channel = openChannel(port);
+    const { feed, channel } = await startFeed();
     const codes: string[] = [];
     const failures = async (status: RpcStatus, count: number, options: CallOptions) => {
       let calls = 0;
@@ -111,8 +103,7 @@ describe("retry", () => {
   });
 
   test("retries a stream only before its first message", async () => {
-    const { feed, port } = await startFeed();
-    const channel = openChannel(port);
+    const { feed, channel } = await startFeed();
     let calls = 0;
     feed.watch = async function* () {
       if (++calls < 3) throw unavailable;
@@ -129,8 +120,7 @@ describe("retry", () => {
   });
 
   test("replays streamed requests, unless too many were already consumed", async () => {
-    const { upload, port } = await startUpload();
-    const channel = openChannel(port);
+    const { upload, channel } = await startUpload();
     const seen: string[] = [];
     upload.join = async (requests) => {
       for await (const { Key } of requests) seen.push(text(Key));
@@ -258,12 +248,11 @@ describe("parent", () => {
   });
 
   test("cancels calls that also have their own signal", async () => {
-    const { feed, port } = await startFeed();
+    const { feed, channel } = await startFeed();
     feed.watch = async function* (_request, { abortSignal }) {
       yield* texts("first");
       await new Promise((resolve) => abortSignal.addEventListener("abort", resolve));
     };
-    const channel = openChannel(port);
     for (const which of ["parent", "signal"]) {
       const parent = new MprpcController();
       const abort = new AbortController();

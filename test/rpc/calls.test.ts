@@ -3,6 +3,7 @@ import { kvServerRpc_Stub, kvServerRpcMethods, type GetArgs } from "../../proto/
 import { MprpcController, RpcError, RpcStatus, type CallOptions } from "../../rpc/index.js";
 import {
   bytes,
+  connectKv,
   deferred,
   openChannel,
   settled,
@@ -16,24 +17,16 @@ import type { RpcProviderOptions } from "../../rpc/index.js";
 
 afterEach(() => void vi.restoreAllMocks());
 
-interface Pair extends Running {
-  readonly stub: kvServerRpc_Stub;
-}
-
 async function pair(
   providerOptions: RpcProviderOptions = {},
   channelOptions: Parameters<typeof openChannel>[1] = {},
-): Promise<Pair> {
+): Promise<Running> {
   const running = await startProvider(providerOptions);
-  const stub = new kvServerRpc_Stub(openChannel(running.port, channelOptions));
-  return { ...running, stub };
+  return { ...running, ...connectKv(running.port, channelOptions) };
 }
 
 /** Makes every Get wait until the test resolves the promise of its key. */
-function hold({ service }: Running): {
-  readonly held: Map<string, Deferred>;
-  readonly controllers: Map<string, MprpcController>;
-} {
+function hold({ service }: Running) {
   const held = new Map<string, Deferred>();
   const controllers = new Map<string, MprpcController>();
   service.get = async (request: GetArgs, controller) => {
@@ -136,8 +129,7 @@ describe("a call", () => {
 
 describe("a call fails", () => {
   test("with UNIMPLEMENTED and the name when the method or the service is unknown", async () => {
-    const { port } = await startProvider();
-    const channel = openChannel(port);
+    const { channel } = await startProvider();
     const call = (change: object) => {
       const controller = new MprpcController();
       const method = { ...kvServerRpcMethods.Get, ...change };
@@ -154,8 +146,7 @@ describe("a call fails", () => {
   });
 
   test("with INVALID_ARGUMENT when the request can't be decoded, and the connection stays open", async () => {
-    const { port } = await startProvider();
-    const channel = openChannel(port);
+    const { channel, stub } = await startProvider();
     const garbled = {
       ...kvServerRpcMethods.Get,
       request: {
@@ -167,7 +158,6 @@ describe("a call fails", () => {
     const controller = new MprpcController();
     await new Promise((resolve) => channel.callMethod(garbled, controller, {}, resolve));
     expect(controller.status).toBe(RpcStatus.INVALID_ARGUMENT);
-    const stub = new kvServerRpc_Stub(channel);
     expect(text((await get(stub, "still here")).Value)).toBe("still here");
   });
 
@@ -339,8 +329,7 @@ describe("deadlines and cancellation", () => {
   });
 
   test("done is never called before callMethod returns", async () => {
-    const { port } = await startProvider();
-    const channel = openChannel(port);
+    const { channel } = await startProvider();
     const outcomes: string[] = [];
     const call = (name: string, request: object, controller = new MprpcController()) => {
       let returned = false;

@@ -215,8 +215,7 @@ describe("provider interceptors", () => {
   test("run in order for every kind of call, and may modify calls", async () => {
     const notes: string[] = [];
     const interceptors = [noting("a", notes), noting("b", notes)];
-    const { port } = await startFeed({ interceptors });
-    const channel = openChannel(port);
+    const { channel } = await startFeed({ interceptors });
     expect(text((await get(channel, "k")).Value)).toBe("k");
     expect(notes.splice(0)).toEqual(["a Get", "b Get", "b done", "a done"]);
     expect((await collect(watch(channel))).values).toEqual(["one", "two"]);
@@ -229,9 +228,8 @@ describe("provider interceptors", () => {
       [rejecting, "PERMISSION_DENIED", 0],
       [throwing, "INTERNAL", 2],
     ] as const) {
-      const { feed, port, errors } = await startFeed({ interceptors: [interceptor] });
+      const { feed, errors, channel } = await startFeed({ interceptors: [interceptor] });
       feed.get = () => expect.unreachable();
-      const channel = openChannel(port);
       await expect(get(channel, "k")).rejects.toMatchObject({ code });
       expect((await collect(watch(channel))).error).toMatchObject({ code });
       expect(feed.controllers).toEqual([]);
@@ -252,8 +250,7 @@ describe("provider interceptors", () => {
         throw error;
       }
     };
-    const { feed, port, errors } = await startFeed({ interceptors: [watching] });
-    const channel = openChannel(port);
+    const { feed, errors, channel } = await startFeed({ interceptors: [watching] });
     feed.get = () => {
       throw new RpcError(RpcStatus.NOT_FOUND, "no such key");
     };
@@ -291,7 +288,7 @@ describe("provider interceptors", () => {
 
   test("receive a copy of a response whose buffer the service reuses", async () => {
     const borrowed = Buffer.from("as it was");
-    const { feed, provider, port } = await startFeed({ interceptors: [noting("a", [])] });
+    const { feed, provider, channel } = await startFeed({ interceptors: [noting("a", [])] });
     const name = "Lender";
     const responses: unknown[] = [{ Value: borrowed }, { Value: "no bytes" }];
     provider.notifyService({
@@ -302,7 +299,6 @@ describe("provider interceptors", () => {
         borrowed.fill("x");
       },
     });
-    const channel = openChannel(port);
     const method = { ...getMethod, serviceName: name };
     expect(text((await callUnary(channel, method, {})).Value)).toBe("as it was");
     await expect(callUnary(channel, method, {})).rejects.toMatchObject({

@@ -4,11 +4,13 @@ import { afterEach, describe, expect, test, vi } from "vitest";
 import { kvServerRpc_Stub, kvServerRpcMethods } from "../../proto/index.js";
 import { MprpcController, RpcError, RpcProvider, RpcStatus } from "../../rpc/index.js";
 import {
-  hold,
   bytes,
   closeAll,
   closeLater,
+  connectKv,
+  deadPort,
   deferred,
+  hold,
   openChannel,
   rawClient,
   rawServer,
@@ -25,13 +27,6 @@ afterEach(() => void vi.restoreAllMocks());
 /** Makes every connection attempt hang, as if the remote host dropped all packets. */
 function neverConnect(): void {
   vi.spyOn(Socket.prototype, "connect").mockReturnThis();
-}
-
-/** Returns a port with no listener. */
-async function deadPort(): Promise<number> {
-  const server = await rawServer();
-  await server.close();
-  return server.port;
 }
 
 describe("RpcProvider", () => {
@@ -75,8 +70,7 @@ describe("RpcProvider", () => {
   });
 
   test("close waits for running calls, and accepts no new ones", async () => {
-    const { port, provider, service } = await startProvider();
-    const stub = new kvServerRpc_Stub(openChannel(port));
+    const { port, provider, service, stub } = await startProvider();
     await stub.Get({});
     const { controllers, release } = hold(service, "get");
     const inFlight = stub.Get({ Key: bytes("in time") });
@@ -101,8 +95,7 @@ describe("RpcProvider", () => {
   });
 
   test("close waits no longer than graceMs, and then cancels the handlers", async () => {
-    const { port, provider, service } = await startProvider();
-    const stub = new kvServerRpc_Stub(openChannel(port));
+    const { provider, service, stub } = await startProvider();
     const { controllers } = hold(service, "get");
     const stuck = stub.Get({});
     await until(() => controllers.length === 1, "the call is running");
@@ -114,8 +107,7 @@ describe("RpcProvider", () => {
   });
 
   test("cancels the calls of a client whose connection is closed", async () => {
-    const { port, service } = await startProvider();
-    const channel = openChannel(port);
+    const { service, channel } = await startProvider();
     const { controllers } = hold(service, "get");
     const call = new kvServerRpc_Stub(channel).Get({});
     await until(() => controllers.length === 1, "the call is running");
@@ -155,8 +147,7 @@ describe("MprpcChannel", () => {
 
   test("without a server, calls fail with UNAVAILABLE and the cause, and fail fast during the backoff", async () => {
     const port = await deadPort();
-    const channel = openChannel(port, { minBackoffMs: 60_000, maxBackoffMs: 60_000 });
-    const stub = new kvServerRpc_Stub(channel);
+    const { channel, stub } = connectKv(port, { minBackoffMs: 60_000, maxBackoffMs: 60_000 });
     const failures: RpcError[] = [];
     channel.onConnectFailed = (error) => failures.push(error);
     for (const state of ["idle", "backoff"]) {
@@ -173,8 +164,7 @@ describe("MprpcChannel", () => {
 
   test("connectNow skips the backoff", async () => {
     const port = await deadPort();
-    const channel = openChannel(port, { minBackoffMs: 60_000, maxBackoffMs: 60_000 });
-    const stub = new kvServerRpc_Stub(channel);
+    const { channel, stub } = connectKv(port, { minBackoffMs: 60_000, maxBackoffMs: 60_000 });
     await expect(stub.Get({})).rejects.toThrow(/ECONNREFUSED/);
     await startProvider({}, port);
     await expect(stub.Get({})).rejects.toThrow(/ECONNREFUSED/);
@@ -185,8 +175,7 @@ describe("MprpcChannel", () => {
 
   test("calls wait for the connection, up to their deadline", async () => {
     neverConnect();
-    const channel = openChannel(1, { connectTimeoutMs: 60_000 });
-    const stub = new kvServerRpc_Stub(channel);
+    const { channel, stub } = connectKv(1, { connectTimeoutMs: 60_000 });
     const controller = new MprpcController({ timeoutMs: 30 });
     await expect(stub.Get({}, controller)).rejects.toMatchObject({ code: "DEADLINE_EXCEEDED" });
     expect(controller.notSent).toBe(true);
@@ -195,8 +184,7 @@ describe("MprpcChannel", () => {
 
   test("a connection attempt times out after connectTimeoutMs, and fails the queued calls", async () => {
     neverConnect();
-    const channel = openChannel(1, { connectTimeoutMs: 30 });
-    const stub = new kvServerRpc_Stub(channel);
+    const { channel, stub } = connectKv(1, { connectTimeoutMs: 30 });
     const calls = [stub.Get({}), stub.Get({})].map((call) =>
       expect(call).rejects.toMatchObject({
         code: "UNAVAILABLE",
@@ -222,8 +210,7 @@ describe("MprpcChannel", () => {
 
   test("reconnects to a server that was restarted", async () => {
     const first = await startProvider();
-    const channel = openChannel(first.port);
-    const stub = new kvServerRpc_Stub(channel);
+    const { channel, stub } = connectKv(first.port);
     const lost: RpcError[] = [];
     channel.onConnectionLost = (error) => lost.push(error);
     await stub.Get({});
@@ -238,8 +225,7 @@ describe("MprpcChannel", () => {
 
   test("when the connection is lost, in-flight calls fail and queued calls use the next connection", async () => {
     const { port, service } = await startProvider();
-    const channel = openChannel(port, { maxCallsInFlight: 1 });
-    const stub = new kvServerRpc_Stub(channel);
+    const { channel, stub } = connectKv(port, { maxCallsInFlight: 1 });
     await stub.Get({});
     let arrived = 0;
     service.get = (request) => {
@@ -257,9 +243,7 @@ describe("MprpcChannel", () => {
   });
 
   test("a call whose request was still in the output buffer fails with notSent", async () => {
-    const { port } = await startProvider();
-    const channel = openChannel(port);
-    const stub = new kvServerRpc_Stub(channel);
+    const { channel, stub } = await startProvider();
     await stub.Get({});
     const controller = new MprpcController();
     const call = stub.Get({}, controller);
@@ -270,9 +254,7 @@ describe("MprpcChannel", () => {
   });
 
   test("close cancels running calls and closes the connection", async () => {
-    const { port, provider, service } = await startProvider();
-    const channel = openChannel(port);
-    const stub = new kvServerRpc_Stub(channel);
+    const { provider, service, channel, stub } = await startProvider();
     service.get = () => new Promise(() => {});
     const calls = Array.from({ length: 5 }, () => stub.Get({}).catch((error: RpcError) => error));
     await until(() => provider.connections === 1, "connected");
@@ -288,8 +270,10 @@ describe("MprpcChannel", () => {
 
   test("backs off from a server that closes the connection before its first reply", async () => {
     const server = await rawServer(({ socket }) => socket.destroy());
-    const channel = openChannel(server.port, { minBackoffMs: 60_000, maxBackoffMs: 60_000 });
-    const stub = new kvServerRpc_Stub(channel);
+    const { channel, stub } = connectKv(server.port, {
+      minBackoffMs: 60_000,
+      maxBackoffMs: 60_000,
+    });
     await expect(stub.Get({})).rejects.toMatchObject({ code: "UNAVAILABLE" });
     expect(channel.state).toBe("backoff");
   });
@@ -325,9 +309,8 @@ describe("MprpcChannel", () => {
   });
 
   test("keeps the process alive only while a call runs", async () => {
-    const { port, service } = await startProvider();
+    const { service, stub } = await startProvider();
     const before = activeSockets();
-    const stub = new kvServerRpc_Stub(openChannel(port));
     // The provider's side of the connection is always active.
     const [idle, busy] = [before + 1, before + 2];
     for (let round = 0; round < 2; round++) {
@@ -343,9 +326,8 @@ describe("MprpcChannel", () => {
   });
 
   test("does not keep the process alive before its first call", async () => {
-    const { port, provider } = await startProvider();
+    const { provider, channel } = await startProvider();
     const before = activeSockets();
-    const channel = openChannel(port);
     channel.connectNow();
     await until(() => channel.state === "ready" && provider.connections === 1, "a connection");
     expect(activeSockets()).toBe(before + 1);
@@ -356,8 +338,7 @@ describe("MprpcChannel", () => {
     const onWarning = (warning: Error): void => void warnings.push(warning);
     process.on("warning", onWarning);
     closeLater(() => process.off("warning", onWarning));
-    const { port, service } = await startProvider();
-    const stub = new kvServerRpc_Stub(openChannel(port));
+    const { service, stub } = await startProvider();
     const controller = new AbortController();
     const { signal } = controller;
     await Promise.all(Array.from({ length: 2_000 }, () => stub.Get({}, { signal })));

@@ -9,8 +9,8 @@ import { parkedTimeoutMs } from "../../rpc/server/callRunner.js";
 import { bufferBytesInUse } from "../support/memory.js";
 import {
   bytes,
+  connectKv,
   deferred,
-  type Deferred,
   hold,
   openChannel,
   rawClient,
@@ -19,6 +19,7 @@ import {
   startProvider,
   text,
   until,
+  type Deferred,
 } from "./support.js";
 import { frame, getFrame, kvFrame, readReplies, type ReplyFrame } from "./wireFrames.js";
 import { encode } from "../support/encoding.js";
@@ -362,8 +363,7 @@ describe("a call abandoned by its client", () => {
 describe("channel limits", () => {
   test("at most maxCallsInFlight calls are in flight, and the rest are sent in order", async () => {
     const { port, service } = await startProvider();
-    const channel = openChannel(port, { maxCallsInFlight: 4 });
-    const stub = new kvServerRpc_Stub(channel);
+    const { channel, stub } = connectKv(port, { maxCallsInFlight: 4 });
     await stub.Get({});
     const started: string[] = [];
     let running = 0;
@@ -428,8 +428,7 @@ describe("channel limits", () => {
         socket.pause();
       });
     });
-    const channel = openChannel(server.port, { maxOutputBytes: 1 << 20 });
-    const stub = new kvServerRpc_Stub(channel);
+    const { channel, stub } = connectKv(server.port, { maxOutputBytes: 1 << 20 });
     await expect(stub.Get({})).rejects.toMatchObject({ code: "NOT_FOUND" });
     const before = bufferBytesInUse();
     const key = new Uint8Array(100_000);

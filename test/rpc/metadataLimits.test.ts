@@ -118,8 +118,7 @@ describe("request metadata over maxHeaderBytes", () => {
   });
 
   test("also fails the first call on a connection", async () => {
-    const { port, provider } = await startFeed();
-    const channel = openChannel(port);
+    const { provider, channel } = await startFeed();
     const call = get(channel, "k", { metadata: tooMuch });
     await expect(call).rejects.toMatchObject(beyond("request"));
     await get(channel, "k");

@@ -129,14 +129,13 @@ describe("a service with push-based streams", () => {
   });
 
   test("is stopped once when the client cancels or disconnects", async () => {
-    const { feed, port } = await startFeed();
+    const { feed, channel } = await startFeed();
     const sources: Pushed[] = [];
     feed.watch = () => {
       const source = new Pushed();
       sources.push(source);
       return source;
     };
-    const channel = openChannel(port);
     const stream = watch(channel);
     const other = collect(watch(channel));
     await until(() => sources.length === 2, "both streams have started");
@@ -153,10 +152,9 @@ describe("a service with push-based streams", () => {
   });
 
   test("a message that can't be encoded fails only its own stream", async () => {
-    const { feed, port, errors } = await startFeed();
+    const { feed, errors, channel } = await startFeed();
     const source = new Pushed();
     feed.watch = () => source;
-    const channel = openChannel(port);
     const stream = watch(channel);
     await until(() => source.output !== undefined, "the stream has started");
     source.output.send({ LeaderHint: 1.5 });

@@ -1,15 +1,13 @@
 import { execFile } from "node:child_process";
-import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
-import path from "node:path";
 import { promisify } from "node:util";
 import { describe, expect, test } from "vitest";
 import type { GetReply } from "../../proto/index.js";
 import { RpcError, RpcStatus, type MprpcController } from "../../rpc/index.js";
 import { hasTool } from "../support/tools.js";
-import { bytes, closeLater, settled, text, until } from "./support.js";
+import { bytes, settled, text, until } from "./support.js";
 import { endless, startFeed, texts } from "./streamSupport.js";
 import { waitTimeoutMs } from "../support/eventually.js";
+import { tempDir } from "../support/tempDir.js";
 
 /** A Python client, written solely from docs/reference/wire.md, calls a provider. */
 
@@ -18,8 +16,7 @@ const detail = { type: "shop.v1.Gone", value: Uint8Array.of(8, 7) };
 
 /** Runs the client without leaving compiled Python modules in the source tree. */
 async function runScenario(port: number): Promise<unknown> {
-  const cache = await mkdtemp(path.join(tmpdir(), "mprpc-python-"));
-  closeLater(() => rm(cache, { recursive: true, force: true }));
+  const cache = tempDir();
   const { stdout } = await execute("python3", ["test/rpc/python/scenario.py", String(port)], {
     env: { ...process.env, PYTHONPYCACHEPREFIX: cache },
     timeout: waitTimeoutMs,

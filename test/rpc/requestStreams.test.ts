@@ -25,6 +25,7 @@ import {
   until,
 } from "./support.js";
 import { frame, readReplies } from "./wireFrames.js";
+import { rejectionOf } from "../support/rejection.js";
 
 type Requests = Parameters<typeof join>[1];
 
@@ -38,13 +39,6 @@ function endlessRequests(size: number) {
   };
   return { counts, requests };
 }
-
-/** Captures a call's error. The call may fail before the test awaits it. */
-const failureOf = (call: Promise<unknown>): Promise<unknown> =>
-  call.then(
-    () => null,
-    (error: unknown) => error,
-  );
 
 /** Captures the error thrown by a handler's request loop. */
 function watchLoop() {
@@ -65,8 +59,7 @@ function watchLoop() {
 
 describe("a request stream", () => {
   test("reaches the handler in order, and gets a single reply", async () => {
-    const { port } = await startUpload();
-    const channel = openChannel(port);
+    const { channel } = await startUpload();
     const sent = Array.from({ length: 1_000 }, (_, index) => `${index}`);
     expect(await join(channel, keys(...sent))).toBe(sent.join(" "));
     expect(await join(channel, [])).toBe("");
@@ -117,8 +110,7 @@ describe("a request stream", () => {
   });
 
   test("is not mistaken for a unary request, or vice versa", async () => {
-    const { upload, port, provider } = await startUpload();
-    const channel = openChannel(port);
+    const { upload, provider, channel } = await startUpload();
     const asUnary = callUnary(channel, { ...joinMethod, kind: "unary" }, { Key: bytes("a") });
     await expect(asUnary).rejects.toMatchObject({ code: "UNIMPLEMENTED" });
     provider.notifyService({
@@ -141,7 +133,7 @@ describe("a request stream", () => {
 
 describe("a client sends no faster than the handler reads", () => {
   test("on an established and on a new connection", async () => {
-    const { upload, port } = await startUpload();
+    const { upload, channel } = await startUpload();
     let gate = deferred();
     upload.join = async (requests) => {
       await gate.promise;
@@ -149,7 +141,6 @@ describe("a client sends no faster than the handler reads", () => {
       for await (const _ of requests) if (++count === 100) break;
       return {};
     };
-    const channel = openChannel(port);
     for (let round = 0; round < 2; round++) {
       const { counts, requests } = endlessRequests(10_000);
       const reply = join(channel, requests);
@@ -179,11 +170,10 @@ describe("a client sends no faster than the handler reads", () => {
 });
 
 test("unread requests use a bounded amount of memory", async () => {
-  const { upload, port } = await startUpload();
+  const { upload, channel } = await startUpload();
   upload.join = () => new Promise(() => {});
-  const channel = openChannel(port);
   const large = "x".repeat(4 * 1024 * 1024);
-  const failures = Array.from({ length: 17 }, () => failureOf(join(channel, keys(large))));
+  const failures = Array.from({ length: 17 }, () => rejectionOf(join(channel, keys(large))));
   expect(await Promise.race(failures)).toMatchObject({ code: "RESOURCE_EXHAUSTED" });
   upload.join = () => ({ Value: bytes("served") });
   expect(await join(channel, keys("small"))).toBe("served");
@@ -199,13 +189,12 @@ describe("when a request stream terminates early, both sides get the reason", ()
     ways.map(([code, timeoutMs, stop]) => ({ state, size, code, timeoutMs, stop })),
   );
   test.each(states)("$code $state", async ({ size, code, timeoutMs, stop }) => {
-    const { upload, port, errors } = await startUpload();
+    const { upload, errors, channel } = await startUpload();
     const { seen, read } = watchLoop();
     upload.join = read;
     upload.echo = async function* (all) {
       yield await read(all);
     };
-    const channel = openChannel(port);
     const calls = [
       (requests: Requests, controller: MprpcController) => join(channel, requests, controller),
       (requests: Requests, controller: MprpcController) =>
@@ -216,7 +205,7 @@ describe("when a request stream terminates early, both sides get the reason", ()
       for (let ms = timeoutMs; seen.count === 0; ms = ms && ms * 2) {
         const { counts, requests } = endlessRequests(size);
         const controller = new MprpcController({ timeoutMs: ms });
-        const failure = failureOf(call(requests, controller));
+        const failure = rejectionOf(call(requests, controller));
         if (ms === undefined) await until(() => seen.count > 0, "a request");
         stop(controller);
         expect(await failure).toMatchObject({ code });
@@ -241,7 +230,7 @@ describe("when a request stream terminates early, both sides get the reason", ()
       throw controller.abortSignal.reason;
     };
     const controller = new MprpcController();
-    const failure = failureOf(join(openChannel(port), keys("a"), controller));
+    const failure = rejectionOf(join(openChannel(port), keys("a"), controller));
     await ended.promise;
     controller.startCancel();
     expect(await failure).toMatchObject({ code: "CANCELLED" });
@@ -250,8 +239,7 @@ describe("when a request stream terminates early, both sides get the reason", ()
   });
 
   test("the handler replies or fails before it has read all requests", async () => {
-    const { upload, port } = await startUpload();
-    const channel = openChannel(port);
+    const { upload, channel } = await startUpload();
     for (const size of [10, 99_999]) {
       const { counts, requests } = endlessRequests(size);
       upload.join = async (all) => {
@@ -284,8 +272,7 @@ describe("when a request stream terminates early, both sides get the reason", ()
   });
 
   test("the client's iterator throws", async () => {
-    const { upload, port, errors } = await startUpload();
-    const channel = openChannel(port);
+    const { upload, errors, channel } = await startUpload();
     const cause = new Error("no such file");
     async function* broken() {
       yield* keys("a");
@@ -307,10 +294,9 @@ describe("when a request stream terminates early, both sides get the reason", ()
   });
 
   test("a request can't be encoded, or is too large for the client or the server", async () => {
-    const { upload, port } = await startUpload({ maxRequestBytes: 1_000 });
+    const { upload, port, channel } = await startUpload({ maxRequestBytes: 1_000 });
     const { seen, read } = watchLoop();
     upload.join = read;
-    const channel = openChannel(port);
     const wrong = [...keys("a"), { Key: "text" as never }];
     await expect(join(channel, wrong)).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
     const large = keys("a", "b".repeat(2_000));
@@ -322,10 +308,9 @@ describe("when a request stream terminates early, both sides get the reason", ()
   });
 
   test("the connection is lost, or the server closes", async () => {
-    const { provider, upload, port } = await startUpload();
+    const { provider, upload, port, channel } = await startUpload();
     const { seen, read } = watchLoop();
     upload.join = read;
-    const channel = openChannel(port);
     const reply = join(channel, endlessRequests(10).requests);
     await until(() => seen.count > 0, "a request");
     channel.close();
@@ -334,7 +319,7 @@ describe("when a request stream terminates early, both sides get the reason", ()
     expect(seen.error).toMatchObject({ code: "CANCELLED" });
     const { counts, requests } = endlessRequests(10);
     const lost = join(openChannel(port), requests);
-    const failure = failureOf(lost);
+    const failure = rejectionOf(lost);
     await until(() => counts.made > 10, "more requests");
     await provider.close(0);
     expect(await failure).toMatchObject({ code: "UNAVAILABLE" });

@@ -1,35 +1,23 @@
-import { GetArgsCodec, GetReplyCodec, type GetArgs, type GetReply } from "../../proto/index.js";
-import {
-  RpcProvider,
-  type CallOptions,
-  type MessageStream,
-  type MethodDescriptor,
-  type MethodKind,
-  type MprpcController,
-  type RpcChannel,
-  type RpcProviderOptions,
-  type RpcService,
+import type { GetArgs, GetReply } from "../../proto/index.js";
+import type {
+  CallOptions,
+  MessageStream,
+  MethodDescriptor,
+  MprpcController,
+  RpcChannel,
+  RpcProviderOptions,
+  RpcService,
 } from "../../rpc/index.js";
 import { callUnary, settle } from "../../rpc/api/stub.js";
 import { callServerStream } from "../../rpc/client/messageStream.js";
 import { toRequestSource, type Requests } from "../../rpc/client/requestSource.js";
-import { bytes, closeLater } from "./support.js";
+import { bytes, serve } from "./support.js";
+import { methodsOf } from "./streamSupport.js";
 
 type Request = GetArgs.$Properties;
 type Reply = GetReply.$Properties;
 
-const method = (
-  index: number,
-  name: string,
-  kind: MethodKind,
-): MethodDescriptor<Request, GetReply> => ({
-  serviceName: "Upload",
-  name,
-  index,
-  request: GetArgsCodec,
-  response: GetReplyCodec,
-  kind,
-});
+const method = methodsOf("Upload");
 
 /** Joins the client's strings into a single reply. */
 export const joinMethod = method(0, "Join", "client_stream");
@@ -80,21 +68,9 @@ async function* echoed(requests: Texts): AsyncGenerator<Reply> {
   for await (const { Key } of requests) yield { Value: Key };
 }
 
-interface RunningUpload {
-  readonly provider: RpcProvider;
-  readonly upload: Upload;
-  readonly port: number;
-  readonly errors: Error[];
-}
-
-export async function startUpload(options: RpcProviderOptions = {}): Promise<RunningUpload> {
-  const errors: Error[] = [];
-  const provider = new RpcProvider({ onError: (error) => errors.push(error), ...options });
+export async function startUpload(options: RpcProviderOptions = {}) {
   const upload = new Upload();
-  provider.notifyService(upload);
-  const { port } = await provider.run("127.0.0.1", 0);
-  closeLater(() => provider.close(0));
-  return { provider, upload, port, errors };
+  return { upload, ...(await serve([upload], options)) };
 }
 
 /** Wraps each string in a request. */

@@ -1,10 +1,10 @@
 import { connect, createServer, type Socket } from "node:net";
-import { once } from "node:events";
 import { expect, test } from "vitest";
 import { kvServerRpcMethods, type GetReply } from "../../proto/index.js";
 import { MprpcController, RpcStatus, type MprpcChannel } from "../../rpc/index.js";
 import { Prng } from "../support/prng.js";
 import { bytes, closeLater, openChannel, startProvider, text, until } from "./support.js";
+import { listenOnLoopback } from "../support/listen.js";
 
 /** `npm run soak -- rpc` sets SOAK_SECONDS. */
 const seconds = Number(process.env["SOAK_SECONDS"] ?? 2);
@@ -41,8 +41,6 @@ async function startRelay(port: number, prng: Prng) {
       });
     }
   });
-  server.listen(0, "127.0.0.1");
-  await once(server, "listening");
   closeLater(() => server.close());
   const cutAll = (): void => {
     for (const pair of pairs) {
@@ -50,7 +48,7 @@ async function startRelay(port: number, prng: Prng) {
       for (const socket of pair) socket.resetAndDestroy();
     }
   };
-  return { port: (server.address() as { port: number }).port, cutAll, cuts: () => cuts };
+  return { port: await listenOnLoopback(server), cutAll, cuts: () => cuts };
 }
 
 interface Outcome {

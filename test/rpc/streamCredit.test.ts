@@ -152,8 +152,7 @@ describe("backpressure", () => {
   });
 
   test("an unread stream does not delay other streams or calls", async () => {
-    const { feed, port } = await startFeed();
-    const channel = openChannel(port);
+    const { feed, channel } = await startFeed();
     const stuck = endless(1_000);
     feed.watch = () => stuck.iterable;
     const unread = watch(channel);

@@ -3,23 +3,14 @@ import { describe, expect, test } from "vitest";
 import type { RpcHeader } from "../../proto/index.js";
 import { MprpcController, type MprpcChannel } from "../../rpc/index.js";
 import { collect, get, getMethod, startFeed, watch } from "./streamSupport.js";
-import {
-  bytes,
-  openChannel,
-  rawClient,
-  rawServer,
-  settled,
-  text,
-  until,
-  type RawSocket,
-} from "./support.js";
+import { bytes, openChannel, rawClient, settled, text, until, type RawSocket } from "./support.js";
 import {
   encodeReply,
   feedFrame,
   messageFrame,
   readReplies,
-  readRequests,
   replyFrame,
+  scriptedServer,
 } from "./wireFrames.js";
 
 /** Starts a server with scripted replies, and opens a channel to it. */
@@ -28,15 +19,9 @@ async function startScriptedServer(
   options: Parameters<typeof openChannel>[1] = {},
 ): Promise<{ readonly channel: MprpcChannel; readonly headers: RpcHeader[] }> {
   const headers: RpcHeader[] = [];
-  const { port } = await rawServer((connection) => {
-    let responded = 0;
-    connection.socket.on("data", () => {
-      const all = readRequests(connection.received);
-      for (; responded < all.length; responded++) {
-        headers.push(all[responded]!);
-        response(all[responded]!, connection);
-      }
-    });
+  const { port } = await scriptedServer((connection, header) => {
+    headers.push(header);
+    response(header, connection);
   });
   return { channel: openChannel(port, options), headers };
 }
@@ -251,9 +236,8 @@ describe("one-way calls", () => {
   });
 
   test("carry metadata, and a deadline that cancels their handler", async () => {
-    const { feed, port } = await startFeed();
+    const { feed, channel } = await startFeed();
     let seen: MprpcController | undefined;
-    const channel = openChannel(port);
     await get(channel, "k");
     feed.get = async (_request, controller) => {
       seen = controller;
@@ -268,8 +252,7 @@ describe("one-way calls", () => {
   });
 
   test.each([undefined, Infinity])("have no deadline with timeoutMs %s", async (timeoutMs) => {
-    const { feed, port } = await startFeed();
-    const channel = openChannel(port);
+    const { feed, channel } = await startFeed();
     let lost = 0;
     channel.onConnectionLost = () => lost++;
     await get(channel, "k");

@@ -1,30 +1,35 @@
 import { GetArgsCodec, GetReplyCodec, type GetArgs, type GetReply } from "../../proto/index.js";
 import {
   RpcError,
-  RpcProvider,
   type CallOptions,
+  type MessageStream,
   type MethodDescriptor,
+  type MethodKind,
   type MprpcController,
   type RpcChannel,
   type RpcProviderOptions,
   type RpcService,
-  type MessageStream,
 } from "../../rpc/index.js";
 import { callServerStream } from "../../rpc/client/messageStream.js";
 import { callUnary } from "../../rpc/api/stub.js";
-import { bytes, closeLater } from "./support.js";
+import { bytes, serve } from "./support.js";
 
 type Init = GetReply.$Properties;
 type Method = MethodDescriptor<GetArgs.$Properties, GetReply>;
 
-const method = (index: number, name: string, kind: "unary" | "server_stream"): Method => ({
-  serviceName: "Feed",
-  name,
-  index,
-  request: GetArgsCodec,
-  response: GetReplyCodec,
-  kind,
-});
+/** Describes the methods of a test service, which all take `GetArgs` and return `GetReply`. */
+export const methodsOf =
+  (serviceName: string) =>
+  (index: number, name: string, kind: MethodKind): Method => ({
+    serviceName,
+    name,
+    index,
+    request: GetArgsCodec,
+    response: GetReplyCodec,
+    kind,
+  });
+
+const method = methodsOf("Feed");
 
 export const watchMethod = method(0, "Watch", "server_stream");
 export const getMethod = method(1, "Get", "unary");
@@ -67,21 +72,9 @@ export class Feed implements RpcService {
   }
 }
 
-interface RunningFeed {
-  readonly provider: RpcProvider;
-  readonly feed: Feed;
-  readonly port: number;
-  readonly errors: Error[];
-}
-
-export async function startFeed(options: RpcProviderOptions = {}, at = 0): Promise<RunningFeed> {
-  const errors: Error[] = [];
-  const provider = new RpcProvider({ onError: (error) => errors.push(error), ...options });
+export async function startFeed(options: RpcProviderOptions = {}, port = 0) {
   const feed = new Feed();
-  provider.notifyService(feed);
-  const { port } = await provider.run("127.0.0.1", at);
-  closeLater(() => provider.close(0));
-  return { provider, feed, port, errors };
+  return { feed, ...(await serve([feed], options, port)) };
 }
 
 export function watch(

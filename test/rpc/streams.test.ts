@@ -30,8 +30,7 @@ describe("a stream", () => {
   });
 
   test("may have no messages, and messages may be empty", async () => {
-    const { feed, port } = await startFeed();
-    const channel = openChannel(port);
+    const { feed, channel } = await startFeed();
     feed.watch = () => texts();
     expect(await collect(watch(channel))).toEqual({ values: [], error: null });
     feed.watch = () => texts("", "", "");
@@ -77,9 +76,8 @@ describe("a stream", () => {
   });
 
   test("streams and unary calls share a connection", async () => {
-    const { feed, port } = await startFeed();
+    const { feed, channel } = await startFeed();
     feed.watch = ({ Key }) => texts(text(Key), text(Key));
-    const channel = openChannel(port);
     const keys = Array.from({ length: 50 }, (_, index) => `${index}`);
     const calls = keys.map((key) => get(channel, key));
     const streams = keys.map((key) => collect(watch(channel, {}, key)));
@@ -91,9 +89,8 @@ describe("a stream", () => {
   });
 
   test("a silent stream does not delay other calls, even on a new connection", async () => {
-    const { feed, port } = await startFeed();
+    const { feed, channel } = await startFeed();
     feed.watch = () => new Promise(() => {});
-    const channel = openChannel(port);
     const silent = watch(channel);
     expect(text((await get(channel, "quick")).Value)).toBe("quick");
     silent.cancel();
@@ -119,8 +116,7 @@ describe("a stream fails", () => {
   });
 
   test("with INTERNAL and without the reason when its handler throws", async () => {
-    const { feed, port, errors } = await startFeed();
-    const channel = openChannel(port);
+    const { feed, errors, channel } = await startFeed();
     feed.watch = async function* () {
       yield* texts("one");
       throw new Error("a secret");
@@ -143,8 +139,7 @@ describe("a stream fails", () => {
   });
 
   test("when a message can't be encoded or is too large; the handler's iterator is closed", async () => {
-    const { feed, port, errors } = await startFeed({ maxReplyBytes: 1_000 });
-    const channel = openChannel(port);
+    const { feed, errors, channel } = await startFeed({ maxReplyBytes: 1_000 });
     let closed = 0;
     const sending = (message: unknown) =>
       async function* () {
@@ -168,8 +163,7 @@ describe("a stream fails", () => {
   });
 
   test("when a unary method is called as a stream, or a stream as a unary method", async () => {
-    const { feed, port } = await startFeed();
-    const channel = openChannel(port);
+    const { feed, channel } = await startFeed();
     const forever = endless(10);
     feed.watch = () => forever.iterable;
     await expect(callUnary(channel, watchAsUnary, {})).rejects.toMatchObject({
@@ -208,12 +202,11 @@ describe("a stream fails", () => {
   });
 
   test("with RESOURCE_EXHAUSTED when the requests of open streams use too much memory", async () => {
-    const { feed, port } = await startFeed();
+    const { feed, channel } = await startFeed();
     feed.watch = async function* () {
       yield* texts("open");
       await new Promise(() => {});
     };
-    const channel = openChannel(port);
     const large = "x".repeat(4 * 1024 * 1024);
     const open = Array.from({ length: 15 }, () => watch(channel, {}, large));
     for (const stream of open) expect(text((await stream.next()).value!.Value)).toBe("open");

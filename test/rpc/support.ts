@@ -1,7 +1,7 @@
-import { once } from "node:events";
-import { connect, createServer, type AddressInfo, type Server, type Socket } from "node:net";
+import { connect, createServer, type Server, type Socket } from "node:net";
 import {
   kvServerRpc,
+  kvServerRpc_Stub,
   type GetArgs,
   type GetReply,
   type OpenSessionReply,
@@ -15,9 +15,11 @@ import {
   type MprpcChannelOptions,
   type MprpcController,
   type RpcProviderOptions,
+  type RpcService,
 } from "../../rpc/index.js";
 import { closeLater } from "../support/cleanup.js";
 import { waitTimeoutMs } from "../support/eventually.js";
+import { listenOnLoopback } from "../support/listen.js";
 
 export { closeAll, closeLater } from "../support/cleanup.js";
 
@@ -115,24 +117,29 @@ export function hold<Name extends "get" | "put">(
   return { controllers, release: resolve };
 }
 
-export interface Running {
-  readonly provider: RpcProvider;
-  readonly service: TestService;
-  readonly port: number;
-  readonly errors: Error[];
+export type Running = Awaited<ReturnType<typeof startProvider>>;
+
+/** Serves `services` until the test finishes. `channel` connects to them on its first call. */
+export async function serve(
+  services: readonly RpcService[],
+  options: RpcProviderOptions = {},
+  at = 0,
+) {
+  const errors: Error[] = [];
+  const provider = new RpcProvider({ onError: (error) => errors.push(error), ...options });
+  for (const service of services) provider.notifyService(service);
+  const { port } = await provider.run("127.0.0.1", at);
+  closeLater(() => provider.close(0));
+  return { provider, port, errors, channel: openChannel(port) };
 }
 
 export async function startProvider(
   options: RpcProviderOptions = {},
   port = 0,
   service = new TestService(),
-): Promise<Running> {
-  const errors: Error[] = [];
-  const provider = new RpcProvider({ onError: (error) => errors.push(error), ...options });
-  provider.notifyService(service);
-  const address = await provider.run("127.0.0.1", port);
-  closeLater(() => provider.close(0));
-  return { provider, service, port: address.port, errors };
+) {
+  const running = await serve([service], options, port);
+  return { ...running, service, stub: new kvServerRpc_Stub(running.channel) };
 }
 
 export function openChannel(
@@ -142,6 +149,11 @@ export function openChannel(
   const channel = new MprpcChannel({ host: "127.0.0.1", port, ...options });
   closeLater(() => channel.close());
   return channel;
+}
+
+export function connectKv(port: number, options: Partial<MprpcChannelOptions> = {}) {
+  const channel = openChannel(port, options);
+  return { channel, stub: new kvServerRpc_Stub(channel) };
 }
 
 /** A socket that records the received chunks and how the connection was closed. */
@@ -212,13 +224,17 @@ export async function rawServer(
     connections.push(connection);
     onConnection(connection);
   });
-  server.listen(port, "127.0.0.1");
-  await once(server, "listening");
   const close = async (): Promise<void> => {
     for (const { socket } of connections) socket.destroy();
     if (server.listening) await new Promise((resolve) => server.close(resolve));
   };
   closeLater(close);
-  const { port: actual } = server.address() as AddressInfo;
-  return { server, port: actual, connections, close };
+  return { server, port: await listenOnLoopback(server, port), connections, close };
+}
+
+/** Returns a port that refuses connections. */
+export async function deadPort(): Promise<number> {
+  const server = await rawServer();
+  await server.close();
+  return server.port;
 }

@@ -20,12 +20,11 @@ import {
   RpcStatus,
   traceChannel,
   traceService,
-  type RpcChannel,
 } from "../../rpc/index.js";
 import { startTestCluster } from "../../testing/index.js";
 import { echo, join, keys, Upload } from "./requestSupport.js";
 import { collect, endless, Feed, get, watch } from "./streamSupport.js";
-import { closeAll, openChannel, startProvider, text, until } from "./support.js";
+import { closeAll, openChannel, serve, startProvider, text, until } from "./support.js";
 
 const spans = new InMemorySpanExporter();
 
@@ -49,11 +48,10 @@ async function spansOf(name: string): Promise<{ client: ReadableSpan; server: Re
 }
 
 /** Starts a traced feed and a traced channel to it. */
-async function startTracedFeed(): Promise<{ feed: Feed; port: number; channel: RpcChannel }> {
-  const { provider, port } = await startProvider();
+async function startTracedFeed() {
   const feed = new Feed();
-  provider.notifyService(traceService(feed));
-  return { feed, port, channel: traceChannel(openChannel(port)) };
+  const { port, channel } = await serve([traceService(feed)]);
+  return { feed, port, channel: traceChannel(channel) };
 }
 
 test("a call creates a client span and a child span on the server", async () => {

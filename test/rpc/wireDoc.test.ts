@@ -1,7 +1,7 @@
 import { readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import { RpcHeaderCodec } from "../../proto/index.js";
-import { RpcError, RpcProvider, RpcStatus, type MprpcController } from "../../rpc/index.js";
+import { RpcError, RpcStatus, type MprpcController } from "../../rpc/index.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { createCallKind } from "../../rpc/client/clientCall.js";
 import {
@@ -29,7 +29,7 @@ import {
   HealthService,
   ServingStatus,
 } from "../../rpc/services/index.js";
-import { closeLater, openChannel, rawClient, text, until } from "./support.js";
+import { openChannel, rawClient, serve, text, until } from "./support.js";
 import { scriptedServer } from "./wireFrames.js";
 
 /** Checks the examples in docs/reference/wire.md, the specification for other implementations. */
@@ -157,10 +157,7 @@ class ShopHealth extends HealthService {
 async function start() {
   const health = new ShopHealth();
   health.setStatus("shop", ServingStatus.SERVING);
-  const provider = new RpcProvider();
-  provider.notifyService(health);
-  const { port } = await provider.run("127.0.0.1", 0);
-  closeLater(() => provider.close(0));
+  const { provider, port } = await serve([health]);
   return { health, provider, client: await rawClient(port) };
 }
 

@@ -1,7 +1,8 @@
 /** Clusters and other resources that are released when the current test finishes. */
-import { onTestFinished } from "vitest";
+import { afterAll, onTestFinished } from "vitest";
 import { ProcessCluster } from "./processCluster.js";
 import { InProcessCluster } from "./inProcessCluster.js";
+import { hasOpenssl, TestPki } from "./certificates.js";
 
 /** Call this in a test or in `beforeEach`. Resources are closed in reverse order. */
 export function closeAfterTest<T extends { close(): unknown }>(resource: T): T {
@@ -23,3 +24,10 @@ export const startProcesses: typeof ProcessCluster.create = async (...args) => {
 /** Calls `InProcessCluster.start` and closes the cluster after the test. */
 export const startNodes: typeof InProcessCluster.start = async (...args) =>
   closeAfterTest(await InProcessCluster.start(...args));
+
+/** A `TestPki` for all tests of a file. Call it outside of hooks, and skip the tests that use it unless `hasOpenssl`. */
+export function sharePki(): TestPki {
+  const pki = hasOpenssl ? new TestPki() : undefined;
+  afterAll(() => pki?.remove());
+  return pki!;
+}

@@ -1,12 +1,12 @@
 import { readdirSync, statSync } from "node:fs";
 import type { Server } from "node:http";
-import type { AddressInfo } from "node:net";
 import type { Browser } from "playwright-core";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { eventually } from "../support/eventually.js";
 import { chromiumPath, openPage, startBrowser } from "./browser.js";
 import { recordedState, stateNames } from "./recordedStates.js";
 import { createStateServer } from "./stateServer.js";
+import { listenOnLoopback } from "../support/listen.js";
 
 test("the admin UI bundle is small enough for a slow connection", () => {
   const sizes = readdirSync("dist/ui").map((name) => statSync(`dist/ui/${name}`).size);
@@ -20,8 +20,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
 
   beforeAll(async () => {
     server = createStateServer();
-    await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
-    address = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+    address = `http://127.0.0.1:${await listenOnLoopback(server)}`;
     browser = await startBrowser();
   });
 

@@ -4,6 +4,7 @@ import { inspect } from "node:util";
 import { beforeEach, expect, test } from "vitest";
 import { ClusterKey } from "../../../raft/transport/clusterKey.js";
 import { tempDir } from "../../support/tempDir.js";
+import { rejectionOf } from "../../support/rejection.js";
 
 let folder: string;
 let file: string;
@@ -63,10 +64,7 @@ test.each([
   [`# secret\n\nkey ${first}\n`, ":3: expected"],
   [`clusterId=${id}\nclusterId=${id}\nkey=${first}`, ":2: duplicate clusterId"],
 ])("rejects a malformed key file without revealing its content: %j", async (text, message) => {
-  const error = await loaded(text).then(
-    () => new Error("the key file was accepted"),
-    (thrown: unknown) => thrown as Error,
-  );
+  const error = await rejectionOf(loaded(text));
   expect(error.message).toContain(message);
   expect(inspect(error)).not.toContain(first.slice(0, 16));
 });

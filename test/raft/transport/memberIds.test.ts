@@ -1,4 +1,4 @@
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { beforeEach, expect, test } from "vitest";
 import { CertificateAuthority, type Issued } from "../../../cli/cert/certificateAuthority.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { raftRpc_Stub } from "../../../proto/index.js";
@@ -14,9 +14,10 @@ import { RaftService } from "../../../raft/raftService.js";
 import type { ClusterKey } from "../../../raft/transport/clusterKey.js";
 import { PeerDirectory } from "../../../raft/transport/peerDirectory.js";
 import { NodeHandshake } from "../../../raft/transport/nodeHandshake.js";
-import { MprpcChannel, getNodeDnsName, type RpcError, RpcProvider } from "../../../rpc/index.js";
+import { getNodeDnsName, type RpcError } from "../../../rpc/index.js";
 import { eventually } from "../../support/eventually.js";
 import { newClusterKey } from "../../support/testKey.js";
+import { openChannel, serve } from "../../rpc/support.js";
 
 /** Over TLS, the cluster key alone is not sufficient to authenticate as a node. */
 
@@ -29,36 +30,21 @@ const certificates = await Promise.all([0, 1, 2].map((id) => testCa.issueNode(id
 let peerDirectory: PeerDirectory;
 let key: ClusterKey;
 let port: number;
-let provider: RpcProvider;
-const channels: MprpcChannel[] = [];
 
 /** Starts node 1. */
 beforeEach(async () => {
   const members = [0, 1, 2].map((id) => ({ id, addresses: [], certificateId: idOfNode(id) }));
   peerDirectory = new PeerDirectory(1, firstMembers(members), []);
   key = firstKey;
-  provider = new RpcProvider({
-    tls: {
-      credentials: { ...certificates[1]!, ca: testCa.ca },
-      requestCert: true,
-      rejectUnauthorized: false,
-    },
-  });
+  const credentials = { ...certificates[1]!, ca: testCa.ca };
+  const tls = { credentials, requestCert: true, rejectUnauthorized: false };
   const raft = {
     isRunning: true,
     timeoutNow: (_: unknown, done: (reply: object) => void) => done({ term: 1 }),
   };
-  provider.notifyService(new RaftService(raft as unknown as Raft));
   const nodeId = Buffer.alloc(16, 1);
-  provider.notifyService(
-    new NodeHandshake({ key: () => key, directory: peerDirectory, me: 1, nodeId }),
-  );
-  ({ port } = await provider.run("127.0.0.1", 0));
-});
-
-afterEach(async () => {
-  for (const channel of channels.splice(0)) channel.close();
-  await provider.close(0);
+  const handshake = new NodeHandshake({ key: () => key, directory: peerDirectory, me: 1, nodeId });
+  ({ port } = await serve([new RaftService(raft as unknown as Raft), handshake], { tls }));
 });
 
 /** Applies a membership change on node 1. */
@@ -81,8 +67,7 @@ function connect(certificate?: Issued, own?: PeerDirectory): () => Promise<strin
     nodeId: Buffer.alloc(16),
   });
   const credentials = handshake.credentialsFor(1);
-  const channel = new MprpcChannel({ host: "127.0.0.1", port, tls, credentials });
-  channels.push(channel);
+  const channel = openChannel(port, { tls, credentials });
   return () =>
     new raftRpc_Stub(channel).TimeoutNow({ Term: 1, LeaderId: 0 }).then(
       () => "answered",

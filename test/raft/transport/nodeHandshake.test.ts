@@ -1,5 +1,5 @@
-import { connect, createServer, type AddressInfo, type Socket } from "node:net";
-import { afterEach, describe, expect, test } from "vitest";
+import { connect } from "node:net";
+import { describe, expect, test } from "vitest";
 import { silentLogger } from "../../../lib/logger.js";
 import type { ClusterKey } from "../../../raft/transport/clusterKey.js";
 import { firstMembers } from "../../../raft/core/members.js";
@@ -18,14 +18,11 @@ import {
 import { callUnary } from "../../../rpc/api/stub.js";
 import { eventually } from "../../support/eventually.js";
 import { newClusterKey } from "../../support/testKey.js";
+import { openChannel, rawServer, RawSocket, serve } from "../../rpc/support.js";
+import { closeLater } from "../../support/cleanup.js";
 
 const key = await newClusterKey();
 const otherKey = await newClusterKey();
-const ends: (() => unknown)[] = [];
-
-afterEach(async () => {
-  for (const end of ends.splice(0).toReversed()) await end();
-});
 
 function handshakeOf(
   me: number,
@@ -60,20 +57,15 @@ class Listener extends raftRpc {
 
 /** Starts node 1 with the given cluster key. */
 async function startNode(its: ClusterKey | null = key): Promise<{ port: number; node: Listener }> {
-  const provider = new RpcProvider();
   const node = new Listener();
-  provider.notifyService(node);
-  if (its !== null) provider.notifyService(handshakeOf(1, its));
-  ends.push(() => provider.close(0));
-  return { port: (await provider.run("127.0.0.1", 0)).port, node };
+  const { port } = await serve(its === null ? [node] : [node, handshakeOf(1, its)]);
+  return { port, node };
 }
 
 /** Connects to `port` as node `me`, expecting node `member` at the other end. */
 async function call(port: number, me = 0, member = 1, its: ClusterKey = key): Promise<string> {
   const credentials = handshakeOf(me, its).credentialsFor(member);
-  const channel = new MprpcChannel({ host: "127.0.0.1", port, credentials });
-  ends.push(() => channel.close());
-  return new raftRpc_Stub(channel).TimeoutNow({}).then(
+  return new raftRpc_Stub(openChannel(port, { credentials })).TimeoutNow({}).then(
     () => "answered",
     (error: unknown) => `${(error as RpcError).code}: ${(error as RpcError).message}`,
   );
@@ -138,7 +130,7 @@ describe("the handshake rejects", () => {
         });
       },
     });
-    ends.push(() => provider.close(0));
+    closeLater(() => provider.close(0));
     const { port } = await provider.run("127.0.0.1", 0);
     expect(await call(port)).toContain("failed to prove that it has the cluster key");
     expect(seen).toEqual(["Hello"]);
@@ -161,13 +153,8 @@ function nodeWith(me: number, clusterVersion: number, knownVersion: number) {
 
 /** Connects `client` to `server`, which is node 1. */
 async function connectNodes(client: NodeHandshake, server: NodeHandshake): Promise<string> {
-  const provider = new RpcProvider();
-  provider.notifyService(server);
-  ends.push(() => provider.close(0));
-  const { port } = await provider.run("127.0.0.1", 0);
-  const connection = new MprpcChannel({ host: "127.0.0.1", port });
-  ends.push(() => connection.close());
-  const authenticated = client.credentialsFor(1).authenticate(connection);
+  const { channel } = await serve([server]);
+  const authenticated = client.credentialsFor(1).authenticate(channel);
   return authenticated.then(
     () => "authenticated",
     (error: unknown) => (error as RpcError).message,
@@ -245,20 +232,12 @@ test("nodes of a new cluster must have the same member list, to prevent split br
 /** Starts a proxy that records what the client sends. */
 async function startWiretap(port: number): Promise<{ port: number; heard: Buffer[] }> {
   const heard: Buffer[] = [];
-  const sockets: Socket[] = [];
-  const server = createServer((client) => {
-    const upstream = connect({ host: "127.0.0.1", port });
-    sockets.push(client, upstream);
-    for (const socket of [client, upstream]) socket.on("error", () => {});
-    client.on("data", (chunk: Buffer) => heard.push(chunk));
-    client.pipe(upstream).pipe(client);
+  const wiretap = await rawServer(({ socket }) => {
+    const upstream = new RawSocket(connect({ host: "127.0.0.1", port }));
+    socket.on("data", (chunk: Buffer) => heard.push(chunk));
+    socket.pipe(upstream.socket).pipe(socket);
   });
-  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
-  ends.push(() => {
-    for (const socket of sockets) socket.destroy();
-    server.close();
-  });
-  return { port: (server.address() as AddressInfo).port, heard };
+  return { port: wiretap.port, heard };
 }
 
 test("a replayed handshake does not authenticate another connection", async () => {
@@ -267,7 +246,7 @@ test("a replayed handshake does not authenticate another connection", async () =
   expect(await call(tap.port)).toBe("answered");
   expect(node.callers.length).toBe(1);
   const thief = connect({ host: "127.0.0.1", port });
-  ends.push(() => thief.destroy());
+  closeLater(() => thief.destroy());
   const replies: Buffer[] = [];
   thief.on("data", (chunk: Buffer) => replies.push(chunk));
   // Replay the hello, the proof and the call.
@@ -281,9 +260,7 @@ test("a replayed handshake does not authenticate another connection", async () =
 
 /** Opens an attacker's connection. */
 async function open(): Promise<MprpcChannel> {
-  const channel = new MprpcChannel({ host: "127.0.0.1", port: (await startNode()).port });
-  ends.push(() => channel.close());
-  return channel;
+  return openChannel((await startNode()).port);
 }
 
 describe("a connection allows", () => {

@@ -29,6 +29,7 @@ import {
   type Running,
 } from "../support.js";
 import { frame } from "../wireFrames.js";
+import { rejectionOf } from "../../support/rejection.js";
 
 class Name implements Principal {
   readonly privileged: boolean;
@@ -75,7 +76,7 @@ function pass(name: string): ChannelCredentials {
   };
 }
 
-interface Guarded extends Running {
+interface Guarded extends Omit<Running, "stub"> {
   readonly door: AuthService;
   readonly stub: (name: string | null, options?: Partial<MprpcChannelOptions>) => kvServerRpc_Stub;
 }
@@ -99,13 +100,6 @@ async function startGuarded(options: RpcProviderOptions = {}): Promise<Guarded> 
 
 async function callerOf(stub: kvServerRpc_Stub): Promise<string> {
   return text((await stub.Get({})).Value);
-}
-
-function failureOf(call: Promise<unknown>): Promise<RpcError> {
-  return call.then(
-    () => Promise.reject(new Error("expected the call to fail")),
-    (error: unknown) => error as RpcError,
-  );
 }
 
 /** An encoded request to the authentication service. */
@@ -140,10 +134,10 @@ describe("a channel with credentials", () => {
   test("fails queued calls with the reason and backs off when the credentials are rejected", async () => {
     const { port, door, stub } = await startGuarded();
     const nobody = stub("nobody", { minBackoffMs: 60_000, maxBackoffMs: 60_000 });
-    const errors = await Promise.all([1, 2, 3].map(() => failureOf(nobody.Get({}))));
+    const errors = await Promise.all([1, 2, 3].map(() => rejectionOf<RpcError>(nobody.Get({}))));
     const message = `authenticating with 127.0.0.1:${port}: nobody is not on the list`;
     for (const error of errors) expect(error).toMatchObject({ code: "UNAUTHENTICATED", message });
-    expect((await failureOf(nobody.Get({}))).message).toBe(message);
+    expect((await rejectionOf<RpcError>(nobody.Get({}))).message).toBe(message);
     expect(door.passes).toBe(1);
   });
 
@@ -151,7 +145,7 @@ describe("a channel with credentials", () => {
     const { port } = await startProvider();
     const credentials = pass("alice");
     const plain = new kvServerRpc_Stub(openChannel(port, { credentials }));
-    expect(await failureOf(plain.Get({}))).toMatchObject({
+    expect(await rejectionOf<RpcError>(plain.Get({}))).toMatchObject({
       code: "UNAUTHENTICATED",
       message: `authenticating with 127.0.0.1:${port}: unknown service door`,
     });
@@ -164,7 +158,7 @@ describe("a channel with credentials", () => {
       },
     };
     const channel = openChannel(silent.port, { credentials: slow, connectTimeoutMs: 30 });
-    expect(await failureOf(new kvServerRpc_Stub(channel).Get({}))).toMatchObject({
+    expect(await rejectionOf<RpcError>(new kvServerRpc_Stub(channel).Get({}))).toMatchObject({
       code: "UNAVAILABLE",
     });
     never.resolve();
@@ -178,7 +172,7 @@ describe("a channel with credentials", () => {
     service.get = () => {
       throw new RpcError(RpcStatus.UNAUTHENTICATED, "the pass has expired");
     };
-    expect((await failureOf(alice.Get({}))).message).toBe("the pass has expired");
+    expect((await rejectionOf<RpcError>(alice.Get({}))).message).toBe("the pass has expired");
     service.get = get;
     expect(await callerOf(alice)).toBe("alice");
     expect(door.passes).toBe(2);
@@ -194,7 +188,7 @@ describe("a channel with credentials", () => {
       },
     };
     const channel = openChannel(port, { credentials });
-    const call = failureOf(new kvServerRpc_Stub(channel).Get({}));
+    const call = rejectionOf<RpcError>(new kvServerRpc_Stub(channel).Get({}));
     await begun.promise;
     expect(channel.state).toBe("connecting");
     channel.close();
@@ -209,10 +203,10 @@ describe("a privileged client", () => {
     const Value = Buffer.alloc(4_000);
     const rejected = { code: "RESOURCE_EXHAUSTED" };
     await stub("node").PutAppend({ Value });
-    expect(await failureOf(stub("alice").PutAppend({ Value }))).toMatchObject(rejected);
-    expect(await failureOf(stub(null).PutAppend({ Value }))).toMatchObject(rejected);
+    expect(await rejectionOf<RpcError>(stub("alice").PutAppend({ Value }))).toMatchObject(rejected);
+    expect(await rejectionOf<RpcError>(stub(null).PutAppend({ Value }))).toMatchObject(rejected);
     const tooLarge = stub("node").PutAppend({ Value: Buffer.alloc(6_000) });
-    expect(await failureOf(tooLarge)).toMatchObject(rejected);
+    expect(await rejectionOf<RpcError>(tooLarge)).toMatchObject(rejected);
   });
 
   test("is served when others have reached maxTotalCallsInFlight, even on a new connection", async () => {
@@ -222,7 +216,7 @@ describe("a privileged client", () => {
     expect(await callerOf(old)).toBe("node");
     const waiting = Promise.all([1, 2, 3].map(() => stub(null).PutAppend({})));
     await until(() => controllers.length === 3, "all calls are in flight");
-    expect((await failureOf(stub(null).Get({}))).code).toBe("RESOURCE_EXHAUSTED");
+    expect((await rejectionOf<RpcError>(stub(null).Get({}))).code).toBe("RESOURCE_EXHAUSTED");
     expect(await callerOf(old)).toBe("node");
     expect(await callerOf(stub("node"))).toBe("node");
     // Calls from privileged clients do not count toward the shared call limit.
@@ -279,8 +273,8 @@ describe("when maxConnections is reached", () => {
 
   test("any other client is disconnected at its first call", async () => {
     const { provider, stub } = await startFull();
-    expect((await failureOf(stub(null).Get({}))).message).toMatch(/reset/i);
-    expect((await failureOf(stub("alice").Get({}))).message).toMatch(/reset/i);
+    expect((await rejectionOf<RpcError>(stub(null).Get({}))).message).toMatch(/reset/i);
+    expect((await rejectionOf<RpcError>(stub("alice").Get({}))).message).toMatch(/reset/i);
     await until(() => provider.connections === 1, "the excess connections are closed");
   });
 

@@ -1,10 +1,10 @@
-import { readFileSync } from "node:fs";
 import fc from "fast-check";
 import protobuf from "protobufjs";
 import { describe, expect, test } from "vitest";
 import * as proto from "../../../proto/index.js";
 import { RpcError, RpcStatus, type Codec } from "../../../rpc/index.js";
 import { encode } from "../../support/encoding.js";
+import { vectors } from "../../interop/vectorFiles.js";
 
 const codecs = new Map<string, Codec<unknown>>(
   Object.entries(proto).flatMap(([name, value]) =>
@@ -80,9 +80,7 @@ interface Vector {
   readonly fields: Record<string, unknown>;
   readonly hex: string;
 }
-const { vectors } = JSON.parse(readFileSync("test/interop/vectors/proto.json", "utf8")) as {
-  vectors: Vector[];
-};
+const protoVectors = vectors<Vector>("proto");
 
 /** The test vectors name a `bytes` field `<Field>Hex`. */
 function fromVector(value: unknown): unknown {
@@ -103,7 +101,7 @@ describe("generated codecs", () => {
     for (const type of types) expect([...codecs.keys()]).toContain(type.name);
   });
 
-  test.each(vectors.map((vector) => [vector.message, vector.name, vector] as const))(
+  test.each(protoVectors.map((vector) => [vector.message, vector.name, vector] as const))(
     "%s, %s: matches the bytes of libprotobuf",
     (message, _name, vector) => {
       const codec = codecs.get(message)!;

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { GetArgsCodec, GetReplyCodec, RpcHeaderCodec } from "../../../proto/index.js";
 import { detail, findDetail, RpcError, RpcStatus, type ErrorDetail } from "../../../rpc/index.js";
 import { collect, get, startFeed, texts, watch } from "../streamSupport.js";
-import { bytes, openChannel, text } from "../support.js";
+import { bytes, text } from "../support.js";
 
 const full = (details: readonly ErrorDetail[], status: RpcStatus = RpcStatus.FAILED_PRECONDITION) =>
   new RpcError(status, "sold out", { details });
@@ -35,8 +35,7 @@ test("a detail that can't be encoded or decoded fails with INVALID_ARGUMENT", ()
 });
 
 test("details are sent whether the handler throws or calls setFailed", async () => {
-  const { feed, port, errors } = await startFeed();
-  const channel = openChannel(port);
+  const { feed, errors, channel } = await startFeed();
   feed.get = () => {
     throw full([key("thrown")]);
   };
@@ -59,8 +58,7 @@ test("details are sent whether the handler throws or calls setFailed", async () 
 });
 
 test("details of a failed call do not leak into the next call", async () => {
-  const { feed, port } = await startFeed();
-  const channel = openChannel(port);
+  const { feed, channel } = await startFeed();
   feed.get = () => {
     throw full([key("k")]);
   };
@@ -72,8 +70,7 @@ test("details of a failed call do not leak into the next call", async () => {
 });
 
 test("details that exceed the header limit are dropped; status and text are still sent", async () => {
-  const { feed, port } = await startFeed({ maxHeaderBytes: 1_000 });
-  const channel = openChannel(port);
+  const { feed, channel } = await startFeed({ maxHeaderBytes: 1_000 });
   feed.get = () => {
     throw full([key("x".repeat(2_000))]);
   };

@@ -7,6 +7,7 @@ import { bufferBytesInUse } from "../../support/memory.js";
 import {
   bytes,
   closeLater,
+  connectKv,
   openChannel,
   rawServer,
   text,
@@ -51,8 +52,7 @@ describe("a reply over the limit", () => {
       if (n === 0) connection.send(replyFrame({ call_id }));
       else held.push(call_id);
     });
-    const channel = openChannel(server.port, { maxReplyBytes: MiB });
-    const stub = new kvServerRpc_Stub(channel);
+    const { channel, stub } = connectKv(server.port, { maxReplyBytes: MiB });
     await stub.Get({});
     const calls = Promise.allSettled([stub.Get({}), stub.Get({}), stub.Get({})]);
     await until(() => held.length === 3, "all requests have arrived");
@@ -78,8 +78,7 @@ describe("a reply over the limit", () => {
     const server = await v1Server((connection, n) => {
       connection.send(n === 1 ? row[1] : v1Reply(10));
     });
-    const channel = openChannel(server.port, { maxReplyBytes: 1_000 });
-    const stub = new kvServerRpc_Stub(channel);
+    const { channel, stub } = connectKv(server.port, { maxReplyBytes: 1_000 });
     await stub.Get({});
     const large = stub.Get({}, { timeoutMs: 60_000 });
     const behind = stub.Get({});
@@ -105,8 +104,7 @@ describe("a header over the limit", () => {
       const metadata = [{ key: "k", value: new Uint8Array(n === 2 ? 2_000 : 10) }];
       if (n !== 1) connection.send(replyFrame({ call_id, metadata }));
     });
-    const channel = openChannel(server.port, { maxHeaderBytes: 1_000 });
-    const stub = new kvServerRpc_Stub(channel);
+    const { channel, stub } = connectKv(server.port, { maxHeaderBytes: 1_000 });
     await stub.Get({});
     const calls = await Promise.allSettled([stub.Get({}), stub.Get({})]);
     for (const call of calls) {
@@ -133,8 +131,7 @@ describe("a reply that arrives in tiny chunks", () => {
       const drip = setInterval(() => connection.send(Buffer.of(0)), 5);
       closeLater(() => clearInterval(drip));
     });
-    const channel = openChannel(server.port, { frameTimeoutMs: 100 });
-    const stub = new kvServerRpc_Stub(channel);
+    const { channel, stub } = connectKv(server.port, { frameTimeoutMs: 100 });
     await stub.Get({});
     await expect(stub.Get({}, { timeoutMs: 60_000 })).rejects.toMatchObject({
       code: "UNAVAILABLE",
@@ -188,8 +185,7 @@ describe("a server", () => {
     const server = await scriptedServer((connection, { call_id }, n) => {
       connection.send(n === 0 ? replyFrame({ call_id }) : goAway);
     });
-    const channel = openChannel(server.port);
-    const stub = new kvServerRpc_Stub(channel);
+    const { channel, stub } = connectKv(server.port);
     const most = maxRetiredConnections;
     const codes: string[] = [];
     for (let round = 0; round < most + 10; round++) {

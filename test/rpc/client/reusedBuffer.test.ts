@@ -1,10 +1,10 @@
-import { connect, createServer, type AddressInfo, type Socket } from "node:net";
-import { once } from "node:events";
+import { connect, createServer, type Socket } from "node:net";
 import { describe, expect, test } from "vitest";
 import { getMethod, putAppendMethod } from "../../../proto/kvCodecs.js";
 import { MprpcController, type CallOptions, type MprpcChannel } from "../../../rpc/index.js";
 import { callUnary } from "../../../rpc/api/stub.js";
 import { closeLater, openChannel, startProvider, until } from "../support.js";
+import { listenOnLoopback } from "../../support/listen.js";
 
 /** Large values are sent zero-copy from application memory, which may be modified once the call completes. */
 
@@ -32,10 +32,8 @@ async function startBehindLink() {
     far.on("close", () => near.destroy());
     if (standing) near.pause();
   });
-  server.listen(0, "127.0.0.1");
-  await once(server, "listening");
   closeLater(() => server.close());
-  const channel = openChannel((server.address() as AddressInfo).port);
+  const channel = openChannel(await listenOnLoopback(server));
   await callUnary(channel, getMethod, {});
   return {
     channel,

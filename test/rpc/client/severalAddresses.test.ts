@@ -1,16 +1,9 @@
 import { describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import { MprpcChannel, RpcError, RpcStatus, type ServerAddress } from "../../../rpc/index.js";
-import { bytes, closeLater, rawServer, startProvider, text, until } from "../support.js";
+import { bytes, closeLater, deadPort, rawServer, startProvider, text, until } from "../support.js";
 
 const at = (port: number): ServerAddress => ({ host: "127.0.0.1", port });
-
-/** Returns a port with no listener. */
-async function deadPort(): Promise<number> {
-  const server = await rawServer();
-  await server.close();
-  return server.port;
-}
 
 function open(addresses: () => readonly ServerAddress[], refusedPort?: number) {
   const channel: MprpcChannel = new MprpcChannel({

@@ -1,10 +1,11 @@
 import { connect } from "node:net";
 import { once } from "node:events";
 import { Worker } from "node:worker_threads";
-import { afterEach, expect, test, vi } from "vitest";
+import { expect, test, vi } from "vitest";
 import { Connection, flushBytes } from "../../../rpc/connection/connection.js";
 import { rpcDefaults } from "../../../rpc/options.js";
 import { waitTimeoutMs } from "../../support/eventually.js";
+import { closeLater } from "../../support/cleanup.js";
 
 const ignored = { onData() {}, onEnd() {}, onClosed() {}, onOutputFull() {} };
 
@@ -19,17 +20,12 @@ const peer = `
   server.listen(0, "127.0.0.1", () => parentPort.postMessage(server.address().port));
 `;
 
-const ending: (() => unknown)[] = [];
-afterEach(async () => {
-  for (const end of ending.splice(0).toReversed()) await end();
-});
-
 async function connected(received: Int32Array): Promise<Connection> {
   const worker = new Worker(peer, { eval: true, workerData: received });
-  ending.push(() => worker.terminate());
+  closeLater(() => worker.terminate());
   const [port] = (await once(worker, "message")) as [number];
   const socket = connect(port, "127.0.0.1");
-  ending.push(() => socket.destroy());
+  closeLater(() => socket.destroy());
   await once(socket, "connect");
   return new Connection(socket, ignored, rpcDefaults);
 }

@@ -96,8 +96,7 @@ describe("a provider", () => {
   });
 
   test("does not time out a client while it has paused reading from it", async () => {
-    const { port, service, provider } = await startProvider({ ...impatient, maxCallsInFlight: 1 });
-    const stub = new kvServerRpc_Stub(openChannel(port));
+    const { service, provider, stub } = await startProvider({ ...impatient, maxCallsInFlight: 1 });
     await stub.PutAppend({});
     const held = hold(service, "get");
     const calls = Array.from({ length: 8 }, () => stub.Get({}));

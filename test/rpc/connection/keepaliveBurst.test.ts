@@ -1,16 +1,11 @@
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import {
   Keepalive,
   type KeepaliveOwner,
   pacedTasksPerTick,
 } from "../../../rpc/connection/keepalive.js";
 import { until } from "../support.js";
-
-const keepalives: Keepalive[] = [];
-
-afterEach(() => {
-  for (const keepalive of keepalives.splice(0)) keepalive.stop();
-});
+import { closeLater } from "../../support/cleanup.js";
 
 /** Counts event-loop iterations until it is stopped. */
 function countTicks(): { now: number; stop: () => void } {
@@ -40,7 +35,7 @@ test("when many connections go idle together, only a few are pinged per tick", a
       onDead: () => {},
     };
     const keepalive = new Keepalive(owner, 20, 60_000);
-    keepalives.push(keepalive);
+    closeLater(() => keepalive.stop());
     keepalive.start();
   }
   await until(() => pinged.size === count, "every connection is pinged");

@@ -1,7 +1,6 @@
-import { readFileSync } from "node:fs";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { RpcReplyHeaderCodec, type RpcHeader, type RpcReplyHeader } from "../../../proto/index.js";
+import type { RpcHeader } from "../../../proto/index.js";
 import { MprpcController, RpcError, RpcStatus, type Codec } from "../../../rpc/index.js";
 import { rpcLimits } from "../../../rpc/options.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
@@ -20,8 +19,8 @@ import {
 } from "../../../rpc/frames/framing.js";
 import { V1ReplyReader } from "../../../rpc/v1/v1Replies.js";
 import { bytes, hex } from "../support.js";
-import { frame } from "../wireFrames.js";
-import { encode } from "../../support/encoding.js";
+import { frame, replyFrame } from "../wireFrames.js";
+import { vectors } from "../../interop/vectorFiles.js";
 
 const limits = { maxHeaderBytes: 16_384, maxBodyBytes: 1 << 20 };
 
@@ -44,11 +43,6 @@ interface Vector {
   readonly hex: string;
   /** Hex-encoded frame (field name in wire.json). */
   readonly requestHex: string;
-}
-
-function vectors(file: string): readonly Vector[] {
-  const content = readFileSync(`test/interop/vectors/${file}.json`, "utf8");
-  return (JSON.parse(content) as { vectors: Vector[] }).vectors;
 }
 
 /** Strings compare much faster than large buffers. */
@@ -137,16 +131,8 @@ function* pieces(stream: Buffer, places: readonly number[]): Generator<Buffer> {
   yield stream.subarray(start);
 }
 
-function replyFrame(header: RpcReplyHeader.$Properties, reply: Uint8Array) {
-  return new ByteWriter()
-    .byte(0)
-    .bytes(encode(RpcReplyHeaderCodec, { ...header, reply_size: reply.length }))
-    .raw(reply)
-    .finish();
-}
-
 describe("requests", () => {
-  test.each(vectors("frames").map((vector) => [vector.name, vector] as const))(
+  test.each(vectors<Vector>("frames").map((vector) => [vector.name, vector] as const))(
     "vector: %s",
     (_name, vector) => {
       const writer = new ByteWriter();
@@ -159,7 +145,7 @@ describe("requests", () => {
   );
 
   test("reads recorded traffic of the C++ original", () => {
-    for (const vector of vectors("wire")) {
+    for (const vector of vectors<Vector>("wire")) {
       const { reader, frames, garbage } = requests();
       reader.push(hex(vector.requestHex));
       expect(garbage).toEqual([]);

@@ -1,7 +1,7 @@
-import { rmSync } from "node:fs";
-import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
-import { MprpcChannel, RpcProvider, type RpcChannel, type RpcService } from "../../../rpc/index.js";
+import { beforeAll, expect, test } from "vitest";
+import { RpcProvider, type RpcChannel, type RpcService } from "../../../rpc/index.js";
 import { Protos } from "./support.js";
+import { serve } from "../support.js";
 
 /** Two versions of one service, named by gRPC convention: `shop.v1.Users` and `shop.v2.Users`. */
 
@@ -12,7 +12,6 @@ service Users { rpc Find(User) returns (User); }
 `;
 
 const protos = new Protos("full-names-test");
-const providers: RpcProvider[] = [];
 
 interface Generated {
   readonly Users: new () => RpcService;
@@ -38,21 +37,16 @@ async function generated(version: string, ...args: string[]): Promise<Generated>
 }
 
 beforeAll(() => protos.write({ "v1.proto": protoOf("v1"), "v2.proto": protoOf("v2") }));
-afterEach(() => Promise.all(providers.splice(0).map((provider) => provider.close(0))));
-afterAll(() => rmSync(protos.directory, { recursive: true, force: true }));
 
 test("one server serves two versions of a service", async () => {
   const versions = { v1: await generated("v1"), v2: await generated("v2", "--full-names") };
-  const provider = new RpcProvider();
-  providers.push(provider);
+  const { provider, channel } = await serve([]);
   for (const [version, code] of Object.entries(versions)) offer(provider, code, version);
-  const channel = new MprpcChannel(await provider.run("127.0.0.1", 0));
   const names = Object.values(versions).map(async ({ Users_Stub }) => {
     const { name } = await new Users_Stub(channel).Find({ name: "Ada" });
     return name;
   });
   expect(await Promise.all(names)).toEqual(["Ada of v1", "Ada of v2"]);
-  channel.close();
 });
 
 test("without full names, the second version is rejected", async () => {

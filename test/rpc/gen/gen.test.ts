@@ -1,11 +1,12 @@
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { join, resolve } from "node:path";
+import { mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import protobuf from "protobufjs";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { beforeAll, describe, expect, test } from "vitest";
 import { RpcError, type Codec } from "../../../rpc/index.js";
-import { ByteWriter } from "../../../rpc/runtime.js";
 import { command } from "../../../cli/gen.js";
 import { runInTerminal } from "../../support/terminal.js";
+import { Protos } from "./support.js";
+import { encode } from "../../support/encoding.js";
 
 const everything = `
 syntax = "proto3";
@@ -58,8 +59,8 @@ message Note { string text = 1; }
 message Everything { int32 not_the_same = 1; }
 `;
 
-// Inside the project, so that the generated code can resolve its imports.
-const folder = resolve("build", `gen-test-${process.pid}`);
+const protos = new Protos("gen-test");
+const folder = protos.directory;
 let generated: Record<string, unknown>;
 const out = join(folder, "out");
 
@@ -67,26 +68,16 @@ const run = (...args: string[]) => runInTerminal(command, args);
 
 function generate() {
   const input = ["--proto-path", join(folder, "protos"), join(folder, "everything.proto")];
-  return run("--out", out, "--runtime", "../../../rpc/runtime.js", ...input);
+  return protos.generate("out", ...input);
 }
 
 beforeAll(async () => {
-  mkdirSync(join(folder, "protos/shared"), { recursive: true });
-  writeFileSync(join(folder, "everything.proto"), everything);
-  writeFileSync(join(folder, "protos/shared/common.proto"), common);
+  protos.write({ "everything.proto": everything, "protos/shared/common.proto": common });
   await generate();
-  generated = (await import(join(out, "services.js"))) as Record<string, unknown>;
+  generated = await protos.import("out");
 });
 
-afterAll(() => rmSync(folder, { recursive: true, force: true }));
-
 const everythingCodec = () => generated["everything_v1_EverythingCodec"] as Codec<object>;
-
-function encode(message: object): Buffer {
-  const writer = new ByteWriter();
-  everythingCodec().encode(message, writer);
-  return writer.finish();
-}
 
 describe("mprpc gen", () => {
   test("codecs for every kind of field agree with protobufjs", () => {
@@ -122,9 +113,9 @@ describe("mprpc gen", () => {
       strings: ["a", "", "c"],
     };
     const theirs = Buffer.from(type.encode(type.fromObject(message)).finish());
-    expect(encode(message)).toEqual(theirs);
+    expect(encode(everythingCodec(), message)).toEqual(theirs);
     const decoded = everythingCodec().decode(theirs);
-    expect(encode(decoded)).toEqual(theirs);
+    expect(encode(everythingCodec(), decoded)).toEqual(theirs);
     expect(decoded).toMatchObject({ an_int64: -(2 ** 50), a_uint64: 2 ** 53 - 1, maybe: 0 });
     expect(decoded).toMatchObject({ a_sint64: 1 - 2 ** 53, a_sfixed64: -(2 ** 40), number: 12 });
   });
@@ -139,8 +130,8 @@ describe("mprpc gen", () => {
     [{ a_fixed32: "5" as never }, 'everything.v1.Everything.a_fixed32: "5" is out of range'],
     [{ some_bytes: "text" }, "everything.v1.Everything: not a Uint8Array"],
   ])("rejects an invalid value and reports its field path: %o", (message, path) => {
-    expect(() => encode(message)).toThrow(RpcError);
-    expect(() => encode(message)).toThrow(path);
+    expect(() => encode(everythingCodec(), message)).toThrow(RpcError);
+    expect(() => encode(everythingCodec(), message)).toThrow(path);
   });
 
   test("names are unqualified, unless they collide across packages", () => {

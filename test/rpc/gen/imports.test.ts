@@ -1,6 +1,5 @@
-import { rmSync } from "node:fs";
 import { readFile } from "node:fs/promises";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { beforeAll, describe, expect, test } from "vitest";
 import protobuf from "protobufjs";
 import descriptor from "protobufjs/ext/descriptor.js";
 import type { ServiceDescriptor } from "../../../rpc/index.js";
@@ -32,8 +31,6 @@ beforeAll(() => {
     "include/lib/far.proto": `syntax = "proto3"; package lib; message Far { int32 x = 1; }`,
   });
 });
-
-afterAll(() => rmSync(protos.directory, { recursive: true, force: true }));
 
 describe("imports", () => {
   test("resolves relative, --proto-path, diamond and well-known imports", async () => {

@@ -1,7 +1,6 @@
-import { rmSync } from "node:fs";
 import fc from "fast-check";
 import protobuf from "protobufjs";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { beforeAll, describe, expect, test } from "vitest";
 import { RpcError } from "../../../rpc/index.js";
 import { getCodec, Protos } from "./support.js";
 import { encode } from "../../support/encoding.js";
@@ -34,8 +33,6 @@ beforeAll(async () => {
   numbers = await protos.import("number");
   bigints = await protos.import("bigint");
 });
-
-afterAll(() => rmSync(protos.directory, { recursive: true, force: true }));
 
 const rangeOf = (type: string): readonly [bigint, bigint] =>
   signed.has(type) ? [-(2n ** 63n), 2n ** 63n - 1n] : [0n, 2n ** 64n - 1n];

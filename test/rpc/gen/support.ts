@@ -1,16 +1,21 @@
-import { mkdirSync, writeFileSync } from "node:fs";
+import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
+import { afterAll } from "vitest";
 import type { Codec } from "../../../rpc/index.js";
 import { command } from "../../../cli/gen.js";
 import { runInTerminal, type CommandResult } from "../../support/terminal.js";
 
-/** A directory of .proto files inside the project, so that the generated code can resolve its imports. */
+/**
+ * A directory of .proto files inside the project, so that the generated code can resolve its imports. Create it
+ * outside of tests and hooks; it is deleted after the last test.
+ */
 export class Protos {
   readonly directory: string;
 
   constructor(name: string) {
     this.directory = resolve("build", `${name}-${process.pid}`);
     mkdirSync(this.directory, { recursive: true });
+    afterAll(() => rmSync(this.directory, { recursive: true, force: true }));
   }
 
   write(files: Readonly<Record<string, string>>): void {

@@ -22,19 +22,11 @@ import type { GetReply } from "../../../proto/index.js";
 import { closeLater, TestService, text, until } from "../support.js";
 import { encode } from "../../support/encoding.js";
 
-export interface RunningGrpc<Service> {
-  readonly provider: RpcProvider;
-  readonly server: GrpcServer;
-  readonly service: Service;
-  readonly port: number;
-  readonly errors: Error[];
-}
-
 /** Serves `service` over gRPC only. */
 export async function startGrpc<Service extends RpcService = TestService>(
   options: RpcProviderOptions & { readonly grpc?: GrpcServerOptions } = {},
   service = new TestService() as RpcService as Service,
-): Promise<RunningGrpc<Service>> {
+) {
   const errors: Error[] = [];
   const { grpc, ...others } = options;
   const provider = new RpcProvider({ onError: (error) => errors.push(error), ...others });

@@ -1,9 +1,10 @@
 import { credentials, status } from "@grpc/grpc-js";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { kvServerRpcMethods } from "../../../proto/index.js";
 import type { PeerIdentity, ServerTlsOptions } from "../../../rpc/index.js";
-import { hasOpenssl, TestPki, type Identity } from "../../support/certificates.js";
+import { hasOpenssl, type Identity } from "../../support/certificates.js";
 import { GrpcClient, startGrpc } from "./support.js";
+import { sharePki } from "../../support/fixtures.js";
 
 const { Get } = kvServerRpcMethods;
 const service = "raftKVRpcProctoc.kvServerRpc";
@@ -20,12 +21,7 @@ async function start(tls: ServerTlsOptions) {
 }
 
 describe.runIf(hasOpenssl)("TLS", () => {
-  let pki: TestPki;
-
-  beforeAll(() => {
-    pki = new TestPki();
-  });
-  afterAll(() => pki.remove());
+  const pki = sharePki();
 
   function clientOf(port: number, own?: Identity): GrpcClient {
     const ca = pki.testCa.root.cert;

@@ -18,16 +18,10 @@ import {
   until,
 } from "../support.js";
 import { encoded, framed, GrpcClient, postTo, startGrpc } from "./support.js";
+import { rejectionOf } from "../../support/rejection.js";
 
 const { Get } = kvServerRpcMethods;
 const service = "raftKVRpcProctoc.kvServerRpc";
-
-async function failure(reply: Promise<unknown>): Promise<ServiceError> {
-  return reply.then(
-    () => expect.unreachable("the call succeeded"),
-    (error: unknown) => error as ServiceError,
-  );
-}
 
 test("serves many concurrent calls", async () => {
   const { port } = await startGrpc();
@@ -78,7 +72,9 @@ test("metadata that HTTP/2 can't carry fails the call and is reported", async ()
       controller.replyMetadata = [entry];
       return {};
     };
-    expect(await failure(client.call(Get, {}))).toMatchObject({ code: status.INTERNAL });
+    expect(await rejectionOf<ServiceError>(client.call(Get, {}))).toMatchObject({
+      code: status.INTERNAL,
+    });
   }
   expect(errors.map(({ message }) => message)).toEqual([
     "metadata: the value of till is not ASCII; use a key ending in -bin for binary values",
@@ -98,7 +94,9 @@ test("an error keeps its status, text, details and metadata", async () => {
       details: [detail(GetArgsCodec, { Key: bytes("tea") })],
     });
   };
-  const error = await failure(new GrpcClient(running.port, service).call(Get, {}));
+  const error = await rejectionOf<ServiceError>(
+    new GrpcClient(running.port, service).call(Get, {}),
+  );
   expect(error).toMatchObject({
     code: status.FAILED_PRECONDITION,
     details: "100 % ausverkauft: für heute",
@@ -129,7 +127,7 @@ test("an exception in a handler becomes INTERNAL, and is reported only to onErro
   kv.get = () => {
     throw new Error("a secret");
   };
-  const error = await failure(new GrpcClient(port, service).call(Get, {}));
+  const error = await rejectionOf<ServiceError>(new GrpcClient(port, service).call(Get, {}));
   expect(error).toMatchObject({ code: status.INTERNAL, details: "the handler failed" });
   expect(errors).toMatchObject([{ message: "a secret" }]);
 });
@@ -137,7 +135,7 @@ test("an exception in a handler becomes INTERNAL, and is reported only to onErro
 test("an unknown method is UNIMPLEMENTED", async () => {
   const { port } = await startGrpc();
   const client = new GrpcClient(port, "shop.Shop");
-  expect(await failure(client.call(Get, {}))).toMatchObject({
+  expect(await rejectionOf<ServiceError>(client.call(Get, {}))).toMatchObject({
     code: status.UNIMPLEMENTED,
     details: "unknown method /shop.Shop/Get",
   });
@@ -147,7 +145,9 @@ test("a request that can't be decoded is INVALID_ARGUMENT", async () => {
   const { port } = await startGrpc();
   const client = new GrpcClient(port, service);
   const broken = { ...Get, request: { ...Get.request, encode: encodeHalf } };
-  expect(await failure(client.call(broken, {}))).toMatchObject({ code: status.INVALID_ARGUMENT });
+  expect(await rejectionOf<ServiceError>(client.call(broken, {}))).toMatchObject({
+    code: status.INVALID_ARGUMENT,
+  });
 });
 
 function encodeHalf(_: unknown, writer: ByteWriter): void {
@@ -158,7 +158,7 @@ test("the handler sees the client's deadline and its expiry", async () => {
   const { port, service: kv } = await startGrpc();
   const held = hold(kv, "get");
   const client = new GrpcClient(port, service);
-  const reply = failure(client.call(Get, {}, { deadline: Date.now() + 2_000 }));
+  const reply = rejectionOf<ServiceError>(client.call(Get, {}, { deadline: Date.now() + 2_000 }));
   await until(() => held.controllers.length === 1, "the call");
   expect(held.controllers[0]!.remainingMs()).toBeLessThanOrEqual(2_000);
   expect(await reply).toMatchObject({ code: status.DEADLINE_EXCEEDED });
@@ -171,7 +171,7 @@ test("the handler is notified when the client cancels", async () => {
   const held = hold(kv, "get");
   const client = new GrpcClient(port, service);
   const abort = new AbortController();
-  const cancelled = failure(client.call(Get, {}, { signal: abort.signal }));
+  const cancelled = rejectionOf<ServiceError>(client.call(Get, {}, { signal: abort.signal }));
   await until(() => held.controllers.length === 1, "the call");
   expect(held.controllers[0]!.isCanceled()).toBe(false);
   abort.abort();
@@ -230,12 +230,14 @@ test("large messages arrive intact, within the limits", async () => {
   const key = Buffer.alloc(limit - 1000, 7);
   const { message } = await client.call(Get, { Key: key });
   expect(key.equals(message.Value)).toBe(true);
-  expect(await failure(client.call(Get, { Key: Buffer.alloc(limit) }))).toMatchObject({
+  expect(
+    await rejectionOf<ServiceError>(client.call(Get, { Key: Buffer.alloc(limit) })),
+  ).toMatchObject({
     code: status.RESOURCE_EXHAUSTED,
     details: expect.stringContaining("maxRequestBytes is 1000000") as string,
   });
   kv.get = () => ({ Value: Buffer.alloc(limit) });
-  expect(await failure(client.call(Get, {}))).toMatchObject({
+  expect(await rejectionOf<ServiceError>(client.call(Get, {}))).toMatchObject({
     code: status.RESOURCE_EXHAUSTED,
     details: expect.stringContaining("maxReplyBytes is 1000000") as string,
   });
@@ -277,7 +279,7 @@ test("a compressed request is rejected, with the list of supported encodings", a
   const { port } = await startGrpc();
   const gzip = { "grpc.default_compression_algorithm": 2 };
   const client = new GrpcClient(port, service, undefined, gzip);
-  const error = await failure(client.call(Get, { Key: bytes("key") }));
+  const error = await rejectionOf<ServiceError>(client.call(Get, { Key: bytes("key") }));
   expect(error).toMatchObject({ code: status.UNIMPLEMENTED });
   expect(error.metadata.get("grpc-accept-encoding")).toEqual(["identity"]);
 });
@@ -320,7 +322,9 @@ test("close completes running calls and rejects new ones", async () => {
   const reply = client.call(Get, { Key: bytes("key") });
   await until(() => held.controllers.length === 1, "the call");
   const closed = server.close(60_000);
-  expect(await failure(new GrpcClient(port, service).call(Get, {}))).toMatchObject({
+  expect(
+    await rejectionOf<ServiceError>(new GrpcClient(port, service).call(Get, {})),
+  ).toMatchObject({
     code: status.UNAVAILABLE,
   });
   held.release();
@@ -332,7 +336,7 @@ test("close completes running calls and rejects new ones", async () => {
 test("close terminates long-running calls with a status", async () => {
   const { port, service: kv, server } = await startGrpc();
   const held = hold(kv, "get");
-  const reply = failure(new GrpcClient(port, service).call(Get, {}));
+  const reply = rejectionOf<ServiceError>(new GrpcClient(port, service).call(Get, {}));
   await until(() => held.controllers.length === 1, "the call");
   await server.close(10);
   expect(await reply).toMatchObject({

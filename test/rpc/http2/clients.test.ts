@@ -1,5 +1,6 @@
+import { buffer } from "node:stream/consumers";
 import { once } from "node:events";
-import { connect, type ClientHttp2Session, type ClientHttp2Stream } from "node:http2";
+import { connect, type ClientHttp2Session } from "node:http2";
 import { expect, test } from "vitest";
 import { Prng } from "../../support/prng.js";
 import { closeLater } from "../support.js";
@@ -9,12 +10,6 @@ function client(port: number, options: Parameters<typeof connect>[1] = {}): Clie
   const session = connect(`http://127.0.0.1:${port}`, options);
   closeLater(() => session.destroy());
   return session;
-}
-
-async function received(stream: ClientHttp2Stream): Promise<Buffer> {
-  const chunks: Buffer[] = [];
-  for await (const chunk of stream) chunks.push(chunk as Buffer);
-  return Buffer.concat(chunks);
 }
 
 test("node:http2 sends and receives concurrent bodies of any size", async () => {
@@ -27,7 +22,7 @@ test("node:http2 sends and receives concurrent bodies of any size", async () => 
   const responses = bodies.map((body) => {
     const stream = session.request({ ":method": "POST" });
     stream.end(body);
-    return received(stream);
+    return buffer(stream);
   });
   for (const [index, body] of bodies.entries())
     expect(body.equals(await responses[index]!)).toBe(true);

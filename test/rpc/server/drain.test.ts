@@ -73,9 +73,7 @@ describe("a channel that receives a goaway", () => {
 
 describe("RpcProvider.close", () => {
   test("completes every call that was sent before the client received the goaway", async () => {
-    const { port, provider, service } = await startProvider();
-    const channel = openChannel(port);
-    const stub = new kvServerRpc_Stub(channel);
+    const { provider, service, channel, stub } = await startProvider();
     await stub.Get({});
     const { controllers, release } = hold(service, "get");
     const calls = ["a", "b", "c"].map((key) => stub.Get({ Key: bytes(key) }));

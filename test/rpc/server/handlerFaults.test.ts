@@ -77,8 +77,7 @@ const faults: [string, (controller: MprpcController) => unknown, object][] = [
 
 describe("a handler that responds with", () => {
   test.each(faults)("%s", async (_name, handler, outcome) => {
-    const { port, service, provider } = await startProvider();
-    const stub = new kvServerRpc_Stub(openChannel(port));
+    const { service, provider, stub } = await startProvider();
     await stub.Get({});
     service.put = (_request, controller) => handler(controller);
     for (let round = 0; round < 3; round++) {
@@ -97,8 +96,7 @@ describe("a handler that responds with", () => {
   });
 
   test("invalid metadata at the end of a stream", async () => {
-    const { port, feed, errors } = await startFeed();
-    const channel = openChannel(port);
+    const { feed, errors, channel } = await startFeed();
     feed.watch = async function* (_request, controller) {
       yield {};
       controller.trailingMetadata = noBytes;
@@ -110,8 +108,7 @@ describe("a handler that responds with", () => {
   });
 
   test("invalid metadata before its deadline expires", async () => {
-    const { port, service } = await startProvider();
-    const stub = new kvServerRpc_Stub(openChannel(port));
+    const { service, stub } = await startProvider();
     await stub.Get({});
     service.put = (_request, controller) => {
       controller.replyMetadata = noBytes;

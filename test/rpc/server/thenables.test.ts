@@ -1,15 +1,8 @@
 import { expect, test } from "vitest";
-import {
-  kvServerRpc,
-  kvServerRpc_Stub,
-  type GetReply,
-  type OpenSessionReply,
-  type PutAppendReply,
-  type StatusReply,
-} from "../../../proto/index.js";
-import { RpcError, RpcProvider, RpcStatus, type Interceptor } from "../../../rpc/index.js";
+import type { GetReply } from "../../../proto/index.js";
+import { RpcError, RpcStatus, type Interceptor } from "../../../rpc/index.js";
 import { collect, startFeed, texts, watch } from "../streamSupport.js";
-import { bytes, closeLater, openChannel, text } from "../support.js";
+import { bytes, openChannel, startProvider, TestService, text } from "../support.js";
 
 /** A lazy thenable, like a Prisma or knex query: it runs when `then` is called. */
 class Query<T> implements PromiseLike<T> {
@@ -28,25 +21,14 @@ class Query<T> implements PromiseLike<T> {
   }
 }
 
-class QueryingService extends kvServerRpc {
-  override Get(): PromiseLike<GetReply.$Properties> {
-    return new Query(() => ({ Value: bytes("a row") }));
-  }
-  override PutAppend(): PromiseLike<PutAppendReply.$Properties> {
-    return new Query((): never => {
+/** Returns the thenables from the methods themselves: `TestService.get` and `put` would be awaited first. */
+const querying = Object.assign(new TestService(), {
+  Get: (): PromiseLike<GetReply.$Properties> => new Query(() => ({ Value: bytes("a row") })),
+  PutAppend: () =>
+    new Query(() => {
       throw new RpcError(RpcStatus.NOT_FOUND, "no such row");
-    });
-  }
-  override OpenSession(): OpenSessionReply.$Properties {
-    return {};
-  }
-  override RaiseVersion(): object {
-    return {};
-  }
-  override Status(): StatusReply.$Properties {
-    return {};
-  }
-}
+    }),
+});
 
 const passOn: Interceptor = (next) => (call) => next(call);
 const chains: [string, Interceptor[]][] = [
@@ -57,11 +39,7 @@ const chains: [string, Interceptor[]][] = [
 test.each(chains)(
   "a handler may return a thenable that is not a Promise, %s",
   async (_name, interceptors) => {
-    const provider = new RpcProvider({ interceptors });
-    provider.notifyService(new QueryingService());
-    const { port } = await provider.run("127.0.0.1", 0);
-    closeLater(() => provider.close(0));
-    const stub = new kvServerRpc_Stub(openChannel(port));
+    const { stub } = await startProvider({ interceptors }, 0, querying);
     expect(text((await stub.Get({})).Value)).toBe("a row");
     await expect(stub.PutAppend({})).rejects.toMatchObject({
       code: "NOT_FOUND",

@@ -1,23 +1,17 @@
-import { afterEach, beforeEach, expect, test } from "vitest";
-import { MprpcChannel, RpcProvider, type MessageStream } from "../../../rpc/index.js";
+import { beforeEach, expect, test } from "vitest";
+import { RpcProvider, type MessageStream } from "../../../rpc/index.js";
 import { Health_Stub, HealthService, ServingStatus } from "../../../rpc/services/index.js";
+import { serve } from "../support.js";
 
 let health: HealthService;
 let provider: RpcProvider;
-let channel: MprpcChannel;
 let stub: Health_Stub;
 
 beforeEach(async () => {
   health = new HealthService();
-  provider = new RpcProvider();
-  provider.notifyService(health);
-  channel = new MprpcChannel(await provider.run("127.0.0.1", 0));
-  stub = new Health_Stub(channel);
-});
-
-afterEach(async () => {
-  channel.close();
-  await provider.close(0);
+  const running = await serve([health]);
+  provider = running.provider;
+  stub = new Health_Stub(running.channel);
 });
 
 async function nextOf<T extends { status: number }>(stream: MessageStream<T>): Promise<unknown> {

@@ -1,20 +1,14 @@
 import protobuf from "protobufjs";
 import descriptor from "protobufjs/ext/descriptor.js";
 import { expect, test } from "vitest";
-import { MprpcChannel, RpcProvider } from "../../../rpc/index.js";
 import { HealthService, Reflection_Stub, ReflectionService } from "../../../rpc/services/index.js";
-import { closeLater, TestService } from "../support.js";
+import { serve, TestService } from "../support.js";
 import { Feed } from "../streamSupport.js";
 
 async function start(): Promise<Reflection_Stub> {
-  const provider = new RpcProvider();
-  provider.notifyService(new TestService());
-  provider.notifyService(new HealthService());
+  const { provider, channel } = await serve([new TestService(), new HealthService()]);
   provider.notifyService(new ReflectionService(provider));
   provider.notifyService(new Feed());
-  const channel = new MprpcChannel(await provider.run("127.0.0.1", 0));
-  closeLater(() => provider.close(0));
-  closeLater(() => channel.close());
   return new Reflection_Stub(channel);
 }
 

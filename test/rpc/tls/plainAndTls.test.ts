@@ -1,11 +1,12 @@
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import type { CallOrigin } from "../../../rpc/index.js";
 import { tlsHandshakesPerTick } from "../../../rpc/tls/tlsAcceptor.js";
-import { hasOpenssl, TestPki } from "../../support/certificates.js";
+import { hasOpenssl } from "../../support/certificates.js";
 import { eventually } from "../../support/eventually.js";
 import {
   bytes,
+  connectKv,
   openChannel,
   rawClient,
   rawServer,
@@ -15,15 +16,11 @@ import {
   until,
 } from "../support.js";
 import { kvFrame } from "../wireFrames.js";
+import { sharePki } from "../../support/fixtures.js";
 
 /** A port that accepts both TLS and plaintext clients, and a client that tries both. */
 
-let pki: TestPki;
-
-beforeAll(() => {
-  if (hasOpenssl) pki = new TestPki();
-});
-afterAll(() => pki?.remove());
+const pki = sharePki();
 
 const clientHelloBegin = Buffer.from("160301", "hex");
 
@@ -127,11 +124,10 @@ describe.runIf(hasOpenssl)("a channel with allowPlain", () => {
 
   test("reaches a server before and after it has enabled TLS", async () => {
     const plain = await startProvider();
-    const channel = openChannel(plain.port, {
+    const { channel, stub } = connectKv(plain.port, {
       ...backoff,
       tls: pki.clientTls(undefined, { allowPlain: true }),
     });
-    const stub = new kvServerRpc_Stub(channel);
     const call = () => eventually("a call", () => stub.Get({}).catch(() => false as const));
     await call();
     await plain.provider.close(0);

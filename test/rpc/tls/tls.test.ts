@@ -1,5 +1,5 @@
 import { connect as connectPlain } from "node:net";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import {
   TlsFiles,
@@ -9,10 +9,11 @@ import {
   type ServerTlsOptions,
 } from "../../../rpc/index.js";
 import { splitAltNames } from "../../../rpc/api/peerIdentity.js";
-import { hasOpenssl, TestCa, TestPki } from "../../support/certificates.js";
+import { hasOpenssl, TestCa } from "../../support/certificates.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 import {
   bytes,
+  connectKv,
   openChannel,
   rawClient,
   rawServer,
@@ -20,16 +21,17 @@ import {
   text,
   until,
 } from "../support.js";
+import { sharePki } from "../../support/fixtures.js";
 
-let pki: TestPki;
-
-beforeAll(() => {
-  if (hasOpenssl) pki = new TestPki();
-});
-afterAll(() => pki?.remove());
+const pki = sharePki();
 
 async function expectRejected(tls: ServerTlsOptions, reason: RegExp): Promise<void> {
   await expect(startProvider({ tls })).rejects.toThrow(reason);
+}
+
+function callWhenAccepted(port: number): Promise<unknown> {
+  const call = () => openStub(port, pki.clientTls()).Get({});
+  return eventually("a call", () => call().catch(() => false));
 }
 
 function openStub(port: number, tls?: ClientTlsOptions): kvServerRpc_Stub {
@@ -44,8 +46,7 @@ describe.runIf(hasOpenssl)("TLS", () => {
       ({ origin } = controller);
       return { Value: request.Key };
     };
-    const channel = openChannel(port, { tls: pki.clientTls() });
-    const stub = new kvServerRpc_Stub(channel);
+    const { channel, stub } = connectKv(port, { tls: pki.clientTls() });
     const keys = Array.from({ length: 500 }, (_, index) => `${index}`);
     const replies = await Promise.all(keys.map((key) => stub.Get({ Key: bytes(key) })));
     expect(replies.map(({ Value }) => text(Value))).toEqual(keys);
@@ -221,24 +222,14 @@ describe.runIf(hasOpenssl)("peers without TLS, or with an unfinished handshake",
 
   test("at the connection limit, a client with a slow handshake is evicted in favor of others", async () => {
     const { port, client } = await withUnfinished(waitTimeoutMs * 2);
-    const call = eventually("a call", () => {
-      return openStub(port, pki.clientTls())
-        .Get({})
-        .catch(() => false as const);
-    });
-    await expect(call).resolves.toBeDefined();
+    await expect(callWhenAccepted(port)).resolves.toBeDefined();
     expect(client.ending).not.toBe("open");
   });
 
   test("a client that disconnects during the handshake frees its slot immediately", async () => {
     const { port, client } = await withUnfinished(waitTimeoutMs * 2);
     client.socket.end();
-    const call = eventually("a call", () => {
-      return openStub(port, pki.clientTls())
-        .Get({})
-        .catch(() => false as const);
-    });
-    await expect(call).resolves.toBeDefined();
+    await expect(callWhenAccepted(port)).resolves.toBeDefined();
   });
 
   test("connectTimeoutMs also covers the handshake", async () => {

@@ -1,19 +1,15 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import { RpcProvider, TlsFiles, type TlsCredentials, type TlsSource } from "../../../rpc/index.js";
-import { hasOpenssl, TestCa, TestPki } from "../../support/certificates.js";
-import { openChannel, rawClient, startProvider, until } from "../support.js";
+import { hasOpenssl, TestCa } from "../../support/certificates.js";
+import { connectKv, openChannel, rawClient, startProvider, until } from "../support.js";
+import { sharePki } from "../../support/fixtures.js";
 
 /** The errors that a provider and a channel report for invalid credentials. */
 
-let pki: TestPki;
-
-beforeAll(() => {
-  if (hasOpenssl) pki = new TestPki();
-});
-afterAll(() => pki?.remove());
+const pki = sharePki();
 
 const start = (credentials: TlsCredentials | TlsSource) => () =>
   new RpcProvider({ tls: { credentials, requestCert: true } });
@@ -100,8 +96,7 @@ describe.runIf(hasOpenssl)("credentials", () => {
     try {
       const { port } = await startProvider({ tls: pki.serverTls() });
       const source = changing({ ca: untrusted.root.cert });
-      const channel = openChannel(port, { tls: { credentials: source } });
-      const stub = new kvServerRpc_Stub(channel);
+      const { channel, stub } = connectKv(port, { tls: { credentials: source } });
       await expect(stub.Get({})).rejects.toThrow(/^(?!.*reload credentials)/);
       source.now = { ca: "" };
       channel.connectNow();

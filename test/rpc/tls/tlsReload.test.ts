@@ -1,18 +1,14 @@
 import { copyFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { connect as connectTls } from "node:tls";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import { TlsFiles } from "../../../rpc/index.js";
-import { hasOpenssl, TestPki, type Identity } from "../../support/certificates.js";
-import { hold, bytes, openChannel, startProvider, text, until } from "../support.js";
+import { hasOpenssl, type Identity } from "../../support/certificates.js";
+import { bytes, connectKv, hold, openChannel, startProvider, text, until } from "../support.js";
+import { sharePki } from "../../support/fixtures.js";
 
-let pki: TestPki;
-
-beforeAll(() => {
-  if (hasOpenssl) pki = new TestPki();
-});
-afterAll(() => pki?.remove());
+const pki = sharePki();
 
 /** Creates credential files that the test can replace. */
 function files(identity: Identity) {
@@ -92,8 +88,7 @@ describe.runIf(hasOpenssl)("certificate rotation", () => {
       return {};
     };
     const { source, use } = files(pki.alice);
-    const channel = openChannel(port, { tls: { credentials: source } });
-    const stub = new kvServerRpc_Stub(channel);
+    const { channel, stub } = connectKv(port, { tls: { credentials: source } });
     await stub.Get({});
     use(pki.testCa.issue("alice the second", "DNS:alice.example"));
     await stub.Get({});

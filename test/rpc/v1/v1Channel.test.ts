@@ -9,6 +9,7 @@ import {
 import { MprpcController, RpcStatus } from "../../../rpc/index.js";
 import {
   bytes,
+  connectKv,
   openChannel,
   rawServer,
   settled,
@@ -44,8 +45,7 @@ describe("a channel to a protocol v1 server", () => {
       headers.push(headerOf(request));
       connection.send(reply("v"));
     });
-    const channel = openChannel(server.port);
-    const stub = new kvServerRpc_Stub(channel);
+    const { channel, stub } = connectKv(server.port);
     expect(channel.protocolVersion).toBeUndefined();
     await stub.Get({ Key: bytes("k") });
     expect(channel.protocolVersion).toBe(1);
@@ -99,8 +99,7 @@ describe("a channel to a protocol v1 server", () => {
     const server = await v1Server((connection) => {
       if (!silent) connection.send(reply("v"));
     });
-    const channel = openChannel(server.port);
-    const stub = new kvServerRpc_Stub(channel);
+    const { channel, stub } = connectKv(server.port);
     await stub.Get({});
     silent = true;
     const late = stub.Get({ Key: bytes("late") }, { timeoutMs: 50 });
@@ -146,8 +145,7 @@ describe("a channel to a protocol v1 server", () => {
 
   test("closes the connection after an unsolicited reply", async () => {
     const server = await v1Server((connection) => connection.send(reply("v")));
-    const channel = openChannel(server.port);
-    const stub = new kvServerRpc_Stub(channel);
+    const { channel, stub } = connectKv(server.port);
     await stub.Get({});
     const lost = new Promise((resolve) => (channel.onConnectionLost = resolve));
     server.connections[0]!.send(reply("unasked"));
