@@ -1,6 +1,4 @@
-import { once } from "node:events";
 import { createServer, type Server } from "node:http";
-import type { AddressInfo } from "node:net";
 import { promisify } from "node:util";
 import session, { Cookie, type SessionData } from "express-session";
 import { afterAll, beforeAll, expect, test } from "vitest";
@@ -8,6 +6,7 @@ import { ClerkStore } from "../../adapters/expressSession.js";
 import { startTestCluster, type TestCluster } from "../../testing/index.js";
 import { eventually } from "../support/eventually.js";
 import { putMany } from "./support.js";
+import { listenOnLoopback } from "../support/listen.js";
 
 declare module "express-session" {
   interface SessionData {
@@ -158,7 +157,5 @@ test("sessions can be regenerated and destroyed by requests", async () => {
 });
 
 async function listen(server: Server): Promise<string> {
-  server.listen(0, "127.0.0.1");
-  await once(server, "listening");
-  return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  return `http://127.0.0.1:${await listenOnLoopback(server)}`;
 }

@@ -1,5 +1,3 @@
-import { spawn } from "node:child_process";
-import { once } from "node:events";
 import { Readable } from "node:stream";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { command } from "../../cli/call.js";
@@ -20,6 +18,7 @@ import { mprpcScript } from "../support/processCluster.js";
 import { runInTerminal, type CommandResult } from "../support/terminal.js";
 import { encode } from "../support/encoding.js";
 import { serve } from "../rpc/support.js";
+import { Subprocess } from "../support/subprocess.js";
 
 /** Tests `mprpc call` against a service for which it has no generated code. */
 
@@ -112,11 +111,7 @@ function run(args: readonly string[], input = ""): Promise<CommandResult> {
 
 /** Runs the command in a subprocess. */
 async function runApart(args: readonly string[], input: string) {
-  const child = spawn(process.execPath, [mprpcScript, "call", ...args]);
-  let out = "";
-  child.stdout.setEncoding("utf8").on("data", (text: string) => (out += text));
-  child.stdin.end(input);
-  const [code] = (await once(child, "close")) as [number | null];
+  const { code, out } = await new Subprocess([mprpcScript, "call", ...args]).result(input);
   return { code, out };
 }
 

@@ -7,14 +7,11 @@ import { beforeEach, describe, expect, it } from "vitest";
 import { command } from "../../cli/cert.js";
 import { MprpcConfig } from "../../config/mprpcConfig.js";
 import { anyNodeName, getNodeDnsName } from "../../rpc/tls/tlsDirectory.js";
-import { runInTerminal } from "../support/terminal.js";
+import { outputOf, runInTerminal } from "../support/terminal.js";
 import { tempDir } from "../support/tempDir.js";
 import { listenOnLoopback } from "../support/listen.js";
 
-async function cert(...args: string[]): Promise<void> {
-  const { code, err } = await runInTerminal(command, args);
-  expect({ code, err }).toEqual({ code: 0, err: "" });
-}
+const cert = (...args: string[]) => outputOf(runInTerminal(command, args));
 
 async function errorOf(...args: string[]): Promise<string> {
   const { code, err } = await runInTerminal(command, args);

@@ -15,7 +15,7 @@ import { command as server } from "../../cli/server.js";
 import { command as status } from "../../cli/status.js";
 import { command as top } from "../../cli/top.js";
 import { command as user } from "../../cli/user.js";
-import { runInTerminal } from "../support/terminal.js";
+import { outputOf, runInTerminal } from "../support/terminal.js";
 
 const commands = {
   server,
@@ -39,8 +39,7 @@ const commands = {
 /** Checks the conventions that all commands share. */
 describe.each(Object.entries(commands))("mprpc %s", (name, command) => {
   it("documents every flag within the line width", async () => {
-    const { code, out, err } = await runInTerminal(command, ["--help"]);
-    expect({ code, err }).toEqual({ code: 0, err: "" });
+    const out = await outputOf(runInTerminal(command, ["--help"]));
     expect(out).toMatch(new RegExp(`^Usage: mprpc ${name} `));
     for (const flag of Object.keys(command.flags)) expect(out).toContain(`--${flag}`);
     expect(Math.max(...out.split("\n").map((line) => line.length))).toBeLessThanOrEqual(80);

@@ -1,17 +1,10 @@
-import { execFile } from "node:child_process";
-import { promisify } from "node:util";
 import { expect, test } from "vitest";
 import { command } from "../../cli/completion.js";
-import { runInTerminal } from "../support/terminal.js";
+import { outputOf, runInTerminal } from "../support/terminal.js";
 import { hasTool } from "../support/tools.js";
+import { execute } from "../support/subprocess.js";
 
-const execute = promisify(execFile);
-
-async function scriptFor(shell: string): Promise<string> {
-  const { code, out, err } = await runInTerminal(command, [shell]);
-  expect({ code, err }).toEqual({ code: 0, err: "" });
-  return out;
-}
+const scriptFor = (shell: string) => outputOf(runInTerminal(command, [shell]));
 
 test.each([
   ["mprpc doc", "doctor"],

@@ -1,5 +1,4 @@
-import { spawn, type ChildProcess } from "node:child_process";
-import { once } from "node:events";
+import type { SpawnOptions } from "node:child_process";
 import { writeFile } from "node:fs/promises";
 import path from "node:path";
 import { Readable } from "node:stream";
@@ -8,9 +7,10 @@ import { command } from "../../cli/kv.js";
 import type { Clerk } from "../../clerk/index.js";
 import { eventually } from "../support/eventually.js";
 import { mprpcScript } from "../support/processCluster.js";
-import { runInTerminal, type CommandResult } from "../support/terminal.js";
+import { outputOf, runInTerminal, type CommandResult } from "../support/terminal.js";
 import { shareTempDir } from "../support/tempDir.js";
 import { InProcessCluster } from "../support/inProcessCluster.js";
+import { Subprocess } from "../support/subprocess.js";
 
 /** Tests `mprpc kv` against a real node. */
 
@@ -32,8 +32,7 @@ function kv(args: readonly string[], stdin = ""): Promise<CommandResult> {
 
 /** Runs the command and parses each output line as JSON. */
 async function jsonOf(args: readonly string[], stdin = ""): Promise<unknown[]> {
-  const { code, out, err } = await kv([...args, "--json"], stdin);
-  expect({ code, err }).toEqual({ code: 0, err: "" });
+  const out = await outputOf(kv([...args, "--json"], stdin));
   return out
     .trimEnd()
     .split("\n")
@@ -41,28 +40,12 @@ async function jsonOf(args: readonly string[], stdin = ""): Promise<unknown[]> {
 }
 
 /** Runs `mprpc kv` as a subprocess, to test signals and exit codes. */
-class Running {
-  readonly child: ChildProcess;
-  out = "";
-  err = "";
-
-  constructor(args: readonly string[]) {
-    this.child = spawn(process.execPath, [mprpcScript, "kv", ...args], {
-      env: { ...process.env, ...env },
-      stdio: ["ignore", "pipe", "pipe"],
-    });
-    this.child.stdout!.on("data", (chunk: Buffer) => (this.out += chunk.toString()));
-    this.child.stderr!.on("data", (chunk: Buffer) => (this.err += chunk.toString()));
-  }
-
-  async exitCode(): Promise<number | null> {
-    const { exitCode } = this.child;
-    return exitCode ?? ((await once(this.child, "close")) as [number | null])[0];
-  }
-
-  prints(text: string): Promise<true> {
-    return eventually(`the output to contain ${text}`, async () => this.out.includes(text));
-  }
+function spawnKv(args: readonly string[]): Subprocess {
+  const options: SpawnOptions = {
+    env: { ...process.env, ...env },
+    stdio: ["ignore", "pipe", "pipe"],
+  };
+  return new Subprocess([mprpcScript, "kv", ...args], options);
 }
 
 it("reports the staleness of a stale read", async () => {
@@ -209,9 +192,9 @@ describe("txn", () => {
 describe("watch", () => {
   it("prints each change", async () => {
     const first = await clerk.put("watched/a", "1");
-    const people = new Running(["watch", "watched/", "--prefix", "--initial"]);
+    const people = spawnKv(["watch", "watched/", "--prefix", "--initial"]);
     await people.prints("reset");
-    const scripts = new Running(["watch", "watched/a", "--json", "--from", `${first.revision}`]);
+    const scripts = spawnKv(["watch", "watched/a", "--json", "--from", `${first.revision}`]);
     await scripts.prints('"value":"1"');
     await clerk.put("watched/a", "2");
     const { revision } = await clerk.delete("watched/a");
@@ -253,19 +236,19 @@ describe("lock, elect and lease", () => {
 
   it("the lock is held while the command runs, and exit codes and signals are forwarded", async () => {
     const queue = { prefix: "locks/job/" };
-    const first = new Running(["lock", "job", "--", ...untilSignal]);
+    const first = spawnKv(["lock", "job", "--", ...untilSignal]);
     await first.prints("runs with locks/job/");
     expect(await clerk.tryLock("job")).toBeUndefined();
     const busy = await kv(["lock", "job", "--try", "--", "true"]);
     expect(busy).toEqual({ code: 1, out: "", err: "mprpc: the lock is held by another client\n" });
     const late = await kv(["lock", "job", "--timeout", "3000", "--", "true"]);
     expect(late).toEqual(busy);
-    const second = new Running(["lock", "job", "--", "echo", "my turn"]);
+    const second = spawnKv(["lock", "job", "--", "echo", "my turn"]);
     await eventually("both clients to be queued", async () => (await clerk.count(queue)) === 2);
     first.child.kill("SIGINT");
-    expect(await first.exitCode()).toBe(7);
+    expect(await first.exitCode).toBe(7);
     expect(first.out).toContain("got SIGINT");
-    expect(await second.exitCode()).toBe(0);
+    expect(await second.exitCode).toBe(0);
     expect(second.out).toBe("my turn\n");
     expect(await clerk.count(queue)).toBe(0);
   });
@@ -292,14 +275,14 @@ describe("lock, elect and lease", () => {
     expect(busy).toMatchObject({ code: 1, err: "mprpc: the lock is held by another client\n" });
     await lock.release();
 
-    const running = new Running(["elect", "boss", "me", ...inApp, "--json"]);
+    const running = spawnKv(["elect", "boss", "me", ...inApp, "--json"]);
     await running.prints("\n");
     expect(await app.election("boss").leader()).toBe("me");
     const { KV_LOCK, KV_TOKEN } = JSON.parse(running.out) as Record<string, string>;
     const fenced = JSON.stringify({ if: [[KV_LOCK, "createRevision", "=", Number(KV_TOKEN)]] });
     expect(await jsonOf(["txn", ...inApp], fenced)).toMatchObject([{ ok: true }]);
     running.child.kill("SIGINT");
-    await running.exitCode();
+    await running.exitCode;
   });
 
   it.each([["lock app/mig"], ["lock app:mig"], ["elect app/mig me"]])(
@@ -319,29 +302,29 @@ describe("lock, elect and lease", () => {
   });
 
   it("terminates the command when the lock is lost", async () => {
-    const running = new Running(["lock", "lost", "--", ...untilSignal]);
+    const running = spawnKv(["lock", "lost", "--", ...untilSignal]);
     await running.prints("runs with");
     await clerk.delete({ prefix: "locks/lost/" });
-    expect(await running.exitCode()).toBe(75);
+    expect(await running.exitCode).toBe(75);
     expect(running.out).toContain("got SIGTERM");
     expect(running.err).toContain("lease is no longer valid");
   });
 
   it("without a command, elect holds the leadership until Ctrl-C", async () => {
-    const running = new Running(["elect", "workers", "10.0.0.7:4000"]);
+    const running = spawnKv(["elect", "workers", "10.0.0.7:4000"]);
     await running.prints("KV_TOKEN=");
     const election = clerk.election("workers");
     expect(await election.leader()).toBe("10.0.0.7:4000");
     running.child.kill("SIGINT");
-    expect(await running.exitCode()).toBe(130);
+    expect(await running.exitCode).toBe(130);
     expect(await election.leader()).toBeUndefined();
   });
 
   it("the held resource can be printed as JSON", async () => {
-    const running = new Running(["lock", "printed", "--json"]);
+    const running = spawnKv(["lock", "printed", "--json"]);
     await running.prints("\n");
     running.child.kill("SIGINT");
-    expect(await running.exitCode()).toBe(130);
+    expect(await running.exitCode).toBe(130);
     expect(JSON.parse(running.out)).toEqual({
       KV_LOCK: expect.stringMatching("^locks/printed/") as string,
       KV_TOKEN: expect.stringMatching(/^[0-9]+$/) as string,
@@ -349,17 +332,17 @@ describe("lock, elect and lease", () => {
   });
 
   it("the lock is released when stdout is closed", async () => {
-    const running = new Running(["lock", "unread"]);
+    const running = spawnKv(["lock", "unread"]);
     running.child.stdout!.destroy();
-    expect(await running.exitCode()).toBe(130);
+    expect(await running.exitCode).toBe(130);
     expect(await clerk.count({ prefix: "locks/unread/" })).toBe(0);
   });
 
   it("the lease is kept alive while the command runs", async () => {
     const script = `"$0" "$1" kv put leased 1 --lease $KV_LEASE && "$0" "$1" kv get leased`;
     const words = ["sh", "-c", script, process.execPath, mprpcScript];
-    const running = new Running(["lease", "--ttl", "60000", "--", ...words]);
-    expect(await running.exitCode()).toBe(0);
+    const running = spawnKv(["lease", "--ttl", "60000", "--", ...words]);
+    expect(await running.exitCode).toBe(0);
     expect(running).toMatchObject({ out: "1", err: "" });
     expect(await clerk.get("leased")).toBeUndefined();
   });

@@ -6,13 +6,8 @@ import { eventually } from "../support/eventually.js";
 import { runInTerminal, type CommandResult, type TestTerminal } from "../support/terminal.js";
 
 /** Runs `mprpc member` against `cluster`, with the node on port 29016 as the configured address. */
-function run(
-  cluster: FakeCluster,
-  args: readonly string[],
-  provided: Partial<TestTerminal> = {},
-): Promise<CommandResult> {
-  return cluster.wait(start(cluster, args, provided));
-}
+const run = (...args: Parameters<typeof start>): Promise<CommandResult> =>
+  args[0].wait(start(...args));
 
 function start(
   cluster: FakeCluster,

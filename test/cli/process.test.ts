@@ -1,14 +1,8 @@
-import { spawn } from "node:child_process";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { mprpcScript } from "../support/processCluster.js";
 import { InProcessCluster } from "../support/inProcessCluster.js";
-
-interface Ran {
-  readonly code: number | null;
-  readonly out: Buffer;
-  readonly err: string;
-}
+import { Subprocess } from "../support/subprocess.js";
 
 describe("mprpc kv as a process", () => {
   let cluster: InProcessCluster;
@@ -16,27 +10,14 @@ describe("mprpc kv as a process", () => {
   beforeAll(async () => (cluster = await InProcessCluster.start(1)));
   afterAll(() => cluster.close());
 
-  function run(args: readonly string[], stdin: Uint8Array = Buffer.alloc(0)): Promise<Ran> {
-    const child = spawn(process.execPath, [mprpcScript, "kv", "-f", cluster.nodesFile, ...args]);
-    const out: Buffer[] = [];
-    const err: Buffer[] = [];
-    child.stdout.on("data", (chunk: Buffer) => out.push(chunk));
-    child.stderr.on("data", (chunk: Buffer) => err.push(chunk));
-    child.stdin.end(stdin);
-    return new Promise((resolve, reject) => {
-      child.on("error", reject);
-      child.on("close", (code) =>
-        resolve({ code, out: Buffer.concat(out), err: Buffer.concat(err).toString() }),
-      );
-    });
+  function spawnKv(...args: string[]): Subprocess {
+    return new Subprocess([mprpcScript, "kv", "-f", cluster.nodesFile, ...args]);
   }
 
   it("puts a value from stdin, reads it back, and exits", async () => {
     const value = "line\n".repeat(100_000);
-    expect(await run(["put", "x", "-"], Buffer.from(value))).toMatchObject({ code: 0, err: "" });
-    const got = await run(["get", "x"]);
-    expect(got).toMatchObject({ code: 0, err: "" });
-    expect(got.out.toString()).toBe(value);
+    expect(await spawnKv("put", "x", "-").result(value)).toMatchObject({ code: 0, err: "" });
+    expect(await spawnKv("get", "x").result("")).toEqual({ code: 0, out: value, err: "" });
   });
 
   it("a script exits even if it does not close its Clerk", async () => {
@@ -46,27 +27,15 @@ describe("mprpc kv as a process", () => {
       const clerk = new Clerk(${JSON.stringify(cluster.nodes)});
       await clerk.put("unclosed", "1");
       process.stdout.write(await clerk.getString("unclosed"));`;
-    const child = spawn(process.execPath, ["--input-type=module", "--eval", text]);
-    let out = "";
-    child.stdout.on("data", (chunk: Buffer) => (out += chunk.toString()));
-    const code = await new Promise((resolve) => child.once("close", resolve));
+    const { code, out } = await new Subprocess(["--input-type=module", "--eval", text]).result();
     expect([code, out]).toEqual([0, "1"]);
   });
 
   it("exits silently when stdout is closed", async () => {
-    await run(["put", "large", "-"], Buffer.alloc(3_000_000, "v"));
-    const child = spawn(process.execPath, [
-      mprpcScript,
-      "kv",
-      "-f",
-      cluster.nodesFile,
-      "get",
-      "large",
-    ]);
-    let err = "";
-    child.stderr.on("data", (chunk: Buffer) => (err += chunk.toString()));
-    child.stdout.once("data", () => child.stdout.destroy());
-    const code = await new Promise((resolve) => child.on("close", resolve));
+    await spawnKv("put", "large", "-").result(Buffer.alloc(3_000_000, "v"));
+    const get = spawnKv("get", "large");
+    get.child.stdout!.once("data", () => get.child.stdout!.destroy());
+    const { code, err } = await get.result();
     expect({ code, err }).toEqual({ code: 1, err: "" });
   });
 });

@@ -13,7 +13,12 @@ import { command as user } from "../../cli/user.js";
 import type { Command } from "../../lib/commandLine.js";
 import { endOfKeys } from "../../proto/keyValue.js";
 import { mprpcScript } from "../support/processCluster.js";
-import { runInTerminal, type CommandResult, type TestTerminal } from "../support/terminal.js";
+import {
+  outputOf,
+  runInTerminal,
+  type CommandResult,
+  type TestTerminal,
+} from "../support/terminal.js";
 import { shareTempDir } from "../support/tempDir.js";
 import { InProcessCluster } from "../support/inProcessCluster.js";
 import { hasTool } from "../support/tools.js";
@@ -35,11 +40,7 @@ function run(
   return runInTerminal(command, [...args, "--timeout", "10000"], { env, ...provided });
 }
 
-async function output(...args: Parameters<typeof run>): Promise<string> {
-  const { code, out, err } = await run(...args);
-  expect({ code, err }).toEqual({ code: 0, err: "" });
-  return out;
-}
+const output = (...args: Parameters<typeof run>) => outputOf(run(...args));
 
 it("show key and range permissions, and preserve them when a role is updated", async () => {
   const [a, b] = [Buffer.from("a"), Buffer.from("b")];

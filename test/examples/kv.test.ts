@@ -1,6 +1,4 @@
-import { once } from "node:events";
 import type { Server } from "node:http";
-import type { AddressInfo } from "node:net";
 import { afterAll, beforeAll, describe, expect, it, vi } from "vitest";
 import { runCronJob } from "../../examples/kv/cronJob.js";
 import { followConfig } from "../../examples/kv/liveConfig.js";
@@ -11,6 +9,7 @@ import { leadAndWork } from "../../examples/kv/worker.js";
 import { startTestCluster, type TestCluster } from "../../testing/index.js";
 import { getFailure } from "../clerk/harness.js";
 import { eventually } from "../support/eventually.js";
+import { listenOnLoopback } from "../support/listen.js";
 
 let cluster: TestCluster;
 beforeAll(async () => (cluster = await startTestCluster()));
@@ -184,7 +183,5 @@ describe("examples/kv", () => {
 });
 
 async function listen(server: Server): Promise<string> {
-  server.listen(0, "127.0.0.1");
-  await once(server, "listening");
-  return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  return `http://127.0.0.1:${await listenOnLoopback(server)}`;
 }

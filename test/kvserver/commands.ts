@@ -3,7 +3,7 @@ import { noBytes } from "../../lib/bytes.js";
 import { encodeWrite } from "../../kvserver/op/entries.js";
 import type { Op } from "../../kvserver/op/op.js";
 import { encodeOp } from "../../kvserver/op/opCodec.js";
-import type { KvStateMachine } from "../../kvserver/state/stateMachine.js";
+import { KvStateMachine } from "../../kvserver/state/stateMachine.js";
 import { captureState } from "../../kvserver/state/stateSnapshot.js";
 import type { Result, WriteRequest } from "../../proto/keyValue.js";
 import { readReplyCodec, writeRequestCodec, type Init } from "../../proto/keyValueCodecs.js";
@@ -29,6 +29,12 @@ export function createCommand(
 /** Encodes a `KeyValue` write request as a log command. */
 export function createWrite(request: Init<WriteRequest>, logTimeMs = 0): Uint8Array {
   return encodeWrite(logTimeMs, encode(writeRequestCodec, request));
+}
+
+export function machineOfVersion2(): KvStateMachine {
+  const machine = new KvStateMachine();
+  machine.raiseVersion({ version: 2, id: new Uint8Array(16).fill(7) });
+  return machine;
 }
 
 /** Decodes the results of a `Reading`. */

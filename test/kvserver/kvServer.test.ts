@@ -16,6 +16,8 @@ import { RpcStatus } from "../../rpc/api/status.js";
 import { eventually } from "../support/eventually.js";
 import { getErr, v1, v2, TestServer, toText, type Outcome, type Write } from "./testServer.js";
 import { tempDir } from "../support/tempDir.js";
+import { appendEntries } from "../raft/core/harness.js";
+import { followingPeer, silentPeer, votingPeer } from "../support/raftPeers.js";
 
 /** Tests a single KvServer on a real data directory, called in-process. */
 
@@ -348,56 +350,11 @@ async function handingOver(): Promise<void> {
 
 function heartbeatOf(from: number): Promise<unknown> {
   const { term, lastLogIndex } = server.raft.status();
-  const place = { prevLogIndex: lastLogIndex + 1, prevLogTerm: term, leaderCommit: 0 };
-  return appended({ type: "AppendEntries", term: term + 1, from, entries: [], ...place });
+  return appended(appendEntries({ term: term + 1, from, after: [lastLogIndex + 1, term] }));
 }
 
 function appended(request: AppendEntries): Promise<unknown> {
   return new Promise((resolve) => server.raft.appendEntries(request, resolve));
-}
-
-function none(_: unknown, done: (reply: null) => void): void {
-  setTimeout(done, 20, null);
-}
-
-/** A peer that never replies. */
-function silentPeer(): RaftPeer {
-  return {
-    onDown: () => {},
-    AppendEntries: none,
-    RequestVote: none,
-    InstallSnapshot: none,
-    TimeoutNow: none,
-    close: () => {},
-  };
-}
-
-/** A peer that grants every vote but accepts no entries. */
-function votingPeer(): RaftPeer {
-  return {
-    ...silentPeer(),
-    RequestVote: (request, done) =>
-      void setImmediate(done, {
-        type: "RequestVoteReply",
-        term: request.preVote ? request.term - 1 : request.term,
-        voteGranted: true,
-        voteState: 3,
-      }),
-  };
-}
-
-/** A peer that votes and accepts entries, but ignores TimeoutNow. */
-function followingPeer(): RaftPeer {
-  return {
-    ...votingPeer(),
-    AppendEntries: ({ term }, done) =>
-      void setImmediate(done, {
-        type: "AppendEntriesReply",
-        term,
-        success: true,
-        updateNextIndex: 0,
-      }),
-  };
 }
 
 /** Lowers the memory limit from 32 GiB to two slabs of 256 KiB, and the MVCC history accordingly. */

@@ -1,12 +1,12 @@
 /** Evaluates the alerts in docs/alerts.yml with `promtool`. */
 import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";
-import { mkdtemp, rm, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { writeFile } from "node:fs/promises";
 import path from "node:path";
 import { expect } from "vitest";
 import { eventually } from "../support/eventually.js";
 import { hasTool } from "../support/tools.js";
+import { tempDir } from "../support/tempDir.js";
 
 export const hasPromtool = hasTool("promtool");
 
@@ -61,18 +61,13 @@ export async function alertsFor(series: readonly Series[]): Promise<string[]> {
   const expected = { labels: '{alertname="none"}', value: 1 };
   const test = { expr: firing, eval_time: "2h", exp_samples: [expected] };
   const tests = [{ interval: "1m", input_series: series, promql_expr_test: [test] }];
-  const directory = await mkdtemp(path.join(tmpdir(), "mprpc-alerts-"));
-  try {
-    const file = path.join(directory, "test.json");
-    const text = JSON.stringify({ rule_files: [rules], evaluation_interval: "1m", tests });
-    await writeFile(file, text);
-    const output = await captureOutput("promtool", ["test", "rules", file]);
-    const [, got] = /got:(.*)/s.exec(output) ?? [];
-    if (got === undefined) throw new Error(`promtool: ${output}`);
-    return [...got.matchAll(/alertname="(\w+)"/g)].map(([, name]) => name!).sort();
-  } finally {
-    await rm(directory, { recursive: true });
-  }
+  const file = path.join(tempDir(), "test.json");
+  const text = JSON.stringify({ rule_files: [rules], evaluation_interval: "1m", tests });
+  await writeFile(file, text);
+  const output = await captureOutput("promtool", ["test", "rules", file]);
+  const [, got] = /got:(.*)/s.exec(output) ?? [];
+  if (got === undefined) throw new Error(`promtool: ${output}`);
+  return [...got.matchAll(/alertname="(\w+)"/g)].map(([, name]) => name!).sort();
 }
 
 /** Returns the output despite the non-zero exit code that the deliberate mismatch causes. */

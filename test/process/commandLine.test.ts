@@ -1,7 +1,6 @@
-import { spawn, type ChildProcess } from "node:child_process";
 import { readdir, writeFile } from "node:fs/promises";
 import path from "node:path";
-import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import { beforeEach, describe, expect, it } from "vitest";
 import { command as kv } from "../../cli/kv.js";
 import { command as server } from "../../cli/server.js";
 import { freePorts } from "../support/freePorts.js";
@@ -9,63 +8,28 @@ import { eventually } from "../support/eventually.js";
 import { mainScript, mprpcScript } from "../support/processCluster.js";
 import { runInTerminal, type CommandResult } from "../support/terminal.js";
 import { tempDir } from "../support/tempDir.js";
+import { Subprocess } from "../support/subprocess.js";
 
 /** End-to-end tests of the CLI. Commands that don't need their own process run in-process to save startup time. */
 
 let dir: string;
-const children = new Set<ChildProcess>();
 
 beforeEach(() => void (dir = tempDir()));
 
-afterEach(async () => {
-  for (const child of children) child.kill("SIGKILL");
-});
-
-interface Run {
-  readonly child: ChildProcess;
-  readonly exit: Promise<number | null>;
-  out: string;
-  err: string;
+function run(...args: string[]): Subprocess {
+  return new Subprocess(args, { cwd: dir });
 }
 
-function run(script: string, ...args: string[]): Run {
-  const child = spawn(process.execPath, [script, ...args], { cwd: dir });
-  children.add(child);
-  const exit = new Promise<number | null>((resolve) =>
-    child.once("close", (code) => {
-      children.delete(child);
-      resolve(code);
-    }),
-  );
-  const result: Run = { child, exit, out: "", err: "" };
-  child.stdout.on("data", (chunk: Buffer) => (result.out += chunk.toString()));
-  child.stderr.on("data", (chunk: Buffer) => (result.err += chunk.toString()));
-  return result;
-}
-
-interface ExitResult {
-  readonly code: number | null;
-  readonly out: string;
-  readonly err: string;
-}
-
-async function waitForExit(started: Run): Promise<ExitResult> {
-  const code = await started.exit;
-  return { code, out: started.out, err: started.err };
-}
+type ExitResult = Awaited<ReturnType<Subprocess["result"]>>;
 
 function clerk(...args: string[]): Promise<CommandResult> {
   return runInTerminal(kv, ["-f", path.join(dir, "nodes.conf"), ...args]);
 }
 
-async function ready(started: Run): Promise<void> {
-  await eventually("the cluster to be ready", async () => started.out.includes("is the leader"));
-}
-
 describe("launching all nodes of a config file", () => {
   it("starts, serves, stops on Ctrl-C, recovers its data, and reports a node crash", async () => {
     const first = run(mainScript, "-n", "3", "-f", "nodes.conf");
-    await ready(first);
+    await first.prints("is the leader");
     expect(first.out).toMatch(/node 2 {2}127\.0\.0\.1:\d+ {2}pid \d+/);
     expect(first.out).toContain("./data");
     await eventually("the usage hints", async () => first.out.includes("put x 1"));
@@ -76,17 +40,17 @@ describe("launching all nodes of a config file", () => {
     expect(missing).toMatchObject({ code: 1, out: "" });
     expect(missing.err.trim().split("\n")).toHaveLength(1);
     first.child.kill("SIGINT");
-    expect(await first.exit).toBe(0);
+    expect(await first.exitCode).toBe(0);
 
     const second = run(mainScript, "-f", "nodes.conf");
-    await ready(second);
+    await second.prints("is the leader");
     expect(await clerk("get", "x")).toMatchObject({ code: 0, out: "12" });
     process.kill(Number(/node 1 .*pid (\d+)/.exec(second.out)![1]), "SIGKILL");
     const report = "Node 1 exited with signal SIGKILL";
     await eventually("the exit report", async () => second.err.includes(report));
     expect(await clerk("put", "x", "1")).toMatchObject({ code: 0 });
     second.child.kill("SIGTERM");
-    expect(await second.exit).toBe(0);
+    expect(await second.exitCode).toBe(0);
     expect(
       (await readdir(path.join(dir, "data"))).filter((name) => /^node\d$/.test(name)),
     ).toHaveLength(3);
@@ -94,8 +58,8 @@ describe("launching all nodes of a config file", () => {
 });
 
 /** Reads the first line of the output and then closes it, as `| head -1` does. */
-async function readOneLine(started: Run): Promise<void> {
-  await eventually("the first line", async () => started.out.includes("\n"));
+async function readOneLine(started: Subprocess): Promise<void> {
+  await started.prints("\n");
   started.child.stdout!.destroy();
 }
 
@@ -105,7 +69,7 @@ describe("when stdout is closed by its reader", () => {
     await readOneLine(all);
     expect(await clerk("put", "x", "1")).toMatchObject({ code: 0, err: "" });
     all.child.kill("SIGINT");
-    expect(await waitForExit(all)).toMatchObject({ code: 0, err: "" });
+    expect(await all.result()).toMatchObject({ code: 0, err: "" });
   });
 
   it("a single node keeps running", async () => {
@@ -115,13 +79,13 @@ describe("when stdout is closed by its reader", () => {
     await readOneLine(node);
     expect(await clerk("put", "x", "1")).toMatchObject({ code: 0, err: "" });
     node.child.kill("SIGTERM");
-    expect(await waitForExit(node)).toMatchObject({ code: 0, err: "" });
+    expect(await node.result()).toMatchObject({ code: 0, err: "" });
   });
 
   it("other commands exit without an error message", async () => {
     const command = run(mprpcScript, "kv", "--help");
     command.child.stdout!.destroy();
-    expect(await waitForExit(command)).toMatchObject({ err: "" });
+    expect(await command.result()).toMatchObject({ err: "" });
   });
 });
 
@@ -148,7 +112,7 @@ describe("an invalid command line", () => {
     ];
     for (const [code, words, args] of rejections)
       expectError(await runInTerminal(server, args), code, words);
-    expectError(await waitForExit(run(mainScript, "--bogus", "-f", "one.conf")), 2, "--bogus");
+    expectError(await run(mainScript, "--bogus", "-f", "one.conf").result(), 2, "--bogus");
   });
 
   it("is reported when the port or data directory is in use", async () => {
@@ -158,23 +122,23 @@ describe("an invalid command line", () => {
     const first = run(mainScript, ...args);
     await eventually("the node to serve", async () => first.out.includes("is serving"));
     const elsewhere = run(mainScript, ...args, "--data-dir", "other");
-    expectError(await waitForExit(elsewhere), 1, `${port}`);
-    expectError(await waitForExit(run(mainScript, ...args)), 77, "in use");
-    const launched = await waitForExit(run(mainScript, "-f", "one.conf"));
+    expectError(await elsewhere.result(), 1, `${port}`);
+    expectError(await run(mainScript, ...args).result(), 77, "in use");
+    const launched = await run(mainScript, "-f", "one.conf").result();
     expect(launched.code).toBe(1);
     expect(launched.err).toContain("in use");
     first.child.kill("SIGTERM");
-    expect(await first.exit).toBe(0);
+    expect(await first.exitCode).toBe(0);
   });
 
   it("supports --help and --version", async () => {
     expect((await runInTerminal(server, ["--version"])).out).toMatch(/^\d+\.\d+\.\d+\n$/);
-    const { out } = await waitForExit(run(mprpcScript, "--version"));
+    const { out } = await run(mprpcScript, "--version").result();
     expect(out).toMatch(/^\d+\.\d+\.\d+\n$/);
-    const alone = await waitForExit(run(mprpcScript));
+    const alone = await run(mprpcScript).result();
     expect(alone).toMatchObject({ code: 0, err: "" });
-    expect(alone).toEqual(await waitForExit(run(mprpcScript, "--help")));
-    expect(await waitForExit(run(mprpcScript, "frob"))).toEqual({
+    expect(alone).toEqual(await run(mprpcScript, "--help").result());
+    expect(await run(mprpcScript, "frob").result()).toEqual({
       code: 2,
       out: "",
       err: 'mprpc: unknown command "frob" (see mprpc --help)\n',

@@ -1,20 +1,18 @@
-import { execFile, spawn } from "node:child_process";
+import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdir, mkdtemp, readFile, rm, symlink, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { fileURLToPath } from "node:url";
-import { promisify } from "node:util";
 import { build } from "esbuild";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { waitTimeoutMs } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";
 import { hasTool } from "../support/tools.js";
+import { root } from "../support/processCluster.js";
+import { execute } from "../support/subprocess.js";
 
 /** Verifies that the CLI and generated code work in a project that has installed only this package. */
 
-const execute = promisify(execFile);
-const root = fileURLToPath(new URL("../..", import.meta.url));
 const compiler = path.join(root, "node_modules/typescript/bin/tsc");
 let dir: string;
 

@@ -1,11 +1,10 @@
 /** Runs the files in deploy/ where possible on this machine, and validates the rest. */
-import { execFile, spawn, type ChildProcess } from "node:child_process";
+import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { chmod, mkdir, readdir, readFile, rm, symlink, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { pathToFileURL } from "node:url";
 import { setTimeout as sleep } from "node:timers/promises";
-import { promisify } from "node:util";
 import { beforeEach, expect, test } from "vitest";
 import { parseAllDocuments } from "yaml";
 import type { ClusterMembers } from "../../clerk/index.js";
@@ -15,8 +14,8 @@ import { mprpcScript, root } from "../support/processCluster.js";
 import { createProcesses } from "../support/fixtures.js";
 import { tempDir } from "../support/tempDir.js";
 import { hasTool } from "../support/tools.js";
+import { execute } from "../support/subprocess.js";
 
-const run = promisify(execFile);
 const deploy = path.join(root, "deploy");
 const clusterPort = "29016";
 
@@ -77,7 +76,7 @@ test("the manifests type-check against the Kubernetes API", async () => {
     const options =
       "--ignoreConfig --noEmit --strict --skipLibCheck --module nodenext --target es2023";
     const tsc = path.join(root, "node_modules/.bin/tsc");
-    const { stdout } = await run(tsc, [...options.split(" "), file]).catch(
+    const { stdout } = await execute(tsc, [...options.split(" "), file]).catch(
       (error: unknown) => error as { readonly stdout: string },
     );
     expect(stdout).toBe("");
@@ -90,7 +89,7 @@ test.runIf(hasTool("systemd-analyze"))("systemd accepts the unit", async () => {
   const text = await readFile(path.join(deploy, "mprpc.service"), "utf8");
   const unit = path.join(dir, "mprpc.service");
   await writeFile(unit, text.replace("/opt/mprpc/node_modules/.bin/mprpc", mprpcScript));
-  const { stdout, stderr } = await run("systemd-analyze", ["verify", "--man=no", unit]);
+  const { stdout, stderr } = await execute("systemd-analyze", ["verify", "--man=no", unit]);
   // Ignore problems in unrelated units on this machine.
   const about = `${stdout}${stderr}`.split("\n").filter((line) => line.includes("mprpc"));
   expect(about).toEqual([]);
@@ -124,7 +123,10 @@ class Pods {
     const npx = `#!/bin/sh\nshift\nexec node ${mprpcScript} "$@"\n`;
     await writeFile(path.join(dir, "bin/npx"), npx, { mode: 0o755 });
     await pods.move(0);
-    await run(path.join(deploy, "kubernetes/makeSecret.sh"), ["4"], { cwd: dir, env: pods.#env });
+    await execute(path.join(deploy, "kubernetes/makeSecret.sh"), ["4"], {
+      cwd: dir,
+      env: pods.#env,
+    });
     const nodes = path.join(dir, "secret/nodes.conf");
     await writeFile(
       nodes,
@@ -181,7 +183,7 @@ class Pods {
   }
 
   async mprpc(...args: string[]): Promise<string> {
-    return (await run("node", [mprpcScript, ...args], { cwd: dir, env: this.#env })).stdout;
+    return (await execute("node", [mprpcScript, ...args], { cwd: dir, env: this.#env })).stdout;
   }
 
   /** Retries a command until it succeeds and its output satisfies `isDone`. */

@@ -1,13 +1,11 @@
 /** Injects system call failures into a real node; see failingDisk.c. */
-import { execFile } from "node:child_process";
 import { rename, rm, writeFile } from "node:fs/promises";
 import { constants } from "node:os";
 import path from "node:path";
-import { promisify } from "node:util";
 import { root, type ProcessCluster } from "../support/processCluster.js";
 import { reportMissing } from "../support/tools.js";
+import { execute } from "../support/subprocess.js";
 
-const execute = promisify(execFile);
 const source = path.join(root, "test/process/failingDisk.c");
 
 export type DiskCall = "fdatasync" | "pwrite" | "pread";

@@ -1,17 +1,15 @@
-import { execFile, spawn, type ChildProcess } from "node:child_process";
+import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import path from "node:path";
 import { createInterface } from "node:readline";
-import { fileURLToPath } from "node:url";
-import { promisify } from "node:util";
 import { afterEach, beforeEach, expect, it } from "vitest";
 import { waitTimeoutMs } from "../support/eventually.js";
 import { hasTool } from "../support/tools.js";
+import { root } from "../support/processCluster.js";
+import { execute } from "../support/subprocess.js";
 
 /** Runs examples/friend as described in its README. */
 
-const execute = promisify(execFile);
-const root = fileURLToPath(new URL("../..", import.meta.url));
 let callee: ChildProcess;
 let port: string;
 

@@ -1,6 +1,5 @@
 import { spawn } from "node:child_process";
-import { mkdtemp, readFile, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { readFile } from "node:fs/promises";
 import path from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { command as cert } from "../../cli/cert.js";
@@ -8,17 +7,9 @@ import { Clerk } from "../../clerk/index.js";
 import { writeConfigWithFreePorts } from "../../kvserver/process/localConfig.js";
 import { isRunning } from "../../lib/platform.js";
 import { eventually, waitTimeoutMs } from "../support/eventually.js";
-import { mainScript } from "../support/processCluster.js";
+import { mainScript, root } from "../support/processCluster.js";
 import { runInTerminal } from "../support/terminal.js";
-
-const root = path.dirname(path.dirname(path.dirname(mainScript)));
-
-interface Launched {
-  readonly pid: number;
-  readonly nodePids: readonly number[];
-  readonly nodesFile: string;
-  readonly ended: Promise<number | null>;
-}
+import { tempDir } from "../support/tempDir.js";
 
 /**
  * Launches a two-node cluster as a user would, and waits until it is ready.
@@ -28,8 +19,8 @@ interface Launched {
 async function launchTwo(
   command = [process.execPath, mainScript],
   prepare = async (_dir: string): Promise<readonly string[]> => ["-n", "2"],
-): Promise<Launched> {
-  const dir = await mkdtemp(path.join(tmpdir(), "kv-launcher-"));
+) {
+  const dir = tempDir();
   const nodesFile = path.join(dir, "nodes.conf");
   const args = [...(await prepare(dir)), "-f", nodesFile, "--data-dir", path.join(dir, "data")];
   const [program, ...before] = command;
@@ -49,7 +40,6 @@ async function launchTwo(
     const left = [child.pid!, ...nodePids];
     for (const pid of left.filter(isRunning)) process.kill(pid, "SIGKILL");
     await eventually("all processes to exit", async () => !left.some(isRunning));
-    await rm(dir, { recursive: true });
   });
   expect(nodePids.length).toBe(2);
   return { pid: child.pid!, nodePids, nodesFile, ended };

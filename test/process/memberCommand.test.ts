@@ -4,7 +4,7 @@ import type { Clerk } from "../../clerk/index.js";
 import { freePorts } from "../support/freePorts.js";
 import { eventually } from "../support/eventually.js";
 import type { ProcessCluster } from "../support/processCluster.js";
-import { runInTerminal } from "../support/terminal.js";
+import { outputOf, runInTerminal } from "../support/terminal.js";
 import { startProcesses } from "../support/fixtures.js";
 import { waitForVoters } from "../support/clusterCalls.js";
 
@@ -24,12 +24,9 @@ beforeEach(async () => {
 });
 
 /** Runs `mprpc member`, asserts success and returns its output. */
-async function member(...args: readonly string[]): Promise<string> {
-  const { code, out, err } = await runInTerminal(command, args, {
-    env: { KV_NODES: cluster.nodes.map(({ host, port }) => `${host}:${port}`).join(",") },
-  });
-  expect({ code, err }).toEqual({ code: 0, err: "" });
-  return out;
+function member(...args: readonly string[]): Promise<string> {
+  const KV_NODES = cluster.nodes.map(({ host, port }) => `${host}:${port}`).join(",");
+  return outputOf(runInTerminal(command, args, { env: { KV_NODES } }));
 }
 
 test("a node joins as the member that was added for it", async () => {

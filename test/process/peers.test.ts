@@ -4,7 +4,6 @@ import { once } from "node:events";
 import type { Socket } from "node:net";
 import path from "node:path";
 import { createInterface } from "node:readline";
-import { fileURLToPath } from "node:url";
 import { expect, it } from "vitest";
 import { FiendServiceRpc_Stub } from "../../examples/friend/gen/services.js";
 import type { MprpcChannelOptions } from "../../rpc/index.js";
@@ -12,10 +11,9 @@ import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { eventually, waitTimeoutMs } from "../support/eventually.js";
 import { openChannel, rawServer } from "../rpc/support.js";
 import { closeLater } from "../support/cleanup.js";
+import { root } from "../support/processCluster.js";
 
 /** Client-side errors when the server is killed, is paused, or sends garbage. */
-
-const root = fileURLToPath(new URL("../..", import.meta.url));
 
 function connect(port: number, options: Partial<MprpcChannelOptions> = {}) {
   return new FiendServiceRpc_Stub(openChannel(port, options));

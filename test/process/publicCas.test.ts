@@ -1,13 +1,11 @@
-import { execFile } from "node:child_process";
 import { fileURLToPath } from "node:url";
-import { promisify } from "node:util";
 import { expect, test } from "vitest";
 import { hasOpenssl } from "../support/certificates.js";
 import { sharePki } from "../support/fixtures.js";
+import { execute } from "../support/subprocess.js";
 
 /** Anyone can obtain a certificate from a public CA that Node.js trusts, so it must not authenticate clients. */
 
-const run = promisify(execFile);
 const dist = new URL("../../dist/", import.meta.url);
 
 const pki = sharePki();
@@ -40,7 +38,7 @@ test.runIf(hasOpenssl)(
     // Make the child process trust the test CA like a public one.
     const env = { ...process.env, NODE_EXTRA_CA_CERTS: pki.testCa.root.certPath };
     const cwd = fileURLToPath(new URL("../..", import.meta.url));
-    const { stdout } = await run(process.execPath, args, { env, cwd });
+    const { stdout } = await execute(process.execPath, args, { env, cwd });
     expect(stdout).toBe("false\n");
   },
 );

@@ -1,21 +1,18 @@
-import { execFile, spawn } from "node:child_process";
+import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdir, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { createInterface } from "node:readline";
-import { fileURLToPath } from "node:url";
-import { promisify } from "node:util";
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { freePorts } from "../support/freePorts.js";
 import { startTestCluster } from "../../testing/index.js";
-import { mprpcScript } from "../support/processCluster.js";
+import { mprpcScript, root } from "../support/processCluster.js";
 import { waitTimeoutMs } from "../support/eventually.js";
 import { startProcesses } from "../support/fixtures.js";
+import { execute } from "../support/subprocess.js";
 
 /** Runs the code of README.md and of some guides; only ports and paths differ. */
 
-const execute = promisify(execFile);
-const root = fileURLToPath(new URL("../..", import.meta.url));
 let dir: string;
 let readme: string;
 

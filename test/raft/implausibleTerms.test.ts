@@ -1,7 +1,6 @@
 /** A message with an implausibly large term must not change the node's term. */
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { ApplyChan } from "../../raft/applyChan.js";
-import type { AppendEntriesReply, RequestVoteReply } from "../../raft/core/types.js";
 import { Raft } from "../../raft/raft.js";
 import { raftService } from "../../raft/transport/raftMethods.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
@@ -12,6 +11,8 @@ import { eventually } from "../support/eventually.js";
 import { MemoryDisk } from "../support/memoryDisk.js";
 import { createNodeIdentity } from "../support/nodeIdentity.js";
 import { open } from "./persister/support.js";
+import { appendEntries, granted, success } from "./core/harness.js";
+import { silentPeer } from "../support/raftPeers.js";
 
 const hugeTerm = 2 ** 53 - 1;
 
@@ -21,19 +22,12 @@ let warnings: string[];
 /** Creates a peer whose reply term is computed from the request term. */
 function peer(termOf: (term: number) => number): RaftPeer {
   return {
-    onDown: () => {},
-    AppendEntries: ({ term }, done) => {
-      const reply = { type: "AppendEntriesReply", success: true, updateNextIndex: 0 } as const;
-      setImmediate(() => done({ ...reply, term: termOf(term) } satisfies AppendEntriesReply));
+    ...silentPeer(),
+    AppendEntries: ({ term }, done) => void setImmediate(done, success(termOf(term))),
+    RequestVote: (request, done) => {
+      const reply = granted(request);
+      setImmediate(done, { ...reply, term: termOf(reply.term) });
     },
-    RequestVote: ({ term, preVote }, done) => {
-      const ownTerm = preVote ? term - 1 : term;
-      const reply = { type: "RequestVoteReply", voteGranted: true, voteState: 3 } as const;
-      setImmediate(() => done({ ...reply, term: termOf(ownTerm) } satisfies RequestVoteReply));
-    },
-    InstallSnapshot: () => {},
-    TimeoutNow: () => {},
-    close: () => {},
   };
 }
 
@@ -62,18 +56,7 @@ function sendRequest(method: string, request: object): Promise<MprpcController> 
 }
 
 const requests: [string, (term: number) => object][] = [
-  [
-    "AppendEntries",
-    (term) => ({
-      type: "AppendEntries",
-      term,
-      from: 1,
-      prevLogIndex: 0,
-      prevLogTerm: 0,
-      entries: [],
-      leaderCommit: 0,
-    }),
-  ],
+  ["AppendEntries", (term) => appendEntries({ term })],
   ["RequestVote", (Term) => ({ Term, CandidateId: 1, LastLogIndex: 0, LastLogTerm: 0 })],
   [
     "InstallSnapshot",

@@ -13,11 +13,7 @@ interface Call {
   readonly timeoutMs: number | undefined;
 }
 
-function peerWith(Util: typeof RaftRpcUtil): {
-  peer: RaftRpcUtil;
-  calls: Call[];
-  channels: () => number;
-} {
+function peerWith(Util: typeof RaftRpcUtil) {
   const calls: Call[] = [];
   let count = 0;
   const open = (): PeerChannel => {

@@ -8,17 +8,11 @@ import { raftService } from "../../raft/transport/raftMethods.js";
 import { MprpcController, type CallOrigin } from "../../rpc/mprpcController.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { createNodeIdentity } from "../support/nodeIdentity.js";
+import { appendEntries } from "./core/harness.js";
 
 /** Requests that claim to be from node 2. None may reach `Raft`, which would throw in these tests. */
 const requests = {
-  AppendEntries: {
-    term: 1,
-    from: 2,
-    prevLogIndex: 0,
-    prevLogTerm: 0,
-    entries: [],
-    leaderCommit: 0,
-  },
+  AppendEntries: appendEntries({ term: 1, from: 2 }),
   RequestVote: { Term: 1, CandidateId: 2 },
   InstallSnapshot: { Term: 1, LeaderId: 2, Chunked: true },
   TimeoutNow: { Term: 1, LeaderId: 2 },

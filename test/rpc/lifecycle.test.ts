@@ -184,7 +184,7 @@ describe("MprpcChannel", () => {
 
   test("a connection attempt times out after connectTimeoutMs, and fails the queued calls", async () => {
     neverConnect();
-    const { channel, stub } = connectKv(1, { connectTimeoutMs: 30 });
+    const { stub } = connectKv(1, { connectTimeoutMs: 30 });
     const calls = [stub.Get({}), stub.Get({})].map((call) =>
       expect(call).rejects.toMatchObject({
         code: "UNAVAILABLE",
@@ -225,7 +225,7 @@ describe("MprpcChannel", () => {
 
   test("when the connection is lost, in-flight calls fail and queued calls use the next connection", async () => {
     const { port, service } = await startProvider();
-    const { channel, stub } = connectKv(port, { maxCallsInFlight: 1 });
+    const { stub } = connectKv(port, { maxCallsInFlight: 1 });
     await stub.Get({});
     let arrived = 0;
     service.get = (request) => {

@@ -363,7 +363,7 @@ describe("a call abandoned by its client", () => {
 describe("channel limits", () => {
   test("at most maxCallsInFlight calls are in flight, and the rest are sent in order", async () => {
     const { port, service } = await startProvider();
-    const { channel, stub } = connectKv(port, { maxCallsInFlight: 4 });
+    const { stub } = connectKv(port, { maxCallsInFlight: 4 });
     await stub.Get({});
     const started: string[] = [];
     let running = 0;
@@ -428,7 +428,7 @@ describe("channel limits", () => {
         socket.pause();
       });
     });
-    const { channel, stub } = connectKv(server.port, { maxOutputBytes: 1 << 20 });
+    const { stub } = connectKv(server.port, { maxOutputBytes: 1 << 20 });
     await expect(stub.Get({})).rejects.toMatchObject({ code: "NOT_FOUND" });
     const before = bufferBytesInUse();
     const key = new Uint8Array(100_000);

@@ -1,5 +1,3 @@
-import { execFile } from "node:child_process";
-import { promisify } from "node:util";
 import { describe, expect, test } from "vitest";
 import type { GetReply } from "../../proto/index.js";
 import { RpcError, RpcStatus, type MprpcController } from "../../rpc/index.js";
@@ -8,10 +6,10 @@ import { bytes, settled, text, until } from "./support.js";
 import { endless, startFeed, texts } from "./streamSupport.js";
 import { waitTimeoutMs } from "../support/eventually.js";
 import { tempDir } from "../support/tempDir.js";
+import { execute } from "../support/subprocess.js";
 
 /** A Python client, written solely from docs/reference/wire.md, calls a provider. */
 
-const execute = promisify(execFile);
 const detail = { type: "shop.v1.Gone", value: Uint8Array.of(8, 7) };
 
 /** Runs the client without leaving compiled Python modules in the source tree. */

@@ -1,3 +1,4 @@
+import assert from "node:assert/strict";
 import { Readable } from "node:stream";
 import { runCommand, type Command, type Terminal } from "../../lib/commandLine.js";
 
@@ -57,4 +58,11 @@ export async function runInTerminal(
   const terminal = new TestTerminal(provided);
   const code = await runCommand(command, args, terminal);
   return { code, out: terminal.out, err: terminal.err };
+}
+
+/** Returns the output of a command that must succeed without writing to stderr. */
+export async function outputOf(result: Promise<CommandResult>): Promise<string> {
+  const { code, out, err } = await result;
+  assert.deepEqual({ code, err }, { code: 0, err: "" });
+  return out;
 }

@@ -1,12 +1,9 @@
-import { execFile } from "node:child_process";
 import { mkdir } from "node:fs/promises";
-import { promisify } from "node:util";
 import type { ProcessCluster } from "./processCluster.js";
 import { reportMissing } from "./tools.js";
+import { execute } from "./subprocess.js";
 
 /** A small real file system that a test can fill. Only root can mount one. */
-
-const execute = promisify(execFile);
 
 export class Tmpfs {
   readonly path: string;

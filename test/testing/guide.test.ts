@@ -1,9 +1,7 @@
 import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
-import { fileURLToPath } from "node:url";
 import { afterAll, describe } from "vitest";
-
-const root = fileURLToPath(new URL("../..", import.meta.url));
+import { root } from "../support/processCluster.js";
 
 describe("docs/guides/testing.md", async () => {
   const page = await readFile(path.join(root, "docs/guides/testing.md"), "utf8");

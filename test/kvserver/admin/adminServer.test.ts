@@ -1,4 +1,6 @@
-import { request as httpRequest } from "node:http";
+import { text as readText } from "node:stream/consumers";
+import { once } from "node:events";
+import { request as httpRequest, type IncomingMessage } from "node:http";
 import { afterAll, beforeAll, expect, it } from "vitest";
 import type { KeyPage, KeyView, LeaseList, Overview } from "../../../kvserver/admin/api/types.js";
 import { freePorts } from "../../support/freePorts.js";
@@ -18,26 +20,11 @@ beforeAll(async () => {
 
 afterAll(() => cluster.close());
 
-interface CallResult {
-  readonly status: number;
-  readonly text: string;
-}
-
 /** Uses `node:http`, because `fetch` would not send some of these headers. */
-function get(
-  path: string,
-  headers: Record<string, string> = {},
-  method = "GET",
-): Promise<CallResult> {
-  return new Promise((resolve, reject) => {
-    httpRequest({ host: "127.0.0.1", port, path, headers, method }, (response) => {
-      let text = "";
-      response.on("data", (chunk: Buffer) => (text += chunk.toString()));
-      response.on("end", () => resolve({ status: response.statusCode!, text }));
-    })
-      .on("error", reject)
-      .end();
-  });
+async function get(path: string, headers: Record<string, string> = {}, method = "GET") {
+  const sent = httpRequest({ host: "127.0.0.1", port, path, headers, method }).end();
+  const [response] = (await once(sent, "response")) as [IncomingMessage];
+  return { status: response.statusCode, text: await readText(response) };
 }
 
 async function json<T>(path: string): Promise<T> {

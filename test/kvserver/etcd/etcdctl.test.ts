@@ -1,6 +1,5 @@
-import { execFile, spawn } from "node:child_process";
+import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
-import { promisify } from "node:util";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { eventually } from "../../support/eventually.js";
 import { freePorts } from "../../support/freePorts.js";
@@ -8,8 +7,7 @@ import { RealEtcd } from "./realEtcd.js";
 import { InProcessCluster } from "../../support/inProcessCluster.js";
 import { addUser, changeAccess, startSecured } from "../../support/access.js";
 import { hasTool } from "../../support/tools.js";
-
-const run = promisify(execFile);
+import { execute } from "../../support/subprocess.js";
 
 function environment(endpoints: string): NodeJS.ProcessEnv {
   return {
@@ -25,7 +23,7 @@ function environment(endpoints: string): NodeJS.ProcessEnv {
 /** Runs etcdctl and returns its stdout and stderr, without the client's log lines. */
 async function etcdctl(endpoints: string, command: string): Promise<string> {
   const options = { env: environment(endpoints) };
-  const output = await run("etcdctl", command.split(" "), options).catch(
+  const output = await execute("etcdctl", command.split(" "), options).catch(
     (error: { stdout: string; stderr: string }) => error,
   );
   const lines = `${output.stdout}${output.stderr}`.split("\n");

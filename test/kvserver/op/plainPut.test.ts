@@ -5,6 +5,7 @@ import { decodeWrite } from "../../../kvserver/op/entries.js";
 import { decodePlainPut } from "../../../kvserver/op/plainPut.js";
 import { OperationKind } from "../../../proto/keyValue.js";
 import { bytes, createWrite } from "../commands.js";
+import { emptyPut } from "../../linearizability/revisions/handMade.js";
 
 const ids = { clientId: bytes("client"), requestId: 300, firstUnfinished: 299 };
 const pair = { key: bytes("key"), value: new Uint8Array(500).fill(7) };
@@ -34,18 +35,6 @@ const corrupted = fc
     return Uint8Array.from(command);
   });
 
-const onlyPuts = {
-  kind: OperationKind.put,
-  end: noBytes,
-  lease: noBytes,
-  ttlMs: 0,
-  keepValue: false,
-  keepLease: false,
-  number: 0,
-  read: null,
-  previous: false,
-};
-
 test("the fast path always agrees with the general decoder", () => {
   fc.assert(
     fc.property(corrupted, (command) => {
@@ -55,7 +44,7 @@ test("the fast path always agrees with the general decoder", () => {
       const { operations, compares, otherwise, ...others } = decodeWrite(command);
       expect(others).toMatchObject(session);
       expect([compares, otherwise]).toEqual([[], []]);
-      expect(operations).toEqual([{ ...onlyPuts, key, value }]);
+      expect(operations).toEqual([{ ...emptyPut, key, value }]);
     }),
     { numRuns: 2_000 },
   );

@@ -1,13 +1,14 @@
 import { EventEmitter } from "node:events";
-import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterAll, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { ConfigError, MprpcConfig, type NodeAddress } from "../../../config/index.js";
 import { writeConfigWithFreePorts } from "../../../kvserver/process/localConfig.js";
 import { launch, type LaunchedStatus } from "../../../kvserver/process/launcher.js";
 import { stopWhenParentDies } from "../../../kvserver/process/parentWatch.js";
 import { isRunning } from "../../../lib/platform.js";
+import { tempDir } from "../../support/tempDir.js";
 
 /** A fake node that prints "up" and then behaves according to its argument. */
 const childScript = `
@@ -25,12 +26,9 @@ const childScript = `
   process.stdout.write("up " + process.pid + "\\n");
 `;
 
-const directory = mkdtempSync(join(tmpdir(), "launcher-"));
-afterAll(() => rmSync(directory, { recursive: true }));
-
 /** Launches scripts instead of real nodes. */
 class FakeNodes {
-  readonly #dir = mkdtempSync(join(directory, "cluster-"));
+  readonly #dir = tempDir();
   readonly dataDir = join(this.#dir, "data");
   readonly lines: string[] = [];
   readonly signals = new EventEmitter();
@@ -217,7 +215,7 @@ describe("a child of the launcher", () => {
 
 describe("a generated config file", () => {
   test("has distinct free ports and does not overwrite an existing file", async () => {
-    const file = join(directory, "nodes.conf");
+    const file = join(tempDir(), "nodes.conf");
     await writeConfigWithFreePorts(file, 5);
     const { nodes } = MprpcConfig.loadFile(file);
     expect(new Set(nodes.map(({ port }) => port)).size).toBe(5);

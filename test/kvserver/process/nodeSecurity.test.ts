@@ -29,13 +29,8 @@ beforeAll(async () => {
   idLine = /^node0id=.*$/m.exec(await readFile(list, "utf8"))![0];
 });
 
-interface TestSetup {
-  readonly security: NodeSecurity;
-  readonly warnings: string[];
-}
-
 /** Creates the `NodeSecurity` for node 0 at `host`. */
-function create(host: string, lines: readonly string[] = [], certs?: string): TestSetup {
+function create(host: string, lines: readonly string[] = [], certs?: string) {
   const text = [`node0ip=${host}`, "node0port=1", ...lines].join("\n");
   const configFile = MprpcConfig.parse(text, "nodes.conf");
   const warnings: string[] = [];

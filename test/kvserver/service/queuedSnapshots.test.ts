@@ -9,21 +9,15 @@ import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { captureState } from "../../../kvserver/state/stateSnapshot.js";
 import { ApplyChan } from "../../../raft/applyChan.js";
 import { raftDefaults } from "../../../raft/options.js";
-import { WalPersister } from "../../../raft/persister/walPersister.js";
+import type { WalPersister } from "../../../raft/persister/walPersister.js";
 import { Raft } from "../../../raft/raft.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { bytes, createCommand } from "../commands.js";
+import { appendEntries } from "../../raft/core/harness.js";
+import { open } from "../../raft/persister/support.js";
+import { silentPeer } from "../../support/raftPeers.js";
 
 const leader = { term: 1, from: 1 } as const;
-
-const silentPeer = {
-  onDown: () => {},
-  AppendEntries: () => {},
-  RequestVote: () => {},
-  TimeoutNow: () => {},
-  InstallSnapshot: () => {},
-  close: () => {},
-};
 
 let persister: WalPersister;
 let raft: Raft;
@@ -31,15 +25,10 @@ let applyChan: ApplyChan;
 let state: AppliedState;
 
 beforeEach(async () => {
-  persister = await WalPersister.open("/data", {
-    nodeId: 0,
-    newNodeVotes: true,
-    segmentBytes: 65_536,
-    fs: new MemoryDisk().mount(),
-  });
+  persister = await open(new MemoryDisk(), { nodeId: 0, segmentBytes: 65_536 });
   raft = new Raft({ environment: { ...realEnvironment, setTimer: () => () => {} } });
   applyChan = new ApplyChan(raftDefaults);
-  raft.init([null, silentPeer, silentPeer], 0, persister, applyChan);
+  raft.init([null, silentPeer(), silentPeer()], 0, persister, applyChan);
   state = new AppliedState({
     raft,
     options: kvDefaults,
@@ -78,15 +67,9 @@ async function sendSnapshot(index: number): Promise<void> {
 
 /** Delivers entry `index` from the leader as committed. */
 async function sendEntry(index: number): Promise<void> {
-  const before = { prevLogIndex: index - 1, prevLogTerm: index === 1 ? 0 : 1 };
+  const after = [index - 1, index === 1 ? 0 : 1] as const;
   const entries = [{ index, term: 1, command: commandAt() }];
-  const request = {
-    type: "AppendEntries",
-    ...leader,
-    ...before,
-    entries,
-    leaderCommit: index,
-  } as const;
+  const request = { ...appendEntries({ ...leader, after, commit: index }), entries };
   const reply = await new Promise<{ success: boolean }>((done) =>
     raft.appendEntries(request, done),
   );

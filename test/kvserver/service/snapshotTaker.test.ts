@@ -5,14 +5,13 @@ import {
   SnapshotTaker,
   type LogSinceSnapshot,
 } from "../../../kvserver/service/snapshotTaker.js";
-import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import type { StateCapture } from "../../../kvserver/state/stateSnapshot.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { Target } from "../../../proto/keyValue.js";
 import { replicated } from "../../../proto/limits.js";
 import type { Raft } from "../../../raft/raft.js";
-import { bytes, createWrite } from "../commands.js";
+import { bytes, createWrite, machineOfVersion2 } from "../commands.js";
 
 const options = { ...kvDefaults, snapshotLogBytes: 1_000 };
 
@@ -73,7 +72,7 @@ interface Taken {
 
 /** A state machine whose snapshots are kept in memory. */
 class Node {
-  readonly machine = new KvStateMachine();
+  readonly machine = machineOfVersion2();
   readonly taken: Taken[] = [];
   readonly log: Uint8Array[] = [];
   freeBytes = 2 ** 40;
@@ -93,7 +92,6 @@ class Node {
     const space = () => ({ ...disk, freeBytes: this.freeBytes });
     const config = { raft, options: provided, log: silentLogger, space };
     this.#taker = new SnapshotTaker(config);
-    this.machine.raiseVersion({ version: 2, id: new Uint8Array(16) });
   }
 
   captureForBackup(): StateCapture | null {

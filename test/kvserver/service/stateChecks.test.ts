@@ -1,23 +1,21 @@
 import { expect, test } from "vitest";
 import { LogClock } from "../../../kvserver/service/logClock.js";
 import { StateChecks } from "../../../kvserver/service/stateChecks.js";
-import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { firstMembers } from "../../../raft/core/members.js";
 import type { Raft } from "../../../raft/raft.js";
-import { bytes, createWrite } from "../commands.js";
+import { bytes, createWrite, machineOfVersion2 } from "../commands.js";
 
 /** The leader of a two-node cluster that applies entries immediately. */
 class Leader {
   /** The hash that the peer returns, or null to simulate a timeout. */
   response: number | null = null;
   readonly checks: StateChecks;
-  readonly #machine = new KvStateMachine();
+  readonly #machine = machineOfVersion2();
   #index = 0;
   #poll: () => void = () => {};
 
   constructor() {
-    this.#machine.raiseVersion({ version: 2, id: new Uint8Array(16) });
     const raft = {
       id: 0,
       clusterVersion: 2,

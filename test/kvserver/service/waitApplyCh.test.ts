@@ -2,17 +2,13 @@ import { expect, test } from "vitest";
 import { WaitApplyCh } from "../../../kvserver/service/waitApplyCh.js";
 
 /** Creates a WaitApplyCh and records its waiter callbacks. */
-function watched(): {
-  readonly channel: WaitApplyCh<string>;
-  readonly reported: string[];
-  wait(index: number, term: number): void;
-} {
+function watched() {
   const channel = new WaitApplyCh<string>();
   const reported: string[] = [];
   return {
     channel,
     reported,
-    wait: (index, term) =>
+    wait: (index: number, term: number) =>
       channel.add(index, {
         term,
         applied: (result) => reported.push(`${index} ${result}`),

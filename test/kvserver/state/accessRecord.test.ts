@@ -6,13 +6,12 @@ import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { captureState } from "../../../kvserver/state/stateSnapshot.js";
 import { replicated } from "../../../proto/limits.js";
-import { bytes, stateDigest, createWrite } from "../commands.js";
+import { bytes, createWrite, machineOfVersion2, stateDigest } from "../commands.js";
 
 const headerBytes = 96;
 
 function machineWith(...documents: readonly Uint8Array[]): KvStateMachine {
-  const machine = new KvStateMachine();
-  machine.raiseVersion({ version: 2, id: new Uint8Array(16).fill(7) });
+  const machine = machineOfVersion2();
   machine.apply(createWrite({ operations: [{ key: bytes("k"), value: bytes("v") }] }), 1);
   for (const [revision, document] of documents.entries())
     machine.apply(encodeAccess(1000, revision, document), 2 + revision);

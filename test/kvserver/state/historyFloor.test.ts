@@ -4,7 +4,7 @@ import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { captureState } from "../../../kvserver/state/stateSnapshot.js";
 import { OperationKind } from "../../../proto/keyValue.js";
 import { replicated } from "../../../proto/limits.js";
-import { bytes, stateDigest, createWrite } from "../commands.js";
+import { bytes, createWrite, machineOfVersion2, stateDigest } from "../commands.js";
 
 const valueBytes = 2 ** 20;
 /** Enough writes to fill the history three times. */
@@ -21,8 +21,7 @@ function apply(machine: KvStateMachine, index: number): void {
 
 /** @param restarts the indexes after which the replica restarts from its own snapshot. */
 async function replica(restarts: readonly number[]): Promise<KvStateMachine> {
-  let machine = new KvStateMachine();
-  machine.raiseVersion({ version: 2, id: new Uint8Array(16) });
+  let machine = machineOfVersion2();
   for (let index = 1; index <= writes; index++) {
     apply(machine, index);
     if (restarts.includes(index)) machine = await restoreState(captureState(machine));

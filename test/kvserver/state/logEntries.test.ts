@@ -4,13 +4,7 @@ import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { unpackOutcome } from "../../../kvserver/state/packedOutcome.js";
 import { Outcome, type KvOperation, type WriteRequest } from "../../../proto/keyValue.js";
 import type { Init } from "../../../proto/keyValueCodecs.js";
-import { bytes, stateDigest, createWrite } from "../commands.js";
-
-function machineOfVersion2(): KvStateMachine {
-  const machine = new KvStateMachine();
-  machine.raiseVersion({ version: 2, id: new Uint8Array(16) });
-  return machine;
-}
+import { bytes, createWrite, machineOfVersion2, stateDigest } from "../commands.js";
 
 const put = (operation: Init<KvOperation>): Init<WriteRequest> => ({ operations: [operation] });
 

@@ -21,6 +21,7 @@ import { readRanges, readResults, type IncrementalRead } from "../../../kvserver
 import { SkipList } from "../../../kvserver/skipList.js";
 import { ModelStore } from "../../support/modelStore.js";
 import { bytes, decodedResults } from "../commands.js";
+import { emptyPut } from "../../linearizability/revisions/handMade.js";
 
 const options = { maxBytes: 1 << 20, timeMs: 0 };
 const everything = { key: noBytes, end: endOfKeys };
@@ -31,9 +32,7 @@ function readOf(fields: Partial<RangeRead>): RangeRead {
 }
 
 function operationOf(kind: keyof typeof OperationKind, fields: Partial<KvOperation>): KvOperation {
-  const empty = { key: noBytes, end: noBytes, value: noBytes, lease: noBytes, ttlMs: 0, number: 0 };
-  const flags = { keepValue: false, keepLease: false, read: null, previous: false };
-  return { kind: OperationKind[kind], ...empty, ...flags, ...fields };
+  return { ...emptyPut, kind: OperationKind[kind], ...fields };
 }
 
 function requestOf(operations: KvOperation[], otherwise: KvOperation[] = []): WriteRequest {

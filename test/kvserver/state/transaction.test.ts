@@ -19,7 +19,7 @@ import {
 } from "../../../proto/keyValue.js";
 import type { Init } from "../../../proto/keyValueCodecs.js";
 import { replicated } from "../../../proto/limits.js";
-import { bytes, decodedResults, stateDigest, createWrite } from "../commands.js";
+import { bytes, createWrite, decodedResults, machineOfVersion2, stateDigest } from "../commands.js";
 import { isInRange, drainCursor } from "../../support/modelStore.js";
 import { countCompares } from "../../support/countCompares.js";
 import { StateModel } from "./stateModel.js";
@@ -27,12 +27,6 @@ import { getSampleSize } from "../../support/thorough.js";
 
 const { put, append, add, delete: remove, grant, revoke, compact: forget, read } = OperationKind;
 const everything = { key: noBytes, end: endOfKeys };
-
-function machineOfVersion2(): KvStateMachine {
-  const machine = new KvStateMachine();
-  machine.raiseVersion({ version: 2, id: new Uint8Array(16).fill(7) });
-  return machine;
-}
 
 function write(machine: KvStateMachine, request: Init<WriteRequest>, timeMs = 0): Outcome {
   return unpackOutcome(machine.apply(createWrite(request, timeMs), 1));

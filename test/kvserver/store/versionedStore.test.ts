@@ -78,13 +78,7 @@ class LeasedKeys implements LeaseListener {
   }
 }
 
-interface Both {
-  readonly list: SkipList;
-  readonly model: ModelStore;
-  readonly leases: readonly [LeasedKeys, LeasedKeys];
-}
-
-function newStores(maxHistoryBytes: number): Both {
+function newStores(maxHistoryBytes: number) {
   const leases = [new LeasedKeys(), new LeasedKeys()] as const;
   const list = new SkipList(leases[0], maxHistoryBytes);
   const model = new ModelStore(leases[1], maxHistoryBytes);

@@ -37,7 +37,8 @@ export function createLog(...revisions: readonly (readonly Write[])[]): ChangeLo
   return log;
 }
 
-const operation: KvOperation = {
+/** An operation with the default value in every field. */
+export const emptyPut: KvOperation = {
   kind: OperationKind.put,
   key: noBytes,
   value: noBytes,
@@ -52,7 +53,7 @@ const operation: KvOperation = {
 };
 
 export const put = (key: string, value: string, lease = ""): KvOperation => ({
-  ...operation,
+  ...emptyPut,
   key: bytes(key),
   value: bytes(value),
   lease: bytes(lease),
@@ -85,7 +86,7 @@ export const rangeRead = (key: string, end = ""): RangeRead => ({
   countOnly: false,
 });
 export const read = (key: string, end = ""): KvOperation => ({
-  ...operation,
+  ...emptyPut,
   kind: OperationKind.read,
   read: rangeRead(key, end),
 });

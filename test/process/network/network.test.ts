@@ -1,12 +1,11 @@
 import { spawn, spawnSync } from "node:child_process";
 import path from "node:path";
-import { fileURLToPath } from "node:url";
 import { expect, it } from "vitest";
 import { reportMissing } from "../../support/tools.js";
+import { root } from "../../support/processCluster.js";
 
 /** Runs `network.netns.ts`, which needs root and the commands `unshare`, `ip` and `nsenter`. */
 
-const root = path.resolve(path.dirname(fileURLToPath(import.meta.url)), "../../..");
 const vitest = path.join(root, "node_modules/vitest/vitest.mjs");
 /** Probes every capability that the tests need. The interfaces are destroyed with the namespace. */
 const attempt =

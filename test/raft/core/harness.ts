@@ -219,6 +219,14 @@ function merge(a: Ready, b: Ready): Ready {
   };
 }
 
+/** A cluster of one node, after its election timeout. */
+export function singleNode(): TestNode {
+  const node = new TestNode({ clusterSize: 1 });
+  node.elapse(0);
+  node.settle();
+  return node;
+}
+
 export function getAppends({ requests }: Pick<Ready, "requests">): OutgoingAppend[] {
   return requests.filter((out) => "context" in out);
 }

@@ -1,5 +1,12 @@
 import { describe, expect, test } from "vitest";
-import { TestNode, appendEntries, heartbeatMs, createLog, mismatch } from "./harness.js";
+import {
+  appendEntries,
+  createLog,
+  heartbeatMs,
+  mismatch,
+  singleNode,
+  TestNode,
+} from "./harness.js";
 
 describe("commitment (Raft §5.3, §5.4)", () => {
   test.each([
@@ -98,9 +105,7 @@ describe("commitment (Raft §5.3, §5.4)", () => {
   });
 
   test("a single node commits after persisting the entry", () => {
-    const node = new TestNode({ clusterSize: 1 });
-    node.elapse(0);
-    node.settle();
+    const node = singleNode();
     node.propose("a");
     node.ready();
     expect(node.core.log.commitIndex).toBe(1);

@@ -1,17 +1,18 @@
 import { describe, expect, test } from "vitest";
 import {
-  TestNode,
   appendEntries,
-  maxElectionTimeoutMs,
-  minElectionTimeoutMs,
+  createLog,
+  getVoteRequests,
   granted,
   heartbeatMs,
-  createLog,
+  maxElectionTimeoutMs,
+  minElectionTimeoutMs,
   mismatch,
   rejected,
   requestVote,
+  singleNode,
   success,
-  getVoteRequests,
+  TestNode,
 } from "./harness.js";
 
 /** Creates a candidate in a cluster of `size` nodes that has sent its RequestVote messages. */
@@ -183,9 +184,7 @@ describe("elections (Raft §5.2)", () => {
   });
 
   test("a single node elects itself immediately (original bug 10)", () => {
-    const node = new TestNode({ clusterSize: 1 });
-    node.elapse(0);
-    node.settle();
+    const node = singleNode();
     expect([node.core.role, node.core.term]).toEqual(["leader", 1]);
     const index = node.propose("a");
     expect(node.settle().commitIndex).toBe(index);

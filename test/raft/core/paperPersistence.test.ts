@@ -1,13 +1,14 @@
 import { describe, expect, test } from "vitest";
 import {
-  TestNode,
   appendEntries,
-  granted,
   createLog,
+  getVoteRequests,
+  granted,
   mismatch,
   requestVote,
+  singleNode,
   success,
-  getVoteRequests,
+  TestNode,
 } from "./harness.js";
 
 /** Splits the replies of a `Ready` into those sent immediately and those sent after its save is durable. */
@@ -130,9 +131,7 @@ describe("pending saves", () => {
   });
 
   test("a durable save covers all earlier ones", () => {
-    const node = new TestNode({ clusterSize: 1 });
-    node.elapse(0);
-    node.settle();
+    const node = singleNode();
     node.propose("a");
     node.ready();
     node.propose("b");
@@ -142,9 +141,7 @@ describe("pending saves", () => {
   });
 
   test("each entry is submitted for saving once", () => {
-    const node = new TestNode({ clusterSize: 1 });
-    node.elapse(0);
-    node.settle();
+    const node = singleNode();
     const handedOut = ["a", "b", "c"].flatMap((command) => {
       node.propose(command);
       return node.ready().entries.map(({ index }) => index);

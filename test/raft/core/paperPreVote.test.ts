@@ -1,18 +1,19 @@
 import { describe, expect, test } from "vitest";
 import { maxSyncMs } from "../../../raft/core/coreOptions.js";
 import {
-  TestNode,
   appendEntries,
+  createLog,
   getAppends,
-  maxElectionTimeoutMs,
-  minElectionTimeoutMs,
+  getVoteRequests,
   granted,
   heartbeatMs,
-  createLog,
+  maxElectionTimeoutMs,
+  minElectionTimeoutMs,
   mismatch,
   rejected,
   requestVote,
-  getVoteRequests,
+  singleNode,
+  TestNode,
 } from "./harness.js";
 
 const preVote = { preVote: true };
@@ -250,9 +251,7 @@ describe("CheckQuorum (thesis §6.2, original bug 10)", () => {
   });
 
   test("a single-node leader never steps down because of a slow disk", () => {
-    const node = new TestNode({ clusterSize: 1 });
-    node.elapse(0);
-    node.settle();
+    const node = singleNode();
     node.propose("a");
     node.ready();
     for (let waited = 0; waited < 100; waited++) node.elapse(maxElectionTimeoutMs);

@@ -1,13 +1,14 @@
 import { describe, expect, test } from "vitest";
 import {
-  TestNode,
   appendEntries,
-  getAppends,
-  maxElectionTimeoutMs,
-  heartbeatMs,
   createLog,
+  getAppends,
+  heartbeatMs,
+  maxElectionTimeoutMs,
   mismatch,
   requestVote,
+  singleNode,
+  TestNode,
 } from "./harness.js";
 
 describe("linearizable reads by ReadIndex (thesis §6.4)", () => {
@@ -117,9 +118,7 @@ describe("linearizable reads by ReadIndex (thesis §6.4)", () => {
   });
 
   test("a single node confirms a read locally", () => {
-    const node = new TestNode({ clusterSize: 1 });
-    node.elapse(0);
-    node.settle();
+    const node = singleNode();
     const round = node.core.requestRead();
     expect(node.settle().reads).toEqual([{ round, index: 1 }]);
   });

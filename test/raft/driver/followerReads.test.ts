@@ -2,12 +2,7 @@ import { expect, test } from "vitest";
 import { FollowerReads } from "../../../raft/driver/followerReads.js";
 
 /** Sets up follower reads, and exposes the pending requests to the leader. */
-function start(): {
-  reads: FollowerReads;
-  requests: ((index: number) => void)[];
-  served: [string, number][];
-  read: (name: string) => void;
-} {
+function start() {
   const requests: ((index: number) => void)[] = [];
   const served: [string, number][] = [];
   const reads = new FollowerReads((done) => requests.push(done));

@@ -3,14 +3,12 @@ import { beforeEach, describe, expect, test, vi } from "vitest";
 import { StorageError } from "../../../raft/persister/disk/storageError.js";
 import type { WalPersister } from "../../../raft/persister/walPersister.js";
 import { MemoryDisk, type DiskOpName } from "../../support/memoryDisk.js";
-import { entries, entry, open, save, segmentPath, writeSnapshot } from "./support.js";
+import { big, entries, entry, open, save, segmentPath, writeSnapshot } from "./support.js";
 
 let disk: MemoryDisk;
 beforeEach(() => {
   disk = new MemoryDisk();
 });
-
-const big = (index: number) => entry(index, 1, new Uint8Array(1000).fill(index));
 
 function failOnce(operation: DiskOpName, code: string, in_ = ".log"): void {
   let failed = false;

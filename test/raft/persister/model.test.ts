@@ -2,6 +2,7 @@
  * Checks random histories against a model, with crashes that keep any subset of the unsynced data. Recovery must return
  * all acknowledged data, and nothing that was never saved.
  */
+import { setImmediate } from "node:timers/promises";
 import assert from "node:assert/strict";
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
@@ -91,7 +92,7 @@ class Run {
       case "reset":
         return this.#reset(one.ahead);
       case "turn":
-        return nextTick();
+        return setImmediate();
       case "close":
         await Promise.allSettled(this.#work);
         await this.#persister.close();
@@ -212,12 +213,6 @@ class Run {
     this.#snapshots = [snapshot];
     this.#states = [{ hardState, log: entries, base: snapshot ?? nothing.base }];
   }
-}
-
-function nextTick(): Promise<void> {
-  return new Promise((resolve) => {
-    setImmediate(resolve);
-  });
 }
 
 test("a crash never loses acknowledged data, and never invents any", async () => {

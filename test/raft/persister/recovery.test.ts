@@ -12,14 +12,15 @@ import {
 } from "../../../raft/persister/log/segment.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import {
+  big,
   directory,
   entries,
   entry,
   flip,
+  getOpenError,
   open,
   outline,
   readRecords,
-  getOpenError,
   sameBytes,
   save,
   segmentBytes,
@@ -27,8 +28,6 @@ import {
   segmentPaths,
   writeSnapshot,
 } from "./support.js";
-
-const big = (index: number, term = 1) => entry(index, term, new Uint8Array(1000).fill(index));
 
 /** Three acknowledged batches; the last one has three records. */
 async function threeBatches(): Promise<{ disk: MemoryDisk; lastAt: number; end: number }> {

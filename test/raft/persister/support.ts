@@ -9,6 +9,7 @@ import {
 import { StorageError } from "../../../raft/persister/disk/storageError.js";
 import { WalPersister, type WalPersisterOptions } from "../../../raft/persister/walPersister.js";
 import type { MemoryDisk } from "../../support/memoryDisk.js";
+import { rejectionOf } from "../../support/rejection.js";
 
 export const directory = "/data";
 export const segmentBytes = 4096;
@@ -33,13 +34,9 @@ export async function getOpenError(
   disk: MemoryDisk,
   options: Partial<WalPersisterOptions> = {},
 ): Promise<StorageError> {
-  try {
-    await open(disk, options);
-  } catch (error) {
-    if (error instanceof StorageError) return error;
-    throw error;
-  }
-  throw new Error("expected open to fail");
+  const error = await rejectionOf(open(disk, options));
+  if (error instanceof StorageError) return error;
+  throw error;
 }
 
 export function entry(
@@ -50,6 +47,10 @@ export function entry(
   const bytes = typeof command === "string" ? new TextEncoder().encode(command) : command;
   return { index, term, command: bytes };
 }
+
+/** An entry of 1,000 bytes, so that a few of them fill a segment. */
+export const big = (index: number, term = 1) =>
+  entry(index, term, new Uint8Array(1000).fill(index));
 
 export function entries(from: number, to: number, term = 1): LogEntry[] {
   return Array.from({ length: to - from + 1 }, (_, i) => entry(from + i, term));

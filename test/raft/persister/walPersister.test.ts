@@ -4,13 +4,14 @@ import { beforeEach, describe, expect, test } from "vitest";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import {
+  big,
   directory,
   entries,
   entry,
+  getOpenError,
   open,
   outline,
   readRecords,
-  getOpenError,
   save,
   segmentBytes,
   segmentPaths,
@@ -22,8 +23,6 @@ let disk: MemoryDisk;
 beforeEach(() => {
   disk = new MemoryDisk();
 });
-
-const big = (index: number, term = 1) => entry(index, term, new Uint8Array(1000).fill(index));
 
 describe("recovery", () => {
   test("restores the term, the vote, and every byte of the log", async () => {

@@ -22,12 +22,7 @@ beforeAll(async () => {
 
 afterAll(() => cluster.close());
 
-interface Seen {
-  readonly term: number;
-  readonly leader: number;
-}
-
-function observe(): Promise<Seen> {
+function observe(): Promise<{ term: number; leader: number }> {
   return eventually("all nodes to agree on a leader", async () => {
     const statuses = (await clerk.status()).map(({ status }) => status);
     const leader = statuses.findIndex((status) => status?.Role === "leader");

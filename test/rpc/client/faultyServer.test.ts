@@ -78,7 +78,7 @@ describe("a reply over the limit", () => {
     const server = await v1Server((connection, n) => {
       connection.send(n === 1 ? row[1] : v1Reply(10));
     });
-    const { channel, stub } = connectKv(server.port, { maxReplyBytes: 1_000 });
+    const { stub } = connectKv(server.port, { maxReplyBytes: 1_000 });
     await stub.Get({});
     const large = stub.Get({}, { timeoutMs: 60_000 });
     const behind = stub.Get({});
@@ -104,7 +104,7 @@ describe("a header over the limit", () => {
       const metadata = [{ key: "k", value: new Uint8Array(n === 2 ? 2_000 : 10) }];
       if (n !== 1) connection.send(replyFrame({ call_id, metadata }));
     });
-    const { channel, stub } = connectKv(server.port, { maxHeaderBytes: 1_000 });
+    const { stub } = connectKv(server.port, { maxHeaderBytes: 1_000 });
     await stub.Get({});
     const calls = await Promise.allSettled([stub.Get({}), stub.Get({})]);
     for (const call of calls) {
@@ -131,7 +131,7 @@ describe("a reply that arrives in tiny chunks", () => {
       const drip = setInterval(() => connection.send(Buffer.of(0)), 5);
       closeLater(() => clearInterval(drip));
     });
-    const { channel, stub } = connectKv(server.port, { frameTimeoutMs: 100 });
+    const { stub } = connectKv(server.port, { frameTimeoutMs: 100 });
     await stub.Get({});
     await expect(stub.Get({}, { timeoutMs: 60_000 })).rejects.toMatchObject({
       code: "UNAVAILABLE",

@@ -1,15 +1,12 @@
-import { execFile } from "node:child_process";
-import { promisify } from "node:util";
 import { describe, expect, test } from "vitest";
 import { GrpcReflection } from "../../../rpc/grpc/index.js";
 import { HealthService, ServingStatus } from "../../../rpc/services/index.js";
 import { waitTimeoutMs } from "../../support/eventually.js";
 import { hasTool } from "../../support/tools.js";
 import { startGrpc } from "./support.js";
+import { execute } from "../../support/subprocess.js";
 
 /** grpcurl discovers and calls services through reflection alone. */
-
-const execute = promisify(execFile);
 
 async function run(...args: string[]): Promise<string> {
   const { stdout } = await execute("grpcurl", ["-plaintext", ...args], { timeout: waitTimeoutMs });

@@ -14,6 +14,7 @@ import {
   replyHeaders,
   request,
   setting,
+  startPair,
   TestServer,
   type,
   uint32,
@@ -43,8 +44,7 @@ test.each<[string, (id: number) => Buffer, Buffer?]>([
 ])(
   "a client that floods the server with %s is disconnected",
   async (_, flood, first = noContent) => {
-    const server = await TestServer.start({}, () => {});
-    const client = await FrameClient.connect(server.port);
+    const { server, client } = await startPair({}, () => {});
     client.send(first);
     let id = 1;
     await until(() => {
@@ -60,16 +60,14 @@ test.each<[string, (id: number) => Buffer, Buffer?]>([
 );
 
 test("a client that sends an endless header list is disconnected", async () => {
-  const server = await TestServer.start({ maxHeaderBytes: 1000 });
-  const client = await FrameClient.connect(server.port);
+  const { client } = await startPair({ maxHeaderBytes: 1000 });
   const more = frame(type.continuation, 0, 1, Buffer.alloc(1000));
   client.send(frame(type.headers, 0, 1, post), ...Array.from({ length: 5 }, () => more));
   expect(await client.goawayCode()).toBe(Http2Error.ENHANCE_YOUR_CALM);
 });
 
 test("a client has at most maxStreams streams", async () => {
-  const server = await TestServer.start({ maxStreams: 2 }, () => {});
-  const client = await FrameClient.connect(server.port);
+  const { server, client } = await startPair({ maxStreams: 2 }, () => {});
   client.send(request(1), request(3), request(5));
   expect((await client.next(type.reset, 5)).content).toEqual(uint32(Http2Error.REFUSED_STREAM));
   client.send(reset(1), request(7));
@@ -77,8 +75,7 @@ test("a client has at most maxStreams streams", async () => {
 });
 
 test("a burst of frames does not starve other clients", async () => {
-  const server = await TestServer.start();
-  const client = await FrameClient.connect(server.port);
+  const { client } = await startPair();
   const part = frame(type.data, 0, 1, Buffer.of(7));
   client.send(
     frame(type.headers, flag.endHeaders, 1, post),
@@ -171,8 +168,7 @@ test("a client that never opens its window is disconnected", async () => {
 });
 
 test("a client that sends a partial frame, or ignores pings, is disconnected", async () => {
-  const server = await TestServer.start({ frameTimeoutMs: 20 });
-  const client = await FrameClient.connect(server.port);
+  const { server, client } = await startPair({ frameTimeoutMs: 20 });
   client.send(ping.subarray(0, 10));
   const other = await rawClient(server.port);
   other.send(preface.subarray(0, 10));

@@ -7,12 +7,13 @@ import {
   flag,
   frame,
   FrameClient,
-  replyHeaders,
   noContent,
   post,
   readFrames,
+  replyHeaders,
   request,
   setting,
+  startPair,
   TestServer,
   trailers,
   type,
@@ -24,8 +25,7 @@ const hello = Buffer.from("hello");
 const priority = Buffer.from([0, 0, 0, 0, 16]);
 
 test("a response consists of headers, data and trailers", async () => {
-  const server = await TestServer.start();
-  const client = await FrameClient.connect(server.port);
+  const { server, client } = await startPair();
   client.send(request(1, hello));
   await client.responded(1);
   expect(server.requests[0]!.headers).toEqual([":method", "POST", ":scheme", "http", ":path", "/"]);
@@ -37,8 +37,7 @@ test("a response consists of headers, data and trailers", async () => {
 });
 
 test("a request is decoded regardless of chunk and frame boundaries", async () => {
-  const server = await TestServer.start();
-  const client = await FrameClient.connect(server.port);
+  const { server, client } = await startPair();
   const more = Buffer.of(0x40, 1, 0x61, 1, 0x31);
   const input = Buffer.concat([
     frame(
@@ -109,8 +108,7 @@ test("streams share the connection window", async () => {
 });
 
 test("the client's window is replenished as the server consumes the data", async () => {
-  const server = await TestServer.start({ windowBytes: 70_000 });
-  const client = await FrameClient.connect(server.port);
+  const { server, client } = await startPair({ windowBytes: 70_000 });
   const part = Buffer.alloc(16_000);
   client.send(frame(type.headers, flag.endHeaders, 1, post));
   for (let i = 0; i < 4; i++) client.send(frame(type.data, 0, 1, part));
@@ -152,8 +150,7 @@ test("a streaming server is notified when it can write again", async () => {
 });
 
 test("a response may finish before its request, whose remaining frames are ignored", async () => {
-  const server = await TestServer.start();
-  const client = await FrameClient.connect(server.port);
+  const { server, client } = await startPair();
   client.send(frame(type.headers, flag.endHeaders, 1, post));
   await until(() => server.requests.length === 1, "the request");
   server.requests[0]!.stream.end([...replyHeaders, ...trailers]);
@@ -168,8 +165,7 @@ test("a response may finish before its request, whose remaining frames are ignor
 });
 
 test("a reset from either side affects only its stream", async () => {
-  const server = await TestServer.start({}, () => {});
-  const client = await FrameClient.connect(server.port);
+  const { server, client } = await startPair({}, () => {});
   client.send(request(1), request(3), frame(type.reset, 0, 1, uint32(Http2Error.CANCEL)));
   await until(() => server.requests[0]?.wasReset === true, "the reset");
   server.requests[0]!.stream.reply(replyHeaders, written(hello), trailers);
@@ -182,8 +178,7 @@ test("a reset from either side affects only its stream", async () => {
 });
 
 test("end lets running requests finish and rejects new ones", async () => {
-  const server = await TestServer.start({}, () => {});
-  const client = await FrameClient.connect(server.port);
+  const { server, client } = await startPair({}, () => {});
   client.send(request(1));
   await until(() => server.requests.length === 1, "the request");
   server.connections[0]!.end();
@@ -200,8 +195,7 @@ test("end lets running requests finish and rejects new ones", async () => {
 
 test("headers that exceed one frame continue in CONTINUATION frames", async () => {
   const long = [...replyHeaders, "a", "1".repeat(40_000)];
-  const server = await TestServer.start({}, ({ stream }) => stream.end(long));
-  const client = await FrameClient.connect(server.port);
+  const { client } = await startPair({}, ({ stream }) => stream.end(long));
   client.send(request(1));
   await until(
     () => client.of(1).some(({ flags }) => (flags & flag.endHeaders) !== 0),
@@ -237,8 +231,7 @@ test.each<[string, number, Buffer]>([
     Buffer.concat([post, Buffer.alloc(1000, 0x90)]),
   ],
 ])("a request with %s fails without closing the connection", async (_, code, block) => {
-  const server = await TestServer.start();
-  const client = await FrameClient.connect(server.port);
+  const { server, client } = await startPair();
   client.send(frame(type.headers, flag.endHeaders | flag.end, 1, block), request(3, hello));
   await client.responded(3);
   expect((await client.next(type.reset, 1)).content).toEqual(uint32(code));
@@ -272,8 +265,7 @@ const violations: readonly [string, number, Buffer, Buffer?][] = [
 ];
 
 test.each(violations)("%s is a connection error", async (_, code, first, second = noContent) => {
-  const server = await TestServer.start({}, () => {});
-  const client = await FrameClient.connect(server.port);
+  const { server, client } = await startPair({}, () => {});
   client.send(first, second);
   expect(await client.goawayCode()).toBe(code);
   await until(() => server.endings.length === 1, "the connection is closed");

@@ -1,5 +1,4 @@
-import { once } from "node:events";
-import { createServer, type AddressInfo } from "node:net";
+import { createServer } from "node:net";
 import type {
   HeaderList,
   Http2Connection,
@@ -14,6 +13,7 @@ import { rpcDefaults } from "../../../rpc/options.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import { TickBudget } from "../../../rpc/server/tickBudget.js";
 import { closeLater, rawClient, until, type RawSocket } from "../support.js";
+import { listenOnLoopback } from "../../support/listen.js";
 
 export const replyHeaders: HeaderList = [":status", "200", "content-type", "application/grpc"];
 export const trailers: HeaderList = ["grpc-status", "0"];
@@ -92,9 +92,7 @@ export class TestServer {
       };
       test.connections.push(acceptHttp2(socket, owner, all, budget));
     });
-    server.listen(0, "127.0.0.1");
-    await once(server, "listening");
-    test.port = (server.address() as AddressInfo).port;
+    test.port = await listenOnLoopback(server);
     closeLater(async () => {
       for (const connection of test.connections) connection.destroy();
       await new Promise((resolve) => server.close(resolve));
@@ -245,3 +243,9 @@ export class FrameClient {
 /** Decodes one header list from a server that uses no dynamic table. */
 export const decoded = ({ content }: Frame): HeaderList | null =>
   new HpackDecoder(1 << 20).decode(content, 0, content.length);
+
+/** Starts a `TestServer` and connects one client to it. */
+export async function startPair(...args: Parameters<typeof TestServer.start>) {
+  const server = await TestServer.start(...args);
+  return { server, client: await FrameClient.connect(server.port) };
+}

@@ -124,7 +124,7 @@ describe.runIf(hasOpenssl)("a channel with allowPlain", () => {
 
   test("reaches a server before and after it has enabled TLS", async () => {
     const plain = await startProvider();
-    const { channel, stub } = connectKv(plain.port, {
+    const { stub } = connectKv(plain.port, {
       ...backoff,
       tls: pki.clientTls(undefined, { allowPlain: true }),
     });

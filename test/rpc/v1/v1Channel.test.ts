@@ -99,7 +99,7 @@ describe("a channel to a protocol v1 server", () => {
     const server = await v1Server((connection) => {
       if (!silent) connection.send(reply("v"));
     });
-    const { channel, stub } = connectKv(server.port);
+    const { stub } = connectKv(server.port);
     await stub.Get({});
     silent = true;
     const late = stub.Get({ Key: bytes("late") }, { timeoutMs: 50 });

@@ -2,8 +2,7 @@
 import { execFile } from "node:child_process";
 import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
-import { cp, mkdtemp, readdir, readFile, rm, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { cp, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { beforeEach, describe, expect, it } from "vitest";
 import { StorageError } from "../../../../raft/persister/disk/storageError.js";
@@ -63,31 +62,27 @@ function brief(reading: Reading): Reading {
 
 /** Runs the production recovery on a copy of the directory, because recovery modifies files. */
 async function recovered(): Promise<Partial<Reading>> {
-  const copy = await mkdtemp(path.join(tmpdir(), "kv-format-copy-"));
-  try {
-    await cp(dir, copy, { recursive: true });
-    const persister = await open(copy);
-    const { hardState, snapshot, entries: found } = persister.recovered;
-    await persister.close();
-    const { version, id = "" } = snapshot?.clusterVersion ?? {};
-    const cluster = version === undefined ? null : { version, id: Buffer.from(id).toString("hex") };
-    return {
-      nodeId: 3,
-      term: hardState.term,
-      votedFor: hardState.votedFor,
-      joining: hardState.joining === true,
-      snapshot: snapshot && { index: snapshot.index, term: snapshot.term, cluster },
-      entries: found.map(({ index, term, command, type = 0 }) => [
-        index,
-        term,
-        Buffer.from(command).toString("hex"),
-        type,
-      ]),
-      problem: null,
-    };
-  } finally {
-    await rm(copy, { recursive: true, force: true });
-  }
+  const copy = tempDir();
+  await cp(dir, copy, { recursive: true });
+  const persister = await open(copy);
+  const { hardState, snapshot, entries: found } = persister.recovered;
+  await persister.close();
+  const { version, id = "" } = snapshot?.clusterVersion ?? {};
+  const cluster = version === undefined ? null : { version, id: Buffer.from(id).toString("hex") };
+  return {
+    nodeId: 3,
+    term: hardState.term,
+    votedFor: hardState.votedFor,
+    joining: hardState.joining === true,
+    snapshot: snapshot && { index: snapshot.index, term: snapshot.term, cluster },
+    entries: found.map(({ index, term, command, type = 0 }) => [
+      index,
+      term,
+      Buffer.from(command).toString("hex"),
+      type,
+    ]),
+    problem: null,
+  };
 }
 
 function isLeft(name: string): boolean {
