@@ -13,12 +13,13 @@ import {
 } from "../../rpc/index.js";
 import { ReflectionService } from "../../rpc/services/index.js";
 import { getCodec, Protos, type AnyMessage } from "../rpc/gen/support.js";
-import { hasOpenssl, TestPki } from "../support/certificates.js";
+import { hasOpenssl } from "../support/certificates.js";
 import { mprpcScript } from "../support/processCluster.js";
 import { runInTerminal, type CommandResult } from "../support/terminal.js";
 import { encode } from "../support/encoding.js";
 import { serve } from "../rpc/support.js";
 import { Subprocess } from "../support/subprocess.js";
+import { sharePki } from "../support/fixtures.js";
 
 /** Tests `mprpc call` against a service for which it has no generated code. */
 
@@ -48,6 +49,7 @@ service Shop {
 const hostileText = "\x1b[2J\x9b2J\u202e";
 
 const protos = new Protos("call-test");
+const pki = sharePki();
 let codecs: Record<string, unknown>;
 let shop: Awaited<ReturnType<typeof start>>;
 
@@ -305,7 +307,6 @@ message Order {
 
 describe.runIf(hasOpenssl)("mprpc call over TLS", () => {
   it("trusts only the given CA and presents its client certificate", async () => {
-    const pki = new TestPki();
     const secure = await start({ tls: pki.mutualTls() });
     const own = ["--cert", pki.alice.certPath, "--key", pki.alice.keyPath];
     const ca = ["--ca", pki.testCa.root.certPath];
@@ -319,6 +320,5 @@ describe.runIf(hasOpenssl)("mprpc call over TLS", () => {
       code: 0,
     });
     await secure.provider.close(0);
-    pki.remove();
   });
 });

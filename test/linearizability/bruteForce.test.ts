@@ -2,11 +2,9 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { Prng } from "../support/prng.js";
-import type { HistoryShape } from "./generator.js";
-import { distinctValue, generateHistory } from "./generator.js";
+import { distinctValue, generateHistory, type HistoryShape } from "./generator.js";
 import { append, bytes, failed, get, put, unknown } from "./handMade.js";
-import type { Operation } from "./index.js";
-import { checkHistory } from "./index.js";
+import { checkHistory, type Operation } from "./index.js";
 import { getSampleSize } from "../support/thorough.js";
 
 /**

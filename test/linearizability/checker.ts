@@ -4,12 +4,9 @@ import { findContradiction } from "./contradiction.js";
 import { drawVerdict } from "./drawing.js";
 import { explain, valueAfter } from "./explain.js";
 import { keyHistory } from "./keyHistory.js";
-import type { Permit, SearchResult } from "./keySearch.js";
-import { KeySearch } from "./keySearch.js";
-import type { CheckLimits } from "./limits.js";
-import { checkDefaults } from "./limits.js";
-import type { Operation } from "./operation.js";
-import { HistoryError, validateOperation } from "./operation.js";
+import { KeySearch, type Permit, type SearchResult } from "./keySearch.js";
+import { checkDefaults, type CheckLimits } from "./limits.js";
+import { HistoryError, validateOperation, type Operation } from "./operation.js";
 import { sortBytes } from "./sortedBytes.js";
 import type { Illegal, Legal, Undecided, Verdict } from "./verdict.js";
 

@@ -3,8 +3,13 @@ import { join } from "node:path";
 import { beforeEach, describe, expect, test } from "vitest";
 import { distinctValue, generateHistory } from "./generator.js";
 import { append, failed, get, hardHistory, put, unknown } from "./handMade.js";
-import type { Illegal, Operation } from "./index.js";
-import { assertLinearizable, checkHistory, drawHtml } from "./index.js";
+import {
+  assertLinearizable,
+  checkHistory,
+  drawHtml,
+  type Illegal,
+  type Operation,
+} from "./index.js";
 import { drawingDefaults } from "./limits.js";
 import { tempDir } from "../support/tempDir.js";
 

@@ -4,8 +4,7 @@ import type { Illegal, Undecided } from "./verdict.js";
 import { describe, explain, showBytes, valueAfter } from "./explain.js";
 import { drawingDefaults } from "./limits.js";
 import type { Operation } from "./operation.js";
-import type { Bar, Timeline } from "./timeline.js";
-import { layOut } from "./timeline.js";
+import { layOut, type Bar, type Timeline } from "./timeline.js";
 
 /** Writes the output of `drawHtml` to `path`. */
 export function drawVerdict(path: string, verdict: Illegal | Undecided): void {

@@ -1,8 +1,7 @@
 /** The operations on one key, prepared for the search: indexed by call order and stored in arrays. */
 import type { Operation } from "./operation.js";
 import { sortBytes } from "./sortedBytes.js";
-import type { Ranked, WriteFacts } from "./writeFacts.js";
-import { findWriteFacts } from "./writeFacts.js";
+import { findWriteFacts, type Ranked, type WriteFacts } from "./writeFacts.js";
 
 /** Sentinel output index for a get that found no key. */
 export const noOutput = -1;

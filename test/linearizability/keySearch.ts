@@ -15,8 +15,7 @@
  *   writeFacts.ts), and an observed append is linearized only at the position where it was observed.
  */
 import { ConfigCache } from "./configCache.js";
-import type { KeyHistory } from "./keyHistory.js";
-import { noOutput } from "./keyHistory.js";
+import { noOutput, type KeyHistory } from "./keyHistory.js";
 import type { Operation } from "./operation.js";
 import { OpLists } from "./opLists.js";
 import { ValueStates, lost, missing } from "./valueStates.js";

@@ -1,10 +1,8 @@
 /** Histories of realistic sizes, and histories that exceed the checker's limits. */
 import { describe, expect, test } from "vitest";
-import type { HistoryShape } from "./generator.js";
-import { distinctValue, generateHistory } from "./generator.js";
+import { distinctValue, generateHistory, type HistoryShape } from "./generator.js";
 import { get, hardHistory } from "./handMade.js";
-import type { Operation } from "./index.js";
-import { assertLinearizable, checkHistory } from "./index.js";
+import { assertLinearizable, checkHistory, type Operation } from "./index.js";
 
 const mixed: HistoryShape = {
   seed: 1,

@@ -1,7 +1,11 @@
 /** Records the operations of clients while they run. */
 import { recorderDefaults } from "./limits.js";
-import type { GetOperation, Operation, WriteOperation } from "./operation.js";
-import { HistoryError } from "./operation.js";
+import {
+  HistoryError,
+  type GetOperation,
+  type Operation,
+  type WriteOperation,
+} from "./operation.js";
 
 /** The fields of an operation that are known at call time. */
 export type OperationCall =

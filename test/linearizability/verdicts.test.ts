@@ -1,7 +1,6 @@
 import { describe, expect, test } from "vitest";
 import { append, bytes, failed, get, put, unknown } from "./handMade.js";
-import type { Operation } from "./index.js";
-import { HistoryError, checkHistory } from "./index.js";
+import { HistoryError, checkHistory, type Operation } from "./index.js";
 
 const on = (key: Uint8Array, operation: Operation): Operation => ({ ...operation, key });
 

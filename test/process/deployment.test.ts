@@ -15,6 +15,7 @@ import { createProcesses } from "../support/fixtures.js";
 import { tempDir } from "../support/tempDir.js";
 import { hasTool } from "../support/tools.js";
 import { execute } from "../support/subprocess.js";
+import { closeLater } from "../support/cleanup.js";
 
 const deploy = path.join(root, "deploy");
 const clusterPort = "29016";
@@ -71,18 +72,15 @@ test("the manifests type-check against the Kubernetes API", async () => {
   const directory = path.join(root, "node_modules/.cache", path.basename(dir));
   const file = path.join(directory, "manifests.ts");
   await mkdir(directory, { recursive: true });
-  try {
-    await writeFile(file, lines.join("\n"));
-    const options =
-      "--ignoreConfig --noEmit --strict --skipLibCheck --module nodenext --target es2023";
-    const tsc = path.join(root, "node_modules/.bin/tsc");
-    const { stdout } = await execute(tsc, [...options.split(" "), file]).catch(
-      (error: unknown) => error as { readonly stdout: string },
-    );
-    expect(stdout).toBe("");
-  } finally {
-    await rm(directory, { recursive: true });
-  }
+  closeLater(() => rm(directory, { recursive: true }));
+  await writeFile(file, lines.join("\n"));
+  const options =
+    "--ignoreConfig --noEmit --strict --skipLibCheck --module nodenext --target es2023";
+  const tsc = path.join(root, "node_modules/.bin/tsc");
+  const { stdout } = await execute(tsc, [...options.split(" "), file]).catch(
+    (error: unknown) => error as { readonly stdout: string },
+  );
+  expect(stdout).toBe("");
 });
 
 test.runIf(hasTool("systemd-analyze"))("systemd accepts the unit", async () => {
@@ -222,19 +220,16 @@ class Pods {
 test("pods form a cluster, grow it, and find each other at new addresses", async ({ skip }) => {
   if (process.platform !== "linux") skip("only Linux has multiple loopback addresses");
   const pods = await Pods.create();
-  try {
-    for (const id of [0, 1, 2]) await pods.start(id);
-    await pods.until(() => true, "kv", "put", "x", "kept");
-    await pods.start(3);
-    await pods.voters(4);
-    await pods.stop();
-    await pods.move(1);
-    // This pod has lost its volume.
-    await rm(path.join(dir, "mprpc-0"), { recursive: true });
-    for (const id of [0, 1, 2, 3]) await pods.start(id);
-    await pods.voters(4);
-    expect(await pods.until(() => true, "kv", "get", "x")).toBe("kept");
-  } finally {
-    await pods.stop();
-  }
+  closeLater(() => pods.stop());
+  for (const id of [0, 1, 2]) await pods.start(id);
+  await pods.until(() => true, "kv", "put", "x", "kept");
+  await pods.start(3);
+  await pods.voters(4);
+  await pods.stop();
+  await pods.move(1);
+  // This pod has lost its volume.
+  await rm(path.join(dir, "mprpc-0"), { recursive: true });
+  for (const id of [0, 1, 2, 3]) await pods.start(id);
+  await pods.voters(4);
+  expect(await pods.until(() => true, "kv", "get", "x")).toBe("kept");
 }, 200_000);

@@ -6,22 +6,16 @@ import { afterEach, beforeEach, expect, it } from "vitest";
 import { waitTimeoutMs } from "../support/eventually.js";
 import { hasTool } from "../support/tools.js";
 import { root } from "../support/processCluster.js";
-import { execute } from "../support/subprocess.js";
+import { execute, Subprocess } from "../support/subprocess.js";
 
 /** Runs examples/friend as described in its README. */
 
 let callee: ChildProcess;
 let port: string;
 
-async function call(user: string, ...host: string[]) {
-  const run = execute(process.execPath, ["dist/examples/friend/caller.js", user, port, ...host], {
-    cwd: root,
-    timeout: waitTimeoutMs,
-  });
-  return run.then(
-    ({ stdout, stderr }) => ({ code: 0, stdout, stderr }),
-    (error: { code: number; stdout: string; stderr: string }) => error,
-  );
+function call(user: string, ...host: string[]) {
+  const args = ["dist/examples/friend/caller.js", user, port, ...host];
+  return new Subprocess(args, { cwd: root }).result();
 }
 
 async function startCallee(...host: string[]): Promise<void> {
@@ -40,28 +34,28 @@ afterEach(() => callee.kill("SIGKILL"));
 it("the caller prints the friend list returned by the callee", async () => {
   expect(await call("1000")).toMatchObject({
     code: 0,
-    stdout: "1. Ada\n2. Barbara\n3. Grace\n",
-    stderr: "",
+    out: "1. Ada\n2. Barbara\n3. Grace\n",
+    err: "",
   });
-  expect(await call("7")).toMatchObject({ code: 1, stderr: "error: there is no user 7\n" });
+  expect(await call("7")).toMatchObject({ code: 1, err: "error: there is no user 7\n" });
 });
 
 it("the callee listens on the address that the C++ client uses", async () => {
-  expect(await call("1001", "127.0.1.1")).toMatchObject({ code: 0, stdout: "1. Ada\n" });
+  expect(await call("1001", "127.0.1.1")).toMatchObject({ code: 0, out: "1. Ada\n" });
 });
 
 it("caller and callee accept a host argument", async () => {
   callee.kill("SIGKILL");
   await startCallee("127.0.0.1");
-  expect(await call("1001", "127.0.0.1")).toMatchObject({ code: 0, stdout: "1. Ada\n" });
+  expect(await call("1001", "127.0.0.1")).toMatchObject({ code: 0, out: "1. Ada\n" });
 });
 
 it("the callee stops on a signal, after which the caller reports an error", async () => {
   callee.kill("SIGTERM");
   expect(await once(callee, "exit")).toEqual([0, null]);
-  const { code, stderr } = await call("1000");
+  const { code, err } = await call("1000");
   expect(code).toBe(2);
-  expect(stderr).toMatch(/^UNAVAILABLE: .*ECONNREFUSED/);
+  expect(err).toMatch(/^UNAVAILABLE: .*ECONNREFUSED/);
 });
 
 const hasPython = hasTool("python3");

@@ -1,6 +1,12 @@
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { kvServerRpc_Stub, kvServerRpcMethods, type GetArgs } from "../../proto/index.js";
-import { MprpcController, RpcError, RpcStatus, type CallOptions } from "../../rpc/index.js";
+import {
+  MprpcController,
+  RpcError,
+  RpcStatus,
+  type CallOptions,
+  type RpcProviderOptions,
+} from "../../rpc/index.js";
 import {
   bytes,
   connectKv,
@@ -13,7 +19,6 @@ import {
   type Deferred,
   type Running,
 } from "./support.js";
-import type { RpcProviderOptions } from "../../rpc/index.js";
 
 afterEach(() => void vi.restoreAllMocks());
 

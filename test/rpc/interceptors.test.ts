@@ -10,16 +10,7 @@ import {
 } from "../../rpc/index.js";
 import { callServerStream } from "../../rpc/client/messageStream.js";
 import { callUnary } from "../../rpc/api/stub.js";
-import {
-  collect,
-  endless,
-  get,
-  getMethod,
-  startFeed,
-  texts,
-  watch,
-  watchMethod,
-} from "./streamSupport.js";
+import { collect, get, getMethod, startFeed, texts, watch, watchMethod } from "./streamSupport.js";
 import { bytes, deferred, openChannel, settled, text, until } from "./support.js";
 
 const denied = new RpcError(RpcStatus.PERMISSION_DENIED, "not you");
@@ -156,8 +147,7 @@ describe("channel interceptors", () => {
 
   test("preserve the backpressure of a stream", async () => {
     const { feed, port } = await startFeed();
-    const forever = endless(100);
-    feed.watch = () => forever.iterable;
+    const forever = feed.streamEndlessly(100);
     const notes: string[] = [];
     const plain = openChannel(port, { streamWindowBytes: 1_180 });
     const stream = watch(interceptChannel(plain, noting("a", notes)));
@@ -182,8 +172,7 @@ describe("channel interceptors", () => {
     "are closed along with the handler when the client cancels the stream by %s",
     async (_name, giveUp) => {
       const { feed, port } = await startFeed();
-      const forever = endless(10);
-      feed.watch = () => forever.iterable;
+      const forever = feed.streamEndlessly(10);
       const notes: string[] = [];
       const channel = interceptChannel(openChannel(port), noting("a", notes));
       const abort = new AbortController();

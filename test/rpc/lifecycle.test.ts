@@ -197,7 +197,7 @@ describe("MprpcChannel", () => {
   test("a connection that was established while this process was blocked is used", async () => {
     const { port } = await startProvider();
     const connectTimeoutMs = 20;
-    const stub = new kvServerRpc_Stub(openChannel(port, { connectTimeoutMs }));
+    const { stub } = connectKv(port, { connectTimeoutMs });
     const reply = stub.Get({ Key: bytes("k") });
     const blockEventLoop = (): void => {
       const end = performance.now() + 3 * connectTimeoutMs;
@@ -280,7 +280,7 @@ describe("MprpcChannel", () => {
 
   test("queued calls fail during that backoff, instead of each reconnecting", async () => {
     const server = await rawServer(({ socket }) => socket.destroy());
-    const stub = new kvServerRpc_Stub(openChannel(server.port));
+    const { stub } = connectKv(server.port);
     const calls = Array.from({ length: 5 }, () => stub.Get({}).catch((error: RpcError) => error));
     for (const error of await Promise.all(calls)) {
       expect(error).toMatchObject({ code: "UNAVAILABLE" });

@@ -1,6 +1,6 @@
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { noBytes } from "../../lib/bytes.js";
-import { GetReplyCodec, kvServerRpc_Stub, RpcReplyHeaderCodec } from "../../proto/index.js";
+import { GetReplyCodec, RpcReplyHeaderCodec } from "../../proto/index.js";
 import { rejectedFlag } from "../../rpc/frames/framing.js";
 import { RpcStatus, type RpcError, type RpcProviderOptions } from "../../rpc/index.js";
 import { maxTransferMs } from "../../rpc/options.js";
@@ -12,7 +12,6 @@ import {
   connectKv,
   deferred,
   hold,
-  openChannel,
   rawClient,
   rawServer,
   settled,
@@ -342,7 +341,7 @@ describe("a call abandoned by its client", () => {
       stuck++;
       return new Promise(() => {});
     };
-    const stub = new kvServerRpc_Stub(openChannel(port, options));
+    const { stub } = connectKv(port, options);
     const giveUp = async (count: number): Promise<void> => {
       const abort = new AbortController();
       const all = stuck + count;
@@ -384,9 +383,7 @@ describe("channel limits", () => {
   test("calls over maxQueuedCalls fail immediately, without being sent", async () => {
     const { port, service } = await startProvider();
     const { release } = hold(service, "get");
-    const stub = new kvServerRpc_Stub(
-      openChannel(port, { maxCallsInFlight: 2, maxQueuedCalls: 3 }),
-    );
+    const { stub } = connectKv(port, { maxCallsInFlight: 2, maxQueuedCalls: 3 });
     const outcomes = Array.from({ length: 10 }, () =>
       stub.Get({}).then(
         () => "OK",
@@ -403,7 +400,7 @@ describe("channel limits", () => {
   test("canceled calls leave the queue", async () => {
     const { port, service } = await startProvider();
     const { release } = hold(service, "get");
-    const stub = new kvServerRpc_Stub(openChannel(port, { maxQueuedCalls: 4 }));
+    const { stub } = connectKv(port, { maxQueuedCalls: 4 });
     const running = stub.Get({});
     for (let round = 0; round < 20; round++) {
       const abort = new AbortController();

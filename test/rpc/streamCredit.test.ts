@@ -25,8 +25,7 @@ describe("server-side flow control", () => {
     ["0, which means 65,536", 0, Math.ceil(65_536 / cost)],
   ])("sends up to the granted credit: %s", async (_name, credit, count) => {
     const { feed, port } = await startFeed();
-    const forever = endless(size);
-    feed.watch = () => forever.iterable;
+    const forever = feed.streamEndlessly(size);
     const client = await rawClient(port);
     client.send(feedFrame("Watch", { call_id: 7, credit }));
     await until(() => messagesOf(readReplies(client.received), 7).length === count, "the window");
@@ -43,8 +42,7 @@ describe("server-side flow control", () => {
 
   test("a message larger than the window is sent, and the next one waits for more credit", async () => {
     const { feed, port } = await startFeed();
-    const forever = endless(10_000);
-    feed.watch = () => forever.iterable;
+    const forever = feed.streamEndlessly(10_000);
     const client = await rawClient(port);
     const grant = (credit: number) =>
       client.send(feedFrame("", { service_name: bytes(""), call_id: 1, flags: 8, credit }));
@@ -63,8 +61,7 @@ describe("server-side flow control", () => {
 
   test("credit above the maximum fails the stream, but not the connection", async () => {
     const { feed, port } = await startFeed();
-    const forever = endless(10);
-    feed.watch = () => forever.iterable;
+    const forever = feed.streamEndlessly(10);
     const client = await rawClient(port);
     client.send(feedFrame("Watch", { call_id: 1, credit: 2 ** 31 }));
     await until(
@@ -135,8 +132,7 @@ describe("server-side flow control", () => {
 describe("backpressure", () => {
   test("a client receives one window up front, and more only as it reads", async () => {
     const { feed, port } = await startFeed();
-    const forever = endless(size);
-    feed.watch = () => forever.iterable;
+    const forever = feed.streamEndlessly(size);
     const channel = openChannel(port, { streamWindowBytes: 10 * cost });
     const stream = watch(channel);
     await until(() => forever.made === 10, "a full window");
@@ -168,8 +164,7 @@ describe("backpressure", () => {
   test("no messages are produced for a client that does not read its socket, whatever credit it grants", async () => {
     const { feed, port } = await startFeed();
     const large = 100_000;
-    const forever = endless(large);
-    feed.watch = () => forever.iterable;
+    const forever = feed.streamEndlessly(large);
     const client = await rawClient(port);
     client.socket.pause();
     client.send(feedFrame("Watch", { call_id: 1, credit: 2 ** 31 - 1 }));
@@ -187,8 +182,7 @@ describe("backpressure", () => {
 
   test("a stream that always has messages does not block other calls", async () => {
     const { feed, port } = await startFeed();
-    const forever = endless(1);
-    feed.watch = () => forever.iterable;
+    feed.streamEndlessly(1);
     const channel = openChannel(port, { streamWindowBytes: 2 ** 31 - 1 });
     const stream = watch(channel);
     await stream.next();

@@ -48,6 +48,13 @@ export class Feed implements RpcService {
     Value: Key,
   });
 
+  /** Makes Watch an endless stream of messages of `size` bytes. */
+  streamEndlessly(size: number): Endless {
+    const stream = endless(size);
+    this.watch = () => stream.iterable;
+    return stream;
+  }
+
   callMethod(
     _method: MethodDescriptor,
     controller: MprpcController,

@@ -164,8 +164,7 @@ describe("a stream fails", () => {
 
   test("when a unary method is called as a stream, or a stream as a unary method", async () => {
     const { feed, channel } = await startFeed();
-    const forever = endless(10);
-    feed.watch = () => forever.iterable;
+    const forever = feed.streamEndlessly(10);
     await expect(callUnary(channel, watchAsUnary, {})).rejects.toMatchObject({
       code: "INTERNAL",
       message: "received a stream in response to a unary call",
@@ -217,8 +216,7 @@ describe("a stream fails", () => {
 
   test("with UNAVAILABLE when the connection is lost, and the handler is canceled", async () => {
     const { feed, port, provider } = await startFeed();
-    const forever = endless(10);
-    feed.watch = () => forever.iterable;
+    const forever = feed.streamEndlessly(10);
     const stream = watch(openChannel(port, { streamWindowBytes: 100 }));
     await stream.next();
     await provider.close(0);
@@ -329,8 +327,7 @@ describe("a stream's deadline", () => {
     const { feed, port } = await startFeed();
     const channel = openChannel(port, { streamWindowBytes: 100 });
     for (let calls = 0; calls < earlier; calls++) await get(channel, "k", { timeoutMs: 10_000 });
-    const forever = endless(10);
-    feed.watch = () => forever.iterable;
+    const forever = feed.streamEndlessly(10);
     const stream = watch(channel, { timeoutMs });
     await until(() => stream.controller.failed(), "the deadline has expired");
     expect((await collect(stream)).error?.code).toBe("DEADLINE_EXCEEDED");

@@ -1,12 +1,7 @@
 import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
-import {
-  createServer as createPlainServer,
-  type AddressInfo,
-  type Server,
-  type Socket,
-} from "node:net";
+import { createServer as createPlainServer, type Server, type Socket } from "node:net";
 import { connect as connectTls, createServer as createTlsServer } from "node:tls";
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
 import { CertificateAuthority } from "../../cli/cert/certificateAuthority.js";
@@ -22,6 +17,7 @@ import { getFailure } from "../clerk/harness.js";
 import { closeAfterTest } from "../support/fixtures.js";
 import type { InProcessCluster } from "../support/inProcessCluster.js";
 import { addUser, changeAccess, nodeCredentials, startSecured } from "../support/access.js";
+import { listenOnLoopback } from "../support/listen.js";
 
 /** End-to-end attacks on nodes. Each test states which secrets the attacker holds. */
 
@@ -71,9 +67,7 @@ async function received(server: Server, sockets: "connection" | "secureConnectio
       if (sockets === "connection") socket.write("HTTP/1.1 200 OK\r\n\r\n");
     });
   });
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  closeAfterTest(server);
-  const { port } = server.address() as AddressInfo;
+  const port = await listenOnLoopback(closeAfterTest(server));
   const clerk = new Clerk([{ host: "127.0.0.1", port }], {
     tls: cluster.certs("anonymous"),
     login: { user: "ada", password: "sesame" },

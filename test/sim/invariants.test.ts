@@ -1,13 +1,17 @@
 import { beforeEach, describe, expect, test } from "vitest";
-import type { LogEntry, HardState, Reply, RaftRole, SnapshotMeta } from "../../raft/core/index.js";
-import { ClusterVersions, EntryType, versionEntry } from "../../raft/core/clusterVersions.js";
 import {
   Configuration,
   decodeMembers,
   encodeMembers,
   firstMembers,
+  type LogEntry,
+  type HardState,
+  type Reply,
+  type RaftRole,
+  type SnapshotMeta,
   type Members,
 } from "../../raft/core/index.js";
+import { ClusterVersions, EntryType, versionEntry } from "../../raft/core/clusterVersions.js";
 import { LoggedValue } from "../../raft/core/loggedValue.js";
 import { DurableState } from "./durableState.js";
 import { Invariants, InvariantViolation, type CoreView, type NodeView } from "./invariants.js";

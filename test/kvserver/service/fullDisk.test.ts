@@ -1,6 +1,5 @@
 import { afterEach, beforeEach, expect, it } from "vitest";
-import type { Logger } from "../../../lib/logger.js";
-import { silentLogger } from "../../../lib/logger.js";
+import { silentLogger, type Logger } from "../../../lib/logger.js";
 import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { RpcStatus } from "../../../rpc/api/status.js";

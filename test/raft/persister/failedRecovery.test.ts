@@ -1,7 +1,6 @@
 /** A recovery that fails midway must not affect the next one. */
 import { expect, test } from "vitest";
-import type { DiskOpName } from "../../support/memoryDisk.js";
-import { MemoryDisk } from "../../support/memoryDisk.js";
+import { MemoryDisk, type DiskOpName } from "../../support/memoryDisk.js";
 import {
   entries,
   entry,

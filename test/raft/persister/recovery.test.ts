@@ -31,8 +31,7 @@ import {
 
 /** Three acknowledged batches; the last one has three records. */
 async function threeBatches(): Promise<{ disk: MemoryDisk; lastAt: number; end: number }> {
-  const disk = new MemoryDisk();
-  const persister = await open(disk);
+  const { disk, persister } = await openEmpty();
   await save(persister, { hardState: { term: 1, votedFor: 0 }, entries: entries(1, 3) });
   await save(persister, { entries: entries(4, 5) });
   const lastAt = readRecords(disk, 1).at(-1)!.end;
@@ -42,6 +41,11 @@ async function threeBatches(): Promise<{ disk: MemoryDisk; lastAt: number; end: 
   });
   disk.kill();
   return { disk, lastAt, end: readRecords(disk, 1).at(-1)!.end };
+}
+
+async function openEmpty() {
+  const disk = new MemoryDisk();
+  return { disk, persister: await open(disk) };
 }
 
 const path = segmentPath(1);
@@ -76,8 +80,7 @@ describe("a torn last write", () => {
   });
 
   test("is truncated at any file length, if a large entry had extended the file", async () => {
-    const disk = new MemoryDisk();
-    const persister = await open(disk);
+    const { disk, persister } = await openEmpty();
     await save(persister, { entries: [entry(1)] });
     await save(persister, { entries: [entry(2, 1, new Uint8Array(9000).fill(1))] });
     disk.kill();
@@ -179,8 +182,7 @@ describe("a torn last write", () => {
   });
 
   test("can be the first write to a new segment", async () => {
-    const disk = new MemoryDisk();
-    const persister = await open(disk);
+    const { disk, persister } = await openEmpty();
     await save(persister, { entries: [big(1), big(2), big(3)] });
     await save(persister, { entries: [big(4)] });
     disk.kill();
@@ -213,8 +215,7 @@ describe("corruption", () => {
   });
 
   test("of the last batch is rejected after a clean shutdown", async () => {
-    const disk = new MemoryDisk();
-    const persister = await open(disk);
+    const { disk, persister } = await openEmpty();
     await save(persister, { entries: entries(1, 3) });
     await persister.close();
     const at = readRecords(disk, 1).at(1)!.payloadStart;
@@ -239,8 +240,7 @@ describe("corruption", () => {
   });
 
   test("of the last batch of a segment is rejected when the log continues in the next", async () => {
-    const disk = new MemoryDisk();
-    const persister = await open(disk);
+    const { disk, persister } = await openEmpty();
     for (let i = 1; i <= 8; i++) await save(persister, { entries: [big(i)] });
     disk.kill();
     const first = readRecords(disk, 1);
@@ -276,8 +276,7 @@ describe("corruption", () => {
 
 /** Several segments, none of them compacted. */
 async function manySegments(): Promise<MemoryDisk> {
-  const disk = new MemoryDisk();
-  const persister = await open(disk);
+  const { disk, persister } = await openEmpty();
   for (let i = 1; i <= 14; i++) await save(persister, { entries: [big(i)] });
   disk.kill();
   expect(segmentPaths(disk).length).toBeGreaterThanOrEqual(5);
@@ -357,8 +356,7 @@ describe("missing and wrong files", () => {
 
 describe("snapshot and log", () => {
   test("a log that ends before the snapshot is discarded, and a new one starts after it", async () => {
-    const disk = new MemoryDisk();
-    const persister = await open(disk);
+    const { disk, persister } = await openEmpty();
     await save(persister, { hardState: { term: 4, votedFor: 0 }, entries: entries(1, 5) });
     await writeSnapshot(persister, { index: 9, term: 3 }, undefined, "received");
     disk.kill();
@@ -374,8 +372,7 @@ describe("snapshot and log", () => {
   });
 
   test("a log with a different term at the snapshot's index is discarded", async () => {
-    const disk = new MemoryDisk();
-    const persister = await open(disk);
+    const { disk, persister } = await openEmpty();
     await save(persister, { entries: entries(1, 20) });
     await writeSnapshot(persister, { index: 9, term: 3 }, undefined, "received");
     disk.kill();
@@ -387,8 +384,7 @@ describe("snapshot and log", () => {
   });
 
   test("a log that contains the snapshot's last entry is kept", async () => {
-    const disk = new MemoryDisk();
-    const persister = await open(disk);
+    const { disk, persister } = await openEmpty();
     await save(persister, { entries: entries(1, 20) });
     await writeSnapshot(persister, { index: 20, term: 1 });
     disk.kill();
@@ -400,8 +396,7 @@ describe("snapshot and log", () => {
   });
 
   test("a log with a different term at the index of a corrupt snapshot does not replace it", async () => {
-    const disk = new MemoryDisk();
-    const persister = await open(disk);
+    const { disk, persister } = await openEmpty();
     await save(persister, { entries: entries(1, 20) });
     // The node has acknowledged this snapshot, which supersedes its uncommitted log entries.
     await writeSnapshot(persister, { index: 9, term: 3 }, undefined, "received");
@@ -412,8 +407,7 @@ describe("snapshot and log", () => {
   });
 
   test("entries in neither the snapshot nor the log are reported as missing", async () => {
-    const disk = new MemoryDisk();
-    const persister = await open(disk);
+    const { disk, persister } = await openEmpty();
     for (let i = 1; i <= 20; i++) await save(persister, { entries: [big(i)] });
     await writeSnapshot(persister, { index: 18, term: 1 });
     await persister.compact({ index: 18, term: 1 }, 18);
@@ -425,8 +419,7 @@ describe("snapshot and log", () => {
   });
 
   test("rejects a reset log whose snapshot is missing", async () => {
-    const disk = new MemoryDisk();
-    const persister = await open(disk);
+    const { disk, persister } = await openEmpty();
     await writeSnapshot(persister, { index: 18, term: 1 }, undefined, "received");
     await persister.resetLog({ index: 18, term: 1 });
     await persister.close();

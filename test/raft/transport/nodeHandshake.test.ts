@@ -6,13 +6,14 @@ import { firstMembers } from "../../../raft/core/members.js";
 import { PeerDirectory } from "../../../raft/transport/peerDirectory.js";
 import { NodeHandshake, NodeIdentity } from "../../../raft/transport/nodeHandshake.js";
 import type { NodeHandshakeOptions } from "../../../raft/transport/nodeHello.js";
-import { nodeHandshakeMethods, raftRpc, raftRpc_Stub } from "../../../proto/index.js";
+import { nodeHandshakeMethods, raftRpc_Stub, raftRpcDescriptor } from "../../../proto/index.js";
 import {
   MprpcChannel,
-  type RpcError,
   RpcProvider,
   RpcStatus,
   type MprpcController,
+  type RpcError,
+  type RpcService,
   type UnaryChannel,
 } from "../../../rpc/index.js";
 import { callUnary } from "../../../rpc/api/stub.js";
@@ -34,24 +35,13 @@ function handshakeOf(
 }
 
 /** A Raft service stub that records its callers. */
-class Listener extends raftRpc {
+class Listener implements RpcService {
+  readonly descriptor = raftRpcDescriptor;
   readonly callers: unknown[] = [];
 
-  override TimeoutNow(_: unknown, { origin }: MprpcController): object {
+  callMethod(_: unknown, { origin }: MprpcController, __: unknown, done: (reply: object) => void) {
     this.callers.push(origin.principal);
-    return {};
-  }
-  override AppendEntries(): never {
-    throw new Error("not called");
-  }
-  override InstallSnapshot(): never {
-    throw new Error("not called");
-  }
-  override RequestVote(): never {
-    throw new Error("not called");
-  }
-  override ReadIndex(): never {
-    throw new Error("not called");
+    done({});
   }
 }
 

@@ -17,16 +17,16 @@ import { rejectCall } from "../../../rpc/server/rejectCall.js";
 import { HealthMethods, HealthService } from "../../../rpc/services/index.js";
 import { kvServerRpc_Stub, kvServerRpcMethods } from "../../../proto/index.js";
 import {
-  hold,
   bytes,
+  connectKv,
   deferred,
+  hold,
   openChannel,
   rawClient,
   startProvider,
   text,
   until,
   type RawSocket,
-  type Running,
 } from "../support.js";
 import { frame } from "../wireFrames.js";
 import { rejectionOf } from "../../support/rejection.js";
@@ -76,12 +76,9 @@ function pass(name: string): ChannelCredentials {
   };
 }
 
-interface Guarded extends Omit<Running, "stub"> {
-  readonly door: AuthService;
-  readonly stub: (name: string | null, options?: Partial<MprpcChannelOptions>) => kvServerRpc_Stub;
-}
+type Guarded = Awaited<ReturnType<typeof startGuarded>>;
 
-async function startGuarded(options: RpcProviderOptions = {}): Promise<Guarded> {
+async function startGuarded(options: RpcProviderOptions = {}) {
   const running = await startProvider(options);
   const { provider, service, port } = running;
   const door = new AuthService();
@@ -91,10 +88,9 @@ async function startGuarded(options: RpcProviderOptions = {}): Promise<Guarded> 
   service.get = (_request, { origin }) => ({
     Value: bytes((origin.principal as Name | undefined)?.name ?? "anonymous"),
   });
-  const stub: Guarded["stub"] = (name, more) =>
-    new kvServerRpc_Stub(
-      openChannel(port, { ...more, credentials: name === null ? undefined : pass(name) }),
-    );
+  /** `name` is the pass that the channel shows, or null for none. */
+  const stub = (name: string | null, more: Partial<MprpcChannelOptions> = {}) =>
+    connectKv(port, { ...more, credentials: name === null ? undefined : pass(name) }).stub;
   return { ...running, door, stub };
 }
 

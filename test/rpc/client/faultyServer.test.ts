@@ -92,7 +92,7 @@ describe("a reply over the limit", () => {
       connection.send(n === 0 ? v1Reply(5_000) : v1Reply(10));
     });
     const options = { maxReplyBytes: 1_000, minBackoffMs: 60_000, maxBackoffMs: 60_000 };
-    const stub = new kvServerRpc_Stub(openChannel(server.port, options));
+    const { stub } = connectKv(server.port, options);
     await expect(stub.Get({})).rejects.toMatchObject(beyond(1_000));
     expect((await stub.Get({})).Value).toHaveLength(10);
   });
@@ -153,7 +153,7 @@ describe("a reply that arrives in tiny chunks", () => {
       };
       next();
     });
-    const stub = new kvServerRpc_Stub(openChannel(server.port));
+    const { stub } = connectKv(server.port);
     expect(text((await stub.Get({})).Value)).toBe("");
   });
 });

@@ -3,11 +3,11 @@ import { kvServerRpc_Stub } from "../../../proto/index.js";
 import { BalancedChannel, type CallOptions } from "../../../rpc/index.js";
 import { rpcDefaults } from "../../../rpc/options.js";
 import {
-  type RawSocket,
-  hold,
   bytes,
   closeLater,
+  connectKv,
   hex,
+  hold,
   openChannel,
   rawClient,
   rawServer,
@@ -16,6 +16,7 @@ import {
   text,
   until,
   type RawServer,
+  type RawSocket,
 } from "../support.js";
 import { getFrame, replyFrame, scriptedServer } from "../wireFrames.js";
 
@@ -30,7 +31,7 @@ async function withSlowCalls() {
 describe("while the first call on a connection is running", () => {
   test("other calls are sent and complete", async () => {
     const { port, release } = await withSlowCalls();
-    const stub = new kvServerRpc_Stub(openChannel(port));
+    const { stub } = connectKv(port);
     const slow = stub.Get({ Key: bytes("slow") });
     // Shorter than keepaliveMs, after which the server would send a ping.
     const timeoutMs = rpcDefaults.keepaliveMs / 2;
@@ -72,7 +73,7 @@ function silentAfterShortCall(): Promise<RawServer> {
 describe("when the first call fails before the server has replied", () => {
   test("queued calls are sent on the next connection", async () => {
     const server = await silentAfterShortCall();
-    const stub = new kvServerRpc_Stub(openChannel(server.port));
+    const { stub } = connectKv(server.port);
     const early = [50, 100].map((timeoutMs) => stub.Get({}, { timeoutMs }));
     const waiting = Array.from({ length: 3 }, () => stub.Get({}));
     for (const call of early) {
@@ -86,7 +87,7 @@ describe("when the first call fails before the server has replied", () => {
       if (server.connections.length === 1) return;
       setTimeout(() => connection.send(replyFrame({ call_id })), 300);
     });
-    const stub = new kvServerRpc_Stub(openChannel(server.port));
+    const { stub } = connectKv(server.port);
     let responded = 0;
     const call = (): void => {
       stub.Get({}, { timeoutMs: 1_000 }).then(
@@ -102,7 +103,7 @@ describe("when the first call fails before the server has replied", () => {
 
   test("the next call succeeds", async () => {
     const server = await silentAfterShortCall();
-    const stub = new kvServerRpc_Stub(openChannel(server.port));
+    const { stub } = connectKv(server.port);
     await expect(stub.Get({}, { timeoutMs: 50 })).rejects.toMatchObject({
       code: "DEADLINE_EXCEEDED",
     });

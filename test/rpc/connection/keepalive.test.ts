@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import { pingFlag, pongFlag, replyPingFlag } from "../../../rpc/frames/framing.js";
-import { hold, openChannel, rawClient, startProvider, until } from "../support.js";
+import { connectKv, hold, openChannel, rawClient, startProvider, until } from "../support.js";
 import { frame, kvFrame, readRequests, replyFrame, scriptedServer } from "../wireFrames.js";
 
 const impatient = { keepaliveMs: 40, keepaliveTimeoutMs: 40 };
@@ -19,7 +19,7 @@ describe("a channel", () => {
     const server = await scriptedServer((connection, header, n) => {
       if (n === 0) connection.send(replyFrame({ call_id: header.call_id }));
     });
-    const stub = new kvServerRpc_Stub(openChannel(server.port, impatient));
+    const { stub } = connectKv(server.port, impatient);
     await stub.Get({});
     await expect(stub.Get({})).rejects.toMatchObject({
       code: "UNAVAILABLE",
@@ -37,7 +37,7 @@ describe("a channel", () => {
         if (++pings === 4) connection.send(replyFrame({ call_id: 2 ** 10 + 1 }));
       } else if (n === 0) connection.send(replyFrame({ call_id: header.call_id }));
     });
-    const stub = new kvServerRpc_Stub(openChannel(server.port, impatient));
+    const { stub } = connectKv(server.port, impatient);
     await stub.Get({});
     const slow = stub.Get({});
     const outcome = Promise.race([slow, until(() => pings >= 6, "six pings").then(() => "kept")]);
@@ -61,7 +61,7 @@ describe("a channel", () => {
     const server = await scriptedServer((connection, _header, n) => {
       if (n === 0) connection.send(Buffer.from([0x0a, 2, 0x4f, 0x4b]));
     });
-    const stub = new kvServerRpc_Stub(openChannel(server.port, impatient));
+    const { stub } = connectKv(server.port, impatient);
     await stub.Get({});
     await expect(stub.Get({}, { timeoutMs: 400 })).rejects.toMatchObject({
       code: "DEADLINE_EXCEEDED",

@@ -3,9 +3,8 @@
  * stored in `corpus.json`, so that a seed yields the same input everywhere. `npm run soak -- fuzz --record` regenerates
  * the file.
  */
-import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
-import { connect, createServer, type AddressInfo, type Socket } from "node:net";
+import { connect, createServer, type Socket } from "node:net";
 import { join } from "node:path";
 import { kvServerRpcMethods, type GetReply } from "../../../proto/index.js";
 import { MprpcChannel, MprpcController, type CallOptions } from "../../../rpc/index.js";
@@ -15,6 +14,7 @@ import { toRequestSource } from "../../../rpc/client/requestSource.js";
 import { kvFrame } from "../wireFrames.js";
 import { collectMethod, mirrorMethod, watchMethod } from "./fuzzService.js";
 import { LocalTarget } from "./target.js";
+import { listenOnLoopback } from "../../support/listen.js";
 
 /** Each stream is a list of frames. */
 export interface Corpus {
@@ -78,13 +78,12 @@ async function tap(port: number) {
     });
     for (const socket of [near, far]) socket.on("error", () => {});
   });
-  server.listen(0, "127.0.0.1");
-  await once(server, "listening");
+  const proxyPort = await listenOnLoopback(server);
   const close = (): void => {
     for (const socket of sockets) socket.destroy();
     server.close();
   };
-  return { port: (server.address() as AddressInfo).port, chunks, close };
+  return { port: proxyPort, chunks, close };
 }
 
 type Scenario = (channel: MprpcChannel) => Promise<unknown>;

@@ -9,6 +9,7 @@ import { fuzzProvider, inputPrng } from "./providerFuzz.js";
 import { limits, LocalTarget } from "./target.js";
 import { readStream } from "./wireModel.js";
 import { getSampleSize } from "../../support/thorough.js";
+import { closeLater } from "../../support/cleanup.js";
 
 const bytes = (text: string): Buffer => Buffer.from(text);
 const getArgs = new ByteWriter().byte(0x0a).bytes(bytes("key")).finish();
@@ -26,15 +27,12 @@ function get(header: RpcHeader.$Properties): Buffer {
 
 test("a provider handles thousands of mutated streams as predicted", async () => {
   const target = await LocalTarget.start();
-  try {
-    const end = getSampleSize(3_000);
-    const report = await fuzzProvider(target, { seed: 1, first: 0, end });
-    expect(report.inputs).toBe(end);
-    for (const count of Object.values(report.endings)) expect(count).toBeGreaterThan(end / 30);
-    expect(report.mutations.size).toBe(13);
-  } finally {
-    await target.stop();
-  }
+  closeLater(() => target.stop());
+  const end = getSampleSize(3_000);
+  const report = await fuzzProvider(target, { seed: 1, first: 0, end });
+  expect(report.inputs).toBe(end);
+  for (const count of Object.values(report.endings)) expect(count).toBeGreaterThan(end / 30);
+  expect(report.mutations.size).toBe(13);
 });
 
 test("the same seed and index give the same input", () => {

@@ -2,7 +2,16 @@ import { describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import { MprpcController, RpcStatus } from "../../../rpc/index.js";
 import { goAwayFlag, rejectedFlag } from "../../../rpc/frames/framing.js";
-import { hold, bytes, openChannel, settled, startProvider, text, until } from "../support.js";
+import {
+  bytes,
+  connectKv,
+  hold,
+  openChannel,
+  settled,
+  startProvider,
+  text,
+  until,
+} from "../support.js";
 import { replyFrame, scriptedServer } from "../wireFrames.js";
 
 const goAway = replyFrame({ flags: goAwayFlag });
@@ -48,7 +57,7 @@ describe("a channel that receives a goaway", () => {
         connection.send(Buffer.concat([goAway, rejection(call_id)]));
       } else connection.send(replyFrame({ call_id }));
     });
-    const stub = new kvServerRpc_Stub(openChannel(server.port));
+    const { stub } = connectKv(server.port);
     await stub.Get({});
     await stub.Get({});
     expect(server.connections).toHaveLength(2);
@@ -59,7 +68,7 @@ describe("a channel that receives a goaway", () => {
       if (n === 0 && server.connections.length === 1) connection.send(replyFrame({ call_id }));
       else connection.send(Buffer.concat([goAway, rejection(call_id)]));
     });
-    const stub = new kvServerRpc_Stub(openChannel(server.port));
+    const { stub } = connectKv(server.port);
     await stub.Get({});
     const controller = new MprpcController();
     await expect(stub.Get({}, controller)).rejects.toMatchObject({

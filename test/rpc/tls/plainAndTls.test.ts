@@ -34,7 +34,7 @@ describe.runIf(hasOpenssl)("a port with allowPlain", () => {
     };
     const large = new Uint8Array(300_000).fill(7);
     for (const options of [{ tls: pki.clientTls() }, {}]) {
-      const stub = new kvServerRpc_Stub(openChannel(port, options));
+      const { stub } = connectKv(port, options);
       expect(text((await stub.Get({ Key: bytes("k") })).Value)).toBe("k");
       expect(Buffer.from((await stub.Get({ Key: large })).Value).equals(large)).toBe(true);
     }
@@ -145,7 +145,7 @@ describe.runIf(hasOpenssl)("a channel with allowPlain", () => {
     const { port, connections } = await rawServer(({ socket }) => {
       socket.once("data", () => socket.resetAndDestroy());
     });
-    const stub = new kvServerRpc_Stub(openChannel(port, { ...backoff, tls: pki.clientTls() }));
+    const { stub } = connectKv(port, { ...backoff, tls: pki.clientTls() });
     await until(() => {
       stub.Get({ Key: bytes("secret") }).catch(() => {});
       return connections.length >= 5;
@@ -163,7 +163,7 @@ test.runIf(hasOpenssl)(
     const { port } = await startProvider({ tls: pki.serverTls() });
     let name = "other.example";
     const tls = pki.clientTls(undefined, { servername: () => name });
-    const stub = new kvServerRpc_Stub(openChannel(port, { tls, minBackoffMs: 1, maxBackoffMs: 1 }));
+    const { stub } = connectKv(port, { tls, minBackoffMs: 1, maxBackoffMs: 1 });
     await expect(stub.Get({})).rejects.toThrow(/other.example/);
     name = "kv.example";
     await eventually("a call", () => stub.Get({}).catch(() => false as const));

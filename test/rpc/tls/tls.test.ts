@@ -22,6 +22,7 @@ import {
   until,
 } from "../support.js";
 import { sharePki } from "../../support/fixtures.js";
+import { closeLater } from "../../support/cleanup.js";
 
 const pki = sharePki();
 
@@ -103,14 +104,11 @@ describe.runIf(hasOpenssl)("TLS", () => {
       return {};
     };
     const untrusted = new TestCa("untrusted");
-    try {
-      const mallory = untrusted.issue("alice", "URI:spiffe://example/alice");
-      for (const identity of [undefined, mallory]) {
-        const stub = openStub(port, pki.clientTls(identity));
-        await expect(stub.Get({})).rejects.toMatchObject({ code: "UNAVAILABLE" });
-      }
-    } finally {
-      untrusted.remove();
+    closeLater(() => untrusted.remove());
+    const mallory = untrusted.issue("alice", "URI:spiffe://example/alice");
+    for (const identity of [undefined, mallory]) {
+      const stub = openStub(port, pki.clientTls(identity));
+      await expect(stub.Get({})).rejects.toMatchObject({ code: "UNAVAILABLE" });
     }
     expect(calls).toBe(0);
     await until(() => provider.connections === 0, "the connection is closed");

@@ -6,6 +6,7 @@ import { RpcProvider, TlsFiles, type TlsCredentials, type TlsSource } from "../.
 import { hasOpenssl, TestCa } from "../../support/certificates.js";
 import { connectKv, openChannel, rawClient, startProvider, until } from "../support.js";
 import { sharePki } from "../../support/fixtures.js";
+import { closeLater } from "../../support/cleanup.js";
 
 /** The errors that a provider and a channel report for invalid credentials. */
 
@@ -67,7 +68,7 @@ describe.runIf(hasOpenssl)("credentials", () => {
 
   test("a channel with an empty ca trusts no server, not even publicly trusted ones", async () => {
     const { port, provider } = await startProvider({ tls: pki.serverTls() });
-    const stub = new kvServerRpc_Stub(openChannel(port, { tls: { credentials: { ca: "" } } }));
+    const { stub } = connectKv(port, { tls: { credentials: { ca: "" } } });
     await expect(stub.Get({})).rejects.toMatchObject({
       code: "UNAVAILABLE",
       message: expect.stringContaining("credentials.ca contains no PEM certificate") as string,
@@ -93,22 +94,19 @@ describe.runIf(hasOpenssl)("credentials", () => {
 
   test("a channel that still uses old credentials mentions that when a handshake fails", async () => {
     const untrusted = new TestCa("untrusted");
-    try {
-      const { port } = await startProvider({ tls: pki.serverTls() });
-      const source = changing({ ca: untrusted.root.cert });
-      const { channel, stub } = connectKv(port, { tls: { credentials: source } });
-      await expect(stub.Get({})).rejects.toThrow(/^(?!.*reload credentials)/);
-      source.now = { ca: "" };
-      channel.connectNow();
-      await expect(stub.Get({})).rejects.toThrow(
-        /certificate.* \(failed to reload credentials: credentials.ca contains no PEM certificate/,
-      );
-      source.now = { ca: pki.testCa.root.cert };
-      channel.connectNow();
-      await stub.Get({});
-    } finally {
-      untrusted.remove();
-    }
+    closeLater(() => untrusted.remove());
+    const { port } = await startProvider({ tls: pki.serverTls() });
+    const source = changing({ ca: untrusted.root.cert });
+    const { channel, stub } = connectKv(port, { tls: { credentials: source } });
+    await expect(stub.Get({})).rejects.toThrow(/^(?!.*reload credentials)/);
+    source.now = { ca: "" };
+    channel.connectNow();
+    await expect(stub.Get({})).rejects.toThrow(
+      /certificate.* \(failed to reload credentials: credentials.ca contains no PEM certificate/,
+    );
+    source.now = { ca: pki.testCa.root.cert };
+    channel.connectNow();
+    await stub.Get({});
   });
 });
 
@@ -122,13 +120,10 @@ describe.runIf(hasOpenssl)("rejected clients", () => {
         onError: (error, { peer }) => reported.push(`${peer} ${error.message}`),
       });
       const untrusted = new TestCa("untrusted");
-      try {
-        const tls = pki.clientTls(untrusted.issue("alice", "DNS:alice.example"));
-        const stub = new kvServerRpc_Stub(openChannel(port, { tls }));
-        await expect(stub.Get({})).rejects.toThrow(/require another certificate/);
-      } finally {
-        untrusted.remove();
-      }
+      closeLater(() => untrusted.remove());
+      const tls = pki.clientTls(untrusted.issue("alice", "DNS:alice.example"));
+      const { stub } = connectKv(port, { tls });
+      await expect(stub.Get({})).rejects.toThrow(/require another certificate/);
       await until(() => reported.length > 0, "the provider has reported the error");
       expect(reported[0]).toMatch(
         /^127\.0\.0\.1:\d+ TLS handshake failed: client certificate rejected: [A-Z_]+$/,
@@ -145,11 +140,8 @@ describe.runIf(hasOpenssl)("rejected clients", () => {
     // The header of a record that would take a minute to arrive at this rate.
     client.send(Buffer.from("1603014000", "hex"));
     const drip = setInterval(() => client.send(Buffer.from([1])), 5);
-    try {
-      await client.ended();
-    } finally {
-      clearInterval(drip);
-    }
+    closeLater(() => clearInterval(drip));
+    await client.ended();
     expect(errors).toHaveLength(1);
   });
 });

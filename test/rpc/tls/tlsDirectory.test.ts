@@ -12,7 +12,8 @@ import {
   type PeerIdentity,
 } from "../../../rpc/index.js";
 import { hasOpenssl, TestCa, type Identity } from "../../support/certificates.js";
-import { openChannel, startProvider } from "../support.js";
+import { connectKv, openChannel, startProvider } from "../support.js";
+import { closeLater } from "../../support/cleanup.js";
 
 const id = "0123456789abcdef0123456789abcdef";
 const dayMs = 24 * 60 * 60 * 1000;
@@ -65,9 +66,7 @@ describe.runIf(hasOpenssl)("a certificate directory", () => {
   test("a client rejects a server whose certificate names no node", async () => {
     own(testCa.issue("alice", "DNS:localhost,IP:127.0.0.1"));
     const { port } = await startProvider({ tls: { credentials: tlsDirectory(directory) } });
-    const stub = new kvServerRpc_Stub(
-      openChannel(port, { tls: createClientTlsOptions(directory) }),
-    );
+    const { stub } = connectKv(port, { tls: createClientTlsOptions(directory) });
     await expect(stub.Get({})).rejects.toThrow(/node.mprpc.internal/);
   });
 
@@ -82,17 +81,14 @@ describe.runIf(hasOpenssl)("a certificate directory", () => {
     expect(getCertificateExpiry(tlsDirectory(directory)).ownMs).toBe(0);
     own(node);
     const longer = new TestCa("longer", 30);
-    try {
-      const both = Buffer.concat([longer.root.cert, testCa.root.cert]);
-      writeFileSync(join(directory, "ca.crt"), both);
-      const { ownMs, caMs } = getCertificateExpiry(tlsDirectory(directory));
-      expect([inDays(ownMs), inDays(caMs)]).toEqual([2, 2]);
-      writeFileSync(join(directory, "ca.crt"), longer.root.cert);
-      expect(inDays(getCertificateExpiry(tlsDirectory(directory)).caMs)).toBe(30);
-      rmSync(join(directory, "ca.crt"));
-      expect(getCertificateExpiry(tlsDirectory(directory))).toEqual({ ownMs: 0, caMs: 0 });
-    } finally {
-      longer.remove();
-    }
+    closeLater(() => longer.remove());
+    const both = Buffer.concat([longer.root.cert, testCa.root.cert]);
+    writeFileSync(join(directory, "ca.crt"), both);
+    const { ownMs, caMs } = getCertificateExpiry(tlsDirectory(directory));
+    expect([inDays(ownMs), inDays(caMs)]).toEqual([2, 2]);
+    writeFileSync(join(directory, "ca.crt"), longer.root.cert);
+    expect(inDays(getCertificateExpiry(tlsDirectory(directory)).caMs)).toBe(30);
+    rmSync(join(directory, "ca.crt"));
+    expect(getCertificateExpiry(tlsDirectory(directory))).toEqual({ ownMs: 0, caMs: 0 });
   });
 });

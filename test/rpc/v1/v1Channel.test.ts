@@ -1,7 +1,6 @@
 import { describe, expect, test } from "vitest";
 import {
   GetReplyCodec,
-  kvServerRpc_Stub,
   RpcHeaderCodec,
   type GetReply,
   type RpcHeader,
@@ -10,7 +9,6 @@ import { MprpcController, RpcStatus } from "../../../rpc/index.js";
 import {
   bytes,
   connectKv,
-  openChannel,
   rawServer,
   settled,
   text,
@@ -66,7 +64,7 @@ describe("a channel to a protocol v1 server", () => {
         connection.send(reply(text(request.subarray(-3))));
       });
     });
-    const stub = new kvServerRpc_Stub(openChannel(server.port));
+    const { stub } = connectKv(server.port);
     const keys = Array.from({ length: 20 }, (_, index) => `k${index + 10}`);
     const replies = await Promise.all(keys.map((key) => stub.Get({ Key: bytes(key) })));
     expect(replies.map(({ Value }) => text(Value))).toEqual(keys);
@@ -90,7 +88,7 @@ describe("a channel to a protocol v1 server", () => {
       };
       next();
     });
-    const stub = new kvServerRpc_Stub(openChannel(server.port));
+    const { stub } = connectKv(server.port);
     expect(text((await stub.Get({})).Value)).toBe(value);
   });
 
@@ -115,7 +113,7 @@ describe("a channel to a protocol v1 server", () => {
 
   test("can't detect an empty reply, so the call times out", async () => {
     const server = await v1Server((connection) => connection.send(Buffer.alloc(0)));
-    const stub = new kvServerRpc_Stub(openChannel(server.port));
+    const { stub } = connectKv(server.port);
     await expect(stub.OpenSession({}, { timeoutMs: 50 })).rejects.toMatchObject({
       code: "DEADLINE_EXCEEDED",
     });
@@ -127,7 +125,7 @@ describe("a channel to a protocol v1 server", () => {
     ["FIN after half a reply", (connection: RawSocket) => connection.socket.end(Buffer.of(0x0a))],
   ])("fails the call when the server responds with a %s", async (_name, close) => {
     const server = await v1Server(close);
-    const stub = new kvServerRpc_Stub(openChannel(server.port));
+    const { stub } = connectKv(server.port);
     const controller = new MprpcController();
     await expect(stub.Get({}, controller)).rejects.toMatchObject({ code: "UNAVAILABLE" });
     expect(controller.status).toBe(RpcStatus.UNAVAILABLE);
@@ -139,7 +137,7 @@ describe("a channel to a protocol v1 server", () => {
     ["a message of another type", Buffer.of(0x0a, 0x00, 0x10)],
   ])("fails the call when the server responds with %s", async (_name, garbage) => {
     const server = await v1Server((connection) => connection.socket.end(garbage));
-    const stub = new kvServerRpc_Stub(openChannel(server.port));
+    const { stub } = connectKv(server.port);
     await expect(stub.Get({})).rejects.toMatchObject({ code: "UNAVAILABLE" });
   });
 
@@ -160,7 +158,7 @@ describe("a channel to a protocol v1 server", () => {
       if (text(request).includes("held")) held.push(connection);
       else connection.send(reply("own"));
     });
-    const stub = new kvServerRpc_Stub(openChannel(server.port));
+    const { stub } = connectKv(server.port);
     await stub.Get({});
     const controller = new MprpcController();
     const canceled = stub.Get({ Key: bytes("held") }, controller);

@@ -42,10 +42,7 @@ async function run(waits: boolean, fault: Fault | null, at: number): Promise<Run
     if (workload.failures.length > 0 && /^(write|sync) .*\.log$/.test(call)) later.push(call);
     if (faulty.calls.length === at) phase = workload.phase;
   };
-  const error = await runWorkload(workload).then(
-    () => null,
-    (thrown: unknown) => thrown,
-  );
+  const error = await runWorkload(workload).catch((thrown: unknown) => thrown);
   // A failed close does not affect the next process.
   await workload.close().catch(() => {});
   return { disk, faulty, workload, error, phase, later };
@@ -84,7 +81,7 @@ async function tryFailure(
 async function tryShortWrite(waits: boolean, fault: Fault, at: number): Promise<boolean> {
   const { disk, faulty, workload, error } = await run(waits, fault, at);
   if (faulty.faultedCall === null) return false;
-  assert.equal(error, null);
+  assert.equal(error, undefined);
   assert.deepEqual(workload.failures, []);
   disk.crash(() => false);
   await openAndCheck(disk.mount(), workload.promised);

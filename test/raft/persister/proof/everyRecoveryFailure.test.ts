@@ -30,12 +30,9 @@ beforeAll(async () => {
   cases = await recoveryCases(stateStride);
 }, timeoutMs);
 
-async function openOn(faulty: FaultyDisk): Promise<unknown> {
-  try {
-    return await WalPersister.open(directory, { ...openOptions(true), fs: faulty.mount() });
-  } catch (error) {
-    return error;
-  }
+function openOn(faulty: FaultyDisk): Promise<unknown> {
+  const options = { ...openOptions(true), fs: faulty.mount() };
+  return WalPersister.open(directory, options).catch((error: unknown) => error);
 }
 
 /** Opens the directory, and saves a vote and then an entry, with a power failure after each. */

@@ -25,12 +25,9 @@ beforeEach(() => void (mountPoint = tempDir()));
 async function tryOn(disk: Tmpfs, waits: boolean): Promise<boolean> {
   const directory = join(disk.path, "data");
   const workload = new StorageWorkload(waits, { directory, mount: () => nodeFs });
-  const error = await runWorkload(workload).then(
-    () => null,
-    (thrown: unknown) => thrown,
-  );
+  const error = await runWorkload(workload).catch((thrown: unknown) => thrown);
   await workload.close();
-  if (error !== null) {
+  if (error !== undefined) {
     assert.ok(error instanceof StorageError, `not a StorageError: ${error as Error}`);
     assert.equal(error.code, "DISK_FULL");
     assert.ok(workload.failures.length <= 1, "onFailure calls");
@@ -39,7 +36,7 @@ async function tryOn(disk: Tmpfs, waits: boolean): Promise<boolean> {
   await disk.resize(enoughKibibytes);
   const again = await openAndCheck(nodeFs, workload.promised, directory);
   await again.close();
-  return error === null;
+  return error === undefined;
 }
 
 test.each([true, false])(
