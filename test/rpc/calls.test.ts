@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, test, vi } from "vitest";
-import { kvServerRpc_Stub, kvServerRpcMethods, type GetArgs } from "../../proto/index.js";
+import { kvServerRpcMethods, type kvServerRpc_Stub, type GetArgs } from "../../proto/index.js";
 import {
   MprpcController,
   RpcError,
@@ -11,11 +11,11 @@ import {
   bytes,
   connectKv,
   deferred,
-  openChannel,
   settled,
   startProvider,
   text,
   until,
+  type openChannel,
   type Deferred,
   type Running,
 } from "./support.js";

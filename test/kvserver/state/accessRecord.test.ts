@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { encodeAccess } from "../../../kvserver/op/entries.js";
 import { SnapshotFormatError } from "../../../kvserver/state/snapshotRecords.js";
-import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
+import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { captureState } from "../../../kvserver/state/stateSnapshot.js";
 import { replicated } from "../../../proto/limits.js";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
+import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { captureState } from "../../../kvserver/state/stateSnapshot.js";
 import { OperationKind } from "../../../proto/keyValue.js";

@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { encodeExpire, decodeWrite } from "../../../kvserver/op/entries.js";
 import { unpackOutcome, unpackRevision } from "../../../kvserver/state/packedOutcome.js";
 import { readResults } from "../../../kvserver/state/results.js";
-import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
+import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { captureState } from "../../../kvserver/state/stateSnapshot.js";
 import { noBytes } from "../../../lib/bytes.js";

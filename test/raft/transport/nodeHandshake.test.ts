@@ -8,9 +8,9 @@ import { NodeHandshake, NodeIdentity } from "../../../raft/transport/nodeHandsha
 import type { NodeHandshakeOptions } from "../../../raft/transport/nodeHello.js";
 import { nodeHandshakeMethods, raftRpc_Stub, raftRpcDescriptor } from "../../../proto/index.js";
 import {
-  MprpcChannel,
   RpcProvider,
   RpcStatus,
+  type MprpcChannel,
   type MprpcController,
   type RpcError,
   type RpcService,

@@ -1,5 +1,5 @@
 import { beforeEach, expect, test } from "vitest";
-import { RpcProvider, type MessageStream } from "../../../rpc/index.js";
+import type { RpcProvider, MessageStream } from "../../../rpc/index.js";
 import { Health_Stub, HealthService, ServingStatus } from "../../../rpc/services/index.js";
 import { serve } from "../support.js";
 

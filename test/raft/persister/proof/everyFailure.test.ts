@@ -24,7 +24,7 @@ interface Run {
   readonly disk: MemoryDisk;
   readonly faulty: FaultyDisk;
   readonly workload: StorageWorkload;
-  /** The error that aborted the workload, or null. */
+  /** The error that aborted the workload, if any. */
   readonly error: unknown;
   /** The workload's phase when the fault was injected. */
   readonly phase: StorageWorkload["phase"] | null;
