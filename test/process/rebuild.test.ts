@@ -141,7 +141,7 @@ test("a node whose data has diverged rebuilds automatically", async () => {
   cluster.start(2);
   clerk = cluster.client;
   for (let i = 0; i < 20; i++) await clerk.put(`key${i}`, `${i}`);
-  const text = "node 1 is rebuilding from its peers: the data of this node differs";
+  const text = "node 1 is rebuilding from its peers: this node's data has diverged";
   await eventually("the node to notice", async () => wrong.errors.includes(text));
   await eventually("the node to vote again", async () =>
     /quarantined the data directory.*node can now vote/s.test(wrong.output),

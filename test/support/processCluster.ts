@@ -307,9 +307,9 @@ export class ProcessCluster {
     const key = `key=${"5a".repeat(32)}`;
     for (const [step, keys] of [`${old}\n${key}`, `${key}\n${old}`, key].entries()) {
       await writeFile(file, text.replace(old, keys));
-      await eventually("all nodes have read the new key", async () =>
+      await eventually("all nodes to reload the key", async () =>
         [...this.processes.values()].every(
-          ({ output }) => output.split(`read ${file} again`).length > step + 1,
+          ({ output }) => output.split(`reloaded ${file}`).length > step + 1,
         ),
       );
       await afterStep();
