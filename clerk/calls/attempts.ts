@@ -13,7 +13,7 @@ import type { MemberList } from "./members.js";
 import { Membership } from "./membership.js";
 import { Nearest } from "./nearest.js";
 import type { KnownNode, NodeTable } from "./nodeTable.js";
-import { toErrorCode, mayHaveExecuted, getRemedy } from "./outcome.js";
+import { errorCodes, getRemedy, mayHaveExecuted } from "./outcome.js";
 import { GetCall, OpenSessionCall } from "./requests.js";
 import { Probes } from "./probes.js";
 import type { Schedule } from "./schedule.js";
@@ -132,9 +132,10 @@ export class Attempts {
     const { stub } = node;
     call.node = node;
     if (stub.protocolVersion === 0 && this.#needsProtocolVersion(call)) this.#probe(node, call);
-    else if (PlainCalls.areNeeded(stub, call) && !PlainCalls.isPlain(call))
-      this.#failUnsupported(call);
-    else if (stub.protocolVersion === 1) this.#sendToV1(node, call, now);
+    else if (PlainCalls.areNeeded(stub, call) && !PlainCalls.isPlain(call)) {
+      this.#recordFailure(call, onlyPlainCalls);
+      this.#owner.fail(call, "NOT_SUPPORTED");
+    } else if (stub.protocolVersion === 1) this.#sendToV1(node, call, now);
     else this.#send(node, call, now);
   }
 
@@ -187,11 +188,6 @@ export class Attempts {
   /** Only small Gets are safe to send without knowing the node's protocol version. */
   #needsProtocolVersion(call: Call): boolean {
     return !(call instanceof GetCall) || isTooLargeForV1(call.bytes);
-  }
-
-  #failUnsupported(call: Call): void {
-    this.#recordFailure(call, onlyPlainCalls);
-    this.#owner.fail(call, "NOT_SUPPORTED");
   }
 
   #probe(node: KnownNode, call: Call): void {
@@ -282,7 +278,7 @@ export class Attempts {
 
   /** Handles a call that the leader executed with an error result. */
   #onErrorReply(call: Call, { outcome }: NodeReply): void {
-    const code = toErrorCode(outcome);
+    const code = errorCodes.get(outcome);
     if (code === undefined) {
       const text = `returned unknown outcome ${outcome}`;
       return this.#failed(call, { status: RpcStatus.INTERNAL, text, sent: true });

@@ -12,7 +12,7 @@ type Remedy =
   /** Fail with this error, because every node would return the same status. */
   | ClerkErrorCode;
 
-const errors: ReadonlyMap<Outcome, ClerkErrorCode> = new Map([
+export const errorCodes: ReadonlyMap<Outcome, ClerkErrorCode> = new Map([
   [Outcome.valueTooLarge, "VALUE_TOO_LARGE"],
   [Outcome.notANumber, "NOT_A_NUMBER"],
   [Outcome.leaseNotFound, "LEASE_NOT_FOUND"],
@@ -21,11 +21,6 @@ const errors: ReadonlyMap<Outcome, ClerkErrorCode> = new Map([
   [Outcome.futureRevision, "FUTURE_REVISION"],
   [Outcome.tooManyKeys, "TOO_MANY_KEYS"],
 ]);
-
-/** Maps an outcome to its Clerk error code. Returns undefined for outcomes unknown to this version. */
-export function toErrorCode(outcome: Outcome): ClerkErrorCode | undefined {
-  return errors.get(outcome);
-}
 
 /** Statuses that guarantee that the request was not executed, except when the reply was too large. */
 const notExecuted: ReadonlySet<RpcStatus> = new Set([

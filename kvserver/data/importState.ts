@@ -38,7 +38,9 @@ export interface ImportCommand {
 export async function importState(command: ImportCommand, context: DataContext): Promise<number> {
   const config = MprpcConfig.loadFile(command.configPath);
   const { storage, kv } = readSettings(config, context.env);
-  const targets = getTargets(command, config);
+  if (command.nodeId !== null) config.requireNode(command.nodeId);
+  const ids = command.nodeId === null ? config.nodes.map(({ id }) => id) : [command.nodeId];
+  const targets = ids.map((id) => newDirectory(command.dataDir, id));
   for (const { directory } of targets) await checkEmptyDirectory(directory);
   if (command.nodeId !== null) await checkPeersStopped(command.nodeId, config);
   if (kv.commandCodec === "boost") {
@@ -56,12 +58,6 @@ export async function importState(command: ImportCommand, context: DataContext):
     await context.writeOut(`${directory}: log starts after entry ${index} of term ${term}\n`);
   }
   return 0;
-}
-
-function getTargets({ dataDir, nodeId }: ImportCommand, config: MprpcConfig): NewDirectory[] {
-  if (nodeId !== null) config.requireNode(nodeId);
-  const ids = nodeId === null ? config.nodes.map(({ id }) => id) : [nodeId];
-  return ids.map((id) => newDirectory(dataDir, id));
 }
 
 /**

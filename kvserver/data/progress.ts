@@ -49,7 +49,9 @@ export class ProgressBar {
     const now = this.#context.now();
     if (now < this.#nextAt) return;
     this.#nextAt = now + this.#interval;
-    this.#show(now);
+    this.#isShown = true;
+    const line = this.#line((now - this.#startedAt) / 1000);
+    this.#context.writeErr(this.#context.stderrIsTty ? `\r${line}\x1b[K` : `${line}\n`);
   }
 
   /** Removes the bar from the terminal. */
@@ -60,12 +62,6 @@ export class ProgressBar {
 
   get #interval(): number {
     return this.#context.stderrIsTty ? intervalMsOnTty : intervalMsElsewhere;
-  }
-
-  #show(now: number): void {
-    this.#isShown = true;
-    const line = this.#line((now - this.#startedAt) / 1000);
-    this.#context.writeErr(this.#context.stderrIsTty ? `\r${line}\x1b[K` : `${line}\n`);
   }
 
   #line(seconds: number): string {

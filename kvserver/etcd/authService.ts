@@ -1,6 +1,5 @@
 import { randomBytes } from "node:crypto";
-import { AccessMethods } from "../../proto/index.js";
-import type { mprpc } from "../../proto/index.js";
+import { AccessMethods, type mprpc } from "../../proto/index.js";
 import { endOfKeys, type Range } from "../../proto/keyValue.js";
 import { equalBytes, noBytes } from "../../lib/bytes.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";

@@ -121,7 +121,8 @@ export class EtcdWaitQueue {
       for (const encoded of events)
         for (const { entry } of watchReplyCodec.decode(encoded).events) yield entry;
     }
-    throw controller.failed() ? controller.error() : cancelled();
+    if (controller.failed()) throw controller.error();
+    throw new RpcError(RpcStatus.CANCELLED, "wait canceled by client");
   }
 
   /** Applies `step` only if the client's key still has its original create revision. */
@@ -154,8 +155,4 @@ export function deletion(key: Uint8Array): Init<KvOperation> {
 /** Builds the comparison "the key was created at `revision`". With 0, it tests that the key does not exist. */
 function isOf(key: Uint8Array, revision: number): Init<Compare> {
   return { key, target: Target.createRevision, relation: Relation.equal, number: revision };
-}
-
-function cancelled(): RpcError {
-  return new RpcError(RpcStatus.CANCELLED, "wait canceled by client");
 }

@@ -41,11 +41,14 @@ export class QuickResponse {
   }
 }
 
-/** Extends a codec to also encode `QuickResponse` objects. */
-export function quickly<T, Init>(codec: Codec<T, Init>): Codec<T, Init | QuickResponse> {
+/** Extends a codec to also encode the hand-encoded responses of this module. */
+export function quickly<T, Init>(
+  codec: Codec<T, Init>,
+): Codec<T, Init | QuickResponse | EventsResponse> {
   return {
     encode(response, writer) {
-      if (response instanceof QuickResponse) response.write(writer);
+      if (response instanceof QuickResponse || response instanceof EventsResponse)
+        response.write(writer);
       else codec.encode(response, writer);
     },
     decode: (bytes) => codec.decode(bytes),

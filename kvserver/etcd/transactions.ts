@@ -104,7 +104,7 @@ export async function runTransaction(
 ): Promise<TxnResponse> {
   const { success, failure } = request;
   const needsPlan = [success, failure].some((operations) => operations.some(mustBePlanned));
-  if (needsPlan || ![...success, ...failure].some(isWrite))
+  if (needsPlan || [...success, ...failure].every(({ request_range }) => request_range))
     return runPlanned(store, request, controller);
   const compares = request.compare.map(compareOf);
   const [then, otherwise] = [new Branch(success), new Branch(failure)];
@@ -113,10 +113,6 @@ export async function runTransaction(
   const succeeded = reply.outcome === Outcome.ok;
   const responses = await (succeeded ? then : otherwise).buildResponse(store, reply, controller);
   return { header: store.header(reply.revision), succeeded, responses };
-}
-
-function isWrite({ request_range }: RequestOp): boolean {
-  return !request_range;
 }
 
 function mustBePlanned({ request_range, request_put, request_txn }: RequestOp): boolean {

@@ -46,7 +46,7 @@ interface PendingRead {
 
 /** Reads that are waiting for a quorum to confirm this node's leadership. */
 export class PendingReads {
-  #reads: PendingRead[] = [];
+  readonly #reads: PendingRead[] = [];
 
   /** `round` must be nondecreasing across calls. */
   add(round: number, done: (index: number) => void): void {
@@ -62,8 +62,6 @@ export class PendingReads {
 
   /** Fails all pending reads. Called when this node loses leadership. */
   fail(): void {
-    const reads = this.#reads;
-    this.#reads = [];
-    for (const read of reads) read.done(-1);
+    for (const read of this.#reads.splice(0)) read.done(-1);
   }
 }

@@ -109,7 +109,9 @@ class Inspector {
     // An uninitialized directory contains no acknowledged data, so a node would reinitialize it.
     const isInitialized = identity === null || identity.initialised;
     if (storageId === null || !isInitialized) return { ...common, ...empty, errors: this.#errors };
-    const reader = this.#logReader(storageId);
+    const { maxRecordBytes } = this.#options;
+    const path = (sequence: number): string => this.#path(segmentName(sequence));
+    const reader = new LogReader(this.#fs, { maxRecordBytes, storageId, path });
     const readings = await reader.readAll(this.#names, (error) => this.#errors.push(error));
     const logs = reader.parts.map(({ hardState, last, entries }) => ({
       hardState,
@@ -152,12 +154,6 @@ class Inspector {
         readStorageId(await readPart(file, 0, segmentHeaderBytes)),
       ),
     );
-  }
-
-  #logReader(storageId: Uint8Array): LogReader {
-    const { maxRecordBytes } = this.#options;
-    const path = (sequence: number): string => this.#path(segmentName(sequence));
-    return new LogReader(this.#fs, { maxRecordBytes, storageId, path });
   }
 
   #segmentReport({ bytes, ...reading }: SegmentReading): SegmentReport {

@@ -99,8 +99,12 @@ function findBadInteger(message: unknown, fields: readonly CheckedField[]): BadI
 
 function findInField(value: unknown, field: CheckedField): BadInteger | null {
   if (field.map === true) return findInMap(value, field);
-  if (Array.isArray(value)) return findInArray(value, field);
-  return checkValue(value, field, field.name);
+  if (!Array.isArray(value)) return checkValue(value, field, field.name);
+  for (const [index, element] of value.entries()) {
+    const found = checkValue(element, field, `${field.name}[${index}]`);
+    if (found !== null) return found;
+  }
+  return null;
 }
 
 function findInMap(map: unknown, field: CheckedField): BadInteger | null {
@@ -117,14 +121,6 @@ function findInMap(map: unknown, field: CheckedField): BadInteger | null {
 
 function keyFits(key: string, range: IntegerRange): boolean {
   return /^-?\d+$/.test(key) && BigInt(key) >= range.min && BigInt(key) <= range.max;
-}
-
-function findInArray(values: readonly unknown[], field: CheckedField): BadInteger | null {
-  for (const [index, value] of values.entries()) {
-    const found = checkValue(value, field, `${field.name}[${index}]`);
-    if (found !== null) return found;
-  }
-  return null;
 }
 
 function checkValue(value: unknown, field: CheckedField, name: string): BadInteger | null {

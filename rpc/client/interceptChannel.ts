@@ -17,6 +17,7 @@ import { callServerStream } from "./messageStream.js";
 import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "../api/service.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 import { throwLater } from "../../lib/tick.js";
+import { callUnary } from "../api/stub.js";
 
 /**
  * Returns a channel that passes calls through `interceptors`, in order, and then to `channel`. A call's deadline and
@@ -33,7 +34,10 @@ class InterceptedChannel implements RpcChannel {
   readonly #notify: CallNext;
 
   constructor(channel: RpcChannel, interceptors: readonly Interceptor[]) {
-    this.#unary = chainInterceptors(interceptors, (call) => callOn(channel, call));
+    this.#unary = chainInterceptors(interceptors, async ({ method, controller, request }) => {
+      controller.clearFailure();
+      return { kind: "unary", message: await callUnary(channel, method, request, controller) };
+    });
     this.#stream = chainInterceptors(interceptors, (call) => streamOn(channel, call));
     this.#notify = chainInterceptors(interceptors, (call) => notifyOn(channel, call));
   }
@@ -94,19 +98,6 @@ class InterceptedChannel implements RpcChannel {
   }
 }
 
-function callOn(
-  channel: RpcChannel,
-  { method, controller, request }: InterceptedCall,
-): Promise<InterceptedReply> {
-  controller.clearFailure();
-  return new Promise((resolve, reject) => {
-    channel.callMethod(method, controller, request, (message) => {
-      if (message === null) reject(controller.error());
-      else resolve({ kind: "unary", message });
-    });
-  });
-}
-
 function streamOn(
   channel: RpcChannel,
   { method, controller, request }: InterceptedCall,
@@ -154,8 +145,9 @@ class StreamPump implements StreamFlow, AbortListener {
     if (signal !== undefined) listenToAbort(signal, this);
     try {
       await this.#forward(streamMessages(await start()));
-      if (this.#canceled) this.#failAsCanceled();
-      else this.#controller.clearFailure();
+      if (!this.#canceled) this.#controller.clearFailure();
+      else if (!this.#controller.failed())
+        this.#controller.setFailed("the client canceled the call", RpcStatus.CANCELLED);
     } catch (thrown) {
       fail(this.#controller, thrown);
     }
@@ -172,11 +164,6 @@ class StreamPump implements StreamFlow, AbortListener {
       }
       if (this.#canceled) return;
     }
-  }
-
-  #failAsCanceled(): void {
-    if (this.#controller.failed()) return;
-    this.#controller.setFailed("the client canceled the call", RpcStatus.CANCELLED);
   }
 
   onAbort(): void {

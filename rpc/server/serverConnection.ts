@@ -251,7 +251,7 @@ export class ServerConnection
     if (this.#protocolVersion !== 2) this.#detectProtocol(header.callId);
     this.#countRequest();
     if (header.flags !== 0 && this.#onControl(header, bytes, start, end)) return;
-    if (this.#surplus && !this.#authenticates(header)) {
+    if (this.#surplus && this.#owner.methods.find(header)?.service.authenticates !== true) {
       this.#reader.stop();
       this.#connection.reset();
       return;
@@ -287,10 +287,6 @@ export class ServerConnection
     this.#requestsLeft = Math.ceil(1 / (1 / maxRequestsPerTick + replyShare));
     // The expected replies of in-flight calls may already exceed a slow client's output limit.
     this.#connection.updateFull();
-  }
-
-  #authenticates(header: RequestHeader): boolean {
-    return this.#owner.methods.find(header)?.service.authenticates === true;
   }
 
   /** Handles a control or stream frame. Returns false if the frame starts a new call. */

@@ -44,10 +44,11 @@ export class StreamingCalls implements StreamSenderOwner<ServerCall> {
   checkRequest(offered: RegisteredMethod, callId: number, credit: number): RpcError | null {
     const { serviceName, name } = offered.method;
     const method = `${serviceName}.${name}`;
-    if (callId === v1Id) return streamError("UNIMPLEMENTED", `${method} requires protocol v2`);
+    if (callId === v1Id)
+      return new RpcError(RpcStatus.UNIMPLEMENTED, `${method} requires protocol v2`);
     if (callId === oneWayId)
-      return streamError(
-        "INVALID_ARGUMENT",
+      return new RpcError(
+        RpcStatus.INVALID_ARGUMENT,
         `${method} is a streaming method and cannot be called one-way`,
       );
     return credit > maxStreamCredit ? creditOverflow() : null;
@@ -78,7 +79,10 @@ export class StreamingCalls implements StreamSenderOwner<ServerCall> {
       receive: (bytes) => {
         const cost = window.receive(bytes);
         if (cost < 0)
-          return streamError("INVALID_ARGUMENT", "client exceeded its flow-control credit");
+          return new RpcError(
+            RpcStatus.INVALID_ARGUMENT,
+            "client exceeded its flow-control credit",
+          );
         return this.#owner.hold(call, cost) ?? cost;
       },
       take: (cost) => {
@@ -125,9 +129,5 @@ export class StreamingCalls implements StreamSenderOwner<ServerCall> {
 
 /** Creates the error for a client that grants more than `maxStreamCredit`. */
 export function creditOverflow(): RpcError {
-  return streamError("INVALID_ARGUMENT", `stream credit exceeds ${maxStreamCredit} bytes`);
-}
-
-function streamError(status: keyof typeof RpcStatus, text: string): RpcError {
-  return new RpcError(RpcStatus[status], text);
+  return new RpcError(RpcStatus.INVALID_ARGUMENT, `stream credit exceeds ${maxStreamCredit} bytes`);
 }
