@@ -59,6 +59,6 @@ with Client("127.0.0.1", int(sys.argv[1])) as client:
     client.notify("Feed", "Get", key("drain"))
     client.wait_for_goaway()
     refused = failure(lambda: client.call("Feed", "Get", key("too late")))
-    seen["refused"] = [refused[0], refused[3]]
+    seen["rejected"] = [refused[0], refused[3]]
 
 print(json.dumps(seen))
