@@ -82,7 +82,12 @@ async function copy(
 ): Promise<number> {
   if (values.from === undefined)
     throw new UsageError("missing required option --from CPP_FILE (C++ cluster config file)");
-  const keys = await readKeys(keyFile, values, terminal);
+  const list = await (keyFile === "-" ? readInput(terminal, maxKeyListBytes) : readFile(keyFile));
+  const lines = new Set(list.toString().split(/\r?\n/));
+  lines.delete("");
+  if (lines.size === 0)
+    throw new UsageError(`no keys found in ${keyFile}: expected one key per line`);
+  const keys = [...lines].map((line) => parseBytes(line, values));
   const source = new Clerk(values.from, parseTimeout(values));
   const fromSource = (key: Uint8Array) => explain("read", key, "the C++ cluster", source.get(key));
   const copied: Uint8Array[] = [];
@@ -111,18 +116,6 @@ async function copy(
   throw new Error(
     "copy is incomplete: keep the C++ nodes running, and check the keys listed above",
   );
-}
-
-async function readKeys(
-  file: string,
-  values: Values<typeof flags>,
-  terminal: Terminal,
-): Promise<Uint8Array[]> {
-  const list = await (file === "-" ? readInput(terminal, maxKeyListBytes) : readFile(file));
-  const lines = new Set(list.toString().split(/\r?\n/));
-  lines.delete("");
-  if (lines.size === 0) throw new UsageError(`no keys found in ${file}: expected one key per line`);
-  return [...lines].map((line) => parseBytes(line, values));
 }
 
 async function check(

@@ -160,7 +160,8 @@ export class BalancedChannel implements RpcChannel {
     const { channels } = this;
     const order = channels.map((_, step) => (this.#at + step) % channels.length);
     const left = order.filter((at) => !tried.has(channels[at]!));
-    this.#at = left.find((at) => isLikelyHealthy(channels[at]!)) ?? left[0] ?? this.#at;
+    const healthy = left.find((at) => channels[at]!.state !== "backoff" && !channels[at]!.silent);
+    this.#at = healthy ?? left[0] ?? this.#at;
     return channels[this.#at]!;
   }
 
@@ -183,10 +184,6 @@ export class BalancedChannel implements RpcChannel {
     if (next.silent) this.#nextProbeTimes.set(next, now + silentServerTrialMs);
     return next;
   }
-}
-
-function isLikelyHealthy({ state, silent }: MprpcChannel): boolean {
-  return state !== "backoff" && !silent;
 }
 
 function createAttempts<Req>(

@@ -270,7 +270,13 @@ export class MprpcChannel implements RpcChannel {
       controller.setFailed(deadlinePassedText, RpcStatus.DEADLINE_EXCEEDED);
       controller.notSent = true;
     } else {
-      sendOneWay(connection, this.#getKind(method), controller, request);
+      const { framer } = this.#getKind(method);
+      try {
+        connection.notify(framer, controller, request);
+      } catch (error) {
+        controller.setThrown(error);
+        controller.notSent = true;
+      }
     }
   }
 
@@ -355,7 +361,8 @@ export class MprpcChannel implements RpcChannel {
    */
   #shiftWaiting({ protocolVersion }: ClientConnection): ClientCall | undefined {
     const isOldestLate = protocolVersion === undefined && this.#consecutiveSilent > 1;
-    return isOldestLate ? this.#waiting.takeMax(getDeadline) : this.#waiting.shift();
+    if (!isOldestLate) return this.#waiting.shift();
+    return this.#waiting.takeMax((call) => (call.ended ? 0 : call.deadline));
   }
 
   #onCanceled(call: ClientCall): void {
@@ -569,10 +576,6 @@ function takeAddresses(
   return [() => addresses, limits];
 }
 
-function getDeadline(call: ClientCall): number {
-  return call.ended ? 0 : call.deadline;
-}
-
 function canExtendDeadline({ controller, carrier }: ClientCall, now: number): boolean {
   return controller.waitsForProgress && carrier?.isReceiving(now) === true;
 }
@@ -591,18 +594,4 @@ function unauthenticated(address: string, error: unknown): RpcError {
   const status = isUndecided ? RpcStatus.UNAVAILABLE : RpcStatus.UNAUTHENTICATED;
   const reason = getErrorMessage(error);
   return new RpcError(status, `authenticating with ${address}: ${reason}`, { cause: error });
-}
-
-function sendOneWay(
-  connection: ClientConnection,
-  kind: CallKind,
-  controller: MprpcController,
-  request: unknown,
-): void {
-  try {
-    connection.notify(kind.framer, controller, request);
-  } catch (error) {
-    controller.setThrown(error);
-    controller.notSent = true;
-  }
 }

@@ -131,8 +131,9 @@ export class Attempts {
     const node = call.isForAnyNode ? this.#pickAnyNode(call) : this.#leader.current;
     const { stub } = node;
     call.node = node;
-    if (stub.protocolVersion === 0 && this.#needsProtocolVersion(call)) this.#probe(node, call);
-    else if (PlainCalls.areNeeded(stub, call) && !PlainCalls.isPlain(call)) {
+    if (stub.protocolVersion === 0 && this.#needsProtocolVersion(call)) {
+      if (this.#probes.add(node, call)) this.#watch.onAttemptStarted();
+    } else if (PlainCalls.areNeeded(stub, call) && !PlainCalls.isPlain(call)) {
       this.#recordFailure(call, onlyPlainCalls);
       this.#owner.fail(call, "NOT_SUPPORTED");
     } else if (stub.protocolVersion === 1) this.#sendToV1(node, call, now);
@@ -188,10 +189,6 @@ export class Attempts {
   /** Only small Gets are safe to send without knowing the node's protocol version. */
   #needsProtocolVersion(call: Call): boolean {
     return !(call instanceof GetCall) || isTooLargeForV1(call.bytes);
-  }
-
-  #probe(node: KnownNode, call: Call): void {
-    if (this.#probes.add(node, call)) this.#watch.onAttemptStarted();
   }
 
   #sendToV1(node: KnownNode, call: Call, now: number): void {

@@ -11,8 +11,7 @@ import type { Init } from "../../proto/keyValueCodecs.js";
 import { Call, type CallOptions } from "./call.js";
 import type { Attempt, ServerNode } from "./serverNode.js";
 import { convertReplies, type PlainReply } from "./serverReplies.js";
-
-const none: readonly never[] = [];
+import { none } from "../../proto/keyValueParts.js";
 
 /** The conditions and operations of a Write request. */
 export interface Steps {

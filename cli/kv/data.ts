@@ -1,11 +1,6 @@
 /** The `mprpc kv` subcommands that read and write keys. */
 import { readFile } from "node:fs/promises";
-import {
-  type KeyValue,
-  type KeyRange,
-  type PutOptions,
-  type ReadOptions,
-} from "../../clerk/index.js";
+import type { KeyRange, PutOptions, ReadOptions } from "../../clerk/index.js";
 import { deleteAll } from "../../clerk/deleteAll.js";
 import {
   printError,
@@ -110,7 +105,11 @@ export async function txn(context: KvContext): Promise<number> {
   const printer = new Printer(terminal, values);
   if (values.json === true) {
     try {
-      await printer.json({ ok, revision, reads: reads.map((read) => readToJson(printer, read)) });
+      const results = reads.map((read) => {
+        if (Array.isArray(read)) return read.map((entry) => printer.entryToJson(entry));
+        return read === undefined ? null : printer.entryToJson(read);
+      });
+      await printer.json({ ok, revision, reads: results });
     } catch (error) {
       // Exit code 1 would wrongly imply that nothing was written.
       printError(terminal, `the transaction was applied, but ${getErrorMessage(error)}`);
@@ -125,14 +124,6 @@ export async function txn(context: KvContext): Promise<number> {
 }
 
 // --- helpers
-
-function readToJson(
-  printer: Printer,
-  read: KeyValue<Buffer>[] | KeyValue<Buffer> | undefined,
-): unknown {
-  if (Array.isArray(read)) return read.map((entry) => printer.entryToJson(entry));
-  return read === undefined ? null : printer.entryToJson(read);
-}
 
 function parseKey({ operands, values }: KvContext): Uint8Array {
   return parseBytes(operands[0]!, values);

@@ -2,7 +2,7 @@ import type { ClusterMember, MemberList } from "../../clerk/calls/members.js";
 import { ClusterMembers } from "../../clerk/members.js";
 import { parseAddress } from "../../lib/address.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { etcdError, toEtcdError, unsupported } from "./errors.js";
+import { etcdError, throwEtcdError, unsupported } from "./errors.js";
 import type { etcdserverpb } from "./gen/messages.js";
 import { Cluster } from "./gen/services.js";
 import { memberIdOf, type Store } from "./store.js";
@@ -71,9 +71,7 @@ export class ClusterService extends Cluster {
   ): Promise<T> {
     const { access } = this.#store.kvServer;
     const user = access.getUser(controller);
-    const changed = await change().catch((error: unknown) => {
-      throw toEtcdError(error);
-    });
+    const changed = await change().catch(throwEtcdError);
     access.changed(user, controller, method);
     return changed;
   }

@@ -108,3 +108,7 @@ export function rejectionError(status: RpcStatus, text: string): RpcError {
   if (status === RpcStatus.UNAUTHENTICATED) return etcdError("userEmpty");
   return new RpcError(status, `etcdserver: ${text}`);
 }
+
+export function throwEtcdError(error: unknown): never {
+  throw toEtcdError(error);
+}

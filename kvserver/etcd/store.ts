@@ -28,7 +28,7 @@ import type { Version } from "../store/versionedStore.js";
 import { unrestrictedUser } from "../access/users.js";
 import { EtcdWrite, type Permissions } from "./etcdWrite.js";
 import { Events } from "./events.js";
-import { etcdError, rejectionError, toEtcdError } from "./errors.js";
+import { etcdError, rejectionError, throwEtcdError, toEtcdError } from "./errors.js";
 import type { etcdserverpb } from "./gen/messages.js";
 import { bytesOf, LargeReads } from "./largeReads.js";
 import { LeaderPut, plainPut } from "./leaderPut.js";
@@ -302,19 +302,13 @@ export class Store {
     if (rejection !== null) throw rejectionError(rejection.status, rejection.text);
     return this.calls
       .run(() => new KeepAliveCall(leases, { timeoutMs }, queryOnly))
-      .catch((error: unknown) => {
-        throw toEtcdError(error);
-      });
+      .catch(throwEtcdError);
   }
 
   /** Calls an idempotent method on the leader. The caller must check the client's permissions first. */
   async callLeader<Req, Res>(method: MethodDescriptor<Req, Res>, request: Req): Promise<Res> {
     const call = new ChangeCall(method, request, (reply: Res) => reply, { timeoutMs });
-    return this.calls
-      .run(() => call)
-      .catch((error: unknown) => {
-        throw toEtcdError(error);
-      });
+    return this.calls.run(() => call).catch(throwEtcdError);
   }
 
   /** Opens a watch on this node with the client's identity. @throws RpcError if permission is denied. */

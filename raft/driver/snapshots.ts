@@ -6,7 +6,8 @@ import type { RaftEnvironment } from "../../lib/environment.js";
 import type { Persister, SnapshotReader, SnapshotWriter } from "../persister/persister.js";
 import type { RaftPeer } from "../raftPeer.js";
 import { SnapshotReceiver, getSnapshotMeta, type ChunkResult } from "./snapshotReceiver.js";
-import { SnapshotSender, type TransferEvents, type TransferOptions } from "./snapshotSender.js";
+import { SnapshotSender, type TransferEvents } from "./snapshotSender.js";
+import type { RaftOptions } from "../options.js";
 
 /** Limits on the log entries retained before a snapshot, so that slightly lagging followers can catch up. */
 export interface TrailingLog {
@@ -49,14 +50,10 @@ export function compactionPoint(
   return needed.logBytes <= maxBytes ? Math.min(through, needed.after) : through;
 }
 
-export interface SnapshotsOptions extends TransferOptions {
-  readonly snapshotReceiveTimeoutMs: number;
-}
-
 /** Manages creating, sending and receiving snapshots on one node. */
 export class Snapshots {
   readonly #persister: Persister;
-  readonly #options: SnapshotsOptions;
+  readonly #options: RaftOptions;
   readonly #environment: RaftEnvironment;
   readonly #receiver: SnapshotReceiver;
   #newestOnDisk: SnapshotMeta;
@@ -68,7 +65,7 @@ export class Snapshots {
 
   constructor(
     persister: Persister,
-    options: SnapshotsOptions,
+    options: RaftOptions,
     environment: RaftEnvironment,
     log: Logger,
   ) {

@@ -53,25 +53,17 @@ export function defineCodec<T, Init>(
     encode(value, writer) {
       try {
         message.encode(value, writer);
-      } catch (error) {
-        throw encodeError(error, fullName, value, fields);
+      } catch (cause) {
+        const path = findBadInteger(value, fields);
+        const where = path === null ? fullName : `${fullName}.${path.name}`;
+        const why =
+          path === null ? getErrorMessage(cause) : `${formatValue(path.value)} is out of range`;
+        throw new RpcError(RpcStatus.INVALID_ARGUMENT, `${where}: ${why}`, { cause });
       }
     },
     decode: (bytes) => decodePart(bytes, 0, bytes.length),
     decodePart,
   };
-}
-
-function encodeError(
-  cause: unknown,
-  fullName: string,
-  value: unknown,
-  fields: readonly CheckedField[],
-): RpcError {
-  const path = findBadInteger(value, fields);
-  const where = path === null ? fullName : `${fullName}.${path.name}`;
-  const why = path === null ? getErrorMessage(cause) : `${formatValue(path.value)} is out of range`;
-  return new RpcError(RpcStatus.INVALID_ARGUMENT, `${where}: ${why}`, { cause });
 }
 
 function decodeError(cause: unknown, fullName: string): RpcError {

@@ -308,15 +308,11 @@ export class ClientConnection
   }
 
   #closedError(): RpcError {
-    const hint = this.#replies.everReplied ? "" : this.#hint();
+    // Suggest a likely cause if the server never replied.
+    const isTls = this.#connection.socket instanceof TLSSocket;
+    const likelyCause = isTls ? "require another certificate" : "accept only TLS";
+    const hint = this.#replies.everReplied ? "" : ` without a reply; it may ${likelyCause}`;
     return new RpcError(RpcStatus.UNAVAILABLE, `${this.address} closed the connection${hint}`);
-  }
-
-  /** Suggests a likely cause when the server closes the connection without replying. */
-  #hint(): string {
-    return this.#connection.socket instanceof TLSSocket
-      ? " without a reply; it may require another certificate"
-      : " without a reply; it may accept only TLS";
   }
 
   #lose(error: RpcError): void {

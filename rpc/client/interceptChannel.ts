@@ -38,8 +38,17 @@ class InterceptedChannel implements RpcChannel {
       controller.clearFailure();
       return { kind: "unary", message: await callUnary(channel, method, request, controller) };
     });
-    this.#stream = chainInterceptors(interceptors, (call) => streamOn(channel, call));
-    this.#notify = chainInterceptors(interceptors, (call) => notifyOn(channel, call));
+    this.#stream = chainInterceptors(interceptors, ({ method, controller, request }) => {
+      controller.clearFailure();
+      const messages = callServerStream(channel, method, request, controller);
+      return Promise.resolve({ kind: "server_stream", messages });
+    });
+    this.#notify = chainInterceptors(interceptors, ({ method, controller, request }) => {
+      controller.clearFailure();
+      channel.notify(method, request, controller);
+      if (controller.failed()) return Promise.reject(controller.error());
+      return Promise.resolve({ kind: "unary", message: undefined });
+    });
   }
 
   callMethod<Req, Res>(
@@ -96,25 +105,6 @@ class InterceptedChannel implements RpcChannel {
     }
     guard(() => done(message));
   }
-}
-
-function streamOn(
-  channel: RpcChannel,
-  { method, controller, request }: InterceptedCall,
-): Promise<InterceptedReply> {
-  controller.clearFailure();
-  const messages = callServerStream(channel, method, request, controller);
-  return Promise.resolve({ kind: "server_stream", messages });
-}
-
-function notifyOn(
-  channel: RpcChannel,
-  { method, controller, request }: InterceptedCall,
-): Promise<InterceptedReply> {
-  controller.clearFailure();
-  channel.notify(method, request, controller);
-  if (controller.failed()) return Promise.reject(controller.error());
-  return Promise.resolve({ kind: "unary", message: undefined });
 }
 
 /**

@@ -6,7 +6,7 @@ import { DeadlineTimer } from "../connection/deadlineTimer.js";
 import { Fifo } from "../connection/fifo.js";
 import { peerIdentity } from "../api/peerIdentity.js";
 import { streamsReplies } from "../api/service.js";
-import { RpcStatus, type RpcError } from "../api/status.js";
+import { RpcError, RpcStatus } from "../api/status.js";
 import type { CallOrigin, MprpcController } from "../mprpcController.js";
 import { rpcLimits, type RpcOptions } from "../options.js";
 import type { MethodTable, RegisteredMethod } from "./methodTable.js";
@@ -21,7 +21,6 @@ import {
 import {
   isFault,
   callsStalled,
-  notImplemented,
   overloaded,
   tooManyAbandoned,
   tooManyStreams,
@@ -140,7 +139,8 @@ export class CallRunner implements ServerCallOwner {
     requestBytes: number,
   ): RpcError | null {
     if (streamsReplies(method) && service.callStream === undefined) {
-      return notImplemented(`${method.serviceName}.${method.name}`);
+      const text = `${method.serviceName}.${method.name} is not implemented`;
+      return new RpcError(RpcStatus.UNIMPLEMENTED, text);
     }
     const { maxStreams } = this.#context.options;
     if (this.#streams >= maxStreams) return tooManyStreams(maxStreams);

@@ -35,7 +35,10 @@ class InterceptedService implements RpcService {
     this.maxRequestBytesInFlight = service.maxRequestBytesInFlight ?? Infinity;
     this.#unary = chainInterceptors(interceptors, (call) => runHandler(service, call));
     if (service.callStream === undefined) return;
-    const stream = chainInterceptors(interceptors, (call) => startStream(service, call));
+    const stream = chainInterceptors(interceptors, async ({ method, controller, request }) => {
+      const returned = service.callStream!(method, controller, request);
+      return { kind: "server_stream", messages: await toAsyncIterable(returned, controller) };
+    });
     this.callStream = async (method, controller, request) =>
       streamMessages(await stream({ method, controller, request }));
   }
@@ -89,13 +92,4 @@ function ownCopy(method: MethodDescriptor, controller: MprpcController, message:
     controller.setFailed("failed to encode reply", RpcStatus.INTERNAL, error);
     return null;
   }
-}
-
-async function startStream(
-  service: RpcService,
-  { method, controller, request }: InterceptedCall,
-): Promise<InterceptedReply> {
-  const returned = service.callStream!(method, controller, request);
-  const messages = await toAsyncIterable(returned, controller);
-  return { kind: "server_stream", messages };
 }

@@ -1,3 +1,4 @@
+import { once } from "node:events";
 import { createServer, type Server, type Socket } from "node:net";
 import type { CallOrigin } from "../mprpcController.js";
 import { unavailable } from "../connection/systemError.js";
@@ -264,12 +265,6 @@ export class Listener<C extends AcceptedConnection> {
   }
 }
 
-function listening(server: Server, host: string, port: number): Promise<void> {
-  return new Promise((resolve, reject) => {
-    server.once("error", reject);
-    server.listen({ host, port, backlog: maxBacklogConnections }, () => {
-      server.off("error", reject);
-      resolve();
-    });
-  });
+async function listening(server: Server, host: string, port: number): Promise<void> {
+  await once(server.listen({ host, port, backlog: maxBacklogConnections }), "listening");
 }

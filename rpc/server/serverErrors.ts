@@ -20,10 +20,6 @@ export function overloaded(maxCalls: number): RpcError {
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }
 
-export function notImplemented(method: string): RpcError {
-  return new RpcError(RpcStatus.UNIMPLEMENTED, `${method} is not implemented`);
-}
-
 export function tooManyStreams(maxStreams: number): RpcError {
   const text = `too many streams on this connection (maxStreams is ${maxStreams})`;
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);

@@ -4,7 +4,7 @@ import type { Histogram } from "../../../lib/measure.js";
 import type { HardState, SnapshotMeta } from "../../core/types.js";
 import type { FailureLatch } from "../disk/failureLatch.js";
 import { GroupCommit, type GroupCommitEnvironment } from "./groupCommit.js";
-import { BatchQueue, type LogPosition } from "./batchQueue.js";
+import { BatchQueue, type BatchQueueOptions, type LogPosition } from "./batchQueue.js";
 import type { SaveBatch } from "../persister.js";
 import { entriesHeaderBytes, entryHeaderBytes } from "./record.js";
 import { segmentHeaderBytes } from "./segment.js";
@@ -12,13 +12,10 @@ import type { SegmentFiles } from "./segmentFiles.js";
 import { StorageError } from "../disk/storageError.js";
 import type { SyncPolicy } from "./syncPolicy.js";
 
-export interface WalOptions extends GroupCommitEnvironment {
-  readonly segmentBytes: number;
+export interface WalOptions extends GroupCommitEnvironment, BatchQueueOptions {
   /** The next segment is preallocated once the active segment exceeds this size. */
   readonly prepareFromBytes: number;
   readonly maxRecordBytes: number;
-  readonly maxBatchBytes: number;
-  readonly bufferBytesKept: number;
   readonly maxFilledBatchBytes: number;
   /** Returns true if there is enough free space to safely create a sparse segment. */
   readonly hasAmpleDiskSpace: () => boolean;
