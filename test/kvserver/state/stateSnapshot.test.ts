@@ -238,7 +238,7 @@ describe("a corrupt snapshot", () => {
     ["an earlier format", 8, [2], /format 2 .* pre-release build/],
     ["too many sessions", 24, [0xff, 0xff, 0xff], /session count/],
     ["a negative key count", 39, [0x80], /number|key count/],
-    ["an empty client id", headerBytes, [0, 0], /client id/],
+    ["an empty client id", headerBytes, [0, 0], /client ID/],
     ["a key beyond the limit", pairAt, [0xff, 0xff, 0xff, 0x7f], /key's length/],
     ["a value beyond the limit", pairAt + 4, [0xff, 0xff, 0xff, 0xff], /value's length/],
   ])("is rejected with %s", async (_, at, patch, message) => {
