@@ -25,8 +25,7 @@ const usage = `usage: npm run mutate -- [--only TEXT] [--layer LAYER] [--write] 
   --check        only check that the mutants still apply to the source; runs no tests
   --only TEXT    only mutants whose name contains TEXT
   --layer LAYER  one of ${[...new Set(mutants.map(({ layer }) => layer))].join(", ")}
-  --write        run all suites against each mutant, even after one has caught it, and update
-                 ${documentFile}`;
+  --write        record the results in ${documentFile}`;
 
 /**
  * Runs a suite against the mutant `name`, or against the unmodified source.
@@ -100,8 +99,8 @@ async function runAgainst(
   return run(layer, suite, name);
 }
 
-/** @param runAll runs the remaining suites even after one has caught the mutant. */
-async function judge(mutant: Mutant, runAll: boolean): Promise<Verdict> {
+/** Runs suites until one catches the mutant. */
+async function judge(mutant: Mutant): Promise<Verdict> {
   const outcomes: Partial<Record<SuiteName, Outcome>> = {};
   // The rule tests are the fastest and catch most mutants, so they run first.
   const suites = suiteNames
@@ -111,7 +110,7 @@ async function judge(mutant: Mutant, runAll: boolean): Promise<Verdict> {
   for (const { suite, known } of new Set([...haveNoticed, ...suites])) {
     const outcome = await runAgainst(mutant, suite, known);
     outcomes[suite] = outcome;
-    if (isCaught(outcome) && !runAll) break;
+    if (isCaught(outcome)) break;
   }
   return { mutant, outcomes };
 }
@@ -175,7 +174,7 @@ if (check) {
 }
 const verdicts: Verdict[] = [];
 for (const mutant of chosen) {
-  const verdict = await judge(mutant, write);
+  const verdict = await judge(mutant);
   verdicts.push(verdict);
   console.log(formatVerdict(verdict));
 }

@@ -23,8 +23,7 @@ const maxMessage = 110;
 const introduction = `# Mutants
 
 A mutant breaks one rule of the source on purpose, to verify that the tests catch it. \`npm run mutate\`
-runs up to three suites against each mutant, until one catches it. With \`-- --write\` it runs all three, and updates
-this page:
+runs up to three suites against each mutant, until one catches it. With \`-- --write\` it updates this page:
 
 - **Seeds**: simulated clusters under random faults (\`test/sim/core/seeds.test.ts\`, or
   \`test/sim/servers/seeds.test.ts\` for mutants outside the Raft core). The table shows the first error.
@@ -32,7 +31,7 @@ this page:
 - **Rules**: the tests of individual rules and modules.
 
 Times are measured to the first failure and include test runner startup. "-" means that the suite
-did not catch the mutant.
+did not catch the mutant or was not needed.
 `;
 
 export function isCaught({ result }: Outcome): boolean {
@@ -111,16 +110,9 @@ export function formatVerdict({ mutant, outcomes }: Verdict): string {
 }
 
 function summaryOf(rows: readonly Row[]): string {
-  const caught = suiteNames.map((suite, at) => {
-    const count = rows.filter((row) => row[2 + at] !== nothing).length;
-    return `${suite} catch ${count}`;
-  });
   const survivors = rows.filter((row) => row.slice(2).every((text) => text === nothing));
-  const missed =
-    survivors.length === 0
-      ? "The tests catch every mutant"
-      : `No test catches ${survivors.map(([name]) => name).join(", ")}`;
-  return `${missed}. Of ${rows.length} mutants, ${caught.join(", ")}.`;
+  if (survivors.length === 0) return `The tests catch all ${rows.length} mutants.`;
+  return `Of ${rows.length} mutants, no test catches ${survivors.map(([name]) => name).join(", ")}.`;
 }
 
 function tableOf(rows: readonly Row[]): string {
