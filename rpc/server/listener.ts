@@ -1,4 +1,3 @@
-import { once } from "node:events";
 import { createServer, type Server, type Socket } from "node:net";
 import type { CallOrigin } from "../mprpcController.js";
 import { unavailable } from "../connection/systemError.js";
@@ -265,6 +264,12 @@ export class Listener<C extends AcceptedConnection> {
   }
 }
 
-async function listening(server: Server, host: string, port: number): Promise<void> {
-  await once(server.listen({ host, port, backlog: maxBacklogConnections }), "listening");
+function listening(server: Server, host: string, port: number): Promise<void> {
+  return new Promise((resolve, reject) => {
+    server.once("error", reject);
+    server.listen({ host, port, backlog: maxBacklogConnections }, () => {
+      server.off("error", reject);
+      resolve();
+    });
+  });
 }
