@@ -173,7 +173,9 @@ export class Clerk extends Namespace {
       });
     void queryAll();
     await learnMembers();
-    return Promise.all(queryAll());
+    // Read the IDs only now: the member list may have renumbered a node since it was queried.
+    const ids = table.all.map((node) => node.id);
+    return (await Promise.all(queryAll())).map((status, at) => ({ ...status, id: ids[at]! }));
   }
 
   /**

@@ -19,6 +19,16 @@ describe("a Clerk", () => {
     expect(cluster.clock.now()).toBeLessThan(10);
   });
 
+  it("reports the status of its only seed under the seed's member ID", async () => {
+    const cluster = new FakeCluster({ 0: 1, 1: 2, 2: 3 }, 0);
+    const nodes = await cluster.wait(cluster.clerk([3]).status());
+    expect(nodes.map(({ id, address }) => `${id} ${address}`)).toEqual([
+      "0 node:1",
+      "1 node:2",
+      "2 node:3",
+    ]);
+  });
+
   it("keeps working when all configured nodes are replaced while it is idle", async () => {
     const cluster = new FakeCluster({ 0: 1, 1: 2, 2: 3 }, 0);
     const clerk = cluster.clerk([1, 2, 3]);
