@@ -79,6 +79,7 @@ export const briefFields = [
   "Version",
   "ClockMs",
   "ProcessId",
+  "Voters",
 ] as const;
 
 /**

@@ -49,7 +49,6 @@ export function diagnose(nodes: readonly NodeStatus[], nowMs: number): Verdict {
     (best, { status }) => (best === null || status.CommitIndex > best.CommitIndex ? status : best),
     null,
   );
-  // The brief status reply omits the voter list.
   const voters = newest?.Voters.length ? newest.Voters : nodes.map(({ id }) => id);
   const reachability = new Reachability(nodes);
   const tolerance = reachability.getFaultTolerance(voters);

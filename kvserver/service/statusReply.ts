@@ -46,6 +46,7 @@ function briefStatus({ raft }: ServiceParts, version: string): Reply {
     Version: version,
     ClockMs: Date.now(),
     ProcessId: process.pid,
+    Voters: getVoterIds(raft.members),
   };
 }
 
@@ -87,7 +88,6 @@ export function fullStatus(parts: ServiceParts, version: string): Reply {
     DifferingNodes: [...checks.differing],
     Directory: path.resolve(directory),
     Load: load(),
-    Voters: getVoterIds(raft.members),
     Joining: raft.isJoining,
     AllowsCppNodes: parts.options.commandCodec === "boost",
     Peers: state.followers.map((follower) => ({

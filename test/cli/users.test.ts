@@ -12,6 +12,7 @@ import { command as status } from "../../cli/status.js";
 import { command as user } from "../../cli/user.js";
 import type { Command } from "../../lib/commandLine.js";
 import { endOfKeys } from "../../proto/keyValue.js";
+import { waitTimeoutMs } from "../support/eventually.js";
 import { mprpcScript } from "../support/processCluster.js";
 import {
   outputOf,
@@ -37,7 +38,7 @@ function run(
 ): Promise<CommandResult> {
   const args = line.split(" ").map((arg) => (arg === '""' ? "" : arg));
   const env = { KV_NODES: cluster.nodesFile, KV_LOGIN: login };
-  return runInTerminal(command, [...args, "--timeout", "10000"], { env, ...provided });
+  return runInTerminal(command, [...args, "--timeout", `${waitTimeoutMs}`], { env, ...provided });
 }
 
 const output = (...args: Parameters<typeof run>) => outputOf(run(...args));
@@ -122,6 +123,8 @@ it("limit status to what the nodes report to a user with restricted permissions"
   const [json] = (await output(status, `-f ${cluster.nodesFile} --json`)).split("\n");
   expect(JSON.parse(json!)).toHaveProperty("status.Term");
   expect(JSON.parse(json!)).not.toHaveProperty("status.Keys");
+  // Without the voters, the verdict would count learners toward the quorum.
+  expect(JSON.parse(json!)).toHaveProperty("status.Voters.0", 0);
 });
 
 it("change nothing if the password confirmation does not match", async () => {
