@@ -42,6 +42,11 @@ const causes: readonly ConnectionCause[] = [
     peerAdvice: "Use --certs on all nodes or on none",
   },
   {
+    pattern: /upgrade its binary|handshake version mismatch/,
+    isRejection: true,
+    advice: "Upgrade the node that runs the older software (docs/upgrading.md)",
+  },
+  {
     pattern: /cluster key|different keys/,
     isRejection: true,
     advice:
@@ -53,7 +58,7 @@ const causes: readonly ConnectionCause[] = [
     advice: "Use the same config file on all nodes, and a unique ID (-i) for each",
   },
   {
-    pattern: /wrong user or password|login/i,
+    pattern: /wrong user or password|login is no longer valid/,
     isRejection: true,
     advice: "Check the username and password (--login, or KV_USER and KV_PASSWORD)",
   },

@@ -157,6 +157,15 @@ it("suggests clock skew as a cause of certificate errors between nodes", () => {
   expect(findings[0]!.remedy).toContain("clock skew");
 });
 
+it.each([
+  ["connecting to login.example:1: getaddrinfo ENOTFOUND login.example", "hostname"],
+  ["the cluster version is 3, but the server supports only up to 2: upgrade its binary", "Upgrade"],
+  ["handshake version mismatch: client 2, server 1", "Upgrade"],
+])("finds the cause of %j", (problem, remedy) => {
+  const { findings } = judge(breakLinks(createStatuses(3), ["2>0"], problem));
+  expect(findings[0]!.remedy).toContain(remedy);
+});
+
 it("explains why a single node withholds its status", () => {
   const brief = { KnownVersion: 0, LastLogIndex: 0, Links: [] };
   const { findings, faultTolerance } = judge(createStatuses(3, {}, {}, brief));
