@@ -21,8 +21,11 @@ export async function fetchClusterState(
   options: { readonly timeoutMs?: number },
   known?: MemberList,
 ): Promise<ClusterState> {
-  const list = known ?? (await clerk.members.list(options));
+  const [listed] = await Promise.allSettled([known ?? clerk.members.list(options)]);
   const reachability = new Reachability(await clerk.status({ ...options, probe: true }));
+  if (listed.status === "rejected" && reachability.nodes.every(({ cppRole }) => !cppRole))
+    throw listed.reason;
+  const list = listed.status === "fulfilled" ? listed.value : listConfiguredNodes(reachability);
   if (list.leader !== undefined) return { list, reachability };
   // The member list did not come from the leader, which may be a C++ node or unreachable from this client.
   const leader = reachability.nodes.find(({ cppRole }) => cppRole === "leader")?.id;
@@ -31,6 +34,20 @@ export async function fetchClusterState(
     reachable: reachability.isRunning(each.id),
   }));
   return { list: { ...list, leader, members }, reachability };
+}
+
+/** C++ nodes can't list the members, but their membership is fixed by the config file. */
+function listConfiguredNodes({ nodes }: Reachability): MemberList {
+  const members = nodes.map(({ id, address }) => ({
+    id,
+    role: "voter" as const,
+    addresses: [address],
+    becomesVoter: false,
+    replaces: undefined,
+    reachable: undefined,
+    behind: undefined,
+  }));
+  return { reportedBy: -1, leader: undefined, index: 0, members, oldVoters: [] };
 }
 
 function getFaultTolerance(

@@ -41,6 +41,17 @@ id  role     address     reachable  lag
 `);
   });
 
+  it("shows the configured nodes of a cluster of only C++ nodes", async () => {
+    const cluster = threeNodes();
+    for (const port of [29016, 29017, 29018]) {
+      const node = cluster.node(port);
+      node.protocolVersion = node.speaks = 1;
+    }
+    const { out } = await run(cluster, ["list"]);
+    expect(out).toContain("3 of 3 voters are reachable");
+    expect(out).toMatch(/^0 +voter +node:29016 +yes +leader$/m);
+  });
+
   it("computes fault tolerance from the links between all nodes", async () => {
     const cluster = threeNodes();
     cluster.brokenLinks = [[1, 2]];

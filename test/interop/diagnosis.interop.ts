@@ -61,5 +61,6 @@ it("reports a mixed cluster with a C++ leader as healthy, and does not advise re
 it("a cluster of only C++ nodes is healthy", async () => {
   await start(["cpp", "cpp", "cpp"]);
   await expectOutput(doctor, [], 0, "C++ implementation detected on nodes 0, 1 and 2");
+  await expectOutput(member, ["list"], 0, "3 of 3 voters are reachable");
   expect(cluster.unexpectedExits).toEqual([]);
 });
