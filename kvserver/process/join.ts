@@ -3,7 +3,8 @@ import { randomBytes } from "node:crypto";
 import { createSocket } from "node:dgram";
 import { lookup } from "node:dns/promises";
 import { once } from "node:events";
-import { mkdir } from "node:fs/promises";
+import { existsSync } from "node:fs";
+import { mkdir, readdir } from "node:fs/promises";
 import { networkInterfaces } from "node:os";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -12,7 +13,7 @@ import { ConfigError } from "../../lib/configError.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
 import { isLoopback, isLoopbackHost } from "../../lib/loopback.js";
-import { Cluster_Stub } from "../../proto/index.js";
+import { Cluster_Stub, mprpc } from "../../proto/index.js";
 import { decodeMembers, type Members } from "../../raft/core/members.js";
 import { storageIdBytes } from "../../raft/persister/identity.js";
 import type { ClusterKey } from "../../raft/transport/clusterKey.js";
@@ -176,12 +177,41 @@ async function findLocalAddress(others: readonly ServerAddress[]): Promise<strin
   throw new ConfigError("--join", 0, text);
 }
 
+/**
+ * Rejects existing data under any ID that the cluster may assign to this node, which would adopt the data as its own.
+ * The directories of other members are allowed, because nodes on one machine may share `dataDir`.
+ */
+async function checkNoLeftoverData(
+  dataDir: string,
+  addresses: readonly string[],
+  stub: Cluster_Stub,
+): Promise<void> {
+  const names = (await readdir(dataDir)).filter(
+    (name) => /^node\d+$/.test(name) && existsSync(path.join(dataDir, name, "identity")),
+  );
+  if (names.length === 0) return;
+  const { members } = await stub.ListMembers({}, { timeoutMs: maxConnectMs });
+  const lastId = Math.max(...members.map(({ id }) => id ?? 0));
+  // A learner that was registered in advance with this node's address passes on its ID.
+  const registered = members.find(
+    (member) =>
+      member.role === mprpc.cluster.v1.Member.Role.LEARNER &&
+      member.addresses?.some((at) => addresses.includes(at)),
+  );
+  for (const name of names) {
+    const id = Number(name.slice("node".length));
+    if (id <= lastId && id !== registered?.id) continue;
+    const problem = `${path.join(dataDir, name)} contains data of an earlier node: move it away, or use another directory`;
+    throw new ConfigError("--data-dir", 0, problem);
+  }
+}
+
 /** Sends AddMember to the seeds, and to the members that they list, until the leader accepts it. */
 async function addToCluster(
   { seeds, staysLearner, replaces }: JoinOptions,
   storageId: string,
   addresses: readonly string[],
-  { key, certs, settings, version, log }: JoinContext,
+  { dataDir, key, certs, settings, version, log }: JoinContext,
 ): Promise<{ id: number; members: Members }> {
   const allowPlain = settings.node.insecure === true;
   const tls = certs === undefined ? undefined : { ...createClientTlsOptions(certs), allowPlain };
@@ -209,6 +239,7 @@ async function addToCluster(
       const channel = new MprpcChannel({ host, port, credentials, ...(tls && { tls }) });
       const stub = new Cluster_Stub(channel);
       try {
+        await checkNoLeftoverData(dataDir, addresses, stub);
         const { id, record } = await stub.AddMember(request, { timeoutMs: maxAddMs });
         log.info({ node: id }, `joined the cluster as node ${id}`);
         return { id, members: decodeMembers(record) };

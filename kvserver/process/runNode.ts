@@ -95,7 +95,9 @@ export async function runJoiningNode(
   // A node that is joining for the first time has nothing to rebuild.
   const isRebuilt = args.newNode === "rebuild" && newNode === "join";
   const how = { ...args, newNode: isRebuilt ? args.newNode : newNode };
-  return start(how, settings, log, keyFile, bootstrap, storageId);
+  const running = await start(how, settings, log, keyFile, bootstrap, storageId);
+  if (newNode === "newCluster") running.warnUnlessContacted();
+  return running;
 }
 
 async function start(
@@ -146,6 +148,8 @@ async function loadClusterKey(file: string): Promise<ClusterKey> {
 
 /** Polling interval for the cluster key file. */
 const reloadIntervalMs = 1_000;
+/** Time within which the leader normally contacts a node that has just joined. */
+const maxFirstContactMs = 5_000;
 
 export class RunningNode {
   /** Resolves with the exit code of the process. */
@@ -197,6 +201,16 @@ export class RunningNode {
   #failed(error: Error): void {
     this.#printError(`stopped: ${error.message}`);
     this.#end(storageExitCode(error, exitCodes.internalError));
+  }
+
+  /** Reports an address that the leader can't reach. Behind NAT, a node can't test its own address before it joins. */
+  warnUnlessContacted(): void {
+    setTimeout(() => {
+      if (this.#isStopping || this.#node.raft.status().term > 0) return;
+      const problem = `the leader has not connected to this node at ${this.#config.bootstrap.addresses.join(",")}, so it remains a learner`;
+      const advice = `Check the firewall, restart the node with a reachable --advertise address, or run "mprpc member remove ${this.#id}"`;
+      this.#log.warn({}, `${problem}. ${advice}`);
+    }, maxFirstContactMs).unref();
   }
 
   /** Reloads the key file once a second, and reconnects to all peers if a key has been revoked. */

@@ -1,4 +1,4 @@
-import { readFile, writeFile } from "node:fs/promises";
+import { mkdir, readFile, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { beforeEach, expect, test } from "vitest";
 import type { Clerk } from "../../clerk/index.js";
@@ -43,6 +43,25 @@ test.each(["a follower", "the leader"])(
     await expect(remove((removed + 1) % 3)).resolves.toBeUndefined();
   },
 );
+
+test("a node with leftover data under its future ID is not added", async () => {
+  const dataDir = path.join(cluster.dir, "joined3");
+  await mkdir(path.join(dataDir, "node3"), { recursive: true });
+  await writeFile(path.join(dataDir, "node3", "identity"), "");
+  const node = await cluster.join(3, ["--listen", `127.0.0.1:${(await deadAddress()).port}`]);
+  await node.exited;
+  expect(node.errors).toContain("node3 contains data of an earlier node");
+  expect((await clerk.members.list()).members).toHaveLength(3);
+});
+
+test("a node that advertises an unreachable address warns, and is promoted once it is corrected", async () => {
+  const node = await cluster.join(3, ["--advertise", `127.0.0.1:${(await deadAddress()).port}`]);
+  await eventually("the warning", async () => node.output.includes("the leader has not connected"));
+  expect(node.output).toContain("mprpc member remove 3");
+  await cluster.stop(3, "SIGKILL");
+  await cluster.join(3);
+  await waitForVoters(cluster, 0, 1, 2, 3);
+});
 
 test("a joining node catches up and then becomes a voter", async () => {
   const values = Array.from({ length: 200 }, (_, i) => `${i};`);
