@@ -71,7 +71,7 @@ function WithCommands({ text }: { readonly text: string }) {
 }
 
 /** Shown while disconnected. Lists the other nodes, because the node serving the UI may be the one that failed. */
-function Disconnected({ live: { overview, receivedMs: receivedMs } }: { readonly live: Live }) {
+function Disconnected({ live: { overview, receivedMs } }: { readonly live: Live }) {
   if (overview === null)
     return <Headline severity="critical">This node is not responding.</Headline>;
   return (

@@ -62,7 +62,7 @@ export function Locks() {
         <Table
           columns={["Client", "User", "Key ranges", "Lag (revisions)"]}
           ifEmpty={value.showsAllWatchers ? "No watchers." : "None to show."}
-          rows={value.watchers.map(({ peer, user, ranges, lagRevisions: lagRevisions }, at) => ({
+          rows={value.watchers.map(({ peer, user, ranges, lagRevisions }, at) => ({
             key: `${peer} ${at}`,
             cells: [peer, user || "–", <Codes texts={ranges} />, count(lagRevisions)],
           }))}

@@ -19,13 +19,13 @@ function createOverview(nodes: readonly NodeStatus[]) {
 test("leader-only metrics are unknown while the leader is unreachable", () => {
   const { rates, nodes } = createOverview(createStatuses(3, "timed out"));
   expect(rates.writesPerS).toBe(-1);
-  expect(nodes.map(({ lagEntries: lagEntries }) => lagEntries)).toEqual([-1, -1, -1]);
+  expect(nodes.map(({ lagEntries }) => lagEntries)).toEqual([-1, -1, -1]);
 });
 
 test("the lag of a node that the leader has never reached is unknown, as is unmeasured disk space", () => {
   const Peers = [{ NodeId: 1, MatchIndex: 7, Reachable: true }, { NodeId: 2 }];
   const { nodes } = createOverview(createStatuses(3, { Peers, DiskFreeBytes: 5 }, {}, "timed out"));
-  expect(nodes.map(({ lagEntries: lagEntries }) => lagEntries)).toEqual([0, 3, -1]);
+  expect(nodes.map(({ lagEntries }) => lagEntries)).toEqual([0, 3, -1]);
   expect(nodes.map(({ diskFreeBytes }) => diskFreeBytes)).toEqual([5, -1, -1]);
 });
 

@@ -290,7 +290,7 @@ export class CoreNode implements SimNode {
   }
 
   #scheduleDrain(): void {
-    const { maxTickMs, immediateTickChance: immediateTickChance } = this.#cluster.tuning.node;
+    const { maxTickMs, immediateTickChance } = this.#cluster.tuning.node;
     if (this.#isDrainDue) return;
     if (this.#prng.chance(immediateTickChance)) {
       this.drain();
