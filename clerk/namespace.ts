@@ -1,3 +1,4 @@
+import { formatValue } from "../lib/errors.js";
 import { toLatin1 } from "../lib/bytes.js";
 import type { OptionNames } from "../lib/optionNames.js";
 import {
@@ -11,7 +12,7 @@ import type { Calls } from "./calls/calls.js";
 import { ItemStream, type ItemSource } from "./calls/itemStream.js";
 import { GetCall, ReadCall, WriteCall } from "./calls/requests.js";
 import type { ValueCodec } from "./codecs.js";
-import { checkOptions, checkInteger, ClerkError } from "./errors.js";
+import { checkOptions, checkInteger, ClerkError, invalidArgument } from "./errors.js";
 import {
   readSettingNames,
   Pages,
@@ -330,7 +331,10 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
     return tryLock(this.#queue("locks", name), options);
   }
 
-  election(name: string): Election {
+  /** Returns a handle to the election `name`. Options such as `ttlMs` belong to `campaign`. */
+  election(name: string, options?: never): Election {
+    if (options !== undefined)
+      throw invalidArgument("election takes no options: pass them to campaign");
     const candidates = this.#view.below(queuePrefix("elections", name));
     return new Election(this.#calls, this.#queue("elections", name), candidates);
   }
@@ -369,6 +373,8 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
 
 /** Escapes slashes, so that the key range of lock "a" does not include that of lock "a/b". */
 function queuePrefix(kind: string, name: string): string {
+  if (typeof name !== "string")
+    throw invalidArgument(`name must be a string, not ${formatValue(name)}`);
   return `${kind}/${name.replaceAll("%", "%25").replaceAll("/", "%2F")}/`;
 }
 

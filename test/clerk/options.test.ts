@@ -92,10 +92,21 @@ it.each([
   ["lock", { timeoutMs: 5 }, "valid options: ttlMs, signal, permits"],
   ["put", 500, "must be an object, not 500"],
   ["members.remove", { force: "false" }, 'must be true or false, not "false"'],
+  ["get", { signal: new AbortController() }, "signal must be an AbortSignal"],
   ["get", { revision: 1.5 }, "revision must be an integer"],
   ["ClerkStore", { ttlMs: "1d" }, "ttlMs must be an integer"],
 ])("%s with %j reports: %s", async (name, options, text) => {
   expect(await rejectionOf(clerkCalls[name]!, options)).toContain(text);
+});
+
+it("election takes no options", async () => {
+  const message = await rejectionOf((clerk, options) => clerk.election("e", options), { ttlMs: 1 });
+  expect(message).toContain("pass them to campaign");
+});
+
+it("a lock name must be a string", async () => {
+  const message = await rejectionOf((clerk, name) => clerk.tryLock(name), undefined);
+  expect(message).toContain("name must be a string, not undefined");
 });
 
 it("a missing node id does not mean node 0", async () => {
