@@ -103,7 +103,7 @@ export function checkOptions(
   names: Parameters<typeof checkOptionNames>[2],
 ): void {
   checkOptionNames(owner, options, names, invalidArgument);
-  const signal = (options as { signal?: Partial<AbortSignal> } | undefined)?.signal;
+  const { signal }: { signal?: Partial<AbortSignal> } = options ?? {};
   if (signal !== undefined && typeof signal?.addEventListener !== "function")
     throw invalidArgument(`${owner}: signal must be an AbortSignal, such as controller.signal`);
 }
