@@ -157,7 +157,7 @@ describe("a deadline", () => {
 it("passing an AbortController instead of its signal fails without leaking state", async () => {
   const { clerk, clock } = knownHarness(1);
   const get = clerk.get("a", { signal: new AbortController() as never });
-  await expect(get).rejects.toThrow(TypeError);
+  await expect(get).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
   expect(clock.timerCount).toBe(0);
 });
 
