@@ -32,6 +32,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
     ...servers,
     rules: [
       "test/kvserver/",
+      "test/sim/servers/leaseExpiry.test.ts",
       "test/raft/implausibleTerms.test.ts",
       "test/raft/raft.test.ts",
       "test/raft/driver/snapshotReceiver.test.ts",
