@@ -40,8 +40,8 @@ const deadAddress = { host: "127.0.0.1", port: 1 };
 export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 export const text = (value: Uint8Array): string => new TextDecoder().decode(value);
 
-/** Settings that prevent spontaneous elections, even on a busy machine. */
-export const steadyLeader = { minElectionTimeoutMs: 300_000, maxElectionTimeoutMs: 600_000 };
+/** Prevents spontaneous elections on a busy machine, yet retries a failed first election within `waitTimeoutMs`. */
+export const steadyLeader = { minElectionTimeoutMs: 20_000, maxElectionTimeoutMs: 30_000 };
 
 export interface InProcessOptions {
   /** Issues certificates for the nodes and "root". The identity "anonymous" has only the CA certificate. */
