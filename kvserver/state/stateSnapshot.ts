@@ -123,7 +123,7 @@ export class StateCapture implements Iterable<Uint8Array> {
     }
   }
 
-  /** True until the capture is fully read or closed. Only one capture of a state may be open at a time. */
+  /** True until the snapshot is fully read or closed. Only one per state machine may be open at a time. */
   get isOpen(): boolean {
     return this.#isOpen;
   }

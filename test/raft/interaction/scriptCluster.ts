@@ -199,7 +199,7 @@ export class ScriptCluster implements Outlet {
   }
 
   /**
-   * Expires the previous leader and elects `id` with the votes of `voters`. No other messages are delivered, and the
+   * Lets the previous leader time out, then elects `id` with votes from `voters`. No other messages are delivered, and the
    * new leader has sent nothing yet.
    */
   elect(id: number, voters: readonly number[]): void {
