@@ -221,7 +221,7 @@ export function listNodes(nodes: ClerkNodes): readonly ClerkNode[] {
       : MprpcConfig.loadFile(nodes).nodes;
   }
   const list = Array.isArray(nodes) ? nodes : unwrapNodes(nodes as { readonly nodes: Addresses });
-  if (list.length === 0) throw invalidArgument("empty node list");
+  if (list.length === 0) throw invalidArgument("empty list of node addresses");
   return list.map(toClerkNode);
 }
 

@@ -58,7 +58,7 @@ export function mayConnect({ tls, login }: Security, { host }: { readonly host: 
 export function mustBeLoopback(nodes: readonly { readonly host: string }[]): void {
   const remote = nodes.find(({ host }) => !isLoopbackHost(host));
   if (remote === undefined) return;
-  const problem = `refusing to send password to ${remote.host} without encryption: use TLS`;
+  const problem = `cannot send a password to ${remote.host} without encryption: use TLS`;
   throw invalidArgument(problem);
 }
 
