@@ -14,7 +14,7 @@ const files: Readonly<Record<string, string>> = {
 /** The server simulation replaces its process's global timers. */
 const withoutTimers = ["test/sim/{servers,labs/kv}/*.test.ts"];
 /** Quick mode excludes the full-cluster fault and security tests. */
-const excludedIn = (mode: string): string[] =>
+const getExcludes = (mode: string): string[] =>
   mode === "quick" ? ["test/{process,security}/**", ...withoutTimers] : [];
 
 export default defineConfig(({ mode }) => ({
@@ -33,7 +33,7 @@ export default defineConfig(({ mode }) => ({
         test: {
           name: "shared",
           include: [files[mode]!],
-          exclude: [...withoutTimers, ...excludedIn(mode)],
+          exclude: [...withoutTimers, ...getExcludes(mode)],
           isolate: false,
         },
       },
@@ -42,7 +42,7 @@ export default defineConfig(({ mode }) => ({
         test: {
           name: "simulated",
           include: files[mode] === all ? withoutTimers : [],
-          exclude: excludedIn(mode),
+          exclude: getExcludes(mode),
           isolate: false,
         },
       },

@@ -42,7 +42,7 @@ export function channelSecurity(
 ): Pick<MprpcChannelOptions, "tls" | "credentials"> {
   checkOptions("login", login, loginNames);
   if (typeof tls !== "string") checkOptions("tls", tls, clientTlsOptionNames);
-  if (login !== undefined && tls === undefined) mustBeLoopback(nodes);
+  if (login !== undefined && tls === undefined) assertLoopback(nodes);
   return {
     ...(tls !== undefined && { tls: typeof tls === "string" ? loadTlsDirectory(tls) : tls }),
     ...(login !== undefined && { credentials: loginCredentials(login) }),
@@ -55,7 +55,7 @@ export function mayConnect({ tls, login }: Security, { host }: { readonly host: 
 }
 
 /** @throws ClerkError INVALID_ARGUMENT if any of `nodes` is not a loopback address. */
-export function mustBeLoopback(nodes: readonly { readonly host: string }[]): void {
+export function assertLoopback(nodes: readonly { readonly host: string }[]): void {
   const remote = nodes.find(({ host }) => !isLoopbackHost(host));
   if (remote === undefined) return;
   const problem = `cannot send a password to ${remote.host} without encryption: use TLS`;

@@ -13,7 +13,7 @@ import type {
   Change,
   Cursor,
   LeaseListener,
-  StoreCapture,
+  StoreSnapshot,
   Version,
   VersionedStore,
 } from "./store/versionedStore.js";
@@ -263,11 +263,11 @@ export class SkipList implements VersionedStore {
    * Captures the store for a snapshot. To restore it, call `restoreHistory`, then `restoreChange` for each change, then
    * `restorePair` for each pair.
    * @param withHistory if false, omits the changes and sets `floor` to the current revision.
-   * @throws Error if another capture is open.
+   * @throws Error if another snapshot is open.
    */
-  capture(withHistory = true): StoreCapture {
+  snapshot(withHistory = true): StoreSnapshot {
     const pairs = this.snapshotIterator();
-    const { changeCount, changes, close } = withHistory ? this.#history.capture() : noHistory;
+    const { changeCount, changes, close } = withHistory ? this.#history.snapshot() : noHistory;
     return {
       revision: this.#revision,
       floor: withHistory ? this.floor : this.#revision,

@@ -20,7 +20,7 @@ import { writes } from "./operations.js";
 const errOk = errBytes("OK");
 
 /** Like `plainBytes`, but avoids allocating a view if the field equals `first` or `second`. */
-function bytesOrOneOf(reader: MessageReader, first: Uint8Array, second = first): Uint8Array {
+function readInternedBytes(reader: MessageReader, first: Uint8Array, second = first): Uint8Array {
   if (skipIfEqual(reader, first)) return first;
   return skipIfEqual(reader, second) ? second : reader.plainBytes();
 }
@@ -84,7 +84,7 @@ function readPutAppendArgs(reader: MessageReader): PutAppendArgs {
     const field = reader.tag();
     if (field === tag.bytes1) Key = reader.plainBytes();
     else if (field === tag.bytes2) Value = reader.plainBytes();
-    else if (field === tag.bytes3) Op = bytesOrOneOf(reader, writes.Put, writes.Append);
+    else if (field === tag.bytes3) Op = readInternedBytes(reader, writes.Put, writes.Append);
     else if (field === tag.bytes4) ClientId = reader.plainBytes();
     else if (field === tag.varint5) RequestId = reader.int64();
     else if (field === tag.varint6) FirstUnfinished = reader.int64();
@@ -104,7 +104,7 @@ export const putAppendReplyCodec = handCodec<PutAppendReply, Partial<PutAppendRe
     let LeaderHint = 0;
     while (reader.pos < reader.len) {
       const field = reader.tag();
-      if (field === tag.bytes1) Err = bytesOrOneOf(reader, errOk);
+      if (field === tag.bytes1) Err = readInternedBytes(reader, errOk);
       else if (field === tag.varint2) LeaderHint = reader.int32();
       else reader.skipType(field & 7);
     }
@@ -147,7 +147,7 @@ export const getReplyCodec = handCodec<GetReply, Partial<GetReply>>(
     let LeaderHint = 0;
     while (reader.pos < reader.len) {
       const field = reader.tag();
-      if (field === tag.bytes1) Err = bytesOrOneOf(reader, errOk);
+      if (field === tag.bytes1) Err = readInternedBytes(reader, errOk);
       else if (field === tag.bytes2) Value = reader.plainBytes();
       else if (field === tag.varint3) LeaderHint = reader.int32();
       else reader.skipType(field & 7);

@@ -20,7 +20,7 @@ export function useLive(): Live {
   useEffect(() => {
     let source: EventSource;
     let timer = 0;
-    const reconnectIn = (ms: number): void => {
+    const scheduleReconnect = (ms: number): void => {
       clearTimeout(timer);
       timer = setTimeout(() => {
         source.close();
@@ -31,13 +31,13 @@ export function useLive(): Live {
     const markStale = (): void => setLive((last) => ({ ...last, isLive: false }));
     const connect = (): void => {
       source = new EventSource("api/events");
-      reconnectIn(maxSilenceMs);
+      scheduleReconnect(maxSilenceMs);
       source.addEventListener("message", ({ data }: MessageEvent<string>) => {
-        reconnectIn(maxSilenceMs);
+        scheduleReconnect(maxSilenceMs);
         setLive({ overview: JSON.parse(data) as Overview, receivedMs: Date.now(), isLive: true });
       });
       source.addEventListener("error", () => {
-        reconnectIn(reconnectPauseMs);
+        scheduleReconnect(reconnectPauseMs);
         markStale();
       });
     };

@@ -9,7 +9,7 @@ import { MprpcConfig } from "../../config/index.js";
 import { KvNode } from "../../kvserver/process/node.js";
 import { createBootstrap } from "../../kvserver/process/nodeBootstrap.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
-import { captureState } from "../../kvserver/state/stateSnapshot.js";
+import { snapshotState } from "../../kvserver/state/stateSnapshot.js";
 import type { KvStateMachine } from "../../kvserver/state/stateMachine.js";
 import type { NodeCommand, Report } from "./messages.js";
 
@@ -49,11 +49,11 @@ let snapshotMs = 0;
 async function takeSnapshots(): Promise<void> {
   while (wanted.snapshots && applied.machine !== null) {
     const startedAt = performance.now();
-    const capture = captureState(applied.machine);
+    const snapshot = snapshotState(applied.machine);
     try {
-      if (!(await node.raft.snapshot(applied.index, capture, trailing))) return;
+      if (!(await node.raft.snapshot(applied.index, snapshot, trailing))) return;
     } finally {
-      capture.close();
+      snapshot.close();
     }
     snapshots++;
     snapshotMs += performance.now() - startedAt;

@@ -1,7 +1,7 @@
 /** Client of the `Access` service, used by the commands that manage users and roles. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { listNodes } from "../../clerk/clerk.js";
-import { channelSecurity, loginTimeoutMs, mustBeLoopback } from "../../clerk/login.js";
+import { channelSecurity, loginTimeoutMs, assertLoopback } from "../../clerk/login.js";
 import { clerkDefaults } from "../../clerk/options.js";
 import { backoffMs } from "../../lib/backoff.js";
 import type { AccessDocument } from "../../kvserver/access/accessDocument.js";
@@ -48,7 +48,7 @@ export class AccessClient {
   }
 
   async change(request: ChangeRequest): Promise<void> {
-    if (request.add_secret !== undefined && !this.#isEncrypted) mustBeLoopback(this.#channels);
+    if (request.add_secret !== undefined && !this.#isEncrypted) assertLoopback(this.#channels);
     await this.#call((stub, options) => stub.Change(request, options));
   }
 

@@ -6,7 +6,7 @@ import type { Identity } from "../../raft/persister/identity.js";
 import type { StorageFs } from "../../raft/persister/disk/storageFs.js";
 import { restoreState } from "../state/stateRestore.js";
 import { KvStateMachine } from "../state/stateMachine.js";
-import { captureState } from "../state/stateSnapshot.js";
+import { snapshotState } from "../state/stateSnapshot.js";
 import { formatLocation, listCorruptions } from "./corruption.js";
 import { inspectAll, newestSnapshot, whileLocked } from "./directory.js";
 import { snapshotChunks } from "./readState.js";
@@ -73,7 +73,7 @@ function logSource(inspection: Inspection, context: DataContext): BackupSource {
     bytes: newestSnapshot(inspection)?.size ?? 0,
     async *chunks(progress) {
       const fs = progress.watch(context.fs);
-      yield* captureState(await machineAfter(start, inspection, identity, fs));
+      yield* snapshotState(await machineAfter(start, inspection, identity, fs));
     },
   };
 }

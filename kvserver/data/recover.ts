@@ -14,7 +14,7 @@ import { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { writeJoined } from "../process/joinedFile.js";
 import { formatTable } from "../../lib/table.js";
 import { decodeHeader, encodeHeader, headerBytes } from "../state/snapshotRecords.js";
-import { captureState } from "../state/stateSnapshot.js";
+import { snapshotState } from "../state/stateSnapshot.js";
 import { inspectAll, membersAfter, whileLocked } from "./directory.js";
 import { getLastEntry, machineAfter } from "./exportState.js";
 import {
@@ -153,7 +153,7 @@ async function createCluster(
   const members = toSingleMember(membersAfter(start), identity.nodeId, beginning.index);
   const meta = { ...beginning, members, ...(version > 1 && { clusterVersion }) };
   await moveWhenWritten([newDirectory(dataDir, identity.nodeId)], (target) =>
-    writeDirectory(target, meta, withLaterRevision(captureState(machine, false))),
+    writeDirectory(target, meta, withLaterRevision(snapshotState(machine, false))),
   );
   await ClusterKey.create(path.join(dataDir, "cluster.key"));
   return members.members[0]!;

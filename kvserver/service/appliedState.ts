@@ -6,7 +6,7 @@ import { readAhead } from "../../lib/readAhead.js";
 import type { Raft } from "../../raft/raft.js";
 import { checkKind } from "../op/entries.js";
 import type { KvOptions } from "../options.js";
-import type { StateCapture } from "../state/stateSnapshot.js";
+import type { StateSnapshot } from "../state/stateSnapshot.js";
 import type { PackedOutcome } from "../state/packedOutcome.js";
 import { KvStateMachine } from "../state/stateMachine.js";
 import { restoreState } from "../state/stateRestore.js";
@@ -23,10 +23,10 @@ export interface AppliedStateConfig {
   readonly clock: Pick<LogClock, "reached">;
 }
 
-export interface CapturedState {
+export interface BackupSnapshot {
   /** The last log entry included in the state. */
   readonly meta: SnapshotMeta;
-  readonly capture: StateCapture;
+  readonly snapshot: StateSnapshot;
 }
 
 interface PendingRead {
@@ -69,11 +69,11 @@ export class AppliedState {
     return this.#lastApplied;
   }
 
-  /** See `SnapshotTaker.captureForBackup`. */
-  captureForBackup(): CapturedState | null {
-    const capture = this.#snapshots.captureForBackup(this.#machine);
+  /** See `SnapshotTaker.snapshotForBackup`. */
+  snapshotForBackup(): BackupSnapshot | null {
+    const snapshot = this.#snapshots.snapshotForBackup(this.#machine);
     const meta = { index: this.#lastApplied, term: this.#lastTerm };
-    return capture === null ? null : { meta, capture };
+    return snapshot === null ? null : { meta, snapshot };
   }
 
   /** Calls `serve` as soon as the entry at `index` is applied. */

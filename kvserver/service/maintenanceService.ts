@@ -6,12 +6,12 @@ import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { unavailable } from "../access/accessControl.js";
 import type { Audit } from "../access/audit.js";
-import { snapshotBytes, type StateCapture } from "../state/stateSnapshot.js";
-import type { CapturedState } from "./appliedState.js";
+import { snapshotBytes, type StateSnapshot } from "../state/stateSnapshot.js";
+import type { BackupSnapshot } from "./appliedState.js";
 import type { BackupReport, ServiceParts } from "./serviceParts.js";
 import { delay } from "../../lib/environment.js";
 
-/** A point-in-time capture of the store, for a backup. */
+/** A point-in-time snapshot of the store, for a backup. */
 export interface BackupState {
   /** The last log entry included in the state. */
   readonly meta: SnapshotMeta;
@@ -19,7 +19,7 @@ export interface BackupState {
   readonly bytes: number;
   /** Each chunk is valid until the next one is requested. */
   readonly chunks: AsyncIterable<Uint8Array>;
-  /** Releases the capture. Idempotent. */
+  /** Releases the snapshot. Idempotent. */
   readonly close: () => void;
 }
 
@@ -42,8 +42,8 @@ export class MaintenanceService extends Maintenance implements BackupReport {
   readonly #config: MaintenanceServiceConfig;
   lastBackupMs = 0;
   backupProblem = "";
-  #capture: StateCapture | null = null;
-  /** When the last chunk of `#capture` was read. */
+  #snapshot: StateSnapshot | null = null;
+  /** When the last chunk of `#snapshot` was read. */
   #readMs = 0;
 
   constructor(config: MaintenanceServiceConfig) {
@@ -114,10 +114,10 @@ export class MaintenanceService extends Maintenance implements BackupReport {
       throw unavailable("the cluster has no leader, so this node may be missing recent writes");
     const until = environment.now() + maxBeginMs;
     for (;;) {
-      // There is no state to capture while a snapshot is being installed.
-      const captured = state.lastApplied > 0 ? state.captureForBackup() : null;
-      if (captured !== null) return this.#begin(captured);
-      if (environment.now() - this.#readMs > maxIdleMs) this.#capture?.close();
+      // There is no state to snapshot while a snapshot is being installed.
+      const snapshot = state.lastApplied > 0 ? state.snapshotForBackup() : null;
+      if (snapshot !== null) return this.#begin(snapshot);
+      if (environment.now() - this.#readMs > maxIdleMs) this.#snapshot?.close();
       if (environment.now() > until || !shouldContinue())
         throw unavailable("this node is busy with a snapshot or another backup");
       await delay(environment, pollMs);
@@ -136,24 +136,24 @@ export class MaintenanceService extends Maintenance implements BackupReport {
     this.backupProblem = "";
   }
 
-  #begin({ meta, capture }: CapturedState): BackupState {
+  #begin({ meta, snapshot }: BackupSnapshot): BackupState {
     const { environment, state } = this.#config;
-    this.#capture = capture;
+    this.#snapshot = snapshot;
     this.#readMs = environment.now();
     const bytes = snapshotBytes(state.machine, false);
-    return { meta, bytes, chunks: this.#read(capture), close: () => capture.close() };
+    return { meta, bytes, chunks: this.#read(snapshot), close: () => snapshot.close() };
   }
 
-  async *#read(capture: StateCapture): AsyncGenerator<Uint8Array, void, undefined> {
+  async *#read(snapshot: StateSnapshot): AsyncGenerator<Uint8Array, void, undefined> {
     const { state, environment } = this.#config;
     const { machine } = state;
-    for (const chunk of capture) {
+    for (const chunk of snapshot) {
       yield chunk;
       this.#readMs = environment.now();
       // Abort if a snapshot has been installed, to avoid holding both the old and the new state in memory.
       if (state.machine !== machine)
         throw unavailable("backup aborted: this node is installing a snapshot");
-      if (!capture.isOpen)
+      if (!snapshot.isOpen)
         throw unavailable("backup aborted: it took too long and was blocking a snapshot");
     }
   }

@@ -6,7 +6,7 @@ import type { DiskSpace } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import type { KvOptions } from "../options.js";
 import type { KvStateMachine } from "../state/stateMachine.js";
-import { captureState, snapshotBytes, type StateCapture } from "../state/stateSnapshot.js";
+import { snapshotState, snapshotBytes, type StateSnapshot } from "../state/stateSnapshot.js";
 
 /** Log growth since the last snapshot. */
 export interface LogSinceSnapshot {
@@ -75,8 +75,8 @@ export class SnapshotTaker {
   #isTaking = false;
   #isPostponed = false;
   #waiting: WaitingSnapshot | null = null;
-  /** The current or most recent capture for a snapshot or backup. */
-  #capture: StateCapture | null = null;
+  /** The current or most recent snapshot for a snapshot or backup. */
+  #snapshot: StateSnapshot | null = null;
   /** True if the last history-less snapshot was abandoned because the history floor advanced too slowly. */
   #wasAbandoned = false;
 
@@ -95,19 +95,19 @@ export class SnapshotTaker {
       this.#wasAbandoned || historyBytes <= replicated.maxHistoryBytes * writtenHistoryShare;
     const stateBytes = bytes + (hasHistory ? historyBytes : 0);
     if (!snapshotIsDue(this.#since, stateBytes, this.#config.options)) return;
-    if (this.#capture?.isOpen === true && !this.#backupTakesTooLong(stateBytes)) return;
-    this.#capture?.close();
+    if (this.#snapshot?.isOpen === true && !this.#backupTakesTooLong(stateBytes)) return;
+    this.#snapshot?.close();
     if (this.#hasCapacity(snapshotBytes(machine, hasHistory)))
       this.#take(index, machine, hasHistory);
   }
 
   /**
-   * Captures the state without history, for a backup. Returns null while another capture is open. The caller must close
+   * Captures the state without history, for a backup. Returns null while another snapshot is open. The caller must close
    * it; if it stays open too long, the next snapshot closes it and the backup fails.
    */
-  captureForBackup(machine: KvStateMachine): StateCapture | null {
-    if (this.#capture?.isOpen === true) return null;
-    return (this.#capture = captureState(machine, false));
+  snapshotForBackup(machine: KvStateMachine): StateSnapshot | null {
+    if (this.#snapshot?.isOpen === true) return null;
+    return (this.#snapshot = snapshotState(machine, false));
   }
 
   /** Call this after the state machine has been replaced by an installed snapshot. */
@@ -135,13 +135,13 @@ export class SnapshotTaker {
     this.#isTaking = true;
     this.#wasAbandoned = false;
     this.#since = { bytes: 0, entries: 0 };
-    const capture = captureState(machine, hasHistory);
-    this.#capture = capture;
+    const snapshot = snapshotState(machine, hasHistory);
+    this.#snapshot = snapshot;
     raft
-      .snapshot(index, capture, trailing, replaces)
+      .snapshot(index, snapshot, trailing, replaces)
       .catch((error: unknown) => log.error({ err: error }, "failed to take a snapshot"))
       .finally(() => {
-        capture.close();
+        snapshot.close();
         this.#isTaking = false;
       });
   }

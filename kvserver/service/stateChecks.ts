@@ -187,9 +187,9 @@ export class StateChecks {
     // Too few responses to rule out a divergence, so retry in the next round.
     if (isEqual && known.length * 2 <= hashes.length) return;
     if (isEqual && known.length === hashes.length) this.#agreedIndex = last.index;
-    const mustReport = !isEqual || this.differing.length > 0;
+    const shouldReport = !isEqual || this.differing.length > 0;
     // After a mismatch, the same key range is rechecked until all nodes agree.
-    if (mustReport || this.#hasMore())
+    if (shouldReport || this.#hasMore())
       this.#propose(isEqual ? last.next : last.from, last.index, hashes);
   }
 

@@ -66,7 +66,7 @@ export class DeadlineHeap {
   }
 
   /** Returns a lookup function over a copy of the current deadlines. */
-  captureDeadlines(): (item: number) => number {
+  copyDeadlines(): (item: number) => number {
     const deadlines = this.#deadlines.slice(0, this.#size);
     const positions = this.#positions.slice();
     return (item) => deadlines[positions[item]! - 1]!;

@@ -17,7 +17,7 @@ export interface SharedLeaseObserver {
 }
 
 /** A point-in-time copy of the leases for a snapshot, unaffected by later changes. */
-export interface LeasesCapture {
+export interface LeaseSnapshot {
   readonly sharedCount: number;
   /** In grant order. */
   readonly shared: Iterable<SharedLease>;
@@ -177,10 +177,10 @@ export class LeaseTable implements LeaseListener {
 
   // --- snapshots
 
-  capture(): LeasesCapture {
+  snapshot(): LeaseSnapshot {
     const shared = this.#shared.copy();
     const positions = shared.positions();
-    const deadlineMs = this.#deadlines.captureDeadlines();
+    const deadlineMs = this.#deadlines.copyDeadlines();
     return {
       sharedCount: shared.size,
       shared: shared.records(),

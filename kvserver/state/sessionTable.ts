@@ -24,14 +24,14 @@ export interface SessionRecord {
  * only a few array copies. Slot 0 is the list's sentinel.
  */
 export class SessionTable {
-  #openedOf = new Uint8Array(minSlots);
-  #floorOf = new Float64Array(minSlots);
-  #floorOutcomeOf = new Float64Array(minSlots);
-  #lastActiveMsOf = new Float64Array(minSlots);
+  #openedFlags = new Uint8Array(minSlots);
+  #floors = new Float64Array(minSlots);
+  #floorOutcomes = new Float64Array(minSlots);
+  #lastActiveTimesMs = new Float64Array(minSlots);
   #older = new Int32Array(minSlots);
   #newer = new Int32Array(minSlots);
   #clientIds: Uint8Array[] = [noBytes];
-  #laterOutcomesOf: (OutcomeWindow | null)[] = [null];
+  #outcomeWindows: (OutcomeWindow | null)[] = [null];
   #slotsFree: number[] = [];
   #count = 0;
 
@@ -47,11 +47,11 @@ export class SessionTable {
   /** Allocates a slot. The caller must initialize its fields and link it with `touch`. */
   create(clientId: Uint8Array, opened: boolean): number {
     const slot = this.#slotsFree.pop() ?? this.#clientIds.length;
-    if (slot === this.#openedOf.length) this.#grow();
+    if (slot === this.#openedFlags.length) this.#grow();
     this.#clientIds[slot] = clientId;
-    this.#openedOf[slot] = opened ? 1 : 0;
-    this.#floorOutcomeOf[slot] = 0;
-    this.#laterOutcomesOf[slot] = null;
+    this.#openedFlags[slot] = opened ? 1 : 0;
+    this.#floorOutcomes[slot] = 0;
+    this.#outcomeWindows[slot] = null;
     this.#older[slot] = slot;
     this.#newer[slot] = slot;
     this.#count++;
@@ -61,15 +61,15 @@ export class SessionTable {
   destroy(slot: number): void {
     this.#unlink(slot);
     this.#clientIds[slot] = noBytes;
-    this.#floorOutcomeOf[slot] = 0;
-    this.#laterOutcomesOf[slot] = null;
+    this.#floorOutcomes[slot] = 0;
+    this.#outcomeWindows[slot] = null;
     this.#slotsFree.push(slot);
     this.#count--;
   }
 
   /** Makes the session the most recently active one. */
   touch(slot: number, timeMs: number): void {
-    this.#lastActiveMsOf[slot] = timeMs;
+    this.#lastActiveTimesMs[slot] = timeMs;
     const newest = this.#older[0]!;
     if (newest === slot) return;
     this.#unlink(slot);
@@ -84,21 +84,21 @@ export class SessionTable {
   }
 
   isOpened(slot: number): boolean {
-    return this.#openedOf[slot] === 1;
+    return this.#openedFlags[slot] === 1;
   }
 
   lastActiveMs(slot: number): number {
-    return this.#lastActiveMsOf[slot]!;
+    return this.#lastActiveTimesMs[slot]!;
   }
 
   /** The client has finished all requests below this ID, so their outcomes have been discarded. */
   floor(slot: number): number {
-    return this.#floorOf[slot]!;
+    return this.#floors[slot]!;
   }
 
   /** Returns the slots of all sessions with this floor. Takes about 0.1 ms for 100,000 sessions. */
   findByFloor(id: number): number[] {
-    const floors = this.#floorOf.subarray(0, this.#clientIds.length);
+    const floors = this.#floors.subarray(0, this.#clientIds.length);
     const slots = [];
     for (let slot = floors.indexOf(id); slot >= 0; slot = floors.indexOf(id, slot + 1))
       if (this.clientId(slot).length > 0) slots.push(slot);
@@ -106,16 +106,16 @@ export class SessionTable {
   }
 
   setFloor(slot: number, id: number): void {
-    this.#floorOf[slot] = id;
+    this.#floors[slot] = id;
   }
 
   /** The outcome of request `floor`, or 0 if it has not been applied. */
   floorOutcome(slot: number): PackedOutcome {
-    return this.#floorOutcomeOf[slot]!;
+    return this.#floorOutcomes[slot]!;
   }
 
   setFloorOutcome(slot: number, outcome: PackedOutcome): void {
-    this.#floorOutcomeOf[slot] = outcome;
+    this.#floorOutcomes[slot] = outcome;
   }
 
   /**
@@ -123,24 +123,24 @@ export class SessionTable {
    * allocation of their own.
    */
   laterOutcomes(slot: number): OutcomeWindow | null {
-    return this.#laterOutcomesOf[slot]!;
+    return this.#outcomeWindows[slot]!;
   }
 
   setLaterOutcomes(slot: number, window: OutcomeWindow | null): void {
-    this.#laterOutcomesOf[slot] = window;
+    this.#outcomeWindows[slot] = window;
   }
 
   /** Returns a read-only copy that shares the outcome windows with the original. */
   copy(): SessionTable {
     const copy = new SessionTable();
     const slots = this.#clientIds.length;
-    copy.#openedOf = this.#openedOf.slice(0, slots);
-    copy.#floorOf = this.#floorOf.slice(0, slots);
-    copy.#floorOutcomeOf = this.#floorOutcomeOf.slice(0, slots);
-    copy.#lastActiveMsOf = this.#lastActiveMsOf.slice(0, slots);
+    copy.#openedFlags = this.#openedFlags.slice(0, slots);
+    copy.#floors = this.#floors.slice(0, slots);
+    copy.#floorOutcomes = this.#floorOutcomes.slice(0, slots);
+    copy.#lastActiveTimesMs = this.#lastActiveTimesMs.slice(0, slots);
     copy.#newer = this.#newer.slice(0, slots);
     copy.#clientIds = this.#clientIds.slice();
-    copy.#laterOutcomesOf = this.#laterOutcomesOf.slice();
+    copy.#outcomeWindows = this.#outcomeWindows.slice();
     copy.#count = this.#count;
     return copy;
   }
@@ -177,11 +177,11 @@ export class SessionTable {
   }
 
   #grow(): void {
-    const slots = this.#openedOf.length * 2;
-    this.#openedOf = copyIntoLarger(this.#openedOf, new Uint8Array(slots));
-    this.#floorOf = copyIntoLarger(this.#floorOf, new Float64Array(slots));
-    this.#floorOutcomeOf = copyIntoLarger(this.#floorOutcomeOf, new Float64Array(slots));
-    this.#lastActiveMsOf = copyIntoLarger(this.#lastActiveMsOf, new Float64Array(slots));
+    const slots = this.#openedFlags.length * 2;
+    this.#openedFlags = copyIntoLarger(this.#openedFlags, new Uint8Array(slots));
+    this.#floors = copyIntoLarger(this.#floors, new Float64Array(slots));
+    this.#floorOutcomes = copyIntoLarger(this.#floorOutcomes, new Float64Array(slots));
+    this.#lastActiveTimesMs = copyIntoLarger(this.#lastActiveTimesMs, new Float64Array(slots));
     this.#older = copyIntoLarger(this.#older, new Int32Array(slots));
     this.#newer = copyIntoLarger(this.#newer, new Int32Array(slots));
   }

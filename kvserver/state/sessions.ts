@@ -42,7 +42,7 @@ export class Sessions {
   readonly #index = new HashIndex();
   readonly #hasher = new ByteHash();
   #clockMs = 0;
-  /** Incremented by each capture. Windows from older epochs may be shared with a capture, so they are copy-on-write. */
+  /** Incremented by each snapshot. Windows from older epochs may be shared with a snapshot, so they are copy-on-write. */
   #epoch = 0;
   /** Sum of the spans of all outcome windows. */
   #outcomes = 0;
@@ -156,7 +156,7 @@ export class Sessions {
    * Returns a point-in-time copy of all sessions, least recently active first, which later changes don't affect. Takes
    * about 1 ms for 100,000 sessions.
    */
-  capture(): Iterable<SessionRecord> {
+  snapshot(): Iterable<SessionRecord> {
     this.#epoch++;
     return this.#table.copy().records();
   }

@@ -32,7 +32,7 @@ export interface SnapshotHeader {
 /** A current key-value pair, or the previous version stored with a history change. */
 export interface VersionRecord extends Omit<Version, "lease"> {
   /**
-   * For a pair: its lease, encoded by `LeasesCapture.referenceTo`. For a change: its revision, negated for a deletion.
+   * For a pair: its lease, encoded by `LeaseSnapshot.referenceTo`. For a change: its revision, negated for a deletion.
    * A change that created the key has `version` 0.
    */
   readonly reference: number;

@@ -24,9 +24,9 @@
 import { noBytes } from "../../lib/bytes.js";
 import { maxSlabContentBytes } from "../store/byteArena.js";
 import { allocateBytes } from "../store/freshBytes.js";
-import type { Change, Cursor, StoreCapture, Version } from "../store/versionedStore.js";
+import type { Change, Cursor, StoreSnapshot, Version } from "../store/versionedStore.js";
 import type { AccessRecord } from "./accessRecord.js";
-import type { LeasesCapture } from "./leases.js";
+import type { LeaseSnapshot } from "./leases.js";
 import type { SessionRecord } from "./sessionTable.js";
 import {
   encodeAccessRecord,
@@ -47,22 +47,22 @@ export const chunkBytes = 65_536;
 /**
  * Captures the current state, so that it can be serialized incrementally while commands are being applied.
  *
- *     for (const chunk of captureState(machine)) await writer.write(chunk);
+ *     for (const chunk of snapshotState(machine)) await writer.write(chunk);
  *
- * Producing a chunk takes at most a few milliseconds. Leaving the loop early closes the capture; a capture
+ * Producing a chunk takes at most a few milliseconds. Leaving the loop early closes the snapshot; a snapshot
  * that is never iterated must be closed explicitly.
  * @param withHistory whether to include the history. Without it, a restored state can serve only the current
  *   revision and later ones.
- * @throws Error if another capture of the same state is open.
+ * @throws Error if another snapshot of the same state is open.
  */
-export function captureState(machine: KvStateMachine, withHistory = true): StateCapture {
-  return new StateCapture(machine, withHistory);
+export function snapshotState(machine: KvStateMachine, withHistory = true): StateSnapshot {
+  return new StateSnapshot(machine, withHistory);
 }
 
 /** Typical size of a session record: a 16-byte client ID and one outcome. */
 const sessionBytesUsual = sessionHeadBytes + 16 + 8;
 
-/** Estimates the size of `captureState`'s output. */
+/** Estimates the size of `snapshotState`'s output. */
 export function snapshotBytes(machine: KvStateMachine, withHistory = true): number {
   const { data, leases, access, sessionCount } = machine;
   // An overestimate: `historyBytes` includes more overhead per change than a record head.
@@ -74,20 +74,20 @@ export function snapshotBytes(machine: KvStateMachine, withHistory = true): numb
   return data.bytes + history + heads + access.document.length;
 }
 
-export class StateCapture implements Iterable<Uint8Array> {
+export class StateSnapshot implements Iterable<Uint8Array> {
   readonly #header: Uint8Array;
   readonly #access: AccessRecord;
-  readonly #leases: LeasesCapture;
+  readonly #leases: LeaseSnapshot;
   readonly #sessions: Iterable<SessionRecord>;
-  readonly #data: StoreCapture;
+  readonly #data: StoreSnapshot;
   #isOpen = true;
 
   constructor(machine: KvStateMachine, withHistory: boolean) {
     const { clusterVersion, logTimeMs, sessionCount } = machine;
-    this.#data = machine.data.capture(withHistory);
+    this.#data = machine.data.snapshot(withHistory);
     this.#access = machine.access;
-    this.#leases = machine.leases.capture();
-    this.#sessions = machine.sessions.capture();
+    this.#leases = machine.leases.snapshot();
+    this.#sessions = machine.sessions.snapshot();
     const { revision, floor, changeCount, pairCount: keyCount } = this.#data;
     const hasAccess = this.#access.revision > 0;
     const leaseCount = this.#leases.sharedCount;

@@ -66,7 +66,7 @@ export class Transactions {
     const { data } = this.#state;
     if (compare.end.length === 0) return this.#holdsFor(compare, data.newest(compare.key));
     let count = 0;
-    for (const version of this.#versionsIn(compare)) {
+    for (const version of this.#scanRange(compare)) {
       if (!this.#holdsFor(compare, version)) return false;
       count++;
     }
@@ -118,7 +118,7 @@ export class Transactions {
         // Collect the keys now. After the first modification, each range scan would also search the pending changes.
         if (end.length > 0)
           this.#deleted.push(
-            Array.from(this.#versionsIn(operation), (found) => copyBytes(found.key)),
+            Array.from(this.#scanRange(operation), (found) => copyBytes(found.key)),
           );
         return Outcome.ok;
       case OperationKind.grant:
@@ -170,7 +170,7 @@ export class Transactions {
   }
 
   /** Yields the latest versions in a range. Stops early if the transaction exceeds its key budget. */
-  *#versionsIn(range: Range): Generator<Version, void, undefined> {
+  *#scanRange(range: Range): Generator<Version, void, undefined> {
     const { data } = this.#state;
     const cursor = data.range(range, data.revision);
     for (let next = cursor.next(); next !== null; next = cursor.next()) {

@@ -4,7 +4,7 @@ import {
   changeOverheadBytes,
   type Change,
   type Cursor,
-  type StoreCapture,
+  type StoreSnapshot,
   type Version,
 } from "./versionedStore.js";
 import { noBlock, type Versions } from "./versions.js";
@@ -34,7 +34,7 @@ export class History {
   /** The revision of the last explicit compaction. */
   #compactedRevision = 0;
   #bytes = 0;
-  /** Events from this one onward are pinned by an open capture and must not be freed. */
+  /** Events from this one onward are pinned by an open snapshot and must not be freed. */
   #pinnedFrom = Infinity;
   /** Caches the last sort result of `deletions`. */
   #sorted = { first: 0, end: 0, events: [] as number[] };
@@ -172,7 +172,7 @@ export class History {
   }
 
   /** Captures the current history. Unread changes are pinned in memory until `close` is called. */
-  capture(): Pick<StoreCapture, "changeCount" | "changes" | "close"> {
+  snapshot(): Pick<StoreSnapshot, "changeCount" | "changes" | "close"> {
     const end = this.#events.end;
     let event = this.#first;
     this.#pinnedFrom = event;

@@ -110,7 +110,7 @@ export function oldestChange({
 }
 
 /** A point-in-time view of the store that stays readable while the store is modified. */
-export interface StoreCapture {
+export interface StoreSnapshot {
   readonly revision: number;
   readonly floor: number;
   readonly pairCount: number;
@@ -119,6 +119,6 @@ export interface StoreCapture {
   readonly changes: Cursor<Change>;
   /** The latest version of each key, in key order. */
   readonly pairs: Cursor<Version>;
-  /** Releases the memory held by the capture. Idempotent. */
+  /** Releases the memory held by the snapshot. Idempotent. */
   close(): void;
 }

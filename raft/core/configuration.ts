@@ -55,12 +55,14 @@ export class Configuration {
 
   /** Returns true if `nodes` form a quorum. */
   hasQuorum(nodes: ReadonlySet<number>): boolean {
-    return this.#voters.isIn(nodes) && (this.#oldVoters === null || this.#oldVoters.isIn(nodes));
+    return (
+      this.#voters.isMetBy(nodes) && (this.#oldVoters === null || this.#oldVoters.isMetBy(nodes))
+    );
   }
 
   /** Returns true if `nodes` form a majority of the old or the new voters, and can thus block a quorum. */
   isBlockedBy(nodes: ReadonlySet<number>): boolean {
-    return this.#voters.isIn(nodes) || this.#oldVoters?.isIn(nodes) === true;
+    return this.#voters.isMetBy(nodes) || this.#oldVoters?.isMetBy(nodes) === true;
   }
 
   /**
@@ -86,7 +88,7 @@ class Majority {
     this.#values = ids.map(() => 0);
   }
 
-  isIn(nodes: ReadonlySet<number>): boolean {
+  isMetBy(nodes: ReadonlySet<number>): boolean {
     return this.ids.filter((id) => nodes.has(id)).length >= this.#size;
   }
 

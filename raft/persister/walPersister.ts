@@ -196,7 +196,7 @@ export class WalPersister implements Persister {
 
   async compact(meta: SnapshotMeta, throughIndex: number): Promise<void> {
     this.#check();
-    this.#mustHaveSnapshot(meta);
+    this.#assertSnapshotCommitted(meta);
     const through = Math.min(throughIndex, meta.index);
     this.#dropRecovered(through);
     await this.#wal.compactThrough(through);
@@ -204,7 +204,7 @@ export class WalPersister implements Persister {
 
   async resetLog(meta: SnapshotMeta): Promise<void> {
     this.#check();
-    this.#mustHaveSnapshot(meta);
+    this.#assertSnapshotCommitted(meta);
     this.#dropRecovered(Infinity);
     await this.#wal.reset(meta);
   }
@@ -273,7 +273,7 @@ export class WalPersister implements Persister {
     this.#latch.check();
   }
 
-  #mustHaveSnapshot(meta: SnapshotMeta): void {
+  #assertSnapshotCommitted(meta: SnapshotMeta): void {
     const newest = this.#snapshots.newest;
     if (newest !== null && newest.index >= meta.index) return;
     throw new StorageError("MISUSE", `the snapshot at index ${meta.index} is not committed`);

@@ -18,7 +18,7 @@ interface SchemaIndex {
   readonly encoded: Map<string, Uint8Array>;
   readonly imports: Map<string, readonly string[]>;
   /** Maps each symbol to the path of the file that declares it. */
-  readonly declaredIn: Map<string, string>;
+  readonly fileBySymbol: Map<string, string>;
 }
 
 /**
@@ -31,7 +31,7 @@ export class GrpcReflection extends ServerReflection {
     services: 0,
     encoded: new Map(),
     imports: new Map(),
-    declaredIn: new Map(),
+    fileBySymbol: new Map(),
   };
 
   constructor(provider: Reflected) {
@@ -52,9 +52,9 @@ export class GrpcReflection extends ServerReflection {
       const service = this.#provider.services.map(({ fullName }) => ({ name: fullName }));
       return { list_services_response: { service } };
     }
-    const { encoded, imports, declaredIn } = await this.#read();
+    const { encoded, imports, fileBySymbol } = await this.#read();
     const symbol = request.file_containing_symbol ?? "";
-    const first = request.file_by_filename ?? declaredIn.get(symbol) ?? "";
+    const first = request.file_by_filename ?? fileBySymbol.get(symbol) ?? "";
     if (!encoded.has(first)) {
       const error_message = `no schema for ${symbol || first || "extensions"}`;
       return { error_response: { error_code: RpcStatus.NOT_FOUND, error_message } };
@@ -80,7 +80,7 @@ export class GrpcReflection extends ServerReflection {
         if (files.encoded.has(path)) continue;
         files.encoded.set(path, protobuf.FileDescriptorProto.encode(file).finish());
         files.imports.set(path, file.dependency ?? []);
-        for (const name of listDeclaredNames(file)) files.declaredIn.set(name, path);
+        for (const name of listDeclaredNames(file)) files.fileBySymbol.set(name, path);
       }
     }
     return files;

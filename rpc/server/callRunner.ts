@@ -184,7 +184,7 @@ export class CallRunner implements ServerCallOwner {
   /** Runs the handler of an added call. A unary call may be parked until there is capacity. */
   run(call: ServerCall, request: unknown): void {
     if (call.stream !== null) this.#startStream(call, call.stream, request);
-    else if (!this.#mustWait(call)) this.#start(call, request);
+    else if (!this.#shouldWait(call)) this.#start(call, request);
     else if (this.#stuck) this.#rejectStuck(call);
     else this.#park(call, request);
   }
@@ -216,7 +216,7 @@ export class CallRunner implements ServerCallOwner {
   }
 
   /** Returns true if the limits require `call`, which is already counted, to wait. */
-  #mustWait({ offered }: ServerCall): boolean {
+  #shouldWait({ offered }: ServerCall): boolean {
     if (offered.longLived) return false;
     if (this.inFlight > this.#context.options.maxCallsInFlight) return true;
     // Abandoned calls count here, because their requests may still be in the service's queue.
@@ -249,7 +249,7 @@ export class CallRunner implements ServerCallOwner {
   #startParked(): void {
     this.#stuck = false;
     const parked = this.#parked;
-    if (parked === null || (!parked.call.abandoned && this.#mustWait(parked.call))) return;
+    if (parked === null || (!parked.call.abandoned && this.#shouldWait(parked.call))) return;
     this.#unpark();
     if (parked.call.abandoned) this.release(parked.call);
     else this.#start(parked.call, parked.request);

@@ -4,7 +4,7 @@ import { encodeWrite } from "../../kvserver/op/entries.js";
 import type { Op } from "../../kvserver/op/op.js";
 import { encodeOp } from "../../kvserver/op/opCodec.js";
 import { KvStateMachine } from "../../kvserver/state/stateMachine.js";
-import { captureState } from "../../kvserver/state/stateSnapshot.js";
+import { snapshotState } from "../../kvserver/state/stateSnapshot.js";
 import type { Result, WriteRequest } from "../../proto/keyValue.js";
 import { readReplyCodec, writeRequestCodec, type Init } from "../../proto/keyValueCodecs.js";
 import type { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
@@ -45,6 +45,6 @@ export function decodedResults(results: ByteWriter): readonly Result[] {
 /** Returns a digest that is equal on replicas that applied the same log. */
 export function stateDigest(machine: KvStateMachine): string {
   const hash = createHash("sha256");
-  for (const chunk of captureState(machine)) hash.update(chunk);
+  for (const chunk of snapshotState(machine)) hash.update(chunk);
   return hash.digest("hex");
 }

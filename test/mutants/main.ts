@@ -56,7 +56,7 @@ function run(layer: Mutant["layer"], suite: SuiteName, name = "", test = ""): Pr
 const greenSuites = new Set<string>();
 
 /** Verifies the baseline: the suite must pass on the unmodified source. */
-async function mustBeGreen(layer: Mutant["layer"], suite: SuiteName): Promise<void> {
+async function assertBaselinePasses(layer: Mutant["layer"], suite: SuiteName): Promise<void> {
   const files = getSuiteFiles(layer, suite).join(" ");
   if (greenSuites.has(files)) return;
   const { result, seconds } = await run(layer, suite);
@@ -95,7 +95,7 @@ async function runAgainst(
     const outcome = await run(layer, suite, name, known);
     if (isCaught(outcome)) return outcome;
   }
-  await mustBeGreen(layer, suite);
+  await assertBaselinePasses(layer, suite);
   return run(layer, suite, name);
 }
 

@@ -88,8 +88,8 @@ export const memberMutants: readonly Mutant[] = [
     breaks: "§6: during joint consensus, a leader is elected without a majority of the old voters",
     layer,
     file: configuration,
-    from: "return this.#voters.isIn(nodes) && (this.#oldVoters === null || this.#oldVoters.isIn(nodes));",
-    to: "return this.#voters.isIn(nodes);",
+    from: "this.#voters.isMetBy(nodes) && (this.#oldVoters === null || this.#oldVoters.isMetBy(nodes))",
+    to: "this.#voters.isMetBy(nodes)",
   },
   {
     name: "change without the joint step",

@@ -38,7 +38,7 @@ export const storeMutants: readonly Mutant[] = [
   },
   {
     name: "history frees what a snapshot reads",
-    breaks: "dropped versions are freed although an open capture has not read them yet",
+    breaks: "dropped versions are freed although an open snapshot has not read them yet",
     layer,
     file: "kvserver/store/history.ts",
     from: "Math.min(this.#first, this.#pinnedFrom, ",

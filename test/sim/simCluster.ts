@@ -166,7 +166,7 @@ export class SimCluster<
   }
 
   /** Runs until `isDone`. @throws Error with `problem` and the state of all nodes after `ms`. */
-  async mustReach(problem: string, ms: number, isDone: () => boolean): Promise<void> {
+  async runUntilOrFail(problem: string, ms: number, isDone: () => boolean): Promise<void> {
     if (!(await this.runForAsync(ms, isDone))) throw new Error(`${problem}: ${this.#describe()}`);
   }
 

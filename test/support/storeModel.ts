@@ -99,7 +99,7 @@ export class StoreModel {
 
   /** Protocol v1 clients are unaffected, because a C++ node never forgets them. */
   expireSessions(): void {
-    for (const { clientId, opened } of this.sessions.capture())
+    for (const { clientId, opened } of this.sessions.snapshot())
       if (opened) this.sessions.close(clientId);
   }
 

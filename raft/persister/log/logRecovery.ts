@@ -96,7 +96,7 @@ export class LogRecovery {
       file: path,
       offset: tail.end,
       bytes: torn.length,
-      keptIn: quarantinePath,
+      quarantinePath,
     });
     await withFile(this.#fs, quarantinePath, "create", async (file) => {
       await file.write(torn, 0);

@@ -86,7 +86,7 @@ export class FileSnapshotWriter implements SnapshotWriter {
   }
 
   async write(chunk: Uint8Array): Promise<void> {
-    this.#mustBeWriting();
+    this.#assertWriting();
     this.#addToBlocks(chunk);
     await this.#enqueue(() => this.#append(chunk));
   }
@@ -97,7 +97,7 @@ export class FileSnapshotWriter implements SnapshotWriter {
   }
 
   async sync(): Promise<void> {
-    this.#mustBeWriting();
+    this.#assertWriting();
     await this.#enqueue(async () => {
       await this.#flush();
       await this.#sync();
@@ -105,7 +105,7 @@ export class FileSnapshotWriter implements SnapshotWriter {
   }
 
   async commit(): Promise<void> {
-    this.#mustBeWriting();
+    this.#assertWriting();
     this.#state = "committing";
     await this.#enqueue(async () => {
       if (this.#stateBytes % snapshotBlockBytes !== 0) this.#crcs.push(this.#crc);
@@ -140,7 +140,7 @@ export class FileSnapshotWriter implements SnapshotWriter {
     return done;
   }
 
-  #mustBeWriting(): void {
+  #assertWriting(): void {
     if (this.#state === "writing") return;
     throw new StorageError("MISUSE", `the snapshot is ${this.#state}`, { file: this.#file.path });
   }

@@ -18,7 +18,7 @@ import type { CallOrigin } from "../../../rpc/mprpcController.js";
 import { countCompares } from "../../support/countCompares.js";
 import { eventually } from "../../support/eventually.js";
 import { createNodeIdentity } from "../../support/nodeIdentity.js";
-import { captureState } from "../../../kvserver/state/stateSnapshot.js";
+import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { noBytes } from "../../../lib/bytes.js";
 import { bytes } from "../commands.js";
 import { connection, SecuredServer, getTestToken, type Change } from "./securedServer.js";
@@ -281,7 +281,7 @@ describe("with users", () => {
       const other = await SecuredServer.start();
       await other.put("secret");
       const { raft, kvServer } = other.server;
-      await raft.snapshot(kvServer.lastApplied, captureState(kvServer.machine));
+      await raft.snapshot(kvServer.lastApplied, snapshotState(kvServer.machine));
       await other.user("root", { admin: true });
       await other.stop();
       const restarted = await SecuredServer.open(other.disk);

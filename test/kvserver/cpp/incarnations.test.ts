@@ -120,7 +120,7 @@ describe("incarnation sessions", () => {
     sessions.admit(first, stamp(5), 0);
     sessions.record(applied);
     const restored = new Sessions();
-    for (const record of sessions.capture()) restored.restore(record);
+    for (const record of sessions.snapshot()) restored.restore(record);
     expect(found(restored, 5)).toEqual([text(first)]);
     expect(restored.admit(first, stamp(5), 0)).toBe(applied);
   });

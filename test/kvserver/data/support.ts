@@ -3,7 +3,7 @@ import type { StorageFs } from "../../../raft/persister/disk/storageFs.js";
 import type { Op } from "../../../kvserver/op/op.js";
 import { encodeOp } from "../../../kvserver/op/opCodec.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
-import { captureState } from "../../../kvserver/state/stateSnapshot.js";
+import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import type { WalPersister } from "../../../raft/persister/walPersister.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { runInTerminal, type CommandResult, type TestTerminal } from "../../support/terminal.js";
@@ -63,7 +63,7 @@ export class Store {
 
   async snapshot(): Promise<void> {
     const writer = await this.#persister.createSnapshot({ index: this.#last, term: 3 }, "local");
-    for (const chunk of captureState(this.machine)) await writer.write(chunk);
+    for (const chunk of snapshotState(this.machine)) await writer.write(chunk);
     await writer.commit();
   }
 

@@ -3,7 +3,7 @@ import { kvDefaults } from "../../../kvserver/options.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { AppliedState } from "../../../kvserver/service/appliedState.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
-import { captureState } from "../../../kvserver/state/stateSnapshot.js";
+import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { WaitApplyCh } from "../../../kvserver/service/waitApplyCh.js";
 import type { ApplyMsg } from "../../../raft/applyMsg.js";
 import type { SnapshotReader } from "../../../raft/persister/persister.js";
@@ -27,7 +27,7 @@ function command(index: number, key: string): ApplyMsg {
 function snapshot(keys: readonly string[], onRead: () => void): ApplyMsg {
   const machine = new KvStateMachine();
   keys.forEach((key, i) => machine.apply(put(key), i + 1));
-  const content = Buffer.concat([...captureState(machine)]);
+  const content = Buffer.concat([...snapshotState(machine)]);
   const reader: SnapshotReader = {
     meta: { index: 9, term: 1 },
     size: content.length,

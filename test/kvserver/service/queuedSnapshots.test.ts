@@ -6,7 +6,7 @@ import { silentLogger } from "../../../lib/logger.js";
 import { AppliedState } from "../../../kvserver/service/appliedState.js";
 import { WaitApplyCh } from "../../../kvserver/service/waitApplyCh.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
-import { captureState } from "../../../kvserver/state/stateSnapshot.js";
+import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { ApplyChan } from "../../../raft/applyChan.js";
 import { raftDefaults } from "../../../raft/options.js";
 import type { WalPersister } from "../../../raft/persister/walPersister.js";
@@ -53,7 +53,7 @@ function commandAt(): Uint8Array {
 async function sendSnapshot(index: number): Promise<void> {
   const machine = new KvStateMachine();
   for (let i = 1; i <= index; i++) machine.apply(commandAt(), i);
-  const data = Buffer.concat([...captureState(machine)]);
+  const data = Buffer.concat([...snapshotState(machine)]);
   const meta = { lastIncludedIndex: index, lastIncludedTerm: 1 };
   const whole = { offset: 0, totalSize: data.length, done: true, data };
   const reply = await raft.installSnapshot({

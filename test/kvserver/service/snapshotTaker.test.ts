@@ -5,7 +5,7 @@ import {
   SnapshotTaker,
   type LogSinceSnapshot,
 } from "../../../kvserver/service/snapshotTaker.js";
-import type { StateCapture } from "../../../kvserver/state/stateSnapshot.js";
+import type { StateSnapshot } from "../../../kvserver/state/stateSnapshot.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { Target } from "../../../proto/keyValue.js";
@@ -94,8 +94,8 @@ class Node {
     this.#taker = new SnapshotTaker(config);
   }
 
-  captureForBackup(): StateCapture | null {
-    return this.#taker.captureForBackup(this.machine);
+  snapshotForBackup(): StateSnapshot | null {
+    return this.#taker.snapshotForBackup(this.machine);
   }
 
   /** Applies entries until `done` returns true, yielding so that snapshots make progress. */
@@ -167,12 +167,12 @@ test("a snapshot of many small keys waits until the disk has enough free space",
 
 test("a backup delays the next snapshot for a bounded time", async () => {
   const node = new Node({ ...options, maxSnapshotLogBytes: MiB });
-  const backup = node.captureForBackup()!;
-  expect(node.captureForBackup()).toBeNull();
+  const backup = node.snapshotForBackup()!;
+  expect(node.snapshotForBackup()).toBeNull();
   await node.apply(put, () => node.log.length === 32);
   expect([backup.isOpen, node.taken.length]).toEqual([true, 0]);
   // The backup is never read.
   await node.apply(put, () => node.taken.length === 1);
   expect(backup.isOpen).toBe(false);
-  await node.apply(put, () => node.captureForBackup() !== null);
+  await node.apply(put, () => node.snapshotForBackup() !== null);
 });

@@ -4,7 +4,7 @@ import { encodeAccess } from "../../../kvserver/op/entries.js";
 import { SnapshotFormatError } from "../../../kvserver/state/snapshotRecords.js";
 import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
-import { captureState } from "../../../kvserver/state/stateSnapshot.js";
+import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { replicated } from "../../../proto/limits.js";
 import { bytes, createWrite, machineOfVersion2, stateDigest } from "../commands.js";
 
@@ -19,7 +19,7 @@ function machineWith(...documents: readonly Uint8Array[]): KvStateMachine {
 }
 
 function snapshotOf(machine: KvStateMachine): Buffer {
-  return Buffer.concat(Array.from(captureState(machine), (chunk) => chunk.slice()));
+  return Buffer.concat(Array.from(snapshotState(machine), (chunk) => chunk.slice()));
 }
 
 test.each([

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
-import { captureState } from "../../../kvserver/state/stateSnapshot.js";
+import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { OperationKind } from "../../../proto/keyValue.js";
 import { replicated } from "../../../proto/limits.js";
 import { bytes, createWrite, machineOfVersion2, stateDigest } from "../commands.js";
@@ -24,7 +24,7 @@ async function replica(restarts: readonly number[]): Promise<KvStateMachine> {
   let machine = machineOfVersion2();
   for (let index = 1; index <= writes; index++) {
     apply(machine, index);
-    if (restarts.includes(index)) machine = await restoreState(captureState(machine));
+    if (restarts.includes(index)) machine = await restoreState(snapshotState(machine));
   }
   return machine;
 }

@@ -41,12 +41,16 @@ class LeasedStore {
   /** Returns a copy restored from a snapshot. */
   restored(maxExpiredKeysPerEntry?: number): LeasedStore {
     const restored = new LeasedStore(maxExpiredKeysPerEntry);
-    const capture = this.leases.capture();
-    for (const lease of capture.shared) restored.leases.restoreShared(lease);
+    const snapshot = this.leases.snapshot();
+    for (const lease of snapshot.shared) restored.leases.restoreShared(lease);
     // Insert in creation order, because the restored store assigns its own revisions.
     for (const entries of this.#byCreation()) {
       for (const { key, value, lease } of entries)
-        restored.data.put(key, value, restored.leases.restoreReference(capture.referenceTo(lease)));
+        restored.data.put(
+          key,
+          value,
+          restored.leases.restoreReference(snapshot.referenceTo(lease)),
+        );
       restored.data.commit();
     }
     return restored;
@@ -150,17 +154,17 @@ test("a snapshot holds the leases as they were when it was taken", () => {
   const lease = store.leases.grant(bytes("L"), 1000, 5);
   const own = store.leases.createPrivate(700, 5);
   store.put("a", own);
-  const capture = store.leases.capture();
+  const snapshot = store.leases.snapshot();
   store.leases.end(lease, store.data);
   store.data.delete(bytes("a"));
   store.putFor("b", 9);
   store.leases.grant(bytes("M"), 9, 9);
-  expect([...capture.shared]).toEqual([
+  expect([...snapshot.shared]).toEqual([
     { id: Uint8Array.from(bytes("L")), ttlMs: 1000, deadlineMs: 1005 },
   ]);
-  expect(capture.referenceTo(lease)).toBe(-1);
-  expect(capture.referenceTo(own)).toBe(705);
-  expect(capture.referenceTo(0)).toBe(0);
+  expect(snapshot.referenceTo(lease)).toBe(-1);
+  expect(snapshot.referenceTo(own)).toBe(705);
+  expect(snapshot.referenceTo(0)).toBe(0);
 });
 
 test("a snapshot with a duplicate or unknown lease is rejected", () => {

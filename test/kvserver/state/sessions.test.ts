@@ -49,7 +49,7 @@ function opened(...clients: Uint8Array[]): Sessions {
 }
 
 function names(sessions: Sessions): string[] {
-  return [...sessions.capture()].map(({ clientId }) => Buffer.from(clientId).toString());
+  return [...sessions.snapshot()].map(({ clientId }) => Buffer.from(clientId).toString());
 }
 
 describe("an explicit session", () => {
@@ -75,7 +75,7 @@ describe("an explicit session", () => {
     expect(request(sessions, a, 7, 7)).toBeNull();
     expect(request(sessions, a, 3, 1)).toBe(finished);
     expect(request(sessions, a, 6, 2)).toBe(finished);
-    expect([...sessions.capture()]).toMatchObject([{ floor: 7, outcomes: [ok] }]);
+    expect([...sessions.snapshot()]).toMatchObject([{ floor: 7, outcomes: [ok] }]);
   });
 
   test("rejects ids beyond its window without recording them", () => {
@@ -204,7 +204,7 @@ describe("session limits", () => {
     expect(many.size).toBe(5000);
     expect(request(many, client("client 14999"), 1, 1)).toBe(expired);
     expect(request(many, client("client 15000"), 1, 1)).toBeNull();
-    expect([...many.capture()].length).toBe(5000);
+    expect([...many.snapshot()].length).toBe(5000);
   });
 
   test("exceeding the outcome limit evicts the longest-idle sessions", () => {
@@ -237,7 +237,7 @@ describe("session limits", () => {
 type Action =
   | { kind: "open"; client: number; id: number; first: number; late: boolean }
   | {
-      kind: "request" | "tick" | "capture";
+      kind: "request" | "tick" | "snapshot";
       client: number;
       id: number;
       first: number;
@@ -245,7 +245,7 @@ type Action =
     };
 
 const action: fc.Arbitrary<Action> = fc.record({
-  kind: fc.constantFrom("open", "request", "request", "request", "request", "tick", "capture"),
+  kind: fc.constantFrom("open", "request", "request", "request", "request", "tick", "snapshot"),
   client: fc.nat(4),
   id: fc.integer({ min: -2, max: 24 }),
   first: fc.nat(12),
@@ -359,7 +359,7 @@ test("matches the reference model, including after a snapshot", () => {
       for (const next of actions) {
         const [actual, expected] = step(sessions, model, next);
         expect(actual).toBe(expected);
-        if (next.kind === "capture") sessions = restored(sessions);
+        if (next.kind === "snapshot") sessions = restored(sessions);
         expect(names(sessions)).toEqual([...model.sessions.keys()]);
       }
     }),
@@ -370,21 +370,21 @@ test("matches the reference model, including after a snapshot", () => {
 function restored(sessions: Sessions): Sessions {
   const copy = new Sessions(limits);
   copy.advanceClock(sessions.logTimeMs);
-  for (const record of sessions.capture()) copy.restore(record);
-  expect(plain(copy.capture())).toEqual(plain(sessions.capture()));
+  for (const record of sessions.snapshot()) copy.restore(record);
+  expect(plain(copy.snapshot())).toEqual(plain(sessions.snapshot()));
   return copy;
 }
 
-test("a capture is unaffected by later session changes", () => {
+test("a snapshot is unaffected by later session changes", () => {
   fc.assert(
     fc.property(fc.array(action), fc.array(action), (before, after) => {
       const sessions = new Sessions(limits);
       const model = new Model();
       for (const next of before) step(sessions, model, next);
-      const expected = plain(sessions.capture());
-      const capture = sessions.capture();
+      const expected = plain(sessions.snapshot());
+      const snapshot = sessions.snapshot();
       for (const next of after) step(sessions, model, next);
-      expect(plain(capture)).toEqual(expected);
+      expect(plain(snapshot)).toEqual(expected);
     }),
     { numRuns: getSampleSize(300) },
   );

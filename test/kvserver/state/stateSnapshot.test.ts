@@ -9,7 +9,7 @@ import {
 } from "../../../kvserver/state/snapshotRecords.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
-import { captureState, chunkBytes } from "../../../kvserver/state/stateSnapshot.js";
+import { snapshotState, chunkBytes } from "../../../kvserver/state/stateSnapshot.js";
 import { replicated } from "../../../proto/limits.js";
 import { bytes, createCommand, stateDigest } from "../commands.js";
 import { getSampleSize } from "../../support/thorough.js";
@@ -38,7 +38,7 @@ function sample(): KvStateMachine {
 }
 
 function chunksOf(machine: KvStateMachine): Uint8Array[] {
-  return Array.from(captureState(machine), (chunk) => chunk.slice());
+  return Array.from(snapshotState(machine), (chunk) => chunk.slice());
 }
 
 function cut(whole: Uint8Array, size: number): Uint8Array[] {
@@ -119,7 +119,7 @@ describe("a state snapshot", () => {
     expect(new Set(chunks.map(({ buffer }) => buffer)).size).toBe(chunks.length);
   });
 
-  test("reflects the time of the capture, regardless of writes between chunks", () => {
+  test("reflects the time of the snapshot, regardless of writes between chunks", () => {
     const write = fc.record({
       operation: fc.constantFrom("Put" as const, "Append" as const),
       key: fc.nat(40).map((n) => bytes(`key${n}`)),
@@ -134,9 +134,9 @@ describe("a state snapshot", () => {
         const machine = new KvStateMachine();
         for (const fields of before) apply(machine, fields);
         const expected = Buffer.concat(chunksOf(machine));
-        const capture = captureState(machine);
+        const snapshot = snapshotState(machine);
         const chunks: Uint8Array[] = [];
-        for (const chunk of capture) {
+        for (const chunk of snapshot) {
           chunks.push(chunk.slice());
           const from = 5 * chunks.length;
           for (const fields of during.slice(from, from + 5)) apply(machine, fields);
@@ -158,7 +158,7 @@ describe("a state snapshot", () => {
     fill(1);
     const expected = Buffer.concat(chunksOf(machine));
     const chunks: Uint8Array[] = [];
-    for (const chunk of captureState(machine)) {
+    for (const chunk of snapshotState(machine)) {
       chunks.push(chunk.slice());
       fill(1 + chunks.length);
     }
@@ -177,10 +177,10 @@ describe("a state snapshot", () => {
 
   test("can be taken again after one was abandoned", () => {
     const machine = sample();
-    const unused = captureState(machine);
-    expect(() => captureState(machine)).toThrow(/already open/);
+    const unused = snapshotState(machine);
+    expect(() => snapshotState(machine)).toThrow(/already open/);
     unused.close();
-    for (const chunk of captureState(machine)) {
+    for (const chunk of snapshotState(machine)) {
       expect(chunk.length).toBeGreaterThan(0);
       break;
     }

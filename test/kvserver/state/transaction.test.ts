@@ -5,7 +5,7 @@ import { unpackOutcome, unpackRevision } from "../../../kvserver/state/packedOut
 import { readResults } from "../../../kvserver/state/results.js";
 import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
-import { captureState } from "../../../kvserver/state/stateSnapshot.js";
+import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { noBytes } from "../../../lib/bytes.js";
 import {
   endOfKeys,
@@ -125,7 +125,7 @@ describe("a transaction", () => {
     expect(write(machine, compactBefore(5))).toBe(Outcome.futureRevision);
     expect(write(machine, compactBefore(3))).toBe(Outcome.ok);
     expect([machine.data.floor, machine.data.revision]).toEqual([3, 4]);
-    const restored = await restoreState(captureState(machine));
+    const restored = await restoreState(snapshotState(machine));
     for (const state of [machine, restored]) {
       expect(write(state, compactBefore(3))).toBe(Outcome.compacted);
       expect(() => state.data.at(bytes("a"), 2)).toThrow(RangeError);
@@ -317,7 +317,7 @@ test("transactions, leases and restored snapshots match the reference model", as
     for (const entry of entries) {
       let [found, expected]: [unknown, unknown] = [null, null];
       if (entry.kind === "restore") {
-        const chunks = Array.from(captureState(machine), (chunk) => chunk.slice());
+        const chunks = Array.from(snapshotState(machine), (chunk) => chunk.slice());
         const restored = await restoreState(chunks);
         [found, expected] = [stateDigest(restored), stateDigest(machine)];
         machine = restored;

@@ -98,19 +98,19 @@ function rangeReader({ list, past }: BusyStore, prng: Prng, range: Range): Reade
   };
 }
 
-/** Restores a second store from a capture, slowly enough that compaction overtakes it. */
-function captureReader({ list, pairs }: BusyStore): Reader {
-  const capture = list.capture();
+/** Restores a second store from a snapshot, slowly enough that compaction overtakes it. */
+function snapshotReader({ list, pairs }: BusyStore): Reader {
+  const snapshot = list.snapshot();
   const changes = changesOf(list);
   const restored = new SkipList(null, maxHistoryBytes);
-  restored.restoreHistory(capture.floor, capture.revision);
+  restored.restoreHistory(snapshot.floor, snapshot.revision);
   let round = 0;
   return {
     read: () =>
-      take(capture.changes, round++ % 2, (change) => restored.restoreChange(change)) ||
-      take(capture.pairs, 2, (pair) => restored.restorePair(pair)),
+      take(snapshot.changes, round++ % 2, (change) => restored.restoreChange(change)) ||
+      take(snapshot.pairs, 2, (pair) => restored.restorePair(pair)),
     check() {
-      capture.close();
+      snapshot.close();
       expect([...restored.entries()].map(pairOf).join("\n")).toBe(pairs.join("\n"));
       expect(changesOf(restored)).toBe(changes);
     },
@@ -126,12 +126,12 @@ function changesOf(list: SkipList): string {
 }
 
 test("slow readers see a consistent view while the store's memory is compacted", () => {
-  const done = { range: 0, capture: 0 };
+  const done = { range: 0, snapshot: 0 };
   for (let seed = 1; seed <= getSampleSize(3); seed++) {
     const prng = new Prng(seed);
     const store = new BusyStore(prng);
     let range: Reader | null = null;
-    let capture: Reader | null = null;
+    let snapshot: Reader | null = null;
     for (let revision = 0; revision < revisions; revision++) {
       store.write();
       if (revision < keys) continue;
@@ -142,14 +142,14 @@ test("slow readers see a consistent view while the store's memory is compacted",
         range = null;
         done.range++;
       }
-      capture ??= captureReader(store);
-      if (!capture.read()) {
-        capture.check();
-        capture = null;
-        done.capture++;
+      snapshot ??= snapshotReader(store);
+      if (!snapshot.read()) {
+        snapshot.check();
+        snapshot = null;
+        done.snapshot++;
       }
     }
   }
   expect(done.range).toBeGreaterThan(getSampleSize(50));
-  expect(done.capture).toBeGreaterThan(getSampleSize(3));
+  expect(done.snapshot).toBeGreaterThan(getSampleSize(3));
 });

@@ -182,15 +182,15 @@ describe("SkipList as a versioned store", () => {
     );
   });
 
-  test("a store that is restored from a capture has the same state and history", () => {
+  test("a store that is restored from a snapshot has the same state and history", () => {
     fc.assert(
       fc.property(steps, steps, maxHistoryBytes, (before, during, maxBytes) => {
         const { list, model } = newStores(maxBytes);
         applyAll([list, model], before);
         for (const store of [list, model]) startRevisions(store);
-        const capture = list.capture();
+        const snapshot = list.snapshot();
         const restored = new SkipList(null, maxBytes);
-        restored.restoreHistory(capture.floor, capture.revision);
+        restored.restoreHistory(snapshot.floor, snapshot.revision);
         const writes = during.values();
         const writeMore = (): void => {
           for (const action of writes) {
@@ -198,7 +198,7 @@ describe("SkipList as a versioned store", () => {
             if (action.kind === "commit") return;
           }
         };
-        const { changes, pairs } = capture;
+        const { changes, pairs } = snapshot;
         for (let next = changes.next(); next !== null; next = changes.next()) {
           if (next !== undefined) restored.restoreChange(next);
           writeMore();
@@ -207,7 +207,7 @@ describe("SkipList as a versioned store", () => {
           if (next !== undefined) restored.restorePair(next);
           writeMore();
         }
-        capture.close();
+        snapshot.close();
         expect(stateOf(restored)).toEqual(stateOf(model));
         applyAll([restored, model], during);
         expect(stateOf(restored)).toEqual(stateOf(model));
@@ -258,12 +258,12 @@ test("changes are found after a revision jump, as caused by `mprpc data recover`
     return list.commit();
   };
   const last = write(old, "a");
-  const capture = old.capture();
+  const snapshot = old.snapshot();
   const list = new SkipList();
-  list.restoreHistory(capture.floor, 1e11);
-  list.restoreChange(capture.changes.next()!);
-  list.restorePair(capture.pairs.next()!);
-  capture.close();
+  list.restoreHistory(snapshot.floor, 1e11);
+  list.restoreChange(snapshot.changes.next()!);
+  list.restorePair(snapshot.pairs.next()!);
+  snapshot.close();
 
   write(list, "b");
   list.delete(bytes("key"));
@@ -277,7 +277,7 @@ test("changes are found after a revision jump, as caused by `mprpc data recover`
   expect([last, 1e11, 1e11 + 1, 1e11 + 2].map(valuesAt)).toEqual([["a"], ["a"], ["b"], []]);
 });
 
-test("a capture releases the history once its changes are read, while its pairs are still being read", () => {
+test("a snapshot releases the history once its changes are read, while its pairs are still being read", () => {
   const list = new SkipList(null, 100_000);
   list.enableRevisions();
   const overwrite = (times: number): void => {
@@ -287,11 +287,11 @@ test("a capture releases the history once its changes are read, while its pairs 
     }
   };
   overwrite(100);
-  const capture = list.capture();
-  expect(drainCursor(capture.changes, () => null)).toHaveLength(capture.changeCount);
+  const snapshot = list.snapshot();
+  expect(drainCursor(snapshot.changes, () => null)).toHaveLength(snapshot.changeCount);
   overwrite(1_000);
   expect(list.memoryBytes).toBeLessThan(3_000_000);
-  capture.close();
+  snapshot.close();
 });
 
 test("a cursor that has reached the latest change finishes, even if that change was compacted", () => {

@@ -132,7 +132,7 @@ export class WatchedNode {
 
   #copy(from: SkipList): SkipList {
     const copy = this.#newStore();
-    const { floor, revision, changes, pairs, close } = from.capture();
+    const { floor, revision, changes, pairs, close } = from.snapshot();
     copy.restoreHistory(floor, revision);
     for (let change = changes.next(); change; change = changes.next()) copy.restoreChange(change);
     for (let pair = pairs.next(); pair !== null; pair = pairs.next())

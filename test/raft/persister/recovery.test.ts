@@ -151,7 +151,7 @@ describe("a torn last write", () => {
       file: path,
       offset: cutAt,
       bytes: length,
-      keptIn: `${path}.broken`,
+      quarantinePath: `${path}.broken`,
     });
     expect(disk.contents(path)).toHaveLength(segmentBytes);
   });
@@ -159,7 +159,7 @@ describe("a torn last write", () => {
   test("is saved alongside earlier copies, up to nine in total", async () => {
     const { disk } = await threeBatches();
     const kept: string[] = [];
-    const log: StorageLog = (_message, fields) => kept.push(String(fields["keptIn"]));
+    const log: StorageLog = (_message, fields) => kept.push(String(fields["quarantinePath"]));
     for (let time = 1; time <= 10; time++) {
       const { end } = readRecords(disk, 1).at(-1)!;
       disk.edit(path, (bytes) => bytes.fill(time, end, end + time));

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
-import { captureState } from "../../../kvserver/state/stateSnapshot.js";
+import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { raftRpc_Stub } from "../../../proto/index.js";
 import { RpcError, type MprpcChannel, type RpcChannel } from "../../../rpc/index.js";
 import { eventually } from "../../support/eventually.js";
@@ -35,7 +35,7 @@ function observe(): Promise<{ term: number; leader: number }> {
 function forgedState(): Uint8Array {
   const machine = new KvStateMachine();
   machine.data.put(Buffer.from("x"), Buffer.from("forged"));
-  return Buffer.concat([...captureState(machine)].map((chunk) => Buffer.from(chunk)));
+  return Buffer.concat([...snapshotState(machine)].map((chunk) => Buffer.from(chunk)));
 }
 
 /** Sends a request to each node. Returns each error status, or "answered" on success. */

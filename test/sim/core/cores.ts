@@ -130,7 +130,7 @@ export class Cores implements NodeKind<CoreNode> {
       readsPending === 0 &&
       core?.clusterVersion === latestVersion;
     let proposed = 0;
-    return cluster.mustReach("no recovery", this.#recoveryMs, () => {
+    return cluster.runUntilOrFail("no recovery", this.#recoveryMs, () => {
       const { leader } = cluster;
       if (leader === undefined) return false;
       // Existing entries must commit without a new proposal.

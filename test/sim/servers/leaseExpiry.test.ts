@@ -51,9 +51,13 @@ async function elect(id: number): Promise<void> {
   const node = cluster.node(id)!;
   if (node === cluster.leader) await elect((id + 1) % cluster.nodes.length);
   const isAhead = ({ core }: SimServer) => core!.log.lastIndex > node.core!.log.lastIndex;
-  await cluster.mustReach("the candidate is behind", 5000, () => !cluster.reachable.some(isAhead));
+  await cluster.runUntilOrFail(
+    "the candidate is behind",
+    5000,
+    () => !cluster.reachable.some(isAhead),
+  );
   node.campaign();
-  await cluster.mustReach("the election failed", 5000, () => cluster.leader === node);
+  await cluster.runUntilOrFail("the election failed", 5000, () => cluster.leader === node);
 }
 
 /** Returns when the leader has applied the write. */
@@ -89,7 +93,7 @@ async function keepAlive(id: string, waitMs = 100, node = leader()) {
 }
 
 function expectWithin(ms: number, holds: () => boolean): Promise<void> {
-  return cluster.mustReach(`the condition does not hold after ${ms} ms`, ms, holds);
+  return cluster.runUntilOrFail(`the condition does not hold after ${ms} ms`, ms, holds);
 }
 
 /** Returns a function that lists the proposer of each Expire entry from now on. */

@@ -18,7 +18,7 @@ export type ClusterWithClients = SimCluster<
 /** Waits for all membership and address changes to complete, then stops the removed nodes. */
 export async function checkMembersSettle(cluster: ClusterWithClients): Promise<void> {
   const { memberChanges, invariants, nodes } = cluster;
-  await cluster.mustReach("the membership doesn't settle", maxRecoveryMs, () => {
+  await cluster.runUntilOrFail("the membership doesn't settle", maxRecoveryMs, () => {
     memberChanges.startAll();
     const { committed } = invariants.members;
     if (!memberChanges.isComplete || withCurrentAddresses(cluster, committed) !== committed)
@@ -49,7 +49,7 @@ export async function checkLeasesExpire(cluster: ClusterWithClients): Promise<vo
   await cluster.runForAsync(maxRecoveryMs, () => clients.every((client) => !client.isWaiting));
   for (const client of clients) void client.endLease();
   const haveExpired = (): boolean => cluster.members.every(({ leases }) => leases === 0);
-  await cluster.mustReach("leases don't expire", maxRecoveryMs, haveExpired);
+  await cluster.runUntilOrFail("leases don't expire", maxRecoveryMs, haveExpired);
 }
 
 function drawMinority(cluster: ClusterWithClients): SimServer[] {
@@ -93,6 +93,6 @@ async function checkServes(
     server.clusterVersion >= version &&
     isHealthy(server);
   const isDone = (): boolean => unserved.size === 0 && servers.every(isCurrent);
-  await cluster.mustReach("no recovery", maxRecoveryMs, isDone);
+  await cluster.runUntilOrFail("no recovery", maxRecoveryMs, isDone);
   for (const server of servers) server.compareState();
 }

@@ -18,7 +18,7 @@ export function stateHash(machine: KvStateMachine): number {
     if (lease !== 0) hash.lease(leases, lease);
   }
   for (const lease of leases.allShared()) hash.lease(leases, lease);
-  for (const session of machine.sessions.capture()) {
+  for (const session of machine.sessions.snapshot()) {
     hash.bytes(session.clientId);
     hash.word(session.opened ? 1 : 0);
     hash.word(session.floor);

@@ -24,7 +24,7 @@ export async function checkSteadyLoad(
   // Wait for segments that are still delayed by an earlier fault.
   await cluster.runForAsync(maxDelayMs);
   const isQuiet = (): boolean => clients.every((client) => !client.isWaiting);
-  await cluster.mustReach("no leader that all nodes follow", maxRecoveryMs, () => {
+  await cluster.runUntilOrFail("no leader that all nodes follow", maxRecoveryMs, () => {
     const term = cluster.leader?.core!.term;
     return isQuiet() && term !== undefined && nodes.every(({ core }) => core?.term === term);
   });

@@ -48,7 +48,7 @@ async function run(waits: boolean, fault: Fault | null, at: number): Promise<Run
   return { disk, faulty, workload, error, phase, later };
 }
 
-function mustHaveEnded({ workload, error, phase, later }: Run, code: string): void {
+function assertFailedCleanly({ workload, error, phase, later }: Run, code: string): void {
   assert.ok(error instanceof StorageError, `not a StorageError: ${error as Error}`);
   assert.equal(error.code, code);
   const failureCalls = workload.failures.length;
@@ -68,7 +68,7 @@ async function tryFailure(
 ): Promise<boolean> {
   const tried = await run(waits, fault, at);
   if (tried.faulty.faultedCall === null) return false;
-  mustHaveEnded(tried, getErrorCode(fault));
+  assertFailedCleanly(tried, getErrorCode(fault));
   const { disk, workload } = tried;
   aftermath(disk, new Prng(at));
   const { recovered } = await openAndCheck(disk.mount(), workload.promised);

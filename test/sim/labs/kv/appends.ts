@@ -99,15 +99,15 @@ async function write(
       await clerk.append(own, value);
       expected += value;
     } else {
-      mustEqual(await clerk.get(own), expected);
+      assertValue(await clerk.get(own), expected);
     }
     done++;
     await cluster.sleep(cluster.operatorPrng.between(0, maxPauseMs));
   }
-  mustEqual(await clerk.get(own), expected);
+  assertValue(await clerk.get(own), expected);
 }
 
-function mustEqual(found: string | undefined, expected: string): void {
+function assertValue(found: string | undefined, expected: string): void {
   if (found !== expected) throw new Error(`a client read ${found}, expected ${expected}`);
 }
 

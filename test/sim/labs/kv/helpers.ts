@@ -77,7 +77,7 @@ export async function runScenario(
       () => (isOver = true),
       (error: unknown) => cluster.kind.fail(error as Error),
     );
-    await cluster.mustReach(`the scenario takes more than ${maxMs} ms`, maxMs, () => isOver);
+    await cluster.runUntilOrFail(`the scenario takes more than ${maxMs} ms`, maxMs, () => isOver);
     if (unreliable === true && cluster.network.lostCount === 0)
       throw new Error("no message was lost");
     cluster.invariants.checkAll();
