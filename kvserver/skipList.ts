@@ -93,8 +93,8 @@ export class SkipList implements VersionedStore {
   }
 
   /**
-   * True when small values occupy 7/8 of the 32 GiB arena. Beyond 32 GiB, each value needs a separate allocation, which
-   * is several times as expensive. The remainder is headroom for in-flight writes and for more fragmented replicas.
+   * True when small values occupy 7/8 of the 32 GiB arena. Once the arena is full, each value needs a separate, much
+   * slower allocation. The last 1/8 is headroom for in-flight writes and for replicas with more fragmentation.
    */
   get isNearlyFull(): boolean {
     return this.#versions.fullness > maxFullness;
@@ -260,8 +260,8 @@ export class SkipList implements VersionedStore {
   }
 
   /**
-   * Captures the store for a snapshot. To restore it, call `restoreHistory`, then `restoreChange` for each change, then
-   * `restorePair` for each pair.
+   * Opens a snapshot of the store. To restore it, call `restoreHistory`, then `restoreChange` for each change, then
+   * `restorePair` for each key-value pair.
    * @param withHistory if false, omits the changes and sets `floor` to the current revision.
    * @throws Error if another snapshot is open.
    */

@@ -186,7 +186,7 @@ function loadUiAssets(): Map<string, { readonly type: string; readonly bytes: Bu
         ]),
       );
     } catch {
-      // Try the next directory.
+      // Not found here: try the next candidate directory.
     }
   return new Map();
 }

@@ -48,7 +48,7 @@ function isLeaderKnown(reachability: Reachability, voters: readonly number[]): b
       const reached = voters.filter((voter) => reachability.reaches(id, voter) !== false);
       return reached.length >= getQuorum(voters.length);
     }
-    // The leader may be unreachable only from the caller.
+    // The leader may be unreachable from this host but still reachable from its followers.
     const leader = status.LeaderHint - 1;
     if (leader < 0 || reachability.responds(leader)) return false;
     return reachability.reaches(id, leader) !== false;
@@ -82,7 +82,7 @@ function describeNoLeader(
       what: `The cluster is bootstrapping and waiting for ${formatNodes(awaited)}`,
       why: "bootstrapping requires a response from every voter. A majority is not enough, because an unreachable node might hold data from an existing cluster",
       remedy: awaited.every((id) => missing.includes(id))
-        ? `Start ${formatNodes(awaited)}. If already started, see the other findings`
+        ? `Start ${formatNodes(awaited)}, or resolve the connection errors reported in the other findings`
         : finding.remedy,
     };
   const unseen = voters.filter((id) => !reachability.responds(id));
@@ -105,7 +105,7 @@ function describeNoLeader(
   if (reachability.getFaultTolerance(voters).max < 0)
     return {
       ...finding,
-      why: `${running} of ${voters.length} voters are running, but no ${quorum} of them are fully connected`,
+      why: `${running} of ${voters.length} voters are running, but a network partition prevents them from forming a quorum of ${quorum}`,
     };
   return {
     ...finding,
@@ -161,7 +161,7 @@ function describeSilentNode(
   const directory = guessDataDirectory(node, reports);
   if (directory !== null)
     steps.push(
-      `Expected data directory: ${directory}. Expected log location: ${describeLogLocation(directory)}`,
+      `Expected data directory: ${directory}. Node logs: ${describeLogLocation(directory)}`,
     );
   if (isConfirmed && hasLeader)
     steps.push("If the machine is permanently lost, replace the node (docs/guides/members.md)");
@@ -177,7 +177,7 @@ function linkFindings(reachability: Reachability): Finding[] {
   const isolated = running.filter((id) =>
     running.every((other) => other === id || isBroken(id, other)),
   );
-  // If every node is isolated, don't report them individually.
+  // If every node is isolated, report the broken links instead of one finding per node.
   const cutOff = isolated.length < running.length ? isolated : [];
   const findings = cutOff.map((node): Finding => ({
     id: "node-cut-off",
@@ -192,7 +192,7 @@ function linkFindings(reachability: Reachability): Finding[] {
     return from < to ? `nodes ${from} and ${to} can't reach each other` : [];
   });
   const more = names.length > maxListedLinks ? `; and ${names.length - maxListedLinks} more` : "";
-  const what = `Links between nodes are broken: ${names.slice(0, maxListedLinks).join("; ")}${more}`;
+  const what = `Peer connections are failing: ${names.slice(0, maxListedLinks).join("; ")}${more}`;
   return [...findings, { id: "links-broken", what, ...explainLinks(others) }];
 }
 

@@ -7,7 +7,7 @@ interface NodeClock extends ClockOffset {
 
 /** Clock skew threshold, well above the typical NTP error. */
 const maxSkewMs = 2_000;
-/** The clock that all offsets are relative to. */
+/** The local clock, against which all offsets are measured. */
 const localClock: ClockOffset = { minMs: 0, maxMs: 0 };
 
 const impact =

@@ -32,14 +32,14 @@ const causes: readonly ConnectionCause[] = [
     isRejection: true,
     advice:
       "If the cluster uses TLS, pass --certs DIR or set KV_CERTS. Otherwise check that the port is correct",
-    peerAdvice: "Use --certs on all nodes or on none",
+    peerAdvice: "Enable TLS (--certs) on all nodes, or disable it on all nodes",
   },
   {
     pattern: /does the server speak TLS/,
     isRejection: true,
     advice:
       "If the cluster does not use TLS, omit --certs and unset KV_CERTS. Otherwise check that the port is correct",
-    peerAdvice: "Use --certs on all nodes or on none",
+    peerAdvice: "Enable TLS (--certs) on all nodes, or disable it on all nodes",
   },
   {
     pattern: /upgrade its binary|handshake version mismatch/,
@@ -87,7 +87,7 @@ const unknownCause: ConnectionCause = {
     "Check that the host and port are correct, firewalls allow traffic in both directions, and the process is not paused or overloaded",
 };
 
-/** Returns the most specific of the error messages, with its cause. */
+/** Classifies `problems` and returns the most specific cause, along with the message that matched it. */
 export function findCause(problems: readonly string[]): ConnectionCause & { problem: string } {
   for (const cause of causes) {
     const problem = problems.find((text) => cause.pattern.test(text));

@@ -27,9 +27,9 @@ export interface Verdict {
 
 /** Fraction of a limit at which a warning is raised. */
 const nearlyFull = 0.8;
-/** A rolling upgrade causes at most this many elections in ten minutes. */
+/** Maximum number of elections in ten minutes that is considered normal. A rolling upgrade stays within it. */
 const maxExpectedElections = 5;
-/** Findings that make fault tolerance depend on which node fails next, and when. */
+/** While any of these findings is active, another node failure may or may not cause an outage. */
 const uncertainFindings = new Set(["links-broken", "node-cut-off", "node-behind", "node-stalled"]);
 const severities: readonly Severity[] = ["critical", "warning", "notice", "ok"];
 
@@ -125,8 +125,8 @@ function permissionFindings(reports: readonly NodeStatusReply[]): Finding[] {
       id: "status-denied",
       severity: "warning",
       what: isPartial
-        ? `This client is not allowed to see the status of ${formatNodes(brief)}`
-        : "This client is not allowed to see the cluster status",
+        ? `This client is not authorized to view the status of ${formatNodes(brief)}`
+        : "This client is not authorized to view the cluster status",
       why: "the detailed status requires read permission for all keys; other clients see only which node is the leader",
       remedy: isPartial
         ? "The other nodes accept this client's credentials, so check the system clock and ca.crt on the nodes that reject them"
@@ -149,7 +149,8 @@ function loadFindings(reports: readonly NodeStatusReply[]): Finding[] {
 }
 
 function electionFindings(reports: readonly NodeStatusReply[]): Finding[] {
-  // Use the lower median, because a node that rejoins skips many terms and overcounts.
+  // Elections are counted as term increases, which a rejoining node overestimates. The lower median ignores such
+  // outliers.
   const seen = reports.map(({ status }) => status.Load?.Elections ?? 0).sort((a, b) => a - b);
   const elections = seen[Math.floor((seen.length - 1) / 2)] ?? 0;
   if (elections <= maxExpectedElections) return [];
@@ -239,7 +240,10 @@ function dataFindings(reports: readonly NodeStatusReply[]): Finding[] {
   return findings;
 }
 
-/** Reports the last consistency check, according to the node with the highest applied index: see `StateChecks`. */
+/**
+ * Reports replica divergence found by the last consistency check (see `StateChecks`), as seen by the most up-to-date
+ * node.
+ */
 function divergenceFindings(reports: readonly NodeStatusReply[]): Finding[] {
   const newest = reports.toSorted((a, b) => b.status.LastApplied - a.status.LastApplied)[0];
   const nodes = newest?.status.DifferingNodes ?? [];
@@ -251,14 +255,14 @@ function divergenceFindings(reports: readonly NodeStatusReply[]): Finding[] {
       id: "replicas-differ",
       severity: isMinority ? "warning" : "critical",
       what: isMinority
-        ? `The data of node ${names} has diverged`
-        : `The data of nodes ${names} differs`,
+        ? `The data on node ${names} has diverged`
+        : `Nodes ${names} have inconsistent data`,
       why: isMinority
         ? "its state differs from the majority, which indicates a bug or memory corruption"
         : "no majority agrees, so the correct state is unknown. No data was modified",
       remedy: isMinority
         ? "The node will rebuild its state from its peers automatically. If this recurs, run a memory test on the host"
-        : 'Start the nodes that are down: once a majority agrees, the divergent nodes are rebuilt automatically. Otherwise compare the nodes (docs/guides/cluster.md, "Replica divergence")',
+        : 'Start any stopped nodes: divergent nodes are rebuilt automatically once a majority agrees. If all nodes are running, compare their data manually (docs/guides/cluster.md, "Replica divergence")',
     },
   ];
 }

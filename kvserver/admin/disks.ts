@@ -3,7 +3,10 @@ import type { NodeStatusReply } from "../../proto/status.js";
 import { formatBytes } from "../../lib/bytes.js";
 import type { Finding } from "./api/types.js";
 
-/** A disk is slow if its median fsync latency exceeds both this threshold and a multiple of the other nodes'. */
+/**
+ * A disk is reported as slow if its median fsync latency exceeds `slowSyncMs` and is more than `slowSyncFactor` times
+ * that of its peers.
+ */
 const slowSyncMs = 20;
 const slowSyncFactor = 5;
 
@@ -27,7 +30,7 @@ function describeFullDisk(
     node: id,
     what: `The disk of node ${id} is full`,
     why: `only ${formatBytes(status.DiskFreeBytes)} free, which is below diskReserveBytes. ${affectsClients ? "The cluster rejects writes" : "The node can't become the leader"} until space is freed`,
-    remedy: `Free up space on the volume containing ${Directory || "the data directory"}, or expand it. The node will resume automatically${Directory && `. Log location: ${describeLogLocation(Directory)}`}`,
+    remedy: `Free up space on the volume containing ${Directory || "the data directory"}, or expand it. No restart is required${Directory && `. Node logs: ${describeLogLocation(Directory)}`}`,
   };
 }
 
@@ -36,7 +39,7 @@ function slowDiskFindings(
   reports: readonly NodeStatusReply[],
 ): Finding[] {
   const others = reports.filter((report) => report.id !== id);
-  // A node that has not synced recently reports 0, which is not a measurement.
+  // Ignore nodes that report 0, which means that they have no recent fsync samples.
   const othersMs = others
     .map((report) => report.status.Load?.SyncP50Ms ?? 0)
     .filter((ms) => ms > 0)
@@ -52,8 +55,8 @@ function slowDiskFindings(
       severity: "warning",
       node: id,
       what: `The disk of node ${id} is slow`,
-      why: `its median sync latency is ${syncMs.toFixed(1)} ms${usual}. ${others.length > 1 ? "The other nodes commit writes without it, but if some of them fail, writes will wait for this disk" : "Writes wait for this disk"}`,
-      remedy: `On node ${id}, check for write-heavy processes (iostat -x 1, iotop) and disk errors (dmesg, smartctl)${isLeader ? `. Node ${id} is the leader: restart it so that a node with a faster disk takes over` : ""}`,
+      why: `its median fsync latency is ${syncMs.toFixed(1)} ms${usual}. ${others.length > 1 ? "Write latency is unaffected as long as the other nodes form a quorum" : "This increases the latency of every write"}`,
+      remedy: `On node ${id}, check for write-heavy processes (iostat -x 1, iotop) and disk errors (dmesg, smartctl)${isLeader ? `. Node ${id} is the leader: restart it to move leadership to a node with a faster disk` : ""}`,
     },
   ];
 }
@@ -63,7 +66,7 @@ export function describeLogLocation(directory: string): string {
   return `"journalctl -u mprpc" or ${directory}.log`;
 }
 
-/** Guesses the data directory of an unresponsive node, assuming that all machines are set up alike. */
+/** Infers the data directory of an unresponsive node from those of its peers, assuming identical directory layouts. */
 export function guessDataDirectory(id: number, reports: readonly NodeStatusReply[]): string | null {
   const known = reports.find(({ status }) => status.Directory !== "")?.status.Directory;
   return known === undefined ? null : path.join(path.dirname(known), `node${id}`);

@@ -10,7 +10,7 @@ const maxQueueMs = 20;
 const maxBusyWithQueue = 0.5;
 /** Minimum share of all requests or bytes for a client to be reported as the cause of an overload. */
 const floodShare = 0.5;
-/** Minimum request and byte rates for a client to be reported. CPU starvation can also overload a node. */
+/** Clients below both of these rates are never reported as the cause: the node is more likely starved of CPU. */
 const floodCallsPerS = 100;
 const floodBytesPerS = 1_000_000;
 
@@ -83,7 +83,7 @@ function describeOverload(id: number, { Busy, RejectedPerS, Stages }: LoadStatus
     return `node ${id} is rejecting ${count(RejectedPerS)} requests per second`;
   const queueMs = Stages.find(({ Name }) => Name === "queue")?.P50Ms ?? 0;
   if (Busy < (queueMs > maxQueueMs ? maxBusyWithQueue : maxBusy)) return null;
-  const state = `node ${id} is busy ${percent(Busy)} of the time`;
+  const state = `node ${id} is at ${percent(Busy)} event-loop utilization`;
   return Busy < maxBusy ? `${state}, with a median queue wait of ${count(queueMs)} ms` : state;
 }
 
@@ -115,5 +115,5 @@ function count(perS: number): string {
 }
 
 function percent(share: number): string {
-  return `${Math.round(100 * Math.min(1, share))} %`;
+  return `${Math.round(100 * Math.min(1, share))}%`;
 }

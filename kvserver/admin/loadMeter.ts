@@ -61,8 +61,8 @@ export class LoadMeter {
   }
 
   /**
-   * Starts the next measurement interval. The report covers the last two intervals, because a client flood pauses
-   * during a leader election.
+   * Starts the next measurement interval. The report spans two intervals, so that a brief drop in traffic, such as
+   * during an election, does not hide an overload.
    */
   advance(): void {
     const { provider, watches, persister } = this.#config;

@@ -8,8 +8,8 @@ export interface BrokenLink {
 }
 
 /**
- * Number of arbitrary voter failures after which a leader can still be elected; negative if that is not guaranteed even
- * now. The bounds differ when links are unreported: `min` assumes that they are down, `max` that they are up.
+ * Bounds on the number of voter failures that the cluster can tolerate; negative if it may already lack a quorum. `min`
+ * assumes that links of unknown state are down, and `max` assumes that they are up.
  */
 export interface FaultTolerance {
   readonly min: number;
@@ -23,7 +23,7 @@ export function getQuorum(voterCount: number): number {
   return Math.floor(voterCount / 2) + 1;
 }
 
-/** The cluster's connectivity graph, as reported by the nodes. Links are directed, and may be unreported. */
+/** The cluster's directed connectivity graph, as reported by the nodes. The state of a link may be unknown. */
 export class Reachability {
   readonly nodes: readonly NodeStatus[];
   readonly brokenLinks: readonly BrokenLink[];
@@ -42,7 +42,7 @@ export class Reachability {
     );
   }
 
-  /** Undefined if `from` has not reported the link. */
+  /** Returns whether `from` can connect to `to`, or undefined if the link state is unknown. */
   reaches(from: number, to: number): boolean | undefined {
     const problem = this.#problems.get(from)?.get(to);
     return problem === undefined ? undefined : problem === "";
@@ -74,11 +74,10 @@ export class Reachability {
   }
 
   /**
-   * Only a node with an up-to-date log wins an election, and that may be any node. So an election is certain to succeed
-   * only if a quorum is fully connected in both directions. If the largest such set is a majority, some node belongs to
-   * every set of that size (Hajnal's lemma), so each failure can shrink it by one.
-   *
-   * @param newVoterCount future voters, which are assumed to be connected to all others.
+   * Any node may hold the only up-to-date log, so an election is guaranteed to succeed only if a quorum forms a clique
+   * in the connectivity graph. If the largest clique is a majority, all cliques of that size share a node (Hajnal's
+   * lemma), so in the worst case each failure shrinks it by one.
+   * @param newVoterCount number of voters about to be added, which are assumed to be fully connected.
    */
   getFaultTolerance(voters: readonly number[], newVoterCount = 0): FaultTolerance {
     const spare = newVoterCount - getQuorum(voters.length + newVoterCount);

@@ -20,8 +20,9 @@ export class Timeline {
   #members: Members | null = null;
   readonly #startedMs = new Map<number, number>();
   readonly #backupMs = new Map<number, number>();
-  /** Findings by ID and node: `#found` from the last observation, `#noted` already recorded in `events`. */
+  /** Findings from the previous observation, keyed by finding ID and node. */
   #found = new Map<string, string>();
+  /** Active findings that have been recorded in `events`. */
   readonly #noted = new Map<string, string>();
 
   add(kind: TimelineEvent["kind"], text: string, atMs = Date.now()): void {

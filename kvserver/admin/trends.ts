@@ -74,7 +74,9 @@ export class Trends {
     };
   }
 
-  /** The history never fills up, because the oldest revisions are compacted automatically. */
+  /**
+   * Reports the time span of the history. It has no exhaustion date, because old revisions are compacted automatically.
+   */
   #historyForecast({ HistoryFloor, HistoryBytes }: ServerStatus, nowMs: number): Forecast {
     const samples = this.#samples.get("revision") ?? [];
     const oldest = samples.findLast(({ value }) => value <= HistoryFloor);
@@ -86,7 +88,8 @@ export class Trends {
       what: "Old revisions are compacted",
       atMs: null,
       why: `the history uses ${formatBytes(HistoryBytes)} and covers ${reach}`,
-      remedy: "No action is required. Watchers that are disconnected for longer must resynchronize",
+      remedy:
+        "No action is required. A watcher that falls behind the retained history must resynchronize",
     };
   }
 

@@ -18,7 +18,7 @@ export function watcherFindings({ id, status: { Load } }: NodeStatusReply): Find
       severity: "warning",
       node: id,
       what: `${count === 1 ? "A watcher" : `${count} watchers`} on node ${id} ${count === 1 ? "is" : "are"} not reading events`,
-      why: `${subject} has not read its pending events for ${Math.round(StalledWatcherMs / 1000)} s. It has stale data, and will miss events once the history is compacted. Other clients are not affected`,
+      why: `${subject} has not read its pending events for ${Math.round(StalledWatcherMs / 1000)} s. Its view is stale, and it will miss events if they are compacted first. Other clients are not affected`,
       remedy: `Fix the application to consume the events or cancel the watch. ${locate}`,
     },
   ];

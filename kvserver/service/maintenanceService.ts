@@ -97,7 +97,7 @@ export class MaintenanceService extends Maintenance implements BackupReport {
   }
 
   /**
-   * Captures a state that includes every write acknowledged before this call.
+   * Opens a snapshot that includes every write acknowledged before this call.
    * @param allowStale use this node's local state if no leader responds.
    * @throws RpcError UNAVAILABLE if no leader responds, or a snapshot or another backup does not finish in time.
    */
@@ -114,7 +114,7 @@ export class MaintenanceService extends Maintenance implements BackupReport {
       throw unavailable("the cluster has no leader, so this node may be missing recent writes");
     const until = environment.now() + maxBeginMs;
     for (;;) {
-      // There is no state to snapshot while a snapshot is being installed.
+      // `lastApplied` is 0 while the node is installing a snapshot, in which case there is nothing to back up yet.
       const snapshot = state.lastApplied > 0 ? state.snapshotForBackup() : null;
       if (snapshot !== null) return this.#begin(snapshot);
       if (environment.now() - this.#readMs > maxIdleMs) this.#snapshot?.close();

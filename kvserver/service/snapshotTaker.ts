@@ -75,7 +75,7 @@ export class SnapshotTaker {
   #isTaking = false;
   #isPostponed = false;
   #waiting: WaitingSnapshot | null = null;
-  /** The current or most recent snapshot for a snapshot or backup. */
+  /** The most recently opened state snapshot, which either log compaction or a backup is reading. */
   #snapshot: StateSnapshot | null = null;
   /** True if the last history-less snapshot was abandoned because the history floor advanced too slowly. */
   #wasAbandoned = false;
@@ -102,8 +102,8 @@ export class SnapshotTaker {
   }
 
   /**
-   * Captures the state without history, for a backup. Returns null while another snapshot is open. The caller must close
-   * it; if it stays open too long, the next snapshot closes it and the backup fails.
+   * Opens a snapshot without history, for a backup. Returns null while another snapshot is open. The caller must close
+   * it. A backup that delays log compaction for too long is aborted.
    */
   snapshotForBackup(machine: KvStateMachine): StateSnapshot | null {
     if (this.#snapshot?.isOpen === true) return null;
@@ -124,7 +124,7 @@ export class SnapshotTaker {
     }
   }
 
-  /** Captures the current state and writes it to disk in the background. */
+  /** Snapshots the state machine and writes the snapshot to disk in the background. */
   #take(index: number, machine: KvStateMachine, hasHistory: boolean): void {
     const { raft, log, options } = this.#config;
     const replaces = hasHistory ? undefined : this.#whenCompacted(machine.data.revision);

@@ -18,7 +18,7 @@
  * A change stores the version that it replaced (version 0 if there was none). The revision of a deletion is
  * negated. See `VersionRecord.reference` for the lease encoding.
  *
- * Leases are in grant order, sessions in LRU order, changes in revision order and pairs in key order, so
+ * Leases are in creation order, sessions in LRU order, changes in revision order and pairs in key order, so
  * the encoding is deterministic.
  */
 import { noBytes } from "../../lib/bytes.js";
@@ -45,7 +45,7 @@ import type { KvStateMachine } from "./stateMachine.js";
 export const chunkBytes = 65_536;
 
 /**
- * Captures the current state, so that it can be serialized incrementally while commands are being applied.
+ * Opens a snapshot of the state, so that it can be serialized incrementally while commands are being applied.
  *
  *     for (const chunk of snapshotState(machine)) await writer.write(chunk);
  *
@@ -128,7 +128,7 @@ export class StateSnapshot implements Iterable<Uint8Array> {
     return this.#isOpen;
   }
 
-  /** Releases the captured state. Idempotent. */
+  /** Releases the snapshot. Idempotent. */
   close(): void {
     this.#isOpen = false;
     this.#data.close();

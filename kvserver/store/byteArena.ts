@@ -34,8 +34,8 @@ const maxIdleSlabs = 16;
 /** Maximum number of slabs that a handle can address: 32 GiB in total. */
 const maxAddressableSlabs = 1 << (31 - slabShift);
 /**
- * Number of blocks in a sparse slab that each release scans for relocation. At least four are needed to keep pace with
- * fragmentation.
+ * Number of blocks in a sparse slab that each `release` call scans for relocation. With fewer than four,
+ * defragmentation would fall behind.
  */
 const blocksPerRelease = 8;
 /** The slab being filled and the slab being evacuated are excluded from the utilization check. */
@@ -193,7 +193,7 @@ export class ByteArena {
     return slab;
   }
 
-  /** Relocates the live blocks among the slab's last few blocks to other slabs. */
+  /** Runs one defragmentation step: moves any live blocks at the end of the slab to other slabs. */
   #moveSome(slab: Slab): void {
     for (let i = 0; i < blocksPerRelease && slab.used > 0; i++) {
       slab.fresh -= slab.blockBytes;

@@ -12,7 +12,7 @@ export class DeletedKeys {
   readonly #events: Heap<number>;
   /** The next history event to scan. */
   #next: number;
-  /** The presorted deletions of a single revision. Only the next one is kept in `#events`. */
+  /** Iterator over the sorted delete events of the latest revision. They are merged into `#events` one at a time. */
   #sorted: Iterator<number, void> | null = null;
   #nextSorted = -1;
 
@@ -50,7 +50,7 @@ export class DeletedKeys {
     return last === this.#history.end;
   }
 
-  /** Returns the last version of the first deleted key, or `noBlock`. */
+  /** Returns the final version of the next deleted key in iteration order, or `noBlock`. */
   first(): number {
     const event = this.#events.first();
     return event === undefined ? noBlock : this.#history.deletedBy(event);

@@ -16,8 +16,8 @@ const intsPerEvent = 3;
 const eventBytes = 8 + 4 * intsPerEvent;
 const idMask = (1 << 30) - 1;
 /**
- * The first event number. The second page starts at 2^32, so that numbers above 32 bits and ID wraparound are exercised
- * right away rather than after hours of uptime.
+ * Event numbers start just below 2^32, so that 32-bit overflow and ID wraparound bugs surface immediately instead of
+ * after hours of uptime.
  */
 const firstEvent = 2 ** 32 - eventsPerPage;
 
@@ -27,7 +27,10 @@ interface Page {
 }
 
 export class EventRing {
-  /** Event n is in page n / 4096 modulo the length, a power of two. Pages are allocated lazily. */
+  /**
+   * Event n is stored in page `(n / 4096) % pages.length`. The length is a power of two, and pages are allocated
+   * lazily.
+   */
   #pages: (Page | null)[] = [null];
   #begin = firstEvent;
   #end = firstEvent;

@@ -9,11 +9,14 @@ import {
 } from "./versionedStore.js";
 import { noBlock, type Versions } from "./versions.js";
 
-/** Block owners at or above this value are history events; lower values are skip list nodes. */
+/** Arena owner IDs from this value up identify history events; lower IDs identify skip list nodes. */
 export const firstEventOwner = 1 << 30;
-/** Number of evicted versions freed per write, to amortize the cost: one write can evict 100,000 versions. */
+/**
+ * Maximum number of evicted versions freed per write. Freeing is incremental because one write can evict 100,000
+ * versions.
+ */
 const freedPerChange = 16;
-/** Larger versions are freed immediately on eviction, which limits the memory awaiting release. */
+/** Evicted versions above this size are freed immediately rather than incrementally, to bound memory usage. */
 const maxWaitingBytes = 1024;
 
 /**
@@ -129,8 +132,8 @@ export class History {
   }
 
   /**
-   * Yields the events from `first` onward that deleted a key in [`from`, `end`), in key order. The sort is cached: a
-   * transaction may delete thousands of keys, and each of its results queries them.
+   * Yields the delete events for keys in [`from`, `end`) in key order, starting at event `first`. The sort is cached,
+   * because a transaction may delete thousands of keys and then look up each one.
    */
   *deletions(
     first: number,
@@ -171,7 +174,7 @@ export class History {
     return { next };
   }
 
-  /** Captures the current history. Unread changes are pinned in memory until `close` is called. */
+  /** Opens a snapshot of the history. Unread changes are pinned in memory until `close` is called. */
   snapshot(): Pick<StoreSnapshot, "changeCount" | "changes" | "close"> {
     const end = this.#events.end;
     let event = this.#first;
@@ -181,7 +184,8 @@ export class History {
     };
     const next = (): Change | null => {
       if (event === end) {
-        // Unpin the history now: reading the key-value pairs can take minutes, during which it could grow by gigabytes.
+        // Unpin now rather than on close: reading the key-value pairs can take minutes, and a pinned history could grow
+        // by gigabytes.
         close();
         return null;
       }
@@ -208,7 +212,7 @@ export class History {
     if (event !== null && this.#events.now(event) === from) this.#events.setNow(event, block);
   }
 
-  /** Appends a change from a snapshot. The version that it created is restored later. */
+  /** Restores a change from a snapshot. Its new version is linked later, by `restored`. */
   restore({ now, before }: Change): void {
     const owner = firstEventOwner + toEventId(this.#events.end);
     const block = before === null ? noBlock : this.#versions.restore(owner, before);

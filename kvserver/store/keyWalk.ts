@@ -5,7 +5,7 @@ export interface OrderedKeys {
   /** Returns the first node whose key is >= `key`. */
   lowerBound(key: Uint8Array): number;
   next(node: number): number;
-  /** Returns a run of consecutive nodes that ends immediately before `node`. */
+  /** Returns a batch of nodes that immediately precede `node`, in key order. Used for reverse iteration. */
   before(node: number): number[];
   /** Returns the block of the key's latest version. */
   newest(node: number): number;

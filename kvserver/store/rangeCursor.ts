@@ -7,7 +7,7 @@ import { KeyWalk, type OrderedKeys } from "./keyWalk.js";
 import type { Cursor, Version } from "./versionedStore.js";
 import { noBlock, type Versions } from "./versions.js";
 
-/** Maximum number of keys or changes that one call to `next` skips. */
+/** Maximum number of keys or changes to skip per `next` call before yielding. */
 const maxSkipped = 4096;
 /** Initial size of the buffer for the last returned key. It grows on demand. */
 const initialKeyBytes = 64;

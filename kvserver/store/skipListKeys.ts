@@ -4,9 +4,12 @@ import type { OrderedKeys } from "./keyWalk.js";
 import { maxLevels, prefixBytes, prefixInts, readPrefix, SkipListNodes } from "./skipListNodes.js";
 import type { Versions } from "./versions.js";
 
-/** Longer keys use `Buffer.compare`, whose call overhead equals comparing about 100 bytes in JavaScript. */
+/**
+ * Keys longer than this are compared with `Buffer.compare`. For shorter keys, a JavaScript loop is faster than the
+ * native call.
+ */
 const maxInlineCompareBytes = prefixBytes + 100;
-/** `before` steps back to the previous node on this level, which covers 16 keys on average. */
+/** Skip list level that determines the batch size for reverse iteration: 16 keys on average. */
 const reverseStepLevel = 2;
 /** A `Buffer` method, but it can be called on any `Uint8Array`. */
 const compareRanges = Buffer.prototype.compare;
@@ -102,7 +105,7 @@ export class SkipListKeys implements OrderedKeys {
     return this.nodes.next(this.#path[0]!);
   }
 
-  /** Returns the nodes from the nearest preceding higher-level node up to, but excluding, `end`. */
+  /** Returns a batch of nodes that immediately precede `end`, starting at its predecessor on `reverseStepLevel`. */
   before(end: number): number[] {
     if (end !== 0) this.lowerBound(this.#versions.key(this.nodes.block(end)));
     const path = end === 0 ? this.#tails : this.#path;

@@ -36,7 +36,7 @@ export class SkipListNodes {
   /** Free lists of towers, indexed by link count. */
   readonly #towersFree: number[][] = Array.from({ length: maxLevels }, () => []);
   #nodesUsed = 0;
-  /** The first tower starts at 1, because 0 means no tower. */
+  /** Next free offset in the tower pages. Offset 0 is reserved for nodes without a tower. */
   #towerEnd = 1;
 
   constructor() {
@@ -120,7 +120,7 @@ export class SkipListNodes {
     this.#setField(node, keyLengthField, length);
   }
 
-  /** The epoch of the last snapshot during which the node was written, or 0. */
+  /** Returns the snapshot epoch in which the node was last modified, or 0. Used for copy-on-write. */
   epoch(node: number): number {
     return this.#field(node, epochField);
   }
@@ -154,7 +154,7 @@ export class SkipListNodes {
     return tower;
   }
 
-  /** A tower never spans a page boundary. */
+  /** Reserves space for a tower, starting a new page if it does not fit in the current one. */
   #reserveTower(ints: number): number {
     const left = towerPageInts - (this.#towerEnd & towerMask);
     if (ints > left) this.#towerEnd += left;

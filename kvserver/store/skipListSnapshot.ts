@@ -12,7 +12,7 @@ export interface SnapshotSource {
   closed(): void;
 }
 
-/** Holds the pairs preserved by copy-on-write. Implemented by an initially empty `SkipList`. */
+/** Stores the original key-value pairs that were copied on write. Implemented by a second `SkipList`. */
 export interface OldPairs {
   first(): Version | null;
   restorePair(pair: Version): boolean;
@@ -38,7 +38,7 @@ export class SkipListSnapshot implements Cursor<Version> {
   readonly #oldPairs: OldPairs;
   /** The next node to read from the live list. */
   #cursor: number;
-  /** True if the first old pair has been returned and the next call to `next` must remove it. */
+  /** True if the last `next` call returned an entry of `#oldPairs`. The following call deletes that entry. */
   #wasOldRead = false;
   #open = true;
 
@@ -50,8 +50,8 @@ export class SkipListSnapshot implements Cursor<Version> {
   }
 
   /**
-   * Returns the next pair as views, valid until the list is modified or `next` is called again. Returns null at the
-   * end, or undefined after skipping many modified nodes: yield, then call again.
+   * Returns the next key-value pair, or null at the end. The pair is borrowed: it is valid until the list is modified
+   * or `next` is called again. Returns undefined after skipping `maxSkipped` nodes, so that the caller can yield.
    */
   next(): Version | null | undefined {
     if (!this.#open) return null;
@@ -72,14 +72,16 @@ export class SkipListSnapshot implements Cursor<Version> {
     return this.#nextOfList();
   }
 
-  /** Frees the preserved pairs. Idempotent. */
+  /** Releases the snapshot. Idempotent. */
   close(): void {
     if (!this.#open) return;
     this.#open = false;
     this.#source.closed();
   }
 
-  /** Called by the list before it first modifies or removes a node. */
+  /**
+   * Copy-on-write hook, called before a node is first modified or removed. Saves the pair if it has not been read yet.
+   */
   changing(node: number): void {
     if (this.#cursor === 0) return;
     const key = this.#source.getKey(node);
@@ -87,7 +89,7 @@ export class SkipListSnapshot implements Cursor<Version> {
     this.#oldPairs.restorePair(this.#source.getNewest(node));
   }
 
-  /** Called by the list before it removes a node. */
+  /** Called before a node is removed. Advances the cursor if it points to that node. */
   removing(node: number): void {
     if (node === this.#cursor) this.#cursor = this.#source.next(node);
   }
@@ -105,11 +107,11 @@ export class SkipListSnapshot implements Cursor<Version> {
 
   #dropReadPair(): void {
     if (!this.#wasOldRead) return;
-    // The last returned pair is still the smallest, because only keys after the cursor have been added since.
+    // The last returned pair is still first in `#oldPairs`, because any pair added since has a greater key.
     this.#oldPairs.delete(this.#oldPairs.first()!.key);
     this.#wasOldRead = false;
   }
 }
 
-/** Maximum number of modified nodes that one call to `next` skips. */
+/** Maximum number of modified nodes to skip per `next` call before yielding. */
 const maxSkipped = 4096;

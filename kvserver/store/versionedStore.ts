@@ -27,7 +27,10 @@ export const changeOverheadBytes = 64;
 
 /** A pull-based iterator that does a bounded amount of work per call. */
 export interface Cursor<Item> {
-  /** Returns null at the end, or undefined if the work limit was reached: yield, then call again. */
+  /**
+   * Returns the next item, or null at the end. Returns undefined if the work limit was reached; the caller should yield
+   * to the event loop and retry.
+   */
   next(): Item | null | undefined;
 }
 

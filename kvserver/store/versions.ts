@@ -100,8 +100,9 @@ export class Versions {
   }
 
   /**
-   * @param bytes combined size of the key and value. Reading it from the block would cost a cache miss, because most
-   *   blocks are freed long after their last use.
+   * Frees a version.
+   * @param bytes combined size of the key and value, passed in because reading it from the block usually costs a cache
+   *   miss.
    */
   release(block: number, bytes: number): void {
     if (isLarge(bytes)) this.#values.release(this.#sharedId(block));

@@ -40,7 +40,7 @@ export class CppCluster {
     return new CppRaftService(raft, log, this.#addresses, onRequest);
   }
 
-  /** @param canCppNodeApply see `MaybeCppPeerOptions`. */
+  /** Creates the client for peer `id`. For `canCppNodeApply`, see `MaybeCppPeerOptions`. */
   peer(
     id: number,
     handshake: NodeHandshake,
@@ -56,7 +56,7 @@ export class CppCluster {
     return peer;
   }
 
-  /** How long node `id` may take to become ready after opening its port. See `RaftOptions.cppStartMs`. */
+  /** Returns the startup grace period for node `id`, counted from when its port opens. See `RaftOptions.cppStartMs`. */
   #startMs(id: number, options: Partial<RaftOptions> = {}): number {
     const { cppStartMs, cppStartMsPerNode } = { ...raftDefaults, ...options };
     return cppStartMs + (this.#nodes.length - id) * cppStartMsPerNode;

@@ -3,9 +3,9 @@ import { Progress, type ReplicationLimits } from "../core/progress.js";
 import type { RaftLog } from "../core/raftLog.js";
 import type { AppendContext, RequestVote } from "../core/types.js";
 
-/** Entry bytes per AppendEntries request to a C++ node. A single larger entry is sent on its own. */
+/** Maximum total entry size of an AppendEntries request to a C++ node. An entry above this limit is sent alone. */
 const maxCppAppendBytes = 50_000;
-/** Up to this many entry bytes, a request fits in one TCP segment on most networks. */
+/** Batch size at which a request still fits in a single TCP segment on most networks. */
 export const appendBytesSafe = 1_300;
 
 /**
@@ -13,12 +13,15 @@ export const appendBytesSafe = 1_300;
  * rationale.
  */
 export class CppPolicy implements PeerPolicy {
-  /** With C++ peers, a node that has just started cannot determine whether a leader is alive. */
+  /**
+   * A restarted node has no evidence about the current leader, and C++ peers do not implement PreVote, so it waits for
+   * an election timeout before campaigning.
+   */
   readonly preVotesAtStart = false;
   readonly raisesVersion = false;
-  /** The last known leader, or the node that may have been the leader when this process started. */
+  /** ID of the last known leader. After a restart, this is the presumed leader. */
   #leader = -1;
-  /** The term of `#leader`, or -1 once its process has exited. */
+  /** The leader's term, or -1 if the leader is known to be down. */
   #leaderTerm = -1;
 
   newProgress(id: number, log: RaftLog, limits: ReplicationLimits, now: number): Progress {
@@ -35,9 +38,9 @@ export class CppPolicy implements PeerPolicy {
   }
 
   /**
-   * Infers whether a C++ node in `term` would grant `preVote`. C++ nodes do not implement PreVote, but they campaign
-   * within the maximum election timeout if they lose the leader. A node that stays in the term of a possibly live
-   * leader must therefore be following that leader, or be the leader.
+   * Emulates PreVote for a C++ node, which does not implement it, from the node's current `term`. A C++ node that loses
+   * its leader increments its term within one election timeout. So if its term is unchanged and that term's leader may
+   * be alive, it still has a leader and the pre-vote is denied.
    */
   wouldGrantPreVote(term: number, preVote: RequestVote): boolean {
     const currentTerm = preVote.term - 1;
@@ -46,9 +49,9 @@ export class CppPolicy implements PeerPolicy {
 }
 
 /**
- * Replication progress of a follower that may be a C++ node. A C++ node crashes on a request that refers to entries
- * covered by its snapshot, and drops any request that does not arrive in a single read. The leader therefore keeps one
- * request in flight, never sends below the follower's known match index, and increases the batch size gradually.
+ * Replication progress of a follower that may be a C++ node. This works around two bugs in the C++ implementation: it
+ * crashes if `prevLogIndex` precedes its snapshot, and it drops requests that do not arrive in a single socket read.
+ * The leader therefore keeps one request in flight, never goes below the match index, and ramps up the batch size.
  */
 class CppProgress extends Progress {
   override readonly heartbeatsOvertake = false;
@@ -67,13 +70,13 @@ class CppProgress extends Progress {
     return this.inflight === 0;
   }
 
-  /** The index before `nextIndex`, or the last log index if that entry has been compacted. */
+  /** The `prevLogIndex` for heartbeats: `nextIndex - 1`, or the last log index if that entry has been compacted. */
   override get heartbeatIndex(): number {
     const isAtNext = this.state !== "snapshot" && this.log.term(this.nextIndex - 1) >= 0;
     return isAtNext ? this.nextIndex - 1 : this.log.lastIndex;
   }
 
-  /** With only one request in flight, a rejection cannot be caused by reordering. */
+  /** Requests are never reordered with only one in flight, so a rejection can always be trusted. */
   override rejectionProvesLoss(prevLogIndex: number): boolean {
     return super.rejectionProvesLoss(prevLogIndex, true);
   }
@@ -86,7 +89,8 @@ class CppProgress extends Progress {
   override failed(context: AppendContext): boolean {
     if (!super.failed(context)) return false;
     this.#batch.lost(context.bytes);
-    // The follower may have accepted the request and committed more than the leader is aware of.
+    // The follower may have processed the failed request and compacted past `nextIndex`, so restart from the end of the
+    // log.
     if (this.state === "probe") this.#probeFromEnd();
     return true;
   }
@@ -96,22 +100,21 @@ class CppProgress extends Progress {
     this.#probeFromEnd();
   }
 
-  /** Probes from the end of the log. Rejections move `nextIndex` back to where the logs match. */
+  /** Restarts probing at the end of the log. Each rejection then moves `nextIndex` back until the logs match. */
   #probeFromEnd(): void {
     this.nextIndex = this.log.lastIndex + 1;
   }
 }
 
 /**
- * Adaptive batch size for one follower, similar to TCP slow start. The largest request that a C++ node can receive
- * depends on the network and the current TCP window. Batches start at a safe size, double after each acknowledgment,
- * and reset after a loss. If the lost batch was the largest so far, its size may be the cause, so growth becomes linear
- * above half that size.
+ * Adapts a follower's batch size, like TCP slow start. The largest request that a C++ node can receive depends on the
+ * network and the TCP window. The batch size starts small, doubles on each acknowledgment, and resets on loss. If the
+ * lost batch was the largest so far, the slow-start threshold is set to half its size.
  */
 class BatchSize {
   readonly #maxBytes: number;
   #current: number;
-  /** The batch size doubles up to this threshold and grows linearly above it. */
+  /** Slow-start threshold: the batch size grows exponentially below it and linearly above it. */
   #threshold: number;
   /** Size of the largest acknowledged batch. */
   #maxAckedBytes = 0;
@@ -128,7 +131,7 @@ class BatchSize {
 
   acknowledged(bytes: number): void {
     this.#maxAckedBytes = Math.max(this.#maxAckedBytes, bytes);
-    // Grow only after a nearly full batch: a small one does not show that a larger size would succeed.
+    // Grow only if the batch was at least half full. Smaller batches do not test the current limit.
     if (2 * bytes < this.#current) return;
     const step = this.#current < this.#threshold ? this.#current : appendBytesSafe;
     this.#current = Math.min(this.#current + step, this.#maxBytes);
@@ -136,7 +139,7 @@ class BatchSize {
 
   lost(bytes: number): void {
     if (bytes > this.#maxAckedBytes) this.#threshold = Math.max(bytes / 2, appendBytesSafe);
-    // This size succeeded before, but a new connection may have a smaller window.
+    // A batch of this size succeeded earlier, so discard that record: a new connection may have a smaller TCP window.
     else this.#maxAckedBytes = 0;
     this.#current = Math.min(appendBytesSafe, this.#maxBytes);
   }

@@ -75,9 +75,9 @@ export class CppRaftService extends RaftService {
   }
 
   /**
-   * C++ snapshots contain only "22" or nothing, so this node cannot install them. A C++ leader treats any reply in its
-   * own term as success, even an empty one, so the reply is made unparsable to fail the call. A stale leader receives a
-   * normal reply with the newer term.
+   * Rejects a snapshot from a C++ leader, because C++ snapshots contain no key-value data. The C++ leader treats any
+   * well-formed reply in its term as success, so a malformed reply is the only way to signal failure. A stale leader
+   * gets a normal reply with the newer term.
    */
   protected override installWholeSnapshot(
     { Term, LeaderId, LastSnapShotIncludeIndex }: raftRpcProctoc.InstallSnapshotRequest,
@@ -97,9 +97,9 @@ export class CppRaftService extends RaftService {
 }
 
 /**
- * A C++ leader cannot admit a joining node and ignores its replies. However, each of its requests extends to the end of
- * its log, which covers everything the node could have acknowledged. The first successful request therefore admits the
- * node, once all peers have reported their terms.
+ * Handles AppendEntries from a C++ leader, which does not implement the admission protocol for joining nodes. Its
+ * requests always extend to the end of its log, so one successful append restores every entry that this node may have
+ * lost. That append counts as admission, once all peers have reported their terms.
  */
 export function appendFromCppLeader(
   raft: Pick<Raft, "admissionNonce" | "appendEntries">,

@@ -7,7 +7,7 @@ import {
 } from "../raftRpcUtil.js";
 import type { MonitoredPeer } from "./maybeCppPeer.js";
 
-/** A C++ node may drop a request silently, and starts an election 300 ms after the last one it processed. */
+/** RPC timeout for C++ nodes, which may drop requests silently. It must be below their 300 ms election timeout. */
 const cppCallTimeoutMs = 200;
 
 /**

@@ -20,7 +20,7 @@ export interface MaybeCppPeerOptions {
   readonly id: number;
   /** The policy of the Raft core that uses this peer. */
   readonly policy: CppPolicy;
-  /** Returns true if a C++ node can apply the command. Any other command crashes it. */
+  /** Returns true if a C++ node can apply the command. C++ nodes crash on unsupported commands. */
   readonly canCppNodeApply: (command: Uint8Array) => boolean;
   readonly log?: Logger;
 }
@@ -29,7 +29,9 @@ export interface MaybeCppPeerOptions {
 const failureBackoffMs = 5_000;
 const maxProbeAttempts = 3;
 
-/** A peer that reports when its connection is lost or refused, but not when it is closed locally. */
+/**
+ * A peer that calls `onLost` when its connection drops or is refused. Closing it locally does not trigger the callback.
+ */
 export interface MonitoredPeer extends RaftPeer {
   onLost: () => void;
   connectNow(): void;
@@ -37,18 +39,18 @@ export interface MonitoredPeer extends RaftPeer {
 }
 
 /**
- * A peer that may be a C++ node. C++ nodes crash on many inputs that they do not recognize, so this class restricts
- * what is sent to them:
+ * A peer that may be a C++ node. C++ nodes crash on many inputs that they do not recognize, so this class applies the
+ * following restrictions:
  *
- * - Nothing until the node is ready: see `PeerKind`.
- * - No PreVote, which the node would treat as a real vote request. A RequestVote for term 0 queries
- *   its term instead; it is never granted and has no side effects.
- * - No TimeoutNow: leadership is never transferred to a C++ node.
- * - No snapshots: a C++ node cannot load them.
- * - No commit index beyond the request's entries: the node would commit unverified entries.
- * - No commands other than Boost text archives.
+ * - No requests are sent until the node is ready: see `PeerKind`.
+ * - PreVote is not sent, because the node would treat it as a real vote request. Its term is queried
+ *   instead, using a RequestVote for term 0, which has no side effects.
+ * - Leadership is never transferred to a C++ node.
+ * - Snapshots are not sent, because a C++ node cannot load them.
+ * - `leaderCommit` is clamped to the request's last entry, or the node would commit unverified entries.
+ * - Only commands encoded as Boost text archives are replicated.
  *
- * `CppPolicy` controls when entries are sent, and how many.
+ * `CppPolicy` controls the timing and size of AppendEntries requests.
  */
 export class MaybeCppPeer implements RaftPeer {
   readonly #peer: MonitoredPeer;
@@ -58,7 +60,7 @@ export class MaybeCppPeer implements RaftPeer {
   readonly #timers = new Set<NodeJS.Timeout>();
   #probe: Promise<string> | null = null;
 
-  /** @param kind the credentials of the channel that `peer` uses. */
+  /** @param kind detects the peer's implementation. It must also be the credentials of `peer`'s channel. */
   constructor(peer: MonitoredPeer, kind: PeerKind, options: MaybeCppPeerOptions) {
     this.#peer = peer;
     this.#options = options;

@@ -3,7 +3,7 @@ import type { UnaryChannel } from "../../rpc/api/service.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { NodeCredentials } from "../transport/nodeCredentials.js";
 
-/** "unknown" includes a C++ node that is still starting. */
+/** A C++ node is reported as "unknown" until it has finished starting. */
 export type PeerKindName = "unknown" | "typescript" | "cpp";
 
 /**
@@ -49,15 +49,15 @@ export class PeerKind implements ChannelCredentials {
       this.#become("typescript");
     } catch (error) {
       const timedOut = error instanceof RpcError && error.status === RpcStatus.DEADLINE_EXCEEDED;
-      // The unanswered handshake blocks this connection, so the channel will reconnect.
+      // The C++ node never replies to the handshake, which leaves this connection unusable. The channel will reconnect.
       if (timedOut) this.#become("cpp");
       throw error;
     }
   }
 
-  /** Called when the peer sends a protocol v1 request, which proves that it is ready. */
+  /** Called on a protocol v1 request from the peer, which identifies it as a C++ node that has finished starting. */
   onCppRequest(): void {
-    // If the peer has authenticated, the request is either forged or from its previous process.
+    // Ignore the request if the peer is already identified. For a TypeScript peer, it is either forged or stale.
     if (this.#current !== "unknown") return;
     this.#become("cpp");
     this.#handshake?.abort();

@@ -51,7 +51,7 @@ describe("a cluster without TLS", () => {
       if (!isOneWay) cluster.cutLink(b, a);
       const link = isOneWay ? `node ${a} can't reach node ${b}` : `nodes ${a} and ${b} can't reach`;
       const texts = [
-        `The cluster is available, but links between nodes are broken: ${link}`,
+        `The cluster is available, but peer connections are failing: ${link}`,
         `"faultTolerance":${faultTolerance}`,
       ];
       await vi.waitFor(async () => {

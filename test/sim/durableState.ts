@@ -1,6 +1,6 @@
 import type { CoreStart, LogEntry, HardState, SnapshotMeta } from "../../raft/core/index.js";
 
-/** A snapshot of the simulated state machine: its hash chain at one index. */
+/** A snapshot of the simulated state machine, which consists of its hash at a log index. */
 export interface SnapshotImage {
   readonly meta: SnapshotMeta;
   readonly hash: number;
@@ -8,7 +8,7 @@ export interface SnapshotImage {
 
 /** A log write. Its parts are persisted in field order. */
 export interface LogWrite {
-  /** Drops the whole log; the next entry follows this position. */
+  /** Discards the entire log and restarts it after this index. */
   readonly reset?: SnapshotMeta;
   readonly hardState?: HardState | null;
   /** Entries to append. Existing entries at or after the first index are truncated. */
@@ -96,7 +96,7 @@ export class DurableState {
     if (head === undefined) return;
     if (head.index > this.lastIndex + 1 || head.index <= this.#base.index)
       throw new Error(
-        `entry ${head.index} written to a log of ${this.#base.index}..${this.lastIndex}`,
+        `entry ${head.index} is outside the log range ${this.#base.index}..${this.lastIndex}`,
       );
     const { lastIndex } = this;
     this.#entries.length = head.index - this.#base.index - 1;

@@ -10,7 +10,7 @@ const storm: Partial<NetworkTuning> = {
   inOrder: false,
 };
 
-/** Draws a random subset of `kinds`, because some mixes of faults hide bugs. */
+/** Picks a random subset of `kinds` (swarm testing), because some fault combinations mask bugs. */
 export function drawFaults(
   prng: Prng,
   kinds: readonly string[],
@@ -46,7 +46,7 @@ export class Faults {
     });
   }
 
-  /** Stops injecting and healing faults; the cluster then heals all of them together. */
+  /** Stops injecting faults and cancels pending repairs. The caller must heal the remaining faults. */
   stop(): void {
     this.#isStopped = true;
   }
@@ -102,7 +102,7 @@ export class Faults {
     }
   }
 
-  /** Leaves some clients on the side of `group`, so that an isolated leader could serve them stale reads. */
+  /** Partitions `group` together with a random subset of the clients, to expose stale reads from an isolated leader. */
   #partition(group: readonly number[]): void {
     const { network, kind } = this.#cluster;
     const clients = kind.clientEndpoints.filter(() => this.prng.chance(0.5));

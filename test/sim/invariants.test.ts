@@ -166,7 +166,9 @@ describe("Election Safety", () => {
     a.becomeLeader(1);
     step(a);
     b.becomeLeader(1);
-    expect(violation(() => step(b))).toMatch(/Election Safety: 0 and 1 are both leader in term 1/);
+    expect(violation(() => step(b))).toMatch(
+      /Election Safety: nodes 0 and 1 are both leader in term 1/,
+    );
   });
 
   test("a leader whose own vote is not persisted", () => {
@@ -175,7 +177,7 @@ describe("Election Safety", () => {
     expect(violation(() => step(a))).toMatch(/without having persisted its own vote/);
   });
 
-  test("a leader of the same term twice, across a restart", () => {
+  test("a node that becomes leader twice in one term, across a restart", () => {
     a.becomeLeader(1);
     step(a);
     a.core = null;
@@ -199,7 +201,9 @@ describe("Leader Append-Only", () => {
     a.append(entry(1, 1));
     step(a);
     a.hear(entry(1, 2));
-    expect(violation(() => step(a))).toMatch(/Leader Append-Only: leader 0 of term 2 rewrote 1/);
+    expect(violation(() => step(a))).toMatch(
+      /Leader Append-Only: leader 0 of term 2 overwrote entry 1/,
+    );
   });
 });
 
@@ -230,7 +234,9 @@ describe("Leader Completeness", () => {
     commitTwo();
     c.becomeLeader(2);
     c.append(entry(1, 1));
-    expect(violation(() => step(c))).toMatch(/Leader Completeness: leader 2 of term 2 lacks 2/);
+    expect(violation(() => step(c))).toMatch(
+      /Leader Completeness: leader 2 of term 2 lacks committed entry 2/,
+    );
   });
 
   test("committing an entry that a leader of a newer term lacks", () => {
@@ -245,7 +251,9 @@ describe("State Machine Safety", () => {
     commitTwo();
     c.append(entry(1, 1), entry(2, 2));
     c.log.commitIndex = 2;
-    expect(violation(() => step(c))).toMatch(/State Machine Safety: node 2 committed 2 of term 2/);
+    expect(violation(() => step(c))).toMatch(
+      /State Machine Safety: node 2 committed entry 2 of term 2/,
+    );
   });
 
   test("different states at the same index", () => {
@@ -254,7 +262,7 @@ describe("State Machine Safety", () => {
     step(b);
     invariants.applied(a, 2, 7);
     expect(violation(() => invariants.stateIs(1, 2, 8))).toMatch(
-      /State Machine Safety: node 1 differs at 2/,
+      /State Machine Safety: node 1 has diverged at index 2/,
     );
     expect(
       violation(() => {
@@ -264,17 +272,17 @@ describe("State Machine Safety", () => {
         step(b);
         invariants.applied(b, 2, 8);
       }),
-    ).toMatch(/State Machine Safety: node 1 differs at 2/);
+    ).toMatch(/State Machine Safety: node 1 has diverged at index 2/);
   });
 
   test("an applied index that decreases or exceeds the commit index", () => {
     commitTwo();
     invariants.applied(a, 2, 7);
     expect(violation(() => invariants.applied(a, 1, 7))).toMatch(
-      /state machine of node 0 went from 2 to 1/,
+      /applied index of node 0 went from 2 to 1/,
     );
     expect(violation(() => invariants.applied(a, 3, 7))).toMatch(
-      /state machine of node 0 went from 2 to 3/,
+      /applied index of node 0 went from 2 to 3/,
     );
   });
 
@@ -297,19 +305,19 @@ describe("terms and votes never regress", () => {
     a.term = 2;
     step(a);
     a.term = 1;
-    expect(violation(() => step(a))).toMatch(/term of node 0 went back from 2 to 1/);
+    expect(violation(() => step(a))).toMatch(/term of node 0 decreased from 2 to 1/);
   });
 
   test("a term lower than the persisted one after a restart", () => {
     a.vote(3, -1);
     a.term = 2;
-    expect(violation(() => step(a))).toMatch(/with 3 on disk/);
+    expect(violation(() => step(a))).toMatch(/persisted term: 3/);
   });
 
   test("a term and a vote on disk", () => {
     a.write({ term: 2, votedFor: 1 });
     expect(violation(() => a.write({ term: 1, votedFor: -1 }))).toMatch(
-      /disk of node 0 went from term 2, vote 1/,
+      /hard state of node 0 went from term 2, vote 1/,
     );
     expect(violation(() => a.write({ term: 2, votedFor: 2 }))).toMatch(/to term 2, vote 2/);
     expect(violation(() => a.write({ term: 2, votedFor: -1 }))).toMatch(/to term 2, vote -1/);
@@ -329,7 +337,7 @@ describe("state is persisted before it is sent", () => {
 
   test("a candidate's term", () => {
     expect(violation(() => invariants.requestLeaves(a, request))).toMatch(
-      /sends RequestVote of term 2 with 0 on disk/,
+      /sends RequestVote of term 2 \(persisted term: 0\)/,
     );
   });
 
@@ -359,7 +367,7 @@ describe("state is persisted before it is sent", () => {
   test("a reply's term", () => {
     expect(
       violation(() => invariants.replyLeaves(b, request, { ...granted, voteGranted: false })),
-    ).toMatch(/node 1 replies with term 2 with 0 on disk/);
+    ).toMatch(/node 1 replies with term 2 \(persisted term: 0\)/);
   });
 
   test("an acknowledgement of an entry", () => {
@@ -368,7 +376,7 @@ describe("state is persisted before it is sent", () => {
     const reply = { type: "AppendEntriesReply", term: 1, success: true } as const;
     expect(
       violation(() => invariants.replyLeaves(b, append, { ...reply, updateNextIndex: 2 })),
-    ).toMatch(/node 1 acknowledges 1 of term 1, which it never persisted/);
+    ).toMatch(/node 1 acknowledges entry 1 of term 1, which it never persisted/);
   });
 });
 
@@ -400,7 +408,7 @@ describe("a leader's lease (thesis §6.4.1)", () => {
     b.becomeLeader(2);
     invariants.afterStep(b);
     expect(violation(() => invariants.leaseIsHeld(a, 1))).toMatch(
-      /node 0 reads under its lease of term 1, but 1 is leader in term 2/,
+      /node 0 serves a lease read in term 1, but node 1 is leader in term 2/,
     );
   });
 });
@@ -412,7 +420,7 @@ describe("committed entries are durable on a majority", () => {
     b.hear(entry(1, 1));
     a.log.commitIndex = 1;
     expect(violation(() => step(a))).toMatch(
-      /1 of term 1 is committed, but only on the disks of \[0\] of 3/,
+      /1 of term 1 is committed, but durable only on nodes \[0\] of 3/,
     );
   });
 
@@ -430,7 +438,7 @@ describe("committed entries are durable on a majority", () => {
   test("truncating a committed entry on disk", () => {
     commitTwo();
     expect(violation(() => b.durable.apply({ entries: [entry(2, 2)] }))).toMatch(
-      /2 of term 1 is committed, but only on the disks of \[0\]/,
+      /2 of term 1 is committed, but durable only on nodes \[0\]/,
     );
   });
 });
@@ -441,7 +449,7 @@ describe("nothing that was acknowledged is lost", () => {
     const found = new DurableState(1, invariants);
     found.apply({ entries: [entry(1, 1)] });
     expect(violation(() => invariants.recovered(b.durable, found))).toMatch(
-      /node 1 lost 2 of term 1 from its disk/,
+      /node 1 lost entry 2 of term 1 from its disk/,
     );
     invariants.recovered(b.durable, found, 2);
   });
@@ -453,20 +461,20 @@ describe("nothing that was acknowledged is lost", () => {
     const found = new DurableState(1, invariants);
     found.apply({ entries: [entry(1, 1), entry(2, 1)] });
     expect(violation(() => invariants.recovered(b.durable, found))).toMatch(
-      /node 1 lost its snapshot of 2/,
+      /node 1 lost its snapshot at index 2/,
     );
   });
 
   test("a write acknowledged before it is committed", () => {
     commitTwo();
     expect(violation(() => invariants.writeAcknowledged(a, 3))).toMatch(
-      /acknowledges a write at 3: 2 is committed/,
+      /acknowledges a write at index 3, but the commit index is 2/,
     );
   });
 
   test("a committed command that differs from the one accepted at its index", () => {
     invariants.proposalAccepted(1, 1, Buffer.from("mine"));
-    expect(violation(commitTwo)).toMatch(/is not the command that was accepted/);
+    expect(violation(commitTwo)).toMatch(/differs from the proposed command/);
   });
 });
 
@@ -490,7 +498,7 @@ describe("a node that lost its disk", () => {
     b.wipe();
     b.append(entry(1, 1));
     expect(violation(() => step(b))).toMatch(
-      /2 of term 1 is committed, but only on the disks of \[0\]/,
+      /2 of term 1 is committed, but durable only on nodes \[0\]/,
     );
   });
 
@@ -517,7 +525,7 @@ describe("a node that lost its disk", () => {
     for (const node of [a, b]) node.append(entry(1, 1));
     a.log.commitIndex = 1;
     expect(violation(() => step(a))).toMatch(
-      /1 of term 1 is committed, but only on the disks of \[0\]/,
+      /1 of term 1 is committed, but durable only on nodes \[0\]/,
     );
   });
 
@@ -527,7 +535,7 @@ describe("a node that lost its disk", () => {
 
 test("a read that misses an entry committed before it arrived", () => {
   expect(violation(() => invariants.readConfirmed(0, 1, 2))).toMatch(
-    /confirms a read at 1: 2 was committed/,
+    /confirms a read at index 1, but the commit index was already 2/,
   );
 });
 
@@ -557,7 +565,7 @@ describe("the cluster version", () => {
     for (const node of [a, b]) node.log.commitIndex = 2;
     expect(violation(() => step(a))).toBe("");
     b.log.versions.truncate(2);
-    expect(violation(() => step(b))).toMatch(/node 1 has version 1 at 2, not 2/);
+    expect(violation(() => step(b))).toMatch(/node 1 has version 1 at index 2, expected 2/);
   });
 });
 
@@ -602,18 +610,18 @@ describe("membership", () => {
     begin();
     expect(logs(createMembers([0, 1], [0, 1, 2]))).toBe("");
     expect(logs(createMembers([0, 1]))).toMatch(
-      /changes the configuration at 3, before 2 is committed/,
+      /changes the configuration at index 3 before entry 2 is committed/,
     );
   });
 
   test("a change without overlapping majorities", () => {
     begin();
     expect(logs(createMembers([0, 1]))).toMatch(
-      /the configurations at 1 and at 2 have no overlapping majorities/,
+      /the configurations at indexes 1 and 2 have no overlapping majorities/,
     );
   });
 
-  test("a reused member id", () => {
+  test("a reused member ID", () => {
     begin();
     const removed = { ...createMembers([0, 1, 2]), nextId: 5 };
     expect(logs(removed)).toBe("");
@@ -624,12 +632,12 @@ describe("membership", () => {
       ...removed,
       members: [...removed.members, { id: 4, role: "learner", addresses: [] }],
     };
-    expect(logs(again)).toMatch(/the id 4 is reused at 3/);
+    expect(logs(again)).toMatch(/member ID 4 is reused at index 3/);
   });
 
-  test("a new member id that does not advance the next id", () => {
+  test("a new member ID that does not advance nextId", () => {
     begin();
-    expect(logs({ ...first, nextId: 2 })).toMatch(/the next id at 2 is 2, which is in use/);
+    expect(logs({ ...first, nextId: 2 })).toMatch(/nextId 2 at index 2 is already in use/);
   });
 
   test("a configuration that differs from the latest record in the log", () => {
@@ -638,7 +646,7 @@ describe("membership", () => {
     b.append(a.log.entry(2));
     b.log.configurations.truncate(2);
     expect(violation(() => step(b))).toMatch(
-      /node 1 uses the configuration at 1, not the one at 2/,
+      /node 1 uses the configuration from index 1, expected 2/,
     );
   });
 
@@ -666,7 +674,7 @@ describe("membership", () => {
     b.append(a.log.entry(2));
     a.log.commitIndex = 2;
     expect(violation(() => step(a))).toMatch(
-      /2 of term 1 is committed, but only on the disks of \[0 1\] of 5/,
+      /2 of term 1 is committed, but durable only on nodes \[0 1\] of 5/,
     );
   });
 
@@ -676,7 +684,7 @@ describe("membership", () => {
     const write = (snapshot: SnapshotMeta): string =>
       violation(() => a.durable.writeSnapshot({ meta: snapshot, hash: -1 }));
     expect(write(meta)).toMatch(
-      /a snapshot of 1 has the configuration at undefined, not the one at 1/,
+      /the snapshot at index 1 has the configuration from index undefined, expected 1/,
     );
     a.durable.snapshot = null;
     expect(write({ ...meta, members: { ...first, index: 1 } })).toBe("");

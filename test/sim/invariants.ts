@@ -12,7 +12,7 @@ import type { DiskObserver, DurableState, SnapshotImage } from "./durableState.j
 import { MemberRules } from "./memberRules.js";
 import { VersionRules } from "./versionRules.js";
 
-/** A Raft invariant was violated. The simulation adds its seed and the latest events. */
+/** Thrown when a Raft invariant is violated. `SimCluster` adds the seed and recent events to the message. */
 export class InvariantViolation extends Error {
   override readonly name = "InvariantViolation";
 }
@@ -34,7 +34,7 @@ export interface NodeView {
   readonly knownVersion: number;
 }
 
-/** Interval between full log comparisons; other steps are checked incrementally. */
+/** Number of steps between full log checks. All other steps are checked incrementally. */
 const stepsPerFullCheck = 20_000;
 
 type Request = AppendEntries | RequestVote | InstallSnapshot | TimeoutNow;
@@ -47,11 +47,11 @@ interface Registered {
 
 interface Committed {
   readonly entry: LogEntry;
-  /** Term of the first node observed to commit the entry. */
+  /** The term in which the entry was first observed as committed. */
   readonly inTerm: number;
 }
 
-/** The state of a node after its last step. */
+/** The checker's copy of a node's state, as of the node's last step. */
 interface Shadow {
   core: NodeView["core"];
   log: (LogEntry | undefined)[];
@@ -62,7 +62,7 @@ interface Shadow {
   hardState: HardState;
   /** Disk contents at the time of the wipe; null once the node can vote again. */
   wipedState: DurableState | null;
-  /** Every term ever persisted at each log index. */
+  /** For each log index, the terms of all entries that the node has ever persisted there. */
   everDurable: number[][];
   votes: Map<number, number>;
   /** Time of the last accepted leader contact, on the node's own clock. */
@@ -121,15 +121,15 @@ export class Invariants implements DiskObserver {
   // --- logs
 
   /**
-   * Log Matching: an index and a term identify one entry and its predecessor, and by induction the whole prefix. Also
-   * checks that a leader's log is append-only.
+   * Checks Log Matching: entries with the same index and term must have the same command and the same previous term,
+   * which by induction implies identical prefixes. Also checks Leader Append-Only.
    */
   #logIsKnown(shadow: Shadow, node: NodeView): void {
     const { log, term, role } = node.core!;
     const isStillLeader = role === "leader" && shadow.leaderTerm === term;
     const last = log.lastIndex;
     check(!isStillLeader || last >= shadow.log.length - 1, () => [
-      `Leader Append-Only: leader ${node.id} of term ${term} truncated its log to ${last}`,
+      `Leader Append-Only: leader ${node.id} of term ${term} truncated its log to index ${last}`,
     ]);
     let index = last;
     for (; index >= Math.max(log.firstIndex, shadow.commitIndex + 1); index--) {
@@ -138,7 +138,7 @@ export class Invariants implements DiskObserver {
       // Logs change only at the tail; `checkAll` periodically verifies the rest.
       if (before !== undefined && isSameEntry(before, entry)) break;
       check(!isStillLeader || before === undefined, () => [
-        `Leader Append-Only: leader ${node.id} of term ${term} rewrote ${index}`,
+        `Leader Append-Only: leader ${node.id} of term ${term} overwrote entry ${index}`,
       ]);
     }
     // Process in log order, because a node may append several membership records between checks.
@@ -163,7 +163,7 @@ export class Invariants implements DiskObserver {
     }
     check(isSameEntry(same.entry, entry) && (prevTerm === -1 || same.prevTerm === prevTerm), () => [
       `Log Matching: node ${node.id} has a conflicting entry ${entry.index} of term ${entry.term},`,
-      `after one of term ${prevTerm} and not ${same.prevTerm}`,
+      `with previous term ${prevTerm} (expected ${same.prevTerm})`,
     ]);
   }
 
@@ -171,19 +171,19 @@ export class Invariants implements DiskObserver {
 
   #termOnlyGrows(shadow: Shadow, node: NodeView, term: number): void {
     check(term >= shadow.term && term >= node.durable.hardState.term, () => [
-      `term of node ${node.id} went back from ${shadow.term} to ${term}`,
-      `with ${node.durable.hardState.term} on disk`,
+      `term of node ${node.id} decreased from ${shadow.term} to ${term}`,
+      `(persisted term: ${node.durable.hardState.term})`,
     ]);
     shadow.term = term;
   }
 
-  /** Election Safety and Leader Completeness. */
+  /** Checks Election Safety and Leader Completeness when a node becomes leader. */
   #leaderIsRightful(shadow: Shadow, node: NodeView): void {
     const { term } = node.core!;
     if (shadow.leaderTerm === term) return;
     const other = this.#leaders.get(term) ?? node.id;
     check(other === node.id, () => [
-      `Election Safety: ${other} and ${node.id} are both leader in term ${term}`,
+      `Election Safety: nodes ${other} and ${node.id} are both leader in term ${term}`,
     ]);
     check(!this.#leaders.has(term), () => [`node ${node.id} became leader twice in term ${term}`]);
     this.#leaders.set(term, node.id);
@@ -200,8 +200,8 @@ export class Invariants implements DiskObserver {
     const { log, term } = leader.core!;
     const { entry } = this.#committed[index]!;
     check(index < log.firstIndex - 1 || log.term(index) === entry.term, () => [
-      `Leader Completeness: leader ${leader.id} of term ${term} lacks ${index} of term`,
-      `${entry.term}, which is committed`,
+      `Leader Completeness: leader ${leader.id} of term ${term} lacks committed entry ${index}`,
+      `of term ${entry.term}`,
     ]);
   }
 
@@ -211,7 +211,7 @@ export class Invariants implements DiskObserver {
     const { log, term } = node.core!;
     check(log.commitIndex >= shadow.commitIndex && log.commitIndex <= log.lastIndex, () => [
       `commit index of node ${node.id} went from ${shadow.commitIndex} to ${log.commitIndex}`,
-      `with ${log.lastIndex} as last`,
+      `(last log index: ${log.lastIndex})`,
     ]);
     if (log.commitIndex === shadow.commitIndex) return;
     const from = Math.max(shadow.commitIndex + 1, log.firstIndex);
@@ -229,7 +229,7 @@ export class Invariants implements DiskObserver {
   #newlyCommitted(node: NodeView, entry: LogEntry, inTerm: number): void {
     const { index } = entry;
     check(index === Math.max(1, this.#committed.length), () => [
-      `node ${node.id} commits ${index} after ${this.commitIndex}`,
+      `node ${node.id} committed entry ${index} out of order: the commit index is ${this.commitIndex}`,
     ]);
     this.#committed[index] = { entry, inTerm };
     if (entry.type !== undefined) {
@@ -238,7 +238,7 @@ export class Invariants implements DiskObserver {
     }
     const promised = this.#accepted[index]?.get(entry.term);
     check(promised === undefined || isSameBytes(promised, entry.command), () => [
-      `${index} of term ${entry.term} is not the command that was accepted for it`,
+      `committed entry ${index} of term ${entry.term} differs from the proposed command`,
     ]);
     this.majorityHolds(index);
     if (node.core!.role === "leader")
@@ -248,14 +248,14 @@ export class Invariants implements DiskObserver {
     }
   }
 
-  /** Checks State Machine Safety on the logs. */
+  /** Checks that the node's entry at `index` matches the committed entry (State Machine Safety). */
   #agreesAt(node: NodeView, index: number): void {
     if (index === 0) return;
     const { log } = node.core!;
     const known = this.#committed[index]?.entry;
     check(known !== undefined && log.term(index) === known.term, () => [
-      `State Machine Safety: node ${node.id} committed ${index} of term ${log.term(index)},`,
-      `not of ${known?.term}`,
+      `State Machine Safety: node ${node.id} committed entry ${index} of term ${log.term(index)},`,
+      `expected term ${known?.term}`,
     ]);
   }
 
@@ -265,7 +265,7 @@ export class Invariants implements DiskObserver {
     const { term } = this.#committed[index]!.entry;
     const holders = this.#findHolders(index, term);
     check(this.members.isMajority(holders), () => [
-      `${index} of term ${term} is committed, but only on the disks of`,
+      `entry ${index} of term ${term} is committed, but durable only on nodes`,
       `[${[...holders].join(" ")}] of ${this.members.committed.members.length}`,
     ]);
   }
@@ -276,8 +276,8 @@ export class Invariants implements DiskObserver {
   }
 
   /**
-   * Whether the node counts toward the entry's quorum, i.e. has persisted it and can vote. A wiped node cannot vote, so
-   * entries it held before the wipe still count, but those received since do not.
+   * Returns true if the node counts toward the entry's quorum. While a wiped node is rejoining, only its pre-wipe log
+   * counts: it cannot vote, so it cannot help elect a leader that lacks those entries.
    */
   #vouches({ id, durable }: NodeView, index: number, term: number): boolean {
     const { wipedState } = this.#shadow(id);
@@ -293,30 +293,30 @@ export class Invariants implements DiskObserver {
     if (durable.hardState.joining !== true) shadow.wipedState ??= durable;
     shadow.hardState = newHardState;
     shadow.everDurable = [];
-    // A vote erased by the wipe may be cast again if its candidate has not won yet, because that candidate can no
-    // longer win.
+    // After a wipe, the node may vote again in any term that has no leader yet, because its earlier vote can no longer
+    // decide that election.
     for (const [term] of shadow.votes) if (!this.#leaders.has(term)) shadow.votes.delete(term);
-    // Votes for the wiped node are void too, because it has lost the record of its candidacy.
+    // Also discard votes cast for the wiped node, because it has lost its candidacy.
     for (const { votes } of this.#shadows.filter(Boolean)) {
       for (const [term, candidate] of votes)
         if (candidate === id && this.#leaders.get(term) !== id) votes.delete(term);
     }
   }
 
-  /** A wiped node may vote again only after recovering every entry that its vote could put at risk. */
+  /** When a wiped node regains its vote, checks that every committed entry is still durable on a majority. */
   #votersRemember(shadow: Shadow, { durable }: NodeView): void {
     if (shadow.wipedState === null || durable.hardState.joining === true) return;
     shadow.wipedState = null;
     for (let index = 1; index <= this.commitIndex; index++) this.majorityHolds(index);
   }
 
-  /** The persisted term and vote never regress. */
+  /** Checks that the persisted term never decreases, and that a vote never changes within a term. */
   hardStateWritten(node: number, state: HardState): void {
     const shadow = this.#shadow(node);
     const { term, votedFor } = shadow.hardState;
     const keepsVote = votedFor === -1 || votedFor === state.votedFor;
     check(state.term > term || (state.term === term && keepsVote), () => [
-      `disk of node ${node} went from term ${term}, vote ${votedFor}`,
+      `hard state of node ${node} went from term ${term}, vote ${votedFor}`,
       `to term ${state.term}, vote ${state.votedFor}`,
     ]);
     shadow.hardState = state;
@@ -328,8 +328,8 @@ export class Invariants implements DiskObserver {
   }
 
   /**
-   * A disk that lags behind its in-memory log may drop a committed entry received from an older leader, but never a
-   * copy that counted toward the commit quorum.
+   * Checks that truncating a log on disk leaves every committed entry durable on a majority. Truncating a committed
+   * entry is not a violation in itself, because the disk may lag behind the in-memory log.
    */
   logRewritten(from: number, last: number): void {
     for (let index = from; index <= Math.min(last, this.commitIndex); index++)
@@ -338,7 +338,7 @@ export class Invariants implements DiskObserver {
 
   snapshotWritten(node: number, { meta, hash }: SnapshotImage): void {
     check(this.#committed[meta.index]?.entry.term === meta.term, () => [
-      `node ${node} has a snapshot of ${meta.index} in term ${meta.term}: not committed`,
+      `node ${node} has a snapshot at index ${meta.index}, term ${meta.term}, which is not committed`,
     ]);
     allows(this.members.snapshotDiffers(meta));
     this.stateIs(node, meta.index, hash);
@@ -358,7 +358,7 @@ export class Invariants implements DiskObserver {
     const { hardState } = node.durable;
     const isPreVote = request.type === "RequestVote" && request.preVote;
     check(isPreVote || hardState.term >= request.term, () => [
-      `node ${node.id} sends ${request.type} of term ${request.term} with ${hardState.term} on disk`,
+      `node ${node.id} sends ${request.type} of term ${request.term} (persisted term: ${hardState.term})`,
     ]);
     if (request.type !== "RequestVote" || isPreVote) return;
     this.#voteLeaves(node, request.term, node.id);
@@ -368,7 +368,7 @@ export class Invariants implements DiskObserver {
   replyLeaves(node: NodeView, request: Request, reply: Reply): void {
     const { hardState } = node.durable;
     check(hardState.term >= reply.term, () => [
-      `node ${node.id} replies with term ${reply.term} with ${hardState.term} on disk`,
+      `node ${node.id} replies with term ${reply.term} (persisted term: ${hardState.term})`,
     ]);
     if (reply.type === "RequestVoteReply" && request.type === "RequestVote") {
       if (reply.voteGranted && !request.preVote) this.#voteLeaves(node, request.term, request.from);
@@ -408,7 +408,7 @@ export class Invariants implements DiskObserver {
     ]);
     const isDurable = hardState.term === term && hardState.votedFor === candidate;
     check(isDurable || hardState.term > term, () => [
-      `node ${node.id} votes for ${candidate} in term ${term}: its disk has`,
+      `node ${node.id} votes for ${candidate} in term ${term}, but its hard state is`,
       `term ${hardState.term}, vote ${hardState.votedFor}`,
     ]);
     const { votes } = this.#shadow(node.id);
@@ -423,55 +423,57 @@ export class Invariants implements DiskObserver {
     const index = request.prevLogIndex + request.entries.length;
     const term = request.entries.at(-1)?.term ?? request.prevLogTerm;
     const wasDurable = this.#shadow(node.id).everDurable[index]?.includes(term) ?? false;
-    // Entries truncated by a newer leader before they were saved need not be durable, provided the disk shows that the
-    // node now follows that leader.
+    // An acknowledged entry need not be durable if a newer leader truncated it first and the newer term has been
+    // persisted.
     const wasOvertaken =
       node.durable.hardState.term > request.term && node.core?.log.term(index) !== term;
     check(index === 0 || wasDurable || wasOvertaken || node.durable.holds(index, term), () => [
-      `node ${node.id} acknowledges ${index} of term ${term}, which it never persisted`,
+      `node ${node.id} acknowledges entry ${index} of term ${term}, which it never persisted`,
     ]);
   }
 
   /**
-   * Checks that the recovered state `found` contains everything in `promised` (reported durable), except entries from
-   * `uncertainFrom` on, which an in-flight write may have replaced.
+   * Checks that recovery lost no data that was reported as durable (`promised`). Entries from `uncertainFrom` onward
+   * are exempt, because an in-flight write may have overwritten them.
    */
   recovered(promised: DurableState, found: DurableState, uncertainFrom = Infinity): void {
     const { node } = promised;
     for (let index = promised.firstIndex; index <= promised.lastIndex; index++) {
       const term = promised.term(index);
       check(index >= uncertainFrom || found.holds(index, term), () => [
-        `node ${node} lost ${index} of term ${term} from its disk`,
+        `node ${node} lost entry ${index} of term ${term} from its disk`,
       ]);
     }
     const snapshot = promised.snapshot?.meta.index ?? 0;
     check((found.snapshot?.meta.index ?? 0) >= snapshot, () => [
-      `node ${node} lost its snapshot of ${snapshot}`,
+      `node ${node} lost its snapshot at index ${snapshot}`,
     ]);
   }
 
   // --- state machines and clients
 
   /**
-   * Checks State Machine Safety. The node may apply a newly received snapshot just before the core is notified of it;
-   * `snapshotWritten` has already verified its contents.
+   * Checks State Machine Safety. The applied index may exceed the commit index only when the node installs a snapshot,
+   * which `snapshotWritten` has already verified.
    */
   applied(node: NodeView, index: number, hash: number): void {
     const shadow = this.#shadow(node.id);
     const snapshot = node.durable.snapshot?.meta.index ?? 0;
     const committed = Math.max(node.core?.log.commitIndex ?? 0, snapshot);
     check(index > shadow.appliedIndex && index <= committed, () => [
-      `state machine of node ${node.id} went from ${shadow.appliedIndex} to ${index}`,
+      `applied index of node ${node.id} went from ${shadow.appliedIndex} to ${index}`,
     ]);
     shadow.appliedIndex = index;
     this.stateIs(node.id, index, hash);
   }
 
-  /** State Machine Safety: equal states at equal indexes. A negative hash means that the state was not hashed. */
+  /** Checks that all nodes have the same state hash at `index`. A negative hash means unknown and is skipped. */
   stateIs(node: number, index: number, hash: number): void {
     if (hash < 0) return;
     const known = (this.#hashes[index] ??= hash);
-    check(known === hash, () => [`State Machine Safety: node ${node} differs at ${index}`]);
+    check(known === hash, () => [
+      `State Machine Safety: node ${node} has diverged at index ${index}`,
+    ]);
   }
 
   /** Records the index and term that a leader assigned to a client's command. */
@@ -479,11 +481,11 @@ export class Invariants implements DiskObserver {
     (this.#accepted[index] ??= new Map()).set(term, command);
   }
 
-  /** Checks a write acknowledged at applied index `index`: it must be committed and durable on a majority. */
+  /** Checks that an acknowledged write is committed and durable on a majority. `index` is the node's applied index. */
   writeAcknowledged(node: NodeView, index: number): void {
     this.afterStep(node);
     check(index > 0 && index <= this.commitIndex, () => [
-      `node ${node.id} acknowledges a write at ${index}: ${this.commitIndex} is committed`,
+      `node ${node.id} acknowledges a write at index ${index}, but the commit index is ${this.commitIndex}`,
     ]);
     this.majorityHolds(index);
   }
@@ -491,7 +493,7 @@ export class Invariants implements DiskObserver {
   /** Thesis §6.4: a read observes everything committed before it was requested. */
   readConfirmed(node: number, index: number, commitAtRequest: number): void {
     check(index >= commitAtRequest, () => [
-      `node ${node} confirms a read at ${index}: ${commitAtRequest} was committed when it arrived`,
+      `node ${node} confirms a read at index ${index}, but the commit index was already ${commitAtRequest}`,
     ]);
   }
 
@@ -499,7 +501,7 @@ export class Invariants implements DiskObserver {
   leaseIsHeld({ id }: NodeView, term: number): void {
     const newest = Math.max(...this.#leaders.keys());
     check(newest <= term, () => [
-      `node ${id} reads under its lease of term ${term}, but ${this.#leaders.get(newest)} is leader in term`,
+      `node ${id} serves a lease read in term ${term}, but node ${this.#leaders.get(newest)} is leader in term`,
       `${newest}`,
     ]);
   }

@@ -30,7 +30,7 @@ function range(text: string): { first: number; last: number } {
   const [first = NaN, last = first] = text.split("..").map(Number);
   if (Number.isSafeInteger(first) && Number.isSafeInteger(last) && first <= last)
     return { first, last };
-  throw new RangeError(`${text} is neither a seed nor FIRST..LAST`);
+  throw new RangeError(`invalid seed ${text}: expected N or FIRST..LAST`);
 }
 
 function seconds(text: string): number {

@@ -40,12 +40,15 @@ export class MemberChanges {
     return oldVoters.length === 0 && members.every(({ becomesVoter }) => becomesVoter !== true);
   }
 
-  /** Starts the members that have never run. */
+  /** Starts every member that has not been started yet. */
   startAll(): void {
     for (const { id } of this.#cluster.invariants.members.committed.members) this.#startMember(id);
   }
 
-  /** Whether the remaining nodes could still elect a leader, including after pending changes. */
+  /**
+   * Returns true if the cluster would keep its quorum after wiping this node, in the current and all pending
+   * configurations.
+   */
   mayLoseDisk(lost: SimNode): boolean {
     const { committed, inUse } = this.#cluster.invariants.members;
     // The disk of a removed node is never replaced.
@@ -69,7 +72,10 @@ export class MemberChanges {
     return able.length * 2 > voters.length;
   }
 
-  /** Starts a new node once its ID is committed. A removed node may keep running, unaware of its removal. */
+  /**
+   * Randomly starts added members and stops removed ones. Some removed nodes are left running to test that they are
+   * harmless.
+   */
   #manageNodes(): void {
     const prng = this.#prng;
     const { members } = this.#cluster.invariants.members.committed;
@@ -111,7 +117,7 @@ export class MemberChanges {
     clock.after(this.#prng.between(50, 500), () => leader.start());
   }
 
-  /** Operators never remove members that are needed for a quorum. */
+  /** Returns true if the cluster would stay available with this membership. */
   #staysAlive({ members }: Members): boolean {
     const voters = getVoterIds(members, false);
     const { tuning, kind } = this.#cluster;
@@ -155,7 +161,7 @@ export class MemberChanges {
     return { ...member, addresses: this.#cluster.kind.getAddresses(member.id) };
   }
 
-  /** Toggles the role: promotes a learner immediately, however far behind it is, or demotes a voter. */
+  /** Randomly promotes a learner, regardless of its lag, or demotes a voter. */
   #withRole(member: Member): Member {
     const { id, addresses } = member;
     const role = this.#prng.chance(0.7) ? "voter" : "learner";

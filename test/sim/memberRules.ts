@@ -28,7 +28,7 @@ interface Logged {
 
 /** Membership statistics of a run. */
 export interface MemberCounts {
-  /** Committed membership records. A voter change needs two. */
+  /** Number of committed membership entries. A voter change takes two, because of joint consensus. */
   changes: number;
   /** Members that were removed. */
   removals: number;
@@ -57,7 +57,7 @@ export class MemberRules {
     return this.#committed.at(-1)?.record ?? this.#first;
   }
 
-  /** The latest committed configuration and all its possible successors. */
+  /** The latest committed configuration, followed by all later ones that could still be committed. */
   get inUse(): Members[] {
     const { committed } = this;
     const later = this.#logged.filter(({ index }) => index > committed.index);
@@ -82,15 +82,15 @@ export class MemberRules {
     const place = this.#logged.findIndex((other) => other.index > index);
     this.#logged.splice(place === -1 ? this.#logged.length : place, 0, { index, term, record });
     if (before.index > log.commitIndex)
-      return `node ${node.id} changes the configuration at ${index}, before ${before.index} is committed`;
+      return `node ${node.id} changes the configuration at index ${index} before entry ${before.index} is committed`;
     if (!getQuorumKeys(before).some((majority) => getQuorumKeys(record).includes(majority)))
-      return `the configurations at ${before.index} and at ${index} have no overlapping majorities`;
+      return `the configurations at indexes ${before.index} and ${index} have no overlapping majorities`;
     return idUsedAgain(before, record);
   }
 
   /**
-   * Checks that `holders`, the nodes that persisted entry `index`, form a commit quorum. A configuration appended in
-   * the same step applies only to entries after the previous membership record.
+   * Checks that the nodes that persisted entry `index` (`holders`) form a quorum. If the configuration changed during
+   * this step, entries after the previous membership entry may use either configuration.
    */
   commits({ id, core }: Node, index: number, holders: ReadonlySet<number>): string | null {
     const used = this.#used.get(id) ?? this.#first;
@@ -113,7 +113,8 @@ export class MemberRules {
   }
 
   /**
-   * Checks that a node uses the latest record in its log, and is leader only as a voter or until its removal commits.
+   * Checks that a node uses the latest configuration in its log, and that a leader is a voter in the old or new
+   * configuration.
    */
   differs(node: Node): string | null {
     const { log, role } = node.core!;
@@ -121,7 +122,7 @@ export class MemberRules {
     const { index } = this.#findLatest(log, log.lastIndex);
     this.#used.set(node.id, record);
     if (record.index !== index)
-      return `node ${node.id} uses the configuration at ${record.index}, not the one at ${index}`;
+      return `node ${node.id} uses the configuration from index ${record.index}, expected ${index}`;
     if (role !== "leader" || [...getVoterIds(record), ...record.oldVoters].includes(node.id))
       return null;
     return `node ${node.id} is leader but not a voter`;
@@ -137,7 +138,7 @@ export class MemberRules {
   snapshotDiffers({ index, members }: SnapshotMeta): string | null {
     const known = this.#committed.findLast((record) => record.index <= index)?.record;
     if (JSON.stringify(known) === JSON.stringify(members)) return null;
-    return `a snapshot of ${index} has the configuration at ${members?.index}, not the one at ${known?.index}`;
+    return `the snapshot at index ${index} has the configuration from index ${members?.index}, expected ${known?.index}`;
   }
 
   /** Returns the latest record in `log` up to `last`. Compacted entries are known to be committed. */
@@ -167,7 +168,7 @@ function haveDecided(record: Members, nodes: ReadonlySet<number>): boolean {
   );
 }
 
-/** Returns a key for each voter set whose majority is required. */
+/** Returns the configuration's voter sets (two during joint consensus) as comparable strings. */
 function getQuorumKeys(record: Members): string[] {
   const sets = [getVoterIds(record), record.oldVoters].filter((voters) => voters.length > 0);
   return sets.map((voters) => voters.toSorted((a, b) => a - b).join(" "));
@@ -176,8 +177,8 @@ function getQuorumKeys(record: Members): string[] {
 function idUsedAgain(before: Members, next: Members): string | null {
   const isNew = (id: number): boolean => !before.members.some((member) => member.id === id);
   const again = next.members.find(({ id }) => isNew(id) && id < before.nextId);
-  if (again !== undefined) return `the id ${again.id} is reused at ${next.index}`;
+  if (again !== undefined) return `member ID ${again.id} is reused at index ${next.index}`;
   const isCounted =
     next.nextId >= before.nextId && next.members.every(({ id }) => id < next.nextId);
-  return isCounted ? null : `the next id at ${next.index} is ${next.nextId}, which is in use`;
+  return isCounted ? null : `nextId ${next.nextId} at index ${next.index} is already in use`;
 }

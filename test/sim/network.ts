@@ -63,7 +63,7 @@ export class SimNetwork {
     this.#lastArrival = Array.from({ length: size * size }, () => 0);
   }
 
-  /** Schedules `deliver` zero, one or two times, and returns that count. */
+  /** Sends a message. Returns the number of copies in flight: 0 if it was dropped, 2 if it was duplicated. */
   send(from: number, to: number, deliver: () => void): number {
     if (this.#prng.chance(this.tuning.lossChance)) {
       this.lostCount++;
@@ -91,7 +91,7 @@ export class SimNetwork {
         if (group.has(from) !== group.has(to)) this.block(from, to);
   }
 
-  /** Blocks both directions between each pair of the first `nodes` endpoints for which `isCut` returns true. */
+  /** Cuts each link among the first `nodes` endpoints, in both directions, if `isCut` returns true for it. */
   cutLinks(nodes: number, isCut: () => boolean): void {
     for (let one = 0; one < nodes; one++)
       for (let other = 0; other < one; other++) {

@@ -13,8 +13,8 @@ export interface FaultTuning {
   /** Minimum time between faults, which lets the cluster stabilize. */
   readonly minStableMs: number;
   /**
-   * Fault names handled by `Faults` or `NodeKind.injectFault`. A fault hits a random node, unless its name ends in "
-   * leader" or " all". Repeat a name to make it more likely.
+   * Fault names, as handled by `Faults` or `NodeKind.injectFault`. A fault targets a random node unless the last word
+   * of its name is "leader" or "all". List a name twice to double its probability.
    */
   readonly kinds: readonly string[];
 }
@@ -61,11 +61,11 @@ export interface SimNode extends NodeView {
 
 /** The node-specific part of a simulation. The constructor adds the initial nodes to the cluster. */
 export interface NodeKind<Node> {
-  /** The command that replays a run, without its seed. */
+  /** Shell command that replays a run when the seed is appended. */
   readonly replayCommand: string;
   /** A run that exceeds this many events is considered livelocked. */
   readonly maxEvents: number;
-  /** Set if the nodes use promises, which must settle between two events. */
+  /** Hooks for nodes that use promises. Their pending promises are settled after each event. */
   readonly asyncHooks?: {
     /** Runs pending I/O callbacks; returns whether there were any. */
     flush(): boolean;
@@ -79,7 +79,7 @@ export interface NodeKind<Node> {
   /** Creates the node for a new member, initialized with `members`. If `isNew`, it may vote immediately. */
   createNode(id: number, prng: Prng, members: Members, isNew: boolean): Node;
   getAddresses(id: number): readonly string[];
-  /** Whether all clients would still find the cluster if it had only these members. */
+  /** Returns true if every client knows the address of at least one of these members. */
   canClientsReach(ids: readonly number[]): boolean;
   /** Injects a fault that is specific to this node kind. */
   injectFault(name: string, node: Node): void;
@@ -88,7 +88,7 @@ export interface NodeKind<Node> {
   startLoad(): void;
   /** Stops the load, and clears the faults that are specific to this kind. */
   stopLoad(): void;
-  /** Checks liveness after the faults have ended, and then the clients' results. */
+  /** Checks that the cluster recovers once the faults stop, then verifies the client history. */
   checkRecovery(): void | Promise<void>;
 }
 

@@ -8,11 +8,11 @@ import { reliableNetwork, SimNetwork } from "./network.js";
 import type { ClusterTuning, NodeKind, SimNode } from "./nodeKind.js";
 import { Trace } from "./trace.js";
 
-/** Nodes and clients share the network's endpoints. */
+/** Maximum number of network endpoints, counting both nodes and clients. */
 const maxEndpoints = 64;
 /** An asynchronous run yields to the real event loop after this many events. */
 const eventsPerYield = 64;
-/** Saved because `VirtualNode` replaces both during a run. */
+/** References to the real functions, which `VirtualNode` replaces during a run. */
 const realSetImmediate = setImmediate;
 const realNextTick = process.nextTick;
 const resolved = Promise.resolve();
@@ -30,9 +30,8 @@ export interface RunResult {
 }
 
 /**
- * A cluster in virtual time, whose `Invariants` are checked after every event. The seed determines
- * the whole run, including all options that the caller leaves out. Call `run` for random faults, or
- * `start` to script a scenario.
+ * A deterministic cluster simulation in virtual time. `Invariants` are checked after every event, and unspecified
+ * options are derived from the seed. Call `run` for random fault injection, or `start` to script a scenario.
  */
 export class SimCluster<
   Node extends SimNode = SimNode,
@@ -42,7 +41,7 @@ export class SimCluster<
   readonly seed: number;
   readonly tuning: Tuning;
   readonly kind: Kind;
-  /** Includes removed members. */
+  /** All nodes ever created, including removed members. */
   readonly nodes: Node[] = [];
   readonly clock = new VirtualClock();
   readonly network: SimNetwork;
@@ -51,7 +50,7 @@ export class SimCluster<
   readonly faults: Faults;
   readonly memberChanges: MemberChanges;
   readonly prng: Prng;
-  /** Separate stream for operators and scenarios, so that their draws don't perturb the others. */
+  /** Separate random stream for operators and scenarios, so that they don't affect the rest of the run. */
   readonly operatorPrng: Prng;
   #events = 0;
 
@@ -113,7 +112,7 @@ export class SimCluster<
     for (const node of nodes) node.crash();
   }
 
-  /** Starts those of `nodes` that are down. */
+  /** Restarts the given nodes. Nodes that are already running are unaffected. */
   restart(...nodes: readonly Node[]): void {
     for (const node of nodes) node.start();
   }
@@ -154,7 +153,8 @@ export class SimCluster<
           asyncHooks.check();
           if (isDone()) resolve(true);
           else if (!this.#step(deadline)) resolve(isDone());
-          // Real immediates must run eventually, but yielding costs several times as much as a tick.
+          // Yield to the real event loop periodically so that immediates can run. Yielding after every event would be
+          // much slower.
           else if (this.#events % eventsPerYield === 0) realSetImmediate(() => this.settle(next));
           else this.settle(next);
         } catch (error) {
@@ -165,7 +165,7 @@ export class SimCluster<
     });
   }
 
-  /** Runs until `isDone`. @throws Error with `problem` and the state of all nodes after `ms`. */
+  /** Runs until `isDone` returns true. @throws Error after `ms`, with `problem` and the state of all nodes. */
   async runUntilOrFail(problem: string, ms: number, isDone: () => boolean): Promise<void> {
     if (!(await this.runForAsync(ms, isDone))) throw new Error(`${problem}: ${this.#describe()}`);
   }

@@ -22,7 +22,7 @@ export class VersionRules {
   /** Checks that a leader's `entry` does not raise the version beyond what any node supports. */
   logged(entry: LogEntry, nodes: readonly Node[]): string | null {
     const raised = parseClusterVersion(entry);
-    // A cluster's first leader does not wait for members that it has not contacted.
+    // The initial version entry is exempt, because a new cluster's leader does not wait to hear from all members.
     if (raised === undefined || this.isForced || entry.index === 1) return null;
     const old = nodes.find(({ knownVersion }) => knownVersion < raised.version);
     if (old === undefined) return null;
@@ -43,6 +43,6 @@ export class VersionRules {
       version.version === (raised?.version ?? 1) &&
       (raised === undefined || raised.id.every((byte, at) => byte === version.id[at]));
     if (isSame) return null;
-    return `node ${id} has version ${version.version} at ${commitIndex}, not ${raised?.version ?? 1}`;
+    return `node ${id} has version ${version.version} at index ${commitIndex}, expected ${raised?.version ?? 1}`;
   }
 }

@@ -49,7 +49,7 @@ const incidents: Readonly<Record<string, (nowMs: number) => Incident>> = {
         what: "The disk of node 0 is full",
         why: "only 12.1 MiB free, which is below diskReserveBytes. The cluster rejects writes until space is freed",
         remedy:
-          'Free up space on the volume containing /var/lib/mprpc/node0, or expand it. The node will resume automatically. Log location: "journalctl -u mprpc" or /var/lib/mprpc/node0.log',
+          'Free up space on the volume containing /var/lib/mprpc/node0, or expand it. No restart is required. Node logs: "journalctl -u mprpc" or /var/lib/mprpc/node0.log',
       },
     ]),
     nodes: { 0: { diskFreeBytes: 12.1 * 1024 ** 2 } },
@@ -68,7 +68,7 @@ const incidents: Readonly<Record<string, (nowMs: number) => Incident>> = {
           severity: "warning",
           node: 0,
           what: "The disk of node 0 is slow",
-          why: "its median sync latency is 310.0 ms, compared with 0.9 ms on other nodes. The other nodes commit writes without it, but if some of them fail, writes will wait for this disk",
+          why: "its median fsync latency is 310.0 ms, compared with 0.9 ms on other nodes. Write latency is unaffected as long as the other nodes form a quorum",
           remedy:
             "On node 0, check for write-heavy processes (iostat -x 1, iotop) and disk errors (dmesg, smartctl)",
         },
@@ -128,7 +128,7 @@ const incidents: Readonly<Record<string, (nowMs: number) => Incident>> = {
           severity: "warning",
           node: 0,
           what: "The user import is flooding the cluster",
-          why: "it sends 48,200 requests and 11.8 MiB per second, 97 % of all requests, and node 0 is busy 99 % of the time. This delays other clients",
+          why: "it sends 48,200 requests and 11.8 MiB per second, 97% of all requests, and node 0 is at 99% event-loop utilization. This delays other clients",
           remedy:
             'Stop the client. To find its process, run "ss -tnp sport = :52144" on 10.0.7.31. Alternatively, rate-limit the user: "mprpc user set import --requests N"',
         },

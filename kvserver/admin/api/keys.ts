@@ -12,13 +12,13 @@ type Store = Pick<KvServer, "machine" | "leaseLeftMs">;
 const maxEntries = 200;
 /** Maximum number of keys and prefixes scanned per page, including those that the user may not read. */
 const maxSteps = 1_000;
-/** Counting the keys under a prefix stops at this limit. */
+/** Upper bound on the key count reported for a prefix. */
 const maxCountedKeys = 1_000;
 const valueBytesShown = 64 * 1024;
 const versionsShown = 50;
-/** Previous values are truncated to this size. */
+/** Display limit for a key's previous values, in bytes. */
 const oldValueBytesShown = 16 * 1024;
-/** Scanning this many changes takes about 1 ms. */
+/** Changes scanned per event-loop iteration (about 1 ms of work). */
 const changesPerTick = 4_096;
 const separator = "/".charCodeAt(0);
 

@@ -14,7 +14,7 @@ const maxLeases = 1_000;
 const maxKeysPerLease = 20;
 const maxWatchers = 1_000;
 
-/** The clients that hold or wait for one lock: see clerk/locks/. */
+/** The holder and waiters of one lock. See clerk/locks/. */
 interface LockQueue {
   first: number;
   members: number;

@@ -45,7 +45,7 @@ describe("fault tolerance", () => {
       severity: "warning",
       faultTolerance: 0,
       sentence:
-        "The cluster is available, but links between nodes are broken: nodes 1 and 2 can't reach each other. Another node failure may cause an outage.",
+        "The cluster is available, but peer connections are failing: nodes 1 and 2 can't reach each other. Another node failure may cause an outage.",
     });
   });
 
@@ -139,7 +139,9 @@ describe("without a leader, the diagnosis", () => {
     const nodes = createStatuses(3, follower);
     expect(JSON.stringify(judge(nodes))).not.toContain("network");
     const { findings } = judge(breakLinks(nodes, ["0>1", "1>2", "2>0"]));
-    expect(findings[0]!.why).toContain("no 2 of them are fully connected");
+    expect(findings[0]!.why).toContain(
+      "a network partition prevents them from forming a quorum of 2",
+    );
   });
 
   it("explains that nodes without data do not vote", () => {
@@ -169,7 +171,7 @@ it.each([
 it("explains why a single node withholds its status", () => {
   const brief = { KnownVersion: 0, LastLogIndex: 0, Links: [] };
   const { findings, faultTolerance } = judge(createStatuses(3, {}, {}, brief));
-  expect(findings[0]!.what).toContain("not allowed to see the status of node 2");
+  expect(findings[0]!.what).toContain("not authorized to view the status of node 2");
   expect(faultTolerance).toBe(0);
 });
 

@@ -101,7 +101,7 @@ describe("common incidents", () => {
       expect(more).toEqual([]);
       expect(flood).toMatchObject({ id: "client-flood", severity: "warning", node: 0 });
       expect(flood!.what).toBe("The client 10.0.0.9 is flooding the cluster");
-      expect(flood!.why).toContain("1,500 requests and 0 B per second over 2 connections, 75 %");
+      expect(flood!.why).toContain("1,500 requests and 0 B per second over 2 connections, 75%");
       expect(flood!.remedy).toContain('"ss -tnp sport = :5001" on 10.0.0.9');
       expect(flood!.remedy).not.toContain("mprpc user set");
     });
@@ -194,7 +194,7 @@ describe("divergent replicas", () => {
   it("identifies the minority, which rebuilds itself", () => {
     const knows = { DifferingNodes: [2] };
     expect(findingsIn(3, knows, knows, knows)).toEqual(["warning replicas-differ"]);
-    expect(sentenceOf(3, knows)).toContain("the data of node 2 has diverged");
+    expect(sentenceOf(3, knows)).toContain("the data on node 2 has diverged");
   });
 
   it("is critical when no majority agrees", () => {

@@ -68,7 +68,7 @@ describe("a finding prints the figure that triggered it", () => {
   test("the median for a slow disk", () => {
     const usual = { Load: { SyncP50Ms: 2, SyncP99Ms: 107.6 } };
     const [slow] = findAll(3, usual, usual, { Load: { SyncP50Ms: 45, SyncP99Ms: 54 } });
-    expect(slow!.why).toContain("median sync latency is 45.0 ms, compared with 2.0 ms");
+    expect(slow!.why).toContain("median fsync latency is 45.0 ms, compared with 2.0 ms");
   });
 
   test("the queue wait for a node that is only half busy", () => {
@@ -79,7 +79,7 @@ describe("a finding prints the figure that triggered it", () => {
   test("the share of the bytes for a client that sends few requests", () => {
     const Clients = [{ Peer: "10.0.0.9:1", CallsPerS: 10, BytesPerS: 9e6 }];
     const Load = { Busy: 1, AllCallsPerS: 1000, AllBytesPerS: 1e7, Clients };
-    expect(findAll(3, { Load })[0]!.why).toContain("90 % of all bytes");
+    expect(findAll(3, { Load })[0]!.why).toContain("90% of all bytes");
   });
 });
 

@@ -65,7 +65,7 @@ describe("a state snapshot", () => {
     expect(restored.get(bytes("key"))).toEqual(bytes("value"));
   });
 
-  test("behaves like the captured state after a restore", async () => {
+  test("behaves like the original state after a restore", async () => {
     const machine = sample();
     const restored = await restoreState(chunksOf(machine));
     const later = replicated.maxSessionIdleMs + 1500;
@@ -119,7 +119,7 @@ describe("a state snapshot", () => {
     expect(new Set(chunks.map(({ buffer }) => buffer)).size).toBe(chunks.length);
   });
 
-  test("reflects the time of the snapshot, regardless of writes between chunks", () => {
+  test("is a point-in-time view, regardless of writes between chunks", () => {
     const write = fc.record({
       operation: fc.constantFrom("Put" as const, "Append" as const),
       key: fc.nat(40).map((n) => bytes(`key${n}`)),

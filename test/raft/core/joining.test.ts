@@ -304,6 +304,6 @@ describe("clusters whose nodes lose their disks, one after the other", () => {
   test("lose committed entries if wiped nodes vote immediately", () => {
     expect(() => {
       for (let seed = 1; seed <= 60; seed++) wipeNodes(seed, true);
-    }).toThrow(/is committed, but only on the disks of/);
+    }).toThrow(/is committed, but durable only on nodes/);
   });
 });

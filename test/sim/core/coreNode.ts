@@ -203,7 +203,7 @@ export class CoreNode implements SimNode {
 
   // --- clients
 
-  /** Reads that were neither confirmed nor reported lost. */
+  /** Number of reads that are awaiting confirmation. */
   get readsPending(): number {
     return this.#reads.length;
   }
@@ -263,7 +263,7 @@ export class CoreNode implements SimNode {
     this.input("transfer", (core) => core.transferLeadership(target));
   }
 
-  // --- one tick
+  // --- event loop
 
   /** Passes an input to the core, or queues it while the node is paused. */
   input(what: string, apply: (core: RaftCore) => void, ...details: number[]): Served {
@@ -425,7 +425,7 @@ export class CoreNode implements SimNode {
     return this.input(request.type, take, request.from, request.term, ...getExtent(request));
   }
 
-  /** @returns the token that the core will put on its reply to `request`. */
+  /** Registers a pending reply. Returns the token that identifies it in the core's output. */
   awaitReply(request: PendingReply["request"], respond: (reply: Reply) => void): number {
     this.#replies.set(++this.#replyTokens, { request, servedAt: this.clock.now, respond });
     return this.#replyTokens;

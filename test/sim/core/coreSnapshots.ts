@@ -49,7 +49,7 @@ export class CoreSnapshots {
   #newestIndex: number;
   #isTaking = false;
   #received: SnapshotImage | null = null;
-  /** "follower/term" keys of the transfers whose completion has not been reported to the core. */
+  /** Snapshot transfers in progress, keyed by follower ID and term. */
   readonly #inFlight = new Set<string>();
 
   constructor(node: SnapshotNode, context: SnapshotContext, newestIndex: number) {
@@ -153,7 +153,7 @@ export class CoreSnapshots {
     token: number,
   ): void {
     const isCurrent = core.term <= term;
-    // An older snapshot may arrive again before the node has installed a newer one.
+    // Keep the image only if the core accepts it, so that a stale duplicate cannot replace a newer snapshot.
     if (core.snapshotReceived(term, from, image.meta)) this.#received = image;
     core.replyToSnapshotChunk(isCurrent, 0, token);
   }

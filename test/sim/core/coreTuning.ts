@@ -87,7 +87,7 @@ export const healthyDisk: DiskTuning = {
 
 /** Tuning for scripted scenarios: data center latencies and the defaults from `raft/options.ts`. */
 export const steadyTuning: Omit<CoreTuning, "nodes"> = {
-  // Scenarios count log entries, so avoid version upgrade entries.
+  // Start at cluster version 1, so that no upgrade entries appear in the logs that scenarios inspect.
   initialVersions: Array.from({ length: 7 }, () => 1),
   versionIsForced: false,
   members: sameMembers,
@@ -215,8 +215,8 @@ function drawNode(prng: Prng): NodeTuning {
   const heartbeatMs = prng.pick([10, 25, 50]);
   const beatsPerTimeout = prng.pick([2, 4, 12]);
   const minElectionTimeoutMs = heartbeatMs * beatsPerTimeout;
-  // Only lease reads rely on clocks for safety, but a leader is stable only if its heartbeat interval is shorter than
-  // its followers' timeouts.
+  // Limit the drift so that heartbeats still arrive within the election timeout. This matters only for liveness, except
+  // with lease reads.
   const maxClockDrift = prng.pick([0, 0.01, 0.1, beatsPerTimeout > 4 ? 0.5 : 0.1]);
   return {
     heartbeatMs,

@@ -6,9 +6,9 @@ import { CoreNode, newDirectory, latestVersion } from "./coreNode.js";
 import { healthyDisk, drawTuning, steadyTuning, type CoreTuning } from "./coreTuning.js";
 import { SimRpc } from "./simRpc.js";
 
-/** A healed cluster must recover within this many rounds of failed attempts. */
+/** Recovery deadline after the faults stop, as a multiple of the longest timeout. */
 const maxRecoveryRounds = 60;
-/** Recovery time budget per entry: one round trip and one fsync, assuming the smallest send window. */
+/** Recovery time budget per log entry: one round trip and one fsync, assuming no batching. */
 const recoveryMsPerEntry = 10;
 /** Clients stop proposing at a node with this many uncommitted entries. */
 const maxUncommitted = 500;
@@ -102,7 +102,7 @@ export class Cores implements NodeKind<CoreNode> {
     const prng = this.#prng;
     clock.after(prng.between(0, tuning.workload.maxIntervalMs), () => {
       if (this.#isStopped) return;
-      // Prefer a node that considers itself the leader, which may be a deposed one.
+      // Send most requests to a node in the leader role, including stale leaders.
       const leaders = nodes.filter(({ core }) => core?.role === "leader");
       const node = prng.pick(leaders.length > 0 && prng.chance(0.9) ? leaders : nodes);
       const { lastIndex = 0, commitIndex = 0 } = node.core?.log ?? {};
@@ -130,10 +130,10 @@ export class Cores implements NodeKind<CoreNode> {
       readsPending === 0 &&
       core?.clusterVersion === latestVersion;
     let proposed = 0;
-    return cluster.runUntilOrFail("no recovery", this.#recoveryMs, () => {
+    return cluster.runUntilOrFail("the cluster did not recover", this.#recoveryMs, () => {
       const { leader } = cluster;
       if (leader === undefined) return false;
-      // Existing entries must commit without a new proposal.
+      // Propose only after the existing entries have committed, to verify that they commit without further writes.
       const { lastIndex, commitIndex } = leader.core!.log;
       if ((proposed === 0 || proposed > lastIndex) && commitIndex === lastIndex)
         proposed = this.propose(leader);

@@ -3,7 +3,7 @@ import { startCores, type CoreCluster } from "./cores.js";
 import type { CoreNode } from "./coreNode.js";
 import { steadyTuning } from "./coreTuning.js";
 
-/* Tests availability, which invariants can't check. Each scenario has one persistent fault. */
+/* Liveness tests, which complement the safety invariants. Each scenario injects one persistent fault. */
 
 const { maxElectionTimeoutMs } = steadyTuning.node;
 
@@ -29,7 +29,7 @@ function commits(cluster: CoreCluster, withinMs: number, except?: CoreNode): boo
 }
 
 describe.each([1, 2, 3, 4, 5])("seed %s", (seed) => {
-  test("a leader that receives nothing steps down, though all nodes receive its messages", () => {
+  test("a leader that can send but not receive steps down", () => {
     const { cluster, leader } = settled(seed, 5);
     for (const { id } of cluster.nodes) if (id !== leader.id) cluster.network.block(id, leader.id);
     expect(commits(cluster, 6 * maxElectionTimeoutMs, leader)).toBe(true);
@@ -62,7 +62,7 @@ describe.each([1, 2, 3, 4, 5])("seed %s", (seed) => {
     expect([cluster.leader?.id, cluster.leader?.core?.term]).toEqual([leader.id, term]);
   });
 
-  test("a node that only the leader can't reach doesn't depose it", () => {
+  test("a follower that is cut off from only the leader does not disrupt it", () => {
     const { cluster, leader } = settled(seed, 3);
     const { term } = leader.core!;
     const other = cluster.nodes.find((node) => node !== leader)!;

@@ -32,7 +32,7 @@ test("no other leader is elected during a lease", async () => {
   }
 });
 
-/** Only a third of the runs crash during joint consensus, so enforce a minimum sample size. */
+/** Only about a third of the runs crash a leader during joint consensus, so use at least 25 seeds. */
 const maxMemberSeeds = Math.max(25, getSampleSize(50));
 
 test("no committed entry is lost when leaders crash during membership changes", async () => {

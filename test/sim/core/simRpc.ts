@@ -15,7 +15,7 @@ export type Served = "served" | "down";
 export interface SimCall<R> {
   readonly from: number;
   readonly to: number;
-  /** Runs at the receiver each time the request arrives. */
+  /** Request handler. It is called once per delivered copy of the request. */
   readonly serve: (respond: (reply: R) => void) => Served;
   /** Receives the reply, or null on timeout. Called once, unless `allowsDuplicates` is set. */
   readonly done: (reply: R | null) => void;

@@ -12,7 +12,7 @@ import type { ServerContext, SimServer } from "./simServer.js";
 
 type Change = mprpc.access.v1.ChangeRequest.$Properties;
 
-/** The user for all other clients, with full read and write access. */
+/** The user that regular clients log in as. It has full read and write access. */
 export const ordinaryUser = "client";
 export const watchedUser = "watched";
 const watchedRole = "watched";
@@ -32,9 +32,9 @@ interface KeyPermissions {
 }
 
 /**
- * An administrator grants and revokes the permissions of a user who continuously reads and writes. Each response must
- * be consistent with the permissions in effect at some point between request and response. A change must be in effect
- * by the time it is acknowledged.
+ * Tests access control: an administrator repeatedly changes the permissions of a user who keeps reading and writing.
+ * Each response must match the permissions at some point during the call, and a change must take effect before it is
+ * acknowledged.
  */
 export class AccessWork {
   readonly #context: ServerContext;
@@ -102,7 +102,7 @@ export class AccessWork {
 
   async #setPermissions(grants: mprpc.access.v1.Grant.$Properties[]): Promise<void> {
     const change = ++this.#changes;
-    // Encode the change number in a prefix that grants no permissions.
+    // Tag the role with the change number, using a dummy grant, so that `applied` can identify the change.
     const number = { prefix: Buffer.from(String(change)) };
     await this.#change({ set_role: { name: watchedRole, grants: [...grants, number] } });
     this.#inForce = Math.max(this.#inForce, this.#revisions.get(change) ?? 0);
@@ -153,8 +153,8 @@ export class AccessWork {
       const possible = this.#permissions.slice(from).map((permissions) => permissions[need]);
       if (isAllowed !== null && !possible.includes(isAllowed))
         throw new Error(
-          `the watched user ${isAllowed ? "could" : "could not"} ${need}, but revisions ${from} to ` +
-            `${this.#permissions.length - 1} say otherwise`,
+          `the watched user ${isAllowed ? "could" : "could not"} ${need}, which contradicts auth revisions ${from} to ` +
+            `${this.#permissions.length - 1}`,
         );
     }
   }

@@ -16,7 +16,7 @@ export class HistoryFloors {
   /** Initial floor of each state machine. */
   readonly #begins = new WeakMap<KvStateMachine, number>();
 
-  /** Call after a state machine is created or restored, and then after any of its commands. */
+  /** Call after a state machine is created or restored, and optionally after each command. */
   check(node: number, index: number, machine: KvStateMachine): void {
     const { floor } = machine.data;
     if (!this.#begins.has(machine)) this.#begins.set(machine, floor);

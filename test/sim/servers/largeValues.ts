@@ -25,8 +25,8 @@ export function largeValue(token: string, bytes: number): Buffer {
 }
 
 /**
- * Reduces a large value to its token and length, for the history.
- * @throws Error if no client could have written the value.
+ * Summarizes a large value as its token and length, to keep the recorded history small.
+ * @throws Error if the value is corrupt.
  */
 export function summarizeValue(value: Uint8Array): Buffer {
   const bytes = Buffer.from(value.buffer, value.byteOffset, value.length);

@@ -14,7 +14,7 @@ import { healthyDisk, plainClients } from "./serverTuning.js";
  */
 
 const maxDrift = 0.8;
-/** Lower seeds produce no stale read. */
+/** The first seed known to produce a stale read. */
 const firstSeed = 3;
 const maxSeeds = 20;
 const drawTo = join(tmpdir(), `lease-test-${process.pid}`);

@@ -153,7 +153,8 @@ test("a pause does not extend a lease that is renewed right after it", async () 
   await start(3);
   await write(...grant("L", 5000, "a"));
   await advance(210);
-  // The confirmation arrives during the pause, so the node renews the lease before it checks for expired ones.
+  // The read confirmation arrives during the pause, so on resume the leader processes the renewal before its expiry
+  // check.
   let remainingMs = 0;
   sendKeepAlive(leader(), "L", ({ ttlMs }) => (remainingMs = ttlMs[0]!));
   await advance(0.9);
@@ -274,7 +275,7 @@ test("a leader that is still applying earlier entries gives leases a grace perio
 
 const ttlMs = 3000;
 
-/** Renews lease L every third of its TTL, on whichever node responds. It must not expire before `aliveUntilMs`. */
+/** Simulates a client that renews lease L every third of its TTL. The lease must stay alive until `aliveUntilMs`. */
 function startOwner(): { aliveUntilMs: number } {
   const { clock, nodes } = cluster;
   const owner = { aliveUntilMs: clock.now + (ttlMs * 2) / 3 };
@@ -293,7 +294,9 @@ function startOwner(): { aliveUntilMs: number } {
   return owner;
 }
 
-/** After each fault, the cluster has a leader that responds before the renewal deadline. */
+/**
+ * Faults that a lease must survive. Each leaves the cluster with a responsive leader before the next renewal is due.
+ */
 const faults: Readonly<Record<string, (random: Prng) => Promise<void> | void>> = {
   "an election": (random) => elect(random.int(0, 2)),
   "a paused leader": async (random) => {

@@ -16,7 +16,7 @@ export class LockReferee {
   readonly #clocksAreGood: boolean;
   #holders: readonly Lock[] = [];
 
-  /** @param clocksAreGood if false, lock signals may abort late, and only the fenced writes are mutually exclusive. */
+  /** @param clocksAreGood whether clock drift is within the Clerk's bound. If not, only fenced writes are checked. */
   constructor(clocksAreGood: boolean) {
     this.#clocksAreGood = clocksAreGood;
   }

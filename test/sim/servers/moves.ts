@@ -4,7 +4,7 @@ import { getRemainingIds } from "../memberChanges.js";
 import type { SimCluster } from "../simCluster.js";
 import type { SimServer } from "./simServer.js";
 
-/** Address changes are rarer than membership changes, because each one takes a server down. */
+/** Average number of membership changes per address change. Address changes are rarer because they restart a server. */
 const changesPerMove = 3;
 /** How often the leader checks for new addresses. */
 const updateIntervalMs = 200;

@@ -18,12 +18,12 @@ export type ClusterWithClients = SimCluster<
 /** Waits for all membership and address changes to complete, then stops the removed nodes. */
 export async function checkMembersSettle(cluster: ClusterWithClients): Promise<void> {
   const { memberChanges, invariants, nodes } = cluster;
-  await cluster.runUntilOrFail("the membership doesn't settle", maxRecoveryMs, () => {
+  await cluster.runUntilOrFail("the membership did not converge", maxRecoveryMs, () => {
     memberChanges.startAll();
     const { committed } = invariants.members;
     if (!memberChanges.isComplete || withCurrentAddresses(cluster, committed) !== committed)
       return false;
-    // No log may hold an uncommitted entry that could still take effect.
+    // Wait until no node has an uncommitted entry that could still change the membership.
     const leader = cluster.leader?.core;
     const hasHighestTerm = nodes.every(({ core }) => (core?.term ?? 0) <= (leader?.term ?? 0));
     return hasHighestTerm && leader?.log.lastIndex === invariants.commitIndex;
@@ -32,7 +32,7 @@ export async function checkMembersSettle(cluster: ClusterWithClients): Promise<v
   for (const server of nodes) if (!members.includes(server)) server.retire();
 }
 
-/** Checks that a majority serves while a minority is down, and that all nodes serve and vote once it returns. */
+/** Checks that the cluster is available with a minority down, and that all nodes recover once it restarts. */
 export async function checkServesAgain(cluster: ClusterWithClients): Promise<void> {
   const down = drawMinority(cluster);
   for (const server of down) server.holdDown();
@@ -42,14 +42,14 @@ export async function checkServesAgain(cluster: ClusterWithClients): Promise<voi
   await checkServes(cluster, cluster.members, (server) => !server.isJoining);
 }
 
-/** Once clients stop renewing their leases, all keys with a TTL expire. */
+/** Checks that all leases and keys with a TTL expire after the clients stop renewing them. */
 export async function checkLeasesExpire(cluster: ClusterWithClients): Promise<void> {
   const { clients } = cluster.kind;
   // A pending operation may still create a lease.
   await cluster.runForAsync(maxRecoveryMs, () => clients.every((client) => !client.isWaiting));
   for (const client of clients) void client.endLease();
   const haveExpired = (): boolean => cluster.members.every(({ leases }) => leases === 0);
-  await cluster.runUntilOrFail("leases don't expire", maxRecoveryMs, haveExpired);
+  await cluster.runUntilOrFail("leases did not expire", maxRecoveryMs, haveExpired);
 }
 
 function drawMinority(cluster: ClusterWithClients): SimServer[] {
@@ -58,7 +58,7 @@ function drawMinority(cluster: ClusterWithClients): SimServer[] {
   const { members } = invariants.members.committed;
   const voters = members.filter(({ role }) => role === "voter").map(({ id }) => cluster.node(id)!);
   const first = prng.int(0, voters.length - 1);
-  // A joining server counts as failed until all others have responded to it.
+  // Joining servers cannot vote, so they count against the fault tolerance.
   const joining = voters.filter(({ isJoining }) => isJoining).length;
   const count = prng.int(0, Math.max(0, Math.floor((voters.length - 1) / 2) - joining));
   const down = Array.from({ length: count }, (_, at) => voters[(first + at) % voters.length]!);
@@ -68,8 +68,8 @@ function drawMinority(cluster: ClusterWithClients): SimServer[] {
 }
 
 /**
- * Waits until each client is served and all `servers` are healthy and caught up. This also flushes out idle clients'
- * dead connections to upgraded nodes.
+ * Waits until every client has completed a write and all `servers` are healthy and caught up. The writes also make idle
+ * clients reconnect to upgraded nodes.
  */
 async function checkServes(
   cluster: ClusterWithClients,
@@ -93,6 +93,6 @@ async function checkServes(
     server.clusterVersion >= version &&
     isHealthy(server);
   const isDone = (): boolean => unserved.size === 0 && servers.every(isCurrent);
-  await cluster.runUntilOrFail("no recovery", maxRecoveryMs, isDone);
+  await cluster.runUntilOrFail("the cluster did not recover", maxRecoveryMs, isDone);
   for (const server of servers) server.compareState();
 }

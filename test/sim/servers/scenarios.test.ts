@@ -6,8 +6,8 @@ import { isTooLarge, type SimClient } from "./simClient.js";
 import type { SimServer } from "./simServer.js";
 
 /*
- * Regression scenarios for full servers with the real RPC layer over bandwidth-limited links. Each once stalled a
- * simulated cluster or lost a write.
+ * Regression tests for bugs that stalled a cluster or lost a write. They run full servers with the real RPC layer over
+ * bandwidth-limited links.
  */
 
 const seeds = [1];
@@ -69,7 +69,7 @@ describe.each(seeds)("seed %s", (seed) => {
       {
         clients: 4,
         snapshotLogBytes: 20_000,
-        // Scaled down to match the ratio of the default chunk size to a 40 MB state.
+        // The chunk size is scaled down so that the snapshot has as many chunks as a 40 MB state has by default.
         raft: { snapshotChunkBytes: 1_000 },
         links: createLinks(100, 25),
         maxMs,

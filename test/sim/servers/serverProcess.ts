@@ -45,11 +45,11 @@ export interface ProcessContext {
   readonly tuning: ServerTuning;
   /** Undefined for a member whose node has never started. */
   readonly server: (id: number) => ProcessHost | undefined;
-  /** Whether the invariants check each read. */
+  /** Whether each read is checked for staleness. */
   readonly readsAreWatched: boolean;
 }
 
-/** A process's view of its own server and of its peers. */
+/** The interface through which a process accesses its host server and its peers. */
 export interface ProcessHost extends NodeView {
   readonly clock: NodeClock;
   readonly diskFaults: DiskFaults;
@@ -63,7 +63,7 @@ export interface ServerProcessConfig {
   readonly context: ProcessContext;
   readonly prng: Prng;
   readonly fs: StorageFs;
-  /** Initial membership. If undefined, it is derived as from a config file without addresses. */
+  /** Initial membership. If undefined, it is derived from the peer list. */
   readonly initialMembers: Members | undefined;
   /** Whether the server is a founding member. */
   readonly isFirst: boolean;
@@ -188,7 +188,7 @@ export class ServerProcess implements SimProcess {
     this.#handshake = new NodeHandshake({ key: clusterKey, me: server.id, nodeId, raft });
     if (sockets !== null) await this.#listen(sockets);
     if (this.#hasExited) return;
-    // Restore the current process: another server may have started at the same instant.
+    // Make this the current process again, because another server may have run during the `await`.
     sockets?.enter(this);
     const peers = Array.from({ length: isFirst ? tuning.nodes : 0 }, (_, to) =>
       to === server.id ? null : this.#peer(to),

@@ -45,7 +45,9 @@ const lowDiskDurations = 4;
 const maxOperationsToCrash = 20;
 const { maxHistoryBytes } = replicated;
 
-/** Sets the limit for all nodes. It is not a setting, because all replicas must compact identically. */
+/**
+ * Overrides the history limit globally. It is a constant in production, because all replicas must compact identically.
+ */
 function setMaxHistoryBytes(bytes: number): void {
   (replicated as { maxHistoryBytes: number }).maxHistoryBytes = bytes;
 }

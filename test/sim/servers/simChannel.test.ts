@@ -9,7 +9,7 @@ import { encoded, SimChannel, type Respond } from "./simChannel.js";
 
 type Responder = (respond: Respond) => void;
 
-/** Returns the outcome of a call when the server responds to each copy of the request using `response`. */
+/** Makes one call and returns its outcome. The server answers each copy of the request with `response`. */
 function outcome(
   duplicateChance: number,
   response: Responder,

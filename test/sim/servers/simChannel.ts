@@ -61,14 +61,14 @@ export class SimChannel implements PeerChannel, ServerChannel {
   onRefused: () => void = () => {};
   readonly #options: SimChannelOptions;
   #isClosed = false;
-  /** Incarnation of the server that replied last; null if none has since the last refused connection. */
+  /** The server's incarnation at its last reply, or null if disconnected. */
   #incarnation: number | undefined | null = null;
 
   constructor(options: SimChannelOptions) {
     this.#options = options;
   }
 
-  /** The connection is lost when the server process exits. */
+  /** Undefined while disconnected, which includes the time after a server restart. */
   get protocolVersion(): 2 | undefined {
     return this.#incarnation === this.#options.getServerIncarnation?.() ? 2 : undefined;
   }
@@ -93,10 +93,10 @@ export class SimChannel implements PeerChannel, ServerChannel {
       done(null);
     };
     const cancelTimeout = clock.after(controller.timeoutMs ?? timeoutMs, () =>
-      end(() => fail(RpcStatus.DEADLINE_EXCEEDED, "no reply in time")),
+      end(() => fail(RpcStatus.DEADLINE_EXCEEDED, "deadline exceeded")),
     );
     const respond: Respond = (reply, status, text) => {
-      // Ignore late replies from an earlier incarnation when tracking the connection.
+      // Record the incarnation at send time, so that a late reply is not attributed to a restarted server.
       const incarnation = this.#options.getServerIncarnation?.();
       network.send(to, from, () =>
         end(() => {
@@ -126,7 +126,7 @@ export class SimChannel implements PeerChannel, ServerChannel {
   ): StreamFlow {
     const { callStream } = this.#options;
     if (callStream !== undefined) return callStream({ method, controller, request, sink });
-    controller.setFailed("there are no streams", RpcStatus.UNIMPLEMENTED);
+    controller.setFailed("streaming calls are not supported", RpcStatus.UNIMPLEMENTED);
     this.#options.clock.after(0, () => this.#options.inClient(() => sink.onEnd()));
     return { grant: () => {} };
   }
@@ -143,7 +143,7 @@ export class SimChannel implements PeerChannel, ServerChannel {
 
   #rejected(controller: MprpcController, done: (response: null) => void): void {
     this.#incarnation = null;
-    // A duplicate may have reached the server before it went down, so this is never `notSent`.
+    // Do not report `notSent`: a duplicate of the request may have reached the server before it went down.
     controller.setFailed("connection refused", RpcStatus.UNAVAILABLE);
     done(null);
     this.onRefused();

@@ -39,14 +39,14 @@ function isRejection(reply: ServerReply | KvReply | MemberList): boolean {
   return notDone.has("outcome" in reply ? reply.outcome : readErr(reply.Err));
 }
 
-/** Whether the request exceeded the size limit, possibly only after adding the log entry overhead. */
+/** Returns true if the request was rejected as too large, by either the Clerk or the server. */
 export function isTooLarge(error: unknown): boolean {
   return error instanceof ClerkError && ["TOO_LARGE", "INVALID_ARGUMENT"].includes(error.code);
 }
 
 /**
- * Whether the error is attributable to the operation rather than the cluster. NOT_SUPPORTED is expected from a Clerk
- * that has not contacted a node since it was upgraded.
+ * Returns true for errors that can occur in a healthy cluster. NOT_SUPPORTED is expected while the Clerk still has a
+ * node's pre-upgrade version cached.
  */
 function isExpectedError(error: ClerkError, { tuning }: ServerContext): boolean {
   if (error.code === "NOT_SUPPORTED") return tuning.oldVersionNodes > 0;
@@ -72,7 +72,7 @@ export class SimClient {
   readonly #process: SimProcess;
   readonly #clerk: Clerk;
   readonly #nodes: ServerNode[] = [];
-  /** For each node that the Clerk has ever known, resolves its address to the current server. */
+  /** One resolver per node known to the Clerk. Each returns the server currently at that node's address. */
   readonly #known: (() => SimServer | undefined)[] = [];
   readonly #store: StoreWork;
   readonly #locks: LockWork | null;

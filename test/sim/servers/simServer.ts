@@ -67,14 +67,17 @@ export class SimServer implements ProcessHost {
   #lastPersister: WatchedPersister | null = null;
   #isHeldDown = false;
   #operationsToCrash = 0;
-  /** False after a disk loss, since the server may have lost votes or entries. */
+  /**
+   * Whether the server may vote when it starts with an empty disk. False after a wipe, which may have erased votes or
+   * entries.
+   */
   #newDiskVotes: boolean;
   /** True until the first recovery from a new disk. */
   #isBlank = true;
   /** Whether a disk fault has occurred since the process started. */
   #diskFailed = false;
 
-  /** Initial membership. If undefined, it is derived as from a config file without addresses. */
+  /** Initial membership. If undefined, it is derived from the peer list. */
   #initialMembers: Members | undefined;
   readonly #isFirst: boolean;
   #moves = 0;
@@ -276,7 +279,7 @@ export class SimServer implements ProcessHost {
     this.data.peek(Buffer.from(key))![0]! ^= 1 << bit;
   }
 
-  /** Starts an election at once, as if the leader had sent TimeoutNow. */
+  /** Starts an election immediately, as if the leader had sent TimeoutNow. */
   campaign(): void {
     const raft = this.#process!.raft!;
     const request = { term: raft.getState().term, from: raft.leaderHint - 1 };

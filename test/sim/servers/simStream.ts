@@ -46,7 +46,7 @@ export class SimStream implements StreamFlow, StreamOutput {
   /** In-flight messages, by destination endpoint. */
   readonly #travelling = new Map<number, (() => void)[]>();
   #credit = windowBytes;
-  /** Server-side state (this field and the next three). */
+  /** Server-side state of the call. */
   #method: MethodDescriptor | undefined;
   readonly #controller = new MprpcController();
   #source: StreamSource | null = null;

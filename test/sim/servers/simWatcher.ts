@@ -40,7 +40,7 @@ export class SimWatcher {
         if (error.code === "CLOSED" || signal.aborted) return;
         // In C++-compatible mode, the initial read succeeds but watches are not supported.
         if (error.code === "NOT_SUPPORTED" && this.#events.length === 1) this.#events.pop();
-        // Before the first event, all nodes may be down.
+        // Retry only if the watch has not started yet, which can happen while all nodes are down.
         if (this.#events.length > 0) throw error;
         await new Promise<void>((resolve) => this.#after(retryMs, resolve));
       }

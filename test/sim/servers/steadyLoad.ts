@@ -24,7 +24,7 @@ export async function checkSteadyLoad(
   // Wait for segments that are still delayed by an earlier fault.
   await cluster.runForAsync(maxDelayMs);
   const isQuiet = (): boolean => clients.every((client) => !client.isWaiting);
-  await cluster.runUntilOrFail("no leader that all nodes follow", maxRecoveryMs, () => {
+  await cluster.runUntilOrFail("the nodes did not agree on a leader", maxRecoveryMs, () => {
     const term = cluster.leader?.core!.term;
     return isQuiet() && term !== undefined && nodes.every(({ core }) => core?.term === term);
   });
@@ -36,7 +36,7 @@ export async function checkSteadyLoad(
       const other = nodes.find(({ core }) => core !== null && core.term !== term);
       if (other === undefined) return isDone();
       throw new Error(
-        `node ${other.id} left term ${term} of leader ${leader.id} under steady load`,
+        `node ${other.id} changed its term under steady load (leader ${leader.id}, term ${term})`,
       );
     });
 
@@ -56,9 +56,10 @@ export async function checkSteadyLoad(
     const { commitIndex } = invariants;
     const hasLog = (): boolean => (follower.core?.log.commitIndex ?? 0) >= commitIndex;
     const hasApplied = (): boolean => follower.lastApplied >= commitIndex;
-    // Restoring a snapshot takes real event-loop iterations, in which any virtual time may pass.
+    // Allow extra time for the apply: a snapshot restore spans real event-loop iterations, during which virtual time
+    // keeps advancing.
     if (!(await runInTerm(maxLagMs, hasLog)) || !(await runInTerm(maxRecoveryMs, hasApplied)))
-      throw new Error(`node ${follower.id} doesn't catch up with entry ${commitIndex} under load`);
+      throw new Error(`node ${follower.id} did not catch up to entry ${commitIndex} under load`);
   }
   await runInTerm(end - clock.now);
   for (const client of clients) client.stop();

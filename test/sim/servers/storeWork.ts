@@ -17,7 +17,7 @@ const works = [
   "lease",
 ] as const;
 
-/** Write steps of a transaction; "otherwise" branches and reads are added separately. */
+/** Write operations to pick from when building a transaction. */
 const steps = ["put", "put", "put with a lease", "append", "delete"] as const;
 
 const maxTtlMs = 3_000;
@@ -97,7 +97,7 @@ export class StoreWork {
     this.#ownsKey = this.#lease === lease;
   }
 
-  /** Runs a multi-key transaction, optionally with a condition that only sometimes holds. */
+  /** Runs a random multi-key transaction, which may include conditions. */
   async #transact(): Promise<void> {
     const prng = this.#prng;
     const transaction = this.#clerk.transaction();

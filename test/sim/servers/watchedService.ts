@@ -11,8 +11,8 @@ interface WatchedServer extends NodeView {
 }
 
 /**
- * Wraps a service of `server` so that the invariants see each request and reply.
- * @param hasExited whether the process that runs the service has ended.
+ * Wraps a service so that every request and reply is checked against the invariants.
+ * @param hasExited returns true once the server process has exited.
  */
 export function watchedService(
   service: RpcService,

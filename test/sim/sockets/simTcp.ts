@@ -37,7 +37,7 @@ interface Listener {
   readonly onConnection: (socket: SimSocket) => void;
 }
 
-/** Bytes, or the end of the stream. */
+/** A chunk of data, or "end" for a FIN. */
 type Segment = Uint8Array | "end";
 
 interface Write {
@@ -114,8 +114,8 @@ export class SimTcp {
   }
 
   /**
-   * Handles the exit of this machine's process. The kernel closes its connections, except on power failure: then peers
-   * are not notified, and their data is lost until the machine is back.
+   * Simulates a process exit. Normally the kernel resets the open connections. With `powerOff`, peers are not notified,
+   * and packets are dropped until `powerOn`.
    */
   processExited(endpoint: number, powerOff: boolean): void {
     this.stopListening(endpoint);
@@ -315,7 +315,7 @@ export class SimSocket extends EventEmitter {
 
   destroy(error?: Error): this {
     if (this.destroyed) return this;
-    // The kernel sends a reset if it drops unread data.
+    // Closing a socket with unread data sends an RST instead of a FIN.
     if (this.#unread.length > 0) this.#sendReset();
     else this.#enqueue("end");
     this.#closed(error);

@@ -50,7 +50,7 @@ export class VirtualNode {
   readonly #prng: Prng;
   #running: SimProcess | null = null;
   #immediates: Immediate[] = [];
-  /** Whether a tick was scheduled since the last `settle`. */
+  /** Whether `process.nextTick` was called since the last `settle`. */
   #hasTicked = false;
 
   constructor(clock: VirtualClock, tcp: SimTcp, prng: Prng) {

@@ -52,7 +52,7 @@ export async function checkAppends(options: AppendsOptions): Promise<void> {
 
 /** Repartitions the servers for one round. The first partition deposes the leader; the rest are random. */
 async function partition(cluster: ServerCluster): Promise<void> {
-  // Nodes that have not been admitted yet could not elect another leader.
+  // Wait until all nodes can vote; otherwise the majority side might be unable to elect a leader.
   do await cluster.sleep(2 * maxPauseMs);
   while (cluster.nodes.some(({ isJoining }) => isJoining));
   const deadline = cluster.clock.now + roundMs;

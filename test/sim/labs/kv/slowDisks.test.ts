@@ -72,8 +72,8 @@ describe.each(seeds)("seed %s", (seed) => {
         slowDown(others.slice(0, slow), min, max);
         const electionMs = await measure(cluster, () => waitForLeader(cluster));
         expect(electionMs).toBeGreaterThan(min);
-        // An election needs three sequential fsyncs: one already in flight, the candidate's vote, and the voters'.
-        // Uneven disk latency may force a second election.
+        // An election takes up to three sequential fsyncs: one already in progress, one on the candidate, and one on
+        // each voter. Uneven disk latency may force a second election.
         const maxElectionMs = 3 * max + 2 * raftDefaults.maxElectionTimeoutMs;
         expect(electionMs).toBeLessThan((min === max ? 1 : 2) * maxElectionMs);
         await expectStableWrites(cluster, min);

@@ -4,8 +4,8 @@ import type { ServerCluster } from "../../servers/servers.js";
 import type { SimServer } from "../../servers/simServer.js";
 
 /*
- * Injects bit flips into server memory. The other server simulations cover false positives, since they fail if a server
- * stops on divergence.
+ * Injects bit flips into server memory to test divergence detection. False positives are covered by the other
+ * simulations, which fail if any server reports divergence.
  */
 
 /** Time within which all servers complete a consistency check. */
@@ -15,7 +15,7 @@ async function play(
   story: (cluster: ServerCluster, leader: SimServer) => Promise<void>,
 ): Promise<void> {
   await runScenario(1, { clients: 1 }, async (cluster, [client]) => {
-    // A large value pushes the other keys into the next hashing step; see `hashPart`.
+    // Use a large value so that the state is hashed in more than one step; see `hashPart`.
     await client!.put("a", "large".repeat(60_000));
     for (const key of ["b", "c"]) await client!.put(key, "value");
     await cluster.sleep(checkedMs);

@@ -39,7 +39,7 @@ export function churn(cluster: CoreCluster): number {
     if (prng.chance(0.2)) cluster.crash(prng.pick(nodes));
     cluster.runFor(0.7 * electionMs);
   }
-  // Random faults may spare the leader.
+  // Crash the leader explicitly, in case the random faults never hit it.
   revive(...nodes);
   cluster.crash(waitForLeader(cluster));
   cluster.runFor(electionMs);

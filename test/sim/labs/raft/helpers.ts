@@ -74,8 +74,8 @@ export function isCommittedAt(cluster: CoreCluster, index: number, command: Uint
 }
 
 /**
- * Waits until `nodes` nodes have applied a new command; returns its index.
- * @param mode "once": the first attempt must succeed.
+ * Proposes a command, waits until `nodes` nodes have applied it, and returns its index.
+ * @param mode pass "once" to disable retries.
  */
 export function agree(cluster: CoreCluster, nodes: number, mode?: "once", bytes?: number): number {
   return agreeOnAll(cluster, [cluster.kind.createCommand(bytes)], nodes, mode)[0]!;
@@ -103,8 +103,9 @@ export function agreeOnAll(
       } else if (isCommitted && countApplied(cluster, index) >= nodes) {
         pending.delete(proposal);
       } else if (isLost || now - sentAt >= agreementMs) {
-        if (mode === "once") throw new Error(`no agreement on ${index} at the first attempt`);
-        // Do not retry a committed command: lagging nodes would have even more to catch up on.
+        if (mode === "once")
+          throw new Error(`entry ${index} was not committed on the first attempt`);
+        // Retry only uncommitted commands, to avoid adding to the backlog of lagging nodes.
         if (!isCommitted) proposal.index = 0;
       }
     }

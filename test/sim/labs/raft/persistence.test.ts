@@ -20,8 +20,8 @@ import { reliableNetwork, lateNetwork } from "../../network.js";
 /** Number of leader crashes or disconnects per Figure 8 run. */
 const figure8Rounds = 400;
 /**
- * Replicate one entry at a time, so that leaders often fail after replicating an old-term entry but before a
- * current-term one.
+ * Disables batching to provoke the Figure 8 scenario: a leader fails after replicating an entry from an earlier term,
+ * but before replicating one from its own.
  */
 const oneByOne = { maxAppendEntries: 1, maxInflightAppends: 1 };
 
