@@ -26,14 +26,14 @@ export class ArchiveError extends Error {
 
 /**
  * Parses a text archive. Like Boost, it accepts any whitespace, any class version and trailing data. Unlike Boost, it
- * rejects input that no writer produces: a truncated last string, a negative version, or a back-reference to an earlier
- * object. It never allocates memory based on a length in the input.
+ * rejects truncated strings, negative versions and object back-references. Lengths in the input never determine
+ * allocation sizes.
  */
 export class ArchiveReader {
   readonly #bytes: Uint8Array;
   readonly #version: number;
   #at = 0;
-  /** Per class seen so far: whether Boost's object tracking is enabled. */
+  /** Maps each class seen so far to its Boost object-tracking flag. */
   readonly #tracking = new Map<string, boolean>();
   #trackedObjects = 0;
 

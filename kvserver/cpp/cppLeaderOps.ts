@@ -15,22 +15,22 @@ export function isFromCppLeader(command: Uint8Array, op: Op): boolean {
 }
 
 /**
- * Applies a C++ leader's ops with that leader's semantics, so that this replica holds the values that clients observed:
+ * Applies entries written by a C++ leader using the C++ semantics, so that this replica matches what clients observed:
  *
  * - A write is skipped unless its RequestId exceeds the last one recorded for its ClientId.
- * - A Get overwrites the recorded ID, even with a lower one, so a second clerk process's writes take effect after its
- *   first Get. C++ followers omit this step and lose those writes.
+ * - A Get overwrites the recorded ID, even with a lower one. This is why a restarted client's writes take effect only
+ *   after its first Get. C++ followers omit this step and lose those writes.
  * - An Append replaces the value.
  *
- * The log does not fully determine the leader's state: Gets run on another thread, possibly after later entries, and a
- * new leader starts from a follower's state. `mprpc migrate check` detects any remaining differences.
+ * The result may still differ from the C++ leader's state, because that leader executes Gets out of log order and may
+ * have started from a diverged follower's state. `mprpc migrate check` detects such differences.
  */
 export class CppLeaderOps {
   readonly #sessions: Sessions;
   readonly #put: (op: Op) => void;
   /**
-   * Stamped ID of each clerk's most recent applied write, roughly one per process. Only the leader consults it, before
-   * proposing, so it is not included in snapshots.
+   * The `stampedId` of each client's last applied write, for retry detection. It is not included in snapshots, because
+   * only the leader reads it, before proposing.
    */
   readonly #lastWrites = new Map<string, number>();
 
@@ -55,8 +55,8 @@ export class CppLeaderOps {
   }
 
   /**
-   * Returns true if `op` is identical to a clerk's last write under a C++ leader. RequestId 1 is never treated as a
-   * retry, because it could come from a restarted client and must not be dropped.
+   * Returns true if `op` is a retry of a client's last write under a C++ leader. RequestId 1 never counts as a retry,
+   * because it may be the first write of a restarted client.
    */
   isRetry(op: Op): boolean {
     const last = this.#lastWrites.get(toRequestKey(op.clientId, op.requestId));

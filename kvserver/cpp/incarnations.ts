@@ -34,13 +34,13 @@ export function getClientIdLength(name: Uint8Array): number {
   return name[bytes] === hash && name[bytes + 1 + termDigits] === dot ? bytes : -1;
 }
 
-/** Large enough for any int32 request ID, and small enough that stamped IDs remain safe integers. */
+/** Upper bound on the request IDs that `stampedId` accepts. It covers int32 and keeps the result a safe integer. */
 export const maxStampableId = 2 ** 32;
 const stampBits = 20;
 
 /**
- * Combines the RequestId with a 20-bit checksum of the write. Different processes reuse the same IDs, but only a retry
- * also has the same content. Stamping preserves the order of RequestIds.
+ * Returns a deduplication ID that combines the RequestId with a 20-bit checksum of the write. The checksum
+ * distinguishes a retry from another client's write with the same RequestId. The result preserves RequestId order.
  */
 export function stampedId({ operation, requestId, key, value }: Op): number {
   const head = Buffer.from(`${operation} ${key.length} `, "latin1");
@@ -49,7 +49,7 @@ export function stampedId({ operation, requestId, key, value }: Op): number {
   return requestId * 2 ** stampBits + (sum >>> (32 - stampBits));
 }
 
-/** Returns the request ID used for deduplication, which is stamped if the session is an incarnation. */
+/** Returns the ID used for deduplication: `stampedId` for a protocol v1 session, otherwise the plain request ID. */
 export function toSessionRequestId(op: Op): number {
   const isStamped = getClientIdLength(op.clientId) >= 0 && Math.abs(op.requestId) <= maxStampableId;
   return isStamped ? stampedId(op) : op.requestId;

@@ -67,8 +67,8 @@ export class V1Clients {
   }
 
   /**
-   * Replaces an oversized reply with an error, because a C++ clerk would read the overflow as the reply to its next
-   * call. The clerk retries any error immediately and indefinitely, so the error is delayed to throttle it.
+   * Replaces an oversized reply with an error, because a C++ client would misread the excess bytes as its next reply.
+   * The error is delayed, because the client retries immediately and indefinitely.
    */
   withSmallReply(done: ReplyCallback): ReplyCallback {
     return (response) => {

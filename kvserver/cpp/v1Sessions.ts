@@ -28,8 +28,8 @@ interface FirstWrite {
 }
 
 /**
- * Receives the op to propose, "applied" for a retry of a write that a C++ leader already logged, or "wrongLeader" if
- * this node lost leadership or the client disconnected.
+ * Callback for `assign`. It receives the op to propose, "applied" if a C++ leader has already logged this write, or
+ * "wrongLeader" if this node lost leadership or the client disconnected.
  */
 type Assigned = (op: Op | "applied" | "wrongLeader") => void;
 
@@ -79,7 +79,7 @@ export class V1Sessions {
     const kept = { ...op, ...bytes, clientId: copyBytes(op.clientId) };
     this.#whenApplied(this.#owner.lastLogIndex(), () => {
       const now = this.#owner.leadership();
-      // A session bound to an already closed connection would leak.
+      // Also abort if the client has disconnected, because its session would never be closed.
       if (!now.isLeader || now.term !== term || controller.isCanceled())
         return assigned("wrongLeader");
       const { sessions, cppLeaderOps } = this.#owner.machine();

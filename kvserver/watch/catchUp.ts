@@ -38,7 +38,7 @@ export class CatchUp<Watcher extends { reached: number }> {
     }
   }
 
-  /** Scans one tick's worth of changes. Returns false if more remain. */
+  /** Scans one batch of changes. Returns true when the scan is complete. */
   read({ data, leases }: State, index: RangeIndex<WatchGroup<Watcher>>): boolean {
     if (this.#at < data.changesFloor) return this.#end(false);
     let left = watchLimits.changesPerTick;

@@ -16,7 +16,7 @@ const maxRecentBytes = 1024 * 1024;
 
 /** The events of one broadcast. */
 interface Batch {
-  /** Revision of the last matching change before this batch. */
+  /** Revision of the group's last event before this batch. */
   readonly after: number;
   /** Revisions of the first and the last event. */
   readonly first: number;
@@ -28,7 +28,7 @@ interface Batch {
 interface CatchUpState {
   /** Start revision, exclusive: no watcher needs older events. */
   readonly after: number;
-  /** The value of `#newest` when the scan started. */
+  /** Revision of the group's latest event when the scan started. */
   readonly newest: number;
   readonly collected: BatchBuilder;
 }
@@ -52,7 +52,7 @@ export class WatchGroup<Watcher extends { reached: number }> {
   #batches: Batch[] = [];
   #bytes = 0;
   #next = new BatchBuilder();
-  /** Cache of the last reply, which the next watcher probably needs too. */
+  /** Caches the last encoded reply, because watchers in a group usually need the same one. */
   #reply: { readonly batch: number; readonly reply: EncodedReply } | null = null;
   #slice: Slice | null = null;
   #catchUp: CatchUpState | null = null;
@@ -130,7 +130,9 @@ export class WatchGroup<Watcher extends { reached: number }> {
     return collected.bytes - before;
   }
 
-  /** Prepends the collected events to the batches. If that is not possible, the watchers read the history instead. */
+  /**
+   * Finishes a catch-up by prepending its events to the buffer. If it is incomplete, watchers fall back to the history.
+   */
   endCatchUp(isComplete: boolean): void {
     const { after, newest, collected } = this.#catchUp!;
     this.#catchUp = null;
@@ -138,7 +140,7 @@ export class WatchGroup<Watcher extends { reached: number }> {
     if (!isComplete || events === null) return;
     const lastChange = events.length > 0 ? last : after;
     const [next] = this.#batches;
-    // Changes broadcast during the scan must follow without a gap.
+    // Discard the result if there is a gap between it and the events broadcast during the scan.
     if ((next?.after ?? this.#newest) !== newest) return;
     if (next === undefined) this.#newest = lastChange;
     else this.#batches[0] = { ...next, after: lastChange };

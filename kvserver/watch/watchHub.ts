@@ -18,13 +18,13 @@ import { Watcher, type EventLimits, type WatcherOwner } from "./watcher.js";
 import { WatchGroup } from "./watchGroup.js";
 
 /**
- * After a broadcast to at least this many watchers, the next is delayed by `throttleFactor` times its
- * duration, up to `maxThrottleMs`. Smaller broadcasts are exempt because they often hand over a lock.
+ * Broadcasts to at least this many watchers are throttled: the next one is delayed by `throttleFactor` times the last
+ * one's duration, up to `maxThrottleMs`. Smaller broadcasts are not throttled, to keep lock handoffs fast.
  */
 const minThrottledWatchers = 32;
 const throttleFactor = 4;
 const maxThrottleMs = 5;
-/** With at least this many lagging groups, one history scan serves all of them. */
+/** Minimum number of lagging groups for which a shared history scan is used. */
 const minCatchUpGroups = 16;
 /** A watcher is reported as stalled once its client has not read pending events for this long. */
 export const stalledAfterMs = 5_000;
@@ -77,7 +77,7 @@ export class WatchHub implements WatcherOwner {
   readonly #waiting = new Map<Watcher, number>();
   /** Lagging watchers that must read from the history. */
   readonly #behind = new Set<Watcher>();
-  /** Groups whose first watcher started at a past revision. Cleared when no watcher is lagging. */
+  /** Groups that were created for a watch on a past revision. Cleared when no watcher is lagging. */
   readonly #begunInPast = new Set<WatchGroup<Watcher>>();
   #catchUp: CatchUp<Watcher> | null = null;
   /** All changes up to this revision have been broadcast. */
@@ -92,7 +92,7 @@ export class WatchHub implements WatcherOwner {
   #ticks = 0;
   #leaderSeenMs = 0;
   #stopped = false;
-  /** The access record that watches were last authorized against. */
+  /** The users and roles against which the watches were last authorized. */
   #access = noAccessRecord;
 
   constructor({ raft, environment, state, reads }: WatchHubConfig) {
@@ -129,7 +129,8 @@ export class WatchHub implements WatcherOwner {
   }
 
   /**
-   * Sends a progress notification if the watcher is up to date; otherwise its pending replies report the progress.
+   * Sends a progress notification if the watcher is up to date. A lagging watcher needs none, because its next reply
+   * carries a revision.
    * @param source the value returned by `watch`.
    */
   sendProgress(source: StreamSource): void {
@@ -153,8 +154,8 @@ export class WatchHub implements WatcherOwner {
   }
 
   /**
-   * Reauthorizes all watches and cancels those that are denied. Must be called before `applied`, because events are
-   * held back after a permission change until then.
+   * Reauthorizes all watches and cancels those that are now denied. After a permission change, no events are delivered
+   * until this is called, so call it before `applied`.
    */
   recheck(
     access: AccessRecord,
@@ -277,7 +278,9 @@ export class WatchHub implements WatcherOwner {
     if (this.#behind.size > 0) this.#workLater();
   }
 
-  /** False during a snapshot install, and after a permission change until `recheck`. Both are followed by `applied`. */
+  /**
+   * False while a snapshot is being installed or a permission change awaits `recheck`. Delivery resumes on `applied`.
+   */
   get #canRead(): boolean {
     return this.#state.lastApplied > 0 && this.#state.machine.access === this.#access;
   }
@@ -330,7 +333,7 @@ export class WatchHub implements WatcherOwner {
     this.#workLater();
   }
 
-  /** Performs one tick's worth of history reads for lagging watchers. */
+  /** Reads one batch of history for lagging watchers. */
   #readHistory(): void {
     if (!this.#readTogether()) return;
     let changeCount = 0;
@@ -342,7 +345,7 @@ export class WatchHub implements WatcherOwner {
     this.#begunInPast.clear();
   }
 
-  /** Advances the shared history scan. Returns false if it needs more ticks. */
+  /** Advances the shared history scan. Returns true when it is complete. */
   #readTogether(): boolean {
     const { machine } = this.#state;
     if (this.#catchUp === null && this.#begunInPast.size >= minCatchUpGroups) {

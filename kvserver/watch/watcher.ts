@@ -49,8 +49,8 @@ export class Watcher implements StreamSource {
   }
 
   /**
-   * True if events can be sent. The owner's `ready` is called when backpressure is relieved, but the owner must poll
-   * for a refilled rate limit.
+   * True if events can be sent, i.e. there is no backpressure and the rate limit is not exceeded. `WatcherOwner.ready`
+   * signals the end of backpressure; the rate limit must be polled.
    */
   get isReady(): boolean {
     return this.#output!.ready && this.#limits.hasBytesLeft(this.controller);
@@ -86,7 +86,7 @@ export class Watcher implements StreamSource {
     this.send({ outcome: Outcome.ok, revision: this.reached, events: [], history: noBytes });
   }
 
-  /** Closes the stream with this outcome. Under backpressure, the final reply is dropped and only the close is sent. */
+  /** Closes the stream with this outcome. The final reply is omitted if the stream is under backpressure. */
   end(outcome: Outcome, revision: number): void {
     if (this.#output!.ready) this.send({ outcome, revision, events: [], history: noBytes });
     this.#finish();

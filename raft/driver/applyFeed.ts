@@ -74,9 +74,8 @@ export class ApplyFeed {
   }
 
   /**
-   * Returns true if the state machine must install the snapshot at `index`. It may already have a newer one, because
-   * `open` always returns the latest. Skipping a snapshot in any other case would apply the subsequent entries to stale
-   * state.
+   * Returns true unless the state machine has already opened this snapshot or a newer one, which is possible because
+   * `open` always returns the latest. In all other cases the snapshot must be installed before later entries apply.
    */
   needsSnapshot(index: number): boolean {
     return index > this.#openedIndex;

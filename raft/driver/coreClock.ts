@@ -69,7 +69,7 @@ export class CoreClock {
 
   #isInGrace(deadline: number, now: number): boolean {
     if (now < this.#graceUntil) return true;
-    // Defer each deadline only once, so that a process that always runs late still times out eventually.
+    // Defer each deadline only once, so that timeouts still fire in a process that is always overloaded.
     if (now - deadline < this.#graceMs || deadline === this.#graceFor) return false;
     this.#graceFor = deadline;
     this.#graceUntil = now + this.#graceMs;

@@ -15,13 +15,16 @@ export interface TrailingLog {
   readonly maxBytes: number;
 }
 
-/** The log is retained for slow followers until it exceeds both this size and this multiple of the snapshot size. */
+/**
+ * Entries are retained for slow followers until the log exceeds both `minFollowerLogBytes` and a multiple of the
+ * snapshot size.
+ */
 const minFollowerLogBytes = 128 * 1024 * 1024;
 const followerLogSnapshots = 2;
 
 /** The log entries needed by followers that are receiving a snapshot, and the cost of retaining them. */
 export interface NeededLog {
-  /** The index after which these followers need entries, once their snapshots are installed. */
+  /** Entries after this index are needed by followers once they have installed their snapshots. */
   readonly after: number;
   /** Total log size, in bytes. */
   readonly logBytes: number;
@@ -29,9 +32,9 @@ export interface NeededLog {
 }
 
 /**
- * Returns the highest index that can be compacted after a snapshot at `index`. A follower that is receiving an older
- * snapshot needs the entries after it; otherwise it would immediately need another snapshot and might never catch up.
- * If the log is much larger than the state, though, a new snapshot is faster.
+ * Returns the highest index that can be compacted after a snapshot at `index`. Entries are retained for followers that
+ * are receiving an older snapshot, which could otherwise fall into an endless series of snapshot transfers. The
+ * exception is a log much larger than the state, where sending a new snapshot is faster.
  */
 export function compactionPoint(
   log: RaftLog,
@@ -58,7 +61,7 @@ export class Snapshots {
   readonly #receiver: SnapshotReceiver;
   #newestOnDisk: SnapshotMeta;
   #taking: Promise<number | null> | null = null;
-  /** Cancels the wait for `replaces`. See `take`. */
+  /** Cancels a `take` call that is waiting for its `replaces` promise. */
   #cancelWait: () => void = () => {};
   /** Per follower: the index of the snapshot that it is receiving or catching up from. */
   readonly #sent = new Map<number, number>();

@@ -18,11 +18,13 @@ export const storageTable = {
     1024 * 1024 * MiB,
     "Minimum free disk space. Below it, a node rejects writes and transfers leadership. Must be at least twice segmentBytes, or 0 to disable the check.",
   ),
-  /** Caps a batch, so that syncs keep completing under a flood of large entries and the disk does not appear stalled. */
+  /**
+   * Maximum batch size. It keeps individual fsyncs short under heavy load, so that the disk is not mistaken for hung.
+   */
   maxBatchBytes: 2 * MiB,
   /** Maximum size of a pooled write buffer. Fits a full batch with a large final entry. */
   bufferBytesKept: 2.5 * MiB,
-  /** Segments are zero-filled in advance while the average batch is at most this size. */
+  /** Segments are zero-filled when preallocated, unless the average batch exceeds this size. */
   maxFilledBatchBytes: 256 * KiB,
   /** Larger batches are written on the thread pool instead of the event loop. */
   maxWriteInlineBytes: 1 * MiB,

@@ -59,7 +59,7 @@ export interface WalPersisterOptions extends Partial<StorageOptions> {
 type Settings = StorageOptions & Required<WalPersisterOptions>;
 
 const firstSequence = 1;
-/** The segment fill level that triggers preallocation, by node ID. See `prepareFromBytes`. */
+/** Fraction of a segment that must be filled before the next is preallocated, by node ID. See `prepareFromBytes`. */
 const prepareShares = [3 / 8, 1 / 2, 1 / 4, 7 / 16, 5 / 16];
 /** Sparse segments are used only if the free space is at least this multiple of the reserve. */
 const ampleSpaceFactor = 4;
@@ -306,7 +306,9 @@ function inBackground(ms: number, task: () => void): () => void {
   return () => clearInterval(timer);
 }
 
-/** Clears the joining flag if the directory is still unused. A start without `newNodeVotes` may have set it. */
+/**
+ * Returns the hard state without the joining flag if the directory is still unused. An earlier start may have set it.
+ */
 function votingIfBlank({ hardState, last }: RecoveredLog): HardState {
   return hardState.term === 0 && last.index === 0 ? emptyHardState : hardState;
 }

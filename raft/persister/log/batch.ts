@@ -19,8 +19,8 @@ import {
 import type { SegmentIdentity } from "./segment.js";
 
 /**
- * Maximum size of an entries record, unless one entry is larger. Small enough to limit the loss from one corrupt
- * record, and large enough that a busy tick's entries share one header and checksum.
+ * Maximum size of a multi-entry record. Larger records amortize the header and checksum, but lose more entries if they
+ * are corrupted.
  */
 const entriesRecordBytes = 1024 * 1024;
 

@@ -48,7 +48,7 @@ export class GroupCommit {
   #markedAt: number;
   #running = false;
   #scheduled = false;
-  /** The portion of `files.steps` that occurred while a batch was waiting for its segment file. */
+  /** Number of preallocation writes that completed while a batch was waiting for its segment file. */
   #stepsAwaited = 0;
   /** `files.steps` when the current batch started waiting for its file, or -1 if it is not waiting. */
   #awaitsSince = -1;

@@ -30,7 +30,7 @@ export interface SegmentReading extends ScanResult {
   readonly marked: number;
 }
 
-/** Called for corruption that a crash cannot explain. Reading continues unless the callback throws. */
+/** Called for corruption that is not a torn write. Reading continues unless the callback throws. */
 export type OnCorruption = (error: StorageError) => void;
 
 export class LogReader {

@@ -11,8 +11,8 @@ import { type SegmentFiles, writeZeros } from "./segmentFiles.js";
 const maxQuarantined = 9;
 
 /**
- * Returns the path under which a corrupt or torn file is quarantined. The earliest copies are the most useful for
- * diagnosis, so once there are nine, each new copy overwrites the last.
+ * Returns the quarantine path for a corrupt or torn file. At most nine copies are kept. After that, the newest is
+ * overwritten, because the earliest are the most useful for diagnosis.
  * @param names the files already in the directory.
  */
 export function getQuarantinePath(path: string, names: readonly string[]): string {
@@ -53,7 +53,7 @@ export class LogRecovery {
     this.#reader = new LogReader(fs, { ...options, path: (sequence) => files.path(sequence) });
   }
 
-  /** @throws StorageError for any inconsistency that a crash alone cannot explain. */
+  /** @throws StorageError for any corruption other than a torn final write. */
   async run(names: readonly string[]): Promise<RecoveredLog> {
     const readings = await this.#reader.readAll(names, (error) => {
       throw error;
@@ -70,9 +70,8 @@ export class LogRecovery {
   }
 
   /**
-   * Rewrites and syncs the tail of the log, which is treated as durable from now on. A killed process may have left it
-   * only in the page cache. An fsync alone is not enough, because after a failed fsync the kernel marks pages as clean
-   * that never reached the disk.
+   * Rewrites and syncs the tail of the log, which a killed process may have left only in the page cache. The rewrite is
+   * needed because a failed fsync marks dirty pages as clean, so a second fsync would skip them.
    */
   async #makeDurable({ sequence, bytes, end, marked }: SegmentReading): Promise<void> {
     const from = Math.max(marked, segmentHeaderBytes);
@@ -105,7 +104,7 @@ export class LogRecovery {
     await this.#fs.syncDirectory(dirname(quarantinePath));
     await replaceFile(this.#fs, path, async (file) => {
       await file.write(tail.bytes.subarray(0, tail.end), 0);
-      // Zero the rest, or a stale record could become valid again once the log grows up to it.
+      // Zero the rest of the segment, so that stale records cannot reappear when the log grows.
       await writeZeros(file, tail.end, Math.max(this.#options.segmentBytes, tail.bytes.length));
     });
   }

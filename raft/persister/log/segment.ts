@@ -15,7 +15,9 @@ const MAGIC = Buffer.from("RAFTWAL\0", "latin1");
 const CRC_AT = 60;
 
 const SIZE_AT = 40;
-/** The sync mark shares a disk sector with the header, away from the records at the tail of the log. */
+/**
+ * Offset of the sync mark. It is in the header's sector, so that a torn write at the tail of the log cannot affect it.
+ */
 export const segmentMarkAt = 64;
 const MARK_BYTES = 64;
 const MARK_CRC_AT = 60;

@@ -1,9 +1,9 @@
 /**
  * Decides whether a batch is synced inline, blocking the event loop, or in the thread pool.
  *
- * An inline fsync saves two thread pool round trips. That yields 1.4 times the throughput with one client, but only
- * 0.87 times with hundreds, because the event loop could have done other work. On a slow disk, or while a snapshot is
- * being written, it would also delay heartbeats.
+ * An inline fsync saves two thread pool round trips. This increases throughput by 40% with one client, but reduces it
+ * by 13% with hundreds, because the event loop is blocked. On a slow disk, or while a snapshot is being written, it
+ * would also delay heartbeats.
  */
 export interface SyncPolicy {
   /** Returns true if this batch should be synced inline. */
@@ -57,7 +57,7 @@ export class AdaptiveSync implements SyncPolicy {
 
   observe(entries: number, ms: number): void {
     this.#entries += (entries - this.#entries) * NEWEST;
-    // This includes fsyncs in the thread pool, so that inline fsync stays off while the disk is slow.
+    // Also applies to fsyncs in the thread pool, so that inline fsync stays off while the disk is slow.
     if (ms >= SLOW_SYNC_MS) this.#pause = this.#options.syncRetryBatches;
     if (!this.#isInline) return;
     const { maxSyncInlineMs } = this.#options;
