@@ -109,12 +109,12 @@ export class Invariants implements DiskObserver {
     if (core !== shadow.core) this.#restarted(shadow, node);
     if (core === null) return;
     if (++this.#steps % stepsPerFullCheck === 0) this.checkAll();
-    this.#termOnlyGrows(shadow, node, core.term);
-    this.#votersRemember(shadow, node);
-    this.#logIsKnown(shadow, node);
-    this.#commitIsSafe(shadow, node);
-    allows(this.members.differs(node));
-    if (core.role === "leader") this.#leaderIsRightful(shadow, node);
+    this.#checkTermMonotonic(shadow, node, core.term);
+    this.#checkRejoinedVoter(shadow, node);
+    this.#checkLogMatching(shadow, node);
+    this.#checkCommitIndex(shadow, node);
+    throwIfViolation(this.members.differs(node));
+    if (core.role === "leader") this.#checkNewLeader(shadow, node);
     shadow.leaderTerm = core.role === "leader" ? core.term : 0;
   }
 
@@ -124,7 +124,7 @@ export class Invariants implements DiskObserver {
    * Checks Log Matching: entries with the same index and term must have the same command and the same previous term,
    * which by induction implies identical prefixes. Also checks Leader Append-Only.
    */
-  #logIsKnown(shadow: Shadow, node: NodeView): void {
+  #checkLogMatching(shadow: Shadow, node: NodeView): void {
     const { log, term, role } = node.core!;
     const isStillLeader = role === "leader" && shadow.leaderTerm === term;
     const last = log.lastIndex;
@@ -158,7 +158,7 @@ export class Invariants implements DiskObserver {
       if (entry.type === undefined) return;
       const { record } = node.core!.log.configurations.newest.value;
       const members = this.#nodes.filter(({ id }) => record.members.some((each) => each.id === id));
-      allows(this.versions.logged(entry, members) ?? this.members.logs(entry, node));
+      throwIfViolation(this.versions.logged(entry, members) ?? this.members.logs(entry, node));
       return;
     }
     check(isSameEntry(same.entry, entry) && (prevTerm === -1 || same.prevTerm === prevTerm), () => [
@@ -169,7 +169,7 @@ export class Invariants implements DiskObserver {
 
   // --- terms, votes, leaders
 
-  #termOnlyGrows(shadow: Shadow, node: NodeView, term: number): void {
+  #checkTermMonotonic(shadow: Shadow, node: NodeView, term: number): void {
     check(term >= shadow.term && term >= node.durable.hardState.term, () => [
       `term of node ${node.id} decreased from ${shadow.term} to ${term}`,
       `(persisted term: ${node.durable.hardState.term})`,
@@ -178,7 +178,7 @@ export class Invariants implements DiskObserver {
   }
 
   /** Checks Election Safety and Leader Completeness when a node becomes leader. */
-  #leaderIsRightful(shadow: Shadow, node: NodeView): void {
+  #checkNewLeader(shadow: Shadow, node: NodeView): void {
     const { term } = node.core!;
     if (shadow.leaderTerm === term) return;
     const other = this.#leaders.get(term) ?? node.id;
@@ -192,11 +192,11 @@ export class Invariants implements DiskObserver {
       `node ${node.id} is leader in term ${term} without having persisted its own vote`,
     ]);
     for (let index = this.commitIndex; index > 0; index--) {
-      if (this.#committed[index]!.inTerm < term) this.#leaderHas(node, index);
+      if (this.#committed[index]!.inTerm < term) this.#checkLeaderHasEntry(node, index);
     }
   }
 
-  #leaderHas(leader: NodeView, index: number): void {
+  #checkLeaderHasEntry(leader: NodeView, index: number): void {
     const { log, term } = leader.core!;
     const { entry } = this.#committed[index]!;
     check(index < log.firstIndex - 1 || log.term(index) === entry.term, () => [
@@ -207,7 +207,7 @@ export class Invariants implements DiskObserver {
 
   // --- commitment
 
-  #commitIsSafe(shadow: Shadow, node: NodeView): void {
+  #checkCommitIndex(shadow: Shadow, node: NodeView): void {
     const { log, term } = node.core!;
     check(log.commitIndex >= shadow.commitIndex && log.commitIndex <= log.lastIndex, () => [
       `commit index of node ${node.id} went from ${shadow.commitIndex} to ${log.commitIndex}`,
@@ -215,15 +215,15 @@ export class Invariants implements DiskObserver {
     ]);
     if (log.commitIndex === shadow.commitIndex) return;
     const from = Math.max(shadow.commitIndex + 1, log.firstIndex);
-    this.#agreesAt(node, from - 1);
+    this.#checkMatchesCommitted(node, from - 1);
     for (let index = from; index <= log.commitIndex; index++) {
       const entry = log.entry(index);
       const known = this.#committed[index];
       if (known === undefined) this.#newlyCommitted(node, entry, term);
-      else this.#agreesAt(node, index);
+      else this.#checkMatchesCommitted(node, index);
     }
     shadow.commitIndex = log.commitIndex;
-    allows(this.versions.differs(node));
+    throwIfViolation(this.versions.differs(node));
   }
 
   #newlyCommitted(node: NodeView, entry: LogEntry, inTerm: number): void {
@@ -242,14 +242,15 @@ export class Invariants implements DiskObserver {
     ]);
     this.majorityHolds(index);
     if (node.core!.role === "leader")
-      allows(this.members.commits(node, index, this.#findHolders(index, entry.term)));
+      throwIfViolation(this.members.commits(node, index, this.#findHolders(index, entry.term)));
     for (const other of this.#nodes) {
-      if (other.core?.role === "leader" && other.core.term > inTerm) this.#leaderHas(other, index);
+      if (other.core?.role === "leader" && other.core.term > inTerm)
+        this.#checkLeaderHasEntry(other, index);
     }
   }
 
   /** Checks that the node's entry at `index` matches the committed entry (State Machine Safety). */
-  #agreesAt(node: NodeView, index: number): void {
+  #checkMatchesCommitted(node: NodeView, index: number): void {
     if (index === 0) return;
     const { log } = node.core!;
     const known = this.#committed[index]?.entry;
@@ -271,7 +272,7 @@ export class Invariants implements DiskObserver {
   }
 
   #findHolders(index: number, term: number): ReadonlySet<number> {
-    const holders = this.#nodes.filter((node) => this.#vouches(node, index, term));
+    const holders = this.#nodes.filter((node) => this.#countsTowardQuorum(node, index, term));
     return new Set(holders.map(({ id }) => id));
   }
 
@@ -279,7 +280,7 @@ export class Invariants implements DiskObserver {
    * Returns true if the node counts toward the entry's quorum. While a wiped node is rejoining, only its pre-wipe log
    * counts: it cannot vote, so it cannot help elect a leader that lacks those entries.
    */
-  #vouches({ id, durable }: NodeView, index: number, term: number): boolean {
+  #countsTowardQuorum({ id, durable }: NodeView, index: number, term: number): boolean {
     const { wipedState } = this.#shadow(id);
     if (wipedState !== null) return wipedState.holds(index, term);
     return durable.hardState.joining !== true && durable.holds(index, term);
@@ -304,7 +305,7 @@ export class Invariants implements DiskObserver {
   }
 
   /** When a wiped node regains its vote, checks that every committed entry is still durable on a majority. */
-  #votersRemember(shadow: Shadow, { durable }: NodeView): void {
+  #checkRejoinedVoter(shadow: Shadow, { durable }: NodeView): void {
     if (shadow.wipedState === null || durable.hardState.joining === true) return;
     shadow.wipedState = null;
     for (let index = 1; index <= this.commitIndex; index++) this.majorityHolds(index);
@@ -340,7 +341,7 @@ export class Invariants implements DiskObserver {
     check(this.#committed[meta.index]?.entry.term === meta.term, () => [
       `node ${node} has a snapshot at index ${meta.index}, term ${meta.term}, which is not committed`,
     ]);
-    allows(this.members.snapshotDiffers(meta));
+    throwIfViolation(this.members.snapshotDiffers(meta));
     this.stateIs(node, meta.index, hash);
   }
 
@@ -361,7 +362,7 @@ export class Invariants implements DiskObserver {
       `node ${node.id} sends ${request.type} of term ${request.term} (persisted term: ${hardState.term})`,
     ]);
     if (request.type !== "RequestVote" || isPreVote) return;
-    this.#voteLeaves(node, request.term, node.id);
+    this.#checkVoteSent(node, request.term, node.id);
   }
 
   /** Term, vote and entries must be persisted before a reply that depends on them is sent (Figure 2). */
@@ -371,10 +372,11 @@ export class Invariants implements DiskObserver {
       `node ${node.id} replies with term ${reply.term} (persisted term: ${hardState.term})`,
     ]);
     if (reply.type === "RequestVoteReply" && request.type === "RequestVote") {
-      if (reply.voteGranted && !request.preVote) this.#voteLeaves(node, request.term, request.from);
+      if (reply.voteGranted && !request.preVote)
+        this.#checkVoteSent(node, request.term, request.from);
     }
     if (reply.type === "AppendEntriesReply" && request.type === "AppendEntries") {
-      if (reply.success) this.#acknowledgementLeaves(node, request);
+      if (reply.success) this.#checkAckSent(node, request);
     }
   }
 
@@ -401,7 +403,7 @@ export class Invariants implements DiskObserver {
     ]);
   }
 
-  #voteLeaves(node: NodeView, term: number, candidate: number): void {
+  #checkVoteSent(node: NodeView, term: number, candidate: number): void {
     const { hardState } = node.durable;
     check(hardState.joining !== true, () => [
       `node ${node.id} votes for ${candidate} in term ${term} while joining`,
@@ -419,15 +421,15 @@ export class Invariants implements DiskObserver {
     votes.set(term, candidate);
   }
 
-  #acknowledgementLeaves(node: NodeView, request: AppendEntries): void {
+  #checkAckSent(node: NodeView, request: AppendEntries): void {
     const index = request.prevLogIndex + request.entries.length;
     const term = request.entries.at(-1)?.term ?? request.prevLogTerm;
     const wasDurable = this.#shadow(node.id).everDurable[index]?.includes(term) ?? false;
     // An acknowledged entry need not be durable if a newer leader truncated it first and the newer term has been
     // persisted.
-    const wasOvertaken =
+    const wasTruncated =
       node.durable.hardState.term > request.term && node.core?.log.term(index) !== term;
-    check(index === 0 || wasDurable || wasOvertaken || node.durable.holds(index, term), () => [
+    check(index === 0 || wasDurable || wasTruncated || node.durable.holds(index, term), () => [
       `node ${node.id} acknowledges entry ${index} of term ${term}, which it never persisted`,
     ]);
   }
@@ -514,7 +516,7 @@ export class Invariants implements DiskObserver {
       const { commitIndex } = this.#shadow(node.id);
       for (let index = core.log.firstIndex; index <= core.log.lastIndex; index++) {
         this.#register(node, core.log.entry(index), core.log.term(index - 1));
-        if (index <= commitIndex) this.#agreesAt(node, index);
+        if (index <= commitIndex) this.#checkMatchesCommitted(node, index);
       }
     }
     this.majorityHolds(this.commitIndex);
@@ -556,7 +558,7 @@ function check(condition: boolean, describe: () => readonly string[]): void {
   if (!condition) throw new InvariantViolation(describe().join(" "));
 }
 
-function allows(violation: string | null): void {
+function throwIfViolation(violation: string | null): void {
   check(violation === null, () => [violation!]);
 }
 

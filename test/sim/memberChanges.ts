@@ -105,7 +105,7 @@ export class MemberChanges {
     const leader = this.#prng.pick(leaders);
     const { record } = leader.core!.log.configurations.newest.value;
     const next = this.#plan(record);
-    if (!this.#staysAlive(next)) return;
+    if (!this.#staysAvailable(next)) return;
     leader.changeMembers(next);
     if (this.#prng.chance(0.2)) this.#crashSoon(leader);
   }
@@ -118,7 +118,7 @@ export class MemberChanges {
   }
 
   /** Returns true if the cluster would stay available with this membership. */
-  #staysAlive({ members }: Members): boolean {
+  #staysAvailable({ members }: Members): boolean {
     const voters = getVoterIds(members, false);
     const { tuning, kind } = this.#cluster;
     return (

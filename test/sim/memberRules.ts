@@ -85,7 +85,7 @@ export class MemberRules {
       return `node ${node.id} changes the configuration at index ${index} before entry ${before.index} is committed`;
     if (!getQuorumKeys(before).some((majority) => getQuorumKeys(record).includes(majority)))
       return `the configurations at indexes ${before.index} and ${index} have no overlapping majorities`;
-    return idUsedAgain(before, record);
+    return findReusedId(before, record);
   }
 
   /**
@@ -95,8 +95,8 @@ export class MemberRules {
   commits({ id, core }: Node, index: number, holders: ReadonlySet<number>): string | null {
     const used = this.#used.get(id) ?? this.#first;
     const newest = core!.log.configurations.newest.value.record;
-    if (haveDecided(used, holders)) return null;
-    if (used.index < index && haveDecided(newest, holders)) return null;
+    if (isQuorum(used, holders)) return null;
+    if (used.index < index && isQuorum(newest, holders)) return null;
     return `node ${id} commits without a majority of both the old and the new voters`;
   }
 
@@ -160,7 +160,7 @@ function isMajority(voters: readonly number[], nodes: ReadonlySet<number>): bool
   return voters.filter((id) => nodes.has(id)).length * 2 > voters.length;
 }
 
-function haveDecided(record: Members, nodes: ReadonlySet<number>): boolean {
+function isQuorum(record: Members, nodes: ReadonlySet<number>): boolean {
   const { oldVoters } = record;
   return (
     isMajority(getVoterIds(record), nodes) &&
@@ -174,7 +174,7 @@ function getQuorumKeys(record: Members): string[] {
   return sets.map((voters) => voters.toSorted((a, b) => a - b).join(" "));
 }
 
-function idUsedAgain(before: Members, next: Members): string | null {
+function findReusedId(before: Members, next: Members): string | null {
   const isNew = (id: number): boolean => !before.members.some((member) => member.id === id);
   const again = next.members.find(({ id }) => isNew(id) && id < before.nextId);
   if (again !== undefined) return `member ID ${again.id} is reused at index ${next.index}`;

@@ -48,7 +48,7 @@ export class AccessWork {
   readonly #revisions = new Map<number, number>();
   #changes = 0;
   /** Latest auth revision acknowledged to the administrator. */
-  #inForce = 0;
+  #ackedRevision = 0;
   #isStopped = false;
 
   constructor(context: ServerContext, endpoint: number, client: Client, prng: Prng) {
@@ -59,7 +59,7 @@ export class AccessWork {
   }
 
   start(): void {
-    for (const work of [this.#govern(), this.#use()])
+    for (const work of [this.#runAdministrator(), this.#runUser()])
       work.catch((error: unknown) => this.#context.failed(error as Error));
   }
 
@@ -85,7 +85,7 @@ export class AccessWork {
 
   // --- the administrator
 
-  async #govern(): Promise<void> {
+  async #runAdministrator(): Promise<void> {
     const all = { name: "all", grants: [{ read: true, write: true }] };
     await this.#change({ set_role: all });
     await this.#change({ set_user: { name: ordinaryUser, roles: [all.name] } });
@@ -105,7 +105,7 @@ export class AccessWork {
     // Tag the role with the change number, using a dummy grant, so that `applied` can identify the change.
     const number = { prefix: Buffer.from(String(change)) };
     await this.#change({ set_role: { name: watchedRole, grants: [...grants, number] } });
-    this.#inForce = Math.max(this.#inForce, this.#revisions.get(change) ?? 0);
+    this.#ackedRevision = Math.max(this.#ackedRevision, this.#revisions.get(change) ?? 0);
   }
 
   /** Tries each server in turn until one applies the change. */
@@ -141,11 +141,11 @@ export class AccessWork {
 
   // --- the watched user
 
-  async #use(): Promise<void> {
+  async #runUser(): Promise<void> {
     for (let value = 0; !this.#isStopped; value++) {
       await this.#pause();
       const isWrite = this.#prng.chance(0.5);
-      const from = this.#inForce;
+      const from = this.#ackedRevision;
       const isAllowed = await this.#attempt(() =>
         isWrite ? this.#client.put(watchedKey, `watched ${value}`) : this.#client.get(watchedKey),
       );

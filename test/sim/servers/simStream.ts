@@ -44,7 +44,7 @@ export class SimStream implements StreamFlow, StreamOutput {
   /** Arrival time of the latest message, by endpoint. */
   readonly #arrivals = new Map<number, number>();
   /** In-flight messages, by destination endpoint. */
-  readonly #travelling = new Map<number, (() => void)[]>();
+  readonly #inFlight = new Map<number, (() => void)[]>();
   #credit = windowBytes;
   /** Server-side state of the call. */
   #method: MethodDescriptor | undefined;
@@ -165,12 +165,12 @@ export class SimStream implements StreamFlow, StreamOutput {
     const { clock, network, from, to: server } = this.#options;
     const arrivesAt = Math.max(clock.now + network.delay(), this.#arrivals.get(to) ?? 0);
     this.#arrivals.set(to, arrivesAt);
-    const travelling = this.#travelling.get(to) ?? [];
-    this.#travelling.set(to, travelling);
-    travelling.push(deliver);
+    const inFlight = this.#inFlight.get(to) ?? [];
+    this.#inFlight.set(to, inFlight);
+    inFlight.push(deliver);
     clock.after(arrivesAt - clock.now, () => {
       // Always deliver the oldest message, so that rounding of arrival times cannot reorder them.
-      const oldest = travelling.shift()!;
+      const oldest = inFlight.shift()!;
       if (network.isBlocked(to === server ? from : server, to)) this.break();
       else if (!this.#isBroken) oldest();
     });

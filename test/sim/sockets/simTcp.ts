@@ -61,7 +61,7 @@ export class SimTcp {
   readonly #listeners = new Map<number, Listener>();
   readonly #sockets = new Set<SimSocket>();
   /** Endpoints of powered-off machines. */
-  readonly #dark = new Set<number>();
+  readonly #poweredOff = new Set<number>();
 
   constructor(
     clock: VirtualClock,
@@ -119,14 +119,14 @@ export class SimTcp {
    */
   processExited(endpoint: number, powerOff: boolean): void {
     this.stopListening(endpoint);
-    if (powerOff) this.#dark.add(endpoint);
+    if (powerOff) this.#poweredOff.add(endpoint);
     for (const socket of this.#sockets) {
       if (socket.process.endpoint === endpoint) socket.vanish(!powerOff);
     }
   }
 
   powerOn(endpoint: number): void {
-    this.#dark.delete(endpoint);
+    this.#poweredOff.delete(endpoint);
   }
 
   /** Called when one side closes; its data may still be in flight. */
@@ -138,7 +138,9 @@ export class SimTcp {
 
   /** Whether data that is sent now will be lost. */
   isCut(from: number, to: number): boolean {
-    return this.network.isBlocked(from, to) || this.#dark.has(from) || this.#dark.has(to);
+    return (
+      this.network.isBlocked(from, to) || this.#poweredOff.has(from) || this.#poweredOff.has(to)
+    );
   }
 
   latency(): number {
@@ -192,13 +194,13 @@ class Link {
 
   /** Queues a socket that has data to send. Does nothing if it is already queued. */
   add(socket: SimSocket): void {
-    this.#standInLine(socket);
+    this.#enqueue(socket);
     if (!this.#isPlanned) this.#serve();
   }
 
-  #standInLine(socket: SimSocket): void {
-    if (socket.isInLine) return;
-    socket.isInLine = true;
+  #enqueue(socket: SimSocket): void {
+    if (socket.isQueued) return;
+    socket.isQueued = true;
     this.#senders.push(socket);
   }
 
@@ -207,13 +209,13 @@ class Link {
     const senders = this.#senders;
     while (senders.length > 0 && this.#freeAt <= clock.now) {
       const socket = senders.shift()!;
-      socket.isInLine = false;
+      socket.isQueued = false;
       const segment = socket.takeSegment(this.#segmentBytes);
       if (segment === undefined) continue;
       const transmissionMs = segment.length / this.bytesPerMs;
       this.#freeAt = clock.now + transmissionMs;
       socket.sendSegment(segment, transmissionMs);
-      if (socket.hasToSend) this.#standInLine(socket);
+      if (socket.hasToSend) this.#enqueue(socket);
     }
     if (senders.length > 0) this.#serveLater();
   }
@@ -241,7 +243,7 @@ export class SimSocket extends EventEmitter {
   readonly process: SimProcess;
   readonly to: number;
   /** Whether the socket is queued on the link. */
-  isInLine = false;
+  isQueued = false;
   /** Arrival time of the latest segment at the peer. Later segments arrive after it. */
   arrivedAt = 0;
   readonly #tcp: SimTcp;
@@ -252,7 +254,7 @@ export class SimSocket extends EventEmitter {
   /** Bytes in the socket buffers that the peer has not read yet. */
   #kernelBytes = 0;
   /** Segments in flight. */
-  readonly #travelling: Segment[] = [];
+  readonly #inFlight: Segment[] = [];
   /** A lost segment awaiting retransmission, and the segments after it. */
   #resending: Segment[] = [];
   /** Segments that have arrived but were not read yet. */
@@ -372,10 +374,10 @@ export class SimSocket extends EventEmitter {
 
   sendSegment(segment: Segment, transmissionMs: number): void {
     const { clock } = this.#tcp;
-    this.#travelling.push(segment);
+    this.#inFlight.push(segment);
     this.arrivedAt = Math.max(this.arrivedAt, clock.now + transmissionMs + this.#tcp.latency());
     // Always deliver the oldest segment, so that rounding of arrival times cannot reorder them.
-    clock.after(this.arrivedAt - clock.now, () => this.#segmentArrives(this.#travelling.shift()!));
+    clock.after(this.arrivedAt - clock.now, () => this.#segmentArrives(this.#inFlight.shift()!));
   }
 
   /** Called when the owning process exits. */
