@@ -97,6 +97,7 @@ export class KvServer {
   readonly #newLeader: NewLeader;
   readonly #expiry: LeaseExpiry;
   readonly #checks: StateChecks;
+  readonly #audit: Audit;
   readonly #applying: Promise<void>;
 
   constructor(config: KvServerConfig) {
@@ -122,7 +123,8 @@ export class KvServer {
     this.reads = reads;
     this.watches = new WatchHub({ raft, environment, state, reads });
     this.#newLeader = new NewLeader(raft, state);
-    const audit = new Audit(config.audit ?? log, () => environment.now());
+    const audit = new Audit(config.audit ?? log, environment);
+    this.#audit = audit;
     const passwords = new Passwords(environment);
     const { watches } = this;
     this.access = new AccessControl({
@@ -208,6 +210,7 @@ export class KvServer {
     this.#newLeader.release();
     this.#redirects.release();
     plain.stop();
+    this.#audit.flush();
   }
 
   #createServices(

@@ -48,7 +48,11 @@ export const kvTable = {
     "",
     "a name of 1 to 256 characters",
     (name) => name.length <= 256,
-    "User whose permissions apply to protocol v1 (C++) clients, which cannot log in. If users exist and this is unset, such clients are denied access.",
+    "User whose permissions apply to unencrypted protocol v1 (C++) clients, which cannot log in. If users exist and this is unset, such clients are denied access.",
+  ),
+  allowAnonymous: choice<boolean>(
+    [false, true],
+    "Give TLS clients without a certificate or login full access while no administrator exists (server-only TLS).",
   ),
 };
 

@@ -1,19 +1,19 @@
 import { noBytes } from "../../lib/bytes.js";
 import type { RaftEnvironment } from "../../lib/environment.js";
+import { getErrorMessage } from "../../lib/errors.js";
 import type { Range, WatchRequest } from "../../proto/keyValue.js";
 import type { ReceivedWrite } from "../../proto/keyValueCodecs.js";
 import type { Raft } from "../../raft/raft.js";
 import type { Principal } from "../../rpc/api/peerIdentity.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
-import type { KvOptions } from "../options.js";
 import type { AppliedState } from "../service/appliedState.js";
 import { hasLeader } from "../service/linearizableReads.js";
 import { noAccessRecord } from "../state/accessRecord.js";
 import type { WatchHub } from "../watch/watchHub.js";
 import { decodeDocument } from "./accessDocument.js";
 import type { Audit } from "./audit.js";
-import { resolveUser, UserPrincipal } from "./clients.js";
+import { resolveUser, UserPrincipal, type ClientOptions } from "./clients.js";
 import type { Passwords } from "./passwords.js";
 import {
   checkWriter,
@@ -35,7 +35,7 @@ import {
 
 export interface AccessControlConfig {
   readonly raft: Pick<Raft, "status" | "followsSettledLeader">;
-  readonly options: Pick<KvOptions, "v1User">;
+  readonly options: ClientOptions;
   readonly environment: Pick<RaftEnvironment, "now">;
   readonly state: Pick<AppliedState, "machine" | "lastApplied">;
   /** Index of the last access control entry in the log at startup; 0 if there was none. */
@@ -83,7 +83,7 @@ export class AccessControl {
   }
 
   getUserForOrigin(origin: CallOrigin): User {
-    const user = resolveUser(origin, this.users, this.#config.options.v1User);
+    const user = resolveUser(origin, this.users, this.#config.options);
     // A node that is still replaying its log may not have reached the entry that enabled access control.
     const isTooEarly =
       user === unrestrictedUser && this.#isLoadingUsers && origin.principal?.privileged !== true;
@@ -168,24 +168,27 @@ export class AccessControl {
   }
 
   /**
-   * Verifies credentials. Resolves to null if the user name or the password is wrong.
+   * Verifies credentials and audits failures. Resolves to null if the user name or the password is wrong.
    * @throws RpcError with UNAVAILABLE if the login may succeed later or on another node.
    */
   async login(name: string, password: string, peer: string): Promise<Principal | null> {
-    const { raft, state, passwords } = this.#config;
+    const { raft, state, passwords, audit } = this.#config;
     if (state.lastApplied === 0 || this.#isLoadingUsers) throw unavailable(loadingText);
     const { users } = this;
-    const secret = await passwords.find(name, password, users.find(name)?.secrets ?? [], peer);
+    const user = users.find(name);
+    const event = { user: user?.name ?? "", peer, method: "Login" };
+    const secret = await passwords
+      .find(name, password, user?.secrets ?? [], peer)
+      .catch((error: unknown) => {
+        audit.denied("throttled", event, getErrorMessage(error));
+        throw error;
+      });
     if (secret !== null) return new UserPrincipal(name, Uint8Array.from(secret.id));
     if (this.users !== users) return this.login(name, password, peer);
+    // Audit first: the error below also tells the client that the password is wrong.
+    if (users.isAuthEnabled || user !== undefined) audit.denied("login", event, wrongLoginText);
     if (raft.status().role === "leader" || raft.followsSettledLeader) return null;
     throw unavailable("the node has no leader, so its user list may be stale");
-  }
-
-  /** Records a failed login in the audit log. */
-  auditFailedLogin(name: string, peer: string): void {
-    const user = this.users.find(name) === undefined ? "" : name;
-    this.#config.audit.denied("login", { user, peer, method: "Login" }, wrongLoginText);
   }
 
   /** Audits a change made through the etcd API. The leader sees only the forwarding node, not the client. */

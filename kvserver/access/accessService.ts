@@ -42,10 +42,8 @@ export class AccessService extends Access {
     if (principal !== null) origin.authenticate?.(principal);
     // Accept unknown users while access control is disabled, so that clients can be given credentials before it is
     // enabled.
-    else if (access.users.isAuthEnabled || access.users.find(user) !== undefined) {
-      access.auditFailedLogin(user, controller.peer);
+    else if (access.users.isAuthEnabled || access.users.find(user) !== undefined)
       throw new RpcError(RpcStatus.UNAUTHENTICATED, wrongLoginText);
-    }
     return {};
   }
 

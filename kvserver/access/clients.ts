@@ -4,17 +4,18 @@ import type { PeerIdentity, Principal } from "../../rpc/api/peerIdentity.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import type { CallOrigin } from "../../rpc/mprpcController.js";
 import { anyNodeName, getCertificateNodeIds } from "../../rpc/tls/tlsDirectory.js";
+import type { KvOptions } from "../options.js";
 import { unrestrictedUser, createDeniedUser, type User, type Users } from "./users.js";
+
+export type ClientOptions = Pick<KvOptions, "v1User" | "allowAnonymous">;
 
 const help = "see docs/guides/security.md";
 const unauthenticated = createDeniedUser(
   RpcStatus.UNAUTHENTICATED,
   `authentication required: log in, or connect with a client certificate (${help})`,
 );
-const noCertificate = createDeniedUser(
-  RpcStatus.UNAUTHENTICATED,
-  `no users exist yet: connect with a client certificate to create the first one (${help})`,
-);
+export const noCertificateText = `no administrator exists yet: connect with a client certificate, or set allowAnonymous=true to give clients without one full access (${help})`;
+const noCertificate = createDeniedUser(RpcStatus.UNAUTHENTICATED, noCertificateText);
 const revokedLogin = createDeniedUser(RpcStatus.UNAUTHENTICATED, "login is no longer valid");
 const noSuchUser = createDeniedUser(
   RpcStatus.PERMISSION_DENIED,
@@ -54,28 +55,32 @@ export class UserPrincipal implements Principal {
 /**
  * Maps a connection to its effective user:
  *
- * | connection                                    | auth off     | auth on                  |
- * | --------------------------------------------- | ------------ | ------------------------ |
- * | logged in                                     | full access  | that user                |
- * | with a client certificate                     | full access  | the certificate's user   |
- * | protocol v1, which has no login               | as below     | the user `v1User`        |
- * | from a cluster member                         | full access  | full access              |
- * | from a non-member node                        | denied       | denied                   |
- * | anything else without TLS                     | full access  | denied                   |
- * | anything else with TLS                        | denied       | denied                   |
+ * | connection                  | auth off                        | auth on                |
+ * | --------------------------- | ------------------------------- | ---------------------- |
+ * | logged in                   | full access                     | that user              |
+ * | with a client certificate   | full access                     | the certificate's user |
+ * | protocol v1 without TLS     | full access                     | the user `v1User`      |
+ * | from a cluster member       | full access                     | full access            |
+ * | from a non-member node      | denied                          | denied                 |
+ * | anything else without TLS   | full access                     | denied                 |
+ * | anything else with TLS      | full access if `allowAnonymous` | denied                 |
  *
  * Members get full access because they forward etcd API requests that they have already authorized.
  */
-export function resolveUser(origin: CallOrigin, users: Users, v1User: string): User {
+export function resolveUser(origin: CallOrigin, users: Users, options: ClientOptions): User {
   const { principal, identity } = origin;
   if (principal?.privileged === true) return unrestrictedUser;
   if (principal instanceof NodeIdentity) return unauthenticated;
   if (!users.isAuthEnabled) {
-    const isKnown = origin.encrypted !== true || principal instanceof UserPrincipal;
-    return isKnown || isClientCertificate(identity) ? unrestrictedUser : noCertificate;
+    const isOpen = origin.encrypted !== true || options.allowAnonymous;
+    return isOpen || principal instanceof UserPrincipal || isClientCertificate(identity)
+      ? unrestrictedUser
+      : noCertificate;
   }
   if (principal instanceof UserPrincipal) return principal.resolve(users);
-  const name = origin.protocolVersion === 1 ? v1User : getCertificateUser(identity);
+  // Anyone can open a TLS connection, whereas a node accepts plaintext only on loopback or with `insecure`.
+  const isPlainV1 = origin.protocolVersion === 1 && origin.encrypted !== true;
+  const name = isPlainV1 ? options.v1User : getCertificateUser(identity);
   if (name === "") return unauthenticated;
   const found = new UserPrincipal(name);
   origin.principal = found;

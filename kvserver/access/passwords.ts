@@ -12,17 +12,25 @@ const hashBytes = 32;
 const maxPasswordChars = 1024;
 /** Tokens use a fast hash, so they must be long enough to resist brute force. */
 const minTokenChars = 32;
-const maxWaiting = 16;
-/** Per-host limit on pending logins, so that a brute-force attack from one host can't lock out other clients. */
-const maxWaitingPerHost = maxWaiting / 2;
-const maxCachedLogins = 10_000;
+/** Distinct logins that one host may have pending. */
+const maxPendingPerHost = 16;
+/** Hosts that may have logins pending. Hosts that have logged in before are admitted even above this limit. */
+const maxPendingHosts = 256;
+const maxPendingNewPasswords = 16;
+const maxCacheEntries = 10_000;
 
 /**
  * Hashes and verifies passwords. Hashes are computed one at a time at a 50% duty cycle, because the same thread pool
- * also writes the WAL.
+ * also writes the WAL. This is also the throttle for password guessing.
  *
  * Successful logins are cached, so that repeating one takes microseconds. This matters after a node failure, when
- * thousands of clients reconnect to another node.
+ * thousands of clients reconnect to another node. But a cache miss reveals a wrong password just as quickly, so the cache
+ * is behind a queue per host:
+ *
+ *     login -> capacity check -> the host's queue -> cache -> hash queue -> scrypt
+ *
+ * A login reaches the cache only after all earlier wrong guesses of its host have been hashed. Each host has at most one
+ * entry in the hash queue, so hosts are served round-robin.
  */
 export class Passwords {
   readonly #environment: Pick<Environment, "now" | "setTimer">;
@@ -30,8 +38,10 @@ export class Passwords {
   readonly #key = randomBytes(hashBytes);
   /** Cache of successful logins, as HMACs of the credentials. */
   readonly #cachedLogins = new Set<string>();
-  /** Verifications in flight, keyed by HMAC, so that identical concurrent logins share one. */
-  readonly #running = new Map<string, Promise<boolean>>();
+  /** Hosts from which a password login has succeeded. */
+  readonly #knownHosts = new Set<string>();
+  /** Each host's pending verifications, keyed by HMAC so that identical logins share one. No queue is empty. */
+  readonly #queues = new Map<string, Map<string, Promise<boolean>>>();
   /** Dummy secret for unknown users, so that response time does not reveal whether a user exists. */
   readonly #decoy: Secret = {
     id: randomBytes(16),
@@ -39,10 +49,9 @@ export class Passwords {
     hash: randomBytes(hashBytes),
     cost: passwordCost,
   };
-  #last: Promise<unknown> = Promise.resolve();
-  #waiting = 0;
-  /** Number of pending verifications per host. */
-  readonly #waitingByHost = new Map<string, number>();
+  /** The tail of the hash queue. */
+  #lastHash: Promise<unknown> = Promise.resolve();
+  #pendingNewPasswords = 0;
 
   constructor(environment: Pick<Environment, "now" | "setTimer">) {
     this.#environment = environment;
@@ -59,12 +68,16 @@ export class Passwords {
     peer: string,
   ): Promise<Secret | null> {
     if (password.length > maxPasswordChars) return null;
+    // Tokens are too long to guess. They bypass the throttle, so that an attacker can never delay them.
     const token = hashToken(password);
     const tokenSecret = secrets.find(({ cost, hash }) => cost === 0 && isEqual(hash, token));
     if (tokenSecret !== undefined) return tokenSecret;
     const secret = secrets.find(({ cost }) => cost > 0);
-    const isValid = await this.#check(user, password, secret ?? this.#decoy, peer);
-    return isValid && secret !== undefined ? secret : null;
+    const host = getPeerHost(peer);
+    const isValid = await this.#verify(user, password, secret ?? this.#decoy, host);
+    if (!isValid || secret === undefined) return null;
+    addBounded(this.#knownHosts, host);
+    return secret;
   }
 
   /** Hashes a new password or token for storage. */
@@ -76,40 +89,40 @@ export class Passwords {
       throw new RpcError(RpcStatus.INVALID_ARGUMENT, text);
     }
     if (isToken) return { id, salt: noBytes, hash: hashToken(password), cost: 0 };
+    if (this.#pendingNewPasswords >= maxPendingNewPasswords) throw tooMany("password changes");
+    this.#pendingNewPasswords++;
     const salt = randomBytes(16);
-    return {
-      id,
-      salt,
-      hash: await this.#hash(password, salt, passwordCost),
-      cost: passwordCost,
-    };
+    const hashing = this.#throttle(() => hashPassword(password, salt, passwordCost));
+    const hash = await hashing.finally(() => this.#pendingNewPasswords--);
+    return { id, salt, hash, cost: passwordCost };
   }
 
-  #check(user: string, password: string, secret: Secret, peer: string): Promise<boolean> {
+  #verify(user: string, password: string, secret: Secret, host: string): Promise<boolean> {
+    // This check must not depend on the password, or a rejection would be a free verdict.
+    if (!this.#hasCapacity(host)) throw tooMany("logins");
     const cacheKey = createHmac("sha256", this.#key)
       .update(JSON.stringify([user, password]))
       .update(secret.hash)
       .digest("base64");
-    if (this.#cachedLogins.has(cacheKey)) return Promise.resolve(true);
-    let check = this.#running.get(cacheKey);
-    if (check === undefined) {
-      const host = getPeerHost(peer);
-      const waiting = this.#waitingByHost.get(host) ?? 0;
-      if (waiting >= maxWaitingPerHost) throw tooMany();
-      this.#waitingByHost.set(host, waiting + 1);
-      check = this.#compare(password, secret, cacheKey).finally(() => {
-        this.#running.delete(cacheKey);
-        this.#leave(host);
+    const queue = this.#queues.get(host) ?? new Map<string, Promise<boolean>>();
+    if (queue.size === 0 && this.#cachedLogins.has(cacheKey)) return Promise.resolve(true);
+    const pending = queue.get(cacheKey);
+    if (pending !== undefined) return pending;
+    const compare = (): Promise<boolean> => this.#compare(password, secret, cacheKey);
+    const verification = Promise.allSettled(queue.values())
+      .then(() => this.#cachedLogins.has(cacheKey) || this.#throttle(compare))
+      .finally(() => {
+        queue.delete(cacheKey);
+        if (queue.size === 0) this.#queues.delete(host);
       });
-      this.#running.set(cacheKey, check);
-    }
-    return check;
+    this.#queues.set(host, queue.set(cacheKey, verification));
+    return verification;
   }
 
-  #leave(host: string): void {
-    const waiting = this.#waitingByHost.get(host)! - 1;
-    if (waiting === 0) this.#waitingByHost.delete(host);
-    else this.#waitingByHost.set(host, waiting);
+  #hasCapacity(host: string): boolean {
+    const queue = this.#queues.get(host);
+    if (queue !== undefined) return queue.size < maxPendingPerHost;
+    return this.#queues.size < maxPendingHosts || this.#knownHosts.has(host);
   }
 
   async #compare(
@@ -117,33 +130,34 @@ export class Passwords {
     { salt, hash, cost }: Secret,
     cacheKey: string,
   ): Promise<boolean> {
-    if (!isEqual(await this.#hash(password, salt, cost), hash)) return false;
-    if (this.#cachedLogins.size >= maxCachedLogins) this.#cachedLogins.clear();
-    this.#cachedLogins.add(cacheKey);
+    // Another host may have logged in with the same credentials in the meantime.
+    if (this.#cachedLogins.has(cacheKey)) return true;
+    if (!isEqual(await hashPassword(password, salt, cost), hash)) return false;
+    addBounded(this.#cachedLogins, cacheKey);
     return true;
   }
 
-  /** Queues a hash computation behind those already pending. */
-  #hash(password: string, salt: Uint8Array, cost: number): Promise<Buffer> {
-    if (this.#waiting >= maxWaiting) throw tooMany();
-    this.#waiting++;
+  /** Appends `task` to the hash queue, which pauses afterwards for as long as the task took. */
+  #throttle<T>(task: () => Promise<T>): Promise<T> {
     let startedMs = 0;
-    const hash = this.#last.then(() => {
+    const result = this.#lastHash.then(() => {
       startedMs = this.#environment.now();
-      return hashPassword(password, salt, cost);
+      return task();
     });
-    const rest = (): Promise<void> => {
-      this.#waiting--;
-      const tookMs = this.#environment.now() - startedMs;
-      return delay(this.#environment, tookMs);
-    };
-    this.#last = hash.then(rest, rest);
-    return hash;
+    const pause = (): Promise<void> =>
+      delay(this.#environment, this.#environment.now() - startedMs);
+    this.#lastHash = result.then(pause, pause);
+    return result;
   }
 }
 
-function tooMany(): RpcError {
-  return new RpcError(RpcStatus.UNAVAILABLE, "too many pending logins: retry later");
+/** Adds `item`, evicting the oldest one if the set is full. */
+function addBounded(set: Set<string>, item: string): void {
+  if (set.add(item).size > maxCacheEntries) set.delete(set.values().next().value!);
+}
+
+function tooMany(what: string): RpcError {
+  return new RpcError(RpcStatus.UNAVAILABLE, `too many pending ${what}: retry later`);
 }
 
 function hashToken(token: string): Buffer {

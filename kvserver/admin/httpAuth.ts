@@ -18,7 +18,7 @@ export class HttpError extends Error {
 }
 
 export interface HttpAuthConfig {
-  readonly access: Pick<AccessControl, "users" | "login" | "getUserForOrigin" | "auditFailedLogin">;
+  readonly access: Pick<AccessControl, "users" | "login" | "getUserForOrigin">;
   /** Returns the host names of the cluster members. */
   readonly hostNames: () => ReadonlySet<string>;
   /** Whether the node's RPC port requires a client certificate or a login. */
@@ -100,6 +100,5 @@ async function authenticateBasic(
     /^([^:]*):([^]*)$/.exec(Buffer.from(encoded, "base64").toString()) ?? [];
   const principal = await access.login(name, password, peer);
   if (principal !== null) return principal;
-  access.auditFailedLogin(name, peer);
   throw new HttpError(401, wrongLoginText);
 }

@@ -55,10 +55,7 @@ export class AuthService extends Auth {
     await this.#store.upToDate();
     if (!this.#areInForce) throw etcdError("authNotEnabled");
     const principal = await access.login(name, password, peer);
-    if (principal === null) {
-      access.auditFailedLogin(name, peer);
-      throw etcdError("authFailed");
-    }
+    if (principal === null) throw etcdError("authFailed");
     const token = this.#tokens.make(principal as UserPrincipal);
     return { header: this.#store.header(), token };
   }

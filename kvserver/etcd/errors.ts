@@ -1,6 +1,7 @@
 /** etcd's errors. Clients match on the message text, so it must be identical to etcd's. */
 import { ClerkError, type ClerkErrorCode } from "../../clerk/errors.js";
 import { RpcError, RpcStatus, statusName, withoutStack } from "../../rpc/api/status.js";
+import { noCertificateText } from "../access/clients.js";
 
 const errors = {
   emptyKey: [RpcStatus.INVALID_ARGUMENT, "key is not provided"],
@@ -105,7 +106,9 @@ export function cancelReasonOf({ status, message }: RpcError): string {
 /** Creates the etcd error for a request that the store rejected as unauthorized or invalid. */
 export function rejectionError(status: RpcStatus, text: string): RpcError {
   if (status === RpcStatus.PERMISSION_DENIED) return etcdError("permissionDenied");
-  if (status === RpcStatus.UNAUTHENTICATED) return etcdError("userEmpty");
+  // etcd has no equivalent of the missing certificate error, so keep its explanation.
+  if (status === RpcStatus.UNAUTHENTICATED && text !== noCertificateText)
+    return etcdError("userEmpty");
   return new RpcError(status, `etcdserver: ${text}`);
 }
 

@@ -2,6 +2,7 @@ import type { Mutant } from "./mutant.js";
 
 const permissionsFile = "kvserver/access/permissions.ts";
 const clients = "kvserver/access/clients.ts";
+const passwords = "kvserver/access/passwords.ts";
 const layer = "access";
 
 /** Authentication and authorization. */
@@ -82,7 +83,7 @@ export const accessMutants: readonly Mutant[] = [
     name: "any password after the first",
     breaks: "after a user's first login, any password is accepted",
     layer,
-    file: "kvserver/access/passwords.ts",
+    file: passwords,
     from: "JSON.stringify([user, password])",
     to: "user",
   },
@@ -94,5 +95,70 @@ export const accessMutants: readonly Mutant[] = [
     file: "kvserver/etcd/etcdWrite.ts",
     from: "this.#term === 0 || (node",
     to: "this.#term >= 0 || (node",
+  },
+  {
+    name: "login cache before the throttle",
+    breaks: "a host with a full login queue gets an immediate verdict on each guess",
+    layer,
+    file: passwords,
+    from: 'if (!this.#hasCapacity(host)) throw tooMany("logins");',
+    to: "",
+    also: [
+      {
+        file: passwords,
+        from: "const pending = queue.get(cacheKey);",
+        to: `if (!this.#hasCapacity(host) && this.#cachedLogins.has(cacheKey)) return Promise.resolve(true);
+          if (!this.#hasCapacity(host)) throw tooMany("logins");
+          const pending = queue.get(cacheKey);`,
+      },
+    ],
+  },
+  {
+    name: "login overtakes earlier guesses",
+    breaks: "response time reveals a cached password before earlier guesses are hashed",
+    layer,
+    file: passwords,
+    from: "if (queue.size === 0 && this.#cachedLogins",
+    to: "if (this.#cachedLogins",
+  },
+  {
+    name: "login flood locks out known hosts",
+    breaks: "guesses from many addresses block clients that have logged in before",
+    layer,
+    file: passwords,
+    from: "|| this.#knownHosts.has(host)",
+    to: "",
+  },
+  {
+    name: "login throttled without audit",
+    breaks: "guesses that the throttle rejects are missing from the audit log",
+    layer,
+    file: "kvserver/access/accessControl.ts",
+    from: 'audit.denied("throttled", event, getErrorMessage(error));',
+    to: "",
+  },
+  {
+    name: "login failures never summarized",
+    breaks: "the last failed logins of a burst are missing from the audit log",
+    layer,
+    file: "kvserver/access/audit.ts",
+    from: "() => this.flush()",
+    to: "() => {}",
+  },
+  {
+    name: "TLS client becomes v1User",
+    breaks: "a protocol v1 client gets the permissions of `v1User` over TLS, without a certificate",
+    layer,
+    file: clients,
+    from: "origin.protocolVersion === 1 && origin.encrypted !== true",
+    to: "origin.protocolVersion === 1",
+  },
+  {
+    name: "TLS client anonymous by default",
+    breaks: "a TLS client without a certificate has full access without `allowAnonymous`",
+    layer,
+    file: clients,
+    from: "|| options.allowAnonymous",
+    to: "|| true",
   },
 ];

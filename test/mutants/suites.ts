@@ -86,7 +86,9 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
     scenarios: ["test/security/methods.test.ts"],
     rules: [
       "test/kvserver/access/access.test.ts",
+      "test/kvserver/access/audit.test.ts",
       "test/kvserver/access/keyRanges.test.ts",
+      "test/kvserver/access/passwords.test.ts",
       "test/kvserver/etcd/permissions.test.ts",
     ],
   },

@@ -62,8 +62,18 @@ describe("before an administrator exists", () => {
   });
 
   test("over TLS, only clients with a certificate are allowed", async () => {
-    const { status } = await store.put("a", connection({ encrypted: true }));
+    const { status, text } = await store.put("a", connection({ encrypted: true }));
     expect(status).toBe("UNAUTHENTICATED");
+    expect(text).toContain("allowAnonymous=true");
+  });
+
+  test("allowAnonymous admits TLS clients without a certificate, but only until then", async () => {
+    await store.stop();
+    store = await SecuredServer.start({ allowAnonymous: true });
+    const anonymous = connection({ encrypted: true });
+    expect(await store.put("a", anonymous)).toMatchObject({ status: "OK" });
+    await store.user("root", { admin: true }, anonymous);
+    expect(await store.put("a", anonymous)).toMatchObject({ status: "UNAUTHENTICATED" });
   });
 
   test("a wrong password is rejected", async () => {
@@ -213,6 +223,12 @@ describe("with users", () => {
     await store.user("old", { roles: ["a"] }, root);
     expect(await store.put("a/1", old)).toMatchObject({ status: "OK" });
     expect(await store.put("b/1", old)).toMatchObject({ status: "PERMISSION_DENIED" });
+  });
+
+  test("protocol v1 clients over TLS do not get the permissions of the configured user", async () => {
+    await store.user("old", { roles: ["a"] }, root);
+    const overTls = connection({ protocolVersion: 1, encrypted: true });
+    expect(await store.put("a/1", overTls)).toMatchObject({ status: "UNAUTHENTICATED" });
   });
 
   test("a certificate identifies its user, unless it is a node certificate or untrusted", async () => {
@@ -376,6 +392,16 @@ describe("with users", () => {
     await store.change({ set_user: { name: "slow", roles: ["a"], bytes_per_second: 0 } }, root);
     await eventually("the late event", async () => late!.events.length === 2);
     expect(late!.events).toEqual(other!.events);
+  });
+
+  test("the audit log counts every failed login, including throttled ones", async () => {
+    const guess = (password: string) => store.login("app", password).catch(() => {});
+    await Promise.all(Array.from({ length: 100 }, (_, i) => guess(`${i % 17}`)));
+    await store.stop();
+    const lines = store.audited as { method: string; count?: number }[];
+    const counts = lines.filter(({ method }) => method === "Login").map(({ count }) => count ?? 1);
+    expect(counts.reduce((sum, count) => sum + count)).toBe(100);
+    store = await SecuredServer.start();
   });
 
   test("the audit log records user changes and denied requests, but no keys or secrets", async () => {

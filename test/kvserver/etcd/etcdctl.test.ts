@@ -1,6 +1,6 @@
 import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { eventually } from "../../support/eventually.js";
 import { freePorts } from "../../support/freePorts.js";
 import { RealEtcd } from "./realEtcd.js";
@@ -148,6 +148,35 @@ describe.skipIf(!hasTool("etcdctl", "version"))("etcdctl over TLS", () => {
     const id = randomBytes(8);
     await changeAccess(cluster, { add_secret: { user: "ada", password: "secret", id } });
     expect(await etcdctl(endpoint, `${trusting()} --user ada:secret put ada/2 x`)).toBe("OK\n");
+  });
+});
+
+/** Starts a node without users, and returns a function that runs etcdctl with only the CA certificate. */
+async function startWithoutUsers(settings: object): Promise<(command: string) => Promise<string>> {
+  const [etcdPort] = await freePorts(1);
+  const all = { ...settings, etcdPort: etcdPort! };
+  const cluster = await InProcessCluster.start(1, all, { tls: true });
+  onTestFinished(() => cluster.close());
+  const caFlag = `--cacert ${cluster.certs("anonymous")}/ca.crt`;
+  return (command) => etcdctl(`https://127.0.0.1:${etcdPort}`, `${caFlag} ${command}`);
+}
+
+describe.skipIf(!hasTool("etcdctl", "version"))("etcdctl with server-only TLS", () => {
+  test("is rejected by default, with an error that names the setting", async () => {
+    const run = await startWithoutUsers({});
+    for (const command of ["put a 1", "get a", "watch a", "user add root:secret"])
+      expect(await run(command)).toContain("allowAnonymous=true");
+  });
+
+  test("has full access with allowAnonymous, until it enables authentication", async () => {
+    const run = await startWithoutUsers({ allowAnonymous: true });
+    expect(await run("put greeting hello")).toBe("OK\n");
+    expect(await run("get greeting")).toBe("greeting\nhello\n");
+    await run("user add root:secret");
+    await run("user grant-role root root");
+    expect(await run("auth enable")).toBe("Authentication Enabled\n");
+    expect(await run("get greeting")).toContain("user name is empty");
+    expect(await run("--user root:secret get greeting")).toBe("greeting\nhello\n");
   });
 });
 
