@@ -6,13 +6,13 @@ export const replicated = {
   maxHistoryBytes: 24 * MiB,
   /** Maximum size of a value. An Append that would exceed it is rejected. */
   maxValueBytes: 16 * MiB,
-  /** Above this count, the least recently used session is evicted. */
+  /** Above this count, the user with the most sessions loses the least recently used one. */
   maxSessions: 100_000,
   /** A session expires after this much idle time, measured by the log's clock. */
   maxSessionIdleMs: 3_600_000,
   /** Maximum distance between a request ID and the session's oldest unfinished request ID. */
   maxSessionWindow: 8192,
-  /** Cached outcomes across all sessions. Above this count, the least recently used sessions are evicted. */
+  /** Cached outcomes across all sessions. Above this count, the user with the most outcomes loses sessions. */
   maxSessionOutcomes: 4 * 1024 * 1024,
   /** Sessions evicted per command, to bound apply latency. */
   maxSessionDropsPerCommand: 64,
@@ -22,6 +22,8 @@ export const replicated = {
    */
   maxExpiredKeysPerEntry: 1000,
   maxClientIdBytes: 256,
+  /** Maximum size of a user name, and so of a session's owner. */
+  maxUserNameBytes: 64,
   /** Maximum session name size: the client ID plus, for protocol v1, a per-process suffix. */
   maxSessionNameBytes: 256 + 19,
   /** Maximum number of keys that one write may touch through ranges and leases, to avoid delaying heartbeats. */

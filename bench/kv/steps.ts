@@ -50,8 +50,8 @@ class Steps {
     return encodeOp(op, "compact");
   }
 
-  #marks(): { firstUnfinished: number; logTimeMs: number } {
-    return { firstUnfinished: Math.max(1, this.#requestId), logTimeMs: Date.now() };
+  #marks(): { owner: Uint8Array; firstUnfinished: number; logTimeMs: number } {
+    return { owner: noBytes, firstUnfinished: Math.max(1, this.#requestId), logTimeMs: Date.now() };
   }
 }
 

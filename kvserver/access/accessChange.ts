@@ -18,7 +18,7 @@ type UserEntries = Map<string, UserEntry>;
 
 /** Bounds the cost of authorization, which searches the user's ranges on every request. */
 const maxGrantsPerUser = 1024;
-const namePattern = /^[\w.@-]{1,64}$/;
+const namePattern = new RegExp(`^[\\w.@-]{1,${replicated.maxUserNameBytes}}$`);
 
 /**
  * Applies a change to the access document and returns the encoded result.
@@ -94,7 +94,7 @@ function checkUser(user: UserEntry, roles: Roles): void {
 
 function checkName(what: string, name: string): void {
   if (namePattern.test(name)) return;
-  const text = `${what} name must consist of 1 to 64 letters, digits, or . _ @ -`;
+  const text = `${what} name must consist of 1 to ${replicated.maxUserNameBytes} letters, digits, or . _ @ -`;
   throw new RpcError(RpcStatus.INVALID_ARGUMENT, text);
 }
 

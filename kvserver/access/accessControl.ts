@@ -46,6 +46,8 @@ export interface AccessControlConfig {
 }
 
 export const wrongLoginText = "wrong user or password";
+/** Owns the sessions in which nodes forward etcd requests. It is not a valid user name. */
+const nodeSessionOwner = new TextEncoder().encode("(node)");
 const noUsers = new Users({ roles: [], users: [] });
 const loadingText = "the node is loading its state";
 const loadingUser = createDeniedUser(RpcStatus.UNAVAILABLE, loadingText);
@@ -88,6 +90,12 @@ export class AccessControl {
     const isTooEarly =
       user === unrestrictedUser && this.#isLoadingUsers && origin.principal?.privileged !== true;
     return isTooEarly ? loadingUser : user;
+  }
+
+  /** Returns the owner of the connection's sessions, which is empty for all clients while access control is disabled. */
+  getSessionOwner(origin: CallOrigin): Uint8Array {
+    if (origin.principal?.privileged === true) return nodeSessionOwner;
+    return this.getUserForOrigin(origin).sessionOwner;
   }
 
   authorizeWrite(request: ReceivedWrite, controller: MprpcController): RequestRejection | null {

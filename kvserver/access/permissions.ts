@@ -36,7 +36,9 @@ export function checkWrite(
   return (
     checkReads(compares, user) ??
     checkOperations(operations, user, state) ??
-    checkOperations(otherwise, user, state)
+    checkOperations(otherwise, user, state) ??
+    // Even a request that modifies nothing creates a log entry. Checked last, because the other errors name the key.
+    checkWriter(user)
   );
 }
 
@@ -49,7 +51,7 @@ export function checkLeases(
   user: User,
   state: LeasedState,
 ): Denial | null {
-  return findDenial(ids, (id) => checkLease("write", id, user, state));
+  return findDenial(ids, (id) => checkLease("write", id, user, state)) ?? checkWriter(user);
 }
 
 export function checkRangeAccess(
@@ -60,7 +62,7 @@ export function checkRangeAccess(
   return user[permission].includes(range) ? null : { permission, target: describeRange(range) };
 }
 
-/** Leases and sessions require write permission for at least one key. */
+/** Log entries, leases and sessions require write permission for at least one key. */
 export function checkWriter(user: User): Denial | null {
   return user.write.isEmpty ? { permission: "write", target: "any key" } : null;
 }
@@ -75,11 +77,7 @@ function checkOperations(
   state: LeasedState,
 ): Denial | null {
   const usable = new Set<number>();
-  const check = (operation: KvOperation): Denial | null =>
-    checkOperation(operation, user, state, usable);
-  // Check lease grants last, so that a denied lock acquisition reports the put, whose error names the key.
-  const hasGrant = operations.some(({ kind }) => kind === OperationKind.grant);
-  return findDenial(operations, check) ?? (hasGrant ? checkWriter(user) : null);
+  return findDenial(operations, (operation) => checkOperation(operation, user, state, usable));
 }
 
 /** @param usable leases already authorized by earlier operations of the same request. */
@@ -138,7 +136,7 @@ function checkLease(
       // Omit the key from the error, because the user may not be allowed to know that it exists.
       if (!user[permission].includes({ key, end: noBytes }))
         return { permission, target: `a key attached to lease ${toHex(id)}` };
-  return checkWriter(user);
+  return null;
 }
 
 function findDenial<T>(items: readonly T[], check: (item: T) => Denial | null): Denial | null {

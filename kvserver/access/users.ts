@@ -20,6 +20,8 @@ export interface RequestRejection {
 export interface User {
   /** Empty for an anonymous client. */
   readonly name: string;
+  /** The name as it is logged with writes; see `Sessions`. */
+  readonly sessionOwner: Uint8Array;
   /** For an administrator, `read` and `write` also contain all keys. */
   readonly isAdmin: boolean;
   readonly read: KeyRanges;
@@ -37,6 +39,7 @@ const allKeys = new KeyRanges([prefixRange(noBytes)]);
 
 const nobody: User = {
   name: "",
+  sessionOwner: noBytes,
   isAdmin: false,
   read: noKeys,
   write: noKeys,
@@ -102,6 +105,7 @@ export class Users {
       isAdmin ? allKeys : new KeyRanges(grants.filter((grant) => grant[may]));
     return {
       name: entry.name,
+      sessionOwner: new TextEncoder().encode(entry.name),
       isAdmin,
       read: getKeyRanges("read"),
       write: getKeyRanges("write"),

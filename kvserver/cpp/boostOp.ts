@@ -4,7 +4,7 @@
  * TypeScript leaders append ` session <first unfinished> <log time>`, which C++ nodes ignore. An op without a log time
  * was therefore written by a C++ leader.
  */
-import { toLatin1 } from "../../lib/bytes.js";
+import { noBytes, toLatin1 } from "../../lib/bytes.js";
 import type { OpName } from "../../proto/operations.js";
 import { OpCodecError, type Op } from "../op/op.js";
 import { archiveFirstByte, ArchiveError, ArchiveReader, ArchiveWriter } from "./boostArchive.js";
@@ -83,7 +83,7 @@ function readOp(archive: ArchiveReader): Op {
   const [firstUnfinished, logTimeMs] = readSessionPart(archive.rest());
   const operation =
     operations.find(([, bytes]) => Buffer.compare(bytes, name) === 0)?.[0] ?? "Unknown";
-  return { operation, key, value, clientId, requestId, firstUnfinished, logTimeMs };
+  return { operation, key, value, clientId, owner: noBytes, requestId, firstUnfinished, logTimeMs };
 }
 
 const maxSessionPartChars = 64;

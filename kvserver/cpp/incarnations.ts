@@ -57,7 +57,7 @@ export function toSessionRequestId(op: Op): number {
 
 /** Returns the incarnations of the op's ClientId whose last write is identical to `op`. */
 export function findIncarnations(sessions: Sessions, op: Op): Uint8Array[] {
-  return sessions.findByLastRequest(stampedId(op)).filter((name) => {
+  return sessions.findByLastRequest(stampedId(op), op.owner).filter((name) => {
     const bytes = getClientIdLength(name);
     return bytes >= 0 && equalBytes(name.subarray(0, bytes), op.clientId);
   });

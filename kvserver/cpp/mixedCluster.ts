@@ -15,7 +15,7 @@ import { packOutcome } from "../state/packedOutcome.js";
 
 type ReplyCallback = (response: unknown) => void;
 
-const nothing = { key: noBytes, value: noBytes, clientId: noBytes };
+const nothing = { key: noBytes, value: noBytes, clientId: noBytes, owner: noBytes };
 const numbers = { requestId: 0, firstUnfinished: 0, logTimeMs: 0 };
 
 /** Used as `RaftConfig.noop`. C++ nodes can't apply an empty command, so a new leader appends a Get instead. */

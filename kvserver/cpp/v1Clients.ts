@@ -6,12 +6,12 @@ import { varintBytes } from "../../lib/varint.js";
 import { Err, errBytes, writeReply } from "../../proto/err.js";
 import { Outcome } from "../../proto/keyValue.js";
 import type { KvOptions } from "../options.js";
-import { V1Sessions, type SessionsOwner } from "./v1Sessions.js";
+import { V1Sessions, type SessionsServer } from "./v1Sessions.js";
 
 type ReplyCallback = (response: unknown) => void;
 
 /** The subset of `KvServer` used to serve protocol v1 clients. */
-export interface V1Server extends SessionsOwner {
+export interface V1Server extends SessionsServer {
   write(op: Op, controller: MprpcController, done: ReplyCallback): void;
   replyWrongLeader(done: ReplyCallback): void;
 }

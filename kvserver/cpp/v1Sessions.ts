@@ -6,13 +6,13 @@ import type { Op } from "../op/op.js";
 import type { KvStateMachine } from "../state/stateMachine.js";
 
 /** The subset of `KvServer` used to assign sessions. */
-export interface SessionsOwner {
+export interface SessionsServer {
   leadership(): { readonly term: number; readonly isLeader: boolean };
   lastLogIndex(): number;
   lastApplied(): number;
   machine(): KvStateMachine;
   /** Called when the client process that owned the session has exited. */
-  closeSession(name: Uint8Array): void;
+  closeSession(name: Uint8Array, origin: CallOrigin): void;
 }
 
 interface Binding {
@@ -51,7 +51,7 @@ type Assigned = (op: Op | "applied" | "wrongLeader") => void;
  * The session name replaces the ClientId in the log, so C++ followers can also distinguish the clients.
  */
 export class V1Sessions {
-  readonly #owner: SessionsOwner;
+  readonly #server: SessionsServer;
   #term = 0;
   #count = 0;
   readonly #bindings = new Map<CallOrigin, Binding>();
@@ -61,15 +61,15 @@ export class V1Sessions {
   readonly #live = new Set<string>();
   #firstWrites: FirstWrite[] = [];
 
-  constructor(owner: SessionsOwner) {
-    this.#owner = owner;
+  constructor(server: SessionsServer) {
+    this.#server = server;
   }
 
   /** Assigns a session to `op` and calls `assigned`, synchronously if the connection already has one. */
   assign(op: Op, controller: MprpcController, assigned: Assigned): void {
     if (op.clientId.length === 0 || op.firstUnfinished !== 0 || op.requestId > maxStampableId)
       return assigned(op);
-    const { term } = this.#owner.leadership();
+    const { term } = this.#server.leadership();
     const { origin } = controller;
     const bound = this.#findSession(origin, op.clientId, term);
     if (bound !== null) return assigned({ ...op, clientId: bound });
@@ -77,12 +77,12 @@ export class V1Sessions {
     // Copy the bytes: the connection may reuse its buffer while the write is deferred.
     const bytes = { key: copyBytes(op.key), value: copyBytes(op.value) };
     const kept = { ...op, ...bytes, clientId: copyBytes(op.clientId) };
-    this.#whenApplied(this.#owner.lastLogIndex(), () => {
-      const now = this.#owner.leadership();
+    this.#whenApplied(this.#server.lastLogIndex(), () => {
+      const now = this.#server.leadership();
       // Also abort if the client has disconnected, because its session would never be closed.
       if (!now.isLeader || now.term !== term || controller.isCanceled())
         return assigned("wrongLeader");
-      const { sessions, cppLeaderOps } = this.#owner.machine();
+      const { sessions, cppLeaderOps } = this.#server.machine();
       if (mayBeRetry && cppLeaderOps.isRetry(kept)) return assigned("applied");
       const retried = mayBeRetry ? findIncarnations(sessions, kept) : [];
       assigned({ ...kept, clientId: this.#bind(origin, kept.clientId, retried, term) });
@@ -90,7 +90,7 @@ export class V1Sessions {
   }
 
   readServed(origin: CallOrigin): void {
-    this.#readTerms.set(origin, this.#owner.leadership().term);
+    this.#readTerms.set(origin, this.#server.leadership().term);
   }
 
   /** Called when the log has been applied up to `index`. */
@@ -113,7 +113,7 @@ export class V1Sessions {
   }
 
   #whenApplied(index: number, decide: () => void): void {
-    if (index <= this.#owner.lastApplied()) decide();
+    if (index <= this.#server.lastApplied()) decide();
     else this.#firstWrites.push({ index, decide });
   }
 
@@ -140,7 +140,7 @@ export class V1Sessions {
 
   #onDisconnected(origin: CallOrigin, finished: boolean): void {
     const name = this.#unbind(origin);
-    if (name !== null && finished) this.#owner.closeSession(name);
+    if (name !== null && finished) this.#server.closeSession(name, origin);
   }
 
   #unbind(origin: CallOrigin): Uint8Array | null {

@@ -14,6 +14,7 @@ import {
   expiredLeases,
   expireKind,
   getLogTime,
+  getWriteOwner,
   decodeWrite,
   writeKind,
   type StateCheck,
@@ -25,7 +26,12 @@ type EntryContent =
   | { readonly kind: "noop" }
   | { readonly kind: "version"; readonly raised: ClusterVersion }
   | { readonly kind: "members"; readonly members: Members }
-  | { readonly kind: "write"; readonly timeMs: number; readonly request: WriteRequest }
+  | {
+      readonly kind: "write";
+      readonly timeMs: number;
+      readonly owner: Uint8Array;
+      readonly request: WriteRequest;
+    }
   | { readonly kind: "expire"; readonly timeMs: number; readonly leases: readonly Uint8Array[] }
   | { readonly kind: "access"; readonly timeMs: number; readonly expected: number }
   | { readonly kind: "check"; readonly timeMs: number; readonly check: StateCheck }
@@ -43,7 +49,13 @@ export function readEntry(entry: LogEntry): EntryContent | null {
       return { kind: "members", members: decodeMembers(command) };
     if (command.length === 0) return { kind: "noop" };
     const timeMs = getLogTime(command);
-    if (command[0] === writeKind) return { kind: "write", timeMs, request: decodeWrite(command) };
+    if (command[0] === writeKind)
+      return {
+        kind: "write",
+        timeMs,
+        owner: getWriteOwner(command),
+        request: decodeWrite(command),
+      };
     if (command[0] === expireKind)
       return { kind: "expire", timeMs, leases: expiredLeases(command) };
     // Omit the document, which contains password hashes.
@@ -91,11 +103,13 @@ function formatFields(content: EntryContent, keysOnly: boolean): string {
       const { compares, operations, otherwise } = content.request;
       const steps = [...operations, ...otherwise].map((step) => operationFields(step, keysOnly));
       const counts = `compares=${compares.length} otherwise=${otherwise.length}`;
-      return [sessionFields(content.request, content.timeMs), counts, ...steps].join(" ");
+      return [sessionFields(content.request, content.owner, content.timeMs), counts, ...steps].join(
+        " ",
+      );
     }
     default: {
       const { operation, key, value } = content.op;
-      const session = sessionFields(content.op, content.op.logTimeMs);
+      const session = sessionFields(content.op, content.op.owner, content.op.logTimeMs);
       return `op=${operation} ${session} key=${escapeBytes(key)} ${valueField(value, keysOnly)}`;
     }
   }
@@ -107,10 +121,12 @@ function sessionFields(
     requestId,
     firstUnfinished,
   }: Omit<WriteRequest, "compares" | "operations" | "otherwise">,
+  owner: Uint8Array,
   timeMs: number,
 ): string {
   const client = `client=${escapeBytes(clientId)} request=${requestId}`;
-  return `${client} unfinished=${firstUnfinished} time=${timeMs}`;
+  const ownerField = owner.length === 0 ? "" : ` owner=${escapeBytes(owner)}`;
+  return `${client}${ownerField} unfinished=${firstUnfinished} time=${timeMs}`;
 }
 
 function operationFields(operation: KvOperation, keysOnly: boolean): string {

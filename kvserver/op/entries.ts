@@ -2,7 +2,7 @@
  * Log commands of the `KeyValue` service. The first byte distinguishes them from an `Op`, which
  * starts with 0x08 or "2":
  *
- *     Write    1 | u48 log time in ms | the client's WriteRequest, verbatim
+ *     Write    1 | u48 log time in ms | u8 owner length | session owner | the client's WriteRequest, verbatim
  *     Expire   2 | u48 log time in ms | for each shared lease to expire: u8 length, id
  *     Access   3 | u48 log time in ms | u48 expected revision | all users and roles, see AccessRecord
  *     Check    4 | u48 log time in ms | StateCheck in proto/maintenance.proto
@@ -10,7 +10,7 @@
  * Numbers are little-endian. An Expire without a lease only expires keys whose own TTL has elapsed, and
  * advances the log clock.
  */
-import { getU32, joinHalves, putU32 } from "../../lib/bytes.js";
+import { getU32, joinHalves, noBytes, putU32 } from "../../lib/bytes.js";
 import { mprpc } from "../../proto/index.js";
 import { writeRequestCodec, type ReceivedWrite } from "../../proto/keyValueCodecs.js";
 import { freshBytes } from "../store/freshBytes.js";
@@ -20,7 +20,7 @@ export const expireKind = 2;
 export const accessKind = 3;
 export const checkKind = 4;
 export type StateCheck = mprpc.maintenance.v1.StateCheck.$Properties;
-export const headBytes = 7;
+const headBytes = 7;
 const revisionBytes = 6;
 const two32 = 2 ** 32;
 
@@ -35,10 +35,15 @@ export class UnknownCommandError extends Error {
   }
 }
 
-/** @param request an encoded WriteRequest, which is copied. */
-export function encodeWrite(logTimeMs: number, request: Uint8Array): Uint8Array {
-  const command = withHead(writeKind, logTimeMs, request.length);
-  command.set(request, headBytes);
+/**
+ * @param owner the owner of the request's session; see `Sessions`.
+ * @param request an encoded WriteRequest, which is copied.
+ */
+export function encodeWrite(logTimeMs: number, owner: Uint8Array, request: Uint8Array): Uint8Array {
+  const command = withHead(writeKind, logTimeMs, 1 + owner.length + request.length);
+  command[headBytes] = owner.length;
+  for (let i = 0; i < owner.length; i++) command[headBytes + 1 + i] = owner[i]!;
+  command.set(request, getRequestOffset(command));
   return command;
 }
 
@@ -79,9 +84,21 @@ export function getLogTime(command: Uint8Array): number {
   return getU48(command, 1);
 }
 
+/** Returns the session owner in a Write command, as a zero-copy view. */
+export function getWriteOwner(command: Uint8Array): Uint8Array {
+  return command[headBytes] === 0
+    ? noBytes
+    : command.subarray(headBytes + 1, getRequestOffset(command));
+}
+
+/** Returns the offset of the WriteRequest in a Write command. */
+export function getRequestOffset(command: Uint8Array): number {
+  return headBytes + 1 + command[headBytes]!;
+}
+
 /** Decodes a Write command without copying its byte fields. @throws RpcError if it is malformed. */
 export function decodeWrite(command: Uint8Array): ReceivedWrite {
-  return writeRequestCodec.decodePart!(command, headBytes, command.length);
+  return writeRequestCodec.decodePart!(command, getRequestOffset(command), command.length);
 }
 
 /** Returns the lease IDs in an Expire command, as zero-copy views. */

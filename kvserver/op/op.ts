@@ -6,6 +6,8 @@ export interface Op {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
   readonly clientId: Uint8Array;
+  /** The owner of the session; see `Sessions`. Not encoded for C++ nodes, whose clusters have no users. */
+  readonly owner: Uint8Array;
   /** A safe integer. */
   readonly requestId: number;
   /** 0 if the client has no session (see `PutAppendArgs`). */

@@ -41,6 +41,7 @@ const clientIdTag = 0x22;
 const requestIdTag = 0x28;
 const firstUnfinishedTag = 0x30;
 const logTimeMsTag = 0x38;
+const ownerTag = 0x42;
 
 function encodeCompactOp(op: Op): Uint8Array {
   const number = operations.indexOf(op.operation);
@@ -54,7 +55,8 @@ function encodeCompactOp(op: Op): Uint8Array {
   at = writeBytesField(command, at, clientIdTag, op.clientId);
   at = writeNumberField(command, at, requestIdTag, op.requestId);
   at = writeNumberField(command, at, firstUnfinishedTag, op.firstUnfinished);
-  writeNumberField(command, at, logTimeMsTag, op.logTimeMs);
+  at = writeNumberField(command, at, logTimeMsTag, op.logTimeMs);
+  writeBytesField(command, at, ownerTag, op.owner);
   return command;
 }
 
@@ -78,7 +80,8 @@ function compactBytes(op: Op): number {
     bytesFieldBytes(op.clientId) +
     varintFieldBytes(op.requestId) +
     varintFieldBytes(op.firstUnfinished) +
-    varintFieldBytes(op.logTimeMs)
+    varintFieldBytes(op.logTimeMs) +
+    bytesFieldBytes(op.owner)
   );
 }
 
@@ -106,6 +109,7 @@ class OpReader implements Op, ByteCursor {
   key: Uint8Array = noBytes;
   value: Uint8Array = noBytes;
   clientId: Uint8Array = noBytes;
+  owner: Uint8Array = noBytes;
   requestId = 0;
   firstUnfinished = 0;
   logTimeMs = 0;
@@ -137,6 +141,9 @@ function decodeCompactOp(command: Uint8Array): Op {
         break;
       case logTimeMsTag:
         op.logTimeMs = readNumber(command, op);
+        break;
+      case ownerTag:
+        op.owner = readBytes(command, op);
         break;
       default:
         skipField(command, op, tag);

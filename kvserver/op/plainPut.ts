@@ -1,6 +1,6 @@
 import { readInt64, type ByteCursor } from "../../lib/varint.js";
 import { tag } from "../../rpc/api/handCodec.js";
-import { headBytes } from "./entries.js";
+import { getRequestOffset } from "./entries.js";
 
 /** A Write command that consists of a single put. Byte fields are views of the command. */
 export interface PlainPut {
@@ -19,7 +19,7 @@ const cursor: ByteCursor = { at: 0 };
  * other Write, or if the field order differs from the Clerk's; the caller then falls back to `decodeWrite`.
  */
 export function decodePlainPut(command: Uint8Array): PlainPut | null {
-  cursor.at = headBytes;
+  cursor.at = getRequestOffset(command);
   // The `buffer` getter is as slow as creating a view, so call it only once.
   const { buffer } = command;
   const clientId = readField(command, buffer, tag.bytes1);

@@ -132,13 +132,14 @@ export class KeyValueService implements RpcService {
       done,
       this.#createResponder(request, controller),
     );
-    if (raft.clusterVersion < nativeVersion) return this.#writeOp(request, write);
+    const owner = access.getSessionOwner(controller.origin);
+    if (raft.clusterVersion < nativeVersion) return this.#writeOp(request, owner, write);
     const { clientId, requestId, firstUnfinished } = request;
-    const known = state.machine.sessions.lookup(clientId, requestId, firstUnfinished);
+    const known = state.machine.sessions.lookup(clientId, requestId, firstUnfinished, owner);
     if (known !== null) return write.applied(known);
     const full = dataLimit.checkWrite(state, request, access.getUser(controller).read);
     if (full !== null) return write.failRetryable(RpcStatus.RESOURCE_EXHAUSTED, full);
-    proposals.propose(encodeWrite(clock.timeMs, request.encoded), write);
+    proposals.propose(encodeWrite(clock.timeMs, owner, request.encoded), write);
   }
 
   /** Returns the function that builds the reply once the write has been applied. */
@@ -162,9 +163,9 @@ export class KeyValueService implements RpcService {
   }
 
   /** Proposes the write as an `Op`, because the log has no transactions in C++-compatible mode. */
-  #writeOp(request: WriteRequest, write: PendingWrite): void {
+  #writeOp(request: WriteRequest, owner: Uint8Array, write: PendingWrite): void {
     const { clock, writeOp } = this.#config;
-    const op = toOp(request, clock.timeMs);
+    const op = toOp(request, owner, clock.timeMs);
     if (op !== null) return writeOp(op, write);
     const text =
       "a cluster in C++-compatible mode (a node has commandCodec=boost) accepts only single puts and appends, without leases or TTLs";
@@ -328,7 +329,7 @@ function wrongLeaderReply(leader: number): KvReplyInit {
 }
 
 /** Converts the write to an `Op`. Returns null unless it is a single plain put or append. */
-function toOp(request: WriteRequest, logTimeMs: number): Op | null {
+function toOp(request: WriteRequest, owner: Uint8Array, logTimeMs: number): Op | null {
   const { clientId, requestId, firstUnfinished, compares, operations, otherwise } = request;
   const [operation] = operations;
   if (operation === undefined || operations.length + compares.length + otherwise.length > 1)
@@ -337,5 +338,5 @@ function toOp(request: WriteRequest, logTimeMs: number): Op | null {
   if (kind !== OperationKind.put && kind !== OperationKind.append) return null;
   if (lease.length > 0 || ttlMs > 0 || keepValue || keepLease || previous) return null;
   const name = kind === OperationKind.put ? "Put" : "Append";
-  return { operation: name, key, value, clientId, requestId, firstUnfinished, logTimeMs };
+  return { operation: name, key, value, clientId, owner, requestId, firstUnfinished, logTimeMs };
 }

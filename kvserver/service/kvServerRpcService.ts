@@ -10,7 +10,7 @@ import {
 import { parseWriteOp } from "../../proto/operations.js";
 import { withMethods, type MethodDescriptor, type RpcService } from "../../rpc/api/service.js";
 import { RpcStatus } from "../../rpc/api/status.js";
-import type { MprpcController } from "../../rpc/mprpcController.js";
+import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
 import { rejectCall } from "../../rpc/server/rejectCall.js";
 import { toSessionRequestId } from "../cpp/incarnations.js";
 import { rejectSession, rejectIncompatibleWrite } from "../cpp/mixedCluster.js";
@@ -111,6 +111,7 @@ export class KvServerRpcService implements RpcService {
       key: args.Key,
       value: args.Value,
       clientId: args.ClientId,
+      owner: this.#parts.access.getSessionOwner(controller.origin),
       requestId: args.RequestId,
       firstUnfinished: args.FirstUnfinished,
       logTimeMs: this.#parts.clock.timeMs,
@@ -124,7 +125,12 @@ export class KvServerRpcService implements RpcService {
   write(op: Op, write: PendingWrite): void {
     if (this.#isMixed && rejectIncompatibleWrite(op, write)) return;
     const { machine } = this.#parts.state;
-    const known = machine.sessions.lookup(op.clientId, toSessionRequestId(op), op.firstUnfinished);
+    const known = machine.sessions.lookup(
+      op.clientId,
+      toSessionRequestId(op),
+      op.firstUnfinished,
+      op.owner,
+    );
     if (known !== null) return write.applied(known);
     const { read } = this.#parts.access.getUser(write.controller);
     const full = this.#parts.dataLimit.checkWrite(this.#parts.state, op, read);
@@ -145,12 +151,17 @@ export class KvServerRpcService implements RpcService {
     if (rejection !== null) return rejectCall(controller, done, rejection.status, rejection.text);
     const respond = controller.protocolVersion === 2 ? done : this.#v1.withDeadline(done);
     const write = new PendingPutAppend(controller, respond, this.#parts.redirects);
-    this.#propose(this.#sessionOp("OpenSession", args.ClientId), write);
+    this.#propose(this.#sessionOp("OpenSession", args.ClientId, controller.origin), write);
   }
 
-  #sessionOp(operation: "OpenSession" | "CloseSession", clientId: Uint8Array): Op {
+  #sessionOp(
+    operation: "OpenSession" | "CloseSession",
+    clientId: Uint8Array,
+    origin: CallOrigin,
+  ): Op {
+    const owner = this.#parts.access.getSessionOwner(origin);
     const nothing = { key: noBytes, value: noBytes, requestId: 0, firstUnfinished: 0 };
-    return { operation, clientId, ...nothing, logTimeMs: this.#parts.clock.timeMs };
+    return { operation, clientId, owner, ...nothing, logTimeMs: this.#parts.clock.timeMs };
   }
 
   #Get(args: GetArgs, controller: MprpcController, done: ReplyCallback): void {
@@ -226,8 +237,8 @@ export class KvServerRpcService implements RpcService {
         this.write(op, new PendingPutAppend(controller, done, this.#parts.redirects)),
       replyWrongLeader: (done) => this.#replyWrongLeader(done),
       // Best effort: if this node is no longer the leader, the session expires through its idle timeout.
-      closeSession: (name) =>
-        void this.#parts.raft.start(this.#encode(this.#sessionOp("CloseSession", name))),
+      closeSession: (name, origin) =>
+        void this.#parts.raft.start(this.#encode(this.#sessionOp("CloseSession", name, origin))),
     }));
   }
 }

@@ -1,4 +1,5 @@
-import { copyIntoLarger, noBytes } from "../../lib/bytes.js";
+import { copyIntoLarger, noBytes, toLatin1 } from "../../lib/bytes.js";
+import { copyBytes } from "../store/freshBytes.js";
 import type { OutcomeWindow } from "./outcomeWindow.js";
 import type { PackedOutcome } from "./packedOutcome.js";
 
@@ -6,6 +7,8 @@ const minSlots = 16;
 
 /** A session as stored in a snapshot. */
 export interface SessionRecord {
+  /** The owner's name, or empty if the session has none. */
+  readonly owner: Uint8Array;
   readonly clientId: Uint8Array;
   /** Whether the client has called OpenSession. */
   readonly opened: boolean;
@@ -19,17 +22,66 @@ export interface SessionRecord {
   readonly outcomes: readonly PackedOutcome[];
 }
 
+/** The sessions that have the same owner. */
+export interface SessionOwner {
+  readonly name: Uint8Array;
+  /** The sentinel slot of the owner's LRU list. */
+  readonly sentinel: number;
+  sessions: number;
+  /** Sum of the spans of the owner's outcome windows. Maintained by `Sessions`. */
+  outcomes: number;
+}
+
+/** Circular doubly linked lists of slots. Each list has a sentinel slot, which is followed by the oldest one. */
+class LruLists {
+  older = new Int32Array(minSlots);
+  newer = new Int32Array(minSlots);
+
+  /** Links the slot to itself. */
+  init(slot: number): void {
+    this.older[slot] = slot;
+    this.newer[slot] = slot;
+  }
+
+  /** Makes `slot` the newest in the list of `sentinel`. */
+  touch(slot: number, sentinel: number): void {
+    const newest = this.older[sentinel]!;
+    if (newest === slot) return;
+    this.unlink(slot);
+    this.newer[newest] = slot;
+    this.older[slot] = newest;
+    this.newer[slot] = sentinel;
+    this.older[sentinel] = slot;
+  }
+
+  /** A no-op for a slot that is linked to itself. */
+  unlink(slot: number): void {
+    const older = this.older[slot]!;
+    const newer = this.newer[slot]!;
+    this.newer[older] = newer;
+    this.older[newer] = older;
+  }
+
+  grow(slots: number): void {
+    this.older = copyIntoLarger(this.older, new Int32Array(slots));
+    this.newer = copyIntoLarger(this.newer, new Int32Array(slots));
+  }
+}
+
 /**
- * Column-oriented session storage with an LRU list. Touching a session allocates nothing, and copying the table takes
- * only a few array copies. Slot 0 is the list's sentinel.
+ * Column-oriented session storage. Each session is in two LRU lists: the global one, whose sentinel is slot 0, and its
+ * owner's. Touching a session allocates nothing, and copying the table takes only a few array copies.
  */
 export class SessionTable {
   #openedFlags = new Uint8Array(minSlots);
   #floors = new Float64Array(minSlots);
   #floorOutcomes = new Float64Array(minSlots);
   #lastActiveTimesMs = new Float64Array(minSlots);
-  #older = new Int32Array(minSlots);
-  #newer = new Int32Array(minSlots);
+  readonly #globalList = new LruLists();
+  readonly #ownerLists = new LruLists();
+  /** The owners that have at least one session. */
+  readonly #ownersByName = new Map<string, SessionOwner>();
+  #owners: (SessionOwner | null)[] = [null];
   #clientIds: Uint8Array[] = [noBytes];
   #outcomeWindows: (OutcomeWindow | null)[] = [null];
   #slotsFree: number[] = [];
@@ -41,27 +93,33 @@ export class SessionTable {
 
   /** The slot of the least recently active session, or 0. */
   get oldest(): number {
-    return this.#newer[0]!;
+    return this.#globalList.newer[0]!;
+  }
+
+  /** The owners that have sessions. The order differs between replicas. */
+  owners(): Iterable<SessionOwner> {
+    return this.#ownersByName.values();
+  }
+
+  /** Returns the slot of the owner's least recently active session. */
+  findOldest({ sentinel }: SessionOwner): number {
+    return this.#ownerLists.newer[sentinel]!;
   }
 
   /** Allocates a slot. The caller must initialize its fields and link it with `touch`. */
-  create(clientId: Uint8Array, opened: boolean): number {
-    const slot = this.#slotsFree.pop() ?? this.#clientIds.length;
-    if (slot === this.#openedFlags.length) this.#grow();
+  create(owner: Uint8Array, clientId: Uint8Array, opened: boolean): number {
+    const slot = this.#allocate();
     this.#clientIds[slot] = clientId;
     this.#openedFlags[slot] = opened ? 1 : 0;
-    this.#floorOutcomes[slot] = 0;
-    this.#outcomeWindows[slot] = null;
-    this.#older[slot] = slot;
-    this.#newer[slot] = slot;
+    this.#addToOwner(slot, owner);
     this.#count++;
     return slot;
   }
 
   destroy(slot: number): void {
-    this.#unlink(slot);
+    this.#globalList.unlink(slot);
+    this.#removeFromOwner(slot);
     this.#clientIds[slot] = noBytes;
-    this.#floorOutcomes[slot] = 0;
     this.#outcomeWindows[slot] = null;
     this.#slotsFree.push(slot);
     this.#count--;
@@ -70,13 +128,18 @@ export class SessionTable {
   /** Makes the session the most recently active one. */
   touch(slot: number, timeMs: number): void {
     this.#lastActiveTimesMs[slot] = timeMs;
-    const newest = this.#older[0]!;
-    if (newest === slot) return;
-    this.#unlink(slot);
-    this.#newer[newest] = slot;
-    this.#older[slot] = newest;
-    this.#newer[slot] = 0;
-    this.#older[0] = slot;
+    this.#globalList.touch(slot, 0);
+    this.#ownerLists.touch(slot, this.owner(slot).sentinel);
+  }
+
+  owner(slot: number): SessionOwner {
+    return this.#owners[slot]!;
+  }
+
+  /** The caller must link the session again with `touch`. */
+  setOwner(slot: number, name: Uint8Array): void {
+    this.#removeFromOwner(slot);
+    this.#addToOwner(slot, name);
   }
 
   clientId(slot: number): Uint8Array {
@@ -138,7 +201,8 @@ export class SessionTable {
     copy.#floors = this.#floors.slice(0, slots);
     copy.#floorOutcomes = this.#floorOutcomes.slice(0, slots);
     copy.#lastActiveTimesMs = this.#lastActiveTimesMs.slice(0, slots);
-    copy.#newer = this.#newer.slice(0, slots);
+    copy.#globalList.newer = this.#globalList.newer.slice(0, slots);
+    copy.#owners = this.#owners.slice();
     copy.#clientIds = this.#clientIds.slice();
     copy.#outcomeWindows = this.#outcomeWindows.slice();
     copy.#count = this.#count;
@@ -147,8 +211,9 @@ export class SessionTable {
 
   /** Yields the sessions, least recently active first. */
   *records(): Generator<SessionRecord, void, undefined> {
-    for (let slot = this.oldest; slot !== 0; slot = this.#newer[slot]!) {
+    for (let slot = this.oldest; slot !== 0; slot = this.#globalList.newer[slot]!) {
       yield {
+        owner: this.owner(slot).name,
         clientId: this.clientId(slot),
         opened: this.isOpened(slot),
         floor: this.floor(slot),
@@ -168,12 +233,36 @@ export class SessionTable {
     return outcomes;
   }
 
-  /** A no-op for a new slot, which is linked to itself. */
-  #unlink(slot: number): void {
-    const older = this.#older[slot]!;
-    const newer = this.#newer[slot]!;
-    this.#newer[older] = newer;
-    this.#older[newer] = older;
+  #allocate(): number {
+    const slot = this.#slotsFree.pop() ?? this.#clientIds.length;
+    if (slot === this.#openedFlags.length) this.#grow();
+    this.#clientIds[slot] = noBytes;
+    this.#floorOutcomes[slot] = 0;
+    this.#outcomeWindows[slot] = null;
+    this.#owners[slot] = null;
+    this.#globalList.init(slot);
+    this.#ownerLists.init(slot);
+    return slot;
+  }
+
+  #addToOwner(slot: number, name: Uint8Array): void {
+    const key = toLatin1(name);
+    let owner = this.#ownersByName.get(key);
+    if (owner === undefined) {
+      owner = { name: copyBytes(name), sentinel: this.#allocate(), sessions: 0, outcomes: 0 };
+      this.#ownersByName.set(key, owner);
+    }
+    owner.sessions++;
+    this.#owners[slot] = owner;
+  }
+
+  #removeFromOwner(slot: number): void {
+    const owner = this.owner(slot);
+    this.#ownerLists.unlink(slot);
+    this.#ownerLists.init(slot);
+    if (--owner.sessions > 0) return;
+    this.#ownersByName.delete(toLatin1(owner.name));
+    this.#slotsFree.push(owner.sentinel);
   }
 
   #grow(): void {
@@ -182,7 +271,7 @@ export class SessionTable {
     this.#floors = copyIntoLarger(this.#floors, new Float64Array(slots));
     this.#floorOutcomes = copyIntoLarger(this.#floorOutcomes, new Float64Array(slots));
     this.#lastActiveTimesMs = copyIntoLarger(this.#lastActiveTimesMs, new Float64Array(slots));
-    this.#older = copyIntoLarger(this.#older, new Int32Array(slots));
-    this.#newer = copyIntoLarger(this.#newer, new Int32Array(slots));
+    this.#globalList.grow(slots);
+    this.#ownerLists.grow(slots);
   }
 }

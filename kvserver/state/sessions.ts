@@ -1,12 +1,12 @@
 import { replicated } from "../../proto/limits.js";
 import { ByteHash } from "../store/byteHash.js";
-import { equalBytes } from "../../lib/bytes.js";
+import { compareBytes, equalBytes, noBytes } from "../../lib/bytes.js";
 import { Outcome } from "../../proto/keyValue.js";
 import { copyBytes } from "../store/freshBytes.js";
 import { HashIndex } from "../store/hashIndex.js";
 import { OutcomeWindow } from "./outcomeWindow.js";
 import { packOutcome, type PackedOutcome } from "./packedOutcome.js";
-import { SessionTable, type SessionRecord } from "./sessionTable.js";
+import { SessionTable, type SessionOwner, type SessionRecord } from "./sessionTable.js";
 
 /** The session limits from `replicated`. */
 export interface SessionLimits {
@@ -35,6 +35,11 @@ const sessionExpired: PackedOutcome = packOutcome(Outcome.sessionExpired, 0);
  *
  * A client that opens no session, such as a C++ clerk, gets an implicit one. It has one request in flight, and
  * its `floor` is its last request ID. Requests without a client ID are not deduplicated.
+ *
+ * Client IDs are scoped by `owner`, which the leader logs with each request, so the same ID from another user names
+ * another session. The owner is empty while access control is disabled. So that retries are still deduplicated when it
+ * is switched on or off, the first user to use an ownerless session takes it over, and an ownerless request may use any
+ * session.
  */
 export class Sessions {
   readonly #limits: SessionLimits;
@@ -76,47 +81,57 @@ export class Sessions {
   }
 
   /** Opens a session. Idempotent. */
-  open(clientId: Uint8Array): Outcome {
+  open(clientId: Uint8Array, owner = noBytes): Outcome {
     if (clientId.length === 0 || clientId.length > this.#limits.maxClientIdBytes) {
       return Outcome.sessionExpired;
     }
-    const slot = this.#find(clientId);
+    const slot = this.#acquire(clientId, owner);
     if (slot !== 0 && this.#table.isOpened(slot)) {
       this.#table.touch(slot, this.#clockMs);
       return Outcome.ok;
     }
     if (slot !== 0) this.#drop(slot);
-    this.#create(clientId, true, 1);
+    this.#create(clientId, owner, true, 1);
     return Outcome.ok;
   }
 
-  close(clientId: Uint8Array): Outcome {
-    const slot = this.#find(clientId);
+  close(clientId: Uint8Array, owner = noBytes): Outcome {
+    const slot = this.#find(clientId, owner);
     if (slot !== 0) this.#drop(slot);
     return Outcome.ok;
   }
 
-  /** Returns the IDs of the clients with an implicit session whose last request is `id`. Scans all sessions. */
-  findByLastRequest(id: number): Uint8Array[] {
+  /** Returns the IDs of the owner's clients with an implicit session whose last request is `id`. Scans all sessions. */
+  findByLastRequest(id: number, owner: Uint8Array): Uint8Array[] {
     const table = this.#table;
-    const slots = table.findByFloor(id).filter((slot) => !table.isOpened(slot));
-    return slots.map((slot) => table.clientId(slot));
+    return table
+      .findByFloor(id)
+      .filter((slot) => !table.isOpened(slot) && this.#find(table.clientId(slot), owner) === slot)
+      .map((slot) => table.clientId(slot));
   }
 
   /**
    * Deduplicates a request. Returns null if it is new, in which case the caller must apply it and call `record`.
    * Otherwise returns the outcome to reply with.
    */
-  admit(clientId: Uint8Array, requestId: number, firstUnfinished: number): PackedOutcome | null {
+  admit(
+    clientId: Uint8Array,
+    requestId: number,
+    firstUnfinished: number,
+    owner = noBytes,
+  ): PackedOutcome | null {
     this.#admittedSlot = 0;
     if (clientId.length === 0 && firstUnfinished === 0) return null;
     if (clientId.length > this.#limits.maxSessionNameBytes) return sessionExpired;
-    const slot = this.#find(clientId);
+    const slot = this.#acquire(clientId, owner);
     if (slot !== 0 && this.#table.isOpened(slot)) {
       return this.#admitOpened(slot, requestId, firstUnfinished);
     }
     if (firstUnfinished > 0) return sessionExpired;
-    return this.#admitUnopened(slot, clientId, requestId);
+    return this.#admitUnopened(
+      slot === 0 ? this.#create(clientId, owner, false, requestId) : slot,
+      requestId,
+    );
   }
 
   /** Stores the outcome of the last admitted request, to be returned for retries. */
@@ -127,27 +142,32 @@ export class Sessions {
     const later = table.laterOutcomes(slot);
     if (this.#admittedId !== table.floor(slot)) {
       const window = this.#writable(slot, later);
-      this.#outcomes -= window.span;
+      const { span } = window;
       window.set(this.#admittedId, outcome);
-      this.#outcomes += window.span;
+      this.#countOutcomes(slot, window.span - span);
       return;
     }
     table.setFloorOutcome(slot, outcome);
     if (later?.span === 0) table.setLaterOutcomes(slot, null);
   }
 
-  /** Evicts the oldest sessions while too many outcomes are cached. Call this after `record`. */
+  /** Evicts sessions while too many outcomes are cached. Call this after `record`. */
   dropExcess(): void {
     const { maxSessionOutcomes, maxSessionDropsPerCommand } = this.#limits;
     for (let drops = 0; drops < maxSessionDropsPerCommand; drops++) {
       if (this.#outcomes <= maxSessionOutcomes) return;
-      this.#drop(this.#table.oldest);
+      this.#evict(({ outcomes }) => outcomes);
     }
   }
 
   /** Returns a request's recorded outcome, or null if this node has not applied it. */
-  lookup(clientId: Uint8Array, requestId: number, firstUnfinished: number): PackedOutcome | null {
-    const slot = this.#find(clientId);
+  lookup(
+    clientId: Uint8Array,
+    requestId: number,
+    firstUnfinished: number,
+    owner = noBytes,
+  ): PackedOutcome | null {
+    const slot = this.#find(clientId, owner);
     if (slot === 0 || (firstUnfinished > 0 && !this.#table.isOpened(slot))) return null;
     return this.#findOutcome(slot, requestId);
   }
@@ -163,8 +183,10 @@ export class Sessions {
 
   /** Restores a session from a snapshot as the most recently active one. Returns false for a duplicate. */
   restore(record: SessionRecord): boolean {
-    if (this.#find(record.clientId) !== 0) return false;
-    const slot = this.#create(record.clientId, record.opened, record.floor);
+    const { clientId, owner } = record;
+    const known = this.#find(clientId, owner);
+    if (known !== 0 && equalBytes(this.#table.owner(known).name, owner)) return false;
+    const slot = this.#create(clientId, owner, record.opened, record.floor);
     this.#table.touch(slot, record.lastActiveMs);
     for (const [i, outcome] of record.outcomes.entries()) {
       this.#admittedSlot = slot;
@@ -182,8 +204,7 @@ export class Sessions {
     return this.#outcomeOrAdmit(slot, id);
   }
 
-  #admitUnopened(known: number, clientId: Uint8Array, id: number): PackedOutcome | null {
-    const slot = known === 0 ? this.#create(clientId, false, id) : known;
+  #admitUnopened(slot: number, id: number): PackedOutcome | null {
     this.#table.touch(slot, this.#clockMs);
     if (id > this.#table.floor(slot)) this.#raiseFloor(slot, id);
     return this.#outcomeOrAdmit(slot, id);
@@ -213,9 +234,9 @@ export class Sessions {
     this.#table.setFloorOutcome(slot, later?.get(floor) ?? 0);
     if (later === null) return;
     const window = this.#writable(slot, later);
-    this.#outcomes -= window.span;
+    const { span } = window;
     window.raise(floor + 1);
-    this.#outcomes += window.span;
+    this.#countOutcomes(slot, window.span - span);
   }
 
   #writable(slot: number, window: OutcomeWindow | null): OutcomeWindow {
@@ -226,16 +247,62 @@ export class Sessions {
     return changed;
   }
 
-  #find(clientId: Uint8Array): number {
-    let slot = this.#index.first(this.#hasher.hash(clientId));
-    while (slot !== 0 && !equalBytes(this.#table.clientId(slot), clientId))
-      slot = this.#index.next();
+  /** Returns the slot of the session that `owner` may use under this client ID, or 0. */
+  #find(clientId: Uint8Array, owner: Uint8Array): number {
+    const table = this.#table;
+    let found = 0;
+    const hash = this.#hasher.hash(clientId);
+    for (let slot = this.#index.first(hash); slot !== 0; slot = this.#index.next()) {
+      if (!equalBytes(table.clientId(slot), clientId)) continue;
+      const { name } = table.owner(slot);
+      if (equalBytes(name, owner)) return slot;
+      if (name.length > 0 && owner.length > 0) continue;
+      // The index order differs between replicas, so choose by name.
+      if (found === 0 || compareBytes(name, table.owner(found).name) < 0) found = slot;
+    }
+    return found;
+  }
+
+  /** Like `#find`, but also assigns an ownerless session to `owner`. */
+  #acquire(clientId: Uint8Array, owner: Uint8Array): number {
+    const table = this.#table;
+    const slot = this.#find(clientId, owner);
+    if (slot === 0 || owner.length === 0 || table.owner(slot).name.length > 0) return slot;
+    const span = table.laterOutcomes(slot)?.span ?? 0;
+    this.#countOutcomes(slot, -span);
+    table.setOwner(slot, owner);
+    table.touch(slot, this.#clockMs);
+    this.#countOutcomes(slot, span);
     return slot;
   }
 
-  #create(clientId: Uint8Array, opened: boolean, floor: number): number {
-    if (this.#table.size >= this.#limits.maxSessions) this.#drop(this.#table.oldest);
-    const slot = this.#table.create(copyBytes(clientId), opened);
+  #countOutcomes(slot: number, change: number): void {
+    this.#outcomes += change;
+    this.#table.owner(slot).outcomes += change;
+  }
+
+  /**
+   * Evicts the least recently active session of the owner with the highest usage, so that no user can displace one who
+   * uses less. Ties are broken by name.
+   */
+  #evict(getUsage: (owner: SessionOwner) => number): void {
+    let largest: SessionOwner | undefined;
+    let maxUsage = -1;
+    for (const owner of this.#table.owners()) {
+      const usage = getUsage(owner);
+      if (usage < maxUsage || (usage === maxUsage && compareBytes(owner.name, largest!.name) > 0))
+        continue;
+      largest = owner;
+      maxUsage = usage;
+    }
+    this.#drop(this.#table.findOldest(largest!));
+  }
+
+  #create(clientId: Uint8Array, owner: Uint8Array, opened: boolean, floor: number): number {
+    // Count the new session and a half, so that its owner loses a tie.
+    if (this.#table.size >= this.#limits.maxSessions)
+      this.#evict(({ name, sessions }) => sessions + (equalBytes(name, owner) ? 1.5 : 0));
+    const slot = this.#table.create(owner, copyBytes(clientId), opened);
     this.#table.setFloor(slot, floor);
     this.#table.touch(slot, this.#clockMs);
     this.#index.add(this.#hasher.hash(clientId), slot);
@@ -246,7 +313,7 @@ export class Sessions {
     const table = this.#table;
     const clientId = table.clientId(slot);
     this.#index.remove(this.#hasher.hash(clientId), slot);
-    this.#outcomes -= table.laterOutcomes(slot)?.span ?? 0;
+    this.#countOutcomes(slot, -(table.laterOutcomes(slot)?.span ?? 0));
     table.destroy(slot);
   }
 }

@@ -41,7 +41,7 @@ export interface VersionRecord extends Omit<Version, "lease"> {
 export const headerBytes = 96;
 export const accessHeadBytes = 16;
 export const leaseBytes = 40;
-export const sessionHeadBytes = 28;
+export const sessionHeadBytes = 32;
 export const versionHeadBytes = 40;
 
 const magic = new TextEncoder().encode("KVSTATE\n");
@@ -137,15 +137,19 @@ export function decodeLease(record: Uint8Array): SharedLease {
 // --- sessions
 
 export function encodeSession(session: SessionRecord): Uint8Array {
-  const { clientId, outcomes } = session;
-  const record = freshBytes(sessionHeadBytes + clientId.length + 8 * outcomes.length);
+  const { owner, clientId, outcomes } = session;
+  const record = freshBytes(
+    sessionHeadBytes + clientId.length + owner.length + 8 * outcomes.length,
+  );
   putU32(record, 0, clientId.length);
   putU32(record, 4, outcomes.length);
   putU32(record, 8, session.opened ? 1 : 0);
   setInt64(record, 12, session.floor);
   setInt64(record, 20, session.lastActiveMs);
+  putU32(record, 28, owner.length);
   record.set(clientId, sessionHeadBytes);
-  let at = sessionHeadBytes + clientId.length;
+  record.set(owner, sessionHeadBytes + clientId.length);
+  let at = sessionHeadBytes + clientId.length + owner.length;
   for (const outcome of outcomes) {
     setInt64(record, at, outcome);
     at += 8;
@@ -157,16 +161,20 @@ export function encodeSession(session: SessionRecord): Uint8Array {
 export function sessionBodyBytes(bytes: Uint8Array, at: number): number {
   const idBytes = getU32(bytes, at);
   const outcomes = getU32(bytes, at + 4);
+  const ownerBytes = getU32(bytes, at + 28);
   check(idBytes > 0 && idBytes <= replicated.maxSessionNameBytes, "the client ID length");
   check(outcomes <= replicated.maxSessionWindow, "a session's outcome count");
-  return idBytes + 8 * outcomes;
+  check(ownerBytes <= replicated.maxUserNameBytes, "the length of a session's owner");
+  return idBytes + ownerBytes + 8 * outcomes;
 }
 
 export function decodeSession(record: Uint8Array): SessionRecord {
   const idEnd = sessionHeadBytes + getU32(record, 0);
+  const ownerEnd = idEnd + getU32(record, 28);
   const outcomes = [];
-  for (let at = idEnd; at < record.length; at += 8) outcomes.push(getInt64(record, at));
+  for (let at = ownerEnd; at < record.length; at += 8) outcomes.push(getInt64(record, at));
   return {
+    owner: record.subarray(idEnd, ownerEnd),
     clientId: record.subarray(sessionHeadBytes, idEnd),
     opened: getU32(record, 8) === 1,
     floor: getInt64(record, 12),

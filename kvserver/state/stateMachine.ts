@@ -11,6 +11,7 @@ import {
   expiredLeases,
   expireKind,
   getLogTime,
+  getWriteOwner,
   decodeWrite,
   UnknownCommandError,
   writeKind,
@@ -39,7 +40,7 @@ export class KvStateMachine {
   readonly leases = new LeaseTable();
   readonly data = new SkipList(this.leases);
   readonly sessions = new Sessions();
-  readonly cppLeaderOps = new CppLeaderOps(this.sessions, (op) => this.#write("Put", op));
+  readonly cppLeaderOps = new CppLeaderOps(this.sessions, (op) => this.#write("Put", op, op.owner));
   /** Called for the first `Op` that can't be decoded. All replicas skip such commands. */
   onUndecodable: (index: number, error: OpCodecError) => void = () => {};
   readonly #transactions = new Transactions(this);
@@ -122,10 +123,12 @@ export class KvStateMachine {
 
   #applyWrite(command: Uint8Array, index: number): PackedOutcome {
     this.sessions.advanceClock(getLogTime(command));
+    const owner = getWriteOwner(command);
     const put = decodePlainPut(command);
-    if (put !== null) return this.#write("Put", put);
+    if (put !== null) return this.#write("Put", put, owner);
     const request = this.#request(command, index);
-    const known = this.sessions.admit(request.clientId, request.requestId, request.firstUnfinished);
+    const { clientId, requestId, firstUnfinished } = request;
+    const known = this.sessions.admit(clientId, requestId, firstUnfinished, owner);
     return known ?? this.#commitWrite(this.#transactions.execute(request));
   }
 
@@ -153,20 +156,20 @@ export class KvStateMachine {
   #execute(op: Op): PackedOutcome {
     switch (op.operation) {
       case "OpenSession":
-        return this.#done(this.sessions.open(op.clientId));
+        return this.#done(this.sessions.open(op.clientId, op.owner));
       case "CloseSession":
-        return this.#done(this.sessions.close(op.clientId));
+        return this.#done(this.sessions.close(op.clientId, op.owner));
       case "Get":
       case "Unknown":
         return this.#done(Outcome.ok);
       default:
-        return this.#write(op.operation, { ...op, requestId: toSessionRequestId(op) });
+        return this.#write(op.operation, { ...op, requestId: toSessionRequestId(op) }, op.owner);
     }
   }
 
-  #write(write: Write, operation: PlainPut): PackedOutcome {
+  #write(write: Write, operation: PlainPut, owner: Uint8Array): PackedOutcome {
     const { key, value, clientId, requestId, firstUnfinished } = operation;
-    const known = this.sessions.admit(clientId, requestId, firstUnfinished);
+    const known = this.sessions.admit(clientId, requestId, firstUnfinished, owner);
     if (known !== null) return known;
     const fits = applyWrite(this.data, write, key, value);
     return this.#commitWrite(fits ? Outcome.ok : Outcome.valueTooLarge);

@@ -10,7 +10,8 @@
  *     access    i64 revision | u32 document length | u32 0 | document
  *     lease     u32 id length | u32 0 | 16 bytes id | i64 time to live in ms | i64 deadline in ms
  *     session   u32 client id length | u32 outcome count | u32 1 if opened, else 0
- *               | i64 floor | i64 last active in ms | client id | i64 each: outcome (see packedOutcome.ts)
+ *               | i64 floor | i64 last active in ms | u32 owner length | client id | owner
+ *               | i64 each: outcome (see packedOutcome.ts)
  *     change    u32 key length | u32 value length | i64 create revision | i64 mod revision
  *               | i64 version | i64 revision of the change | key | value
  *     pair      like a change, with a lease instead of the revision of the change

@@ -31,6 +31,7 @@ const anyOp = fc.record({
   requestId: int32,
   firstUnfinished: fc.constant(0),
   logTimeMs: fc.constant(0),
+  owner: fc.constant(new Uint8Array(0)),
 }) as fc.Arbitrary<Op>;
 
 function cppReads(archives: readonly Uint8Array[]): string[] {

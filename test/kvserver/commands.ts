@@ -15,7 +15,7 @@ export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text
 /** Creates a Put without a session, with `fields` overriding the defaults. */
 export function createOp(fields: Partial<Op>): Op {
   const numbers = { requestId: 0, firstUnfinished: 0, logTimeMs: 0 };
-  const defaults = { key: noBytes, value: noBytes, clientId: noBytes, ...numbers };
+  const defaults = { key: noBytes, value: noBytes, clientId: noBytes, owner: noBytes, ...numbers };
   return { operation: "Put", ...defaults, ...fields };
 }
 
@@ -28,7 +28,7 @@ export function createCommand(
 
 /** Encodes a `KeyValue` write request as a log command. */
 export function createWrite(request: Init<WriteRequest>, logTimeMs = 0): Uint8Array {
-  return encodeWrite(logTimeMs, encode(writeRequestCodec, request));
+  return encodeWrite(logTimeMs, noBytes, encode(writeRequestCodec, request));
 }
 
 export function machineOfVersion2(): KvStateMachine {

@@ -3,6 +3,7 @@ import type { Mutant } from "./mutant.js";
 const permissionsFile = "kvserver/access/permissions.ts";
 const clients = "kvserver/access/clients.ts";
 const passwords = "kvserver/access/passwords.ts";
+const sessions = "kvserver/state/sessions.ts";
 const layer = "access";
 
 /** Authentication and authorization. */
@@ -160,5 +161,53 @@ export const accessMutants: readonly Mutant[] = [
     file: clients,
     from: "|| options.allowAnonymous",
     to: "|| true",
+  },
+  {
+    name: "session shared between users",
+    breaks: "a user who knows another user's client ID can suppress that user's writes",
+    layer,
+    file: sessions,
+    from: "if (name.length > 0 && owner.length > 0) continue;",
+    to: "",
+  },
+  {
+    name: "session lost when auth is enabled",
+    breaks: "a retry is not deduplicated after access control is switched on or off",
+    layer,
+    file: sessions,
+    from: "if (name.length > 0 && owner.length > 0) continue;",
+    to: "continue;",
+  },
+  {
+    name: "session stays ownerless",
+    breaks: "a session from before access control remains open to all users",
+    layer,
+    file: sessions,
+    from: "table.setOwner(slot, owner);",
+    to: "",
+  },
+  {
+    name: "session of a node is ownerless",
+    breaks: "a user can take over the session in which a node forwards etcd requests",
+    layer,
+    file: "kvserver/access/accessControl.ts",
+    from: "return nodeSessionOwner;",
+    to: "return noBytes;",
+  },
+  {
+    name: "session evicted by another user",
+    breaks: "a user who opens many sessions evicts those of other users",
+    layer,
+    file: sessions,
+    from: "this.#drop(this.#table.findOldest(largest!));",
+    to: "this.#drop(this.#table.oldest);",
+  },
+  {
+    name: "session created by a read-only user",
+    breaks: "a user without write permission creates sessions and log entries with empty writes",
+    layer,
+    file: permissionsFile,
+    from: "checkOperations(otherwise, user, state) ?? checkWriter(user)",
+    to: "checkOperations(otherwise, user, state)",
   },
 ];

@@ -89,6 +89,8 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
       "test/kvserver/access/audit.test.ts",
       "test/kvserver/access/keyRanges.test.ts",
       "test/kvserver/access/passwords.test.ts",
+      "test/kvserver/access/sessionOwners.test.ts",
+      "test/kvserver/state/sessions.test.ts",
       "test/kvserver/etcd/permissions.test.ts",
     ],
   },

@@ -29,7 +29,7 @@ const hex = (part: Uint8Array): string => Buffer.from(part).toString("hex");
 function readAsDocumented(backup: Uint8Array): { index: bigint; flags: number; pairs: string[] } {
   const view = Buffer.from(backup);
   expect(view.subarray(0, 8).toString()).toBe("KVBACKUP");
-  expect(view.readUInt32LE(8)).toBe(5);
+  expect(view.readUInt32LE(8)).toBe(6);
   let crc = view.readUInt32LE(60);
   expect(crc).toBe(crc32c(view, 0, 60));
   const payloads = [];
@@ -51,11 +51,12 @@ function readAsDocumented(backup: Uint8Array): { index: bigint; flags: number; p
   expect(view.readBigUInt64LE(at + 24)).toBe(BigInt(payload.length));
   const pairs = [];
   // These states have no users, leases or changes.
-  expect(payload.subarray(0, 12).toString()).toBe("KVSTATE\n\x05\0\0\0");
+  expect(payload.subarray(0, 12).toString()).toBe("KVSTATE\n\x06\0\0\0");
   expect([payload.readBigUInt64LE(80), payload.readBigUInt64LE(88)]).toEqual([0n, 0n]);
   let p = 96;
   for (let sessions = payload.readUInt32LE(24); sessions > 0; sessions--)
-    p += 28 + payload.readUInt32LE(p) + 8 * payload.readUInt32LE(p + 4);
+    p +=
+      32 + payload.readUInt32LE(p) + payload.readUInt32LE(p + 28) + 8 * payload.readUInt32LE(p + 4);
   while (p < payload.length) {
     const key = payload.subarray(p + 40, p + 40 + payload.readUInt32LE(p));
     const valueAt = p + 40 + key.length;

@@ -20,6 +20,7 @@ export function put(key: Uint8Array, value: Uint8Array, fields: Partial<Op> = {}
     requestId: 1,
     firstUnfinished: 0,
     logTimeMs: 0,
+    owner: new Uint8Array(0),
     ...fields,
   };
 }

@@ -6,6 +6,7 @@ import {
   encodeWrite,
   expiredLeases,
   getLogTime,
+  getWriteOwner,
   decodeWrite,
 } from "../../../kvserver/op/entries.js";
 
@@ -21,8 +22,9 @@ test("an Expire entry has the documented encoding and round-trips", () => {
 
 test("a Write entry has the documented encoding and round-trips", () => {
   const request = Uint8Array.of(0x0a, 1, 0x41, 0x10, 7);
-  const command = encodeWrite(logTimeMs, request);
-  expect(hex(command)).toBe("01bc9a785634120a01411007");
+  const command = encodeWrite(logTimeMs, Uint8Array.of(0x55, 0x56), request);
+  expect(hex(command)).toBe("01bc9a785634120255560a01411007");
+  expect(hex(getWriteOwner(command))).toBe("5556");
   expect(getLogTime(command)).toBe(logTimeMs);
   expect(decodeWrite(command)).toMatchObject({ clientId: Uint8Array.of(0x41), requestId: 7 });
 });

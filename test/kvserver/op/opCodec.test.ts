@@ -22,6 +22,7 @@ const anyOp: fc.Arbitrary<Op> = fc.record({
   key: someBytes,
   value: someBytes,
   clientId: someBytes,
+  owner: someBytes,
   requestId: safeInteger,
   firstUnfinished: safeInteger,
   logTimeMs: safeInteger,
@@ -46,6 +47,7 @@ function toMessage(op: Op): protobuf.Message {
     RequestId: String(op.requestId),
     FirstUnfinished: String(op.firstUnfinished),
     LogTimeMs: String(op.logTimeMs),
+    Owner: Buffer.from(op.owner),
   };
   const provided = Object.entries(all).filter(
     ([, value]) => value !== "0" && !(Buffer.isBuffer(value) && value.length === 0),
@@ -56,10 +58,10 @@ function toMessage(op: Op): protobuf.Message {
 /** Normalizes the byte arrays so that `toEqual` can compare ops. */
 function plain(op: Op): Op {
   const { operation, requestId, firstUnfinished, logTimeMs } = op;
-  const [key, value, clientId] = [op.key, op.value, op.clientId].map((each) =>
+  const [key, value, clientId, owner] = [op.key, op.value, op.clientId, op.owner].map((each) =>
     Uint8Array.from(each),
-  ) as [Uint8Array, Uint8Array, Uint8Array];
-  return { operation, key, value, clientId, requestId, firstUnfinished, logTimeMs };
+  ) as [Uint8Array, Uint8Array, Uint8Array, Uint8Array];
+  return { operation, key, value, clientId, owner, requestId, firstUnfinished, logTimeMs };
 }
 
 test("each operation has its number in Op.Kind", () => {
@@ -145,6 +147,7 @@ describe("both encodings", () => {
       requestId: Math.trunc(op.requestId / 2 ** 23) + 0,
       firstUnfinished: Math.abs(op.firstUnfinished),
       logTimeMs: Math.abs(op.logTimeMs),
+      owner: new Uint8Array(0),
     }));
     fc.assert(
       fc.property(small, (op) => {

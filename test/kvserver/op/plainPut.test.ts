@@ -31,7 +31,7 @@ const corrupted = fc
   .array(fc.tuple(fc.nat(50), fc.nat(1), fc.array(fc.nat(255), { maxLength: 3 })), { maxLength: 3 })
   .map((changes) => {
     const command = [...createWrite({ ...ids, operations: [{ ...pair, value: bytes("value") }] })];
-    for (const [at, removed, added] of changes) command.splice(7 + at, removed, ...added);
+    for (const [at, removed, added] of changes) command.splice(8 + at, removed, ...added);
     return Uint8Array.from(command);
   });
 

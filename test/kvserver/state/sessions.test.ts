@@ -234,6 +234,60 @@ describe("session limits", () => {
   });
 });
 
+describe("sessions of several owners", () => {
+  const [ada, eve] = [client("ada"), client("eve")];
+
+  test.each([
+    [ada, eve],
+    [eve, ada],
+  ])("opening sessions evicts none of an owner who has no more", (victim, attacker) => {
+    const sessions = new Sessions({ ...limits, maxSessions: 4 });
+    for (const id of [a, b]) sessions.open(id, victim);
+    for (let i = 0; i < 10; i++) sessions.open(client(`${i}`), attacker);
+    expect(names(sessions)).toEqual(["a", "b", "8", "9"]);
+    sessions.open(c, client("new"));
+    expect(names(sessions)).toContain("c");
+  });
+
+  test("exceeding the outcome limit evicts sessions of the owner with the most outcomes", () => {
+    const sessions = new Sessions({ ...limits, maxSessionOutcomes: 8 });
+    for (const [id, owner, requestId] of [
+      [a, ada, 3],
+      [b, eve, 5],
+      [c, eve, 5],
+    ] as const) {
+      sessions.open(id, owner);
+      sessions.admit(id, requestId, 1, owner);
+      sessions.record(ok);
+      sessions.dropExcess();
+    }
+    expect(names(sessions)).toEqual(["a", "c"]);
+  });
+
+  test("a replica that restores a snapshot at any point makes the same decisions", () => {
+    const tight = { ...limits, maxSessions: 5, maxSessionOutcomes: 8 };
+    const owners = fc.constantFrom(client(""), ada, eve, client("bob"));
+    fc.assert(
+      fc.property(fc.array(fc.tuple(action, owners), { size: "medium" }), (actions) => {
+        const replicas = [new Sessions(tight), new Sessions(tight)];
+        for (const [{ kind, id, first, ...on }, owner] of actions) {
+          if (kind === "snapshot") replicas[1] = restored(replicas[1]!, tight);
+          const clientId = client(String(on.client));
+          const [original, copy] = replicas.map((sessions) => {
+            if (kind === "open") sessions.open(clientId, owner);
+            else if (sessions.admit(clientId, first + (id & 7), first, owner) === null)
+              sessions.record(ok);
+            sessions.dropExcess();
+            return plain(sessions.snapshot());
+          });
+          expect(copy).toEqual(original);
+        }
+      }),
+      { numRuns: getSampleSize(100) },
+    );
+  });
+});
+
 type Action =
   | { kind: "open"; client: number; id: number; first: number; late: boolean }
   | {
@@ -367,8 +421,8 @@ test("matches the reference model, including after a snapshot", () => {
   );
 });
 
-function restored(sessions: Sessions): Sessions {
-  const copy = new Sessions(limits);
+function restored(sessions: Sessions, withLimits = limits): Sessions {
+  const copy = new Sessions(withLimits);
   copy.advanceClock(sessions.logTimeMs);
   for (const record of sessions.snapshot()) copy.restore(record);
   expect(plain(copy.snapshot())).toEqual(plain(sessions.snapshot()));

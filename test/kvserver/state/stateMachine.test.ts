@@ -121,7 +121,7 @@ describe("KvStateMachine", () => {
   test("a command from a newer version stops the node, because its peers apply it", () => {
     const machine = new KvStateMachine();
     const unknownKind = Uint8Array.of(5, 0, 0, 0, 0, 0, 0);
-    const unknownField = encodeWrite(0, Uint8Array.of(0x78, 1));
+    const unknownField = encodeWrite(0, bytes(""), Uint8Array.of(0x78, 1));
     for (const newer of [unknownKind, unknownField])
       expect(() => machine.apply(newer, 7)).toThrow(/entry 7: .* newer version/);
   });

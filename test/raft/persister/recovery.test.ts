@@ -319,7 +319,7 @@ describe("missing and wrong files", () => {
   test.each([
     [1, "a pre-release build"],
     [2, "a pre-release build"],
-    [6, "a newer release"],
+    [7, "a newer release"],
   ])("format %i, of %s, is rejected and not reported as corruption", async (format, writer) => {
     const disk = await manySegments();
     const persister = await open(disk);

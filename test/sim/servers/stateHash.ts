@@ -19,6 +19,7 @@ export function stateHash(machine: KvStateMachine): number {
   }
   for (const lease of leases.allShared()) hash.lease(leases, lease);
   for (const session of machine.sessions.snapshot()) {
+    hash.bytes(session.owner);
     hash.bytes(session.clientId);
     hash.word(session.opened ? 1 : 0);
     hash.word(session.floor);
