@@ -1,7 +1,7 @@
 /** `mprpc cert`: manages a cluster's CA and issues certificates for its nodes and users. */
 import { randomBytes, X509Certificate } from "node:crypto";
 import { existsSync } from "node:fs";
-import { appendFile, readdir, readFile } from "node:fs/promises";
+import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { MprpcConfig } from "../config/mprpcConfig.js";
 import { parseNodeId } from "../kvserver/process/serverCommand.js";
@@ -127,12 +127,10 @@ async function issueNodes(provided: CertContext): Promise<string> {
   if (only !== null) config.requireNode(only);
   const ca = await CertificateAuthority.load(directory);
   const written: string[] = [];
-  for (const { id, nodeId, host } of config.nodes) {
+  for (const { id, host } of config.nodes) {
     if (only !== null && id !== only) continue;
     const own = join(directory, `node${id}`);
-    const issued = await ca.issueNode(nodeId ?? (await assignNodeId(id, values.file)), {
-      host,
-    });
+    const issued = await ca.issueNode((await readNames(own)).id, { host });
     await writeIdentity(own, ca.ca, issued);
     written.push(own);
   }
@@ -151,22 +149,20 @@ async function issueNewNode({
     throw new UsageError(`invalid --host ${values.host}: expected a hostname or IP address`);
   const ca = await CertificateAuthority.load(directory);
   const own = getIdentityDirectory(directory, name);
-  const old = await readFile(join(own, "tls.crt")).catch(() => null);
-  const names = old === null ? "" : (new X509Certificate(old).subjectAltName ?? "");
-  const [id] = /[0-9a-f]{32}/.exec(names) ?? [randomBytes(16).toString("hex")];
-  // The host is the third subject alternative name; the first two identify the node.
-  const host = provided ?? names.split(", ")[2]?.replace(/^(?:DNS|IP Address):/, "");
+  const { id, host: previous } = await readNames(own);
+  const host = provided ?? previous;
   const issued = await ca.issueNode(id, host === undefined ? {} : { host });
   await writeIdentity(own, ca.ca, issued);
   return `Created ${own}. Copy it and the cluster key to the new machine, then run: mprpc server --join HOST:PORT --certs ${name}`;
 }
 
-/** Generates an ID for a node and appends it to the config file. */
-async function assignNodeId(node: number, configPath: string): Promise<string> {
-  const id = randomBytes(16).toString("hex");
-  const text = await readFile(configPath, "latin1");
-  await appendFile(configPath, `${text.endsWith("\n") ? "" : "\n"}node${node}id=${id}\n`);
-  return id;
+/** Returns the ID and the host in a node's existing certificate, or a new ID. */
+async function readNames(directory: string): Promise<{ id: string; host: string | undefined }> {
+  const old = await readFile(join(directory, "tls.crt")).catch(() => null);
+  const names = old === null ? "" : (new X509Certificate(old).subjectAltName ?? "");
+  const [id] = /[0-9a-f]{32}/.exec(names) ?? [randomBytes(16).toString("hex")];
+  // The host is the third subject alternative name; the first two identify the node.
+  return { id, host: names.split(", ")[2]?.replace(/^(?:DNS|IP Address):/, "") };
 }
 
 /** Returns the certificate directory of a user, or of a node that is not in the config file. */

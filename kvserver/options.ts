@@ -1,5 +1,6 @@
 import { parseHost, parseSubnets } from "../lib/address.js";
 import { KiB, MiB } from "../lib/bytes.js";
+import { isClusterId } from "../lib/clusterId.js";
 import { choice, count, getDefaults, integer, text, type OptionValues } from "../lib/options.js";
 
 const TiB = 1024 * 1024 * MiB;
@@ -76,6 +77,12 @@ export const nodeTable = {
   insecure: choice<boolean>(
     [false, true],
     "Accept unencrypted connections, and allow listening on non-loopback addresses without certificates.",
+  ),
+  clusterId: text(
+    "",
+    "32 hexadecimal digits, as shown by mprpc status",
+    isClusterId,
+    "The only cluster that the node may belong to. With this setting, a node that has lost its data never bootstraps a new cluster. A restore changes the ID.",
   ),
   cppSourceAddresses: text(
     "",

@@ -7,7 +7,6 @@ export type { Persister, SnapshotReader, SnapshotWriter } from "./persister/pers
 export { StorageError } from "./persister/disk/storageError.js";
 export { WalPersister, type WalPersisterOptions } from "./persister/walPersister.js";
 export { ClusterKey } from "./transport/clusterKey.js";
-export { PeerDirectory } from "./transport/peerDirectory.js";
 export { NodeHandshake, NodeIdentity } from "./transport/nodeHandshake.js";
 export type { NodeHandshakeOptions } from "./transport/nodeHello.js";
 export { Raft } from "./raft.js";

@@ -40,6 +40,7 @@ import type { UnaryChannel } from "../rpc/api/service.js";
 import type { RaftConfig, RaftStatus, StartResult } from "./raftConfig.js";
 import type { RaftPeer } from "./raftPeer.js";
 import { checkTerm } from "./transport/checkRequests.js";
+import { createSecret } from "./transport/secrets.js";
 
 const noSnapshot: SnapshotMeta = { index: 0, term: 0 };
 
@@ -120,6 +121,7 @@ export class Raft {
         ...this.options,
         noop: this.#config.noop ?? noBytes,
         random: () => this.#environment.random(),
+        createSecret,
         peerPolicy: this.#config.peerPolicy,
         knownVersion: this.knownVersion,
       },
@@ -207,7 +209,7 @@ export class Raft {
     });
     this.#core.compact(through);
     await this.#persister.compact(meta, through);
-    this.#log.info({ node: this.#me, ...meta, bytes, through }, "snapshot taken");
+    this.#log.info({ node: this.#me, index, term: meta.term, bytes, through }, "snapshot taken");
     return true;
   }
 
@@ -441,6 +443,14 @@ export class Raft {
     this.#peers.get(from)?.connectNow?.();
   }
 
+  /** See `RaftCore.bootstrap`. */
+  bootstrap(members: Members): void {
+    this.#input((core) => {
+      core.bootstrap(members);
+      this.#syncPeers();
+    });
+  }
+
   // --- Peer requests, already validated by `RaftService`
 
   appendEntries(request: AppendEntries, done: (reply: AppendEntriesReply) => void): void {
@@ -456,13 +466,6 @@ export class Raft {
   timeoutNow(request: TimeoutNow, done: (reply: TimeoutNowReply) => void): void {
     const token = this.#registerReply(done as (reply: Reply) => void);
     this.#input((core) => core.timeoutNow(request, token));
-  }
-
-  /** Called when a peer reports that the cluster is already bootstrapped. See `Joining`. */
-  reportExistingCluster(): void {
-    const text =
-      "found an existing cluster: waiting for its leader instead of bootstrapping a new one";
-    this.#input((core) => core.reportExistingCluster() && this.#log.warn({ node: this.#me }, text));
   }
 
   async installSnapshot(request: InstallSnapshot): Promise<InstallSnapshotReply> {
@@ -695,7 +698,8 @@ export class Raft {
     this.#log.info({ node: this.#me, to }, "sending a snapshot");
     this.#snapshots.send(peer, to, term, this.#me, { isCurrent, progressed }).then(
       ({ meta, installed }) => {
-        this.#log.info({ node: this.#me, to, ...meta, installed }, "snapshot transfer ended");
+        const { index } = meta;
+        this.#log.info({ node: this.#me, to, index, installed }, "snapshot transfer ended");
         this.#input((core) => core.snapshotSent(to, term, meta, installed));
       },
       (error: unknown) => this.#fail(error as Error),

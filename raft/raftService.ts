@@ -75,7 +75,7 @@ export class RaftService implements RpcService {
 
   /** Returns the error message for an unauthenticated request that claims to come from node `from`. */
   protected describeUnauthenticated(_from: number, { protocolVersion }: CallOrigin): string {
-    const rule = "only nodes that have authenticated with the cluster key may send Raft requests";
+    const rule = "only authenticated members may send Raft requests";
     return protocolVersion === 1
       ? `${rule}. If the sender is a C++ node, set commandCodec=boost`
       : rule;

@@ -1,7 +1,9 @@
 import type { Socket } from "node:net";
 import { getErrorMessage, formatValue } from "../lib/errors.js";
 import { checkOptionNames, toOptionNames, type OptionNames } from "../lib/optionNames.js";
+import { TLSSocket } from "node:tls";
 import type { ChannelCredentials } from "./api/authentication.js";
+import { peerIdentity } from "./api/peerIdentity.js";
 import { backoffMs } from "../lib/backoff.js";
 import {
   createCallKind,
@@ -417,7 +419,7 @@ export class MprpcChannel implements RpcChannel {
     const owner = { ...this.#connectionOwner, address: this.#address };
     const connection = new ClientConnection(socket, owner);
     if (this.#credentials === undefined) this.#becomeReady(connection);
-    else void this.#authenticate(connection, this.#credentials);
+    else void this.#authenticate(connection, socket, this.#credentials);
   }
 
   #becomeReady(connection: ClientConnection): void {
@@ -428,12 +430,14 @@ export class MprpcChannel implements RpcChannel {
 
   async #authenticate(
     connection: ClientConnection,
+    socket: Socket,
     credentials: ChannelCredentials,
   ): Promise<void> {
     this.#authenticating = connection;
     let failure: unknown = null;
     try {
-      await credentials.authenticate(this.#channelOver(connection));
+      const identity = socket instanceof TLSSocket ? peerIdentity(socket) : undefined;
+      await credentials.authenticate({ ...this.#channelOver(connection), identity });
       failure = connection.lost;
     } catch (error) {
       failure = error;

@@ -1,6 +1,7 @@
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Clerk, type ClerkSettings } from "../clerk/index.js";
 import { formatConfigFile, MprpcConfig } from "../config/index.js";
 import { KvNode, type NodeConfig } from "../kvserver/process/node.js";
@@ -93,7 +94,7 @@ export class TestCluster extends NodeGroup<KvNode> {
     return {
       ...common,
       bootstrap: createBootstrap(config, id),
-      newNode: "newCluster",
+      newNode: "join",
       clusterKey: await ClusterKey.loadOrCreate(path.join(common.dataDir, "cluster.key")),
       version: packageVersion(),
       connect: (to, options) => new PartitionablePeer(options, () => this.isPartitioned(id, to)),
@@ -116,6 +117,7 @@ export class TestCluster extends NodeGroup<KvNode> {
   protected async bootstrap(): Promise<this> {
     try {
       await Promise.all(this.nodes.map((_, id) => this.start(id)));
+      await this.#connected();
       // Trigger an election without waiting for the timeout. Term 0 has no leader, so sender -1 is accepted.
       this.slots[0]!.raft.timeoutNow({ type: "TimeoutNow", term: 0, from: -1 }, () => {});
       await this.leader();
@@ -123,6 +125,17 @@ export class TestCluster extends NodeGroup<KvNode> {
     } catch (error) {
       await this.close();
       throw error;
+    }
+  }
+
+  /** Waits until the cluster is bootstrapped, and node 0 has reached all of its peers. */
+  async #connected(): Promise<void> {
+    const { raft } = this.slots[0]!;
+    const until = performance.now() + this.maxLeaderMs;
+    while (performance.now() < until && raft.term === 0) {
+      const problems = await Promise.all(this.nodes.map(async (_, id) => raft.probe(id)));
+      if (!raft.isJoining && !problems.some(Boolean)) return;
+      await sleep(2);
     }
   }
 }

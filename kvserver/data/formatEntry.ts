@@ -3,7 +3,7 @@ import { toHex } from "../../lib/bytes.js";
 import { escapeBytes } from "../../lib/escape.js";
 import { OperationKind, type KvOperation, type WriteRequest } from "../../proto/keyValue.js";
 import { parseClusterVersion, EntryType } from "../../raft/core/clusterVersions.js";
-import { decodeMembers, type Members } from "../../raft/core/members.js";
+import { decodeMembers, withoutSecrets, type Members } from "../../raft/core/members.js";
 import type { ClusterVersion, LogEntry } from "../../raft/core/types.js";
 import { isBoostOp } from "../cpp/boostOp.js";
 import {
@@ -46,7 +46,7 @@ export function readEntry(entry: LogEntry): EntryContent | null {
     const raised = parseClusterVersion(entry);
     if (raised !== undefined) return { kind: "version", raised };
     if (entry.type === EntryType.members)
-      return { kind: "members", members: decodeMembers(command) };
+      return { kind: "members", members: withoutSecrets(decodeMembers(command)) };
     if (command.length === 0) return { kind: "noop" };
     const timeMs = getLogTime(command);
     if (command[0] === writeKind)

@@ -8,7 +8,7 @@ import { parseAddress } from "../../lib/address.js";
 import { clusterIdBytes } from "../../raft/core/clusterVersions.js";
 import { getVoterIds, type Member, type Members } from "../../raft/core/members.js";
 import type { ClusterVersion, SnapshotMeta } from "../../raft/core/types.js";
-import { storageIdBytes, type Identity } from "../../raft/persister/identity.js";
+import { type Identity } from "../../raft/persister/identity.js";
 import type { Inspection, StartingPoint } from "../../raft/persister/inspection.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { writeJoined } from "../process/joinedFile.js";
@@ -170,14 +170,8 @@ async function writeJoinRecord(
 ): Promise<boolean> {
   const { id, addresses } = member;
   const old = membersAfter(start);
-  if (old?.members.find((each) => each.id === id)?.storageId === undefined) return false;
-  await writeJoined(dataDir, {
-    storageId: randomBytes(storageIdBytes).toString("hex"),
-    port: parseAddress(addresses[0] ?? "")?.port ?? 0,
-    id,
-    members: { index: 0, members: [member], oldVoters: [], nextId: old.nextId },
-    isUsed: true,
-  });
+  if (old === undefined) return false;
+  await writeJoined(dataDir, { port: parseAddress(addresses[0] ?? "")?.port ?? 0, id });
   return true;
 }
 

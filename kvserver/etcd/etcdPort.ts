@@ -8,7 +8,6 @@ import { ConfigError } from "../../lib/configError.js";
 import { realEnvironment } from "../../lib/environment.js";
 import type { Logger } from "../../lib/logger.js";
 import type { Raft } from "../../raft/raft.js";
-import type { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { createCallErrorLogger } from "../../raft/transport/throttledLog.js";
 import type { MethodDescriptor } from "../../rpc/api/service.js";
 import { RpcStatus } from "../../rpc/api/status.js";
@@ -45,7 +44,7 @@ export interface EtcdPortConfig {
   readonly log: Logger;
   readonly raft: Raft;
   readonly kvServer: KvServer;
-  readonly clusterKey: () => ClusterKey;
+  readonly getSecret: () => string | undefined;
   /** This node's peer address. */
   readonly address: ClerkNode;
   /** TLS settings and credentials for connections to peers. */
@@ -62,8 +61,8 @@ export class EtcdPort {
   private constructor(config: EtcdPortConfig) {
     this.#config = config;
     this.#calls = callsOf(config);
-    const { raft, kvServer, clusterKey } = config;
-    const tokens = new Tokens(clusterKey);
+    const { raft, kvServer, getSecret } = config;
+    const tokens = new Tokens(getSecret);
     const clientUrlOf = (address: string): string => this.#clientUrlOf(address);
     const { rpc, security, log } = config;
     const maxWatches = rpc.maxTotalCallsInFlight ?? rpcDefaults.maxTotalCallsInFlight;

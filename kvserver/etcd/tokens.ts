@@ -1,6 +1,6 @@
-import { timingSafeEqual } from "node:crypto";
 import { toHex } from "../../lib/bytes.js";
-import type { ClusterKey } from "../../raft/transport/clusterKey.js";
+import { computeMac, isSameMac } from "../../raft/transport/secrets.js";
+import { unavailable } from "../access/accessControl.js";
 import { UserPrincipal } from "../access/clients.js";
 
 /** Token lifetime. etcd clients reauthenticate when their token expires. */
@@ -10,50 +10,50 @@ const maxKnown = 10_000;
 
 /**
  * Issues and verifies auth tokens. A token identifies the user and the password used to log in, and is signed with the
- * cluster key, so every node accepts it until it expires or the password changes. Its three dot-separated parts are
- * base64url([name, password ID, expiry]), the key ID in hex, and the signature in hex.
+ * membership secret, so every node accepts it until it expires, the password changes or a member is removed. Its two
+ * dot-separated parts are base64url([name, password ID, expiry]) and the signature in hex.
  */
 export class Tokens {
-  readonly #key: () => ClusterKey;
+  readonly #getSecret: () => string | undefined;
   readonly #known = new Map<string, Known>();
-  /** The cluster key with which the cached tokens were verified. */
-  #checkedWith: ClusterKey | null = null;
+  /** The secret with which the cached tokens were verified. */
+  #checkedWith: string | undefined;
 
-  constructor(key: () => ClusterKey) {
-    this.#key = key;
+  /** @param getSecret returns `PeerDirectory.secret`. */
+  constructor(getSecret: () => string | undefined) {
+    this.#getSecret = getSecret;
   }
 
+  /** @throws RpcError UNAVAILABLE if the node has no cluster yet. */
   make({ name, secretId }: UserPrincipal): string {
-    const key = this.#key();
+    const secret = this.#getSecret();
+    if (secret === undefined) throw unavailable("the node does not belong to a cluster yet");
     const content = [name, toHex(secretId!), Date.now() + tokenMs];
-    const text = `${Buffer.from(JSON.stringify(content)).toString("base64url")}.${toHex(key.keyId)}`;
-    return `${text}.${toHex(key.sign(text)!)}`;
+    const text = Buffer.from(JSON.stringify(content)).toString("base64url");
+    return `${text}.${toHex(computeMac(secret, "token", text))}`;
   }
 
   /** Returns null for an invalid or expired token. */
   principalOf(token: string): UserPrincipal | null {
-    const key = this.#key();
-    if (key !== this.#checkedWith) this.#known.clear();
-    this.#checkedWith = key;
-    const known = this.#known.get(token) ?? this.#read(token);
+    const secret = this.#getSecret();
+    if (secret === undefined) return null;
+    if (secret !== this.#checkedWith) this.#known.clear();
+    this.#checkedWith = secret;
+    const known = this.#known.get(token) ?? readToken(token, secret);
     if (known === null || known.untilMs < Date.now()) return null;
     if (this.#known.size >= maxKnown) this.#known.delete(this.#known.keys().next().value!);
     this.#known.set(token, known);
     return known.principal;
   }
+}
 
-  #read(token: string): Known | null {
-    const [content = "", keyId = "", signature = ""] = token.split(".");
-    const expected = this.#key().sign(`${content}.${keyId}`, Buffer.from(keyId, "hex"));
-    const actual = Buffer.from(signature, "hex");
-    if (expected?.length !== actual.length || !timingSafeEqual(expected, actual)) return null;
-    const [name, secretId, untilMs] = JSON.parse(Buffer.from(content, "base64url").toString()) as [
-      string,
-      string,
-      number,
-    ];
-    return { principal: new UserPrincipal(name, Buffer.from(secretId, "hex")), untilMs };
-  }
+function readToken(token: string, secret: string): Known | null {
+  const [, text, signature] = /^([\w-]+)\.([0-9a-f]{64})$/.exec(token) ?? [];
+  if (text === undefined) return null;
+  if (!isSameMac(computeMac(secret, "token", text), Buffer.from(signature!, "hex"))) return null;
+  const content = Buffer.from(text, "base64url").toString();
+  const [name, secretId, untilMs] = JSON.parse(content) as [string, string, number];
+  return { principal: new UserPrincipal(name, Buffer.from(secretId, "hex")), untilMs };
 }
 
 interface Known {

@@ -12,7 +12,6 @@ import type { Raft } from "../../raft/raft.js";
 import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { getCertificateNodeIds } from "../../rpc/tls/tlsDirectory.js";
 import { preconditionError } from "../access/accessChange.js";
 import { requireAdmin, notLeader } from "../access/accessService.js";
 import type { Audit } from "../access/audit.js";
@@ -27,8 +26,8 @@ const pollMs = 2;
 /** Maximum time that a request waits for an earlier membership change to complete. */
 const maxEarlierChangeMs = 5_000;
 
-const noCertificateText =
-  'a joining node requires a node certificate: create one with "mprpc cert node --new"';
+const notAdmittedText =
+  "the cluster key is no longer valid, or the certificate belongs to a removed node: a new node needs its own certificate";
 
 /** Indexed by the `Role` enum values in proto/cluster.proto. */
 const roleNames: readonly MemberRole[] = ["voter", "learner", "leaving"];
@@ -52,7 +51,8 @@ export class ClusterService extends Cluster {
   override ListMembers(): MemberList {
     const { raft } = this.#config;
     if (!raft.isRunning) throw new RpcError(RpcStatus.UNAVAILABLE, "this node is starting");
-    const { index, members, oldVoters } = raft.committedMembers;
+    const { index, members, oldVoters, clusterId, generation, revokedCertificates } =
+      raft.committedMembers;
     const isNewLeader = raft.getState().isLeader && !raft.hasSettledLeader;
     return {
       reported_by: raft.id,
@@ -61,6 +61,9 @@ export class ClusterService extends Cluster {
       index,
       members: members.map((member) => this.#describe(member)),
       old_voters: [...oldVoters],
+      cluster_id: clusterId ?? "",
+      generation: generation ?? 0,
+      revoked_certificates: [...(revokedCertificates ?? [])],
     };
   }
 
@@ -68,27 +71,30 @@ export class ClusterService extends Cluster {
     request: mprpc.cluster.v1.AddMemberRequest,
     controller: MprpcController,
   ): Promise<mprpc.cluster.v1.AddMemberReply.$Properties> {
-    const { addresses, stays_learner, replaces, storage_id } = request;
-    const { principal, encrypted, identity } = controller.origin;
-    const isNode = storage_id !== "" && principal instanceof NodeIdentity;
-    const [certificateId] = getCertificateNodeIds(identity);
-    if (isNode && encrypted === true && certificateId === undefined)
-      throw new RpcError(RpcStatus.UNAUTHENTICATED, noCertificateText);
-    if (!isNode) await requireAdmin(this.#config, "AddMember", controller);
+    const { addresses, stays_learner, replaces } = request;
+    const { principal } = controller.origin;
+    // A node that claims no ID adds itself. A member forwards the request of an etcd client.
+    const node = principal instanceof NodeIdentity && principal.member < 0 ? principal : undefined;
+    if (node === undefined) await requireAdmin(this.#config, "AddMember", controller);
     const wanted: NewMember = {
       addresses,
-      storageId: storage_id || undefined,
-      certificateId: isNode ? certificateId : undefined,
+      publicKey: node?.publicKey,
+      certificateId: node?.certificateId,
       staysLearner: stays_learner,
       replaces: replaces > 0 ? replaces - 1 : undefined,
     };
     let id = -1;
     const members = await this.#change("AddMember", controller, (now) => {
+      if (node?.isAdmitted === false)
+        throw new RpcError(RpcStatus.UNAUTHENTICATED, notAdmittedText);
       const added = addMember(now, wanted);
       id = added.id;
       return added.next;
     });
-    return { id, members, record: encodeMembers(this.#config.raft.committedMembers) };
+    // The record contains the membership secrets, and may be newer than the change.
+    const record = this.#config.raft.committedMembers;
+    const isMember = node && record.members.some(({ publicKey }) => publicKey === node.publicKey);
+    return { id, members, ...(isMember && { record: encodeMembers(record) }) };
   }
 
   override async PromoteMember(
@@ -176,6 +182,7 @@ export class ClusterService extends Cluster {
       becomes_voter: member.becomesVoter === true,
       replaces: (member.replaces ?? -1) + 1,
       reachable: isLeader && this.#isResponsive(member.id),
+      certificate_id: member.certificateId ?? "",
       behind: isLeader ? lastLogIndex - matchIndex : 0,
     };
   }

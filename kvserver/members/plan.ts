@@ -3,13 +3,10 @@ import type { Member, Members } from "../../raft/core/members.js";
 import { preconditionError } from "../access/accessChange.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 
-/** Maximum size of the deny list, which holds the certificate IDs of removed members. */
-const maxFormerCertificates = 1_000;
-
 export interface NewMember {
   readonly addresses: readonly string[];
   /** Undefined when an administrator adds a node that has not started yet. */
-  readonly storageId: string | undefined;
+  readonly publicKey: string | undefined;
   /** The ID in the node's certificate; undefined without TLS. */
   readonly certificateId: string | undefined;
   readonly staysLearner: boolean;
@@ -27,9 +24,9 @@ export interface NewMember {
  * existing learner to replace another member.
  */
 export function addMember(current: Members, wanted: NewMember): { id: number; next: Members } {
-  const { addresses, storageId, certificateId, replaces } = wanted;
-  const duplicate = current.members.find((member) => member.storageId === storageId);
-  if (storageId !== undefined && duplicate !== undefined)
+  const { addresses, publicKey, certificateId, replaces } = wanted;
+  const duplicate = current.members.find((member) => member.publicKey === publicKey);
+  if (publicKey !== undefined && duplicate !== undefined)
     return { id: duplicate.id, next: current };
   if (addresses.length === 0) throw preconditionError("member requires at least one address");
   for (const address of addresses) checkAddress(address);
@@ -38,17 +35,17 @@ export function addMember(current: Members, wanted: NewMember): { id: number; ne
   const existing = current.members.find(
     (member) => member !== old && member.addresses.some((address) => addresses.includes(address)),
   );
-  const isFree = storageId === undefined || existing?.storageId === undefined;
+  const isFree = publicKey === undefined || existing?.publicKey === undefined;
   if (existing !== undefined && (existing.role !== "learner" || !isFree))
     throw addressInUseError(existing);
-  if (existing !== undefined && storageId === undefined && old === undefined)
+  if (existing !== undefined && publicKey === undefined && old === undefined)
     return { id: existing.id, next: current };
   const member: Member = {
     ...(existing ?? { id: current.nextId, addresses }),
     ...(existing !== undefined && old === undefined
       ? { role: "learner" }
       : getInitialRole(current, wanted, old)),
-    ...(storageId !== undefined && { storageId, addresses }),
+    ...(publicKey !== undefined && { publicKey, addresses }),
     ...(certificateId !== undefined && { certificateId }),
   };
   // A replaced learner is removed immediately; a replaced voter stays until its successor has caught up.
@@ -56,7 +53,7 @@ export function addMember(current: Members, wanted: NewMember): { id: number; ne
     other === existing || (other === old && old.role === "learner");
   const members = [...current.members.filter((other) => !leaves(other)), member];
   const nextId = Math.max(current.nextId, member.id + 1);
-  return { id: member.id, next: { ...withFormer(current, old), members, nextId } };
+  return { id: member.id, next: { ...current, members, nextId } };
 }
 
 export function promoteMember(current: Members, id: number): Members {
@@ -94,28 +91,7 @@ export function removeMember(
       `${text}: the cluster would become unavailable. Start or replace the others first`,
     );
   }
-  return { ...withFormer(current, removed), members };
-}
-
-/** Applies the addresses and certificate IDs that members have reported. Returns `current` if nothing changed. */
-export function withPeerUpdates(
-  current: Members,
-  getUpdate: (id: number) => {
-    readonly addresses: readonly string[] | undefined;
-    readonly certificateId: string | undefined;
-  },
-): Members {
-  let next = current;
-  for (const member of current.members) {
-    const { addresses = member.addresses, certificateId = member.certificateId } = getUpdate(
-      member.id,
-    );
-    if (addresses.join() === member.addresses.join() && certificateId === member.certificateId)
-      continue;
-    const changed = { ...member, addresses, ...(certificateId !== undefined && { certificateId }) };
-    next = withChanged(next, member, changed);
-  }
-  return next;
+  return { ...current, members };
 }
 
 function getInitialRole(
@@ -142,13 +118,6 @@ function withChanged(current: Members, member: Member, changed: Member): Members
   return { ...current, members: current.members.map((each) => (each === member ? changed : each)) };
 }
 
-/** Adds a removed member's certificate to the deny list, so that no new node can join with it. */
-function withFormer(current: Members, old: Member | undefined): Members {
-  if (old?.certificateId === undefined) return current;
-  const formerCertificates = [...(current.formerCertificates ?? []), old.certificateId];
-  return { ...current, formerCertificates: formerCertificates.slice(-maxFormerCertificates) };
-}
-
 function checkAddress(address: string): void {
   const host = parseAddress(address)?.host;
   if (host === undefined)
@@ -160,7 +129,7 @@ function checkAddress(address: string): void {
 function checkCertificate(current: Members, certificateId: string | undefined): void {
   if (certificateId === undefined) return;
   const owner = current.members.find((member) => member.certificateId === certificateId);
-  const isFormer = current.formerCertificates?.includes(certificateId) === true;
+  const isFormer = current.revokedCertificates?.includes(certificateId) === true;
   if (owner === undefined && !isFormer) return;
   const whose = owner === undefined ? "a removed node" : `node ${owner.id}`;
   throw preconditionError(`certificate belongs to ${whose}: a new node needs its own certificate`);

@@ -1,10 +1,9 @@
 /** Options for joining a running cluster: `mprpc server --join`. */
-import { randomBytes } from "node:crypto";
 import { createSocket } from "node:dgram";
 import { lookup } from "node:dns/promises";
 import { once } from "node:events";
 import { existsSync } from "node:fs";
-import { mkdir, readdir } from "node:fs/promises";
+import { readdir } from "node:fs/promises";
 import { networkInterfaces } from "node:os";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -14,22 +13,25 @@ import { getErrorMessage } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
 import { isLoopback, isLoopbackHost } from "../../lib/loopback.js";
 import { Cluster_Stub, mprpc } from "../../proto/index.js";
-import { decodeMembers, type Members } from "../../raft/core/members.js";
-import { storageIdBytes } from "../../raft/persister/identity.js";
+import { decodeMembers, firstMembers, type Members } from "../../raft/core/members.js";
+import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
+import { getMemberFilePath, writeMemberFile } from "../../raft/transport/memberFile.js";
+import { MemberKey } from "../../raft/transport/memberKey.js";
 import type { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { ThrottledLog } from "../../raft/transport/throttledLog.js";
 import { NodeHandshake } from "../../raft/transport/nodeHandshake.js";
+import { describeRevocation, type Peer } from "../../raft/transport/peerDirectory.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
-import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
 import { defaultNodePort } from "../options.js";
 import type { Settings } from "../settings.js";
 import { readJoined, writeJoined, type JoinState } from "./joinedFile.js";
-import { knownVersion, type BootstrapMode } from "./node.js";
+import { knownVersion } from "./node.js";
 import type { NodeBootstrap } from "./nodeBootstrap.js";
+import { NodeSecurity } from "./nodeSecurity.js";
 import { checkCanServe } from "./preflight.js";
-import { assertNotInUse } from "./quarantine.js";
+import { assertNotInUse, readMemberState } from "./quarantine.js";
 
 export interface JoinOptions {
   /** Addresses of one or more existing members. */
@@ -47,7 +49,7 @@ export interface JoinOptions {
 
 export interface JoinContext {
   readonly dataDir: string;
-  readonly key: ClusterKey;
+  readonly key: ClusterKey | null;
   /** The directory with this node's certificate. */
   readonly certs: string | undefined;
   readonly settings: Settings;
@@ -67,14 +69,14 @@ const retryableStatuses: ReadonlySet<RpcStatus> = new Set([
 ]);
 
 /**
- * Adds this node to the cluster, or restores its membership if it has already joined.
+ * Adds this node to the cluster, unless it has already joined.
  * @throws RpcError if the cluster rejects the node. ConfigError, before any change is made, if a preflight check fails
  *   or `joined.json` can't be read.
  */
 export async function joinCluster(
   options: JoinOptions,
   context: JoinContext,
-): Promise<{ bootstrap: NodeBootstrap; storageId: Uint8Array; newNode: BootstrapMode }> {
+): Promise<{ bootstrap: NodeBootstrap; isNew: boolean }> {
   const { dataDir, certs, settings } = context;
   if (settings.kv.commandCodec === "boost") {
     const problem =
@@ -82,33 +84,37 @@ export async function joinCluster(
     throw new ConfigError("--join", 0, `${problem}: finish the migration first`);
   }
   const before = await readJoined(dataDir);
+  const getDirectory = (id: number): string => path.join(dataDir, `node${id}`);
+  let id = before?.id;
   // Check the directory lock first, so that an already running node is not reported as a port conflict.
-  if (before?.id !== undefined) await assertNotInUse(path.join(dataDir, `node${before.id}`));
-  const own = await ownAddress(options, before);
+  if (id !== undefined) await assertNotInUse(getDirectory(id));
+  // A corrupt member file is reported when the node starts, unless the node is being rebuilt.
+  const stored =
+    id === undefined ? null : await readMemberState(getDirectory(id)).catch(() => null);
+  const own = await ownAddress(options, before, stored?.members);
   const site = { ...own.listen, source: { name: "--listen", line: 0 }, nodes: [] };
-  const address = await checkCanServe({ bootstrap: site, certs, settings }, site.port);
-  if (before?.id === undefined) await checkReachable(address, options);
-  const storageId = before?.storageId ?? randomBytes(storageIdBytes).toString("hex");
-  let joined: JoinState = { ...before, storageId, port: own.listen.port };
-  await mkdir(dataDir, { recursive: true });
-  await writeJoined(dataDir, joined);
-  if (joined.id === undefined) {
-    const added = await addToCluster(options, storageId, own.addresses, context);
+  const { port } = site;
+  const address = await checkCanServe({ bootstrap: site, certs, settings }, port);
+  const isNew = id === undefined;
+  if (id === undefined) {
+    await checkReachable(address, options);
+    const key = before?.key === undefined ? MemberKey.generate() : MemberKey.import(before.key);
+    await nodeFs.makeDirectory(dataDir);
+    await writeJoined(dataDir, { port, key: key.export() });
+    const security = new NodeSecurity({ ...context, bootstrap: site });
+    const added = await addToCluster(options, key, own.addresses, security, context);
+    id = added.id;
     // The directory marks the node as joined. If it is deleted, the node joins as a new member.
-    await mkdir(path.join(dataDir, `node${added.id}`), { recursive: true });
-    joined = { ...joined, ...added };
+    await nodeFs.makeDirectory(getDirectory(id));
+    await writeMemberFile(nodeFs, getMemberFilePath(getDirectory(id)), {
+      key,
+      members: added.members,
+    });
   }
-  // A new member can't have lost any state, so it may vote immediately. This holds only for its first start.
-  const newNode = joined.isUsed === true ? "join" : "newCluster";
-  await writeJoined(dataDir, { ...joined, isUsed: true });
-  const bootstrap: NodeBootstrap = {
-    id: joined.id!,
-    ...site,
-    addresses: own.addresses,
-    members: joined.members!,
-    seeds: options.seeds,
-  };
-  return { bootstrap, storageId: Buffer.from(storageId, "hex"), newNode };
+  await writeJoined(dataDir, { port, id });
+  const { seeds } = options;
+  const bootstrap = { id, ...site, addresses: own.addresses, members: firstMembers([]), seeds };
+  return { bootstrap, isNew };
 }
 
 interface OwnAddress {
@@ -120,10 +126,11 @@ interface OwnAddress {
 async function ownAddress(
   { seeds, listen, advertise }: JoinOptions,
   before: JoinState | null,
+  known: Members | null | undefined,
 ): Promise<OwnAddress> {
   const isKnown = listen !== undefined && !wildcardHosts.includes(listen.host);
   // Also try the known members, because the seeds may have been replaced and may no longer resolve.
-  const members = before?.members?.members.flatMap(({ addresses }) => addresses) ?? [];
+  const members = known?.members.flatMap(({ addresses }) => addresses) ?? [];
   const others = [...seeds, ...members.flatMap((address) => parseAddress(address) ?? [])];
   const host = isKnown ? listen.host : await findLocalAddress(others);
   const port = listen?.port ?? ((before?.id !== undefined && before.port) || defaultNodePort);
@@ -209,28 +216,33 @@ async function checkNoLeftoverData(
 /** Sends AddMember to the seeds, and to the members that they list, until the leader accepts it. */
 async function addToCluster(
   { seeds, staysLearner, replaces }: JoinOptions,
-  storageId: string,
+  memberKey: MemberKey,
   addresses: readonly string[],
-  { dataDir, key, certs, settings, version, log }: JoinContext,
+  { clientTls: tls, readRevocationList }: NodeSecurity,
+  { dataDir, key, settings, version, log }: JoinContext,
 ): Promise<{ id: number; members: Members }> {
-  const allowPlain = settings.node.insecure === true;
-  const tls = certs === undefined ? undefined : { ...createClientTlsOptions(certs), allowPlain };
   const warnings = new ThrottledLog((fields, text) => log.warn(fields, text));
-  const nodeId = Buffer.from(storageId, "hex");
   const raft = {
     clusterVersion: 1,
     knownVersion,
     setSupportedVersion: () => {},
     nodeConnected: () => {},
   };
-  const credentials = new NodeHandshake({ key, me: -1, nodeId, version, raft }).credentialsFor(
-    null,
-  );
+  // A seed that fails these checks is skipped, because it may be a stale address.
+  const onPeer = ({ clusterId, certificateId = "" }: Peer): void => {
+    const expected = settings.node.clusterId;
+    const skip = (reason: string): never => {
+      throw new RpcError(RpcStatus.UNAVAILABLE, reason);
+    };
+    if (readRevocationList().has(certificateId)) skip(describeRevocation(certificateId));
+    if (expected && clusterId !== expected) skip(`the node is not in cluster ${expected}`);
+  };
+  const handshake = new NodeHandshake({ key, me: -1, memberKey, version, raft, onPeer });
+  const credentials = handshake.credentialsFor(null);
   const request = {
     addresses: [...addresses],
     stays_learner: staysLearner,
     replaces: (replaces ?? -1) + 1,
-    storage_id: storageId,
   };
   const candidates = new Map(seeds.map((seed) => [formatAddress(seed.host, seed.port), seed]));
   for (;;) {

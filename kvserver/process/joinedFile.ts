@@ -1,25 +1,20 @@
-/** Reads and writes `joined.json`, which preserves a joined node's identity across restarts. */
+/** Reads and writes `joined.json`, which tells a node that was started with `--join` which member it is. */
 import { existsSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import path from "node:path";
 import { ConfigError } from "../../lib/configError.js";
 import { getErrorCode, getErrorMessage } from "../../lib/errors.js";
-import type { Members } from "../../raft/core/members.js";
 import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
 import { replaceFile } from "../../raft/persister/disk/storageFs.js";
 import { isQuarantined } from "./quarantine.js";
 
 /** The content of `joined.json`. */
 export interface JoinState {
-  /** Storage ID of the data directory, in hex. The cluster uses it to deduplicate retried join requests. */
-  readonly storageId: string;
   readonly port: number;
+  /** The exported member key, until the leader has added the node. The cluster deduplicates retries by this key. */
+  readonly key?: string;
   /** Absent until the leader has added the node. */
   readonly id?: number;
-  /** The cluster's members when the node joined. */
-  readonly members?: Members;
-  /** Whether the node has started using its data directory. */
-  readonly isUsed?: boolean;
 }
 
 /** Returns null if the node has not joined yet. */

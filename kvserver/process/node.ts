@@ -1,13 +1,12 @@
-import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ConfigError, type Logger } from "../../config/index.js";
+import { firstMembers } from "../../raft/core/members.js";
 import { nativeVersion } from "../../raft/core/clusterVersions.js";
-import { WalPersister } from "../../raft/persister/walPersister.js";
+import type { WalPersister } from "../../raft/persister/walPersister.js";
 import type { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { createCallErrorLogger } from "../../raft/transport/throttledLog.js";
 import type { CppCluster } from "../../raft/cpp/cppCluster.js";
-import { PeerDirectory } from "../../raft/transport/peerDirectory.js";
-import { NodeHandshake } from "../../raft/transport/nodeHandshake.js";
+import { Peers } from "../../raft/transport/peers.js";
 import { newAppendEntriesMethod } from "../../raft/transport/raftMethods.js";
 import { Raft } from "../../raft/raft.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
@@ -17,20 +16,16 @@ import { rpcDefaults } from "../../rpc/options.js";
 import { RpcProvider, type ProviderLoad } from "../../rpc/rpcProvider.js";
 import { traceService } from "../../rpc/tracing.js";
 import { HealthService, ReflectionService } from "../../rpc/services/index.js";
-import { tick } from "../../lib/tick.js";
 import { mixedNoop } from "../cpp/mixedCluster.js";
 import { KvServer } from "../kvServer.js";
-import { hasLeader } from "../service/linearizableReads.js";
-import { withPeerUpdates } from "../members/plan.js";
 import { NodeAdmin } from "../admin/nodeAdmin.js";
 import type { EtcdPort } from "../etcd/etcdPort.js";
 import type { Settings } from "../settings.js";
 import { BackupSchedule } from "./backupSchedule.js";
 import { NodeSecurity } from "./nodeSecurity.js";
-import { Peers } from "./peers.js";
 import type { NodeBootstrap } from "./nodeBootstrap.js";
-import { isQuarantined, clearRebuildMarker, quarantine } from "./quarantine.js";
-import { DataLostError, RemovedError } from "./storageExitCode.js";
+import { openNodeStorage, type NodeStorage } from "./nodeStorage.js";
+import { RemovedError } from "./storageExitCode.js";
 import { isBoostOp } from "../cpp/boostOp.js";
 import { platform } from "../../lib/platform.js";
 
@@ -43,21 +38,19 @@ const removedNodeDrainMs = 8_000;
 
 /**
  * Startup mode for a node with an empty data directory.
- * - "join": contact all other nodes first, and vote only once it is certain that no state was lost.
- * - "newCluster": vote immediately. Also used by a new member, which has no state to lose.
- * - "rebuild": quarantine the old directory, then proceed as for "join".
+ * - "join": join the cluster of the other nodes, or bootstrap one if they are all reachable and empty.
+ * - "newCluster": like "join", but a majority is enough to bootstrap. With C++ nodes: vote immediately.
+ * - "rebuild": quarantine the old directory, and fetch the data from the cluster again.
  */
-export type BootstrapMode = "join" | "newCluster" | "rebuild";
+export type StartMode = "join" | "newCluster" | "rebuild";
 
 export interface NodeConfig {
   /** The node's ID, addresses and initial members. */
   readonly bootstrap: NodeBootstrap;
   /** Parent data directory. This node's files are in its `node<id>` subdirectory. */
   readonly dataDir: string;
-  readonly newNode: BootstrapMode;
-  /** ID to assign to a new data directory. Default: random. */
-  readonly storageId?: Uint8Array | undefined;
-  /** The cluster's shared secret, or a getter to support key rotation; null for a single-node cluster. */
+  readonly newNode: StartMode;
+  /** Admits peers on unencrypted connections. A getter supports key rotation; with null, such peers are rejected. */
   readonly clusterKey: ClusterKey | (() => ClusterKey) | null;
   /** The directory with this node's certificate, created by `mprpc cert node`. Default: none. */
   readonly certs?: string | undefined;
@@ -79,8 +72,6 @@ const cppConnections = {
   maxRequestBytes: maxCppRequestBytes,
   firstRequestTimeoutMs: cppFirstRequestTimeoutMs,
 };
-/** Interval between checks for address and certificate updates reported by members. */
-const peerUpdateIntervalMs = 1_000;
 const drainPollMs = 50;
 /** Grace period for in-flight calls at shutdown. */
 const closeGraceMs = 1_000;
@@ -95,7 +86,6 @@ export class KvNode {
   #admin: NodeAdmin | null = null;
   #backups: BackupSchedule | null = null;
   #etcdPort: EtcdPort | null = null;
-  #peerUpdateTimer: NodeJS.Timeout | undefined;
   readonly #health = new HealthService();
   #stopping: Promise<void> | null = null;
   #onFailure: ((error: Error) => void) | null = null;
@@ -122,25 +112,18 @@ export class KvNode {
    *   cluster key or a certificate is missing.
    */
   static async start(config: NodeConfig): Promise<KvNode> {
-    const { bootstrap, dataDir, storageId, settings, log, version } = config;
-    const { id, members, source } = bootstrap;
-    if (config.clusterKey === null && members.members.length > 1)
+    const { bootstrap, settings, log, version } = config;
+    const { members: listed, source } = bootstrap;
+    if (config.clusterKey === null && config.certs === undefined && listed.members.length > 1)
       throw new ConfigError(source.name, 0, "a multi-node cluster requires a cluster key");
     const security = new NodeSecurity(config);
     const address = await security.address();
-    const directory = path.join(dataDir, `node${id}`);
-    if (config.newNode === "rebuild") await quarantine(directory, log);
-    const persister = await WalPersister.open(directory, {
-      ...settings.storage,
-      nodeId: id,
-      newNodeVotes: config.newNode === "newCluster",
-      clusterExists: isQuarantined(directory),
-      ...(storageId && { randomBytes: () => storageId }),
-      // Run late in the tick, so that requests to followers are sent before the event loop blocks on the local disk.
-      schedule: (task) => tick.late(task),
-      log: (message) => log.warn({ node: id }, message),
-    });
-    await clearRebuildMarker(directory);
+    const storage = await openNodeStorage(config, security.certificateId);
+    const { persister, state, mode } = storage;
+    // A single node that may not bootstrap must not elect itself either.
+    const members =
+      state.members ??
+      (mode === "never" && listed.members.length === 1 ? firstMembers([]) : listed);
     const cppCluster = settings.kv.commandCodec === "boost" ? await loadCppCluster(config) : null;
     const raft = new Raft({
       options: settings.raft,
@@ -170,7 +153,7 @@ export class KvNode {
     });
     const node = new KvNode(raft, kvServer, provider, persister);
     try {
-      await node.#serve(config, security, address, cppCluster);
+      await node.#serve(config, storage, security, address, cppCluster);
     } catch (error) {
       await node.stop();
       throw error;
@@ -220,65 +203,61 @@ export class KvNode {
 
   async #serve(
     config: NodeConfig,
+    storage: NodeStorage,
     security: NodeSecurity,
     address: string,
     cppCluster: CppCluster | null,
   ): Promise<void> {
     const { bootstrap, settings, clusterKey: key, version, log, connect } = config;
-    const { id: me, seeds } = bootstrap;
+    const { id: me } = bootstrap;
     const { raft } = this;
     const { dataLimit } = this.kvServer;
+    const { rpc, raft: raftOptions } = settings;
+    const options = { rpc, raft: raftOptions, appendEntries: newAppendEntriesMethod(), log };
+    const peers = new Peers({
+      ...storage,
+      me,
+      key,
+      raft,
+      listed: bootstrap.members,
+      addresses: bootstrap.addresses,
+      seeds: bootstrap.seeds,
+      clusterId: settings.node.clusterId || undefined,
+      certificateId: security.certificateId,
+      readRevocationList: security.readRevocationList,
+      options: { ...options, tls: security.clientTls },
+      connect,
+      version,
+      dataLimit,
+      log,
+      onRemoved: () => void this.#drainAndFail(new RemovedError(me, config.dataDir)),
+      onFailure: (error) => this.#fail(error),
+    });
+    this.#peers = peers;
     this.#provider.notifyService(cppCluster?.raftService(raft, log) ?? new RaftService(raft, log));
-    const peerDirectory = new PeerDirectory(me, bootstrap.members, bootstrap.addresses);
-    const nodeId = this.#persister.storageId;
-    const handshake =
-      key === null
-        ? null
-        : new NodeHandshake({
-            key,
-            directory: peerDirectory,
-            me,
-            nodeId,
-            version,
-            raft,
-            dataLimit,
-            log,
-          });
-    if (handshake !== null) this.#provider.notifyService(handshake);
+    this.#provider.notifyService(peers.handshake);
     for (const service of this.kvServer.services)
       this.#provider.notifyService(traceService(service));
     this.#provider.notifyService(this.#health);
     this.#provider.notifyService(new ReflectionService(this.#provider));
     // Listen first, so that a port conflict fails the startup before any peer is contacted.
     await this.#provider.run(address, bootstrap.port);
-    const { rpc, raft: raftOptions } = settings;
-    const options = { rpc, raft: raftOptions, appendEntries: newAppendEntriesMethod(), log };
-    const peers = handshake && new Peers({ peerDirectory, handshake, security, options, connect });
-    this.#peers = peers;
     const createStub = (id: number): RaftPeer | null => {
-      if (id === me || handshake === null || peerDirectory.find(id) === undefined) return null;
-      return cppCluster?.peer(id, handshake, options, isBoostOp, log) ?? peers!.connect(id);
+      if (id === me || peers.directory.find(id) === undefined) return null;
+      return cppCluster?.peer(id, peers.handshake, options, isBoostOp, log) ?? peers.connect(id);
     };
-    peerDirectory.onRemoved = () => void this.#drainAndFail(new RemovedError(me, config.dataDir));
-    peerDirectory.hasNoData = () => raft.isJoining;
-    peerDirectory.onExistingCluster = () => raft.reportExistingCluster();
-    peerDirectory.onLostMembership = (members) => {
-      // Ignore data loss reports until Raft has started and the peer directory has loaded the membership from the log.
-      if (raft.isRunning) this.#fail(new DataLostError(me, config.dataDir, members));
+    raft.onMembers = () => {
+      peers.followLog();
+      dataLimit.retainMembers(new Set(raft.members.members.map(({ id }) => id)));
     };
-    raft.onMembers = () => this.#followMembers(peerDirectory);
     raft.init(
-      Array.from({ length: bootstrap.members.nextId }, (_, id) => createStub(id)),
+      Array.from({ length: peers.directory.committed.nextId }, (_, id) => createStub(id)),
       me,
       this.#persister,
       this.kvServer.applyChan,
     );
-    this.#peerUpdateTimer = setInterval(
-      () => this.#proposePeerUpdates(peerDirectory),
-      peerUpdateIntervalMs,
-    ).unref();
     if (cppCluster !== null) return;
-    peers?.findLeader(seeds, () => hasLeader(raft));
+    peers.start();
     this.#backups = new BackupSchedule({
       options: settings.node,
       raft,
@@ -288,8 +267,7 @@ export class KvNode {
     });
     // The admin server is disabled in clusters with C++ nodes, which can't report their status.
     await this.#openAdmin(config, security);
-    if (settings.node.etcdPort)
-      await this.#openEtcdPort(config, security, handshake, peerDirectory);
+    if (settings.node.etcdPort) await this.#openEtcdPort(config, security, peers);
   }
 
   /** Request statistics, summed over the RPC port and the etcd port. */
@@ -307,15 +285,11 @@ export class KvNode {
 
   /** Opens the etcd port. Its code is loaded lazily, because most clusters don't use it. */
   async #openEtcdPort(
-    { bootstrap, settings, clusterKey: key, log }: NodeConfig,
+    { bootstrap, settings, log }: NodeConfig,
     security: NodeSecurity,
-    handshake: NodeHandshake | null,
-    peerDirectory: PeerDirectory,
+    { directory, handshake, tls }: Peers,
   ): Promise<void> {
-    if (key === null)
-      throw new ConfigError("etcdPort", 0, "etcd authentication requires a cluster key");
     const { EtcdPort } = await import("../etcd/etcdPort.js");
-    const tls = security.tlsTo(null, peerDirectory);
     this.#etcdPort = await EtcdPort.open({
       options: settings.node,
       rpc: settings.rpc,
@@ -324,10 +298,10 @@ export class KvNode {
       log,
       raft: this.raft,
       kvServer: this.kvServer,
-      clusterKey: typeof key === "function" ? key : () => key,
+      getSecret: () => directory.secret,
       address: { host: bootstrap.host, port: bootstrap.port },
       channel: {
-        ...(handshake && { credentials: handshake.credentialsFor(null) }),
+        credentials: handshake.credentialsFor(null),
         ...(tls && { tls }),
       },
     });
@@ -351,30 +325,8 @@ export class KvNode {
     await this.#admin.listen();
   }
 
-  /** On the leader, proposes the address and certificate updates that members have reported in their handshakes. */
-  #proposePeerUpdates(peerDirectory: PeerDirectory): void {
-    const { members } = this.raft;
-    if (!this.raft.getState().isLeader || members.index === 0) return;
-    const next = withPeerUpdates(members, (id) => ({
-      addresses: peerDirectory.getAdvertisedAddresses(id),
-      certificateId: peerDirectory.getCertificateId(id),
-    }));
-    // Raft rejects the proposal while another change is in progress. It is retried on the next interval.
-    if (next !== members) this.raft.changeMembers(next);
-  }
-
-  #followMembers(peerDirectory: PeerDirectory): void {
-    const { members, committedMembers } = this.raft;
-    peerDirectory.updateFromLog(members, committedMembers, this.raft.status().commitIndex);
-    const ids = new Set(members.members.map(({ id }) => id));
-    this.#peers?.retainMembers(ids);
-    this.kvServer.dataLimit.retainMembers(ids);
-  }
-
   async #shutDown(): Promise<void> {
     this.#health.shutdown();
-    this.#peers?.stop();
-    clearInterval(this.#peerUpdateTimer);
     await this.#admin?.stop();
     await this.#backups?.stop();
     await this.#transferLeadership();
@@ -382,6 +334,7 @@ export class KvNode {
     await this.#etcdPort?.stop(closeGraceMs);
     await this.#provider.close(closeGraceMs);
     await this.raft.stop();
+    await this.#peers?.stop();
     await this.kvServer.stop();
     await this.#persister.close();
   }

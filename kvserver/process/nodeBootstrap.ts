@@ -11,9 +11,9 @@ export interface NodeBootstrap {
   readonly port: number;
   /** Addresses advertised to peers. If empty, peers use the last known address or the one in the config file. */
   readonly addresses: readonly string[];
-  /** The initial members of a new cluster, or the members received when joining. */
+  /** The members in the config file; empty if the node joined without one. */
   readonly members: Members;
-  /** Addresses used for peer discovery while there is no leader. */
+  /** Addresses used for peer discovery while there is no leader, in addition to those of `members`. */
   readonly seeds: readonly ServerAddress[];
   /** Origin of `host`, for error messages: a config file line or a command-line flag. */
   readonly source: { readonly name: string; readonly line: number };
@@ -32,7 +32,6 @@ export function createBootstrap(configFile: MprpcConfig, id: number): NodeBootst
   const members = nodes.map((node) => ({
     id: node.id,
     addresses: getAdvertisedAddresses(node),
-    ...(node.nodeId !== undefined && { certificateId: node.nodeId }),
   }));
   return {
     id,
@@ -40,7 +39,7 @@ export function createBootstrap(configFile: MprpcConfig, id: number): NodeBootst
     port,
     addresses: getAdvertisedAddresses(nodes[id]!),
     members: firstMembers(members),
-    seeds: nodes.filter((node) => node.id !== id),
+    seeds: [],
     source: { name: fileName, line },
     nodes,
   };

@@ -5,13 +5,13 @@ import { getErrorMessage } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
 import { isLoopback } from "../../lib/loopback.js";
 import type { PortSecurity } from "../service/serviceParts.js";
-import type { PeerDirectory } from "../../raft/transport/peerDirectory.js";
+import { splitAltNames } from "../../rpc/api/peerIdentity.js";
+import { readRevocationList } from "../../rpc/tls/revocationList.js";
 import type { TlsFiles } from "../../rpc/tls/tlsFiles.js";
 import {
-  anyNodeName,
   getCertificateExpiry,
   createClientTlsOptions,
-  getNodeDnsName,
+  getCertificateNodeIds,
   tlsDirectory,
 } from "../../rpc/tls/tlsDirectory.js";
 import type { ClientTlsOptions, ServerTlsOptions } from "../../rpc/tls/tlsOptions.js";
@@ -20,7 +20,7 @@ import type { NodeBootstrap } from "./nodeBootstrap.js";
 
 export interface NodeSecurityOptions {
   /** `id` is absent for a node that has not joined yet. */
-  readonly bootstrap: Pick<NodeBootstrap, "host" | "source" | "nodes"> & { readonly id?: number };
+  readonly bootstrap: Pick<NodeBootstrap, "host" | "source"> & { readonly id?: number };
   /** The directory with this node's certificate, its private key and the cluster's CA certificate. */
   readonly certs?: string | undefined;
   readonly settings: Settings;
@@ -34,13 +34,16 @@ export class NodeSecurity {
   /** This node's certificate and private key; null without TLS. */
   readonly files: TlsFiles | null;
 
-  /** @throws ConfigError if the certificate is missing or belongs to another node. */
+  /** The ID in this node's certificate; undefined without TLS. */
+  readonly certificateId: string | undefined;
+
+  /** @throws ConfigError if the certificate is missing or is not a node certificate. */
   constructor(options: NodeSecurityOptions) {
     const { certs, settings } = options;
     this.#options = options;
     this.isInsecure = settings.node.insecure === true;
     this.files = certs === undefined ? null : tlsDirectory(certs);
-    if (certs !== undefined) this.#checkCertificate(certs);
+    this.certificateId = certs === undefined ? undefined : this.#checkCertificate(certs);
   }
 
   /**
@@ -84,17 +87,18 @@ export class NodeSecurity {
     };
   }
 
-  /** Returns TLS options that verify the certificate of `member`, or accept any node certificate if it is null. */
-  tlsTo(member: number | null, peerDirectory: PeerDirectory): ClientTlsOptions | undefined {
+  /** TLS options for connections to other nodes. The handshake checks which node a certificate belongs to. */
+  get clientTls(): ClientTlsOptions | undefined {
     const { certs } = this.#options;
     if (certs === undefined) return undefined;
-    const options = { ...createClientTlsOptions(certs), allowPlain: this.isInsecure };
-    if (member === null) return options;
-    return {
-      ...options,
-      servername: () => getNodeDnsName(peerDirectory.getCertificateId(member) ?? "none"),
-    };
+    return { ...createClientTlsOptions(certs), allowPlain: this.isInsecure };
   }
+
+  /** @throws Error if the revocation list is unreadable or malformed. */
+  readonly readRevocationList = (): ReadonlySet<string> => {
+    const { certs } = this.#options;
+    return certs === undefined ? new Set() : readRevocationList(certs);
+  };
 
   /** Returns the security-related fields of the node's status. */
   status(): PortSecurity {
@@ -106,36 +110,32 @@ export class NodeSecurity {
     };
   }
 
-  #checkCertificate(certs: string): void {
+  /** Returns the certificate's ID. */
+  #checkCertificate(certs: string): string {
     const { bootstrap, settings } = this.#options;
-    const { id, nodes, source } = bootstrap;
-    const missing = nodes.find(({ nodeId }) => nodeId === undefined);
-    if (missing !== undefined) {
-      const advice = `add it with "npx mprpc cert node", then copy the config file to all machines`;
-      const problem = `node${missing.id}id is missing (required for TLS): ${advice}`;
-      throw new ConfigError(source.name, missing.line, problem);
-    }
     if (settings.kv.commandCodec === "boost" && !this.isInsecure) {
       const problem = "C++ nodes don't support TLS: commandCodec=boost requires insecure=true";
-      throw new ConfigError(source.name, 0, problem);
+      throw new ConfigError(bootstrap.source.name, 0, problem);
     }
-    const { cert } = loadFiles(this.files!, certs);
+    const { cert } = load(certs, () => this.files!.load());
     if (cert === undefined)
       throw new ConfigError(certs, 0, `tls.crt is missing: create it with "npx mprpc cert node"`);
-    const own = nodes.find((node) => node.id === id)?.nodeId;
-    const name = own === undefined ? anyNodeName : getNodeDnsName(own);
-    if (new X509Certificate(cert).checkHost(name) !== undefined) return;
-    const problem =
-      own === undefined
-        ? `not a node certificate: create one with "npx mprpc cert node --new"`
-        : `wrong certificate for node ${id}: name does not match node${id}id`;
-    throw new ConfigError(certs, 0, problem);
+    const subjectAltNames = splitAltNames(new X509Certificate(cert).subjectAltName ?? "");
+    const [id] = getCertificateNodeIds({ authorized: true, subjectAltNames });
+    if (id === undefined)
+      throw new ConfigError(
+        certs,
+        0,
+        `not a node certificate: create one with "npx mprpc cert node"`,
+      );
+    load(certs, this.readRevocationList);
+    return id;
   }
 }
 
-function loadFiles(files: TlsFiles, certs: string): ReturnType<TlsFiles["load"]> {
+function load<T>(certs: string, read: () => T): T {
   try {
-    return files.load();
+    return read();
   } catch (error) {
     throw new ConfigError(certs, 0, getErrorMessage(error), { cause: error });
   }

@@ -13,7 +13,7 @@ import { checkCanServe, checkHasOtherVoters } from "./preflight.js";
 import { assertNotInUse } from "./quarantine.js";
 import { StateDivergedError } from "../service/stateChecks.js";
 import { storageExitCode } from "./storageExitCode.js";
-import { KvNode, type BootstrapMode, type NodeConfig } from "./node.js";
+import { KvNode, type NodeConfig, type StartMode } from "./node.js";
 import { packageVersion } from "../../lib/version.js";
 import { formatAddress } from "../../lib/address.js";
 
@@ -35,10 +35,10 @@ export interface RunArguments {
   readonly join: JoinOptions | undefined;
   /** Number of nodes in the config file to generate, or null to use an existing file. */
   readonly newNodes: number | null;
-  readonly newNode: BootstrapMode;
+  readonly newNode: StartMode;
   /** Parent directory, with one subdirectory per node. */
   readonly dataDir: string;
-  /** Path of the cluster's shared secret: see `ClusterKey`. */
+  /** Path of the `ClusterKey` file, which only a node with unencrypted connections needs. */
   readonly clusterKeyFile: string;
   /**
    * The certificate directory from `mprpc cert` for `nodeId`, or its parent when running all nodes. Undefined disables
@@ -62,15 +62,12 @@ export async function runNode(args: RunArguments, id: number): Promise<RunningNo
   const { clusterKeyFile, seeds } = args;
   const settings = readSettings(configFile, process.env, args.settings);
   // Create a key even for a single-node cluster, so that other nodes can join later.
-  if (configFile.nodes.length === 1) await ClusterKey.loadOrCreate(clusterKeyFile);
+  if (configFile.nodes.length === 1 && needsClusterKey(args, settings))
+    await ClusterKey.loadOrCreate(clusterKeyFile);
   const log = createNodeLogger(args.logLevel);
   for (const warning of configFile.warnings) log.warn({}, warning);
   const bootstrap = createBootstrap(configFile, id);
-  const keyFile = await ReloadableFile.open(clusterKeyFile, loadClusterKey);
-  return start(args, settings, log, keyFile, {
-    ...bootstrap,
-    seeds: [...seeds, ...bootstrap.seeds],
-  });
+  return start(args, settings, log, await openKeyFile(args, settings), { ...bootstrap, seeds });
 }
 
 /** Like `runNode`, for a node that is joining a cluster or has previously joined one. */
@@ -82,21 +79,20 @@ export async function runJoiningNode(
   const config = configPath === "" ? noConfigFile : MprpcConfig.loadFile(configPath);
   const settings = readSettings(config, process.env, args.settings);
   const log = createNodeLogger(args.logLevel);
-  const keyFile = await ReloadableFile.open(args.clusterKeyFile, loadClusterKey);
+  const keyFile = await openKeyFile(args, settings);
   const context = {
     dataDir,
-    key: keyFile.content,
+    key: keyFile?.content ?? null,
     certs,
     settings,
     version: packageVersion(),
     log,
   };
-  const { bootstrap, storageId, newNode } = await joinCluster(options, context);
+  const { bootstrap, isNew } = await joinCluster(options, context);
   // A node that is joining for the first time has nothing to rebuild.
-  const isRebuilt = args.newNode === "rebuild" && newNode === "join";
-  const how = { ...args, newNode: isRebuilt ? args.newNode : newNode };
-  const running = await start(how, settings, log, keyFile, bootstrap, storageId);
-  if (newNode === "newCluster") running.warnUnlessContacted();
+  const newNode = isNew ? "join" : args.newNode;
+  const running = await start({ ...args, newNode }, settings, log, keyFile, bootstrap);
+  if (isNew) running.warnUnlessContacted();
   return running;
 }
 
@@ -104,16 +100,14 @@ async function start(
   { dataDir, newNode, certs }: RunArguments,
   settings: Settings,
   log: Logger,
-  keyFile: ReloadableFile<ClusterKey>,
+  keyFile: ReloadableFile<ClusterKey> | null,
   bootstrap: NodeBootstrap,
-  storageId?: Uint8Array,
 ): Promise<RunningNode> {
   const config: NodeConfig = {
     bootstrap,
     dataDir,
     newNode,
-    storageId,
-    clusterKey: () => keyFile.content,
+    clusterKey: keyFile && (() => keyFile.content),
     certs,
     settings,
     log,
@@ -130,8 +124,22 @@ async function start(
   const running = new RunningNode(await KvNode.start(config), config);
   const { id, host, port } = bootstrap;
   log.info({ pid: process.pid }, `node ${id} on ${formatAddress(host, port)} is serving`);
-  running.followClusterKey(keyFile);
+  if (keyFile !== null) running.followClusterKey(keyFile);
   return running;
+}
+
+/** Over TLS, node certificates take the place of the cluster key. */
+export function needsClusterKey({ certs }: RunArguments, { node }: Settings): boolean {
+  return certs === undefined || node.insecure === true;
+}
+
+async function openKeyFile(
+  args: RunArguments,
+  settings: Settings,
+): Promise<ReloadableFile<ClusterKey> | null> {
+  return needsClusterKey(args, settings)
+    ? ReloadableFile.open(args.clusterKeyFile, loadClusterKey)
+    : null;
 }
 
 /** @throws ConfigError with setup instructions if the key file is missing. */
@@ -206,7 +214,12 @@ export class RunningNode {
   /** Reports an address that the leader can't reach. Behind NAT, a node can't test its own address before it joins. */
   warnUnlessContacted(): void {
     setTimeout(() => {
-      if (this.#isStopping || this.#node.raft.status().term > 0) return;
+      if (
+        this.#isStopping ||
+        this.#node.raft.status().lastLogIndex > 0 ||
+        this.#node.raft.leaderHint > 0
+      )
+        return;
       const problem = `the leader has not connected to this node at ${this.#config.bootstrap.addresses.join(",")}, so it remains a learner`;
       const advice = `Check the firewall, restart the node with a reachable --advertise address, or run "mprpc member remove ${this.#id}"`;
       this.#log.warn({}, `${problem}. ${advice}`);

@@ -23,11 +23,12 @@ import { defaultNodePort } from "../options.js";
 import { describeSettings, readSettings } from "../settings.js";
 import { writeConfigWithFreePorts } from "./localConfig.js";
 import { launch, type LaunchedStatus, type SignalSource } from "./launcher.js";
-import type { BootstrapMode } from "./node.js";
+import type { StartMode } from "./node.js";
 import { ScriptSignals, stopWhenParentDies } from "./parentWatch.js";
 import { parseAddressList, joinFlags, parseJoinOptions } from "./joinFlags.js";
 import {
   logLevels,
+  needsClusterKey,
   noConfigFile,
   runJoiningNode,
   runNode,
@@ -48,8 +49,8 @@ to a running cluster.
   -i, --id N         run only node N, in this process
   -n, --nodes N      create FILE (which must not exist) with N nodes on free
                      local ports, and run them
-  --new-cluster      bootstrap a new cluster: nodes without data vote
-                     immediately, without first contacting all other nodes
+  --new-cluster      bootstrap a new cluster once a majority of the nodes are
+                     up, instead of all of them. For the first start only
   --rebuild          quarantine the node's data and fetch it from its peers;
                      requires -i or --join, and all other nodes to be running
   --join HOST:PORT   join the cluster through these comma-separated members, or
@@ -64,9 +65,10 @@ to a running cluster.
   --learner          join as a non-voting member
   --replace N        replace node N, which may be down
   --data-dir DIR     data directory (default ./data)
-  --cluster-key FILE shared secret that authenticates the nodes to each other,
-                     identical on all machines (default cluster.key in the data
-                     directory); without -i, it is created if missing
+  --cluster-key FILE shared secret that admits nodes if there are no
+                     certificates, identical on all machines (default
+                     cluster.key in the data directory); without -i, it is
+                     created if missing
   --certs DIR        the node's directory from "mprpc cert node"; without -i and
                      --join, the parent directory of all nodes' certificates
   --create-cluster-key FILE
@@ -154,9 +156,9 @@ async function runOne(args: RunArguments, start: () => Promise<RunningNode>): Pr
 
 async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
   const configFile = MprpcConfig.loadFile(args.configPath);
-  readSettings(configFile, terminal.env, args.settings);
+  const settings = readSettings(configFile, terminal.env, args.settings);
   if (args.certs !== undefined) checkCertsRoot(args.certs, configFile.nodes);
-  await ClusterKey.loadOrCreate(args.clusterKeyFile);
+  if (needsClusterKey(args, settings)) await ClusterKey.loadOrCreate(args.clusterKeyFile);
   for (const warning of configFile.warnings) terminal.writeErr(`${warning}\n`);
   const script = fileURLToPath(new URL("../main.js", import.meta.url));
   const { certs, configPath } = args;
@@ -222,7 +224,7 @@ export function runArguments(values: ServerFlags, env: Terminal["env"]): RunArgu
     throw new UsageError(
       "-i and -n are mutually exclusive: -i runs one node of an existing config file",
     );
-  const newNode = parseBootstrapMode(values);
+  const newNode = parseStartMode(values);
   if (newNode === "rebuild" && nodeId === null && join === undefined)
     throw new UsageError("--rebuild requires -i or --join: only one node can be rebuilt at a time");
   if (join !== undefined && (newNodes !== null || newNode === "newCluster"))
@@ -273,7 +275,7 @@ export function resolveDataDir(flag: string | undefined, env: Terminal["env"]): 
   return flag || env["KV_DATA_DIR"] || "./data";
 }
 
-function parseBootstrapMode({ "new-cluster": isNewCluster, rebuild }: ServerFlags): BootstrapMode {
+function parseStartMode({ "new-cluster": isNewCluster, rebuild }: ServerFlags): StartMode {
   if (isNewCluster === true && rebuild === true)
     throw new UsageError("--new-cluster and --rebuild are mutually exclusive");
   if (isNewCluster === true) return "newCluster";

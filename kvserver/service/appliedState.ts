@@ -129,7 +129,10 @@ export class AppliedState {
       this.#lastTerm = reader.meta.term;
       this.#snapshots.restart();
       this.onApplied(this.#lastApplied, restored);
-      this.#log.info({ ...reader.meta, keys: restored.keyCount }, "snapshot installed");
+      this.#log.info(
+        { index: reader.meta.index, term: reader.meta.term, keys: restored.keyCount },
+        "snapshot installed",
+      );
     } finally {
       await reader.close();
     }

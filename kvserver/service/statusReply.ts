@@ -2,10 +2,8 @@ import path from "node:path";
 import type { raftKVRpcProctoc } from "../../proto/index.js";
 import { redactedClients } from "../../proto/status.js";
 import { getVoterIds } from "../../raft/core/members.js";
-import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { unrestrictedUser } from "../access/users.js";
 import { probeLinks, requestStatus } from "./links.js";
 import type { ServiceParts } from "./serviceParts.js";
 
@@ -26,8 +24,7 @@ export async function statusReply(
     if (principal?.privileged === true) return requestStatus(parts.raft, ForwardTo - 1);
     throw new RpcError(RpcStatus.PERMISSION_DENIED, "only members may set ForwardTo");
   }
-  const isNode = principal instanceof NodeIdentity;
-  const { isAdmin, read } = isNode ? unrestrictedUser : parts.access.getUser(controller);
+  const { isAdmin, read } = parts.access.getUser(controller);
   if (!read.isAll) return briefStatus(parts, version);
   const Links = ProbePeers ? await probeLinks(parts.raft) : [];
   const status = { ...fullStatus(parts, version), Links };

@@ -18,9 +18,9 @@ export const firstVersion: ClusterVersion = { version: 1, id: new Uint8Array(clu
 /** Native mode: the log may also contain typed entries. Higher versions are reserved for rolling upgrades. */
 export const nativeVersion = 2;
 
-/** Returns false if the cluster ID is still all zeros, as in C++-compatible mode or right after a restore. */
-export function hasClusterId({ id }: ClusterVersion): boolean {
-  return id.some((byte) => byte !== 0);
+/** Converts `Members.clusterId` to `ClusterVersion.id`, which is all zeros for a cluster without an ID. */
+export function decodeClusterId(hex = ""): Uint8Array {
+  return firstVersion.id.map((_, at) => Number.parseInt(hex.slice(2 * at, 2 * at + 2) || "0", 16));
 }
 
 /** Fatal: the cluster uses a version or entry type that this binary does not support. */

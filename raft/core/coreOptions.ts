@@ -18,8 +18,10 @@ export interface CoreOptions extends ReplicationLimits {
   readonly maxLeaseClockDriftPpm: number;
   /** The no-op command that a leader appends at the start of its term. */
   readonly noop: Uint8Array;
-  /** Returns a uniform value in [0, 1). This is the core's only source of randomness. */
+  /** Returns a uniform value in [0, 1). */
   readonly random: () => number;
+  /** Returns an unguessable string. Required if the member list has `secrets`. */
+  readonly createSecret?: () => string;
   /** The highest cluster version that this binary supports; 1 by default. */
   readonly knownVersion?: number;
   /** Defaults to `plainPolicy`. Override it if the cluster may contain C++ nodes. */

@@ -15,9 +15,8 @@ const maxNonce = 2 ** 48;
  *        +--(a leader learns that the node is joining, appends a new entry, ----+
  *            commits it without the node, and replicates the log up to that entry)
  *
- * All initial members may lose their data while members that joined later still have it. The initial members do not
- * know those nodes, but are contacted by them. A node that discovers the existing cluster this way moves to term 1,
- * which prevents its peers from bootstrapping a new cluster.
+ * With cluster IDs, the bootstrap itself proves that the cluster is new (`RaftCore.bootstrap`). The term queries serve
+ * C++-compatible mode and users of the bare Raft library.
  *
  * Admission is safe for two reasons:
  * - Lost votes are harmless. A candidate that received one started its campaign before the data loss, so

@@ -1,7 +1,7 @@
 import {
+  decodeClusterId,
   EntryType,
   firstVersion,
-  hasClusterId,
   nativeVersion,
   versionEntry,
 } from "./clusterVersions.js";
@@ -13,6 +13,7 @@ import {
   encodeMembers,
   promote,
   validateChange,
+  withRevocations,
   type Members,
 } from "./members.js";
 import { plainPolicy, type PeerPolicy } from "./peerPolicy.js";
@@ -139,7 +140,7 @@ export class Leader {
     this.#policy = options.peerPolicy ?? plainPolicy;
     const { knownVersion = firstVersion.version } = options;
     this.#maxVersion = this.#policy.raisesVersion ? knownVersion : firstVersion.version;
-    this.#followConfiguration(log.lastIndex + 1, now);
+    this.followConfiguration(log.lastIndex + 1, now);
     this.#heartbeatAt = now + options.heartbeatMs;
     this.#quorumCheckAt = now + options.maxElectionTimeoutMs;
     this.termStartIndex = log.lastIndex + 1;
@@ -149,15 +150,12 @@ export class Leader {
   }
 
   /**
-   * Creates the term's first entry, normally a no-op. A new or restored cluster starts with a version entry instead, so
+   * Creates the term's first entry, normally a no-op. A new cluster starts with a version entry instead, so
    * that it precedes all commands. No version negotiation is needed, because the log is new.
    */
   #createOpeningEntry(): LogEntry {
-    const { newest } = this.#log.versions;
-    const isRestored = newest.version >= nativeVersion && !hasClusterId(newest);
-    if (this.#log.lastIndex === 0 || isRestored) {
-      const supported = Math.min(this.#maxVersion, ...this.#knownVersions.values());
-      const version = Math.max(supported, newest.version);
+    if (this.#log.lastIndex === 0) {
+      const version = Math.min(this.#maxVersion, ...this.#knownVersions.values());
       if (version >= nativeVersion) return this.#createVersionEntry(version);
     }
     return { index: this.termStartIndex, term: this.term, command: this.#options.noop };
@@ -269,9 +267,7 @@ export class Leader {
   }
 
   #createVersionEntry(version: number): LogEntry {
-    const { random } = this.#options;
-    const { newest } = this.#log.versions;
-    const id = hasClusterId(newest) ? newest.id : newest.id.map(() => Math.floor(random() * 256));
+    const id = decodeClusterId(this.#configuration.record.clusterId);
     return versionEntry(this.#log.lastIndex + 1, this.term, { version, id });
   }
 
@@ -339,9 +335,10 @@ export class Leader {
 
   #logMembers(members: Members, now: number): number {
     const index = this.#log.lastIndex + 1;
-    const command = encodeMembers({ ...members, index });
+    const next = withRevocations(this.#configuration.record, members, this.#options.createSecret);
+    const command = encodeMembers({ ...next, index });
     this.#append({ index, term: this.term, command, type: EntryType.members });
-    this.#followConfiguration(index, now);
+    this.followConfiguration(index, now);
     return index;
   }
 
@@ -373,7 +370,7 @@ export class Leader {
   }
 
   /** Tracks the members of the latest configuration. Replication to new members starts at `nextIndex`. */
-  #followConfiguration(nextIndex: number, now: number): void {
+  followConfiguration(nextIndex: number, now: number): void {
     this.#configuration = this.#log.configurations.newest.value;
     this.#followers = this.#configuration.membersWithout(this.#id).map((id) => {
       const known = this.#byId.get(id);

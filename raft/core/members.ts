@@ -13,11 +13,8 @@ export interface Member {
   readonly addresses: readonly string[];
   /** The ID required in the node's certificate, as 32 hex digits. Absent if certificates are not used. */
   readonly certificateId?: string;
-  /**
-   * The hex-encoded ID of the node's data directory. Absent for the cluster's initial members and for members whose
-   * node has not started yet.
-   */
-  readonly storageId?: string;
+  /** The public half of the node's `MemberKey`. Absent for a member whose node has not started yet. */
+  readonly publicKey?: string;
   /** If set, this learner is promoted to voter as soon as it has caught up. */
   readonly becomesVoter?: boolean;
   /** The voter to remove when this learner is promoted. */
@@ -26,7 +23,7 @@ export interface Member {
 
 /** The member list of a cluster. It is encoded as JSON in the log, in snapshots and in handshakes. */
 export interface Members {
-  /** The index of the log entry that contains this record, or 0 if it comes from the config file. */
+  /** The index of the log entry that contains this record, or 0 for the initial members. */
   readonly index: number;
   readonly members: readonly Member[];
   /**
@@ -36,9 +33,24 @@ export interface Members {
   readonly oldVoters: readonly number[];
   /** The ID to assign to the next new member. */
   readonly nextId: number;
-  /** Certificate IDs of removed members, which cannot be reused to join. */
-  readonly formerCertificates?: readonly string[];
+  /** 32 hex digits. Absent until the cluster is bootstrapped, and in C++-compatible mode. */
+  readonly clusterId?: string;
+  /** Orders the clusters of one lineage: a later restore has a higher generation. Absent if never restored. */
+  readonly generation?: number;
+  /** The certificate IDs of removed members, oldest first. */
+  readonly revokedCertificates?: readonly string[];
+  /**
+   * The membership secrets, newest first. A new one is added whenever a member key is revoked, by an entry that the
+   * key's owner never receives. Knowing a node's newest secret thus proves membership to it, however far it lags. Never
+   * log these or send them to a non-member.
+   */
+  readonly secrets?: readonly string[];
 }
+
+/** A node that has missed this many revocations no longer recognizes members that it does not list. */
+const maxSecrets = 100;
+/** Older revocations are forgotten; by then, their certificates have normally expired. */
+const maxRevokedCertificates = 1_000;
 
 /** Creates the initial member list of a new cluster, in which all members are voters. */
 export function firstMembers(members: readonly Omit<Member, "role">[]): Members {
@@ -47,6 +59,30 @@ export function firstMembers(members: readonly Omit<Member, "role">[]): Members 
     members: members.map((member) => ({ ...member, role: "voter" })),
     oldVoters: [],
     nextId: Math.max(-1, ...members.map(({ id }) => id)) + 1,
+  };
+}
+
+export function withoutSecrets({ secrets: _, ...members }: Members): Members {
+  return members;
+}
+
+/** Revokes the credentials of the members that `next` removes, and of those whose keys it replaces. */
+export function withRevocations(now: Members, next: Members, createSecret?: () => string): Members {
+  const find = (id: number): Member | undefined => next.members.find((member) => member.id === id);
+  const revoked = now.members.filter(
+    ({ id, publicKey }) =>
+      !find(id) || (publicKey !== undefined && find(id)!.publicKey !== publicKey),
+  );
+  if (revoked.length === 0 || now.secrets === undefined || createSecret === undefined) return next;
+  const certificates = revoked.flatMap(({ id, certificateId }) =>
+    find(id) ? [] : (certificateId ?? []),
+  );
+  return {
+    ...next,
+    secrets: [createSecret(), ...now.secrets].slice(0, maxSecrets),
+    revokedCertificates: [...(now.revokedCertificates ?? []), ...certificates].slice(
+      -maxRevokedCertificates,
+    ),
   };
 }
 

@@ -1,6 +1,6 @@
 import { Campaign } from "./campaign.js";
 import { firstVersion } from "./clusterVersions.js";
-import type { Configuration } from "./configuration.js";
+import { Configuration } from "./configuration.js";
 import { maxSyncMs, type CoreOptions, type CoreStart, type ProposeResult } from "./coreOptions.js";
 import { appendToLog } from "./follower.js";
 import { invariant } from "./invariant.js";
@@ -667,10 +667,17 @@ export class RaftCore {
 
   // --- Joining
 
-  /** Called when a peer already has a log. Returns true if this prevented bootstrapping a new cluster. */
-  reportExistingCluster(): boolean {
-    // Advance to term 1: uninitialized peers take a nonzero term to mean that the cluster is already bootstrapped.
-    return this.#joining !== null && this.#stepDownIfNewer(1);
+  /**
+   * Sets the initial members, once the node knows which cluster it belongs to. If they are the cluster's first member
+   * list, this node took part in the bootstrap and cannot have lost any state, so it may vote.
+   */
+  bootstrap(members: Members): void {
+    this.log.setFirstConfiguration(new Configuration({ ...members, index: 0 }));
+    this.#leader?.followConfiguration(this.log.lastIndex + 1, this.#now);
+    if (this.#joining === null || this.#currentTerm > 0) return;
+    if (members.index === 0) this.#becomeVoter(-1);
+    // Only nodes in term 0 can conclude that their cluster is new.
+    else this.#stepDownIfNewer(1);
   }
 
   #newJoining(): Joining {

@@ -42,7 +42,7 @@ export class RaftLog {
   /** The configurations in the log. Each takes effect as soon as it is appended (Raft §6). */
   readonly configurations: LoggedValue<Configuration>;
   /** Used until the log or a snapshot contains a member list. */
-  readonly #firstConfiguration: Configuration;
+  #firstConfiguration: Configuration;
   readonly #packed: PackedEntries;
   #recent: LogEntry[];
   #first: number;
@@ -86,6 +86,12 @@ export class RaftLog {
     // If the log starts before the snapshot, the term preceding its first entry is unknown. Compact that entry, so that
     // its term becomes `#termBefore`.
     if (this.#first <= snapshot.index && this.#first > 1) this.compact(this.#first);
+  }
+
+  /** Replaces the configuration that applies until the log contains a member list. */
+  setFirstConfiguration(configuration: Configuration): void {
+    this.#firstConfiguration = configuration;
+    if (this.configurations.newest.index === 0) this.configurations.restore(0, configuration);
   }
 
   get firstIndex(): number {

@@ -19,7 +19,7 @@ export interface LogEntry {
  */
 export interface ClusterVersion {
   readonly version: number;
-  /** 16 random bytes that identify the cluster. Set by the first version entry. */
+  /** `Members.clusterId` as 16 bytes, for the state machine. */
   readonly id: Uint8Array;
 }
 

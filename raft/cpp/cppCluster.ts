@@ -48,7 +48,10 @@ export class CppCluster {
     canCppNodeApply: (command: Uint8Array) => boolean,
     log: Logger,
   ): RaftPeer {
-    const kind = new PeerKind(handshake.credentialsFor(id, true), this.#startMs(id, options.raft));
+    const kind = new PeerKind(
+      handshake.credentialsFor(id, { maybeCppNode: true }),
+      this.#startMs(id, options.raft),
+    );
     const { host, port } = this.#nodes[id]!;
     const calls = new CppRpcUtil({ ...options, host, port, credentials: kind });
     const peer = new MaybeCppPeer(calls, kind, { id, policy: this.policy, canCppNodeApply, log });

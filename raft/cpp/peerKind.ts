@@ -1,5 +1,4 @@
-import type { ChannelCredentials } from "../../rpc/api/authentication.js";
-import type { UnaryChannel } from "../../rpc/api/service.js";
+import type { ChannelCredentials, NewConnection } from "../../rpc/api/authentication.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { NodeCredentials } from "../transport/nodeCredentials.js";
 
@@ -38,7 +37,7 @@ export class PeerKind implements ChannelCredentials {
     return this.#current;
   }
 
-  async authenticate(connection: UnaryChannel): Promise<void> {
+  async authenticate(connection: NewConnection): Promise<void> {
     // C++ nodes do not support authentication.
     if (this.#current === "cpp") return;
     const handshake = new AbortController();

@@ -1,36 +1,48 @@
 import { silentLogger } from "../../lib/logger.js";
-import { nodeHandshakeMethods, NodeHelloCodec } from "../../proto/index.js";
-import type { ChannelCredentials } from "../../rpc/api/authentication.js";
-import type { UnaryChannel } from "../../rpc/api/service.js";
+import { nodeHandshakeMethods } from "../../proto/index.js";
+import type { ChannelCredentials, NewConnection } from "../../rpc/api/authentication.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { callUnary } from "../../rpc/api/stub.js";
 import type { CallOptions } from "../../rpc/mprpcController.js";
-import { ThrottledLog } from "./throttledLog.js";
+import { firstVersion } from "../core/clusterVersions.js";
 import {
-  checkVersion,
-  encodeHello,
-  getClusterKey,
-  noIntroduction,
-  type NodeHandshakeOptions,
+  decodeIntroduction,
+  encodeIntroduction,
+  Exchange,
+  reject,
+  type LocalNode,
+  type NodeHello,
 } from "./nodeHello.js";
+import { describeRevocation, uninitialized, type Peer } from "./peerDirectory.js";
+import { ThrottledLog } from "./throttledLog.js";
 
-/** The client side of the handshake with one peer. */
+export interface CredentialsOptions {
+  /** Suppresses the timeout warning, because C++ nodes never respond to the handshake. */
+  readonly maybeCppNode?: boolean;
+  /**
+   * Makes the connection a probe, which only exchanges introductions: neither node has to be a member. The function is
+   * called with the node that answered.
+   */
+  readonly onProbed?: (peer: Peer) => void;
+}
+
+/** The client side of the handshake with one peer. See `NodeHandshake`. */
 export class NodeCredentials implements ChannelCredentials {
-  readonly #options: NodeHandshakeOptions;
+  readonly #node: LocalNode;
   readonly #member: number | null;
-  readonly #maybeCppNode: boolean;
+  readonly #options: CredentialsOptions;
   readonly #warnings: ThrottledLog;
 
-  constructor(options: NodeHandshakeOptions, member: number | null, maybeCppNode: boolean) {
-    this.#options = options;
+  constructor(node: LocalNode, member: number | null, options: CredentialsOptions) {
+    this.#node = node;
     this.#member = member;
-    this.#maybeCppNode = maybeCppNode;
-    const log = options.log ?? silentLogger;
+    this.#options = options;
+    const log = node.log ?? silentLogger;
     this.#warnings = new ThrottledLog((fields, text) => log.warn(fields, text));
   }
 
   /** @param options applied to each of the two handshake calls. */
-  async authenticate(connection: UnaryChannel, options: CallOptions = {}): Promise<void> {
+  async authenticate(connection: NewConnection, options: CallOptions = {}): Promise<void> {
     try {
       await this.#handshake(connection, options);
     } catch (error) {
@@ -39,51 +51,49 @@ export class NodeCredentials implements ChannelCredentials {
     }
   }
 
-  async #handshake(connection: UnaryChannel, options: CallOptions): Promise<void> {
-    const { raft, dataLimit, directory } = this.#options;
-    const key = getClusterKey(this.#options);
-    const clientHello = encodeHello(this.#options, key, key.keyId);
-    const { Hello, Proof } = await callUnary(
-      connection,
-      nodeHandshakeMethods.Hello,
-      { Hello: clientHello },
-      options,
-    );
-    const hellos = [clientHello, Uint8Array.from(Hello)] as const;
-    if (!key.verifyProof(Proof, "server", key.keyId, hellos))
-      throw unauthenticatedError("the server failed to prove that it has the cluster key");
-    const hello = NodeHelloCodec.decode(hellos[1]);
-    const member = hello.Member - 1;
-    if (this.#member !== null && member !== this.#member) {
-      const text = `expected node ${this.#member} at this address but found node ${member}: check that all machines have the same config file`;
-      throw unauthenticatedError(text);
-    }
-    const tooOld = checkVersion("server", hello, this.#options);
-    if (tooOld !== null) throw unauthenticatedError(tooOld);
-    // Raft requests use this connection only after the handshake, so this version applies to all of them.
-    raft?.setSupportedVersion(member, hello.KnownVersion);
-    if (hello.MaxDataBytes > 0) dataLimit?.setMemberLimit(member, hello.MaxDataBytes);
-    const proof = key.prove("client", key.keyId, hellos);
-    const introduction = await callUnary(
-      connection,
-      nodeHandshakeMethods.Prove,
-      { Proof: proof, ...(directory?.introduction ?? noIntroduction) },
-      options,
-    );
-    if (directory === undefined) return;
-    // If this connection already targets that member, there is no need to reconnect.
-    if (directory.handleIntroduction(member, introduction) && this.#member === null)
-      directory.onMoved(member);
-    if (directory.isRemoved) throw unauthenticatedError("this node was removed from the cluster");
+  async #handshake(connection: NewConnection, options: CallOptions): Promise<void> {
+    const node = this.#node;
+    const { directory } = node;
+    const { onProbed } = this.#options;
+    const { identity } = connection;
+    const exchange = new Exchange(node, "client", identity !== undefined, identity);
+    const Hello = exchange.createHello({ To: (this.#member ?? -1) + 1, IsProbe: !!onProbed });
+    const first = await callUnary(connection, nodeHandshakeMethods.Hello, { Hello }, options);
+    const hello = exchange.readHello(first.Hello);
+    const peer = exchange.verifyProof(first.Proof);
+    const { id, certificateId } = peer;
+    if (this.#member !== null && id !== this.#member) reject(describeWrongNode(this.#member, id));
+    if (certificateId !== undefined && directory?.isCertificateRevoked(certificateId) === true)
+      reject(describeRevocation(certificateId));
+    const args = { Proof: exchange.createProof(), Introduction: encodeIntroduction(node, peer) };
+    const reply = await callUnary(connection, nodeHandshakeMethods.Prove, args, options);
+    const contact = this.#member === null ? "seed" : "member";
+    node.onPeer?.(peer, decodeIntroduction(reply.Introduction, peer), contact);
+    if (onProbed !== undefined) return onProbed(peer);
+    const problem = directory?.check(peer) ?? reply.Rejection;
+    // A joining node is not a member yet, and needs the connection to become one.
+    if (node.me < 0) return;
+    if (problem !== "") reject(problem);
+    this.#recordLimits(peer, hello);
   }
 
-  /** Logs authentication failures, which need a configuration change, but not transient connection errors. */
+  /** Raft requests use the connection only after the handshake, so these limits apply to all of them. */
+  #recordLimits({ id, clusterId, knownVersion }: Peer, { MaxDataBytes }: NodeHello): void {
+    const { raft, dataLimit, directory } = this.#node;
+    // A cluster leaves C++-compatible mode only once it has an ID.
+    const isReady = directory === undefined || clusterId !== undefined;
+    raft?.setSupportedVersion(id, isReady ? knownVersion : firstVersion.version);
+    if (MaxDataBytes > 0) dataLimit?.setMemberLimit(id, MaxDataBytes);
+  }
+
+  /** Logs authentication failures, which need a configuration change, but not transient errors. */
   #logFailure(error: unknown): void {
     if (!(error instanceof RpcError)) return;
     const { status, message } = error;
     if (status === RpcStatus.UNAVAILABLE || status === RpcStatus.CANCELLED) return;
     const timedOut = status === RpcStatus.DEADLINE_EXCEEDED;
-    if (timedOut && this.#maybeCppNode) return;
+    if (message.endsWith(uninitialized) || (timedOut && this.#options.maybeCppNode === true))
+      return;
     const hint = timedOut ? "; if the peer is a C++ node, set commandCodec=boost" : "";
     const node = this.#member;
     const who = node === null ? "a node" : `node ${node}`;
@@ -91,6 +101,6 @@ export class NodeCredentials implements ChannelCredentials {
   }
 }
 
-function unauthenticatedError(text: string): RpcError {
-  return new RpcError(RpcStatus.UNAUTHENTICATED, text);
+export function describeWrongNode(expected: number, found: number): string {
+  return `expected node ${expected} at this address but found node ${found}: check that all machines have the same config file`;
 }

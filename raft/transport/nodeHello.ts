@@ -1,26 +1,59 @@
+/** The parts of the node handshake that are the same on the client and on the server. */
 import { randomBytes } from "node:crypto";
-import { noBytes } from "../../lib/bytes.js";
+import { isCount, noBytes } from "../../lib/bytes.js";
+import { isClusterId } from "../../lib/clusterId.js";
 import type { Logger } from "../../lib/logger.js";
 import { NodeHelloCodec, type raftRpcProctoc } from "../../proto/index.js";
+import type { PeerIdentity } from "../../rpc/api/peerIdentity.js";
+import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { encodeMessage } from "../../rpc/protobuf/byteWriter.js";
+import { getCertificateNodeIds } from "../../rpc/tls/tlsDirectory.js";
+import { decodeMembers, encodeMembers, type Members } from "../core/members.js";
 import type { Raft } from "../raft.js";
 import type { ClusterKey } from "./clusterKey.js";
-import type { Introduction, PeerDirectory } from "./peerDirectory.js";
+import { verifySignature, type MemberKey } from "./memberKey.js";
+import { describeClusterMismatch, type Peer, type PeerDirectory } from "./peerDirectory.js";
+import { computeMac, getSecretId, isSameMac } from "./secrets.js";
 
 export type NodeHello = raftRpcProctoc.NodeHello;
+type NodeProof = raftRpcProctoc.NodeProof.$Properties;
+type EncodedIntroduction = raftRpcProctoc.Introduction.$Properties;
+type Side = "client" | "server";
 
-export const protocolVersion = 2;
-export const randomBytesCount = 32;
+const protocolVersion = 3;
+const randomBytesCount = 32;
+/** Size limit for a hello, which the server buffers while the client is still unauthenticated. */
+const maxHelloBytes = 1024;
+
+/** What a node tells its peer in a handshake. It is a claim, and never overrides the receiver's log. */
+export interface Introduction {
+  readonly addresses: readonly string[];
+  /** See `Introduction.Members` in proto/nodeHandshake.proto. */
+  readonly members: Members | null;
+}
+
+export const noIntroduction: Introduction = { addresses: [], members: null };
+
+/** How a peer was reached: it connected, or this node dialed its address or a seed address. */
+export type Contact = "inbound" | "member" | "seed";
 
 export interface NodeHandshakeOptions {
-  /** If a function, it is called for each handshake, which allows key rotation. */
-  readonly key: ClusterKey | (() => ClusterKey);
-  /** Tracks membership and receives updates from peers. By default, any node with the key is a member. */
-  readonly directory?: PeerDirectory | undefined;
+  /**
+   * Admits peers on unencrypted connections; over TLS, their node certificates do. If a function, it is called for each
+   * handshake, which allows key rotation.
+   */
+  readonly key: ClusterKey | (() => ClusterKey) | null;
   /** This node's ID, or -1 if it is not a member yet. */
   readonly me: number;
-  /** `WalPersister.storageId`. */
-  readonly nodeId: Uint8Array;
+  /** Default: a new key. */
+  readonly memberKey?: MemberKey;
+  /** Decides which peers are members. By default, every admitted peer is the member that it claims to be. */
+  readonly directory?: PeerDirectory | undefined;
+  /** Returns the current contents of the revocation list file. If it throws, the handshake fails. */
+  readonly readRevocationList?: (() => ReadonlySet<string>) | undefined;
+  readonly introduce?: (to: Peer) => Introduction;
+  /** Called after each handshake with an admitted peer, whether or not it is a member. */
+  readonly onPeer?: (peer: Peer, introduction: Introduction, contact: Contact) => void;
   /** The software version, which peers include in their logs. */
   readonly version?: string;
   /** Receives peer connection events and provides the cluster version that peers must support. */
@@ -36,39 +69,186 @@ export interface NodeHandshakeOptions {
   readonly log?: Logger;
 }
 
-export const noIntroduction: Introduction = { Addresses: [], Members: noBytes };
+export type LocalNode = NodeHandshakeOptions & { readonly memberKey: MemberKey };
 
-export function getClusterKey({ key }: NodeHandshakeOptions): ClusterKey {
+export function getClusterKey({ key }: NodeHandshakeOptions): ClusterKey | null {
   return typeof key === "function" ? key() : key;
 }
 
-/** Returns an error message if the peer's binary does not support the cluster version; otherwise null. */
-export function checkVersion(
-  who: "client" | "server",
-  hello: NodeHello,
-  { raft }: NodeHandshakeOptions,
-): string | null {
-  const known = hello.KnownVersion;
-  const version = raft?.clusterVersion ?? 1;
-  if (known >= version) return null;
-  return `the cluster version is ${version}, but the ${who} supports only up to ${known}: upgrade its binary`;
+export function reject(reason: string): never {
+  throw new RpcError(RpcStatus.UNAUTHENTICATED, reason);
 }
 
-export function encodeHello(
-  options: NodeHandshakeOptions,
-  key: ClusterKey,
-  keyId?: Uint8Array,
-): Uint8Array {
-  const { me, nodeId, version, raft, dataLimit } = options;
-  return encodeMessage(NodeHelloCodec, {
-    Protocol: protocolVersion,
-    ClusterId: key.clusterId,
-    NodeId: nodeId,
-    Member: me + 1,
-    Random: randomBytes(randomBytesCount),
-    Version: version ?? "",
-    KeyId: keyId ?? noBytes,
-    KnownVersion: raft?.knownVersion ?? 1,
-    ...(dataLimit !== undefined && { MaxDataBytes: dataLimit.maxOwnBytes }),
-  });
+/** One side of one handshake. Every method throws an RpcError UNAUTHENTICATED if the peer is not acceptable. */
+export class Exchange {
+  readonly #node: LocalNode;
+  readonly #side: Side;
+  readonly #other: Side;
+  readonly #isEncrypted: boolean;
+  readonly #certificate: PeerIdentity | undefined;
+  /** The membership secret that this node's hello names. */
+  readonly #secret: string | undefined;
+  /** The cluster key in use; undefined over TLS. */
+  #key: { readonly id: string; readonly bytes: Uint8Array } | undefined;
+  readonly #hellos = { client: noBytes, server: noBytes };
+  #theirs!: NodeHello;
+
+  constructor(node: LocalNode, side: Side, isEncrypted: boolean, certificate?: PeerIdentity) {
+    this.#node = node;
+    this.#side = side;
+    this.#other = side === "client" ? "server" : "client";
+    this.#isEncrypted = isEncrypted;
+    this.#certificate = certificate;
+    this.#secret = node.directory?.secret;
+  }
+
+  /** The ID of the cluster key in use; undefined over TLS. */
+  get keyId(): string | undefined {
+    return this.#key?.id;
+  }
+
+  createHello(fields: Partial<Pick<NodeHello, "To" | "IsProbe">> = {}): Uint8Array {
+    const { me, memberKey, directory, version, raft, dataLimit } = this.#node;
+    if (this.#side === "client") this.#useKey(getClusterKey(this.#node)?.id ?? "");
+    return (this.#hellos[this.#side] = encodeMessage(NodeHelloCodec, {
+      Protocol: protocolVersion,
+      ClusterId: directory?.clusterId ?? "",
+      PublicKey: memberKey.publicKey,
+      Member: me + 1,
+      KeyId: this.#side === "client" ? (this.keyId ?? "") : "",
+      Random: randomBytes(randomBytesCount),
+      Version: version ?? "",
+      KnownVersion: raft?.knownVersion ?? 1,
+      MaxDataBytes: dataLimit?.maxOwnBytes ?? 0,
+      SecretId: this.#secret === undefined ? "" : getSecretId(this.#secret),
+      IsCppCompatible: directory?.isCppCompatible ?? false,
+      ...fields,
+    }));
+  }
+
+  /** Checks everything that needs no proof. */
+  readHello(bytes: Uint8Array): NodeHello {
+    if (bytes.length > maxHelloBytes) reject(`hello message exceeds ${maxHelloBytes} bytes`);
+    // Copy the bytes: they are a view of the receive buffer, which will be reused.
+    const hello = decodeHello((this.#hellos[this.#other] = Uint8Array.from(bytes)));
+    const { me, directory, raft } = this.#node;
+    if (this.#side === "server") this.#useKey(hello.KeyId);
+    if (this.#isEncrypted) this.#checkCertificate();
+    const ours = directory?.clusterId;
+    if (hello.ClusterId !== "" && ours !== undefined && hello.ClusterId !== ours)
+      reject(describeClusterMismatch(hello.ClusterId, ours));
+    if (me >= 0 && hello.Member === me + 1) reject(`client and server are both node ${me}`);
+    const version = raft?.clusterVersion ?? 1;
+    if (hello.KnownVersion < version) {
+      const supports = `the ${this.#other} supports only up to ${hello.KnownVersion}`;
+      reject(`the cluster version is ${version}, but ${supports}: upgrade its binary`);
+    }
+    return (this.#theirs = hello);
+  }
+
+  createProof(): NodeProof {
+    const transcript = this.#getTranscript(this.#side);
+    const secret = this.#node.directory?.findSecret(this.#theirs.SecretId);
+    return {
+      ClusterKey: this.#key ? computeMac(this.#key.bytes, "cluster key", transcript) : noBytes,
+      Signature: this.#node.memberKey.sign(transcript),
+      Secret: secret === undefined ? noBytes : computeMac(secret, "membership", transcript),
+    };
+  }
+
+  verifyProof(proof: NodeProof | null | undefined): Peer {
+    const hello = this.#theirs;
+    const transcript = this.#getTranscript(this.#other);
+    const proves = (secret: string | Uint8Array, purpose: string, mac?: Uint8Array | null) =>
+      isSameMac(computeMac(secret, purpose, transcript), mac ?? noBytes);
+    if (this.#key !== undefined && !proves(this.#key.bytes, "cluster key", proof?.ClusterKey))
+      reject(`the ${this.#other} failed to prove that it has the cluster key`);
+    if (!verifySignature(hello.PublicKey, transcript, proof?.Signature ?? noBytes))
+      reject(`the ${this.#other} failed to prove that it has its member key`);
+    const secret = this.#secret;
+    const knowsSecret = secret !== undefined && proves(secret, "membership", proof?.Secret);
+    return {
+      id: hello.Member - 1,
+      publicKey: hello.PublicKey,
+      clusterId: hello.ClusterId || undefined,
+      certificateId: getCertificateNodeIds(this.#certificate)[0],
+      secret: knowsSecret ? secret : undefined,
+      isCppCompatible: hello.IsCppCompatible,
+      knownVersion: hello.KnownVersion,
+    };
+  }
+
+  #useKey(id: string): void {
+    if (this.#isEncrypted) return;
+    const key = getClusterKey(this.#node);
+    if (key === null) reject(`the ${this.#side} has no cluster key, and accepts only TLS peers`);
+    const bytes = key.find(id) ?? reject("client and server have different cluster keys");
+    this.#key = { id, bytes };
+  }
+
+  #checkCertificate(): void {
+    const { me, directory, readRevocationList } = this.#node;
+    const untrusted = this.#certificate?.authorizationError;
+    if (untrusted !== undefined) {
+      const clock = `current time on node ${me}: ${new Date().toISOString()}`;
+      reject(`${this.#other} certificate is not trusted: ${untrusted} (${clock})`);
+    }
+    if (getCertificateNodeIds(this.#certificate).length === 0)
+      reject(`the ${this.#other} has no node certificate: create one with "mprpc cert node"`);
+    if (directory && readRevocationList) directory.revocationList = readRevocationList();
+  }
+
+  /** Both hellos contain a nonce, which prevents replay. The prover's side prevents reflection. */
+  #getTranscript(prover: Side): Uint8Array {
+    const { client, server } = this.#hellos;
+    const head = Buffer.from(`mprpc-raft handshake ${prover} ${client.length}\n`);
+    return Buffer.concat([head, client, server]);
+  }
+}
+
+function decodeHello(bytes: Uint8Array): NodeHello {
+  let hello: NodeHello;
+  try {
+    hello = NodeHelloCodec.decode(bytes);
+  } catch {
+    reject("failed to decode hello message");
+  }
+  if (hello.Protocol !== protocolVersion)
+    reject(`handshake version mismatch: received ${hello.Protocol}, expected ${protocolVersion}`);
+  if (hello.Random.length !== randomBytesCount)
+    reject(`hello message must contain ${randomBytesCount} random bytes`);
+  if (hello.ClusterId !== "" && !isClusterId(hello.ClusterId)) reject("malformed cluster ID");
+  return hello;
+}
+
+export function encodeIntroduction({ introduce }: LocalNode, to: Peer): EncodedIntroduction {
+  const { addresses, members } = introduce?.(to) ?? noIntroduction;
+  return { Addresses: [...addresses], Members: members ? encodeMembers(members) : noBytes };
+}
+
+/** @throws RpcError UNAUTHENTICATED if the member list is malformed. */
+export function decodeIntroduction(
+  sent: EncodedIntroduction | null | undefined,
+  from: Peer,
+): Introduction {
+  const addresses = sent?.Addresses ?? [];
+  if (!sent?.Members?.length) return { addresses, members: null };
+  try {
+    const members = decodeMembers(sent.Members);
+    if (isWellFormed(members) && members.clusterId === from.clusterId)
+      return { addresses, members };
+  } catch {
+    // Rejected below.
+  }
+  return reject("malformed member list");
+}
+
+/** May also throw, for a value that is not even an object with arrays. */
+function isWellFormed(list: Members): boolean {
+  const isText = (value: unknown): boolean => typeof value === "string";
+  return (
+    [list.index, list.nextId, ...list.oldVoters].every(isCount) &&
+    list.members.every(({ id, addresses }) => isCount(id) && addresses.every(isText)) &&
+    [list.secrets ?? [], list.revokedCertificates ?? []].every((texts) => texts.every(isText))
+  );
 }

@@ -1,115 +1,165 @@
 import { parseAddress } from "../../lib/address.js";
-import { isCount, noBytes } from "../../lib/bytes.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
-import { decodeMembers, encodeMembers, type Member, type Members } from "../core/members.js";
+import type { Member, Members } from "../core/members.js";
+import { getSecretId } from "./secrets.js";
 
 /** Maximum number of addresses stored per member. */
 const maxAddresses = 8;
 
-/** The information that a node advertises in each handshake. */
-export interface Introduction {
-  /** The node's advertised addresses. */
-  readonly Addresses: string[];
-  /** The latest committed member list known to the node, encoded by `encodeMembers`. */
-  readonly Members: Uint8Array;
+/** What a node has proved in a handshake, in addition to having the cluster key or a node certificate. */
+export interface Peer {
+  /** The member ID that it claims, or -1. `PeerDirectory.check` verifies the claim. */
+  readonly id: number;
+  readonly publicKey: string;
+  /** Undefined if it does not belong to a cluster yet. */
+  readonly clusterId: string | undefined;
+  /** Undefined without TLS. */
+  readonly certificateId: string | undefined;
+  /** The local node's membership secret, if the peer knows it too. */
+  readonly secret: string | undefined;
+  /** See `NodeHello.IsCppCompatible`. */
+  readonly isCppCompatible: boolean;
+  /** The highest cluster version that it supports. */
+  readonly knownVersion: number;
+}
+
+/** Returns true if `members` shows that the node was removed, or that another key has replaced its own. */
+export function isRevoked(
+  { members, nextId, clusterId, revokedCertificates }: Members,
+  node: Pick<Peer, "id" | "publicKey" | "clusterId" | "certificateId">,
+): boolean {
+  if (revokedCertificates?.includes(node.certificateId ?? "") === true) return true;
+  if (node.clusterId !== clusterId || node.id < 0 || node.id >= nextId) return false;
+  const member = members.find(({ id }) => id === node.id);
+  return member === undefined || (member.publicKey ?? node.publicKey) !== node.publicKey;
 }
 
 /**
- * Tracks the cluster's members and their addresses. The local log may be stale after a long downtime, so nodes also
- * exchange this information whenever they connect.
- *
- * A wrong address is harmless: the handshake verifies the peer's identity, and the next address is tried.
+ * Decides which peers are members, and tracks their addresses. Membership comes only from this node's own log and
+ * member file, never from a peer. Addresses may come from other members: a wrong one is harmless, because the handshake
+ * verifies who answers. docs/reference/threat-model.md explains the rules.
  */
 export class PeerDirectory {
-  /** Called when a new address is discovered for a member that may be disconnected. */
-  onMoved: (member: number) => void = () => {};
-  /** Called when this node has been removed from the cluster. */
-  onRemoved: () => void = () => {};
-  /** Called when a peer has a non-empty log, which means that the cluster is not new. */
-  onExistingCluster: () => void = () => {};
-  /** Returns true if this node has no data and therefore no reliable member list. See `Joining`. */
-  hasNoData: () => boolean = () => false;
-  /** Called when this node has bootstrapped a single-node cluster, but a peer reports an existing one. */
-  onLostMembership: (members: Members) => void = () => {};
+  /** The contents of the revocation list file, which apply in addition to the log. */
+  revocationList: ReadonlySet<string> = new Set();
   readonly #me: number;
   readonly #ownAddresses: readonly string[];
-  /** The initial member list, from the config file or from the node that this one joined through. */
-  readonly #first: Members;
+  readonly #isCppCompatible: () => boolean;
   #committed: Members;
   /** The latest member list in the local log. It may be uncommitted and later truncated. */
   #logged: Members;
-  /** The local log reflects all membership changes up to this index, which is much higher after a restore. */
-  #recordsUpTo = 0;
+  #revoked: ReadonlySet<string>;
   /** The addresses that each member has advertised itself. */
   readonly #advertised = new Map<number, readonly string[]>();
   /** The addresses found in member lists, newest first. */
   readonly #recorded = new Map<number, readonly string[]>();
 
-  constructor(me: number, first: Members, ownAddresses: readonly string[]) {
+  /**
+   * @param members the list in the member file or, without a cluster ID, in the config file.
+   * @param isCppCompatible see `NodeHello.IsCppCompatible`.
+   */
+  constructor(
+    me: number,
+    members: Members,
+    ownAddresses: readonly string[] = [],
+    isCppCompatible = () => false,
+  ) {
     this.#me = me;
-    this.#first = first;
-    this.#committed = first;
-    this.#logged = first;
+    this.#committed = members;
+    this.#logged = members;
+    this.#revoked = new Set(members.revokedCertificates);
     this.#ownAddresses = ownAddresses;
-    this.#noteAddresses(first);
+    this.#isCppCompatible = isCppCompatible;
+    this.addAddresses(members);
   }
 
-  /**
-   * The information advertised to peers. A node that has never had a peer omits its member list: if it was restored
-   * from a running cluster's backup, that cluster's members would adopt the list and remove each other.
-   */
-  get introduction(): Introduction {
-    if (this.isAlone) return { Addresses: [...this.#ownAddresses], Members: noBytes };
-    const members = this.#committed.members.map((member) => ({
-      ...member,
-      addresses: this.#getAddresses(member.id),
-    }));
-    return {
-      Addresses: [...this.#ownAddresses],
-      Members: encodeMembers({ ...this.#committed, members }),
-    };
+  /** The latest member list that is known to be committed. */
+  get committed(): Members {
+    return this.#committed;
   }
 
-  /** Updates the directory from the local log. */
-  updateFromLog(newest: Members, committed: Members, commitIndex = committed.index): void {
-    this.#logged = newest;
-    this.#noteAddresses(newest);
-    this.#learn(committed);
-    this.#recordsUpTo = commitIndex;
+  /** Undefined until this node belongs to a cluster. */
+  get clusterId(): string | undefined {
+    return this.#committed.clusterId;
   }
 
-  /**
-   * Processes a handshake introduction from `member` and returns true if it contains new addresses. Its member list is
-   * trusted, so call this only for members or for addresses configured by the operator.
-   * @throws Error if the introduction is malformed.
-   */
-  handleIntroduction(member: number, { Addresses, Members: record }: Introduction): boolean {
-    const before = this.#getAddresses(member);
-    if (record.length > 0) {
-      const members = readMembers(record);
-      if (members.index > 0) this.onExistingCluster();
-      if (!this.isAlone || this.hasNoData()) this.#learn(members);
-      // A member list with index 0 comes from a config file and does not prove that the peer has data.
-      else if (members.index > 0 && members.nextId > this.#committed.nextId)
-        this.onLostMembership(members);
-    }
-    if (Addresses.length === 0 || this.find(member) === undefined) return false;
-    this.#advertised.set(member, Addresses.slice(0, maxAddresses));
-    return Addresses.some((address) => !before.includes(address));
+  get isCppCompatible(): boolean {
+    return this.clusterId === undefined && this.#isCppCompatible();
   }
 
-  /**
-   * Returns an error message if two nodes of a new cluster have different initial members; otherwise null. Differing
-   * lists could each elect a leader. Once the log contains a member list, the config files are ignored.
-   */
-  describeConfigMismatch({ Members: record }: Introduction): string | null {
-    if (record.length === 0 || this.isAlone || this.#committed.index > 0) return null;
-    const theirs = readMembers(record);
-    const [client, server] = [theirs, this.#committed].map(({ members }) =>
-      members.map(({ id }) => id).join(", "),
-    );
-    if (theirs.index > 0 || client === server) return null;
-    return `the config files differ: the client lists nodes ${client}, the server lists ${server}`;
+  /** The current membership secret, which no node that is known to be removed has. */
+  get secret(): string | undefined {
+    return this.#committed.secrets?.[0];
+  }
+
+  /** Returns the current or former membership secret with this ID. */
+  findSecret(id: string): string | undefined {
+    return this.#newest.secrets?.find((secret) => getSecretId(secret) === id);
+  }
+
+  /** Records a committed member list. Returns false, with no effect, unless it is newer than the known one. */
+  commit(members: Members): boolean {
+    const isFirst = this.clusterId === undefined && members.clusterId !== undefined;
+    if (!isFirst && members.index <= this.#committed.index) return false;
+    this.#committed = members;
+    this.#revoked = new Set(members.revokedCertificates);
+    this.addAddresses(members);
+    for (const known of [this.#advertised, this.#recorded])
+      for (const id of known.keys()) if (this.find(id) === undefined) known.delete(id);
+    return true;
+  }
+
+  /** Records the latest member list in the log. */
+  setLogged(members: Members): void {
+    this.#logged = members;
+    this.addAddresses(members);
+  }
+
+  /** Returns null if `peer` is the member that it claims to be, and otherwise the reason why it is not. */
+  check(peer: Peer): string | null {
+    const { id, clusterId, publicKey } = peer;
+    if (id < 0) return "the node is not a member";
+    if (clusterId === undefined || this.clusterId === undefined) return this.#checkWithoutId(peer);
+    if (clusterId !== this.clusterId) return describeClusterMismatch(clusterId, this.clusterId);
+    const member = this.find(id);
+    if (member === undefined && id < this.#committed.nextId)
+      return `node ${id} was removed from the cluster`;
+    const problem = this.checkCertificate(peer);
+    if (problem !== null) return problem;
+    if (member?.publicKey === publicKey) return null;
+    if (findMember(this.#committed, id)?.publicKey === publicKey) return null;
+    // This node may be lagging, and must accept a leader that its configuration doesn't list (thesis §4.1).
+    if (peer.secret !== undefined && peer.secret === this.secret) return null;
+    return member === undefined
+      ? describeUnknownMember(id)
+      : `the node does not have the member key of node ${id}`;
+  }
+
+  /** Returns null unless the peer's certificate is revoked or belongs to another member. */
+  checkCertificate({ id, certificateId }: Pick<Peer, "id" | "certificateId">): string | null {
+    if (certificateId === undefined) return null;
+    if (this.isCertificateRevoked(certificateId)) return describeRevocation(certificateId);
+    const own = this.find(id)?.certificateId;
+    if (own === certificateId) return null;
+    const isTaken = this.#newest.members.some((each) => each.certificateId === certificateId);
+    if (own === undefined && !isTaken) return null;
+    return `the certificate does not belong to node ${id}: see "mprpc member list"`;
+  }
+
+  isCertificateRevoked(certificateId: string): boolean {
+    return this.#revoked.has(certificateId) || this.revocationList.has(certificateId);
+  }
+
+  find(id: number): Member | undefined {
+    return findMember(this.#newest, id) ?? findMember(this.#committed, id);
+  }
+
+  /** Records the addresses that a verified member has advertised. Returns true if one of them is new. */
+  setAdvertisedAddresses(member: number, addresses: readonly string[]): boolean {
+    if (addresses.length === 0 || this.find(member) === undefined) return false;
+    const before = this.getAddressTexts(member);
+    this.#advertised.set(member, addresses.slice(0, maxAddresses));
+    return addresses.some((address) => !before.includes(address));
   }
 
   /** Returns the addresses that `member` has advertised, or undefined if there are none. */
@@ -118,93 +168,60 @@ export class PeerDirectory {
     return advertised?.length === 0 ? undefined : advertised;
   }
 
-  find(id: number): Member | undefined {
-    const { members } = this.#logged.index > this.#committed.index ? this.#logged : this.#committed;
-    const isThis = (member: Member): boolean => member.id === id;
-    return members.find(isThis) ?? this.#committed.members.find(isThis);
-  }
-
-  /** True if this node is the only member that its cluster has ever had. */
-  get isAlone(): boolean {
-    return Math.max(this.#logged.nextId, this.#committed.nextId) === 1;
-  }
-
-  /** True if this node may have lost its member list, and therefore also accepts unknown members. */
-  get mayHaveLostMembers(): boolean {
-    return this.isAlone || this.hasNoData();
-  }
-
-  wasRemoved(id: number): boolean {
-    return id >= 0 && id < this.#committed.nextId && this.find(id) === undefined;
-  }
-
-  /**
-   * True if this node has been removed. This includes the case where a cluster restored from a backup has reassigned
-   * this node's ID to a node with a different data directory.
-   */
-  get isRemoved(): boolean {
-    const [before, now] = [this.#first, this.#committed].map(
-      ({ members }) => members.find(({ id }) => id === this.#me)?.storageId,
-    );
-    const isReplaced = before !== undefined && now !== undefined && now !== before;
-    return isReplaced || this.wasRemoved(this.#me);
-  }
-
-  /** Returns the ID required in the certificate of `member`, or undefined if no certificate is accepted. */
-  getCertificateId(member: number): string | undefined {
-    const found = this.find(member);
-    if (found === undefined) return undefined;
-    return (
-      found.certificateId ?? this.#first.members.find(({ id }) => id === member)?.certificateId
-    );
+  /** Records further candidate addresses of the known members. */
+  addAddresses({
+    members,
+  }: {
+    readonly members: readonly Pick<Member, "id" | "addresses">[];
+  }): void {
+    for (const { id, addresses } of members)
+      if (this.find(id) !== undefined)
+        this.#recorded.set(id, merge(addresses, this.#recorded.get(id)));
   }
 
   /** Returns the candidate addresses of `member`, most likely first. */
   getAddresses(member: number): readonly ServerAddress[] {
-    return this.#getAddresses(member).flatMap((text) => parseAddress(text) ?? []);
+    return this.getAddressTexts(member).flatMap((text) => parseAddress(text) ?? []);
   }
 
-  #getAddresses(member: number): readonly string[] {
-    return merged(this.getAdvertisedAddresses(member), this.#recorded.get(member));
+  getAddressTexts(member: number): readonly string[] {
+    return merge(this.getAdvertisedAddresses(member), this.#recorded.get(member));
   }
 
-  #learn(members: Members): void {
-    this.#noteAddresses(members);
-    if (members.index <= Math.max(this.#committed.index, this.#recordsUpTo)) return;
-    const { isRemoved } = this;
-    this.#committed = members;
-    for (const known of [this.#advertised, this.#recorded])
-      for (const id of known.keys()) if (this.find(id) === undefined) known.delete(id);
-    if (!isRemoved && this.isRemoved) this.onRemoved();
+  get #newest(): Members {
+    return this.#logged.index > this.#committed.index ? this.#logged : this.#committed;
   }
 
-  #noteAddresses({ members }: Members): void {
-    for (const { id, addresses } of members)
-      this.#recorded.set(id, merged(addresses, this.#recorded.get(id)));
+  /** Without a cluster ID on both sides, only C++-compatible mode permits Raft messages. */
+  #checkWithoutId({ id, clusterId, isCppCompatible }: Peer): string | null {
+    if (this.find(id) === undefined && clusterId === undefined && id >= this.#committed.nextId)
+      return describeUnknownMember(id);
+    const isExempt = clusterId === this.clusterId && (isCppCompatible || this.isCppCompatible);
+    return isExempt ? null : `node ${clusterId === undefined ? id : this.#me} ${uninitialized}`;
   }
 }
 
-function merged(first: readonly string[] = [], then: readonly string[] = []): readonly string[] {
+/** The end of the message for a node without a cluster ID. This is normal while a cluster bootstraps. */
+export const uninitialized = "does not belong to a cluster yet";
+
+export function describeClusterMismatch(theirs: string, ours: string): string {
+  const advice =
+    'To move a node to the other cluster, stop it, delete its data directory, and start it with "--join"';
+  return `the nodes belong to different clusters, ${theirs} and ${ours}. ${advice}`;
+}
+
+export function describeRevocation(certificateId: string): string {
+  return `certificate ${certificateId} is revoked: it belongs to a removed node`;
+}
+
+function describeUnknownMember(id: number): string {
+  return `node ${id} is not a known member: add a new node with "mprpc server --join"`;
+}
+
+function findMember({ members }: Members, id: number): Member | undefined {
+  return members.find((member) => member.id === id);
+}
+
+function merge(first: readonly string[] = [], then: readonly string[] = []): readonly string[] {
   return [...new Set([...first, ...then])].slice(0, maxAddresses);
-}
-
-/** @throws Error if the member list received from a peer is malformed. */
-function readMembers(bytes: Uint8Array): Members {
-  const record = decodeMembers(bytes) as Members | null;
-  const isRecord =
-    record !== null &&
-    isCount(record.index) &&
-    isCount(record.nextId) &&
-    isListOf(record.oldVoters, isCount) &&
-    isListOf(record.members, (member) => isCount(member?.id) && isListOf(member.addresses, isText));
-  if (isRecord) return record;
-  throw new Error("malformed member list");
-}
-
-function isListOf<T>(list: readonly T[] | undefined, isItem: (item: T) => boolean): boolean {
-  return Array.isArray(list) && list.every(isItem);
-}
-
-function isText(value: unknown): boolean {
-  return typeof value === "string";
 }

@@ -1,4 +1,11 @@
+import type { PeerIdentity } from "./peerIdentity.js";
 import type { UnaryChannel } from "./service.js";
+
+/** A connection that has not carried any call yet. It accepts one call at a time. */
+export interface NewConnection extends UnaryChannel {
+  /** The server's certificate; undefined without TLS. */
+  readonly identity?: PeerIdentity | undefined;
+}
 
 /**
  * Client-side authentication for a channel. The handshake consists of ordinary calls, so each scheme is a service on
@@ -13,8 +20,8 @@ import type { UnaryChannel } from "./service.js";
  */
 export interface ChannelCredentials {
   /**
-   * Performs the handshake on a new `connection`, which accepts one call at a time. If the promise rejects, the channel
-   * closes the connection and fails the queued calls.
+   * Performs the handshake on `connection`. If the promise rejects, the channel closes the connection and fails the
+   * queued calls.
    */
-  authenticate(connection: UnaryChannel): Promise<void>;
+  authenticate(connection: NewConnection): Promise<void>;
 }

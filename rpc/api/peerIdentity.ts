@@ -10,7 +10,7 @@ export interface Principal {
   readonly privileged: boolean;
 }
 
-/** The identity in a client's TLS certificate. */
+/** The identity in a peer's TLS certificate. */
 export interface PeerIdentity {
   /** The certificate is signed by the provider's `ca`. Always true unless `rejectUnauthorized` is false. */
   readonly authorized: boolean;
@@ -25,7 +25,7 @@ export interface PeerIdentity {
   readonly certificate: X509Certificate;
 }
 
-/** Returns the client's identity, or undefined if it presented no certificate. */
+/** Returns the peer's identity, or undefined if it presented no certificate. */
 export function peerIdentity(socket: TLSSocket): PeerIdentity | undefined {
   const certificate = socket.getPeerX509Certificate();
   if (certificate === undefined) return undefined;

@@ -165,7 +165,6 @@ function toHostPort({ host, port }: ServerAddress): string {
 }
 
 function serverName({ servername }: ClientTlsOptions, host: string): string | undefined {
-  if (typeof servername === "function") return servername();
   // Matches Node's default. An IP address is not a valid `servername`.
   return servername ?? (isIP(host) === 0 ? host : undefined);
 }

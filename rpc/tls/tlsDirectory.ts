@@ -7,7 +7,7 @@ import type { ClientTlsOptions } from "./tlsOptions.js";
 /** DNS name present in every node's certificate, so a client can verify that its peer is a cluster node. */
 export const anyNodeName = "node.mprpc.internal";
 
-/** Returns the node-specific DNS name in a node's certificate. `id` is 32 hex digits, as in the config file. */
+/** Returns the node-specific DNS name in a node's certificate. `id` is 32 hex digits. */
 export function getNodeDnsName(id: string): string {
   return `${id}.${anyNodeName}`;
 }
@@ -15,7 +15,9 @@ export function getNodeDnsName(id: string): string {
 const nodeName = /^DNS:([0-9a-f]{32})\.node\.mprpc\.internal$/;
 
 /** Returns the node IDs that a certificate was issued for; empty for a client or untrusted certificate. */
-export function getCertificateNodeIds(identity: PeerIdentity | undefined): readonly string[] {
+export function getCertificateNodeIds(
+  identity: Pick<PeerIdentity, "authorized" | "subjectAltNames"> | undefined,
+): readonly string[] {
   if (identity?.authorized !== true) return [];
   return identity.subjectAltNames.flatMap((name) => nodeName.exec(name)?.[1] ?? []);
 }

@@ -25,11 +25,8 @@ export interface ServerTlsOptions extends TlsOptions {
 
 /** TLS options of an `MprpcChannel`. `cert` and `key` are needed only for mTLS. */
 export interface ClientTlsOptions extends Partial<TlsOptions> {
-  /**
-   * The name that must be in the server's certificate. Default: the channel's host. A function is
-   * called for each new connection.
-   */
-  readonly servername?: string | (() => string);
+  /** The name that must be in the server's certificate. Default: the channel's host. */
+  readonly servername?: string;
   /** If false, accepts any certificate, including an attacker's. For testing only. Default: true. */
   readonly rejectUnauthorized?: boolean;
   /**

@@ -11,6 +11,7 @@ import { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { waitTimeoutMs } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";
 import type { Address } from "../support/processCluster.js";
+import { readCertificateId } from "../support/nodeIdentity.js";
 import { runInTerminal } from "../support/terminal.js";
 import { startNodes } from "../support/fixtures.js";
 import type { InProcessCluster } from "../support/inProcessCluster.js";
@@ -137,8 +138,9 @@ describe("a healthy cluster with TLS is not reported as down", () => {
   });
 
   it("when a node rejects a peer's certificate, and the server's clock is reported", async () => {
-    const { nodeId, host } = cluster.config.nodes[2]!;
-    const expired = await cluster.certificateAuthority!.issueNode(nodeId!, { host, days: -0.5 });
+    const { host } = cluster.config.nodes[2]!;
+    const nodeId = readCertificateId(cluster.certs("node2"));
+    const expired = await cluster.certificateAuthority!.issueNode(nodeId, { host, days: -0.5 });
     await writeIdentity(cluster.certs("node2"), cluster.certificateAuthority!.ca, expired);
     await vi.waitFor(async () => {
       cluster.node(2).reconnect();

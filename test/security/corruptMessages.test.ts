@@ -42,7 +42,6 @@ async function captureHello(keyFile: string): Promise<Message> {
   const handshake = new NodeHandshake({
     key,
     me: 1,
-    nodeId: new Uint8Array(16),
     version: "",
     raft,
   });
@@ -89,7 +88,9 @@ test("corrupt messages never grant node or admin privileges, and the node keeps 
   const sequences: readonly (readonly Message[])[] = [
     [
       await captureHello(path.join(cluster.dataDir, "cluster.key")),
-      encodeMessage(nodeHandshakeMethods.Prove, { Proof: new Uint8Array(32) }),
+      encodeMessage(nodeHandshakeMethods.Prove, {
+        Proof: { ClusterKey: new Uint8Array(32), Signature: new Uint8Array(64) },
+      }),
       encodeMessage(raftRpcMethods.RequestVote, { Term: term + 1000, CandidateId: 1 }),
     ],
     [

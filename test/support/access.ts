@@ -1,10 +1,11 @@
 /** Users, roles and node credentials in an `InProcessCluster` with TLS. */
-import { randomBytes } from "node:crypto";
 import path from "node:path";
 import { knownVersion } from "../../kvserver/process/node.js";
+import { readMemberState } from "../../kvserver/process/quarantine.js";
 import { Access_Stub, type mprpc } from "../../proto/index.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { NodeHandshake } from "../../raft/transport/nodeHandshake.js";
+import { PeerDirectory } from "../../raft/transport/peerDirectory.js";
 import type { ChannelCredentials } from "../../rpc/api/authentication.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { eventually } from "./eventually.js";
@@ -41,17 +42,19 @@ export async function addUser(
   await changeAccess(cluster, { set_role: { name, grants }, set_user: { name, roles: [name] } });
 }
 
-/** Forges credentials from node `me` to node `to`, as an attacker with the cluster key could. */
+/** Returns credentials from node `me` to node `to`, as an attacker with the cluster key and `me`'s disk could. */
 export async function nodeCredentials(
   { dataDir }: InProcessCluster,
   me: number,
   to: number,
 ): Promise<ChannelCredentials> {
   const key = await ClusterKey.load(path.join(dataDir, "cluster.key"));
+  const { key: memberKey, members } = (await readMemberState(path.join(dataDir, `node${me}`)))!;
   const handshake = new NodeHandshake({
     key,
     me,
-    nodeId: randomBytes(16),
+    memberKey,
+    directory: new PeerDirectory(me, members!),
     version: "attack",
     raft: {
       clusterVersion: knownVersion,

@@ -101,8 +101,6 @@ export class InProcessCluster extends TestCluster {
     const ports = await (etcd ? unreservedPorts : freePorts)(size);
     const all = { ...defaultSettings, ...(etcd && { etcdPort: -1 }), ...settings };
     const lines = Object.entries(all).map(([key, value]) => `${key}=${value}\n`);
-    if (tls)
-      lines.push(...ports.map((_, id) => `node${id}id=${randomBytes(16).toString("hex")}\n`));
     const file =
       formatConfigFile(ports.map((port) => ({ host: "127.0.0.1", port }))) + lines.join("");
     const certificateAuthority = tls ? await CertificateAuthority.create() : undefined;
@@ -262,11 +260,11 @@ export class InProcessCluster extends TestCluster {
   }
 
   async #issueCertificates(certificateAuthority: CertificateAuthority): Promise<void> {
-    for (const { id, nodeId, host } of this.config.nodes)
+    for (const { id, host } of this.config.nodes)
       await writeIdentity(
         this.certs(`node${id}`),
         certificateAuthority.ca,
-        await certificateAuthority.issueNode(nodeId!, { host }),
+        await certificateAuthority.issueNode(randomBytes(16).toString("hex"), { host }),
       );
     await this.addCertificate("root");
     await writeIdentity(this.certs("anonymous"), certificateAuthority.ca);

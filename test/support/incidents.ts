@@ -4,7 +4,7 @@ import { statfs, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { CertificateAuthority } from "../../cli/cert/certificateAuthority.js";
 import { writeIdentity } from "../../cli/cert/identityDirectory.js";
-import { MprpcConfig } from "../../config/index.js";
+import { readCertificateId } from "./nodeIdentity.js";
 import { FailingDisk } from "../process/failingDisk.js";
 import { callPauseMs } from "./eventually.js";
 import { mprpcScript, ProcessCluster } from "./processCluster.js";
@@ -69,8 +69,8 @@ export async function reissueCertificate(
   options: { days?: number } = {},
 ): Promise<void> {
   const ca = await CertificateAuthority.load(cluster.certs());
-  const { nodeId } = MprpcConfig.loadFile(cluster.nodesFile).nodes[id]!;
-  await writeIdentity(cluster.certs(`node${id}`), ca.ca, await ca.issueNode(nodeId!, options));
+  const nodeId = readCertificateId(cluster.certs(`node${id}`));
+  await writeIdentity(cluster.certs(`node${id}`), ca.ca, await ca.issueNode(nodeId, options));
 }
 
 /** Starts a cluster with admin UIs, or resolves to the reason why the scenario is unavailable on this machine. */

@@ -1,8 +1,16 @@
+import { X509Certificate } from "node:crypto";
+import { readFileSync } from "node:fs";
+import path from "node:path";
 import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
 
 /** Creates a peer identity for node `member`, for tests that skip the connection handshake. */
 export function createNodeIdentity(member: number, { isMember = true } = {}): NodeIdentity {
-  const bytes = Uint8Array.of(member);
-  const hello = { ClusterId: bytes, NodeId: bytes, Member: member + 1, Version: "" };
-  return new NodeIdentity(hello, () => isMember);
+  const peer = { id: member, publicKey: "", certificateId: undefined };
+  return new NodeIdentity(peer, { isAdmitted: () => true, isMember: () => isMember });
+}
+
+/** Returns the ID in the node certificate of a `--certs` directory. */
+export function readCertificateId(directory: string): string {
+  const { subjectAltName } = new X509Certificate(readFileSync(path.join(directory, "tls.crt")));
+  return /[0-9a-f]{32}/.exec(subjectAltName!)![0];
 }

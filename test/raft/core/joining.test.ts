@@ -1,5 +1,6 @@
 /** Tests nodes that have lost their votes and acknowledged entries. See `Joining`. */
 import { beforeEach, describe, expect, test } from "vitest";
+import { Configuration } from "../../../raft/core/configuration.js";
 import { lostEntries } from "../../../raft/core/joining.js";
 import type { AppendEntries } from "../../../raft/core/index.js";
 import { CppPolicy } from "../../../raft/cpp/cppPolicy.js";
@@ -71,10 +72,19 @@ describe("a node with an empty data directory", () => {
     expect(node.vote(candidate(1)).voteGranted).toBe(true);
   });
 
+  test("votes at once if it is in the cluster's first member list, unless it has seen a term", () => {
+    const first = Configuration.of([0, 1, 2]).record;
+    const [founder, rebuilt] = [0, 1].map(
+      (term) => new TestNode({ hardState: { ...blank, term } }),
+    );
+    for (const node of [founder!, rebuilt!]) node.core.bootstrap(first);
+    expect([founder!.core.isJoining, rebuilt!.core.isJoining]).toEqual([false, true]);
+  });
+
   test("does not bootstrap a new cluster after learning of an existing one", () => {
     const node = new TestNode({ hardState: blank });
     node.elapse(0);
-    node.core.reportExistingCluster();
+    node.core.bootstrap({ ...Configuration.of([0, 1, 2]).record, index: 7 });
     reportTerms(node, { 1: 0, 2: 0 });
     expect(node.core).toMatchObject({ isJoining: true, term: 1 });
   });

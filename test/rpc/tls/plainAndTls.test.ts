@@ -156,16 +156,3 @@ describe.runIf(hasOpenssl)("a channel with allowPlain", () => {
     }
   });
 });
-
-test.runIf(hasOpenssl)(
-  "servername may be a function, which is called for each connection",
-  async () => {
-    const { port } = await startProvider({ tls: pki.serverTls() });
-    let name = "other.example";
-    const tls = pki.clientTls(undefined, { servername: () => name });
-    const { stub } = connectKv(port, { tls, minBackoffMs: 1, maxBackoffMs: 1 });
-    await expect(stub.Get({})).rejects.toThrow(/other.example/);
-    name = "kv.example";
-    await eventually("a call", () => stub.Get({}).catch(() => false as const));
-  },
-);

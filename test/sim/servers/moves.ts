@@ -1,4 +1,4 @@
-import { withPeerUpdates } from "../../../kvserver/members/plan.js";
+import { isDeepStrictEqual } from "node:util";
 import type { Members } from "../../../raft/core/index.js";
 import { getRemainingIds } from "../memberChanges.js";
 import type { SimCluster } from "../simCluster.js";
@@ -42,8 +42,6 @@ export function startMoves(cluster: SimCluster<SimServer>): void {
 
 /** Returns `members` itself if no address has changed. */
 export function withCurrentAddresses({ kind }: SimCluster<SimServer>, members: Members): Members {
-  return withPeerUpdates(members, (id) => ({
-    addresses: kind.getAddresses(id),
-    certificateId: undefined,
-  }));
+  const moved = members.members.map((it) => ({ ...it, addresses: kind.getAddresses(it.id) }));
+  return isDeepStrictEqual(moved, members.members) ? members : { ...members, members: moved };
 }

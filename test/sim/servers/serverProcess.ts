@@ -184,8 +184,7 @@ export class ServerProcess implements SimProcess {
     this.#services = [new RaftService(raft), ...kvServer.services].map((service) =>
       watchedService(service, server, context, () => this.#hasExited),
     );
-    const { storageId: nodeId } = inner;
-    this.#handshake = new NodeHandshake({ key: clusterKey, me: server.id, nodeId, raft });
+    this.#handshake = new NodeHandshake({ key: clusterKey, me: server.id, raft });
     if (sockets !== null) await this.#listen(sockets);
     if (this.#hasExited) return;
     // Make this the current process again, because another server may have run during the `await`.

@@ -1,0 +1,117 @@
+/** Opens a node's data directory, and establishes who the node is. */
+import path from "node:path";
+import { ConfigError } from "../../lib/configError.js";
+import { tick } from "../../lib/tick.js";
+import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
+import { corruptionAdvice, StorageError } from "../../raft/persister/disk/storageError.js";
+import type { RecoveredState } from "../../raft/persister/persister.js";
+import { WalPersister } from "../../raft/persister/walPersister.js";
+import { toHex } from "../../lib/bytes.js";
+import { parseClusterVersion } from "../../raft/core/clusterVersions.js";
+import {
+  createCluster,
+  withIdentities,
+  type BootstrapMode,
+} from "../../raft/transport/bootstrap.js";
+import {
+  getMemberFilePath,
+  writeMemberFile,
+  type MemberState,
+} from "../../raft/transport/memberFile.js";
+import { MemberKey } from "../../raft/transport/memberKey.js";
+import type { NodeConfig } from "./node.js";
+import { clearRebuildMarker, isQuarantined, quarantine, readMemberState } from "./quarantine.js";
+
+export interface NodeStorage {
+  readonly persister: WalPersister;
+  readonly state: MemberState;
+  readonly save: (state: MemberState) => Promise<void>;
+  readonly mode: BootstrapMode;
+}
+
+/**
+ * @param certificateId the ID in the node's certificate.
+ * @throws StorageError if the directory can't be used, ConfigError if it belongs to another cluster than `clusterId`.
+ */
+export async function openNodeStorage(
+  config: NodeConfig,
+  certificateId: string | undefined,
+): Promise<NodeStorage> {
+  const { bootstrap, dataDir, newNode, settings, log } = config;
+  const { id, members: listed } = bootstrap;
+  const directory = path.join(dataDir, `node${id}`);
+  const file = getMemberFilePath(directory);
+  const hasCppNodes = settings.kv.commandCodec === "boost";
+  const mode = getBootstrapMode(config);
+  if (newNode === "rebuild") await quarantine(directory, log);
+  const stored = await readMemberState(directory);
+  const persister = await WalPersister.open(directory, {
+    ...settings.storage,
+    nodeId: id,
+    newNodeVotes: hasCppNodes && newNode === "newCluster",
+    clusterExists: isQuarantined(directory) || !!stored?.members,
+    // Run late in the tick, so that requests to followers are sent before the event loop blocks on the local disk.
+    schedule: (task) => tick.late(task),
+    log: (message) => log.warn({ node: id }, message),
+  });
+  try {
+    const { recovered } = persister;
+    checkClusterId(stored?.members?.clusterId, recovered, settings.node.clusterId, file);
+    const key = stored?.key ?? MemberKey.generate();
+    let members = stored?.members ?? null;
+    // A migration can be rolled back until the log has left C++-compatible mode.
+    if (hasCppNodes && findClusterId(recovered) === undefined) members = null;
+    const isEligible = recovered.hardState.term === 0 || findLastIndex(recovered) > 0;
+    // A single node has no peer to wait for, and needs its cluster ID before it elects itself.
+    if (!members && !hasCppNodes && mode !== "never" && listed.members.length === 1 && isEligible)
+      members = createCluster(
+        withIdentities(listed, [{ id, publicKey: key.publicKey, certificateId }]),
+      );
+    const save = (state: MemberState): Promise<void> => writeMemberFile(nodeFs, file, state);
+    if (members !== stored?.members || isQuarantined(directory)) await save({ key, members });
+    await clearRebuildMarker(directory);
+    return { persister, state: { key, members }, save, mode };
+  } catch (error) {
+    await persister.close();
+    throw error;
+  }
+}
+
+function getBootstrapMode({ bootstrap, newNode, settings }: NodeConfig): BootstrapMode {
+  const { members, seeds } = bootstrap;
+  // Seeds tell the only node of a config file that its cluster has grown since.
+  const isJoining = members.members.length <= 1 && seeds.length > 0;
+  if (isJoining || settings.node.clusterId) return "never";
+  return newNode === "newCluster" ? "majority" : "all";
+}
+
+function checkClusterId(
+  own: string | undefined,
+  recovered: RecoveredState,
+  expected: string | undefined,
+  file: string,
+): void {
+  const logged = findClusterId(recovered);
+  if (logged !== undefined && own === undefined) {
+    const why = `the log belongs to cluster ${logged}, but the member file does not; ${corruptionAdvice}`;
+    throw new StorageError("MISSING", why, { file });
+  }
+  if (logged !== undefined && logged !== own) {
+    const why = `the log belongs to cluster ${logged}, and the member file to cluster ${own}`;
+    throw new StorageError("FOREIGN", why, { file });
+  }
+  if (!expected || own === undefined || own === expected) return;
+  const problem = `${path.dirname(file)} belongs to cluster ${own}, not ${expected}: correct the setting, or move the directory away`;
+  throw new ConfigError("clusterId", 0, problem);
+}
+
+/** Returns undefined for a log that is empty or C++-compatible. */
+function findClusterId({ snapshot, entries }: RecoveredState): string | undefined {
+  let version = snapshot?.clusterVersion;
+  for (const entry of entries) version ??= parseClusterVersion(entry);
+  return version && toHex(version.id);
+}
+
+function findLastIndex({ snapshot, entries }: RecoveredState): number {
+  return entries.at(-1)?.index ?? snapshot?.index ?? 0;
+}
