@@ -19,6 +19,8 @@ export interface ClusterMember {
   readonly reachable: boolean | undefined;
   /** Replication lag, in log entries. Undefined unless the leader reported it. */
   readonly behind: number | undefined;
+  /** The ID in the member's certificate, 32 hex digits. Undefined without TLS. */
+  readonly certificateId: string | undefined;
 }
 
 /** One node's view of the cluster membership. */
@@ -61,6 +63,7 @@ export function readMembers(sent: mprpc.cluster.v1.MemberList.$Properties): Memb
       replaces: optional(member.replaces),
       reachable: isFromLeader ? member.reachable : undefined,
       behind: isFromLeader ? member.behind : undefined,
+      certificateId: member.certificate_id || undefined,
     };
   });
   return {

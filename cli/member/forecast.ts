@@ -46,6 +46,7 @@ function listConfiguredNodes({ nodes }: Reachability): MemberList {
     replaces: undefined,
     reachable: undefined,
     behind: undefined,
+    certificateId: undefined,
   }));
   return { reportedBy: -1, leader: undefined, index: 0, members, oldVoters: [] };
 }
