@@ -15,6 +15,7 @@ function memberAt(id: number, at: number): ClusterMember {
     replaces: undefined,
     reachable: undefined,
     behind: undefined,
+    certificateId: undefined,
   };
 }
 
