@@ -267,7 +267,9 @@ export class Leader {
   }
 
   #createVersionEntry(version: number): LogEntry {
-    const id = decodeClusterId(this.#configuration.record.clusterId);
+    const { newest } = this.#log.versions;
+    const isFirst = newest.version < nativeVersion;
+    const id = isFirst ? decodeClusterId(this.#configuration.record.clusterId) : newest.id;
     return versionEntry(this.#log.lastIndex + 1, this.term, { version, id });
   }
 

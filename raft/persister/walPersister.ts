@@ -67,7 +67,7 @@ const emptyHardState: HardState = { term: 0, votedFor: -1 };
 const beginning = { index: 0, term: 0 };
 
 export class WalPersister implements Persister {
-  /** A random ID generated with the data directory. A changed ID tells peers that this node lost its data. */
+  /** A random ID generated with the data directory, and stored in each of its files. */
   readonly storageId: Uint8Array;
   readonly #latch: FailureLatch;
   readonly #wal: Wal;
@@ -319,7 +319,8 @@ async function openDirectory(directory: string, settings: Settings): Promise<Ide
   const names = await fs.list(directory);
   // Remove temporary files left by a killed process. Nothing refers to them until they are renamed.
   for (const name of names) {
-    const isTemporary = name.endsWith(temporarySuffix) && /^(identity|wal-|snapshot-)/.test(name);
+    const isTemporary =
+      name.endsWith(temporarySuffix) && /^(identity|member|wal-|snapshot-)/.test(name);
     if (isTemporary) await fs.unlink(join(directory, name));
   }
   const found = await readOwnIdentity(fs, directory, names, nodeId);

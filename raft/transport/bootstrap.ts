@@ -91,7 +91,7 @@ function findOwnCluster({ self, clusterId }: Situation, all: readonly Report[]):
   const names = reports.map(({ peer }) => `node ${peer.id} belongs to cluster ${peer.clusterId}`);
   const isKnown = reports.some(({ members }) => members?.members.some(({ id }) => id === self.id));
   const next = isKnown
-    ? "waiting for its leader to admit this node at its recorded address"
+    ? `waiting for its leader to admit this node${self.isCppCompatible ? ", which requires --rebuild unless the cluster is migrating right now" : " at its recorded address"}`
     : `node ${self.id} is not one of its members: add it with "mprpc server --join"`;
   return `found an existing cluster (${names.join(", ")}): ${next}`;
 }
@@ -129,7 +129,7 @@ function findDisagreement(
   if (members === null) return `node ${peer.id} is waiting for an existing cluster`;
   // An empty node would vote for any log, so it has to catch up before a migrated cluster gets its ID.
   if (peer.isCppCompatible !== self.isCppCompatible)
-    return `only one of nodes ${self.id} and ${peer.id} has data`;
+    return `only one of nodes ${self.id} and ${peer.id} has data: run the other one with commandCodec=boost until it has caught up`;
   const [ours, theirs] = [formatNodes(listed.members), formatNodes(members.members)];
   if (ours !== theirs)
     return `the config files differ: node ${self.id} lists ${ours}, node ${peer.id} lists ${theirs}`;

@@ -192,11 +192,11 @@ export class PeerDirectory {
     return this.#logged.index > this.#committed.index ? this.#logged : this.#committed;
   }
 
-  /** Without a cluster ID on both sides, only C++-compatible mode permits Raft messages. */
+  /** Without a cluster ID on both sides, only C++-compatible mode permits Raft messages. The peer's word is not enough for that: it could plant a log on an empty node. */
   #checkWithoutId({ id, clusterId, isCppCompatible }: Peer): string | null {
     if (this.find(id) === undefined && clusterId === undefined && id >= this.#committed.nextId)
       return describeUnknownMember(id);
-    const isExempt = clusterId === this.clusterId && (isCppCompatible || this.isCppCompatible);
+    const isExempt = clusterId === this.clusterId && isCppCompatible && this.isCppCompatible;
     return isExempt ? null : `node ${clusterId === undefined ? id : this.#me} ${uninitialized}`;
   }
 }

@@ -177,8 +177,10 @@ export class Peers {
   #introduce(to: Peer): Introduction {
     const { directory } = this;
     const { addresses } = this.#config;
-    if (directory.clusterId === undefined)
-      return { addresses, members: this.#mode === "never" ? null : this.#listed };
+    if (directory.clusterId === undefined) {
+      const knowsCluster = this.#freshReports.some(({ peer }) => peer.clusterId !== undefined);
+      return { addresses, members: this.#mode === "never" || knowsCluster ? null : this.#listed };
+    }
     const { committed } = directory;
     const members = committed.members.map((member) => ({
       ...member,
@@ -237,7 +239,8 @@ export class Peers {
     const { id, publicKey, certificateId } = peer;
     const member = directory.find(id);
     if (member === undefined || directory.checkCertificate(peer) !== null) return;
-    if (member.publicKey === publicKey) return;
+    // A log from C++-compatible mode may belong to any history.
+    if (member.publicKey === publicKey || peer.isCppCompatible) return;
     if (contact === "member") {
       const at = this.#environment.now();
       this.#newKeys.set(id, { publicKey, replaces: member.publicKey, at });
@@ -351,6 +354,11 @@ export class Peers {
     return withIdentities(listed, [this.#self, ...found]);
   }
 
+  get #freshReports(): Omit<Report, "isDialed">[] {
+    const now = this.#environment.now();
+    return [...this.#reports.values()].filter(({ at }) => now - at < reportMs);
+  }
+
   #addReport(peer: Peer, { addresses, members }: Introduction): void {
     const before = this.#reports.get(peer.publicKey);
     this.#reports.delete(peer.publicKey);
@@ -367,14 +375,14 @@ export class Peers {
   #decide(): void {
     if (this.#state !== "running" || this.directory.clusterId !== undefined) return;
     const { seeds, clusterId, log } = this.#config;
-    const now = this.#environment.now();
-    const waitedMs = now - this.#startedAt;
+    const waitedMs = this.#environment.now() - this.#startedAt;
     // Hear every peer first: one of them may know that another was removed, or that the cluster exists.
     if (this.#answers.size < this.#stubs.size + seeds.length && waitedMs < patienceMs) return;
     const dialed = new Set([...this.#answers.values()].map((peer) => peer?.publicKey));
-    const reports = [...this.#reports.values()]
-      .filter(({ at }) => now - at < reportMs)
-      .map((report) => ({ ...report, isDialed: dialed.has(report.peer.publicKey) }));
+    const reports = this.#freshReports.map((report) => ({
+      ...report,
+      isDialed: dialed.has(report.peer.publicKey),
+    }));
     const [self, mode, listed] = [this.#self, this.#mode, this.#listed];
     const choice = chooseCluster({ self, mode, clusterId, listed, reports, waitedMs });
     if (typeof choice !== "string") return void this.#adopt(choice);

@@ -3,6 +3,7 @@ import { clerkMutants } from "./clerkMutants.js";
 import { dataMutants } from "./dataMutants.js";
 import { electionMutants } from "./electionMutants.js";
 import { http2Mutants } from "./http2Mutants.js";
+import { identityMutants } from "./identityMutants.js";
 import { joiningMutants } from "./joiningMutants.js";
 import { logMutants } from "./logMutants.js";
 import { memberMutants } from "./memberMutants.js";
@@ -25,6 +26,7 @@ export const mutants: readonly Mutant[] = [
   ...joiningMutants,
   ...memberMutants,
   ...peerMutants,
+  ...identityMutants,
   ...readMutants,
   ...serverMutants,
   ...storeMutants,

@@ -38,8 +38,8 @@ export const operatorMutants: readonly Mutant[] = [
     breaks: "a retried join request adds a second member",
     layer,
     file: plan,
-    from: "if (storageId !== undefined && duplicate !== undefined)",
-    to: "if (storageId === undefined && duplicate !== undefined)",
+    from: "if (publicKey !== undefined && duplicate !== undefined)",
+    to: "if (publicKey === undefined && duplicate !== undefined)",
   },
   {
     name: "replaced voter removed immediately",
@@ -56,14 +56,6 @@ export const operatorMutants: readonly Mutant[] = [
     file: plan,
     from: "if (other !== undefined) throw",
     to: "if (other?.id === -1) throw",
-  },
-  {
-    name: "new address of a member ignored",
-    breaks: "peers keep connecting to a member's old address",
-    layer,
-    file: plan,
-    from: "addresses.join() === member.addresses.join() && ",
-    to: "",
   },
   {
     name: "divergent replica keeps running",

@@ -2,8 +2,7 @@ import type { Mutant } from "./mutant.js";
 
 const handshake = "raft/transport/nodeHandshake.ts";
 const hello = "raft/transport/nodeHello.ts";
-const credentials = "raft/transport/nodeCredentials.ts";
-const clusterKey = "raft/transport/clusterKey.ts";
+const peers = "raft/transport/peers.ts";
 const peer = "raft/raftRpcUtil.ts";
 const sender = "raft/driver/snapshotSender.ts";
 const directoryFile = "raft/transport/peerDirectory.ts";
@@ -13,25 +12,25 @@ const layer = "peer";
 export const peerMutants: readonly Mutant[] = [
   {
     name: "client's proof not checked",
-    breaks: "anyone who knows the cluster id and the key id can connect as a node",
+    breaks: "anyone who knows the cluster key's ID can join",
     layer,
-    file: handshake,
-    from: 'if (!key.verifyProof(args.Proof, "client", client.KeyId, hellos))',
-    to: "if (args.Proof.length === 0)",
+    file: hello,
+    from: "if (this.#key !== undefined &&",
+    to: 'if (this.#side === "client" && this.#key !== undefined &&',
   },
   {
     name: "server's proof not checked",
     breaks: "a node sends its log to any process that listens on a peer's address",
     layer,
-    file: credentials,
-    from: 'if (!key.verifyProof(Proof, "server", key.keyId, hellos))',
-    to: "if (Proof.length === 0)",
+    file: hello,
+    from: "if (this.#key !== undefined &&",
+    to: 'if (this.#side === "server" && this.#key !== undefined &&',
   },
   {
     name: "reflected proof accepted",
     breaks: "a client without the key authenticates by echoing the server's proof",
     layer,
-    file: clusterKey,
+    file: hello,
     from: "mprpc-raft handshake ${prover}",
     to: "mprpc-raft handshake",
   },
@@ -61,11 +60,11 @@ export const peerMutants: readonly Mutant[] = [
   },
   {
     name: "id in a node's certificate ignored",
-    breaks: "any node, or any user with the cluster key, can impersonate any node",
+    breaks: "a node with another node's certificate is accepted",
     layer,
-    file: handshake,
-    from: 'return ids.includes(directory.getCertificateId(Member - 1) ?? "none");',
-    to: "return ids !== null;",
+    file: directoryFile,
+    from: "if (own === undefined && !isTaken) return null;",
+    to: "if (own !== undefined || !isTaken) return null;",
   },
   {
     name: "removed nodes stay connected",
@@ -80,8 +79,8 @@ export const peerMutants: readonly Mutant[] = [
     breaks: "a node is admitted although its binary does not support the cluster version",
     layer,
     file: hello,
-    from: "if (known >= version) return null;",
-    to: "if (known >= 1) return null;",
+    from: "if (hello.KnownVersion < version) {",
+    to: "if (hello.KnownVersion < 1) {",
   },
   {
     name: "heartbeats behind the entries",
@@ -117,26 +116,34 @@ export const peerMutants: readonly Mutant[] = [
   },
   {
     name: "member removed by an uncommitted record",
-    breaks: "a node shuts down permanently because of a membership change that is never committed",
+    breaks: "a node rejects a member because of a membership change that is never committed",
     layer,
-    file: directoryFile,
-    from: "this.#learn(committed);",
-    to: "this.#learn(newest);",
+    file: peers,
+    from: "this.directory.commit(committedMembers)",
+    to: "this.directory.commit(members)",
   },
   {
     name: "removed member accepted",
-    breaks: "a node that was down during a membership change accepts requests from removed nodes",
+    breaks: "a node trusts a removed member again while it replays its log",
     layer,
     file: directoryFile,
-    from: "if (members.index <= Math.max(this.#committed.index, this.#recordsUpTo)) return;",
-    to: "return;",
+    from: "if (!isFirst && members.index <= this.#committed.index) return false;",
+    to: "",
   },
   {
     name: "moved member not rediscovered",
     breaks: "peers keep using the old address of a node that restarted on a new one",
     layer,
-    file: handshake,
-    from: "if (directory?.handleIntroduction(node, args) === true) directory.onMoved(node);",
-    to: "directory?.handleIntroduction(node, args);",
+    file: peers,
+    from: "this.#stubs.get(id)?.reconnect?.();",
+    to: ";",
+  },
+  {
+    name: "new address of a member ignored",
+    breaks: "peers keep connecting to a member's old address",
+    layer,
+    file: peers,
+    from: "this.directory.getAdvertisedAddresses(id) ?? member.addresses",
+    to: "member.addresses",
   },
 ];

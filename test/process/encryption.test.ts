@@ -64,7 +64,7 @@ test("a plaintext cluster switches to TLS node by node without a failed call", a
   expect(late.map(({ status }) => status)).toEqual([null, null, null]);
 });
 
-test("the CA, certificates and cluster key can be rotated without downtime", async () => {
+test("the CA and the certificates can be rotated without downtime", async () => {
   cluster = await startProcesses(3, [], { tls: true });
   const clerk = cluster.clerk();
   const load = appendTo(clerk, "x");
@@ -73,7 +73,6 @@ test("the CA, certificates and cluster key can be rotated without downtime", asy
   await cluster.runCert("init", "--add");
   await cluster.issueCertificates();
   await cluster.runCert("init", "--only-newest");
-  await cluster.rotateClusterKey();
 
   // Force all connections to be reopened with only the new certificates.
   await restartEach(clerk);

@@ -151,12 +151,9 @@ test("founding members without data do not bootstrap a new cluster while a later
   await waitForVoters(cluster, 0, 1, 2, 3);
   for (const id of [0, 1, 2]) await cluster.wipe(id);
   const nodes = [cluster.start(0)];
-  await cluster.logs(0, "found an existing cluster: waiting for its leader");
+  await cluster.logs(0, "found an existing cluster");
   nodes.push(cluster.start(1), cluster.start(2));
-  await eventually("the other nodes to query node 0", async () => {
-    const states = await clerk.status();
-    return [0, 1, 2].every((id) => states.find((node) => node.id === id)?.status?.Term === 1);
-  });
+  for (const id of [1, 2]) await cluster.logs(id, "found an existing cluster");
   for (const { output } of nodes) expect(output).not.toContain("this node can now vote");
 });
 
@@ -166,11 +163,6 @@ test("a single node grows to a cluster", async () => {
   await single.join(2);
   await waitForVoters(single, 0, 1, 2);
   expect((await membersAt(single.nodes)).members).toHaveLength(3);
-  // With its original command line, a node without data would bootstrap a new cluster and serve an empty store.
-  await single.wipe(0);
-  const forgetful = single.start(0);
-  expect(await forgetful.exited).toEqual({ code: 65, signal: null });
-  expect(forgetful.errors).toMatch(/node 0 has lost its data.*--join 127.0.0.1:\d+ --replace 0/);
 });
 
 test("a new node whose config file lists more nodes does not stop the only node with data", async () => {
@@ -182,14 +174,9 @@ test("a new node whose config file lists more nodes does not stop the only node 
   const own = `node1ip=127.0.0.1\nnode1port=${(await deadAddress()).port}\n`;
   await writeFile(longer, (await readFile(single.nodesFile, "utf8")) + own);
   const second = single.start(1, ["-f", longer]);
-  await eventually(
-    "node 0 to respond or exit",
-    async () =>
-      /authentication with .* failed/.test(second.output + first.errors) ||
-      first.child.exitCode !== null,
-  );
+  await single.logs(1, "found an existing cluster");
   expect(first.errors).toBe("");
-  expect(second.output).toContain(`add a new node with \\"mprpc server --join\\"`);
+  expect(second.output).toContain(`add it with \\"mprpc server --join\\"`);
   expect(await writer.getString("x")).toBe("1");
 });
 

@@ -17,6 +17,7 @@ import { getFailure } from "../clerk/harness.js";
 import { closeAfterTest } from "../support/fixtures.js";
 import type { InProcessCluster } from "../support/inProcessCluster.js";
 import { addUser, changeAccess, nodeCredentials, startSecured } from "../support/access.js";
+import { readCertificateId } from "../support/nodeIdentity.js";
 import { listenOnLoopback } from "../support/listen.js";
 
 /** End-to-end attacks on nodes. Each test states which secrets the attacker holds. */
@@ -48,7 +49,7 @@ function getErrorCode(error: unknown): string {
   return error instanceof RpcError ? error.code : String(error);
 }
 
-/** Sends a vote request as node `me`, using the cluster key and the certificate in `certs`. */
+/** Sends a vote request as node `me`, using its member key and the certificate in `certs`. */
 async function voteAs(me: number, certs: string): Promise<string> {
   const to = (me + 1) % 3;
   const credentials = await nodeCredentials(cluster, me, to);
@@ -80,7 +81,7 @@ async function received(server: Server, sockets: "connection" | "secureConnectio
 }
 
 describe("Raft messages are rejected", () => {
-  it("from anyone but the claimed sender, even with a stolen cluster key", async () => {
+  it("from anyone but the claimed sender, even with a stolen member key", async () => {
     expect(await voteAs(0, "node0")).toBe("answered");
     for (const certs of ["node2", "root", "anonymous", "mallory"])
       expect(`${certs}: ${await voteAs(0, certs)}`).toBe(`${certs}: UNAUTHENTICATED`);
@@ -94,7 +95,7 @@ describe("Raft messages are rejected", () => {
     const stub = new raftRpc_Stub(cluster.connect(leader, { certs, credentials }));
     await stub.RequestVote({ CandidateId: follower });
     await replaceCertificate(follower, "f".repeat(32));
-    onTestFinished(() => replaceCertificate(follower, cluster.config.nodes[follower]!.nodeId!));
+    onTestFinished(() => replaceCertificate(follower, readCertificateId(cluster.certs(certs))));
     const rejected = await eventually("a rejection", async () => {
       const response = await stub.RequestVote({ CandidateId: follower }).catch(getErrorCode);
       return typeof response === "string" ? response : undefined;

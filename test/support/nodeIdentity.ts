@@ -5,7 +5,7 @@ import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
 
 /** Creates a peer identity for node `member`, for tests that skip the connection handshake. */
 export function createNodeIdentity(member: number, { isMember = true } = {}): NodeIdentity {
-  const peer = { id: member, publicKey: "", certificateId: undefined };
+  const peer = { id: member, publicKey: `key${member}`, certificateId: undefined };
   return new NodeIdentity(peer, { isAdmitted: () => true, isMember: () => isMember });
 }
 

@@ -24,7 +24,7 @@ beforeEach(async () => {
 
 /** Sends a join request. Repeated calls send an identical request. */
 function join({ services }: KvServer): Promise<Reply> {
-  const request = { addresses: ["new:1"], storage_id: "a1" };
+  const request = { addresses: ["new:1"] };
   const controller = new MprpcController();
   controller.origin = { protocolVersion: 2, peer: "test", principal: createNodeIdentity(-1) };
   return services[3].AddMember(mprpc.cluster.v1.AddMemberRequest.create(request), controller);

@@ -3,10 +3,14 @@ import {
   addMember,
   promoteMember,
   removeMember,
-  withPeerUpdates,
   type NewMember,
 } from "../../../kvserver/members/plan.js";
-import { firstMembers, type Member, type Members } from "../../../raft/core/members.js";
+import {
+  firstMembers,
+  withRevocations,
+  type Member,
+  type Members,
+} from "../../../raft/core/members.js";
 
 const three = firstMembers(
   [0, 1, 2].map((id) => ({ id, addresses: [`n${id}:1`], certificateId: `c${id}` })),
@@ -16,13 +20,13 @@ const allButNode1 = (id: number): boolean => id !== 1;
 
 function joining(name: string, more: Partial<NewMember> = {}): NewMember {
   const addresses = [`${name}:1`];
-  const identity = { storageId: name, certificateId: `certificate of ${name}` };
+  const identity = { publicKey: name, certificateId: `certificate of ${name}` };
   return { addresses, ...identity, staysLearner: false, replaces: undefined, ...more };
 }
 
 /** A member slot reserved by an administrator. */
 function reserved(name: string, more: Partial<NewMember> = {}): NewMember {
-  return joining(name, { storageId: undefined, certificateId: undefined, ...more });
+  return joining(name, { publicKey: undefined, certificateId: undefined, ...more });
 }
 
 function memberOf({ members }: Members, id: number): Member | undefined {
@@ -39,7 +43,7 @@ describe("a joining node", () => {
       role: "learner",
       becomesVoter: true,
       addresses: ["a:1"],
-      storageId: "a",
+      publicKey: "a",
       certificateId: "certificate of a",
     });
     expect(addMember(next, joining("a"))).toEqual({ id: 3, next });
@@ -59,7 +63,7 @@ describe("a joining node", () => {
     expect(addMember(next, reserved("a")).next).toBe(next);
     const joined = addMember(next, joining("a"));
     expect(joined.id).toBe(3);
-    expect(memberOf(joined.next, 3)).toMatchObject({ storageId: "a", replaces: 1 });
+    expect(memberOf(joined.next, 3)).toMatchObject({ publicKey: "a", replaces: 1 });
     expect(joined.next.members).toHaveLength(4);
   });
 
@@ -77,7 +81,11 @@ describe("a joining node", () => {
   test("needs a certificate that no current or former member has used", () => {
     const wanted = joining("a", { certificateId: "c2" });
     expect(() => addMember(three, wanted)).toThrow("certificate belongs to node 2");
-    const two = removeMember(three, 2, all, false);
+    const two = withRevocations(
+      { ...three, secrets: [] },
+      removeMember(three, 2, all, false),
+      () => "",
+    );
     expect(() => addMember(two, wanted)).toThrow("belongs to a removed node");
   });
 });
@@ -101,7 +109,7 @@ describe("a replacement", () => {
     const { next } = addMember(three, joining("a", { staysLearner: true }));
     const replacing = addMember(next, reserved("a", { replaces: 0 }));
     expect(replacing.id).toBe(3);
-    expect(memberOf(replacing.next, 3)).toMatchObject({ replaces: 0, storageId: "a" });
+    expect(memberOf(replacing.next, 3)).toMatchObject({ replaces: 0, publicKey: "a" });
   });
 
   test("of a learner takes effect immediately", () => {
@@ -155,14 +163,4 @@ describe("a removal", () => {
     expect(after).toMatchObject({ becomesVoter: true });
     expect(after).not.toHaveProperty("replaces");
   });
-});
-
-function createAddressUpdate(id: number) {
-  return { addresses: id === 1 ? ["new:1"] : undefined, certificateId: `c${id}` };
-}
-
-test("details reported by members are added to the membership record", () => {
-  const next = withPeerUpdates(three, createAddressUpdate);
-  expect(next.members.map(({ addresses }) => addresses[0])).toEqual(["n0:1", "new:1", "n2:1"]);
-  expect(withPeerUpdates(next, createAddressUpdate)).toBe(next);
 });

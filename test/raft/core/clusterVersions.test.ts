@@ -5,6 +5,7 @@ import {
   UnknownVersionError,
   versionEntry,
 } from "../../../raft/core/clusterVersions.js";
+import { Configuration } from "../../../raft/core/configuration.js";
 import type { AppendEntries, ClusterVersion, LogEntry } from "../../../raft/core/index.js";
 import { CppPolicy } from "../../../raft/cpp/cppPolicy.js";
 import {
@@ -41,18 +42,13 @@ function requestWith(entry: LogEntry, commit = 0): AppendEntries {
   return { ...appendEntries({ term: entry.term, commit }), entries: [entry] };
 }
 
-test.each([
-  ["new", { index: 0, term: 0 }],
-  ["restored", { index: 5, term: 1, clusterVersion: { ...firstVersion, version: 2 } }],
-])(
-  "the first entry of a %s cluster sets its version and id, without waiting for a member",
-  (_, snapshot) => {
-    const node = newNode({ knownVersion: 4, snapshot, random: () => 7 / 256 });
-    node.core.setSupportedVersion(1, 3);
-    node.elect();
-    expect(parseClusterVersion(node.core.log.entry(snapshot.index + 1))).toEqual(third);
-  },
-);
+test("the first entry of a new cluster sets its version and id, without waiting for a member", () => {
+  const node = newNode({ knownVersion: 4, entries: [] });
+  node.core.bootstrap({ ...Configuration.of([0, 1, 2]).record, clusterId: "07".repeat(16) });
+  node.core.setSupportedVersion(1, 3);
+  node.elect();
+  expect(parseClusterVersion(node.core.log.entry(1))).toEqual(third);
+});
 
 test("a new cluster is C++-compatible if a member has reported that it is", () => {
   const node = newNode({ entries: [] });
@@ -125,17 +121,18 @@ test("a single node raises the version immediately", () => {
 });
 
 test("later upgrades preserve the cluster id", () => {
-  let next = 0;
-  const random = (): number => (next = (next + 0.37) % 1);
   const entries = [versionEntry(1, 1, second)];
-  const node = new TestNode({ knownVersion: 3, clusterSize: 1, entries, random }).elect();
+  const node = new TestNode({ knownVersion: 3, clusterSize: 1, entries }).elect();
   node.elapse(heartbeatMs);
   expect(getVersionEntries(node).map(parseClusterVersion)).toEqual([second, third]);
+});
 
-  const fresh = newNode({ clusterSize: 1, random }).elect();
-  fresh.elapse(heartbeatMs);
-  const { id } = parseClusterVersion(getVersionEntries(fresh)[0]!)!;
-  expect(new Set(id).size).toBeGreaterThan(8);
+test("a migrating leader logs the cluster ID that it has adopted", () => {
+  const node = leader();
+  node.core.bootstrap({ ...Configuration.of([0, 1, 2]).record, clusterId: "07".repeat(16) });
+  for (const id of [1, 2]) node.core.setSupportedVersion(id, 2);
+  expect(node.core.raiseClusterVersion()).toBeNull();
+  expect(getVersionEntries(node).map(parseClusterVersion)).toEqual([second]);
 });
 
 test("with C++ nodes the version stays 1, regardless of member support or operator requests", () => {

@@ -26,7 +26,7 @@ afterEach(() => {
 const key = await newClusterKey();
 
 function handshakeOf(me: number): NodeHandshake {
-  return new NodeHandshake({ key, me, nodeId: Uint8Array.of(me) });
+  return new NodeHandshake({ key, me });
 }
 
 /** Creates node 0's peer object for node 1. */

@@ -2,70 +2,73 @@ import { beforeEach, expect, test } from "vitest";
 import { CertificateAuthority, type Issued } from "../../../cli/cert/certificateAuthority.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { raftRpc_Stub } from "../../../proto/index.js";
-import {
-  decodeMembers,
-  firstMembers,
-  type Member,
-  type Members,
-} from "../../../raft/core/members.js";
+import { firstMembers, type Member } from "../../../raft/core/members.js";
 import type { Raft } from "../../../raft/raft.js";
 import { RaftRpcUtil } from "../../../raft/raftRpcUtil.js";
 import { RaftService } from "../../../raft/raftService.js";
-import type { ClusterKey } from "../../../raft/transport/clusterKey.js";
+import { createCluster } from "../../../raft/transport/bootstrap.js";
+import { MemberKey } from "../../../raft/transport/memberKey.js";
 import { PeerDirectory } from "../../../raft/transport/peerDirectory.js";
 import { NodeHandshake } from "../../../raft/transport/nodeHandshake.js";
 import { getNodeDnsName, type RpcError } from "../../../rpc/index.js";
 import { eventually } from "../../support/eventually.js";
-import { newClusterKey } from "../../support/testKey.js";
 import { openChannel, serve } from "../../rpc/support.js";
 
-/** Over TLS, the cluster key alone is not sufficient to authenticate as a node. */
+/** Over TLS, a node needs its certificate in addition to its member key, and no cluster key. */
 
 const testCa = await CertificateAuthority.create();
-const firstKey = await newClusterKey();
-const secondKey = await newClusterKey(firstKey);
 const idOfNode = (node: number): string => `${node}`.repeat(32);
 const certificates = await Promise.all([0, 1, 2].map((id) => testCa.issueNode(idOfNode(id))));
 
-let peerDirectory: PeerDirectory;
-let key: ClusterKey;
+const keys = [0, 1, 2].map(() => MemberKey.generate());
+const first = createCluster(
+  firstMembers(
+    keys.map(({ publicKey }, id) => ({
+      id,
+      addresses: [],
+      publicKey,
+      certificateId: idOfNode(id),
+    })),
+  ),
+);
+
+let directory: PeerDirectory;
+let revocationList: Set<string>;
 let port: number;
 
 /** Starts node 1. */
 beforeEach(async () => {
-  const members = [0, 1, 2].map((id) => ({ id, addresses: [], certificateId: idOfNode(id) }));
-  peerDirectory = new PeerDirectory(1, firstMembers(members), []);
-  key = firstKey;
+  directory = new PeerDirectory(1, first);
+  revocationList = new Set();
   const credentials = { ...certificates[1]!, ca: testCa.ca };
   const tls = { credentials, requestCert: true, rejectUnauthorized: false };
   const raft = {
     isRunning: true,
     timeoutNow: (_: unknown, done: (reply: object) => void) => done({ term: 1 }),
   };
-  const nodeId = Buffer.alloc(16, 1);
-  const handshake = new NodeHandshake({ key: () => key, directory: peerDirectory, me: 1, nodeId });
+  const readRevocationList = () => revocationList;
+  const handshake = new NodeHandshake({
+    key: null,
+    directory,
+    me: 1,
+    memberKey: keys[1]!,
+    readRevocationList,
+  });
   ({ port } = await serve([new RaftService(raft as unknown as Raft), handshake], { tls }));
 });
 
 /** Applies a membership change on node 1. */
-function change(changed: (before: Members) => readonly Member[]): void {
-  const before = decodeMembers(peerDirectory.introduction.Members);
-  const next = { ...before, index: before.index + 1, members: changed(before) };
-  peerDirectory.updateFromLog(next, next);
+function change(members: readonly Member[]): void {
+  directory.commit({ ...first, index: 1, members });
 }
 
-/** Connects with the cluster key, claiming to be node 0. The returned function sends a Raft request. */
-function connect(certificate?: Issued, own?: PeerDirectory): () => Promise<string> {
+/** Connects with the member key of node 0. The returned function sends a Raft request. */
+function connect(certificate?: Issued, own = new PeerDirectory(0, first)): () => Promise<string> {
   const tls = {
     credentials: { ...certificate, ca: testCa.ca },
     servername: getNodeDnsName(idOfNode(1)),
   };
-  const handshake = new NodeHandshake({
-    key: firstKey,
-    directory: own,
-    me: 0,
-    nodeId: Buffer.alloc(16),
-  });
+  const handshake = new NodeHandshake({ key: null, directory: own, me: 0, memberKey: keys[0]! });
   const credentials = handshake.credentialsFor(1);
   const channel = openChannel(port, { tls, credentials });
   return () =>
@@ -77,9 +80,11 @@ function connect(certificate?: Issued, own?: PeerDirectory): () => Promise<strin
 
 test("a node is accepted only with its own certificate", async () => {
   const foreign = await CertificateAuthority.create();
-  const rejection = /^UNAUTHENTICATED.*client certificate does not belong to node 0/;
+  const rejection = /^UNAUTHENTICATED.*the client has no node certificate/;
   expect(await connect(certificates[0])()).toBe("answered");
-  expect(await connect(certificates[2])()).toMatch(rejection);
+  expect(await connect(certificates[2])()).toMatch(
+    /^UNAUTH.*certificate does not belong to node 0/,
+  );
   expect(await connect(await testCa.issueClient("node 0"))()).toMatch(rejection);
   expect(await connect(await foreign.issueNode(idOfNode(0)))()).toMatch(
     /^UNAUTHENTICATED.*client certificate is not trusted/,
@@ -90,30 +95,30 @@ test("a node is accepted only with its own certificate", async () => {
 test("a replaced node is denied access, even on an open connection", async () => {
   const send = connect(certificates[0]);
   expect(await send()).toBe("answered");
-  change(({ members }) => members.map((member) => ({ ...member, certificateId: idOfNode(7) })));
+  change(first.members.map((member) => ({ ...member, certificateId: idOfNode(7) })));
   expect(await send()).toMatch(/^UNAUTHENTICATED: node 0 is no longer authorized/);
-  expect(await send()).toMatch(/^UNAUTHENTICATED.*client certificate does not belong to node 0/);
+  expect(await send()).toMatch(/^UNAUTHENTICATED.*certificate does not belong to node 0/);
 });
 
-test("a removed node is denied access and notified of its removal", async () => {
+test("a removed node is denied access, even on an open connection", async () => {
   const send = connect(certificates[0]);
   expect(await send()).toBe("answered");
-  const before = peerDirectory.introduction;
-  change(({ members }) => members.slice(1));
+  change(first.members.slice(1));
   expect(await send()).toMatch(/^UNAUTHENTICATED: node 0 is no longer authorized/);
-  const own = new PeerDirectory(0, decodeMembers(before.Members), []);
-  let isNotified = false;
-  own.onRemoved = () => (isNotified = true);
-  expect(await connect(certificates[0], own)()).toMatch(/^UNAUTHENTICATED.*was removed/);
-  expect(isNotified).toBe(true);
+  expect(await send()).toMatch(/^UNAUTHENTICATED.*was removed/);
 });
 
-test("an open connection is closed when its cluster key is revoked", async () => {
-  const send = connect(certificates[0]);
-  expect(await send()).toBe("answered");
-  key = secondKey;
-  expect(await send()).toMatch(/^UNAUTHENTICATED: node 0 is no longer authorized/);
-  expect(await send()).toMatch(/^UNAUTHENTICATED.*different keys/);
+test("a certificate in the revocation list is rejected, on a client and on a server", async () => {
+  const own = new PeerDirectory(0, { ...first, revokedCertificates: [idOfNode(1)] });
+  expect(await connect(certificates[0], own)()).toMatch(/^UNAUTHENTICATED.*1{32} is revoked/);
+  revocationList.add(idOfNode(0));
+  expect(await connect(certificates[0])()).toMatch(/^UNAUTHENTICATED.*0{32} is revoked/);
+});
+
+test("a node sends nothing to a server that has a member's certificate, but not its key", async () => {
+  const members = first.members.map((it) => (it.id === 1 ? { ...it, publicKey: "other" } : it));
+  const own = new PeerDirectory(0, { ...first, members, secrets: ["unknown to the server"] });
+  expect(await connect(certificates[0], own)()).toMatch(/^UNAUTHENTICATED.*member key of node 1/);
 });
 
 test("a node logs why it rejects a peer's certificate", async () => {

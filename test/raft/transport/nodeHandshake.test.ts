@@ -3,6 +3,7 @@ import { describe, expect, test } from "vitest";
 import { silentLogger } from "../../../lib/logger.js";
 import type { ClusterKey } from "../../../raft/transport/clusterKey.js";
 import { firstMembers } from "../../../raft/core/members.js";
+import { MemberKey } from "../../../raft/transport/memberKey.js";
 import { PeerDirectory } from "../../../raft/transport/peerDirectory.js";
 import { NodeHandshake, NodeIdentity } from "../../../raft/transport/nodeHandshake.js";
 import type { NodeHandshakeOptions } from "../../../raft/transport/nodeHello.js";
@@ -28,10 +29,9 @@ const otherKey = await newClusterKey();
 function handshakeOf(
   me: number,
   its: ClusterKey = key,
-  more: Pick<NodeHandshakeOptions, "raft" | "log" | "directory"> = {},
+  more: Pick<NodeHandshakeOptions, "raft" | "log" | "directory" | "memberKey" | "introduce"> = {},
 ): NodeHandshake {
-  const nodeId = Buffer.alloc(16, me);
-  return new NodeHandshake({ key: its, me, nodeId, version: "1.2.3", ...more });
+  return new NodeHandshake({ key: its, me, version: "1.2.3", ...more });
 }
 
 /** A Raft service stub that records its callers. */
@@ -61,32 +61,118 @@ async function call(port: number, me = 0, member = 1, its: ClusterKey = key): Pr
   );
 }
 
-test("a node authenticates with its member number, its id and its version", async () => {
+test("a node authenticates with its member ID and its member key", async () => {
   const { port, node } = await startNode();
-  expect(await call(port)).toBe("answered");
+  const memberKey = MemberKey.generate();
+  const credentials = handshakeOf(0, key, { memberKey }).credentialsFor(1);
+  await new raftRpc_Stub(openChannel(port, { credentials })).TimeoutNow({});
   const identity = node.callers[0];
   expect(identity).toBeInstanceOf(NodeIdentity);
-  expect(identity).toMatchObject({
-    clusterId: key.clusterId.toString("hex"),
-    nodeId: "00".repeat(16),
-    member: 0,
-    version: "1.2.3",
-    privileged: true,
-  });
+  expect(identity).toMatchObject({ member: 0, publicKey: memberKey.publicKey, privileged: true });
 });
 
+test("a probe gains no privileges, so the seed that it dials can't relay it to a member", async () => {
+  const { port, node } = await startNode();
+  const credentials = handshakeOf(0).credentialsFor(null, { onProbed: () => {} });
+  await new raftRpc_Stub(openChannel(port, { credentials })).TimeoutNow({});
+  expect(node.callers).toEqual([undefined]);
+});
+
+test("an open connection loses its privileges when its cluster key is revoked", async () => {
+  let current = key;
+  const node = new Listener();
+  const { port } = await serve([node, new NodeHandshake({ key: () => current, me: 1 })]);
+  expect(await call(port)).toBe("answered");
+  current = otherKey;
+  expect(node.callers[0]).toMatchObject({ privileged: false, isAdmitted: false });
+});
+
+/** Passes the handshake on to `connection`, after `change` has altered the client's proof. */
+function tamper(connection: UnaryChannel, change: (proof: object) => object): UnaryChannel {
+  return {
+    callMethod(method, controller, request, done) {
+      const { Proof } = request as { Proof?: object };
+      const sent = Proof === undefined ? request : { ...request, Proof: change(Proof) };
+      connection.callMethod(method, controller, sent, done);
+    },
+  };
+}
+
 describe("the handshake rejects", () => {
-  test("a node of another cluster", async () => {
+  test("a node of another cluster, and both sides report both IDs", async () => {
+    const warnings: string[] = [];
+    const log = { ...silentLogger, warn: (_: unknown, text: string) => void warnings.push(text) };
+    const ids = ["a", "b"].map((digit) => digit.repeat(32));
+    const [client, server] = ids.map((clusterId, me) => {
+      const members = firstMembers([0, 1].map((id) => ({ id, addresses: [] })));
+      return handshakeOf(me, key, {
+        log,
+        directory: new PeerDirectory(me, { ...members, clusterId }),
+      });
+    });
+    const why = `different clusters, ${ids.join(" and ")}`;
+    expect(await connectNodes(client!, server!)).toContain(why);
+    expect(warnings).toEqual([expect.stringContaining(why), expect.stringContaining(why)]);
+  });
+
+  test("a node with another cluster key", async () => {
     const { port, node } = await startNode();
-    expect(await call(port, 0, 1, otherKey)).toContain("different clusters");
+    expect(await call(port, 0, 1, otherKey)).toContain("different cluster keys");
     expect(node.callers).toEqual([]);
   });
 
-  test("a node with another key", async () => {
-    const { port } = await startNode();
-    const secondKey = await newClusterKey(key);
-    expect(await call(port, 0, 1, secondKey)).toContain("different keys");
+  test.each([
+    ["ClusterKey", "the cluster key"],
+    ["Signature", "its member key"],
+  ])("a client with an invalid %s proof", async (field, what) => {
+    const forged = tamper(await open(), (proof) => ({ ...proof, [field]: Buffer.alloc(64, 1) }));
+    await expect(handshakeOf(0).credentialsFor(1).authenticate(forged)).rejects.toThrow(
+      `the client failed to prove that it has ${what}`,
+    );
   });
+
+  test("a client that echoes the server's proof of the cluster key", async () => {
+    const connection = await open();
+    let echo = {};
+    const recording: UnaryChannel = {
+      callMethod: (method, controller, request, done) =>
+        connection.callMethod(method, controller, request, (reply) => {
+          echo = {
+            ClusterKey: (reply as { Proof?: { ClusterKey: unknown } } | null)?.Proof?.ClusterKey,
+          };
+          done(reply);
+        }),
+    };
+    const forged = tamper(recording, (proof) => ({ ...proof, ...echo }));
+    await expect(handshakeOf(0).credentialsFor(1).authenticate(forged)).rejects.toThrow(
+      "the client failed to prove that it has the cluster key",
+    );
+  });
+
+  test("a hello that was meant for another member, without answering it", async () => {
+    const connection = await open();
+    const replies: unknown[] = [];
+    const relay: UnaryChannel = {
+      callMethod: (method, controller, request, done) =>
+        connection.callMethod(method, controller, request, (reply) => {
+          replies.push(reply);
+          done(reply);
+        }),
+    };
+    await expect(handshakeOf(0).credentialsFor(2).authenticate(relay)).rejects.toThrow(
+      "expected node 2",
+    );
+    expect(replies).toEqual([null]);
+  });
+
+  test.each([null, {}, { index: 1, nextId: 1, oldVoters: [], members: [null] }])(
+    "a malformed member list: %j",
+    async (list) => {
+      const introduce = () => ({ addresses: [], members: { toJSON: () => list } as never });
+      const client = handshakeOf(0, key, { introduce });
+      expect(await connectNodes(client, handshakeOf(1))).toBe("malformed member list");
+    },
+  );
 
   test("a node with the same member number", async () => {
     const { port } = await startNode();
@@ -116,7 +202,7 @@ describe("the handshake rejects", () => {
       callMethod: (method, controller, request, done) => {
         seen.push(method.name);
         real.callMethod(method, controller, request, (reply) => {
-          done({ ...(reply as object), Proof: Buffer.alloc(32) });
+          done({ ...(reply as object), Proof: { ClusterKey: Buffer.alloc(32) } });
         });
       },
     });
@@ -183,42 +269,6 @@ describe("cluster version", () => {
   });
 });
 
-test("a connecting node advertises its current addresses", async () => {
-  const members = firstMembers([0, 1].map((id) => ({ id, addresses: [`n${id}:1`] })));
-  const [client, server] = [0, 1].map((id) => new PeerDirectory(id, members, [`moved${id}:1`]));
-  const moved: number[] = [];
-  for (const peerDirectory of [client!, server!])
-    peerDirectory.onMoved = (member) => moved.push(member);
-  const connected = connectNodes(
-    handshakeOf(0, key, { directory: client }),
-    handshakeOf(1, key, { directory: server }),
-  );
-  expect(await connected).toBe("authenticated");
-  // The client has just reached the server, so it needs no address update.
-  expect(moved).toEqual([0]);
-  expect([server!.getAdvertisedAddresses(0), client!.getAdvertisedAddresses(1)]).toEqual([
-    ["moved0:1"],
-    ["moved1:1"],
-  ]);
-});
-
-/** Connects a node configured with `client` members to one configured with `server` members. */
-function connectWith(client: number, server: number): Promise<string> {
-  const [first, second] = [client, server].map((count, me) => {
-    const members = Array.from({ length: count }, (_, id) => ({ id, addresses: [`n${id}:1`] }));
-    return handshakeOf(me, key, { directory: new PeerDirectory(me, firstMembers(members), []) });
-  });
-  return connectNodes(first!, second!);
-}
-
-test("nodes of a new cluster must have the same member list, to prevent split brain", async () => {
-  expect(await connectWith(3, 3)).toBe("authenticated");
-  const rejection =
-    "the config files differ: the client lists nodes 0, 1, 2, the server lists 0, 1, 2, 3, 4";
-  expect(await connectWith(3, 5)).toContain(rejection);
-  expect(await connectWith(5, 3)).toContain("the client lists nodes 0, 1, 2, 3, 4");
-});
-
 /** Starts a proxy that records what the client sends. */
 async function startWiretap(port: number): Promise<{ port: number; heard: Buffer[] }> {
   const heard: Buffer[] = [];
@@ -244,7 +294,7 @@ test("a replayed handshake does not authenticate another connection", async () =
   await eventually("the call arrives", async () => node.callers.length === 2);
   expect(node.callers[1]).toBeUndefined();
   await eventually("a rejection", async () =>
-    Buffer.concat(replies).includes("invalid cluster key proof"),
+    Buffer.concat(replies).includes("failed to prove that it has the cluster key"),
   );
 });
 
@@ -268,7 +318,7 @@ describe("a connection allows", () => {
 
   test("only one proof", async () => {
     const connection = await open();
-    const guess = { Proof: Buffer.alloc(32) };
+    const guess = { Proof: { ClusterKey: Buffer.alloc(32) } };
     const guessFirst: UnaryChannel = {
       callMethod: (method, controller, request, done) => {
         const go = (): void => connection.callMethod(method, controller, request, done);
@@ -283,7 +333,7 @@ describe("a connection allows", () => {
 
   test("no proof without a hello, and no oversized hello", async () => {
     const connection = await open();
-    await expect(callUnary(connection, Prove, { Proof: Buffer.alloc(32) })).rejects.toThrow(
+    await expect(callUnary(connection, Prove, {})).rejects.toThrow(
       "proof received without a hello, or after the hello expired",
     );
     const large = { Hello: Buffer.alloc(2_000) };
@@ -294,15 +344,15 @@ describe("a connection allows", () => {
 test("a peer that never responds is logged, unless it may be a C++ node", async () => {
   const warnings: string[] = [];
   const log = { ...silentLogger, warn: (_: unknown, text: string) => void warnings.push(text) };
-  const handshake = new NodeHandshake({ key, me: 0, nodeId: Buffer.alloc(16), log });
+  const handshake = new NodeHandshake({ key, me: 0, log });
   const silent: UnaryChannel = {
     callMethod: (_method, controller, _request, done) => {
       controller.setFailed("no reply in time", RpcStatus.DEADLINE_EXCEEDED);
       done(null);
     },
   };
-  for (const maybeOriginal of [true, false]) {
-    const credentials = handshake.credentialsFor(maybeOriginal ? 1 : 2, maybeOriginal);
+  for (const maybeCppNode of [true, false]) {
+    const credentials = handshake.credentialsFor(maybeCppNode ? 1 : 2, { maybeCppNode });
     await expect(credentials.authenticate(silent)).rejects.toThrow("no reply in time");
   }
   expect(warnings).toEqual([expect.stringContaining("authentication with node 2 failed")]);

@@ -1,120 +1,120 @@
 import { describe, expect, test } from "vitest";
-import { firstMembers, type Members } from "../../../raft/core/members.js";
-import { PeerDirectory } from "../../../raft/transport/peerDirectory.js";
+import {
+  firstMembers,
+  withRevocations,
+  type Member,
+  type Members,
+} from "../../../raft/core/members.js";
+import { PeerDirectory, type Peer } from "../../../raft/transport/peerDirectory.js";
 
-const three = firstMembers(
-  [0, 1, 2].map((id) => ({ id, addresses: [`n${id}:1`], certificateId: `c${id}` })),
-);
+const clusterId = "a".repeat(32);
 
-/** Returns the membership record at `index`, with the given nodes removed and added. */
-function later(index: number, removed: readonly number[], ...added: readonly number[]): Members {
-  const left = three.members.filter(({ id }) => !removed.includes(id));
-  const members = [
-    ...left,
-    ...added.map((id) => ({ id, role: "voter" as const, addresses: [`n${id}:1`] })),
-  ];
-  return { ...three, index, members, nextId: Math.max(2, ...added) + 1 };
+function createMember(id: number): Member {
+  return {
+    id,
+    role: "voter",
+    addresses: [`n${id}:1`],
+    publicKey: `k${id}`,
+    certificateId: `c${id}`,
+  };
 }
 
-/** Returns the membership record at `index`, with a node 3 that has the given storage ID. */
-function withNode3(index: number, storageId: string): Members {
-  const record = later(index, [], 3);
-  const members = record.members.map((one) => (one.id === 3 ? { ...one, storageId } : one));
-  return { ...record, members };
+const three: Members = { ...firstMembers([0, 1, 2].map(createMember)), clusterId, secrets: ["s0"] };
+
+/** Returns the member list that a leader would log at `index`. */
+function change(now: Members, index: number, members: readonly Member[]): Members {
+  const nextId = Math.max(now.nextId, ...members.map(({ id }) => id + 1));
+  return withRevocations(now, { ...now, index, nextId, members }, () => `s${index}`);
 }
 
-/** Creates the peer directory of node `me`, whose log ends with `record`. */
-function createDirectory(me: number, record = three, own = [`n${me}:1`]): PeerDirectory {
-  const directory = new PeerDirectory(me, three, own);
-  directory.updateFromLog(record, record);
-  return directory;
+/** Node 3 has replaced node 2. */
+const replaced = change(three, 9, [0, 1, 3].map(createMember));
+
+function peer(id: number, more: Partial<Peer> = {}): Peer {
+  const identity = { id, clusterId, publicKey: `k${id}`, certificateId: `c${id}` };
+  return { ...identity, secret: undefined, isCppCompatible: false, knownVersion: 2, ...more };
 }
 
-function addressesOf(directory: PeerDirectory, member: number): string[] {
-  return directory.getAddresses(member).map(({ host, port }) => `${host}:${port}`);
-}
+describe("a peer is a member", () => {
+  const directory = new PeerDirectory(0, three);
 
-describe("two nodes that connect", () => {
-  test("exchange the latest member list and addresses", () => {
-    const [old, recent] = [createDirectory(0), createDirectory(3, later(9, [2], 3))];
-    recent.handleIntroduction(1, createDirectory(1, three, ["moved:1"]).introduction);
-    expect(old.find(3)).toBeUndefined();
-    old.handleIntroduction(3, recent.introduction);
-    expect(old.find(3)?.role).toBe("voter");
-    expect(old.wasRemoved(2)).toBe(true);
-    expect(addressesOf(old, 1)).toEqual(["moved:1", "n1:1"]);
-    // An older record is ignored.
-    old.handleIntroduction(1, createDirectory(1).introduction);
-    expect(old.wasRemoved(2)).toBe(true);
+  test("with its own key and certificate, and the same cluster ID", () => {
+    expect(directory.check(peer(1))).toBeNull();
+    expect(directory.check(peer(1, { certificateId: undefined }))).toBeNull();
+    expect(directory.check(peer(1, { publicKey: "k2" }))).toContain("member key of node 1");
+    expect(directory.check(peer(1, { certificateId: "c2" }))).toContain(
+      "does not belong to node 1",
+    );
+    expect(directory.check(peer(1, { clusterId: "b".repeat(32) }))).toContain("different clusters");
+    expect(directory.check(peer(1, { clusterId: undefined }))).toContain("belong to a cluster yet");
   });
 
-  test("detect a member's address change exactly once", () => {
-    const directory = createDirectory(0);
-    expect(directory.handleIntroduction(1, createDirectory(1).introduction)).toBe(false);
-    const moved = createDirectory(1, three, ["moved:1"]).introduction;
-    expect(directory.handleIntroduction(1, moved)).toBe(true);
-    expect(directory.handleIntroduction(1, moved)).toBe(false);
-    expect(addressesOf(directory, 1)[0]).toBe("moved:1");
-    expect(directory.getAdvertisedAddresses(1)).toEqual(["moved:1"]);
+  test("of a lagging node that does not list it, if it knows the membership secret", () => {
+    expect(directory.check(peer(3))).toContain("node 3 is not a known member");
+    expect(directory.check(peer(3, { secret: "s0" }))).toBeNull();
+    expect(directory.check(peer(3, { secret: "s0", certificateId: "c1" }))).not.toBeNull();
   });
 });
 
-test("a removed node detects its removal exactly once", () => {
-  const directory = createDirectory(2);
-  let notified = 0;
-  directory.onRemoved = () => notified++;
-  directory.handleIntroduction(0, createDirectory(0, later(9, [2])).introduction);
-  directory.handleIntroduction(1, createDirectory(1, later(10, [2], 3)).introduction);
-  expect(notified).toBe(1);
-});
+describe("a removed node", () => {
+  const directory = new PeerDirectory(0, three);
+  directory.commit(replaced);
+  const plain = { publicKey: "k2", certificateId: undefined, secret: "s0" };
 
-describe("a cluster that was restored from a backup", () => {
-  test("ignores records older than its log", () => {
-    const directory = new PeerDirectory(0, three, ["n0:1"]);
-    let notified = 0;
-    directory.onRemoved = () => notified++;
-    const old = createDirectory(1, later(9, [0], 3)).introduction;
-    directory.updateFromLog(three, three, 1e12);
-    directory.handleIntroduction(1, old);
-    expect(notified).toBe(0);
-    expect(directory.find(0)?.id).toBe(0);
+  test("is rejected under its own ID, even with the new secret", () => {
+    expect(directory.check(peer(2, { ...plain, secret: "s9" }))).toContain("node 2 was removed");
   });
 
-  test("treats a node of the old cluster as removed if its id was reassigned", () => {
-    const old = new PeerDirectory(3, withNode3(9, "old"), ["n3:1"]);
-    let notified = 0;
-    old.onRemoved = () => notified++;
-    old.handleIntroduction(1, createDirectory(1, withNode3(20, "old")).introduction);
-    expect([notified, old.isRemoved]).toEqual([0, false]);
-    old.handleIntroduction(1, createDirectory(1, withNode3(1e12 + 5, "new")).introduction);
-    expect([notified, old.isRemoved]).toEqual([1, true]);
+  test.each([1, 3, 4, 1e6])("is rejected under the ID %d", (id) => {
+    expect(directory.check(peer(id, plain))).not.toBeNull();
+    expect(directory.check(peer(id, { certificateId: "c2", secret: "s9" }))).toContain("revoked");
+  });
+
+  test("stays removed while an older log is replayed", () => {
+    directory.setLogged({ ...three, index: 2 });
+    expect(directory.commit({ ...three, index: 2 })).toBe(false);
+    expect(directory.check(peer(2))).not.toBeNull();
   });
 });
 
-test("a record that may still be rolled back removes no node", () => {
-  const directory = createDirectory(0);
-  directory.updateFromLog(later(9, [2], 3), three);
-  expect(directory.wasRemoved(2)).toBe(false);
-  expect(directory.find(3)?.id).toBe(3);
-  directory.updateFromLog(three, three);
-  expect(directory.find(3)).toBeUndefined();
+test("a member's new key revokes its old key and secret, but not its certificate", () => {
+  const directory = new PeerDirectory(0, three);
+  const members = three.members.map((it) => (it.id === 1 ? { ...it, publicKey: "new" } : it));
+  directory.commit(change(three, 5, members));
+  expect(directory.check(peer(1, { publicKey: "new" }))).toBeNull();
+  expect(directory.check(peer(1, { secret: "s0" }))).toContain("member key of node 1");
 });
 
-test("a member's certificate comes from the log, or else from the config file", () => {
-  const directory = createDirectory(0, later(9, [], 3));
-  expect([1, 3, 4].map((id) => directory.getCertificateId(id))).toEqual([
-    "c1",
-    undefined,
-    undefined,
+test("the revocation list applies to a member that the log does not know to be removed", () => {
+  const directory = new PeerDirectory(0, three);
+  directory.revocationList = new Set(["c2"]);
+  expect(directory.check(peer(2))).toContain("revoked");
+});
+
+test("a member list that may still be rolled back removes no node", () => {
+  const directory = new PeerDirectory(0, three);
+  directory.setLogged(replaced);
+  expect([directory.check(peer(2)), directory.check(peer(3))]).toEqual([null, null]);
+  directory.setLogged(three);
+  expect(directory.check(peer(3))).not.toBeNull();
+});
+
+test("nodes without a cluster ID exchange Raft messages only if both are C++-compatible", () => {
+  const listed = firstMembers([0, 1].map((id) => ({ id, addresses: [] })));
+  const accepts = (isOwn: boolean, isCppCompatible: boolean): boolean =>
+    new PeerDirectory(0, listed, [], () => isOwn).check(
+      peer(1, { clusterId: undefined, isCppCompatible }),
+    ) === null;
+  expect([accepts(true, true), accepts(false, true), accepts(true, false)]).toEqual([
+    true,
+    false,
+    false,
   ]);
 });
 
-test.each(["rubbish", "null", "{}", '{"index":1,"nextId":1,"oldVoters":[],"members":[null]}'])(
-  "rejects a malformed introduction: %s",
-  (text) => {
-    const introduction = { Addresses: [], Members: Buffer.from(text) };
-    expect(() => createDirectory(0).handleIntroduction(1, introduction)).toThrow(
-      /malformed member list|not valid JSON/,
-    );
-  },
-);
+test("a member's advertised address comes first, and is reported as new exactly once", () => {
+  const directory = new PeerDirectory(0, three);
+  const advertise = (address: string): boolean => directory.setAdvertisedAddresses(1, [address]);
+  expect(["n1:1", "moved:1", "moved:1"].map(advertise)).toEqual([false, true, false]);
+  expect(directory.getAddressTexts(1)).toEqual(["moved:1", "n1:1"]);
+});

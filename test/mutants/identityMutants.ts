@@ -1,0 +1,141 @@
+import type { Mutant } from "./mutant.js";
+
+const hello = "raft/transport/nodeHello.ts";
+const directory = "raft/transport/peerDirectory.ts";
+const peers = "raft/transport/peers.ts";
+const bootstrap = "raft/transport/bootstrap.ts";
+const members = "raft/core/members.ts";
+
+type Row = [name: string, breaks: string, file: string, from: string, to: string];
+
+/** Cluster and member identity: see docs/reference/threat-model.md. */
+export const identityMutants: readonly Mutant[] = (
+  [
+    [
+      "identity: cluster ID not compared",
+      "nodes of different clusters exchange Raft messages",
+      directory,
+      "if (clusterId !== this.clusterId) return describeClusterMismatch(clusterId, this.clusterId);",
+      "",
+    ],
+    [
+      "identity: member key not proved",
+      "anyone who has seen a member's public key can act as that member",
+      hello,
+      "!verifySignature(hello.PublicKey, transcript, proof?.Signature ?? noBytes)",
+      "verifySignature === null",
+    ],
+    [
+      "identity: any member key accepted",
+      "a holder of the cluster key can claim any member's ID",
+      directory,
+      "if (member?.publicKey === publicKey) return null;",
+      "if (member !== undefined) return null;",
+    ],
+    [
+      "identity: former secret accepted",
+      "a removed node poses as a member that joined later",
+      directory,
+      "peer.secret !== undefined && peer.secret === this.secret",
+      "peer.secret !== undefined",
+    ],
+    [
+      "identity: secret not proved",
+      "any admitted node poses as a member that joined later",
+      hello,
+      'secret !== undefined && proves(secret, "membership", proof?.Secret)',
+      "secret !== undefined",
+    ],
+    [
+      "identity: unlisted leader rejected",
+      "a lagging node never accepts a leader that joined later",
+      directory,
+      "if (peer.secret !== undefined && peer.secret === this.secret) return null;",
+      "",
+    ],
+    [
+      "identity: secret survives a removal",
+      "a removed node can sign etcd tokens and pose as a new member",
+      members,
+      "[createSecret(), ...now.secrets]",
+      "[...now.secrets]",
+    ],
+    [
+      "identity: certificate survives a removal",
+      "a removed node joins again with its certificate",
+      members,
+      "[...(now.revokedCertificates ?? []), ...certificates]",
+      "[...(now.revokedCertificates ?? [])]",
+    ],
+    [
+      "identity: revocation not stored",
+      "a node trusts a removed member again after a restart",
+      peers,
+      "void this.#save(committedMembers);",
+      ";",
+    ],
+    [
+      "identity: one accuser suffices",
+      "a single hostile peer makes a healthy node exit as removed",
+      peers,
+      "if (2 * others.filter((id) => this.#accusers.has(id)).length <= others.length) return;",
+      "void others;",
+    ],
+    [
+      "identity: unverified introduction used",
+      "a removed node moves members and reports them as removed",
+      peers,
+      "else if (this.directory.check(peer) === null) this.#onMember(",
+      "else this.#onMember(",
+    ],
+    [
+      "identity: new key from anywhere",
+      "a removed node takes over a member's ID by posing as its wiped disk",
+      peers,
+      'if (contact === "member") {',
+      "if (contact) {",
+    ],
+    [
+      "identity: secrets told to strangers",
+      "a removed node learns the new secret from a handshake",
+      peers,
+      "isAdopting ? committed : withoutSecrets({ ...committed, members })",
+      "committed",
+    ],
+    [
+      "identity: C++ mode on the peer's word",
+      "a removed node plants a log on a wiped node",
+      directory,
+      "isCppCompatible && this.isCppCompatible",
+      "isCppCompatible",
+    ],
+    [
+      "identity: probe is privileged",
+      "a seed relays a member's handshake and acts as that member",
+      "raft/transport/nodeHandshake.ts",
+      "if (!hello.IsProbe) {",
+      "if (hello) {",
+    ],
+    [
+      "identity: bootstrap ignores disagreement",
+      "nodes with different config files create two clusters",
+      bootstrap,
+      "if (problem !== null) return problem;",
+      "",
+    ],
+    [
+      "identity: bootstrap without all nodes",
+      "wiped nodes create a new cluster while the intact one is down",
+      bootstrap,
+      'mode === "majority" ? founders.length > missing.length : missing.length === 0',
+      "founders.length > missing.length",
+    ],
+    [
+      "identity: cluster adopted from a removed node",
+      "a removed node leads a wiped one into a fake cluster",
+      bootstrap,
+      "&& isTrusted(report)",
+      "",
+    ],
+  ] satisfies Row[]
+).map(([name, breaks, file, from, to]) => ({ name, breaks, file, from, to, layer: "peer" }));

@@ -1,0 +1,160 @@
+/** What a member does with its peers' introductions, and what it tells them. */
+import { expect, test } from "vitest";
+import { silentLogger } from "../../../lib/logger.js";
+import { firstMembers, type Members } from "../../../raft/core/members.js";
+import type { Raft } from "../../../raft/raft.js";
+import type { RaftPeer } from "../../../raft/raftPeer.js";
+import { createCluster } from "../../../raft/transport/bootstrap.js";
+import { MemberKey } from "../../../raft/transport/memberKey.js";
+import { NodeHandshake } from "../../../raft/transport/nodeHandshake.js";
+import type { Introduction } from "../../../raft/transport/nodeHello.js";
+import { PeerDirectory } from "../../../raft/transport/peerDirectory.js";
+import { Peers } from "../../../raft/transport/peers.js";
+import { serve } from "../../rpc/support.js";
+import { closeLater } from "../../support/cleanup.js";
+import { eventually } from "../../support/eventually.js";
+import { newClusterKey } from "../../support/testKey.js";
+
+const key = await newClusterKey();
+const keys = [0, 1, 2].map(() => MemberKey.generate());
+const listed = firstMembers(keys.map((_, id) => ({ id, addresses: [`n${id}:1`] })));
+const three: Members = {
+  ...createCluster(listed),
+  index: 2,
+  members: listed.members.map((member) => ({ ...member, publicKey: keys[member.id]!.publicKey })),
+};
+const versions = {
+  clusterVersion: 2,
+  knownVersion: 2,
+  setSupportedVersion() {},
+  nodeConnected() {},
+};
+
+function without(id: number): Members {
+  return { ...three, index: 9, members: three.members.filter((member) => member.id !== id) };
+}
+
+/** Starts node 0, whose Raft is a leader that records its proposals. */
+function startLeader() {
+  const seen = { proposed: [] as Members[], saved: [] as unknown[], reconnects: 0, removals: 0 };
+  const raft = {
+    ...versions,
+    hasSettledLeader: true,
+    members: three,
+    committedMembers: three,
+    bootstrap() {},
+    getState: () => ({ isLeader: true }),
+    changeMembers: (next: Members) => seen.proposed.push(next),
+  };
+  const peers = new Peers({
+    me: 0,
+    key,
+    raft: raft as unknown as Raft,
+    state: { key: keys[0]!, members: three },
+    save: async ({ members }) => void seen.saved.push(members),
+    listed,
+    mode: "all",
+    addresses: [],
+    seeds: [],
+    options: {},
+    connect: () => ({ reconnect: () => seen.reconnects++ }) as unknown as RaftPeer,
+    onRemoved: () => seen.removals++,
+    onFailure: () => {},
+    log: silentLogger,
+  });
+  for (const id of [1, 2]) peers.connect(id);
+  peers.start();
+  closeLater(() => peers.stop());
+  return { peers, raft, seen };
+}
+
+/** A peer that claims to be node `me`, and that records the leader's introduction. */
+function createPeer(me: number, memberKey: MemberKey, members: Members, more = {}) {
+  const { addresses = [], isCppCompatible = false } = more as Introduction & {
+    isCppCompatible?: true;
+  };
+  const heard: Introduction[] = [];
+  const handshake = new NodeHandshake({
+    key,
+    me,
+    memberKey,
+    raft: versions,
+    directory: new PeerDirectory(me, members, [], () => isCppCompatible),
+    introduce: () => ({ addresses, members }),
+    onPeer: (_, introduction) => heard.push(introduction),
+  });
+  return { handshake, heard };
+}
+
+async function connect(client: NodeHandshake, server: NodeHandshake, to: number): Promise<void> {
+  const { channel } = await serve([server]);
+  await client
+    .credentialsFor(to)
+    .authenticate(channel)
+    .catch(() => {});
+}
+
+test("a member's new address is dialed at once, and proposed for the log", async () => {
+  const { peers, seen } = startLeader();
+  await connect(
+    createPeer(1, keys[1]!, three, { addresses: ["moved:1"] }).handshake,
+    peers.handshake,
+    0,
+  );
+  expect(seen.reconnects).toBe(1);
+  const next = await eventually("a proposal", async () => seen.proposed[0]);
+  expect(next.members.map(({ addresses }) => addresses[0])).toEqual(["n0:1", "moved:1", "n2:1"]);
+});
+
+test("only a committed removal is enforced and written to the member file", async () => {
+  const { peers, raft, seen } = startLeader();
+  raft.members = without(2);
+  peers.followLog();
+  expect(peers.directory.find(2)).toBeDefined();
+  raft.committedMembers = raft.members;
+  peers.followLog();
+  expect(peers.directory.find(2)).toBeUndefined();
+  await peers.stop();
+  expect(seen.saved).toEqual([raft.members]);
+});
+
+test("a node believes in its removal only when a majority of verified members report it", async () => {
+  const { peers, seen } = startLeader();
+  const accuse = (me: number, memberKey: MemberKey, secrets = three.secrets!) =>
+    connect(createPeer(me, memberKey, { ...without(0), secrets }).handshake, peers.handshake, 0);
+  await accuse(1, keys[1]!);
+  await accuse(1, keys[1]!);
+  await accuse(2, keys[1]!, ["a former secret"]);
+  expect([seen.removals, peers.directory.committed]).toEqual([0, three]);
+  await accuse(2, keys[2]!);
+  expect(seen.removals).toBe(1);
+});
+
+test("a new key is proposed only for an empty node that was found at the member's address", async () => {
+  const { peers, seen } = startLeader();
+  const newKey = MemberKey.generate();
+  const wiped = createPeer(1, newKey, listed, { addresses: ["elsewhere:1"] });
+  await connect(wiped.handshake, peers.handshake, 0);
+  expect(peers.directory.getAddressTexts(1)).toEqual(["n1:1"]);
+  await connect(
+    peers.handshake,
+    createPeer(1, newKey, listed, { isCppCompatible: true }).handshake,
+    1,
+  );
+  expect(seen.proposed).toEqual([]);
+  await connect(peers.handshake, wiped.handshake, 1);
+  expect(seen.proposed[0]!.members[1]!.publicKey).toBe(newKey.publicKey);
+});
+
+test("the membership secrets go only to a node whose key is in the committed list", async () => {
+  const { peers } = startLeader();
+  const others = [MemberKey.generate(), keys[2]!, keys[1]!].map((own) =>
+    createPeer(1, own, listed),
+  );
+  for (const { handshake } of others) await connect(handshake, peers.handshake, 0);
+  expect(others.map(({ heard }) => heard[0]!.members!.secrets)).toEqual([
+    undefined,
+    undefined,
+    three.secrets,
+  ]);
+});
