@@ -213,6 +213,10 @@ async function checkNoLeftoverData(
   }
 }
 
+function skip(reason: string): never {
+  throw new RpcError(RpcStatus.UNAVAILABLE, reason);
+}
+
 /** Sends AddMember to the seeds, and to the members that they list, until the leader accepts it. */
 async function addToCluster(
   { seeds, staysLearner, replaces }: JoinOptions,
@@ -231,9 +235,6 @@ async function addToCluster(
   // A seed that fails these checks is skipped, because it may be a stale address.
   const onPeer = ({ clusterId, certificateId = "" }: Peer): void => {
     const expected = settings.node.clusterId;
-    const skip = (reason: string): never => {
-      throw new RpcError(RpcStatus.UNAVAILABLE, reason);
-    };
     if (readRevocationList().has(certificateId)) skip(describeRevocation(certificateId));
     if (expected && clusterId !== expected) skip(`the node is not in cluster ${expected}`);
   };

@@ -62,8 +62,9 @@ export function firstMembers(members: readonly Omit<Member, "role">[]): Members 
   };
 }
 
-export function withoutSecrets({ secrets: _, ...members }: Members): Members {
-  return members;
+export function withoutSecrets(members: Members): Members {
+  const { secrets: _, ...rest } = members;
+  return rest;
 }
 
 /** Revokes the credentials of the members that `next` removes, and of those whose keys it replaces. */

@@ -245,10 +245,13 @@ export function decodeIntroduction(
 
 /** May also throw, for a value that is not even an object with arrays. */
 function isWellFormed(list: Members): boolean {
-  const isText = (value: unknown): boolean => typeof value === "string";
   return (
     [list.index, list.nextId, ...list.oldVoters].every(isCount) &&
     list.members.every(({ id, addresses }) => isCount(id) && addresses.every(isText)) &&
     [list.secrets ?? [], list.revokedCertificates ?? []].every((texts) => texts.every(isText))
   );
+}
+
+function isText(value: unknown): boolean {
+  return typeof value === "string";
 }

@@ -10,8 +10,8 @@ export const versionMutants: readonly Mutant[] = [
     breaks: "a new cluster is not native until all its members have responded",
     layer,
     file: leader,
-    from: "this.#log.lastIndex === 0 || isRestored",
-    to: "isRestored",
+    from: "if (this.#log.lastIndex === 0) {",
+    to: "if (this.#log.lastIndex < 0) {",
   },
   {
     name: "version raised past an old binary",

@@ -147,6 +147,8 @@ test("a wiped node with its certificate may come back at another address", async
   await writeFile(cluster.configFiles[2], formatConfigFile(moved));
   cluster.start(2);
   await cluster.logs(2, "this node can now vote");
+  await cluster.stop(0);
+  expect(await cluster.client.getString("x")).toBe("1");
 });
 
 test("a node does not start with a missing or foreign member file, and --rebuild repairs it", async () => {

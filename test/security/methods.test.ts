@@ -107,7 +107,8 @@ function createRequest(name: string, keyScope: "own" | "foreign"): object {
     case "Access.Login":
       return { user: "ada", password: token };
     case "Cluster.AddMember":
-      return { storage_id: "no address, so nothing changes" };
+      // Without an address, nothing changes.
+      return {};
     case "Cluster.RemoveMember":
       return { id: 1_000 };
     case "raftRpc.RequestVote":
@@ -129,9 +130,10 @@ async function mayCall(
   const options = { timeoutMs: waitTimeoutMs };
   try {
     if (name.startsWith("nodeHandshake.")) {
-      // Every role has the cluster key here, as if it had been stolen.
-      const unproved = cluster.connect(leader, { certs: role.certs });
-      await (await nodeCredentials(cluster, other, leader)).authenticate(unproved);
+      // Every role has the member key here, as if it had been stolen.
+      const credentials = await nodeCredentials(cluster, other, leader);
+      const claimed = cluster.connect(leader, { certs: role.certs, credentials });
+      await callUnary(claimed, methods.get("Health.Check")!, {}, options);
     } else if (method.kind === "server_stream") {
       const stream = callServerStream(channel, method, createRequest(name, keyScope), options);
       await stream.next();

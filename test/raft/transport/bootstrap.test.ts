@@ -79,12 +79,12 @@ describe("a new cluster", () => {
   });
 });
 
+function without(members: Members, ...ids: number[]): Members {
+  return { ...members, members: members.members.filter(({ id }) => !ids.includes(id)) };
+}
+
 describe("an existing cluster", () => {
   const real = createCluster(view(4, [...all, peer(3)]));
-  const without = (members: Members, ...ids: number[]): Members => ({
-    ...members,
-    members: members.members.filter(({ id }) => !ids.includes(id)),
-  });
 
   test("is adopted only once it lists this node's key, and only if it is the expected one", () => {
     const reports = [report(1, real)];

@@ -69,10 +69,13 @@ function startLeader() {
 }
 
 /** A peer that claims to be node `me`, and that records the leader's introduction. */
-function createPeer(me: number, memberKey: MemberKey, members: Members, more = {}) {
-  const { addresses = [], isCppCompatible = false } = more as Introduction & {
-    isCppCompatible?: true;
-  };
+function createPeer(
+  me: number,
+  memberKey: MemberKey,
+  members: Members,
+  more: { addresses?: string[]; isCppCompatible?: boolean } = {},
+) {
+  const { addresses = [], isCppCompatible = false } = more;
   const heard: Introduction[] = [];
   const handshake = new NodeHandshake({
     key,
