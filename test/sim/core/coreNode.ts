@@ -256,6 +256,8 @@ export class CoreNode implements SimNode {
   }
 
   changeMembers(next: Members): void {
+    // A queued change would escape `mayLoseDisk`, and could later make a wiped node indispensable.
+    if (this.#isPaused) return;
     this.input("change members", (core) => core.changeMembers(next), next.members.length);
   }
 
