@@ -210,9 +210,11 @@ describe("revoked permissions", () => {
 });
 
 describe("hundreds of concurrent logins with wrong passwords", () => {
-  it("neither lock out users with cached credentials nor cause a leader change", async () => {
+  it("neither lock out users at the same address nor cause a leader change", async () => {
     const login = { user: "ada", password: "sesame" };
+    const token = { user: "ada", password: randomBytes(32).toString("hex") };
     await changeAccess(cluster, { add_secret: { ...login, id: randomBytes(16) } });
+    await changeAccess(cluster, { add_secret: { ...token, id: randomBytes(16), is_token: true } });
     const leader = await cluster.leader();
     const { term } = cluster.node(leader).raft.status();
     const connect = () => new Access_Stub(cluster.connect(leader, { certs: "anonymous" }));
@@ -225,8 +227,9 @@ describe("hundreds of concurrent logins with wrong passwords", () => {
       ),
     );
     expect(await Promise.race(guesses)).toMatch(/UNAVAILABLE|UNAUTHENTICATED/);
-    await connect().Login(login);
-    await cluster.clerkAs("anonymous", { login }).put("a/x", "1");
+    await connect().Login(token);
+    // A password from the attacker's address is throttled like the guesses, so the Clerk has to retry.
+    await cluster.clerkAs("anonymous", { login, timeoutMs: waitTimeoutMs }).put("a/x", "1");
     expect(cluster.node(leader).raft.status()).toMatchObject({ role: "leader", term });
   });
 });
