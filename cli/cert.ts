@@ -1,39 +1,55 @@
-/** `mprpc cert`: manages a cluster's CA and issues certificates for its nodes and users. */
+/** `mprpc cert`: manages a cluster's CA, and issues and revokes certificates. */
 import { randomBytes, X509Certificate } from "node:crypto";
 import { existsSync } from "node:fs";
-import { readdir, readFile } from "node:fs/promises";
+import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { MprpcConfig } from "../config/mprpcConfig.js";
 import { parseNodeId } from "../kvserver/process/serverCommand.js";
 import { parseHost } from "../lib/address.js";
 import { exitCodes, UsageError, type Command, type Values } from "../lib/commandLine.js";
 import { optionalImport } from "../lib/errors.js";
-import type * as certificates from "./cert/certificateAuthority.js";
-import { write, writeCa, writeIdentity } from "./cert/identityDirectory.js";
+import { splitAltNames } from "../rpc/api/peerIdentity.js";
+import { revocationListFile } from "../rpc/tls/revocationList.js";
+import { getCertificateNodeIds } from "../rpc/tls/tlsDirectory.js";
+import type { CertificateAuthority } from "./cert/certificateAuthority.js";
+import {
+  listIdentities,
+  mergeRevocationLists,
+  write,
+  writeCa,
+  writeIdentity,
+} from "./cert/identityDirectory.js";
 import { findSubcommand } from "./subcommands.js";
 
 const help = `Usage: mprpc cert COMMAND ...
 
 Issues the certificates that the nodes and users of a cluster use for TLS
-encryption and authentication. Requires two optional packages:
-npm install -D @peculiar/x509 reflect-metadata
+encryption and authentication. Issuing requires two optional packages:
+npm install @peculiar/x509 reflect-metadata
 
-  init DIR           create a certificate authority (CA), valid for 10 years:
+  init DIR [-f NODES]
+                     create a certificate authority (CA), valid for 10 years:
                      DIR/ca.crt and DIR/ca.key. Do not store ca.key on the
-                     nodes: its holder can impersonate any node or user
+                     nodes: its holder can impersonate any node or user. With
+                     -f, also run "node" and "client DIR root"
   node DIR -f NODES [-i N]
                      issue a certificate, valid for one year, for node N or for
-                     every node in the config file, in DIR/node0 and so on. Adds
-                     missing node IDs to the config file
+                     every node in the config file, in DIR/node0 and so on. Each
+                     directory also gets a copy of the config file, nodes.conf
   node DIR --new NAME [--host HOST]
                      issue a certificate in DIR/NAME for a node that will join
                      later. etcd clients require HOST to match the address that
                      they connect to
   client DIR NAME    issue a certificate, valid for one year, for the user NAME,
                      in DIR/NAME
+  revoke DIR ID|NAME add the certificate of a removed node to ${revocationListFile} in DIR
+                     and its subdirectories. ID is printed by "mprpc member
+                     remove"; NAME is a subdirectory, such as node2. DIR may
+                     also be the --certs directory of one node or client
 
 To renew a certificate, run "node" or "client" again and deploy the new files.
-Running nodes and clients reload them without a restart.
+Running nodes and clients reload them without a restart. A node keeps the
+certificate ID of the tls.crt that is replaced, unless that ID is revoked.
 
 To rotate the CA:
   init DIR --add     create a new CA and keep trusting the old one. Distribute
@@ -60,7 +76,6 @@ const flags = {
 const ownName = /^(?!node[0-9]+$)[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$/;
 
 interface CertContext {
-  readonly CertificateAuthority: typeof certificates.CertificateAuthority;
   readonly directory: string;
   readonly name: string;
   readonly values: Values<typeof flags>;
@@ -68,9 +83,10 @@ interface CertContext {
 
 /** Each handler resolves to the message to print. */
 const subcommands = {
-  init: { takes: ["DIR"], flags: ["add", "only-newest"], run: init },
+  init: { takes: ["DIR"], flags: ["file", "add", "only-newest"], run: init },
   node: { takes: ["DIR"], flags: ["file", "id", "new", "host"], run: issueNodes },
   client: { takes: ["DIR", "NAME"], flags: [], run: issueClient },
+  revoke: { takes: ["DIR", "ID|NAME"], flags: [], run: revoke },
 };
 
 export const command: Command<typeof flags> = {
@@ -80,44 +96,59 @@ export const command: Command<typeof flags> = {
   async run(values, operands, terminal) {
     const { run } = findSubcommand("cert", subcommands, operands, values);
     const [, directory = "", name = ""] = operands;
-    // Imported lazily, because servers and clients are installed without these optional packages.
-    const packages = ["@peculiar/x509", "reflect-metadata"];
-    const loading = import("./cert/certificateAuthority.js");
-    const { CertificateAuthority } = await optionalImport(loading, "this command", packages);
-    await terminal.writeOut(`${await run({ CertificateAuthority, directory, name, values })}\n`);
+    await terminal.writeOut(`${await run({ directory, name, values })}\n`);
     return exitCodes.done;
   },
 };
 
-async function init({ CertificateAuthority, directory, values }: CertContext): Promise<string> {
+/** Servers and clients are installed without the optional packages that the CA needs. */
+async function importCa(): Promise<typeof CertificateAuthority> {
+  const packages = ["@peculiar/x509", "reflect-metadata"];
+  const loading = import("./cert/certificateAuthority.js");
+  return (await optionalImport(loading, "this command", packages)).CertificateAuthority;
+}
+
+async function loadCa(directory: string): Promise<CertificateAuthority> {
+  return (await importCa()).load(directory);
+}
+
+async function init(context: CertContext): Promise<string> {
+  const { directory, values } = context;
+  if (values.add === true || values["only-newest"] === true) return rotateCa(context);
+  const file = join(directory, "ca.crt");
+  if (existsSync(file)) throw new Error(`${file} already exists; use --add to rotate the CA`);
+  // Validate the config file first, because "init" can't be rerun once the CA exists.
+  if (values.file !== undefined) MprpcConfig.loadFile(values.file);
+  await writeCa(directory, await (await importCa()).create());
+  const created = `Created ${file} and ca.key. Keep ca.key on this machine`;
+  if (values.file === undefined) return `${created}. Next: mprpc cert node ${directory} -f NODES`;
+  const issued = [await issueNodes(context), await issueClient({ ...context, name: "root" })];
+  return [created, ...issued].join("\n");
+}
+
+async function rotateCa({ directory, values }: CertContext): Promise<string> {
+  if (values.file !== undefined)
+    throw new UsageError('-f is only for a new CA: renew certificates with "mprpc cert node"');
   const file = join(directory, "ca.crt");
   if (values["only-newest"] === true) {
-    const { newest } = await CertificateAuthority.load(directory);
+    const { newest } = await loadCa(directory);
     await write(directory, "ca.crt", newest);
     await distributeCa(directory, newest);
     return `${file} now contains only the newest CA. Distribute each subdirectory of ${directory} to the corresponding node or user`;
   }
-  if (values.add === true) {
-    const ca = await CertificateAuthority.create(undefined, await readFile(file, "latin1"));
-    await writeCa(directory, ca);
-    await distributeCa(directory, ca.ca);
-    return `${file} now contains both the new and the old CA. Distribute each subdirectory of ${directory} to the corresponding node or user before renewing any certificate`;
-  }
-  if (existsSync(file)) throw new Error(`${file} already exists; use --add to rotate the CA`);
-  await writeCa(directory, await CertificateAuthority.create());
-  return `Created ${file} and ca.key. Next: mprpc cert node ${directory} -f NODES`;
+  const ca = await (await importCa()).create(undefined, await readFile(file, "latin1"));
+  await writeCa(directory, ca);
+  await distributeCa(directory, ca.ca);
+  return `${file} now contains both the new and the old CA. Distribute each subdirectory of ${directory} to the corresponding node or user before renewing any certificate`;
 }
 
-/** Updates `ca.crt` in every node and user subdirectory. */
 async function distributeCa(directory: string, ca: string): Promise<void> {
-  for (const name of await readdir(directory))
-    if (existsSync(join(directory, name, "tls.crt")))
-      await write(join(directory, name), "ca.crt", ca);
+  for (const own of await listIdentities(directory)) await write(own, "ca.crt", ca);
 }
 
-async function issueNodes(provided: CertContext): Promise<string> {
-  const { CertificateAuthority, directory, values } = provided;
-  if (values.new !== undefined) return issueNewNode({ ...provided, name: values.new });
+async function issueNodes(context: CertContext): Promise<string> {
+  const { directory, values } = context;
+  if (values.new !== undefined) return issueNewNode({ ...context, name: values.new });
   if (values.host !== undefined)
     throw new UsageError("--host requires --new: existing nodes use the host in the config file");
   if (values.file === undefined)
@@ -125,44 +156,56 @@ async function issueNodes(provided: CertContext): Promise<string> {
   const only = parseNodeId(values.id);
   const config = MprpcConfig.loadFile(values.file);
   if (only !== null) config.requireNode(only);
-  const ca = await CertificateAuthority.load(directory);
-  const written: string[] = [];
+  const configText = await readFile(values.file, "utf8");
+  const lines: string[] = [];
   for (const { id, host } of config.nodes) {
     if (only !== null && id !== only) continue;
     const own = join(directory, `node${id}`);
-    const issued = await ca.issueNode((await readNames(own)).id, { host });
-    await writeIdentity(own, ca.ca, issued);
-    written.push(own);
+    lines.push(await issueNode(directory, own, host));
+    await write(own, "nodes.conf", configText);
   }
-  return `Created ${written.join(", ")}. Copy each directory to the corresponding node along with the config file, and start the node with --certs DIR`;
+  const start = "mprpc server -f nodeN/nodes.conf -i N --certs nodeN";
+  return `${lines.join("\n")}\nCopy each directory to its machine. To start node N there, run: ${start}`;
 }
 
-/** On renewal, keeps the node ID of the existing certificate, and its host unless `--host` is given. */
-async function issueNewNode({
-  CertificateAuthority,
-  directory,
-  name,
-  values,
-}: CertContext): Promise<string> {
-  const provided = values.host === undefined ? undefined : parseHost(values.host);
-  if (provided === null)
+async function issueNewNode({ directory, name, values }: CertContext): Promise<string> {
+  const host = values.host === undefined ? undefined : parseHost(values.host);
+  if (host === null)
     throw new UsageError(`invalid --host ${values.host}: expected a hostname or IP address`);
-  const ca = await CertificateAuthority.load(directory);
-  const own = getIdentityDirectory(directory, name);
-  const { id, host: previous } = await readNames(own);
-  const host = provided ?? previous;
-  const issued = await ca.issueNode(id, host === undefined ? {} : { host });
-  await writeIdentity(own, ca.ca, issued);
-  return `Created ${own}. Copy it and the cluster key to the new machine, then run: mprpc server --join HOST:PORT --certs ${name}`;
+  const issued = await issueNode(directory, getIdentityDirectory(directory, name), host);
+  return `${issued}\nCopy it to the new machine, then run: mprpc server --join HOST:PORT --certs ${name}`;
 }
 
-/** Returns the ID and the host in a node's existing certificate, or a new ID. */
-async function readNames(directory: string): Promise<{ id: string; host: string | undefined }> {
-  const old = await readFile(join(directory, "tls.crt")).catch(() => null);
-  const names = old === null ? "" : (new X509Certificate(old).subjectAltName ?? "");
-  const [id] = /[0-9a-f]{32}/.exec(names) ?? [randomBytes(16).toString("hex")];
+/**
+ * Issues a node certificate in the subdirectory `own`. The member list binds a member to its certificate ID, so a
+ * renewal keeps it.
+ * @param newHost default: the host in the existing certificate.
+ */
+async function issueNode(directory: string, own: string, newHost?: string): Promise<string> {
+  const ca = await loadCa(directory);
+  const old = await readNodeCertificate(own);
+  const isRenewal = old !== null && !(await mergeRevocationLists(directory)).has(old.id);
+  const id = isRenewal ? old.id : randomBytes(16).toString("hex");
+  const host = newHost ?? old?.host;
+  await writeIdentity(own, ca.ca, await ca.issueNode(id, host === undefined ? {} : { host }));
+  await mergeRevocationLists(directory);
+  const issued = `${isRenewal ? "Renewed" : "Created"} ${own}, certificate ID ${id}`;
+  if (isRenewal || old === null) return issued;
+  return `${issued}. Its previous ID is revoked, and the new one lets its holder join the cluster: do not copy it to the removed machine unless you trust it`;
+}
+
+/** Returns null unless the directory contains a node certificate. */
+async function readNodeCertificate(
+  directory: string,
+): Promise<{ id: string; host: string | undefined } | null> {
+  const file = join(directory, "tls.crt");
+  if (!existsSync(file)) return null;
+  const { subjectAltName = "" } = new X509Certificate(await readFile(file));
+  const subjectAltNames = splitAltNames(subjectAltName);
+  const [id] = getCertificateNodeIds({ authorized: true, subjectAltNames });
   // The host is the third subject alternative name; the first two identify the node.
-  return { id, host: names.split(", ")[2]?.replace(/^(?:DNS|IP Address):/, "") };
+  const host = subjectAltNames[2]?.replace(/^(?:DNS|IP Address):/, "");
+  return id === undefined ? null : { id, host };
 }
 
 /** Returns the certificate directory of a user, or of a node that is not in the config file. */
@@ -172,13 +215,23 @@ function getIdentityDirectory(directory: string, name: string): string {
   throw new UsageError(`invalid name ${JSON.stringify(name)}: ${allowed}`);
 }
 
-async function issueClient({
-  CertificateAuthority,
-  directory,
-  name,
-}: CertContext): Promise<string> {
-  const ca = await CertificateAuthority.load(directory);
+async function issueClient({ directory, name }: CertContext): Promise<string> {
+  const ca = await loadCa(directory);
   const own = getIdentityDirectory(directory, name);
   await writeIdentity(own, ca.ca, await ca.issueClient(name));
-  return `Created ${own}. Send this directory to the user for use with --certs`;
+  await mergeRevocationLists(directory);
+  return `Created ${own}. The user ${name} passes this directory to --certs`;
+}
+
+async function revoke({ directory, name }: CertContext): Promise<string> {
+  if (!existsSync(join(directory, "ca.crt")))
+    throw new Error(`${directory} is not a certificate directory: it has no ca.crt`);
+  const own = join(directory, name);
+  const id = /^[0-9a-f]{32}$/.test(name) ? name : (await readNodeCertificate(own))?.id;
+  if (id === undefined)
+    throw new UsageError(
+      `${name} is not a certificate ID, and ${own} has no node certificate. To lock out a user, run "mprpc user remove"`,
+    );
+  await mergeRevocationLists(directory, [id]);
+  return `Added certificate ${id} to ${join(directory, revocationListFile)} and to the lists in its subdirectories. Copy the file to every node and client, next to ca.crt. No restart is required`;
 }

@@ -35,7 +35,7 @@ export interface ConfigValue {
 export class MprpcConfig {
   readonly fileName: string;
   readonly nodes: readonly NodeAddress[];
-  /** All entries other than node addresses and IDs, by key. */
+  /** All entries other than node addresses, by key. */
   readonly options: ReadonlyMap<string, ConfigValue>;
   /** Non-fatal problems, each prefixed with the file name and line number. */
   readonly warnings: readonly string[];
@@ -149,7 +149,7 @@ function readNodes(fileName: string, values: ReadonlyMap<string, ConfigValue>): 
   const nodes = [...found.keys()]
     .sort((a, b) => a - b)
     .map((id, position) => readNode(fileName, id, position, found.get(id) ?? {}));
-  rejectDuplicates(fileName, nodes, "address", ({ host, port }) => canonicalAddress(host, port));
+  rejectDuplicateAddresses(fileName, nodes);
   return nodes;
 }
 
@@ -159,6 +159,10 @@ function collectNodeKeys(
 ): Map<number, NodeKeys> {
   const found = new Map<number, NodeKeys>();
   for (const [key, value] of values) {
+    if (/^node[0-9]+id$/.test(key)) {
+      const problem = `${key} is not a setting: delete this line. The cluster records certificate IDs in its member list`;
+      throw new ConfigError(fileName, value.line, problem);
+    }
     const [, digits = "", field] = nodeKey.exec(key) ?? [];
     if (field !== "ip" && field !== "port") continue;
     const id = Number(digits);
@@ -207,22 +211,16 @@ function getWildcardWarnings(fileName: string, nodes: readonly NodeAddress[]): s
   });
 }
 
-function rejectDuplicates(
-  fileName: string,
-  nodes: readonly NodeAddress[],
-  what: string,
-  getValue: (node: NodeAddress) => string | undefined,
-): void {
+function rejectDuplicateAddresses(fileName: string, nodes: readonly NodeAddress[]): void {
   const owners = new Map<string, number>();
-  for (const node of nodes) {
-    const value = getValue(node);
-    if (value === undefined) continue;
-    const owner = owners.get(value);
+  for (const { id, host, port, line } of nodes) {
+    const address = canonicalAddress(host, port);
+    const owner = owners.get(address);
     if (owner !== undefined) {
-      const problem = `node${node.id} has the same ${what} as node${owner} (${value})`;
-      throw new ConfigError(fileName, node.line, problem);
+      const problem = `node${id} has the same address as node${owner} (${address})`;
+      throw new ConfigError(fileName, line, problem);
     }
-    owners.set(value, node.id);
+    owners.set(address, id);
   }
 }
 

@@ -1,7 +1,10 @@
-/** Writes certificates and keys. Running nodes reload these files when they change. */
+/** Writes certificates, keys and revocation lists. Running nodes reload these files when they change. */
+import { existsSync } from "node:fs";
+import { appendFile, readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
 import { replaceFile } from "../../raft/persister/disk/storageFs.js";
+import { readRevocationList, revocationListFile } from "../../rpc/tls/revocationList.js";
 import type { CertificateAuthority, Issued } from "./certificateAuthority.js";
 
 export async function writeCa(directory: string, ca: CertificateAuthority): Promise<void> {
@@ -21,6 +24,40 @@ export async function writeIdentity(directory: string, ca: string, issued?: Issu
   // A running node keeps using the old pair until the certificate matches the key again.
   await write(directory, "tls.key", issued.key);
   await write(directory, "tls.crt", issued.cert);
+}
+
+/** Returns the `--certs` directories of the nodes and users in a CA's directory. */
+export async function listIdentities(directory: string): Promise<string[]> {
+  const paths = (await readdir(directory)).map((name) => join(directory, name));
+  return paths.filter((path) => existsSync(join(path, "ca.crt")));
+}
+
+/**
+ * Makes the revocation lists of a directory and its subdirectories equal, and returns their IDs. A subdirectory can be
+ * ahead, because `mprpc member remove` writes to the administrator's own.
+ */
+export async function mergeRevocationLists(
+  directory: string,
+  added: readonly string[] = [],
+): Promise<ReadonlySet<string>> {
+  const directories = [directory, ...(await listIdentities(directory))];
+  const ids = new Set([...directories.flatMap((each) => [...readRevocationList(each)]), ...added]);
+  for (const each of directories) await addToRevocationList(each, [...ids]);
+  return ids;
+}
+
+/** Appends to the file, which keeps its comments and its owner: a node that can't read it rejects all peers. */
+export async function addToRevocationList(
+  directory: string,
+  ids: readonly string[],
+): Promise<void> {
+  const known = readRevocationList(directory);
+  const lines = ids.filter((id) => !known.has(id)).map((id) => `${id}\n`);
+  if (lines.length === 0) return;
+  const file = join(directory, revocationListFile);
+  const old = existsSync(file) ? await readFile(file, "latin1") : "";
+  const separator = old === "" || old.endsWith("\n") ? "" : "\n";
+  await appendFile(file, separator + lines.join(""), { flush: true });
 }
 
 /** Atomically replaces a file, which is accessible only to its owner. */

@@ -1,12 +1,13 @@
 import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
-import { readFileSync, statSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { connect, createServer } from "node:tls";
 import { beforeEach, describe, expect, it } from "vitest";
 import { command } from "../../cli/cert.js";
-import { MprpcConfig } from "../../config/mprpcConfig.js";
+import { readRevocationList } from "../../rpc/tls/revocationList.js";
 import { anyNodeName, getNodeDnsName } from "../../rpc/tls/tlsDirectory.js";
+import { readCertificateId } from "../support/nodeIdentity.js";
 import { outputOf, runInTerminal } from "../support/terminal.js";
 import { tempDir } from "../support/tempDir.js";
 import { listenOnLoopback } from "../support/listen.js";
@@ -23,7 +24,8 @@ describe("mprpc cert", () => {
   let directory = "";
   let configFile = "";
   const read = (...path: string[]): string => readFileSync(join(directory, ...path), "latin1");
-  const idOf = (node: number): string => MprpcConfig.loadFile(configFile).nodes[node]!.nodeId!;
+  const idOf = (node: number): string => readCertificateId(join(directory, `node${node}`));
+  const listRevoked = (name = ""): string[] => [...readRevocationList(join(directory, name))];
 
   beforeEach(() => {
     directory = tempDir();
@@ -132,7 +134,7 @@ describe("mprpc cert", () => {
     await cert("init", directory);
     await cert("node", directory, "-f", configFile, "-i", "1");
     const [id, key] = [idOf(1), read("node1", "tls.key")];
-    expect(idOf(0)).toBeUndefined();
+    expect(existsSync(join(directory, "node0"))).toBe(false);
     await cert("node", directory, "-f", configFile);
     expect(idOf(1)).toBe(id);
     expect(read("node1", "tls.key")).not.toBe(key);
@@ -165,12 +167,47 @@ describe("mprpc cert", () => {
     expect(read("node0", "ca.crt")).not.toContain(before);
   });
 
+  it("issues everything that a new cluster needs in one command", async () => {
+    expect(await errorOf("init", directory, "-f", "missing.conf")).toContain("no such file");
+    await cert("init", directory, "-f", configFile);
+    expect(await bothWays()).toEqual(["", ""]);
+    expect(await connectionProblem("root", "node1", anyNodeName)).toBe("");
+    expect(read("node1", "nodes.conf")).toBe(read("nodes.conf"));
+    expect(existsSync(join(directory, "node1/ca.key"))).toBe(false);
+  });
+
+  it("revokes a certificate in existing and future directories, and keeps their comments", async () => {
+    await cert("init", directory, "-f", configFile);
+    const other = "a".repeat(32);
+    writeFileSync(join(directory, "node0/revoked.txt"), "# no newline");
+    await cert("revoke", directory, "node1");
+    await cert("revoke", directory, other);
+    await cert("revoke", directory, other);
+    await cert("client", directory, "alice");
+    await cert("node", directory, "--new", "spare");
+    for (const name of ["", "root", "alice", "spare"])
+      expect(listRevoked(name)).toEqual([idOf(1), other]);
+    expect(read("node0/revoked.txt")).toBe(`# no newline\n${idOf(1)}\n${other}\n`);
+  });
+
+  it("does not renew a certificate ID that is revoked, even if only in a subdirectory", async () => {
+    await cert("init", directory, "-f", configFile);
+    const [kept, revoked] = [idOf(0), idOf(1)];
+    await cert("revoke", join(directory, "root"), revoked);
+    expect(await cert("node", directory, "-f", configFile)).toContain("previous ID is revoked");
+    expect(idOf(0)).toBe(kept);
+    expect(idOf(1)).not.toBe(revoked);
+    expect(listRevoked("node1")).toEqual([revoked]);
+  });
+
   it("reports actionable errors", async () => {
     expect(await errorOf("client", directory, "alice")).toContain(
       `run "mprpc cert init ${directory}"`,
     );
     await cert("init", directory);
     expect(await errorOf("init", directory)).toContain("ca.crt already exists");
+    expect(await errorOf("revoke", directory, "node7")).toContain("has no node certificate");
+    expect(await errorOf("revoke", tempDir(), "a".repeat(32))).toContain("it has no ca.crt");
     expect(await errorOf("node", directory)).toContain("missing required option -f FILE");
     expect(await errorOf("node", directory, "-f", configFile, "-i", "2")).toContain(
       "node 2 is not defined",

@@ -47,14 +47,9 @@ describe("a config file", () => {
     ]);
   });
 
-  test("may specify each node's certificate id", () => {
-    const id = "0123456789abcdef".repeat(2);
-    const { nodes, options } = parse(`${two}node1id=${id.toUpperCase()}\n`);
-    expect(nodes.map(({ nodeId }) => nodeId)).toEqual([undefined, id]);
-    expect(options.size).toBe(0);
-    expect(() => parse(`${two}node1id=${id}0\n`)).toThrow("nodes.conf:5: node1id must be 32 hex");
-    expect(() => parse(`${two}node0id=${id}\nnode1id=${id}\n`)).toThrow(
-      "node1 has the same id as node0",
+  test("rejects a certificate ID, and says what to do", () => {
+    expect(() => parse(`${two}node1id=${"0".repeat(32)}\n`)).toThrow(
+      "nodes.conf:5: node1id is not a setting: delete this line",
     );
   });
 

@@ -1,4 +1,4 @@
-import { readFile, writeFile } from "node:fs/promises";
+import { writeFile } from "node:fs/promises";
 import path from "node:path";
 import { beforeAll, describe, expect, test } from "vitest";
 import { command as cert } from "../../../cli/cert.js";
@@ -13,20 +13,13 @@ import { runInTerminal } from "../../support/terminal.js";
 import { shareTempDir } from "../../support/tempDir.js";
 
 const directory = shareTempDir();
-/** The config line with the certificate ID of node 0. */
-let idLine: string;
 
 beforeAll(async () => {
   const list = path.join(directory, "nodes.conf");
   const addresses = [1, 2].map((port) => ({ host: "127.0.0.1", port }));
   await writeFile(list, formatConfigFile(addresses));
-  for (const line of [
-    `init ${directory}`,
-    `node ${directory} -f ${list}`,
-    `client ${directory} me`,
-  ])
-    await runInTerminal(cert, line.split(" "));
-  idLine = /^node0id=.*$/m.exec(await readFile(list, "utf8"))![0];
+  await runInTerminal(cert, ["init", directory, "-f", list]);
+  await writeFile(path.join(directory, "node1/revoked.txt"), "node2\n");
 });
 
 /** Creates the `NodeSecurity` for node 0 at `host`. */
@@ -104,7 +97,7 @@ describe("without certificates, a node", () => {
 
 describe("with certificates, a node", () => {
   test("listens on any address and reports when they expire", async () => {
-    const { security, warnings } = create("10.0.0.2", [idLine], "node0");
+    const { security, warnings } = create("10.0.0.2", [], "node0");
     expect(await security.address()).toBe("10.0.0.2");
     expect(warnings).toEqual([]);
     expect(security.serverTls).toMatchObject({ allowPlain: false, minVersion: "TLSv1.3" });
@@ -115,12 +108,11 @@ describe("with certificates, a node", () => {
   });
 
   test.each([
-    ["no id in the config file", "", "node0", "nodes.conf:2: node0id is missing"],
-    ["another node's certificate", "ID", "node1", "wrong certificate for node 0"],
-    ["a user's certificate", "ID", "me", "wrong certificate for node 0"],
-    ["a missing directory", "ID", "missing", "no such file"],
-    ["C++ nodes", "ID\ncommandCodec=boost", "node0", "commandCodec=boost requires insecure=true"],
+    ["a user's certificate", "", "root", "not a node certificate"],
+    ["a malformed revocation list", "", "node1", "revoked.txt:1: expected a certificate ID"],
+    ["a missing directory", "", "missing", "no such file"],
+    ["C++ nodes", "commandCodec=boost", "node0", "commandCodec=boost requires insecure=true"],
   ])("does not start with %s", (_name, lines, certs, problem) => {
-    expect(() => create("127.0.0.1", [lines.replace("ID", idLine)], certs)).toThrow(problem);
+    expect(() => create("127.0.0.1", [lines], certs)).toThrow(problem);
   });
 });
