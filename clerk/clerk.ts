@@ -175,7 +175,19 @@ export class Clerk extends Namespace {
     await learnMembers();
     // Read the IDs only now: the member list may have renumbered a node since it was queried.
     const ids = table.all.map((node) => node.id);
-    return (await Promise.all(queryAll())).map((status, at) => ({ ...status, id: ids[at]! }));
+    const seeds = table.seeds.map((node) => this.#nodeStatus(node, timeoutMs, probe));
+    const members = (await Promise.all(queryAll())).map((status, at) => ({
+      ...status,
+      id: ids[at]!,
+    }));
+    // If a configured address belongs to another cluster, the Clerk may have picked the wrong one.
+    const clusterIds = new Set(["", ...members.map(({ status }) => status?.ClusterId)]);
+    const foreign = (await Promise.all(seeds)).flatMap((seed) =>
+      seed.status === null || clusterIds.has(seed.status.ClusterId)
+        ? []
+        : { ...seed, id: seed.status.NodeId },
+    );
+    return [...members, ...foreign].sort((a, b) => a.id - b.id);
   }
 
   /**

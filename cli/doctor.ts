@@ -51,8 +51,9 @@ export function doctorCommand(settings: ClerkSettings): Command<typeof flags> {
   };
 }
 
-function report({ sentence, findings }: Verdict): string {
-  return [`${sentence}\n`, ...findings.map(paragraph)].join("\n");
+function report({ clusterId, sentence, findings }: Verdict): string {
+  const cluster = clusterId && `Cluster ID: ${clusterId}\n`;
+  return [`${cluster}${sentence}\n`, ...findings.map(paragraph)].join("\n");
 }
 
 function paragraph({ severity, what, why, remedy }: Finding): string {

@@ -12,11 +12,12 @@ import { briefFields, isBrief } from "../proto/status.js";
 const help = `Usage: mprpc status [options]
 
 Prints each node's role, term, log position, revision, key count, data size,
-session count, software version and cluster version, followed by a health
-summary. A version of "1 of 2" means that the node supports cluster version 2
-and is waiting for the other nodes to be upgraded. "tls" shows the days until
-the node's certificate and its CA certificate expire, and "plain" if the node
-accepts connections without TLS. "-" marks a value that the node did not report.
+session count, software version and cluster version, followed by the cluster ID
+and a health summary. A version of "1 of 2" means that the node supports cluster
+version 2 and is waiting for the other nodes to be upgraded. "tls" shows the
+days until the node's certificate and its CA certificate expire, and "plain" if
+the node accepts connections without TLS. "-" marks a value that the node did
+not report.
 Run "mprpc doctor" for a detailed diagnosis.
 
 ${clusterHelp}
@@ -85,13 +86,17 @@ const columns = [
 
 /** Formats a table with one row per node, annotated with its problems, followed by the health summary. */
 export function formatStatus(nodes: readonly NodeStatus[]): string {
-  const { sentence, findings } = diagnose(nodes, Date.now());
+  const { clusterId, sentence, findings } = diagnose(nodes, Date.now());
   const notes = nodes.map(({ id, problem, status }) => {
+    if (status?.ClusterId && status.ClusterId !== clusterId)
+      return `belongs to cluster ${status.ClusterId}`;
+    if (status?.WaitingFor) return status.WaitingFor;
     if (status !== null && isBrief(status)) return "details require permission to read all keys";
     return problem ?? findings.find(({ node }) => node === id)?.what ?? null;
   });
   const more = findings.length === 0 ? "" : "Run mprpc doctor for causes and fixes.\n";
-  return `${formatTable(columns, nodes.map(row), notes)}\n${sentence}\n${more}`;
+  const cluster = clusterId && `Cluster ID: ${clusterId}\n`;
+  return `${formatTable(columns, nodes.map(row), notes)}\n${cluster}${sentence}\n${more}`;
 }
 
 function row({ id, address, status, cppRole }: NodeStatus): readonly string[] {

@@ -37,18 +37,18 @@ groups:
           summary: Another node failure will cause an outage.
 
       - alert: MprpcNodeBehind
-        expr: max by (job, member) (mprpc_finding{finding=~"node-behind|node-cut-off|node-joining|node-stalled"}) > 0
+        expr: max by (job, member) (mprpc_finding{finding=~"node-behind|node-cut-off|node-joining|node-waiting|node-stalled"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: Node {{ $labels.member }} is lagging behind the leader or can't reach it.
 
       - alert: MprpcLinksBroken
-        expr: max by (job) (mprpc_finding{finding="links-broken"}) > 0
+        expr: max by (job) (mprpc_finding{finding=~"links-broken|clusters-differ"}) > 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: Some nodes are running but can't reach each other.
+          summary: Some nodes are running but can't reach each other, or belong to different clusters.
 
       - alert: MprpcDiskFull
         expr: max by (job, member) (mprpc_finding{finding="disk-full"}) > 0

@@ -47,6 +47,8 @@ export interface KvServerConfig {
   readonly audit?: Logger;
   /** Returns the port's TLS state, for Status. */
   readonly security?: () => PortSecurity;
+  /** Returns why the node does not belong to a cluster yet, for Status. */
+  readonly waitingFor?: () => string;
 }
 
 const unprotected = { certificateExpiresAtMs: 0, caExpiresAtMs: 0, insecure: true };
@@ -153,6 +155,7 @@ export class KvServer {
         newLeader: this.#newLeader,
         checks: this.#checks,
         security: config.security ?? (() => unprotected),
+        waitingFor: config.waitingFor ?? (() => ""),
         busyKeys: this.busyKeys,
         load: () => this.load(),
         backups: () => this.services[4],

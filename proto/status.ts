@@ -80,6 +80,7 @@ export const briefFields = [
   "ClockMs",
   "ProcessId",
   "Voters",
+  "ClusterId",
 ] as const;
 
 /**

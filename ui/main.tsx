@@ -29,7 +29,12 @@ function App() {
             </a>
           ))}
         </nav>
-        <span class="quiet">{live.overview !== null && `node ${live.overview.node}`}</span>
+        <span class="quiet">
+          {live.overview !== null && `node ${live.overview.node}`}
+          {live.overview?.clusterId && (
+            <span class="cluster"> of cluster {live.overview.clusterId}</span>
+          )}
+        </span>
       </header>
       <main>
         {view === "keys" ? (

@@ -18,11 +18,18 @@ export function availabilityFindings(
   const silent = nodes.filter(({ id }) => !reachability.responds(id));
   if (silent.length === nodes.length) return [describeNoConnection(nodes)];
   const hasLeader = isLeaderKnown(reachability, voters);
+  // A node without a cluster has its own finding. It can't exchange status with its peers, in either direction.
+  const isWaiting = (id: number): boolean => reachability.isWaiting(id);
+  const isExplained = ({ id }: NodeStatus): boolean =>
+    isWaiting(id) || (reachability.isRunning(id) && reports.every((each) => isWaiting(each.id)));
+  const joining = voters.filter((id) => reachability.isJoining(id) && !isWaiting(id));
   return [
     ...(hasLeader ? [] : [describeNoLeader(reachability, reports, voters)]),
-    ...silent.map((node) => describeSilentNode(node, reachability, reports, hasLeader)),
+    ...silent
+      .filter((node) => !isExplained(node))
+      .map((node) => describeSilentNode(node, reachability, reports, hasLeader)),
     ...linkFindings(reachability),
-    ...(hasLeader ? voters.filter((id) => reachability.isJoining(id)).map(describeJoining) : []),
+    ...(hasLeader ? joining.map(describeJoining) : []),
     ...nodes.flatMap(({ id }) => (reachability.isStalled(id) ? [describeStalled(id)] : [])),
     ...cppFindings(nodes),
   ];
@@ -76,7 +83,10 @@ function describeNoLeader(
   const isNew = reports.every(
     ({ status }) => (status.Joining || isBrief(status)) && status.Term === 0,
   );
-  if (isNew && awaited.length > 0)
+  const mayBootstrap = reports.every(
+    ({ status }) => !status.WaitingFor.includes("existing cluster"),
+  );
+  if (isNew && mayBootstrap && awaited.length > 0)
     return {
       ...finding,
       what: `The cluster is bootstrapping and waiting for ${formatNodes(awaited)}`,
@@ -84,6 +94,13 @@ function describeNoLeader(
       remedy: awaited.every((id) => missing.includes(id))
         ? `Start ${formatNodes(awaited)}, or resolve the connection errors reported in the other findings`
         : finding.remedy,
+    };
+  if (reports.length > 0 && reports.every(({ id }) => reachability.isWaiting(id)))
+    return {
+      ...finding,
+      what: "None of the responding nodes belongs to a cluster yet",
+      why: "a node serves no requests until it has bootstrapped a cluster or has been admitted to one",
+      remedy: "Resolve the other findings",
     };
   const unseen = voters.filter((id) => !reachability.responds(id));
   if (running < quorum)

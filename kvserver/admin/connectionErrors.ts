@@ -10,6 +10,9 @@ export interface ConnectionCause {
   readonly peerAdvice?: string;
 }
 
+export const sameConfigAdvice =
+  "Use the same config file on all nodes, and a unique ID (-i) for each";
+
 /** Ordered from most to least specific. */
 const causes: readonly ConnectionCause[] = [
   {
@@ -19,8 +22,36 @@ const causes: readonly ConnectionCause[] = [
       'Compare the system clocks ("date -u"): clock skew can make a valid certificate look expired or not yet valid. If the clocks are correct, renew the certificate ("mprpc cert --help")',
   },
   {
+    pattern: /revoked\.txt/,
+    isRejection: true,
+    advice: "Make revoked.txt readable, with one certificate ID per line (docs/guides/members.md)",
+  },
+  {
+    pattern: /is revoked|was removed from the cluster/,
+    isRejection: true,
+    advice:
+      'Check "mprpc member list". If the node is not listed, it was removed: stop it, and delete its address from the clients. If it is listed, it has the wrong certificate, or its ID is in revoked.txt by mistake',
+  },
+  {
+    pattern: /certificate does not belong|has no node certificate/,
+    isRejection: true,
+    advice:
+      'Start the node with the certificate whose ID "mprpc member list" shows for it. If that certificate is lost, replace the node (docs/guides/members.md)',
+  },
+  {
+    pattern: /member key/,
+    isRejection: true,
+    advice:
+      "The node runs from a data directory that the cluster does not know, such as an old copy. Check --data-dir. If its current directory is lost, move this one away and restart the node",
+  },
+  {
+    pattern: /different clusters|(another|unrelated|earlier) cluster/,
+    isRejection: true,
+    advice: "Check that the addresses and the clusterId setting belong to the intended cluster",
+  },
+  {
     pattern:
-      /self.signed|unable.to.(verify|get)|signature.failure|unknown ca|altnames|certificate (does not belong|is not trusted)/i,
+      /self.signed|unable.to.(verify|get)|signature.failure|unknown ca|altnames|certificate is not trusted/i,
     isRejection: true,
     advice:
       "Check that --certs (or KV_CERTS) points to a directory containing this cluster's ca.crt",
@@ -28,7 +59,7 @@ const causes: readonly ConnectionCause[] = [
       'Check that each node has its own certificate, and that all are issued by the same CA ("mprpc cert --help")',
   },
   {
-    pattern: /may accept only TLS|speaks TLS, but/,
+    pattern: /accepts? only TLS|speaks TLS, but/,
     isRejection: true,
     advice:
       "If the cluster uses TLS, pass --certs DIR or set KV_CERTS. Otherwise check that the port is correct",
@@ -47,7 +78,7 @@ const causes: readonly ConnectionCause[] = [
     advice: "Upgrade the node that runs the older software (docs/upgrading.md)",
   },
   {
-    pattern: /cluster key|different keys/,
+    pattern: /cluster key/,
     isRejection: true,
     advice:
       "Use the same cluster key on all nodes: compare their cluster.key files (--cluster-key)",
@@ -55,7 +86,7 @@ const causes: readonly ConnectionCause[] = [
   {
     pattern: /config file|are both node|is not a known member/,
     isRejection: true,
-    advice: "Use the same config file on all nodes, and a unique ID (-i) for each",
+    advice: sameConfigAdvice,
   },
   {
     pattern: /wrong user or password|login is no longer valid/,

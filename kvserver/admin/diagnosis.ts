@@ -11,11 +11,14 @@ import { certificateFindings } from "./certificates.js";
 import { clockFindings } from "./clocks.js";
 import { diskFindings } from "./disks.js";
 import { floodFindings } from "./flood.js";
+import { clusterFindings, groupByCluster, waitingFindings } from "./identity.js";
 import { maxLagEntries, Reachability, type FaultTolerance } from "./reachability.js";
 import { versionFindings } from "./versions.js";
 import { watcherFindings } from "./watchers.js";
 
 export interface Verdict {
+  /** The ID of the cluster that was diagnosed. Empty if no responding node has one. */
+  readonly clusterId: string;
   readonly severity: Severity;
   /** One-line summary, such as "Healthy. Tolerates 1 node failure." */
   readonly sentence: string;
@@ -41,7 +44,15 @@ const severities: readonly Severity[] = ["critical", "warning", "notice", "ok"];
  * - warning: an outage is imminent, or may follow the next failure.
  * - notice: no immediate action is required.
  */
-export function diagnose(nodes: readonly NodeStatus[], nowMs: number): Verdict {
+export function diagnose(allNodes: readonly NodeStatus[], nowMs: number): Verdict {
+  // Diagnose only one cluster, because the leaders, terms and indexes of different ones are unrelated.
+  const clusters = groupByCluster(allNodes);
+  const main = clusters.find(([, members]) => members.some(({ status }) => status !== null));
+  const foreign = clusters.flatMap((cluster) => (cluster === main ? [] : cluster[1]));
+  const own = allNodes.filter((node) => !foreign.includes(node));
+  // A foreign node at a member's address counts as a failed member.
+  const missing = foreign.filter(({ id }) => own.every((node) => node.id !== id));
+  const nodes = [...own, ...missing.map((node) => ({ ...node, status: null }))];
   const reports = nodes.flatMap(({ id, address, status }) =>
     status === null ? [] : [{ id, address, status }],
   );
@@ -53,7 +64,11 @@ export function diagnose(nodes: readonly NodeStatus[], nowMs: number): Verdict {
   const reachability = new Reachability(nodes);
   const tolerance = reachability.getFaultTolerance(voters);
   const findings = [
-    ...availabilityFindings(reachability, reports, voters),
+    ...clusterFindings(clusters),
+    ...availabilityFindings(reachability, reports, voters).filter(({ node }) =>
+      missing.every(({ id }) => id !== node),
+    ),
+    ...waitingFindings(reachability),
     ...permissionFindings(reports),
     ...loadFindings(reports),
     ...reports.flatMap((report) => [
@@ -69,7 +84,8 @@ export function diagnose(nodes: readonly NodeStatus[], nowMs: number): Verdict {
   ].sort((a, b) => getRank(a) - getRank(b));
   const severity = findings[0]?.severity ?? "ok";
   const sentence = formatSummary(findings, voters.length, tolerance);
-  return { severity, sentence, faultTolerance: Math.max(0, tolerance.min), findings };
+  const clusterId = main?.[0] ?? "";
+  return { clusterId, severity, sentence, faultTolerance: Math.max(0, tolerance.min), findings };
 }
 
 /** Sort key, most severe first. A client flood precedes findings of equal severity, because it may be their cause. */

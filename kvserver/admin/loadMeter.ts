@@ -82,8 +82,8 @@ export class LoadMeter {
       MemoryBytes: process.memoryUsage.rss(),
       // Utilization is unreliable over less than a second.
       Busy: seconds < 1 ? 0 : busy,
-      // Include the fsync in progress, because a hung fsync is never recorded in the histogram.
-      SyncP50Ms: Math.max(syncingMs, this.#syncs.quantileMs(0.5)),
+      // A hung fsync is never recorded in the histogram. The one in progress is the median only if it is the only one.
+      SyncP50Ms: this.#syncs.quantileMs(0.5) || syncingMs,
       SyncP99Ms: Math.max(syncingMs, this.#syncs.quantileMs(0.99)),
       Connections: provider.clients,
       MaxConnections: provider.maxConnections,

@@ -1,4 +1,5 @@
 import type { NodeStatus } from "../../proto/status.js";
+import { uninitialized } from "../../raft/transport/peerDirectory.js";
 
 /** A failed connection from node `from` to node `to`. */
 export interface BrokenLink {
@@ -23,18 +24,28 @@ export function getQuorum(voterCount: number): number {
   return Math.floor(voterCount / 2) + 1;
 }
 
+const waitingNode = new RegExp(`node ([0-9]+) ${uninitialized}`);
+
 /** The cluster's directed connectivity graph, as reported by the nodes. The state of a link may be unknown. */
 export class Reachability {
   readonly nodes: readonly NodeStatus[];
   readonly brokenLinks: readonly BrokenLink[];
   /** Link errors by sender, then by receiver. An empty string means that the link is up. */
   readonly #problems = new Map<number, Map<number, string>>();
+  readonly #waiting = new Set<number>();
 
   constructor(nodes: readonly NodeStatus[]) {
     this.nodes = nodes;
     for (const { id, status } of nodes) {
       if (status === null) continue;
-      const row = new Map(status.Links.map(({ NodeId, Problem }) => [NodeId, Problem]));
+      if (status.WaitingFor !== "") this.#waiting.add(id);
+      const row = new Map<number, string>();
+      for (const { NodeId, Problem } of status.Links) {
+        // The handshake with a node that has no cluster fails, although the link works.
+        const [, waiting] = waitingNode.exec(Problem) ?? [];
+        if (waiting !== undefined) this.#waiting.add(Number(waiting));
+        row.set(NodeId, waiting === undefined ? Problem : "");
+      }
       this.#problems.set(id, row);
     }
     this.brokenLinks = [...this.#problems].flatMap(([from, row]) =>
@@ -59,13 +70,19 @@ export class Reachability {
     return this.responds(id) || this.nodes.some((node) => this.reaches(node.id, id) === true);
   }
 
+  /** Whether the node is waiting to bootstrap a cluster, or to be admitted to one. */
+  isWaiting(id: number): boolean {
+    return this.#waiting.has(id);
+  }
+
   /** Whether the node has no data yet, and therefore does not vote. */
   isJoining(id: number): boolean {
-    return this.#find(id)?.status?.Joining === true;
+    return this.isWaiting(id) || this.#find(id)?.status?.Joining === true;
   }
 
   /** Whether the node responds to the leader's probes, but not to its heartbeats and entries. */
   isStalled(id: number): boolean {
+    if (this.isWaiting(id)) return false;
     return this.nodes.some(
       (leader) =>
         this.reaches(leader.id, id) === true &&

@@ -10,6 +10,10 @@ import { ChildNode } from "./childNode.js";
 export interface LaunchedStatus {
   readonly role: string;
   readonly term: number;
+  /** Empty or absent if the node has no cluster ID. */
+  readonly clusterId?: string;
+  /** See `StatusReply.WaitingFor`. */
+  readonly waitingFor?: string;
   /** PID of the responding process, used to detect that an unrelated process holds the port. */
   readonly processId?: number;
 }
@@ -120,21 +124,24 @@ class Launcher {
     while (this.#stopRequests === 0) {
       const failed = this.#failed();
       if (failed !== undefined) return failed;
-      if (await this.#pollLeader()) return null;
+      const { nodes, queryStatus, print } = this.#config;
+      const statuses = await Promise.all(
+        nodes.map((node) => queryStatus(node).catch(() => undefined)),
+      );
+      if (this.#announceLeader(statuses)) return null;
       if (!hasWarned && performance.now() - this.#startedAt > this.#timing.noLeaderMs) {
         hasWarned = true;
-        this.#config.print("No leader yet; still waiting");
+        print("No leader yet; still waiting");
+        this.#printClusters(statuses);
       }
       await this.#wait(this.#timing.pollMs);
     }
     return null;
   }
 
-  async #pollLeader(): Promise<boolean> {
-    const { nodes, queryStatus, print, hints } = this.#config;
-    const statuses = await Promise.all(
-      nodes.map((node) => queryStatus(node).catch(() => undefined)),
-    );
+  /** Returns false if there is no leader yet. */
+  #announceLeader(statuses: readonly (LaunchedStatus | undefined)[]): boolean {
+    const { print, hints } = this.#config;
     const leader = statuses.findIndex(
       (status, id) => status?.role === "leader" && this.#isOwn(id, status),
     );
@@ -145,10 +152,24 @@ class Launcher {
     print(
       `Ready after ${seconds} s: node ${leader} is the leader (term ${statuses[leader]?.term})`,
     );
+    this.#printClusters(statuses);
     if (hints.length > 0) print("Try:");
     for (const hint of hints) print(`  ${hint}`);
     print("Press Ctrl-C to stop the nodes");
     return true;
+  }
+
+  /** Prints the cluster ID, or one line per node if they disagree or are waiting. */
+  #printClusters(statuses: readonly (LaunchedStatus | undefined)[]): void {
+    const { print } = this.#config;
+    const clusterIds = new Set(statuses.flatMap((status) => status?.clusterId || []));
+    if (clusterIds.size === 1) print(`Cluster ID: ${[...clusterIds].join()}`);
+    if (clusterIds.size > 1) print('The nodes belong to different clusters: run "mprpc doctor"');
+    for (const [id, status] of statuses.entries()) {
+      const { clusterId, waitingFor } = status ?? {};
+      const note = waitingFor || (clusterIds.size > 1 && clusterId && `cluster ${clusterId}`);
+      if (note) print(`  node ${id}  ${note}`);
+    }
   }
 
   #isOwn(id: number, { processId }: LaunchedStatus): boolean {
@@ -162,7 +183,7 @@ class Launcher {
   #onChildExit(child: ChildNode): void {
     this.#wake();
     if (child.exited?.wasRemoved === true)
-      this.#printError(`Node ${child.id} was removed from the cluster: its data can be deleted`);
+      this.#printError(`Node ${child.id} was removed from the cluster; see "mprpc member list"`);
     else if (this.#leaderFound && this.#stopRequests === 0)
       this.#printError(`Node ${child.id} exited ${reason(child)}`);
   }

@@ -142,6 +142,9 @@ export class KvNode {
       audit: config.audit ?? log,
       version,
       security: () => security.status(),
+      // A node in C++-compatible mode serves without a cluster ID.
+      waitingFor: (): string =>
+        node.#peers?.directory.isCppCompatible === false ? node.#peers.waitingFor : "",
     });
     const tls = security.serverTls;
     const provider = new RpcProvider({
@@ -230,7 +233,10 @@ export class KvNode {
       version,
       dataLimit,
       log,
-      onRemoved: () => void this.#drainAndFail(new RemovedError(me, config.dataDir)),
+      onRemoved: () => {
+        log.warn({ node: me }, "this node was removed from the cluster, and is shutting down");
+        void this.#drainAndFail(new RemovedError(me, config.dataDir));
+      },
       onFailure: (error) => this.#fail(error),
     });
     this.#peers = peers;

@@ -65,11 +65,11 @@ to a running cluster.
   --learner          join as a non-voting member
   --replace N        replace node N, which may be down
   --data-dir DIR     data directory (default ./data)
-  --cluster-key FILE shared secret that admits nodes if there are no
-                     certificates, identical on all machines (default
-                     cluster.key in the data directory); without -i, it is
-                     created if missing
-  --certs DIR        the node's directory from "mprpc cert node"; without -i and
+  --cluster-key FILE shared secret that admits nodes on unencrypted connections,
+                     identical on all machines (default cluster.key in the data
+                     directory); without -i, it is created if missing. Not used
+                     with --certs, unless insecure=true
+  --certs DIR        the node's directory from "mprpc cert"; without -i and
                      --join, the parent directory of all nodes' certificates
   --create-cluster-key FILE
                      generate a cluster key file and exit
@@ -162,7 +162,8 @@ async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
   for (const warning of configFile.warnings) terminal.writeErr(`${warning}\n`);
   const script = fileURLToPath(new URL("../main.js", import.meta.url));
   const { certs, configPath } = args;
-  const client = certs === undefined ? "" : ` --certs ${path.join(certs, "me")}`;
+  const root = certs === undefined ? undefined : path.join(certs, "root");
+  const client = root === undefined ? "" : ` --certs ${root}`;
   return launch({
     nodes: configFile.nodes,
     dataDir: args.dataDir,
@@ -170,7 +171,7 @@ async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
     queryStatus: (node) => queryStatus(node, certs && getNodeCertsDirectory(certs, node.id)),
     signals: signalsFor(args),
     hints: [
-      ...(certs === undefined ? [] : [`npx mprpc cert client ${certs} me`]),
+      ...(root === undefined || existsSync(root) ? [] : [`npx mprpc cert client ${certs} root`]),
       `npx mprpc kv put x 1 -f ${configPath}${client}`,
       `npx mprpc kv get x -f ${configPath}${client}`,
     ],
@@ -201,7 +202,13 @@ async function queryStatus(
   const channel = new MprpcChannel({ host, port, ...tls });
   try {
     const status = await new kvServerRpc_Stub(channel).Status({}, { timeoutMs: 1_000 });
-    return { role: status.Role, term: status.Term, processId: status.ProcessId };
+    return {
+      role: status.Role,
+      term: status.Term,
+      clusterId: status.ClusterId,
+      waitingFor: status.WaitingFor,
+      processId: status.ProcessId,
+    };
   } catch {
     return undefined;
   } finally {

@@ -46,6 +46,8 @@ export interface ServiceParts {
   readonly newLeader: NewLeader;
   readonly checks: StateChecks;
   readonly security: () => PortSecurity;
+  /** See `StatusReply.WaitingFor`. */
+  readonly waitingFor: () => string;
   readonly busyKeys: BusyKeys;
   readonly backups: () => BackupReport;
   /** Returns recent load metrics, or null if load is not being measured. */

@@ -44,6 +44,7 @@ function briefStatus({ raft }: ServiceParts, version: string): Reply {
     ClockMs: Date.now(),
     ProcessId: process.pid,
     Voters: getVoterIds(raft.members),
+    ClusterId: raft.committedMembers.clusterId ?? "",
   };
 }
 
@@ -85,6 +86,7 @@ export function fullStatus(parts: ServiceParts, version: string): Reply {
     DifferingNodes: [...checks.differing],
     Directory: path.resolve(directory),
     Load: load(),
+    WaitingFor: parts.waitingFor(),
     Joining: raft.isJoining,
     AllowsCppNodes: parts.options.commandCodec === "boost",
     Peers: state.followers.map((follower) => ({

@@ -1,19 +1,25 @@
 /** Runs `mprpc doctor` against real nodes, so that it diagnoses real errors. */
+import { cp, rm } from "node:fs/promises";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, it, vi } from "vitest";
 import { CertificateAuthority } from "../../cli/cert/certificateAuthority.js";
-import { writeIdentity } from "../../cli/cert/identityDirectory.js";
+import { addToRevocationList, writeIdentity } from "../../cli/cert/identityDirectory.js";
 import { command as doctor } from "../../cli/doctor.js";
+import { command as status } from "../../cli/status.js";
+import { MprpcConfig, formatConfigFile } from "../../config/index.js";
+import { createBootstrap } from "../../kvserver/process/nodeBootstrap.js";
+import { KvNode } from "../../kvserver/process/node.js";
 import { diagnose, type Verdict } from "../../kvserver/admin/diagnosis.js";
 import { observe } from "../../kvserver/admin/observer.js";
 import { kvServerRpcMethods } from "../../proto/index.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
+import { closeLater } from "../support/cleanup.js";
 import { waitTimeoutMs } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";
 import type { Address } from "../support/processCluster.js";
 import { readCertificateId } from "../support/nodeIdentity.js";
 import { runInTerminal } from "../support/terminal.js";
-import { startNodes } from "../support/fixtures.js";
+import { closeAfterTest, startNodes } from "../support/fixtures.js";
 import type { InProcessCluster } from "../support/inProcessCluster.js";
 import { startSecured } from "../support/access.js";
 
@@ -30,6 +36,33 @@ function expectDiagnosis(
     for (const text of texts) expect(out).toContain(text);
     expect(out).not.toContain("data recover");
     return JSON.parse(out) as Verdict;
+  }, waitTimeoutMs);
+}
+
+/** Starts a stopped node with an empty data directory and a config file that lists only `nodes`. */
+async function startEmpty(
+  cluster: InProcessCluster,
+  id: number,
+  nodes: readonly Address[],
+): Promise<KvNode> {
+  const config = MprpcConfig.parse(formatConfigFile(nodes), "other.conf");
+  const node = await KvNode.start({
+    ...(await cluster.nodeConfig(id)),
+    bootstrap: createBootstrap(config, id),
+    dataDir: path.join(cluster.dataDir, "empty"),
+    newNode: "join",
+  });
+  closeLater(() => node.stop());
+  return node;
+}
+
+/** Waits until the admin UI of `node` has exactly these findings. */
+function expectOwnFindings(node: KvNode, ids: readonly string[]): Promise<void> {
+  return vi.waitFor(async () => {
+    const { nodes, atMs } = await observe(node);
+    // A busy machine can have a slow disk.
+    const findings = diagnose(nodes, atMs).findings.filter(({ id }) => id !== "disk-slow");
+    expect(findings.map(({ id }) => id)).toEqual(ids);
   }, waitTimeoutMs);
 }
 
@@ -77,6 +110,65 @@ describe("a cluster without TLS", () => {
     ]);
   });
 
+  it("reports nodes of different clusters, with both IDs", async () => {
+    cluster = await startNodes(3);
+    const ours = cluster.node(1).raft.committedMembers.clusterId!;
+    for (const command of [doctor, status]) {
+      const { out } = await runInTerminal(command, ["-f", cluster.nodesFile]);
+      expect(out).toContain(`Cluster ID: ${ours}\n`);
+    }
+    await cluster.stop(0);
+    const other = await startEmpty(cluster, 0, cluster.nodes.slice(0, 1));
+    const theirs = other.raft.committedMembers.clusterId!;
+    await expectOwnFindings(cluster.node(1), ["clusters-differ"]);
+    // The result must not depend on which cluster responds first.
+    for (const nodes of [cluster.nodes, cluster.nodes.toReversed()]) {
+      const texts = [`cluster ${ours} has nodes 1 and 2`, `cluster ${theirs} has node 0`];
+      expect(await expectDiagnosis(nodes, texts)).toMatchObject({
+        clusterId: ours,
+        severity: "critical",
+      });
+    }
+  });
+
+  it("reports config files that differ", async () => {
+    cluster = await startNodes(3);
+    await cluster.stopAll();
+    await startEmpty(cluster, 0, cluster.nodes.slice(0, 2));
+    for (const id of [1, 2]) await startEmpty(cluster, id, cluster.nodes);
+    const texts = ["the config files differ: node 0 lists nodes 0, 1,", "Use the same config file"];
+    await expectDiagnosis(cluster.nodes, texts);
+  });
+
+  it("reports a node that is waiting to be admitted, and no network fault", async () => {
+    cluster = await startNodes(3);
+    await cluster.stop(1);
+    await cluster.stop(2);
+    await vi.waitFor(() => expect(cluster.node(0).raft.leaderHint).toBe(0), waitTimeoutMs);
+    const waiting = await startEmpty(cluster, 1, cluster.nodes);
+    const texts = ["waiting for its leader to admit this node", "no data on node 1"];
+    const { findings } = await expectDiagnosis(cluster.nodes, texts);
+    expect(JSON.stringify(findings)).not.toMatch(/links-broken|node-cut-off/);
+    for (const node of [cluster.node(0), waiting])
+      await expectOwnFindings(node, ["no-leader", "node-down", "node-waiting"]);
+  });
+
+  it("reports a node that runs from a replaced data directory", async () => {
+    cluster = await startNodes(3);
+    await cluster.stop(2);
+    const [own, old] = [path.join(cluster.dataDir, "node2"), path.join(cluster.dataDir, "old")];
+    await cp(own, path.join(old, "node2"), { recursive: true });
+    await cp(path.join(cluster.dataDir, "cluster.key"), path.join(old, "cluster.key"));
+    await rm(own, { recursive: true });
+    await cluster.start(2);
+    await expectDiagnosis(cluster.nodes, ["Tolerates 1 node failure"]);
+    await cluster.stop(2);
+    // It would stop once both peers had told it about the new key.
+    await cluster.stop(1);
+    await cluster.startIn(old, 2);
+    await expectDiagnosis(cluster.nodes, ["member key of node 2", "such as an old copy"]);
+  });
+
   it("reports a wrong cluster key", async () => {
     cluster = await startNodes(3);
     await cluster.stop(2);
@@ -105,6 +197,20 @@ describe("a cluster without TLS", () => {
       "only members",
     );
   });
+});
+
+it("reports a certificate that is revoked or belongs to another node", async () => {
+  const cluster = closeAfterTest(await startSecured(3));
+  const flags = ["--certs", cluster.certs("root")];
+  await addToRevocationList(cluster.certs("node0"), [readCertificateId(cluster.certs("node1"))]);
+  cluster.node(0).reconnect();
+  await expectDiagnosis(cluster.nodes, ["is revoked", "in revoked.txt by mistake"], flags);
+  await rm(path.join(cluster.certs("node0"), "revoked.txt"));
+  await cluster.stop(2);
+  await cp(cluster.certs("node1"), cluster.certs("node2"), { recursive: true });
+  await cluster.start(2);
+  const texts = ["does not belong to node 2", "Start the node with the certificate whose ID"];
+  await expectDiagnosis(cluster.nodes, texts, flags);
 });
 
 describe("a healthy cluster with TLS is not reported as down", () => {

@@ -190,6 +190,7 @@ export function recordedState(name: string, nowMs = Date.now()): RecordedState {
     overview: {
       nowMs,
       node: 0,
+      clusterId: "5f0c2a9e41d7b3686ab1c04e9d27f853",
       leader: 0,
       term: 8,
       verdict: "ok",

@@ -16,6 +16,7 @@ export function buildOverview(view: ClusterView, includeClients: boolean): Overv
   return {
     nowMs: atMs,
     node: raft.id,
+    clusterId: raft.committedMembers.clusterId ?? "",
     leader: leader?.id ?? null,
     term: raft.term,
     verdict: severity,

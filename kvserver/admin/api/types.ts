@@ -63,6 +63,8 @@ export interface Overview {
   nowMs: number;
   /** ID of the node that served this response. */
   node: number;
+  /** ID of that node's cluster; empty until it belongs to one. */
+  clusterId: string;
   leader: number | null;
   term: number;
   verdict: Severity;

@@ -32,6 +32,7 @@ function connection(Peer: string, CallsPerS: number, User = "") {
 describe("the verdict", () => {
   it("reports the fault tolerance", () => {
     expect(diagnose(createStatuses(5), nowMs)).toEqual({
+      clusterId: "",
       severity: "ok",
       sentence: "Healthy. Tolerates 2 node failures.",
       faultTolerance: 2,

@@ -49,18 +49,35 @@ it("counts requests from etcd clients", async () => {
   expect(load.Clients[0]!.CallsPerS).toBeGreaterThan(5);
 });
 
-it("counts elections only from the first term that a new node learns", () => {
-  const raft = { putTimes: new PutTimes(), term: 0 };
+function createMeter(
+  raft = { putTimes: new PutTimes(), term: 0 },
+  persister = { syncTimes: new Histogram(), syncingMs: 0 },
+): LoadMeter {
   const provider = new RpcProvider();
-  const meter = new LoadMeter({
+  return new LoadMeter({
     raft,
-    persister: { syncTimes: new Histogram(), syncingMs: 0 },
+    persister,
     provider,
     load: () => provider.load,
     watches: { watchers: [], stalledWatchers: [], eventCount: 0 } as unknown as WatchHub,
     access: { getUserForOrigin: () => unrestrictedUser },
     busyKeys: { readCount: 0 },
   });
+}
+
+it("reports one slow fsync as the median only if no other has completed", () => {
+  const persister = { syncTimes: new Histogram(), syncingMs: 300 };
+  const meter = createMeter(undefined, persister);
+  expect(meter.report.SyncP50Ms).toBe(300);
+  persister.syncTimes.observe(1, 10);
+  meter.advance();
+  expect(meter.report.SyncP50Ms).toBeLessThan(2);
+  expect(meter.report.SyncP99Ms).toBe(300);
+});
+
+it("counts elections only from the first term that a new node learns", () => {
+  const raft = { putTimes: new PutTimes(), term: 0 };
+  const meter = createMeter(raft);
   const elections = [40, 40, 42].map((term) => {
     raft.term = term;
     meter.advance();

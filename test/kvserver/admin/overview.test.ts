@@ -9,7 +9,7 @@ import { createStatuses } from "./status.js";
 function createOverview(nodes: readonly NodeStatus[]) {
   const members = nodes.map(({ id, address }) => ({ id, addresses: [address], role: "voter" }));
   const view = {
-    config: { raft: { id: 1, term: 1, members: { members } } },
+    config: { raft: { id: 1, term: 1, members: { members }, committedMembers: {} } },
     latest: { atMs: 100_000, nodes },
     verdict: () => diagnose(nodes, 0),
   };

@@ -34,6 +34,7 @@ class FakeNodes {
   readonly signals = new EventEmitter();
   /** The node that becomes leader once all nodes are up, or -1 for none. */
   leader = 1;
+  identities: readonly Partial<LaunchedStatus>[] = [{ clusterId: "a" }];
   onLine: (line: string) => void = () => {};
   readonly #modes: readonly string[];
   readonly #script: string;
@@ -85,7 +86,7 @@ class FakeNodes {
   async #statusOf({ id }: NodeAddress): Promise<LaunchedStatus | undefined> {
     const allUp = this.#modes.every((_, each) => this.log(each).includes("up"));
     if (!allUp) throw new Error("no connection");
-    return { role: id === this.leader ? "leader" : "follower", term: 7 };
+    return { role: id === this.leader ? "leader" : "follower", term: 7, ...this.identities[id] };
   }
 }
 
@@ -101,6 +102,7 @@ describe("the launcher", () => {
       `  node 1  127.0.0.1:29017  pid ${pids[1]}`,
       `  node 2  127.0.0.1:29018  pid ${pids[2]}`,
       expect.stringMatching(/^Ready after [0-9.]+ s: node 1 is the leader \(term 7\)$/),
+      "Cluster ID: a",
       "Try:",
       "  first hint",
       "  second hint",
@@ -109,6 +111,19 @@ describe("the launcher", () => {
     ]);
     expect(pids.filter((pid) => isRunning(pid))).toEqual([]);
     expect(cluster.signals.eventNames()).toEqual([]);
+  });
+
+  test("reports nodes that belong to different clusters, or to none", async () => {
+    const cluster = new FakeNodes("run", "run", "run");
+    cluster.identities = [{ clusterId: "a" }, { clusterId: "b" }, { waitingFor: "a leader" }];
+    cluster.when("Ctrl-C", () => cluster.signals.emit("SIGINT"));
+    await cluster.run();
+    expect(cluster.lines.slice(5, 9)).toEqual([
+      'The nodes belong to different clusters: run "mprpc doctor"',
+      "  node 0  cluster a",
+      "  node 1  cluster b",
+      "  node 2  a leader",
+    ]);
   });
 
   test("prints the error of a node that exits during startup, and stops the others", async () => {
@@ -138,7 +153,7 @@ describe("the launcher", () => {
 
   test("keeps running after a node is removed from the cluster", async () => {
     const cluster = new FakeNodes("run", "run", "removed");
-    const removed = "Node 2 was removed from the cluster: its data can be deleted";
+    const removed = 'Node 2 was removed from the cluster; see "mprpc member list"';
     // These lines may come in any order.
     for (const [line, other] of [
       ["Press Ctrl-C to stop the nodes", removed],
