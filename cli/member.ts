@@ -14,6 +14,7 @@ import {
 import { ClerkError } from "../clerk/errors.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
 import { fetchClusterState, forecast, summarize, type PlannedChange } from "./member/forecast.js";
+import { finishRemoval } from "./member/removal.js";
 import {
   getCertsDirectory,
   clusterFlags,
@@ -29,7 +30,8 @@ const help = `Usage: mprpc member COMMAND ...
 Lists and changes the members of a running cluster.
 
   list [--json]
-      show each member's role, reachability and replication lag in log entries
+      show each member's role, reachability, replication lag in log entries and
+      certificate ID
   add HOST:PORT [--learner]
       add a member, which becomes a voter once it has caught up. A node started
       with "mprpc server --join" adds itself; this command registers it in
@@ -38,7 +40,9 @@ Lists and changes the members of a running cluster.
       promote a learner to voter once it has caught up
   remove ID [--force]
       remove a member, which then shuts down. Rejected if the remaining voters
-      would have no quorum. --force: remove it even if quorum is lost
+      would have no quorum. --force: remove it even if quorum is lost. Waits
+      for all reachable members to commit the removal, adds the certificate to
+      revoked.txt in the --certs directory, and lists the secrets to rotate
   replace ID HOST:PORT
       atomically replace a member with a new node. A learner's ID may be given
       instead of HOST:PORT
@@ -111,17 +115,20 @@ async function list({ clerk, values, terminal }: MemberContext): Promise<number>
 }
 
 function formatMembers({ leader, members }: MemberList): string {
-  const rows = members.map(({ id, role, addresses, reachable, behind }) => [
+  const hasCertificates = members.some(({ certificateId }) => certificateId !== undefined);
+  const rows = members.map(({ id, role, addresses, reachable, behind, certificateId }) => [
     String(id),
     role,
     addresses.join(","),
     reachable === true ? "yes" : "no",
     behind === undefined ? "" : String(behind),
+    ...(hasCertificates ? [certificateId ?? ""] : []),
   ]);
   const notes = members.map((member) =>
     member.id === leader ? "leader" : describePendingChange(member),
   );
-  return formatTable(["id", "role", "address", "reachable", "lag"], rows, notes);
+  const heading = ["id", "role", "address", "reachable", "lag"];
+  return formatTable(hasCertificates ? [...heading, "certificate"] : heading, rows, notes);
 }
 
 function describePendingChange({ becomesVoter, replaces }: ClusterMember): string | null {
@@ -182,7 +189,8 @@ async function change(
   const { clerk, values, terminal } = context;
   const now = await fetchClusterState(clerk, parseTimeout(values));
   const { removes: id } = planned;
-  if (id !== undefined && now.list.members.every((member) => member.id !== id))
+  const removed = now.list.members.find((member) => member.id === id);
+  if (id !== undefined && removed === undefined)
     throw new ClerkError(
       "REJECTED",
       `node ${id} is not a member of the cluster: see "mprpc member list"`,
@@ -193,18 +201,34 @@ async function change(
     await terminal.writeOut("Nothing was changed.\n");
     return exitCodes.failed;
   }
-  const result = await completion(context, await make());
+  const addedId = await make();
+  const after = await waitForChange(context, addedId, id);
   if (terminal.stderrIsTty) terminal.writeErr(clearLine);
-  await terminal.writeOut(escapeControls(result, "\n"));
+  const print = (lines: string): Promise<void> => terminal.writeOut(escapeControls(lines, "\n"));
+  const certs = getCertsDirectory(values, terminal.env);
+  const usesClusterKey =
+    certs === undefined || now.reachability.nodes.some(({ status }) => status?.Insecure);
+  const added = after.members.find((member) => member.id === addedId);
+  if (added?.reachable === false) {
+    const key = usesClusterKey ? " --cluster-key FILE" : "";
+    await print(describeStart(added, after, `${key}${certs === undefined ? "" : " --certs DIR"}`));
+  } else await print(`${summarize(await fetchClusterState(clerk, {}, after))}\n`);
+  if (removed === undefined) return exitCodes.done;
+  const { timeoutMs = clerkDefaults.timeoutMs } = parseTimeout(values);
+  const removal = { member: removed, list: after, certs, usesClusterKey, timeoutMs };
+  await print(`\n${await finishRemoval(clerk, removal)}`);
   return exitCodes.done;
 }
 
 /**
- * Waits for the membership change to complete, and returns the message to print.
+ * Waits until the membership change is complete, or can't proceed before the added node is started.
  * @throws Error if the cluster has no leader for longer than the timeout.
  */
-async function completion(context: MemberContext, id: number | null): Promise<string> {
-  const { clerk, values, terminal } = context;
+async function waitForChange(
+  { clerk, values, terminal }: MemberContext,
+  addedId: number | null,
+  removedId: number | undefined,
+): Promise<MemberList> {
   const { timeoutMs = clerkDefaults.timeoutMs } = parseTimeout(values);
   let leaderSeenAt = performance.now();
   for (;;) {
@@ -215,31 +239,29 @@ async function completion(context: MemberContext, id: number | null): Promise<st
       const problem = `no leader for ${timeoutMs} ms`;
       throw new Error(`membership change started, but ${problem}: see "mprpc doctor"`);
     }
-    const member = now?.members.find((each) => each.id === id);
-    const isChanging = now === null || now.leader === undefined || now.oldVoters.length > 0;
-    if (!isChanging && member?.reachable === false) return startText(context, member, now);
-    if (!isChanging && member?.becomesVoter !== true)
-      return `${summarize(await fetchClusterState(clerk, {}, now))}\n`;
-    if (terminal.stderrIsTty && member !== undefined)
-      terminal.writeErr(
-        `${clearLine}node ${member.id} is ${member.behind ?? "some"} entries behind`,
-      );
+    const added = now?.members.find(({ id }) => id === addedId);
+    const isPending =
+      addedId === null
+        ? now?.members.some(({ id }) => id === removedId)
+        : added?.becomesVoter === true && added.reachable !== false;
+    if (now?.leader !== undefined && now.oldVoters.length === 0 && !isPending) return now;
+    if (terminal.stderrIsTty && added !== undefined)
+      terminal.writeErr(`${clearLine}node ${added.id} is ${added.behind ?? "some"} entries behind`);
     await sleep(pollMs);
   }
 }
 
-function startText(
-  { values, terminal }: MemberContext,
+function describeStart(
   { id, addresses }: ClusterMember,
   { members }: MemberList,
+  credentialFlags: string,
 ): string {
   const seeds = members
     .filter(({ reachable }) => reachable === true)
     .map((each) => each.addresses[0]);
   const join = `mprpc server --join ${seeds.join(",")} --listen ${addresses[0]}`;
-  const certs = getCertsDirectory(values, terminal.env) === undefined ? "" : " --certs DIR";
   return (
     `Node ${id} was added to the cluster. To start it, run on the new machine:\n` +
-    `  ${join} --data-dir DIR --cluster-key FILE${certs}\n`
+    `  ${join} --data-dir DIR${credentialFlags}\n`
   );
 }

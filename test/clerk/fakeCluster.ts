@@ -189,6 +189,10 @@ export class FakeCluster {
     if (id !== this.#leader) return unavailable("this node is not the leader", true);
     if (this.rejection !== null) return this.rejection;
     this.changes.push(`${method} ${JSON.stringify(request)}`);
+    if (method === "RemoveMember") {
+      const { [(request as { id: number }).id]: _removed, ...others } = this.#ports;
+      this.change(others, this.#leader);
+    }
     return method === "AddMember"
       ? { id: this.nextId, members: this.#createMemberList(id) }
       : this.#createMemberList(id);
@@ -200,7 +204,9 @@ export class FakeCluster {
       const isCut = this.brokenLinks.some(([from, to]) => from === id && to === NodeId);
       return { NodeId, Problem: isCut || this.#down.has(port) ? "timed out" : "" };
     });
-    return toStatus(raftKVRpcProctoc.StatusReply.fromObject({ NodeId: id, Links }));
+    return toStatus(
+      raftKVRpcProctoc.StatusReply.fromObject({ NodeId: id, Links, CommitIndex: this.#index }),
+    );
   }
 
   #createMemberList(id: number): MemberList {

@@ -1,9 +1,19 @@
 import { describe, expect, it } from "vitest";
 import { memberCommand } from "../../cli/member.js";
+import { readRevocationList } from "../../rpc/tls/revocationList.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { FakeCluster } from "../clerk/fakeCluster.js";
+import { createStatuses } from "../kvserver/admin/status.js";
+import { startSecured } from "../support/access.js";
+import { closeAfterTest } from "../support/fixtures.js";
+import { readCertificateId } from "../support/nodeIdentity.js";
 import { eventually } from "../support/eventually.js";
-import { runInTerminal, type CommandResult, type TestTerminal } from "../support/terminal.js";
+import {
+  outputOf,
+  runInTerminal,
+  type CommandResult,
+  type TestTerminal,
+} from "../support/terminal.js";
 
 /** Runs `mprpc member` against `cluster`, with the node on port 29016 as the configured address. */
 const run = (...args: Parameters<typeof start>): Promise<CommandResult> =>
@@ -102,10 +112,10 @@ Node 3 was added to the cluster. To start it, run on the new machine:
     expect(await run(cluster, ["remove", "2"])).toMatchObject({ code: 2 });
     expect(cluster.changes).toEqual([]);
     expect(await run(cluster, ["remove", "2"], { answers: ["y"] })).toMatchObject({ code: 0 });
-    expect(await run(cluster, ["remove", "2", "--yes", "--force"])).toMatchObject({ code: 0 });
+    expect(await run(cluster, ["remove", "1", "--yes", "--force"])).toMatchObject({ code: 0 });
     expect(cluster.changes).toEqual([
       'RemoveMember {"id":2,"force":false}',
-      'RemoveMember {"id":2,"force":true}',
+      'RemoveMember {"id":1,"force":true}',
     ]);
   });
 
@@ -151,5 +161,61 @@ Node 3 was added to the cluster. To start it, run on the new machine:
       'AddMember {"replaces":3,"addresses":["node:4"]}',
       'AddMember {"replaces":3,"addresses":["node:29017"]}',
     ]);
+  });
+});
+
+describe("a removal", () => {
+  it("says what to rotate, including the cluster key without TLS", async () => {
+    const { out } = await run(threeNodes(), ["remove", "2", "--yes"]);
+    expect(out).toContain("All etcd tokens are now invalid");
+    expect(out).toContain("All members have committed the removal.");
+    expect(out).toContain("all password hashes");
+    expect(out).toContain("It has the cluster key");
+    expect(out).not.toContain("revoked.txt");
+  });
+
+  it("is not reported while the replacement has not started", async () => {
+    const cluster = new FakeCluster({ 0: 29016, 1: 29017, 2: 29018, 3: 4 }, 0);
+    cluster.details = { 3: { role: 1, becomes_voter: true, replaces: 3 } };
+    cluster.cutOff(4);
+    cluster.nextId = 3;
+    const { out } = await run(cluster, ["replace", "2", "node:4"]);
+    expect(out).toContain("Node 2 remains a member until its replacement has caught up");
+    expect(out).not.toContain("was removed");
+  });
+
+  it("does not count a member that responds but has not committed it", async () => {
+    const cluster = threeNodes();
+    cluster.node(29017).status = (_timeoutMs, done) => {
+      cluster.clock.setTimer(0, () =>
+        done(createStatuses(2, {}, { CommitIndex: 1 })[1]!.status, null),
+      );
+      return { sent: true, startCancel: () => {} };
+    };
+    const ran = start(cluster, ["remove", "2", "--yes", "--timeout", "300"]);
+    // The command measures its timeout in real time.
+    const passing = setInterval(() => void cluster.clock.advance(1), 1);
+    const { out } = await ran.finally(() => clearInterval(passing));
+    expect(out).toContain("not confirmed by node 1");
+  });
+
+  it("revokes the certificate, and names the members that still trust it", async () => {
+    const cluster = closeAfterTest(await startSecured(4));
+    const leader = await cluster.leader();
+    const [down, removed] = [(leader + 1) % 4, (leader + 2) % 4];
+    const certificateId = readCertificateId(cluster.certs(`node${removed}`));
+    const env = { KV_NODES: cluster.nodesFile, KV_CERTS: cluster.certs("root") };
+    const member = (...args: string[]) => outputOf(runInTerminal(memberCommand({}), args, { env }));
+    await eventually("all certificates to be listed", async () =>
+      (await member("list")).includes(certificateId),
+    );
+    await cluster.stop(down);
+    const out = await member("remove", `${removed}`, "--yes");
+    expect(out).toContain(`not confirmed by node ${down}.`);
+    expect(out).toContain(`mprpc cert revoke DIR ${certificateId}`);
+    expect(out).not.toContain("cluster key");
+    expect([...readRevocationList(env.KV_CERTS)]).toEqual([certificateId]);
+    for (const id of [leader, (leader + 3) % 4])
+      expect(cluster.node(id).raft.committedMembers.revokedCertificates).toEqual([certificateId]);
   });
 });
