@@ -61,17 +61,14 @@ spec:
             - sh
             - -euc
             - |
-              # Use symlinks, so that a running node picks up renewed certificates.
+              # Use symlinks, so that a running node sees changes to the ConfigMap. revoked.txt need not exist yet.
               mkdir -p /data/certs
-              ln -sf /etc/mprpc/ca.crt /data/certs/ca.crt
-              ln -sf "/etc/mprpc/$POD_NAME.crt" /data/certs/tls.crt
-              ln -sf "/etc/mprpc/$POD_NAME.key" /data/certs/tls.key
-              # Secrets are mounted group-readable, but the cluster key must be readable only by its owner.
-              install -m 600 /etc/mprpc/cluster.key /data/cluster.key
+              ln -sf /etc/mprpc/config/ca.crt /etc/mprpc/config/revoked.txt /data/certs/
+              ln -sf /etc/mprpc/tls.crt /etc/mprpc/tls.key /data/certs/
               domain=mprpc.mprpc.svc.cluster.local
               id=${POD_NAME##*-}
               if [ "$id" -lt 3 ]; then
-                set -- -f /etc/mprpc/nodes.conf -i "$id"
+                set -- -f /etc/mprpc/config/nodes.conf -i "$id"
               else
                 first=mprpc-0.$domain:29016,mprpc-1.$domain:29016,mprpc-2.$domain:29016
                 set -- --join "$first" --listen "$POD_NAME.$domain:29016"
@@ -109,10 +106,22 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /data
+            - name: config
+              mountPath: /etc/mprpc/config
+              readOnly: true
+            # Mount only this pod's files. With its peers' keys, a removed pod could impersonate them to clients.
             - name: secret
-              mountPath: /etc/mprpc
+              mountPath: /etc/mprpc/tls.crt
+              subPathExpr: $(POD_NAME).crt
+              readOnly: true
+            - name: secret
+              mountPath: /etc/mprpc/tls.key
+              subPathExpr: $(POD_NAME).key
               readOnly: true
       volumes:
+        - name: config
+          configMap:
+            name: mprpc
         - name: secret
           secret:
             secretName: mprpc

@@ -31,6 +31,11 @@ interface StatefulSet extends Manifest {
       readonly spec: {
         readonly containers: readonly {
           readonly command: readonly string[];
+          readonly volumeMounts: readonly {
+            readonly name: string;
+            readonly mountPath: string;
+            readonly subPathExpr?: string;
+          }[];
           readonly env: readonly {
             readonly name: string;
             readonly valueFrom: { readonly fieldRef: { readonly fieldPath: string } };
@@ -125,7 +130,7 @@ class Pods {
       cwd: dir,
       env: pods.#env,
     });
-    const nodes = path.join(dir, "secret/nodes.conf");
+    const nodes = path.join(dir, "config/nodes.conf");
     await writeFile(
       nodes,
       (await readFile(nodes, "utf8")).replaceAll(clusterPort, `${pods.#port}`),
@@ -133,7 +138,6 @@ class Pods {
     // Mirror the way Kubernetes mounts secrets.
     for (const file of await readdir(path.join(dir, "secret")))
       await chmod(path.join(dir, "secret", file), 0o440);
-    await pods.mprpc("cert", "client", "certs", "me");
     return pods;
   }
 
@@ -153,12 +157,19 @@ class Pods {
       "metadata.name": name,
       "status.podIP": addresses[name]!,
     };
-    const { command, env } = this.#set.spec.template.spec.containers[0]!;
+    const { command, env, volumeMounts } = this.#set.spec.template.spec.containers[0]!;
+    const mounts = path.join(dir, `${name}.mounts`);
+    await rm(mounts, { recursive: true, force: true });
+    await mkdir(mounts);
+    for (const { name: volume, mountPath, subPathExpr = "" } of volumeMounts) {
+      const source = path.join(dir, volume, subPathExpr.replace("$(POD_NAME)", name));
+      if (volume !== "data") await symlink(source, mountPath.replace("/etc/mprpc", mounts));
+    }
     const own = env.map((each) => [each.name, fields[each.valueFrom.fieldRef.fieldPath]]);
     const [program, ...args] = command.map((text) =>
       text
         .replaceAll("/data", path.join(dir, name))
-        .replaceAll("/etc/mprpc", path.join(dir, "secret"))
+        .replaceAll("/etc/mprpc", mounts)
         .replaceAll(clusterPort, `${this.#port}`),
     );
     const child = spawn(program!, args, {
@@ -187,7 +198,7 @@ class Pods {
   /** Retries a command until it succeeds and its output satisfies `isDone`. */
   async until(isDone: (output: string) => boolean, ...args: string[]): Promise<string> {
     let last = "";
-    const more = ["-f", "secret/nodes.conf", "--certs", "certs/me"];
+    const more = ["-f", "config/nodes.conf", "--certs", "certs/root"];
     return eventually(args.join(" "), async () => {
       try {
         last = await this.mprpc(...args, ...more);
