@@ -140,9 +140,10 @@ async function toBackupSource(
 ): Promise<BackupSource> {
   const first = await stream.next();
   if (first.done === true) throw new Error(`${name} sent an empty backup`);
-  const { index, term, bytes } = BackupStart.create(first.value.start ?? {});
+  const { index, term, bytes, revoked_certificates } = BackupStart.create(first.value.start ?? {});
   return {
     meta: { index, term },
+    revokedCertificates: revoked_certificates,
     file: name,
     bytes,
     async *chunks(progress) {

@@ -3,12 +3,10 @@ import { performance } from "node:perf_hooks";
 import { BackupError } from "../kvserver/data/backupFormat.js";
 import { dump } from "../kvserver/data/dump.js";
 import { exportState } from "../kvserver/data/exportState.js";
-import { importState } from "../kvserver/data/importState.js";
 import { list } from "../kvserver/data/list.js";
 import { recover } from "../kvserver/data/recover.js";
 import { verify } from "../kvserver/data/verify.js";
 import { Interrupted, type DataContext } from "../kvserver/data/context.js";
-import { resolveDataDir, parseNodeId } from "../kvserver/process/serverCommand.js";
 import { storageExitCode } from "../kvserver/process/storageExitCode.js";
 import {
   confirm,
@@ -28,7 +26,8 @@ Inspects and exports the data directory of a stopped node. The directory is not
 modified, but it is locked, so the node can't start until the command exits.
 
   list DIR [--json]
-      show the node ID, term, vote, log, segments, snapshots and any corruption
+      show the cluster ID, node ID, term, vote, log, segments, snapshots and any
+      corruption
   dump DIR [--from I] [--to I] [--keys]
       print the log entries, one per line. --keys: print lengths instead of
       values
@@ -41,18 +40,12 @@ modified, but it is locked, so the node can't start until the command exits.
       --through-log: also apply all later log entries; the most recent may be
       uncommitted. Stop a majority of the nodes and export the one with the most
       up-to-date log, by term and then index (see list). --force: overwrite FILE
-  import FILE -f NODES [-i N] [--data-dir DIR]
-      same as mprpc restore
   recover DIR [DIR...] --to NEW [--yes]
       recover from a permanent loss of quorum: report which surviving data
       directory has the most up-to-date log and which writes may be lost, then
       create a single-node cluster from that log in the directory NEW. The
       directories may be copies
 
-  -f, --file FILE    the config file
-  -i, --id N         only node N
-  --data-dir DIR     parent of the nodes' data directories; node 0 uses
-                     DIR/node0 (default: KV_DATA_DIR, or ./data)
   -h, --help
 
 Dumps show printable ASCII as is, and all other bytes as \\xNN.
@@ -69,9 +62,6 @@ const flags = {
   state: { type: "boolean" },
   "through-log": { type: "boolean" },
   force: { type: "boolean" },
-  file: { type: "string", short: "f" },
-  id: { type: "string", short: "i" },
-  "data-dir": { type: "string" },
   yes: { type: "boolean" },
 } as const;
 
@@ -81,7 +71,6 @@ const commands = {
   dump: { takes: ["DIR"], flags: ["from", "to", "keys", "state"] },
   verify: { takes: ["DIR"], flags: ["json"] },
   export: { takes: ["DIR", "FILE"], flags: ["through-log", "force"] },
-  import: { takes: ["FILE"], flags: ["file", "id", "data-dir"] },
   recover: { takes: ["DIR", "[DIR...]"], flags: ["to", "yes"] },
 };
 
@@ -145,16 +134,8 @@ function runOne(
     const range = { from: parseIndex("--from", from) ?? 0, to: parseIndex("--to", to) ?? Infinity };
     return dump({ directory: first, ...range, keysOnly: keys, state }, context);
   }
-  if (name === "export") {
-    const { "through-log": throughLog = false, force = false } = values;
-    return exportState({ directory: first, file: second, throughLog, force }, context);
-  }
-  const { file: configPath } = values;
-  if (configPath === undefined)
-    throw new UsageError("missing required option -f FILE (config file)");
-  const nodeId = parseNodeId(values.id);
-  const dataDir = resolveDataDir(values["data-dir"], context.env);
-  return importState({ file: first, configPath, nodeId, dataDir }, context);
+  const { "through-log": throughLog = false, force = false } = values;
+  return exportState({ directory: first, file: second, throughLog, force }, context);
 }
 
 function parseIndex(flag: string, text: string | undefined): number | undefined {

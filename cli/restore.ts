@@ -1,19 +1,20 @@
 /** `mprpc restore`: creates a new cluster from a backup. */
-import { importState } from "../kvserver/data/importState.js";
-import { resolveDataDir, parseNodeId } from "../kvserver/process/serverCommand.js";
+import { restore } from "../kvserver/data/restore.js";
+import { resolveDataDir } from "../kvserver/process/serverCommand.js";
 import { checkOperands, exitCodes, UsageError, type Command } from "../lib/commandLine.js";
 import { createDataContext, getExitCode } from "./data.js";
 
 const help = `Usage: mprpc restore FILE -f NODES [options]
 
-Creates a new cluster from a backup, by writing a data directory for each node
-in the config file NODES. It never overwrites data: the directories must not
-exist. If the nodes run on several machines, run it on each machine with -i and
-the same FILE before starting any node. To recover a single node, use
-"mprpc server --rebuild" instead.
+Creates a new cluster from a backup, by writing the data directory of node 0 in
+the config file NODES. Run it once, on the machine of node 0: there is no -i.
+The other nodes start empty and copy the data from node 0.
+
+First stop all nodes of the old cluster, and move their data directories away on
+every machine. This command never overwrites data. If only one node has lost its
+data, use "mprpc server --rebuild" instead.
 
   -f, --file NODES   the config file
-  -i, --id N         restore only node N
   --data-dir DIR     parent of the nodes' data directories; node 0 uses
                      DIR/node0 (default: KV_DATA_DIR, or ./data)
   -h, --help
@@ -38,12 +39,13 @@ export const command: Command<typeof flags> = {
     const { file: configPath } = values;
     if (configPath === undefined)
       throw new UsageError("missing required option -f NODES (config file)");
-    const nodeId = parseNodeId(values.id);
+    if (values.id !== undefined)
+      throw new UsageError(
+        "restore has no -i, because each run creates a separate cluster: run it once, on the machine of node 0, " +
+          "and start the other nodes with empty data directories",
+      );
     const dataDir = resolveDataDir(values["data-dir"], terminal.env);
-    await importState({ file, configPath, nodeId, dataDir }, createDataContext(terminal));
-    const one = nodeId === null ? "" : ` -i ${nodeId}`;
-    const start = `mprpc server -f ${configPath}${one} --data-dir ${dataDir}`;
-    await terminal.writeOut(`Start the cluster: ${start}\n`);
+    await restore({ file, configPath, dataDir }, createDataContext(terminal));
     return exitCodes.done;
   },
 };

@@ -4,8 +4,8 @@
  *
  *     header (64) | blocks: length (4), crc (4), payload | trailer (64)
  *
- * The concatenated payloads are the state in snapshot encoding, without history. The CRCs are chained, which
- * detects missing, duplicated and reordered blocks.
+ * The first payload is the revoked certificate IDs, as a JSON array. The others, concatenated, are the state in snapshot
+ * encoding, without history. The CRCs are chained, which detects missing, duplicated and reordered blocks.
  */
 import type { SnapshotMeta } from "../../raft/core/types.js";
 import { getU32, getU64, putU32, putU64 } from "../../lib/bytes.js";
@@ -21,7 +21,6 @@ const digestBytes = 32;
 
 const MAGIC = Buffer.from("KVBACKUP", "latin1");
 const END_MAGIC = Buffer.from("KVBKEND\0", "latin1");
-const REVISION_AT = 52;
 const HEADER_CRC_AT = 60;
 const throughLogFlag = 1;
 
@@ -40,7 +39,7 @@ export class BackupError extends Error {
   }
 }
 
-const corruptBackupAdvice = "nothing was imported: use another copy of the backup";
+const corruptBackupAdvice = "nothing was restored: use another copy of the backup";
 
 export interface BackupHeader {
   /** The last log entry included in the backup. */
@@ -49,8 +48,6 @@ export interface BackupHeader {
   readonly storageId: Uint8Array;
   /** True if the backup includes the log's tail, which may contain uncommitted entries. */
   readonly throughLog: boolean;
-  /** The store's revision. */
-  readonly revision: number;
 }
 
 export interface BackupTrailer {
@@ -61,7 +58,7 @@ export interface BackupTrailer {
 }
 
 export function encodeBackupHeader(header: BackupHeader): Uint8Array {
-  const { meta, storageId, throughLog, revision } = header;
+  const { meta, storageId, throughLog } = header;
   const bytes = new Uint8Array(backupHeaderBytes);
   bytes.set(MAGIC);
   putU32(bytes, 8, fileFormat);
@@ -70,7 +67,6 @@ export function encodeBackupHeader(header: BackupHeader): Uint8Array {
   putU64(bytes, 32, meta.index);
   putU64(bytes, 40, meta.term);
   putU32(bytes, 48, throughLog ? throughLogFlag : 0);
-  putU64(bytes, REVISION_AT, revision);
   putU32(bytes, HEADER_CRC_AT, crc32c(bytes, 0, HEADER_CRC_AT));
   return bytes;
 }
@@ -97,13 +93,23 @@ export function decodeBackupHeader(bytes: Uint8Array, file: string): BackupHeade
   if (format !== fileFormat)
     throw new BackupError("unsupported backup format", file, 8, describeUnsupportedFormat(format));
   const meta = { index: getU64(bytes, 32), term: getU64(bytes, 40) };
-  const revision = getU64(bytes, REVISION_AT);
-  if (![meta.index, meta.term, revision].every((number) => Number.isSafeInteger(number))) {
-    throw new BackupError("index, term or revision exceeds 2^53", file, 32);
+  if (![meta.index, meta.term].every((number) => Number.isSafeInteger(number))) {
+    throw new BackupError("index or term exceeds 2^53", file, 32);
   }
   const storageId = bytes.slice(16, 16 + storageIdBytes);
   const throughLog = (getU32(bytes, 48) & throughLogFlag) !== 0;
-  return { meta, storageId, throughLog, revision };
+  return { meta, storageId, throughLog };
+}
+
+export function encodeRevokedCertificates(ids: readonly string[]): Uint8Array {
+  return Buffer.from(JSON.stringify(ids));
+}
+
+/** @throws BackupError. */
+export function decodeRevokedCertificates(payload: Uint8Array, file: string): string[] {
+  const text = Buffer.from(payload).toString();
+  if (/^\[("\w+"(,"\w+")*)?\]$/.test(text)) return JSON.parse(text) as string[];
+  throw new BackupError("invalid list of revoked certificates", file, backupHeaderBytes);
 }
 
 /** Writes the length and CRC of a block whose payload is already in place. Returns the CRC. */

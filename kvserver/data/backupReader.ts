@@ -11,6 +11,7 @@ import {
   checkBackupTrailer,
   decodeBackupHeader,
   decodeBackupTrailer,
+  decodeRevokedCertificates,
   headerCrc,
   type BackupHeader,
   type BackupTrailer,
@@ -24,6 +25,7 @@ export class BackupReader {
   readonly fileBytes: number;
   readonly #file: StorageFile;
   readonly #rawHeader: Uint8Array;
+  #revokedCertificates: readonly string[] = [];
 
   private constructor(file: StorageFile, fileBytes: number, header: Uint8Array, end: Uint8Array) {
     this.#file = file;
@@ -40,15 +42,23 @@ export class BackupReader {
       const size = await file.size();
       const header = await readPart(file, 0, backupHeaderBytes);
       const end = await readPart(file, Math.max(0, size - backupTrailerBytes), backupTrailerBytes);
-      return new BackupReader(file, size, header, end);
+      const reader = new BackupReader(file, size, header, end);
+      const first = await reader.#readBlock(backupHeaderBytes, headerCrc(header));
+      reader.#revokedCertificates = decodeRevokedCertificates(first.subarray(blockHeadBytes), path);
+      return reader;
     } catch (error) {
       await file.close();
       throw error;
     }
   }
 
+  /** The certificate IDs of the members that had been removed. */
+  get revokedCertificates(): readonly string[] {
+    return this.#revokedCertificates;
+  }
+
   /**
-   * Yields each block's payload. The backup is fully verified only after the last block has been read.
+   * Yields the state, one block at a time. The backup is fully verified only after the last block has been read.
    * @throws BackupError with the offset of the corrupt block.
    */
   async *payloads(): AsyncGenerator<Uint8Array, void, undefined> {
@@ -60,9 +70,9 @@ export class BackupReader {
       const block = await this.#readBlock(at, crc);
       hash.update(block);
       crc = getU32(block, 4);
-      at += block.length;
       bytes += block.length - blockHeadBytes;
-      yield block.subarray(blockHeadBytes);
+      if (at > backupHeaderBytes) yield block.subarray(blockHeadBytes);
+      at += block.length;
     }
     const trailer = await readPart(this.#file, this.#trailerAt, backupTrailerBytes);
     checkBackupTrailer(trailer, crc, this.#file.path, this.#trailerAt);

@@ -5,6 +5,7 @@ import {
   maxBlockPayloadBytes,
   encodeBackupHeader,
   encodeBackupTrailer,
+  encodeRevokedCertificates,
   headerCrc,
   sealBlock,
   type BackupHeader,
@@ -37,10 +38,12 @@ export class BackupWriter {
   }
 
   /** Must be called exactly once, before `append`. */
-  begin(header: BackupHeader): void {
+  begin(header: BackupHeader, revokedCertificates: readonly string[]): void {
     const bytes = encodeBackupHeader(header);
     this.#crc = headerCrc(bytes);
     this.#add(bytes);
+    this.append(encodeRevokedCertificates(revokedCertificates));
+    this.#endBlock();
   }
 
   /** Copies the next bytes of the state into the current block. */

@@ -3,7 +3,7 @@ import {
   type StorageError,
   type StorageErrorCode,
 } from "../../raft/persister/disk/storageError.js";
-import type { Inspection } from "../../raft/persister/inspection.js";
+import type { NodeInspection } from "./directory.js";
 
 /** A corruption, as reported by the `mprpc data` commands. */
 export interface Corruption {
@@ -22,8 +22,15 @@ const adviceByCode: { readonly [Code in StorageErrorCode]?: string } = {
   UNUSABLE: "check the file's owner and permissions",
 };
 
-export function listCorruptions({ errors, start }: Inspection): Corruption[] {
-  return errors.map((error) => describeCorruption(error, start !== null));
+export function listCorruptions({ errors, start, memberFileError }: NodeInspection): Corruption[] {
+  const corruptions = errors.map((error) => describeCorruption(error, start !== null));
+  if (memberFileError !== null) corruptions.push(describeCorruption(memberFileError, false));
+  return corruptions;
+}
+
+/** Returns true if a node could start from the directory. */
+export function isStartable({ start, memberFileError }: NodeInspection): boolean {
+  return start !== null && memberFileError === null;
 }
 
 /** @param isHarmless true if the node can start despite the corruption. */

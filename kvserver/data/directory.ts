@@ -14,8 +14,24 @@ import { parseSnapshotName } from "../../raft/persister/snapshot/snapshotFormat.
 import { getErrorCode } from "../../lib/errors.js";
 import { StorageError } from "../../raft/persister/disk/storageError.js";
 import { type StorageFs, withFile } from "../../raft/persister/disk/storageFs.js";
+import {
+  checkMemberFile,
+  findClusterId,
+  getMemberFilePath,
+  readMemberFile,
+} from "../../raft/transport/memberFile.js";
 import { ProgressBar } from "./progress.js";
 import type { DataContext } from "./context.js";
+
+/** An `Inspection` that also covers the member file. It includes neither the member key nor the file's secrets. */
+export interface NodeInspection extends Inspection {
+  /** Undefined if the node has no cluster yet, or is C++-compatible. */
+  readonly clusterId: string | undefined;
+  /** All revocations that the node knows of, from its member file and its log. */
+  readonly revokedCertificates: readonly string[];
+  /** Prevents the node from starting, but not an export or a recovery. */
+  readonly memberFileError: StorageError | null;
+}
 
 /** The maximum segment size, which bounds the record size. */
 const maxRecordBytes = 2 ** 30;
@@ -43,10 +59,24 @@ export async function inspect(
   fs: StorageFs,
   directory: string,
   options: Pick<InspectionOptions, "readsSnapshots">,
-): Promise<Inspection> {
+): Promise<NodeInspection> {
   const inspection = await inspectDirectory(fs, directory, { maxRecordBytes, ...options });
   if (inspection === null) throw notDataDirectoryError(directory, "");
-  return inspection;
+  const { start } = inspection;
+  const file = getMemberFilePath(directory);
+  let stored: Members | null | undefined;
+  let memberFileError = null;
+  try {
+    stored = (await readMemberFile(fs, file))?.members;
+    if (start !== null) checkMemberFile(stored?.clusterId, start, file);
+  } catch (error) {
+    if (!(error instanceof StorageError)) throw error;
+    memberFileError = error;
+  }
+  const logged = start === null ? newestSnapshot(inspection)?.meta.members : membersAfter(start);
+  const revoked = [logged, stored].flatMap((members) => members?.revokedCertificates ?? []);
+  const clusterId = (start && findClusterId(start)) ?? stored?.clusterId;
+  return { ...inspection, clusterId, revokedCertificates: [...new Set(revoked)], memberFileError };
 }
 
 /** Like `inspect`, but also verifies every snapshot block and shows progress. */
@@ -54,7 +84,7 @@ export async function inspectAll(
   context: DataContext,
   directory: string,
   label: string,
-): Promise<Inspection> {
+): Promise<NodeInspection> {
   const progress = new ProgressBar(context, label, await bytesToRead(directory, context));
   try {
     return await inspect(progress.watch(context.fs), directory, { readsSnapshots: true });

@@ -43,8 +43,9 @@ async function dumpLog(command: DumpCommand, context: DataContext): Promise<numb
     }
   }
   await lines.flush();
-  for (const each of listCorruptions(inspection)) context.writeErr(formatCorruption(each));
-  return inspection.errors.length === 0 ? 0 : exitCodes.corrupt;
+  const corruptions = listCorruptions(inspection);
+  for (const each of corruptions) context.writeErr(formatCorruption(each));
+  return corruptions.length === 0 ? 0 : exitCodes.corrupt;
 }
 
 async function dumpState(command: DumpCommand, context: DataContext): Promise<number> {

@@ -8,7 +8,7 @@ import { restoreState } from "../state/stateRestore.js";
 import { KvStateMachine } from "../state/stateMachine.js";
 import { snapshotState } from "../state/stateSnapshot.js";
 import { formatLocation, listCorruptions } from "./corruption.js";
-import { inspectAll, newestSnapshot, whileLocked } from "./directory.js";
+import { inspectAll, newestSnapshot, whileLocked, type NodeInspection } from "./directory.js";
 import { snapshotChunks } from "./readState.js";
 import { DataError, type DataContext } from "./context.js";
 import { describeBackup, checkOutputFile, writeBackup, type BackupSource } from "./writeBackup.js";
@@ -40,8 +40,8 @@ export async function exportState(command: ExportCommand, context: DataContext):
 }
 
 /** Exports the latest snapshot, which contains only committed entries. */
-function snapshotSource(inspection: Inspection, context: DataContext): BackupSource {
-  const { directory, identity } = inspection;
+function snapshotSource(inspection: NodeInspection, context: DataContext): BackupSource {
+  const { directory, identity, revokedCertificates } = inspection;
   const newest = newestSnapshot(inspection);
   if (newest === null || identity === null) {
     const why = `${directory} has no intact snapshot`;
@@ -50,6 +50,7 @@ function snapshotSource(inspection: Inspection, context: DataContext): BackupSou
   const { storageId } = identity;
   return {
     meta: newest.meta,
+    revokedCertificates,
     storageId,
     file: newest.file,
     bytes: newest.size ?? 0,
@@ -58,8 +59,8 @@ function snapshotSource(inspection: Inspection, context: DataContext): BackupSou
 }
 
 /** Exports the state after replaying the entire log, committed or not, in memory. */
-function logSource(inspection: Inspection, context: DataContext): BackupSource {
-  const { identity, start, errors, directory } = inspection;
+function logSource(inspection: NodeInspection, context: DataContext): BackupSource {
+  const { identity, start, errors, directory, revokedCertificates } = inspection;
   if (start === null || identity === null) {
     const [first] = errors;
     if (first !== undefined) throw first;
@@ -67,6 +68,7 @@ function logSource(inspection: Inspection, context: DataContext): BackupSource {
   }
   return {
     meta: getLastEntry(start),
+    revokedCertificates,
     storageId: identity.storageId,
     throughLog: true,
     file: directory,
@@ -104,7 +106,7 @@ export async function machineAfter(
   return machine;
 }
 
-function warn(inspection: Inspection, throughLog: boolean, context: DataContext): void {
+function warn(inspection: NodeInspection, throughLog: boolean, context: DataContext): void {
   for (const corruption of listCorruptions(inspection)) {
     const text = `${corruption.what} (${formatLocation(corruption)})`;
     context.writeErr(`mprpc: the backup omits corrupt data: ${text}\n`);

@@ -1,10 +1,11 @@
 /** `mprpc data list`: a summary of a data directory. */
 import path from "node:path";
 import { toHex } from "../../lib/bytes.js";
-import type { Inspection, LogReport, SegmentReport } from "../../raft/persister/inspection.js";
+import { withoutSecrets } from "../../raft/core/members.js";
+import type { LogReport, SegmentReport } from "../../raft/persister/inspection.js";
 import { exitCodes } from "../../lib/commandLine.js";
-import { formatCorruption, listCorruptions, type Corruption } from "./corruption.js";
-import { inspect, whileLocked } from "./directory.js";
+import { formatCorruption, isStartable, listCorruptions, type Corruption } from "./corruption.js";
+import { inspect, whileLocked, type NodeInspection } from "./directory.js";
 import type { DataContext } from "./context.js";
 
 /** Resolves to the exit code. */
@@ -21,9 +22,12 @@ export async function list(
   return corruptions.length === 0 ? 0 : exitCodes.corrupt;
 }
 
-function asText(inspection: Inspection, corruptions: readonly Corruption[]): string {
-  const { directory, identity, segments, snapshots, logs, torn } = inspection;
-  const rows: [string, string][] = [["directory", directory]];
+function asText(inspection: NodeInspection, corruptions: readonly Corruption[]): string {
+  const { directory, clusterId, identity, segments, snapshots, logs, torn } = inspection;
+  const rows: [string, string][] = [
+    ["directory", directory],
+    ["cluster", clusterId ?? "none"],
+  ];
   if (identity !== null) {
     rows.push(["node", String(identity.nodeId)], ["storage id", toHex(identity.storageId)]);
     if (!identity.initialised)
@@ -69,10 +73,11 @@ function segmentLine({ file, fileBytes, end, ...segment }: SegmentReport): strin
   return `${path.basename(file)}  ${end} of ${fileBytes} bytes used, ${notes.join(", ")}`;
 }
 
-function asJson(inspection: Inspection, corruptions: readonly Corruption[]): string {
-  const { directory, identity, segments, snapshots, logs, torn, start } = inspection;
+function asJson(inspection: NodeInspection, corruptions: readonly Corruption[]): string {
+  const { directory, clusterId = null, identity, segments, snapshots, logs, torn } = inspection;
   const report = {
     directory,
+    clusterId,
     identity: identity === null ? null : { ...identity, storageId: toHex(identity.storageId) },
     logs: logs.map(({ hardState, last, entries }) => ({
       term: hardState.term,
@@ -82,10 +87,15 @@ function asJson(inspection: Inspection, corruptions: readonly Corruption[]): str
       last,
     })),
     segments,
-    snapshots: snapshots.map(({ meta, ...snapshot }) => ({ ...meta, ...snapshot })),
+    snapshots: snapshots.map(({ meta: { index, term, members }, ...snapshot }) => ({
+      index,
+      term,
+      members: members && withoutSecrets(members),
+      ...snapshot,
+    })),
     torn,
     corruptions,
-    startable: start !== null,
+    startable: isStartable(inspection),
   };
   return `${JSON.stringify(report, null, 2)}\n`;
 }

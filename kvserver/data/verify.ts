@@ -7,6 +7,7 @@ import { ignoreRecords } from "../state/stateParser.js";
 import {
   describeCorruption,
   formatCorruption,
+  isStartable,
   listCorruptions,
   type Corruption,
 } from "./corruption.js";
@@ -43,14 +44,14 @@ export async function verify(
 
 async function verifyDirectory(directory: string, context: DataContext): Promise<Verdict> {
   const inspection = await inspectAll(context, directory, "verify");
-  const { logs, torn, start } = inspection;
+  const { logs, torn } = inspection;
   const keys = await countKeys(context, inspection);
   const corruptions = listCorruptions(inspection);
   if (keys instanceof StorageError) corruptions.push(describeCorruption(keys, false));
   const entries = logs.flatMap((log) => log.entries);
   return {
     good: corruptions.length === 0,
-    startable: start !== null,
+    startable: isStartable(inspection),
     corruptions,
     entries: entries.length,
     unreadableCommands: entries.filter((entry) => readEntry(entry) === null).length,

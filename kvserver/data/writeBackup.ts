@@ -19,6 +19,8 @@ const noStorageId = new Uint8Array(storageIdBytes);
 export interface BackupSource {
   /** The last log entry included in the state. */
   readonly meta: SnapshotMeta;
+  /** The certificate IDs of removed members. The rest of the member list is never backed up: it contains secrets. */
+  readonly revokedCertificates: readonly string[];
   /** Storage ID of the source data directory. Defaults to zeros, for a backup from a running node. */
   readonly storageId?: Uint8Array;
   /** True if the state includes the log's tail, which may contain uncommitted entries. */
@@ -50,17 +52,18 @@ export async function writeBackup(
 }
 
 async function write(
-  { meta, storageId = noStorageId, throughLog = false, file, bytes, chunks }: BackupSource,
+  source: BackupSource,
   path: string,
   context: DataContext,
 ): Promise<BackupSummary> {
+  const { meta, storageId = noStorageId, throughLog = false, file, bytes, chunks } = source;
   const progress = new ProgressBar(context, "backup", bytes);
   const writer = await BackupWriter.create(context.fs, path);
   try {
     let keys = 0;
     const visitor = withoutHistory(
       (header) => {
-        writer.begin({ meta, storageId, throughLog, revision: header.revision });
+        writer.begin({ meta, storageId, throughLog }, source.revokedCertificates);
         keys = header.keyCount;
         return header;
       },

@@ -128,7 +128,8 @@ export class Store {
     const { id: history } = this.kvServer.machine.clusterVersion;
     if (this.#clusterId.history !== history) {
       this.#clusterId.history = history;
-      this.#clusterId.id = history.length < 8 ? 0n : Buffer.from(history).readBigUInt64BE();
+      // The first 8 bytes are the lineage, which a restore does not change.
+      this.#clusterId.id = Buffer.from(history).readBigUInt64BE(8);
     }
     return this.#clusterId.id;
   }

@@ -3,17 +3,16 @@ import path from "node:path";
 import { ConfigError } from "../../lib/configError.js";
 import { tick } from "../../lib/tick.js";
 import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
-import { corruptionAdvice, StorageError } from "../../raft/persister/disk/storageError.js";
 import type { RecoveredState } from "../../raft/persister/persister.js";
 import { WalPersister } from "../../raft/persister/walPersister.js";
-import { toHex } from "../../lib/bytes.js";
-import { parseClusterVersion } from "../../raft/core/clusterVersions.js";
 import {
   createCluster,
   withIdentities,
   type BootstrapMode,
 } from "../../raft/transport/bootstrap.js";
 import {
+  checkMemberFile,
+  findClusterId,
   getMemberFilePath,
   writeMemberFile,
   type MemberState,
@@ -56,7 +55,8 @@ export async function openNodeStorage(
   });
   try {
     const { recovered } = persister;
-    checkClusterId(stored?.members?.clusterId, recovered, settings.node.clusterId, file);
+    checkMemberFile(stored?.members?.clusterId, recovered, file);
+    checkClusterId(stored?.members?.clusterId, settings.node.clusterId, directory);
     const key = stored?.key ?? MemberKey.generate();
     let members = stored?.members ?? null;
     // A migration can be rolled back until the log has left C++-compatible mode.
@@ -87,29 +87,12 @@ function getBootstrapMode({ bootstrap, newNode, settings }: NodeConfig): Bootstr
 
 function checkClusterId(
   own: string | undefined,
-  recovered: RecoveredState,
   expected: string | undefined,
-  file: string,
+  directory: string,
 ): void {
-  const logged = findClusterId(recovered);
-  if (logged !== undefined && own === undefined) {
-    const why = `the log belongs to cluster ${logged}, but the member file does not; ${corruptionAdvice}`;
-    throw new StorageError("MISSING", why, { file });
-  }
-  if (logged !== undefined && logged !== own) {
-    const why = `the log belongs to cluster ${logged}, and the member file to cluster ${own}`;
-    throw new StorageError("FOREIGN", why, { file });
-  }
   if (!expected || own === undefined || own === expected) return;
-  const problem = `${path.dirname(file)} belongs to cluster ${own}, not ${expected}: correct the setting, or move the directory away`;
+  const problem = `${directory} belongs to cluster ${own}, not ${expected}: correct the setting, or move the directory away`;
   throw new ConfigError("clusterId", 0, problem);
-}
-
-/** Returns undefined for a log that is empty or C++-compatible. */
-function findClusterId({ snapshot, entries }: RecoveredState): string | undefined {
-  let version = snapshot?.clusterVersion;
-  for (const entry of entries) version ??= parseClusterVersion(entry);
-  return version && toHex(version.id);
 }
 
 function findLastIndex({ snapshot, entries }: RecoveredState): number {

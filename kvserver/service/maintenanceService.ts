@@ -15,6 +15,7 @@ import { delay } from "../../lib/environment.js";
 export interface BackupState {
   /** The last log entry included in the state. */
   readonly meta: SnapshotMeta;
+  readonly revokedCertificates: readonly string[];
   /** Estimated total size of the chunks. */
   readonly bytes: number;
   /** Each chunk is valid until the next one is requested. */
@@ -32,7 +33,7 @@ const maxIdleMs = 30_000;
 
 export interface MaintenanceServiceConfig extends Pick<
   ServiceParts,
-  "environment" | "state" | "reads" | "access" | "busyKeys" | "checks"
+  "raft" | "environment" | "state" | "reads" | "access" | "busyKeys" | "checks"
 > {
   readonly audit: Audit;
 }
@@ -57,7 +58,7 @@ export class MaintenanceService extends Maintenance implements BackupReport {
   ): AsyncGenerator<mprpc.maintenance.v1.BackupPart.$Properties, void, undefined> {
     const { access, audit } = this.#config;
     this.#admit("Backup", controller);
-    const { meta, bytes, chunks, close } = await this.stateForBackup({
+    const { meta, revokedCertificates, bytes, chunks, close } = await this.stateForBackup({
       allowStale: allow_stale,
       shouldContinue: () => !controller.isCanceled(),
     });
@@ -66,7 +67,11 @@ export class MaintenanceService extends Maintenance implements BackupReport {
       this.#admit("Backup", controller);
       const { name: user } = access.getUser(controller);
       audit.changed({ user, peer: controller.peer, method: "Backup" }, "sending a backup");
-      let start: mprpc.maintenance.v1.BackupStart.$Properties | undefined = { ...meta, bytes };
+      let start: mprpc.maintenance.v1.BackupStart.$Properties | undefined = {
+        ...meta,
+        bytes,
+        revoked_certificates: [...revokedCertificates],
+      };
       let crc = 0;
       for await (const state of chunks) {
         crc = crc32c(state, 0, state.length, crc);
@@ -137,11 +142,13 @@ export class MaintenanceService extends Maintenance implements BackupReport {
   }
 
   #begin({ meta, snapshot }: BackupSnapshot): BackupState {
-    const { environment, state } = this.#config;
+    const { raft, environment, state } = this.#config;
     this.#snapshot = snapshot;
     this.#readMs = environment.now();
     const bytes = snapshotBytes(state.machine, false);
-    return { meta, bytes, chunks: this.#read(snapshot), close: () => snapshot.close() };
+    const { revokedCertificates = [] } = raft.committedMembers;
+    const chunks = this.#read(snapshot);
+    return { meta, revokedCertificates, bytes, chunks, close: () => snapshot.close() };
   }
 
   async *#read(snapshot: StateSnapshot): AsyncGenerator<Uint8Array, void, undefined> {

@@ -10,6 +10,8 @@ import { Outcome } from "../../proto/keyValue.js";
 export type PackedOutcome = number;
 
 const codes = 16;
+/** The highest revision whose packed outcomes are safe integers. */
+export const maxRevision = 2 ** 53 / codes - 1;
 /** Added to `ok` or `comparedFalse` if the write changed nothing. */
 const unchangedCode = 14;
 

@@ -3,11 +3,14 @@
  * peers from the moment it starts, before it knows which of its log entries are committed.
  */
 import { join } from "node:path";
+import { toHex } from "../../lib/bytes.js";
 import { crc32c } from "../../lib/crc32c.js";
 import { getErrorCode } from "../../lib/errors.js";
+import { parseClusterVersion } from "../core/clusterVersions.js";
 import type { Members } from "../core/members.js";
-import { corruptionError } from "../persister/disk/storageError.js";
+import { corruptionAdvice, corruptionError, StorageError } from "../persister/disk/storageError.js";
 import { readPart, replaceFile, withFile, type StorageFs } from "../persister/disk/storageFs.js";
+import type { RecoveredState } from "../persister/persister.js";
 import { MemberKey } from "./memberKey.js";
 
 /** Who a node is, and which cluster it belongs to. */
@@ -45,6 +48,31 @@ export async function readMemberFile(fs: StorageFs, file: string): Promise<Membe
 export function writeMemberFile(fs: StorageFs, file: string, state: MemberState): Promise<void> {
   const text = withChecksum(JSON.stringify({ key: state.key.export(), members: state.members }));
   return replaceFile(fs, file, (opened) => opened.write(Buffer.from(text), 0));
+}
+
+type Log = Pick<RecoveredState, "snapshot" | "entries">;
+
+/**
+ * @param own the cluster ID in the member file.
+ * @throws StorageError MISSING or FOREIGN unless the member file belongs to the same cluster as the log.
+ */
+export function checkMemberFile(own: string | undefined, log: Log, file: string): void {
+  const logged = findClusterId(log);
+  if (logged !== undefined && own === undefined) {
+    const why = `the log belongs to cluster ${logged}, but the member file does not; ${corruptionAdvice}`;
+    throw new StorageError("MISSING", why, { file });
+  }
+  if (logged !== undefined && logged !== own) {
+    const why = `the log belongs to cluster ${logged}, and the member file to cluster ${own}`;
+    throw new StorageError("FOREIGN", why, { file });
+  }
+}
+
+/** Returns undefined for a log that is empty or C++-compatible. */
+export function findClusterId({ snapshot, entries }: Log): string | undefined {
+  let version = snapshot?.clusterVersion;
+  for (const entry of entries) version ??= parseClusterVersion(entry);
+  return version && toHex(version.id);
 }
 
 function withChecksum(json: string): string {

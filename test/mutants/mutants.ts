@@ -11,6 +11,7 @@ import type { Mutant } from "./mutant.js";
 import { operatorMutants } from "./operatorMutants.js";
 import { peerMutants } from "./peerMutants.js";
 import { readMutants } from "./readMutants.js";
+import { restoreMutants } from "./restoreMutants.js";
 import { rpcMutants } from "./rpcMutants.js";
 import { serverMutants } from "./serverMutants.js";
 import { snapshotMutants } from "./snapshotMutants.js";
@@ -33,6 +34,7 @@ export const mutants: readonly Mutant[] = [
   ...watchMutants,
   ...dataMutants,
   ...operatorMutants,
+  ...restoreMutants,
   ...rpcMutants,
   ...http2Mutants,
   ...clerkMutants,

@@ -40,8 +40,8 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
   },
   members: { ...servers, rules: ["test/kvserver/members/"] },
   backup: {
-    seeds: ["test/kvserver/data/backup.test.ts"],
-    scenarios: ["test/kvserver/data/restore.test.ts"],
+    seeds: ["test/kvserver/data/backup.test.ts", "test/kvserver/data/newCluster.test.ts"],
+    scenarios: ["test/kvserver/data/restore.test.ts", "test/kvserver/data/recover.test.ts"],
     rules: ["test/kvserver/service/maintenance.test.ts"],
   },
   store: {

@@ -1,7 +1,6 @@
 /** Connects more clients than the node's file descriptor limit allows. */
 import { connect } from "node:net";
 import { expect, it, onTestFinished } from "vitest";
-import { isPortOpen } from "../../kvserver/data/portProbe.js";
 import { eventually } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";
 import { createProcesses } from "../support/fixtures.js";
@@ -19,6 +18,13 @@ async function callIn(port: number): Promise<void> {
   await new Promise((resolve) => socket.once("connect", resolve).once("close", resolve));
 }
 
+function isPortOpen(port: number): Promise<boolean> {
+  const socket = connect(port, "127.0.0.1");
+  return new Promise<boolean>((resolve) => {
+    socket.once("connect", () => resolve(true)).once("error", () => resolve(false));
+  }).finally(() => socket.destroy());
+}
+
 it.each([
   ["the RPC port", true, false],
   ["the etcd port", false, true],
@@ -29,7 +35,7 @@ it.each([
   const node = cluster.start(0, [], `ulimit -n ${maxFiles}`);
   const clerk = cluster.client;
   await clerk.put("k", "v");
-  if (atEtcd) await eventually("the etcd port", async () => isPortOpen("127.0.0.1", etcdPort));
+  if (atEtcd) await eventually("the etcd port", () => isPortOpen(etcdPort));
   for (let i = 0; i < 2 * maxFiles; i++) {
     if (atOwn) await callIn(cluster.ports[0]!);
     if (atEtcd) await callIn(etcdPort);

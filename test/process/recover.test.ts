@@ -1,3 +1,4 @@
+import { cp } from "node:fs/promises";
 import path from "node:path";
 import { expect, test } from "vitest";
 import { command } from "../../cli/data.js";
@@ -10,6 +11,7 @@ test("a cluster that lost two of three nodes can be recovered with new nodes", a
   const cluster = await startProcesses(3);
   const clerk = cluster.client;
   for (const value of ["1;", "2;", "3;"]) await clerk.append("log", value);
+  const { token } = await clerk.lock("job");
   await clerk.close();
   await eventually("all nodes to catch up", async () =>
     (await membersAt(cluster.nodes)).members.every(({ reachable, behind }) => reachable && !behind),
@@ -21,12 +23,11 @@ test("a cluster that lost two of three nodes can be recovered with new nodes", a
   const recovered = await runInTerminal(command, ["recover", left, "--to", to, "--yes"]);
   expect(recovered).toMatchObject({ code: 0, err: "" });
 
-  const own = ["--data-dir", to];
-  cluster.start(0, own);
-  const key = ["--cluster-key", path.join(to, "cluster.key")];
+  const key = ["--cluster-key", path.join(cluster.dataDir, "cluster.key")];
+  cluster.start(0, ["--data-dir", to, ...key]);
   const seed = cluster.nodes.slice(0, 1);
-  await cluster.join(3, key, seed);
-  await cluster.join(4, key, seed);
+  await cluster.join(3, [], seed);
+  await cluster.join(4, [], seed);
   await waitForVoters({ nodes: seed }, 0, 3, 4);
 
   // A node of the old cluster comes back with its data.
@@ -34,7 +35,7 @@ test("a cluster that lost two of three nodes can be recovered with new nodes", a
   await cluster.logs(1, "different clusters");
   const reader = cluster.clerk({}, seed);
   expect(await reader.getString("log")).toBe("1;2;3;");
-  await reader.put("x", "1");
+  expect((await reader.lock("other job")).token).toBeGreaterThan(token);
   await waitForVoters({ nodes: seed }, 0, 3, 4);
 });
 
@@ -51,9 +52,10 @@ test("a node that is not in any config file can be recovered as a single-node cl
   const to = path.join(cluster.dir, "new");
   const left = path.join(cluster.dir, "joined1", "node1");
   const { out } = await runInTerminal(command, ["recover", left, "--to", to, "--yes"]);
-  expect(out).toContain(`\n  mprpc server --join ${own} --data-dir ${to}\n`);
+  expect(out).toContain(` mprpc server --join ${own} --data-dir ${to}\n`);
   const [host, port] = own!.split(":") as [string, string];
   const nodes = [{ host, port: Number(port) }];
+  await cp(path.join(cluster.dataDir, "cluster.key"), path.join(to, "cluster.key"));
   await cluster.join(1, ["--data-dir", to], nodes);
   await waitForVoters({ nodes }, 1);
   const reader = cluster.clerk({}, nodes);

@@ -1,14 +1,14 @@
-/** Tests `export` and `import`: an import either restores all exported data or has no effect. */
+/** Tests `data export` and `restore`: a restore either restores all exported data or has no effect. */
 import { createHash } from "node:crypto";
 import fc from "fast-check";
 import { mkdir, readdir, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { beforeEach, describe, expect, test } from "vitest";
+import { command as restore } from "../../../cli/restore.js";
 import { encodeAccess } from "../../../kvserver/op/entries.js";
 import { BackupReader } from "../../../kvserver/data/backupReader.js";
 import { BackupError } from "../../../kvserver/data/backupFormat.js";
 import { BackupWriter } from "../../../kvserver/data/backupWriter.js";
-import { computeLogStart } from "../../../kvserver/data/newDirectory.js";
 import { encodeHeader, encodeVersion } from "../../../kvserver/state/snapshotRecords.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { crc32c } from "../../../lib/crc32c.js";
@@ -17,7 +17,7 @@ import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { directory, flip, readSnapshot } from "../../raft/persister/support.js";
-import type { CommandResult } from "../../support/terminal.js";
+import { runInTerminal, type CommandResult } from "../../support/terminal.js";
 import { bytes, createSampleStore, type CommandOverrides, run, Store } from "./support.js";
 import { getSampleSize } from "../../support/thorough.js";
 import { tempDir } from "../../support/tempDir.js";
@@ -26,7 +26,12 @@ const file = "/backups/b";
 const hex = (part: Uint8Array): string => Buffer.from(part).toString("hex");
 
 /** An independent backup parser that follows docs/reference/storage.md. */
-function readAsDocumented(backup: Uint8Array): { index: bigint; flags: number; pairs: string[] } {
+function readAsDocumented(backup: Uint8Array): {
+  index: bigint;
+  flags: number;
+  revoked: unknown;
+  pairs: string[];
+} {
   const view = Buffer.from(backup);
   expect(view.subarray(0, 8).toString()).toBe("KVBACKUP");
   expect(view.readUInt32LE(8)).toBe(6);
@@ -47,8 +52,9 @@ function readAsDocumented(backup: Uint8Array): { index: bigint; flags: number; p
   const digest = createHash("sha256").update(view.subarray(0, at)).digest();
   expect(hex(view.subarray(at + 32, at + 64))).toBe(hex(digest));
   expect(view.length).toBe(at + 64);
-  const payload = Buffer.concat(payloads);
-  expect(view.readBigUInt64LE(at + 24)).toBe(BigInt(payload.length));
+  expect(view.readBigUInt64LE(at + 24)).toBe(BigInt(Buffer.concat(payloads).length));
+  const revoked: unknown = JSON.parse(payloads[0]!.toString());
+  const payload = Buffer.concat(payloads.slice(1));
   const pairs = [];
   // These states have no users, leases or changes.
   expect(payload.subarray(0, 12).toString()).toBe("KVSTATE\n\x06\0\0\0");
@@ -65,7 +71,7 @@ function readAsDocumented(backup: Uint8Array): { index: bigint; flags: number; p
     p = valueAt + value.length;
   }
   expect(view.readBigUInt64LE(at + 16)).toBe(BigInt(pairs.length));
-  return { index: view.readBigUInt64LE(32), flags: view.readUInt32LE(48), pairs };
+  return { index: view.readBigUInt64LE(32), flags: view.readUInt32LE(48), revoked, pairs };
 }
 
 const pairOf = (key: string, value: string): string => `${hex(bytes(key))}=${hex(bytes(value))}`;
@@ -80,7 +86,12 @@ describe("export", () => {
     );
     expect(err).toContain("log entries 4 to 5 are not in the backup");
     const backup = readAsDocumented(disk.contents(file));
-    expect(backup).toEqual({ index: 3n, flags: 0, pairs: [pairOf("a", "1"), pairOf("b", "2")] });
+    expect(backup).toEqual({
+      index: 3n,
+      flags: 0,
+      revoked: [],
+      pairs: [pairOf("a", "1"), pairOf("b", "2")],
+    });
   });
 
   test("--through-log includes the log and flags the backup accordingly", async () => {
@@ -90,7 +101,12 @@ describe("export", () => {
     expect(out).toContain("3 keys");
     expect(err).toContain("may be uncommitted");
     const pairs = [pairOf("a", "4"), pairOf("b", "2"), pairOf("c", "3")];
-    expect(readAsDocumented(disk.contents(file))).toEqual({ index: 5n, flags: 1, pairs });
+    expect(readAsDocumented(disk.contents(file))).toEqual({
+      index: 5n,
+      flags: 1,
+      revoked: [],
+      pairs,
+    });
   });
 
   test("without a snapshot advises --through-log", async () => {
@@ -186,7 +202,7 @@ async function backupOf(
   const disk = new MemoryDisk();
   const header = { meta: { index: 7, term: 2 }, storageId: new Uint8Array(16), throughLog: false };
   const writer = await BackupWriter.create(disk.mount(), file);
-  writer.begin({ ...header, revision: 5 });
+  writer.begin(header, ["ab".repeat(16)]);
   const counts = { sessionCount: 0, keyCount: pairs.length, leaseCount: 0, changeCount: 0 };
   const history = { clusterVersion: firstVersion, revision: 5, floor: 5 };
   writer.append(encodeHeader({ logTimeMs: 0, hasAccess: false, ...counts, ...history }));
@@ -240,7 +256,7 @@ describe("a backup", () => {
   });
 });
 
-describe("import", () => {
+describe("restore", () => {
   let dir: string;
   let nodes: string;
 
@@ -251,15 +267,15 @@ describe("import", () => {
     await writeFile(nodes, `${list.join("")}segmentBytes=65536\n`);
   });
 
-  async function importBackup(
+  async function restoreBackup(
     disk: MemoryDisk,
     more: readonly string[] = [],
     overrides: CommandOverrides = {},
   ): Promise<CommandResult> {
     const backup = path.join(dir, "b");
     await writeFile(backup, disk.contents(file));
-    const argv = ["import", backup, "-f", nodes, "--data-dir", path.join(dir, "data"), ...more];
-    return run(null, argv, { fs: nodeFs, ...overrides });
+    const argv = [backup, "-f", nodes, "--data-dir", path.join(dir, "data"), ...more];
+    return runInTerminal(restore, argv, overrides);
   }
 
   const created = async (): Promise<string[]> =>
@@ -270,35 +286,43 @@ describe("import", () => {
     return WalPersister.open(path.join(dir, "data", `node${id}`), options);
   }
 
-  test("creates a directory for each node, with logs that start at the same entry", async () => {
-    const disk = await backupOf([[bytes("a"), bytes("1")]]);
-    const { code, out } = await importBackup(disk);
-    expect(code).toBe(0);
-    expect(out.match(/log starts after entry 1000000000000 of term \d+/g)).toHaveLength(3);
-    expect(await created()).toEqual(["node0", "node1", "node2"]);
-    const found = [];
-    for (const id of [0, 1, 2]) {
-      const persister = await openNode(id);
-      const state = await readSnapshot(persister);
-      found.push({ ...persister.recovered, state: hex(state!) });
-      await persister.close();
-    }
-    expect(found[1]).toEqual(found[0]);
-    expect(found[2]).toEqual(found[0]);
-    const { snapshot, entries, hardState } = found[0]!;
-    expect(entries).toEqual([]);
-    expect(hardState).toEqual({ term: snapshot!.term, votedFor: -1 });
-    const verified = await run(null, ["verify", path.join(dir, "data", "node1")], { fs: nodeFs });
-    expect(verified.out).toContain("0 entries, a snapshot of 1 keys");
+  test("writes node 0 as the only voter of a new cluster, which continues the backup's log", async () => {
+    const { code, out, err } = await restoreBackup(await backupOf([[bytes("a"), bytes("1")]]));
+    expect({ code, err }).toEqual({ code: 0, err: "" });
+    expect(await created()).toEqual(["node0"]);
+    const [, clusterId, revision] = /new cluster (\w{32}), at revision (\d+)/.exec(out)!;
+    expect(out).toContain("move their data directories away");
+    const persister = await openNode(0);
+    const machine = await restoreState([(await readSnapshot(persister))!]);
+    await persister.close();
+    const { snapshot, entries, hardState } = persister.recovered;
+    expect({ entries, hardState }).toEqual({ entries: [], hardState: { term: 2, votedFor: -1 } });
+    expect(snapshot).toMatchObject({ index: 7, term: 2, clusterVersion: machine.clusterVersion });
+    expect(hex(machine.clusterVersion.id)).toBe(clusterId);
+    expect(clusterId).not.toMatch(/^0{16}/);
+    expect(machine.data).toMatchObject({ revision: Number(revision), floor: Number(revision) });
+    const learner = { role: "learner", becomesVoter: true };
+    expect(snapshot!.members).toMatchObject({
+      clusterId,
+      generation: Number(revision),
+      revokedCertificates: ["ab".repeat(16)],
+      members: [{ id: 0, role: "voter", addresses: ["127.0.0.1:7001"] }, learner, learner],
+    });
+    const verified = await run(null, ["verify", path.join(dir, "data", "node0")], { fs: nodeFs });
+    expect(verified.out).toMatch(/^good .* 0 entries, a snapshot of 1 keys/);
   });
 
-  test("-i creates the directory of a single node", async () => {
-    const disk = await backupOf([]);
-    expect(await importBackup(disk, ["-i", "1"])).toMatchObject({ code: 0 });
-    expect(await created()).toEqual(["node1"]);
-    const { code, err } = await importBackup(disk, ["-i", "3"]);
-    expect(code).toBe(1);
-    expect(err).toContain("node 3 is not defined: valid IDs are 0 to 2");
+  test("rejects -i, which would create a cluster on each machine", async () => {
+    const { code, err } = await restoreBackup(await backupOf([]), ["-i", "1"]);
+    expect(code).toBe(2);
+    expect(err).toContain("run it once, on the machine of node 0");
+    expect(await created()).toEqual([]);
+  });
+
+  test("tells the operator to update a pinned cluster ID", async () => {
+    const env = { KV_CLUSTER_ID: "1".repeat(32) };
+    const { out } = await restoreBackup(await backupOf([]), [], { env });
+    expect(out).toContain(`Set clusterId=${/new cluster (\w{32})/.exec(out)![1]} `);
   });
 
   test("restores arbitrary keys and values", async () => {
@@ -313,7 +337,7 @@ describe("import", () => {
       for (const [key, value] of pairs) await store.putBytes(key, value);
       await store.close();
       await run(store.disk, ["export", directory, file, "--through-log"]);
-      expect(await importBackup(store.disk, ["-i", "0"])).toMatchObject({ code: 0 });
+      expect(await restoreBackup(store.disk)).toMatchObject({ code: 0 });
       const persister = await openNode(0);
       const machine = await restoreState([(await readSnapshot(persister))!]);
       await persister.close();
@@ -333,7 +357,7 @@ describe("import", () => {
     await store.snapshot();
     await store.close();
     await run(store.disk, ["export", directory, file]);
-    expect(await importBackup(store.disk, ["-i", "0"])).toMatchObject({ code: 0 });
+    expect(await restoreBackup(store.disk)).toMatchObject({ code: 0 });
     const persister = await openNode(0);
     const machine = await restoreState([(await readSnapshot(persister))!]);
     await persister.close();
@@ -348,22 +372,26 @@ describe("import", () => {
     backup.writeUInt32LE(format, 8);
     backup.writeUInt32LE(crc32c(backup, 0, 60), 60);
     disk.replace(file, backup);
-    const { code, err } = await importBackup(disk);
+    const { code, err } = await restoreBackup(disk);
     expect(code).toBe(65);
     expect(err).toContain(`format ${format} was written by a pre-release build`);
     expect(await created()).toEqual([]);
   });
 
-  test("never modifies a non-empty directory", async () => {
+  test("writes nothing while any node has old data", async () => {
     const disk = await backupOf([]);
     await mkdir(path.join(dir, "data", "node1"), { recursive: true });
     await writeFile(path.join(dir, "data", "node1", "precious"), "");
-    const { code, err } = await importBackup(disk);
+    const { code, err } = await restoreBackup(disk);
     expect(code).toBe(1);
     expect(err).toContain("node1 is not empty");
     expect(await created()).toEqual(["node1"]);
     await rm(path.join(dir, "data", "node1", "precious"));
-    expect(await importBackup(disk)).toMatchObject({ code: 0 });
+    const marker = path.join(dir, "data", "node0.rebuilding");
+    await writeFile(marker, "");
+    expect((await restoreBackup(disk)).err).toContain(`${marker} belongs to the old cluster`);
+    await rm(marker);
+    expect(await restoreBackup(disk)).toMatchObject({ code: 0 });
   });
 
   test("rejects a corrupt backup and leaves no directory", async () => {
@@ -377,7 +405,7 @@ describe("import", () => {
       const changed = whole.slice();
       flip(changed, at);
       disk.replace(file, changed);
-      const { code, err } = await importBackup(disk);
+      const { code, err } = await restoreBackup(disk);
       expect(code).toBe(65);
       expect(err).toMatch(/another copy of the backup|not a backup file/);
       expect(err).toMatch(/\/b at byte \d+\)/);
@@ -387,7 +415,7 @@ describe("import", () => {
 
   test("rejects unsorted keys", async () => {
     const one = [bytes("k"), bytes("1")] as const;
-    const { code, err } = await importBackup(await backupOf([one, one]));
+    const { code, err } = await restoreBackup(await backupOf([one, one]));
     expect(code).toBe(65);
     expect(err).toContain("keys out of order");
   });
@@ -395,41 +423,27 @@ describe("import", () => {
   test("leaves no directory when it is interrupted at any point", async () => {
     const disk = await backupOf([[bytes("a"), bytes("1")]]);
     for (let polls = 1; ; polls++) {
-      const outcome = await importBackup(disk, [], interruptedAt(polls));
+      const outcome = await restoreBackup(disk, [], interruptedAt(polls));
       if (outcome.code === 0) break;
       expect(outcome).toMatchObject({ code: 130, out: "" });
       expect(await created()).toEqual([]);
     }
-    expect(await created()).toHaveLength(3);
+    expect(await created()).toEqual(["node0"]);
   });
 
-  test("warns about nodes that cannot load a snapshot", async () => {
-    const outcome = await importBackup(await backupOf([]), [], {
+  test("rejects a C++-compatible config", async () => {
+    const outcome = await restoreBackup(await backupOf([]), [], {
       env: { KV_COMMAND_CODEC: "boost" },
     });
-    expect(outcome.err).toContain("C++ nodes can't load a snapshot");
+    expect(outcome.code).toBe(1);
+    expect(outcome.err).toContain("remove the setting commandCodec=boost");
+    expect(await created()).toEqual([]);
   });
 
   test("reports a missing file", async () => {
-    const argv = ["import", path.join(dir, "nope"), "-f", nodes, "--data-dir", dir];
-    const { code, err } = await run(null, argv, { fs: nodeFs });
+    const argv = [path.join(dir, "nope"), "-f", nodes, "--data-dir", dir];
+    const { code, err } = await runInTerminal(restore, argv);
     expect(code).not.toBe(0);
     expect(err).toContain("nope");
   });
-});
-
-test("an imported log starts after the old one, in a term derived from the file", () => {
-  const anyMeta = fc.record({ index: fc.nat(2 ** 31), term: fc.nat(2 ** 20) });
-  const digest = fc.uint8Array({ minLength: 32, maxLength: 32 });
-  const property = fc.property(anyMeta, digest, digest, (meta, one, other) => {
-    const beginning = computeLogStart(meta, one);
-    expect(beginning.index).toBeGreaterThan(meta.index);
-    expect(beginning.term).toBeGreaterThan(meta.term + 1_000_000);
-    expect(Number.isSafeInteger(beginning.index + beginning.term)).toBe(true);
-    // Importing a backup of the imported cluster advances the index again.
-    expect(computeLogStart(beginning, one).index).toBeGreaterThan(beginning.index);
-    const sameStart = Buffer.compare(one.subarray(0, 3), other.subarray(0, 3)) === 0;
-    expect(computeLogStart(meta, other).term === beginning.term).toBe(sameStart);
-  });
-  fc.assert(property);
 });

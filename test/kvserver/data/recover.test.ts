@@ -52,8 +52,9 @@ test("the new cluster has all data from the newest directory, and higher revisio
   expect(err).toBe("");
   expect(code).toBe(0);
   expect(out).toMatch(new RegExp(`${copy} +${left} +\\d+ of term \\d+ +the newest log\n`));
-  expect(await readdir(dataDir)).toEqual(["cluster.key", `node${left}`]);
+  expect(await readdir(dataDir)).toEqual(["joined.json", `node${left}`]);
 
+  await cp(path.join(cluster.dataDir, "cluster.key"), path.join(dataDir, "cluster.key"));
   await cluster.startIn(dataDir, left);
   await eventually("the new cluster", async () => cluster.node(left).raft.getState().isLeader);
   expect(cluster.node(left).raft.members.members).toMatchObject([{ id: left, role: "voter" }]);
@@ -78,6 +79,12 @@ test("the new cluster has all data from the newest directory, and higher revisio
   await cluster.write({ operations: [{ key: bytes("new") }] }, left);
   expect(cluster.node(left).raft.getState()).toEqual(before);
   expect(cluster.node(other).raft.status().leader).toBe(-1);
+
+  await cluster.stopAll();
+  const both = [directoryOf(other), path.join(dataDir, `node${left}`)];
+  const mixed = await recover([...both, "--to", path.join(cluster.dataDir, "mixed"), "--yes"]);
+  expect(mixed.code).toBe(1);
+  expect(mixed.err).toContain("the directories belong to different clusters");
 });
 
 describe("the data loss report", () => {

@@ -1,14 +1,18 @@
-import { writeFile } from "node:fs/promises";
 import path from "node:path";
-import { expect, test } from "vitest";
-import { formatConfigFile } from "../../../config/index.js";
+import { Etcd3 } from "etcd3";
+import { expect, test, vi } from "vitest";
+import { Clerk } from "../../../clerk/index.js";
+import { command as restore } from "../../../cli/restore.js";
+import { KVDescriptor, WatchDescriptor } from "../../../kvserver/etcd/gen/services.js";
+import { Caller } from "../etcd/caller.js";
 import { kvServerRpcMethods } from "../../../proto/index.js";
 import { OperationKind, Outcome, promisedMs, type KvEntry } from "../../../proto/keyValue.js";
 import { keepAliveMethod, watchMethod } from "../../../proto/keyValueCodecs.js";
 import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
 import { callServerStream } from "../../../rpc/client/messageStream.js";
 import { bytes, run } from "./support.js";
-import { startNodes } from "../../support/fixtures.js";
+import { runInTerminal } from "../../support/terminal.js";
+import { closeAfterTest, startNodes } from "../../support/fixtures.js";
 import type { InProcessCluster } from "../../support/inProcessCluster.js";
 
 /** Returns the cluster's history ID. */
@@ -22,6 +26,24 @@ async function historyOf(cluster: InProcessCluster): Promise<Uint8Array> {
 
 async function entryOf(cluster: InProcessCluster, key: string): Promise<KvEntry> {
   return (await cluster.read({ reads: [{ key: bytes(key) }] })).results[0]!.entries[0]!;
+}
+
+/** Stops a single-node cluster and restores its data. Returns the new parent of the data directory. */
+async function restoreFrom(old: InProcessCluster): Promise<string> {
+  await old.stopAll();
+  const backup = path.join(old.dataDir, "backup");
+  const dataDir = path.join(old.dataDir, "restored");
+  const argv = ["export", path.join(old.dataDir, "node0"), backup, "--through-log"];
+  expect(await run(null, argv, { fs: nodeFs })).toMatchObject({ code: 0 });
+  const restored = await runInTerminal(restore, [
+    backup,
+    "-f",
+    old.nodesFile,
+    "--data-dir",
+    dataDir,
+  ]);
+  expect(restored).toMatchObject({ code: 0, err: "" });
+  return dataDir;
 }
 
 test("a restored cluster keeps its versions, leases and sessions, and gets a new history id", async () => {
@@ -38,19 +60,8 @@ test("a restored cluster keeps its versions, leases and sessions, and gets a new
   const added = await old.write(add);
   const { revision } = await old.write({ operations: [{ key: bytes("b"), lease }] });
   const [before, history] = [await entryOf(old, "a"), await historyOf(old)];
-  await old.stopAll();
 
-  const [backup, configFile] = ["backup", "nodes.conf"].map((name) => path.join(old.dataDir, name));
-  const from = path.join(old.dataDir, "node0");
-  const dataDir = path.join(old.dataDir, "restored");
-  await writeFile(configFile!, formatConfigFile([{ host: "127.0.0.1", port: 1 }]));
-  for (const argv of [
-    ["export", from, backup!, "--through-log"],
-    ["import", backup!, "-f", configFile!, "--data-dir", dataDir],
-  ])
-    expect(await run(null, argv, { fs: nodeFs })).toMatchObject({ code: 0 });
-
-  const restored = await startNodes(1, {}, { dataDir });
+  const restored = await startNodes(1, {}, { dataDir: await restoreFrom(old) });
   const [a, b] = [await entryOf(restored, "a"), await entryOf(restored, "b")];
   expect({ ...a, ttlMs: 0 }).toEqual({ ...before, ttlMs: 0 });
   expect(a.ttlMs).toBeGreaterThan(hourMs / 2);
@@ -67,4 +78,58 @@ test("a restored cluster keeps its versions, leases and sessions, and gets a new
   );
   expect(await restored.read({ revision })).toMatchObject({ outcome: Outcome.compacted });
   expect(await historyOf(restored)).not.toEqual(history);
+});
+
+async function getClusterId(cluster: InProcessCluster): Promise<bigint> {
+  const client = closeAfterTest(new Etcd3({ hosts: cluster.etcdAddresses[0]! }));
+  return BigInt((await client.put("a").value("1")).header.cluster_id);
+}
+
+test("etcd clients see a new cluster ID after a restore", async () => {
+  const old = await startNodes(1, {}, { etcd: true });
+  const before = await getClusterId(old);
+  const restored = await startNodes(1, {}, { etcd: true, dataDir: await restoreFrom(old) });
+  expect(await getClusterId(restored)).not.toBe(before);
+});
+
+test("revisions are exact on both ports after a restore in 2097", async () => {
+  const old = await startNodes(1);
+  await old.write({ operations: [{ key: bytes("a") }] });
+  const clock = vi.spyOn(Date, "now").mockReturnValue(Date.UTC(2097, 0, 1) + 1);
+  const dataDir = await restoreFrom(old).finally(() => clock.mockRestore());
+  const first = 250 * (Date.UTC(2097, 0, 1) + 1 - Date.UTC(2026, 0, 1));
+  const cluster = await startNodes(1, {}, { etcd: true, dataDir });
+
+  const clientId = bytes("client");
+  await cluster.call(kvServerRpcMethods.OpenSession, { ClientId: clientId });
+  const put = { clientId, requestId: 1, operations: [{ key: bytes("b") }] };
+  expect(await cluster.write(put)).toMatchObject({ revision: first + 1 });
+  expect(await cluster.write(put)).toMatchObject({ revision: first + 1 });
+
+  const etcd = closeAfterTest(new Caller(cluster.etcdAddresses[0]!));
+  expect(await etcd.call(KVDescriptor, "Put", { key: bytes("b") })).toMatchObject({
+    reply: { header: { revision: first + 2 } },
+  });
+  const kv = { create_revision: first + 1, mod_revision: first + 2 };
+  expect(await etcd.call(KVDescriptor, "Range", { key: bytes("b") })).toMatchObject({
+    reply: { kvs: [kv] },
+  });
+  const watch = etcd.stream(WatchDescriptor, "Watch");
+  watch.send({ create_request: { key: bytes("b"), start_revision: BigInt(first + 2) } });
+  expect(await watch.next()).toMatchObject({ created: true });
+  expect(await watch.next()).toMatchObject({ events: [{ kv }] });
+
+  const clerk = closeAfterTest(new Clerk(cluster.nodes));
+  expect(
+    await clerk
+      .transaction()
+      .check("b", first + 2)
+      .put("b", "1")
+      .commit(),
+  ).toMatchObject({ ok: true, revision: first + 3 });
+  for await (const event of clerk.watch("b", { fromRevision: first + 3 })) {
+    expect(event).toMatchObject({ type: "put", revision: first + 3 });
+    break;
+  }
+  expect((await clerk.lock("job")).token).toBe(first + 4);
 });
