@@ -38,13 +38,11 @@ export function addMember(current: Members, wanted: NewMember): { id: number; ne
   const isFree = publicKey === undefined || existing?.publicKey === undefined;
   if (existing !== undefined && (existing.role !== "learner" || !isFree))
     throw addressInUseError(existing);
-  if (existing !== undefined && publicKey === undefined && old === undefined)
-    return { id: existing.id, next: current };
+  const keepsRole = existing !== undefined && (old === undefined || existing.replaces === old.id);
+  if (keepsRole && publicKey === undefined) return { id: existing.id, next: current };
   const member: Member = {
     ...(existing ?? { id: current.nextId, addresses }),
-    ...(existing !== undefined && old === undefined
-      ? { role: "learner" }
-      : getInitialRole(current, wanted, old)),
+    ...(keepsRole ? { role: "learner" } : getInitialRole(current, wanted, old)),
     ...(publicKey !== undefined && { publicKey, addresses }),
     ...(certificateId !== undefined && { certificateId }),
   };

@@ -105,6 +105,13 @@ describe("a replacement", () => {
     );
   });
 
+  test("can be requested again, by the administrator or by the node", () => {
+    const { next } = addMember(three, reserved("a", { replaces: 2 }));
+    expect(addMember(next, reserved("a", { replaces: 2 })).next).toBe(next);
+    const joined = addMember(next, joining("a", { replaces: 2 })).next;
+    expect(memberOf(joined, 3)).toMatchObject({ replaces: 2, becomesVoter: true, publicKey: "a" });
+  });
+
   test("can be an existing learner", () => {
     const { next } = addMember(three, joining("a", { staysLearner: true }));
     const replacing = addMember(next, reserved("a", { replaces: 0 }));
