@@ -114,7 +114,8 @@ it("let the doctor inspect nodes that hide their details from unauthenticated cl
   expect(anonymous.out).toContain("Authenticate as a user with read permission for all keys");
   const env = { KV_USER: "root", KV_PASSWORD: "new" };
   const { code, out } = await run(doctor, `-f ${cluster.nodesFile}`, "", { env });
-  expect({ code, out }).toEqual({ code: 0, out: "Healthy. Tolerates 1 node failure.\n" });
+  expect(code).toBe(0);
+  expect(out).toMatch(/^Cluster ID: [0-9a-f]{32}\nHealthy\. Tolerates 1 node failure\.\n$/);
 });
 
 it("limit status to what the nodes report to a user with restricted permissions", async () => {
