@@ -3,19 +3,29 @@ import { MprpcConfig } from "../config/mprpcConfig.js";
 import { formatAddress, parseAddress } from "../lib/address.js";
 import { setAsyncDispose } from "../lib/asyncDispose.js";
 import { noBytes } from "../lib/bytes.js";
+import { isClusterId } from "../lib/clusterId.js";
 import { getErrorMessage, formatValue } from "../lib/errors.js";
 import { realEnvironment, type ClerkEnvironment } from "../lib/environment.js";
 import { toOptionNames, type OptionNames } from "../lib/optionNames.js";
 import { probeTimeoutMs } from "../proto/limits.js";
 import type { NodeStatus } from "../proto/status.js";
+import type { ChannelCredentials } from "../rpc/api/authentication.js";
 import { MprpcChannel, type ChannelOptions } from "../rpc/mprpcChannel.js";
 import { rpcDefaults, resolveRpcOptions, type RpcOptions } from "../rpc/options.js";
 import { Calls, checkTimeout } from "./calls/calls.js";
+import { isOutsideCluster, KnownCluster } from "./calls/knownCluster.js";
+import type { MemberList } from "./calls/members.js";
 import { NodeTable, type ClerkNode, type KnownNode } from "./calls/nodeTable.js";
 import type { ServerNode } from "./calls/serverNode.js";
 import { bytes } from "./codecs.js";
 import { checkOptions, ClerkError, invalidArgument } from "./errors.js";
-import { channelSecurity, mayConnect, type Security } from "./login.js";
+import {
+  checkCertificateOnly,
+  createCredentials,
+  mayConnect,
+  resolveTls,
+  type Security,
+} from "./login.js";
 import { LeaseManager } from "./locks/leases.js";
 import { ClusterMembers } from "./members.js";
 import { Namespace } from "./namespace.js";
@@ -41,14 +51,25 @@ type Addresses = readonly (ClerkNode | string)[];
 type Overrides<Options> = { readonly [Name in keyof Options]?: Options[Name] | undefined };
 
 export interface ClerkSettings extends Overrides<ClerkOptions>, Security {
+  /**
+   * The only cluster to use: 32 hex digits, as in `members.list()`. A restore changes the ID, and is then not followed.
+   * Default: `clusterId` in the config file; otherwise the first cluster that responds, and its later restores.
+   */
+  readonly clusterId?: string | undefined;
   /** RPC channel options. `maxRequestBytes` also limits the combined size of a key and its value. */
   readonly rpc?: Overrides<RpcOptions> | undefined;
   /**
    * Creates the stub for one node. Default: a `RaftServerRpcUtil` over TCP. `node` is the node's first address, and
-   * `addresses` returns all of its currently known addresses.
+   * `addresses` returns all of its currently known addresses. Pass `credentials` to the channel: they check the server's
+   * cluster ID and certificate, and log in.
    */
   readonly connect?:
-    | ((node: ClerkNode, rpc: RpcOptions, addresses: () => readonly ClerkNode[]) => ServerNode)
+    | ((
+        node: ClerkNode,
+        rpc: RpcOptions,
+        addresses: () => readonly ClerkNode[],
+        credentials: ChannelCredentials,
+      ) => ServerNode)
     | undefined;
   readonly environment?: ClerkEnvironment | undefined;
 }
@@ -56,6 +77,7 @@ export interface ClerkSettings extends Overrides<ClerkOptions>, Security {
 const rpcOptionNames = toOptionNames(rpcDefaults);
 const settingNames: OptionNames<ClerkSettings> = {
   ...toOptionNames(clerkDefaults),
+  clusterId: true,
   tls: true,
   login: true,
   rpc: true,
@@ -113,6 +135,8 @@ export class Clerk extends Namespace {
   readonly members: ClusterMembers;
   readonly #calls: Calls;
   readonly #leases: LeaseManager;
+  /** Connects without a password or a cluster ID check. Null with a custom `connect`. */
+  readonly #connectForStatus: ((node: KnownNode) => ServerNode) | null;
 
   static {
     setAsyncDispose(this.prototype, function () {
@@ -133,23 +157,41 @@ export class Clerk extends Namespace {
     const { minBackoffMs, maxBackoffMs } = options;
     const rpc = resolveChannelOptions({ minBackoffMs, maxBackoffMs }, overrides);
     const addresses = listNodes(nodes);
-    const security = channelSecurity(settings, addresses);
-    const { connect = (_node, _rpc, all) => connectOverTcp(all, { ...rpc, ...security }) } =
-      settings;
+    const security = resolveTls(settings, addresses);
+    const { login, tls } = settings;
+    const mayBeCpp = login === undefined && tls === undefined;
+    const cluster = new KnownCluster(getPinnedId(nodes, settings.clusterId), () =>
+      leases.onRestore(),
+    );
     const table = new NodeTable(
       addresses,
-      (all) => connect(all()[0]!, rpc, all),
-      (address) => mayConnect(settings, address),
+      (all, node) => {
+        const onMembers = (list: MemberList): void => calls.updateMembers(node, list);
+        const credentials = createCredentials(cluster, { login, mayBeCpp, node, onMembers });
+        return (
+          settings.connect?.(all()[0]!, rpc, all, credentials) ??
+          connectOverTcp(all, { ...rpc, ...security, credentials })
+        );
+      },
+      (address, isRemoved) => mayConnect(settings, address, isRemoved),
+      cluster,
     );
-    const calls = new Calls(table, options, rpc, environment);
-    const leases = new LeaseManager(calls);
+    const calls: Calls = new Calls(table, options, rpc, environment);
+    const leases: LeaseManager = new LeaseManager(calls);
     super(calls, leases, new Updates(calls), new View(noBytes, bytes));
     this.members = new ClusterMembers(calls);
     this.#calls = calls;
     this.#leases = leases;
+    const anonymous = { ...rpc, ...security, credentials: checkCertificateOnly(cluster) };
+    this.#connectForStatus = settings.connect
+      ? null
+      : (node) => connectOverTcp(() => node.addresses, anonymous);
   }
 
-  /** Returns the status of each node, ordered by node ID. */
+  /**
+   * Returns the status of each node, ordered by node ID. For diagnosis, this includes nodes that belong to another
+   * cluster or to none, which are queried without logging in.
+   */
   async status(options: StatusOptions = {}): Promise<NodeStatus[]> {
     checkOptions("status", options, statusOptionNames);
     const { node: id, probe = false } = options;
@@ -199,13 +241,18 @@ export class Clerk extends Namespace {
     this.#calls.close();
   }
 
-  async #nodeStatus(
-    { id, stub }: KnownNode,
-    timeoutMs: number,
-    probe: boolean,
-  ): Promise<NodeStatus> {
-    if (!this.#calls.closing.aborted) return { id, ...(await fetchStatus(stub, timeoutMs, probe)) };
-    return { id, address: stub.address, status: null, problem: "the Clerk is closed" };
+  async #nodeStatus(node: KnownNode, timeoutMs: number, probe: boolean): Promise<NodeStatus> {
+    const { id, stub } = node;
+    if (this.#calls.closing.aborted)
+      return { id, address: stub.address, status: null, problem: "the Clerk is closed" };
+    const result = await fetchStatus(stub, timeoutMs, probe);
+    if (this.#connectForStatus === null || !isOutsideCluster(result.problem ?? ""))
+      return { id, ...result };
+    const outsider = this.#connectForStatus(node);
+    return {
+      id,
+      ...(await fetchStatus(outsider, timeoutMs, probe).finally(() => outsider.close())),
+    };
   }
 }
 
@@ -225,16 +272,28 @@ function connectOverTcp(
  */
 export function listNodes(nodes: ClerkNodes): readonly ClerkNode[] {
   if (!nodes) throw invalidArgument("no nodes specified");
-  if (typeof nodes === "string") {
-    const addresses = nodes.split(",");
-    const hasPort = addresses.some((address) => /:\d+\s*$/.test(address));
-    return hasPort && !existsSync(nodes)
-      ? addresses.map(toClerkNode)
-      : MprpcConfig.loadFile(nodes).nodes;
-  }
+  if (typeof nodes === "string")
+    return isConfigFile(nodes)
+      ? MprpcConfig.loadFile(nodes).nodes
+      : nodes.split(",").map(toClerkNode);
   const list = Array.isArray(nodes) ? nodes : unwrapNodes(nodes as { readonly nodes: Addresses });
   if (list.length === 0) throw invalidArgument("empty list of node addresses");
   return list.map(toClerkNode);
+}
+
+/**
+ * Returns the cluster ID from `option` or else from the config file, if any.
+ * @throws ClerkError INVALID_ARGUMENT if the ID is malformed.
+ */
+export function getPinnedId(nodes: ClerkNodes, option?: string): string | undefined {
+  const hasFile = typeof nodes === "string" && isConfigFile(nodes);
+  const id = option ?? ((hasFile && MprpcConfig.loadFile(nodes).load("clusterId")) || undefined);
+  if (id === undefined || (typeof id === "string" && isClusterId(id))) return id;
+  throw invalidArgument(`clusterId must be 32 hexadecimal digits, not ${formatValue(id)}`);
+}
+
+function isConfigFile(nodes: string): boolean {
+  return !nodes.split(",").some((address) => /:\d+\s*$/.test(address)) || existsSync(nodes);
 }
 
 function unwrapNodes(owner: { readonly nodes: Addresses }): Addresses {

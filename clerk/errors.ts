@@ -39,6 +39,11 @@ export const clerkErrorCodes = {
   REJECTED: "request rejected",
   /** The deadline was exceeded before the call reached any node. */
   UNREACHABLE: "no node reachable before the deadline",
+  /**
+   * The only nodes that responded belong to an unrelated cluster, an earlier one, or not the one in `clusterId`. The
+   * message names both cluster IDs. Correct the addresses or `clusterId`, or create a new Clerk to accept the change.
+   */
+  WRONG_CLUSTER: "wrong cluster",
   /** The deadline was exceeded. */
   TIMEOUT: "deadline exceeded",
   /** The call's AbortSignal was aborted. */

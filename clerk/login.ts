@@ -1,13 +1,17 @@
-/** TLS and authentication settings for a Clerk's connections. */
+/** TLS, authentication and server checks for a client's connections. */
 import { isLoopbackHost } from "../lib/loopback.js";
 import { getErrorMessage } from "../lib/errors.js";
 import type { OptionNames } from "../lib/optionNames.js";
-import { AccessMethods } from "../proto/index.js";
-import type { ChannelCredentials } from "../rpc/api/authentication.js";
+import { AccessMethods, ClusterMethods } from "../proto/index.js";
+import type { ChannelCredentials, ManagedConnection } from "../rpc/api/authentication.js";
+import { RpcError, RpcStatus } from "../rpc/api/status.js";
 import { callUnary } from "../rpc/api/stub.js";
-import type { MprpcChannelOptions } from "../rpc/mprpcChannel.js";
+import type { ChannelOptions } from "../rpc/mprpcChannel.js";
+import { readRevocationList } from "../rpc/tls/revocationList.js";
 import { createClientTlsOptions, tlsDirectory } from "../rpc/tls/tlsDirectory.js";
 import { clientTlsOptionNames, type ClientTlsOptions } from "../rpc/tls/tlsOptions.js";
+import type { KnownCluster } from "./calls/knownCluster.js";
+import { readMembers, type MemberList } from "./calls/members.js";
 import { checkOptions, ClerkError, invalidArgument } from "./errors.js";
 
 /** Login timeout. Allows for queueing, because a node verifies passwords serially. */
@@ -23,8 +27,8 @@ const loginNames: OptionNames<Login> = { user: true, password: true };
 
 export interface Security {
   /**
-   * TLS options, or a directory created by `mprpc cert` that contains `ca.crt` and, for certificate authentication,
-   * `tls.crt` and `tls.key`. Default: no encryption.
+   * TLS options, or a directory created by `mprpc cert` that contains `ca.crt`, optionally the revocation list
+   * `revoked.txt` and, for certificate authentication, `tls.crt` and `tls.key`. Default: no encryption.
    */
   readonly tls?: string | Omit<ClientTlsOptions, "allowPlain"> | undefined;
   /** Default: the user named in the client certificate, if any. */
@@ -32,26 +36,30 @@ export interface Security {
 }
 
 /**
- * Returns the TLS and credential options for channels to `nodes`.
+ * Returns the TLS options for channels to `nodes`.
  * @throws ClerkError INVALID_ARGUMENT if the certificate directory can't be read, or if the password would be sent over
  *   the network unencrypted.
  */
-export function channelSecurity(
+export function resolveTls(
   { tls, login }: Security,
   nodes: readonly { readonly host: string }[],
-): Pick<MprpcChannelOptions, "tls" | "credentials"> {
+): Pick<ChannelOptions, "tls"> {
   checkOptions("login", login, loginNames);
   if (typeof tls !== "string") checkOptions("tls", tls, clientTlsOptionNames);
   if (login !== undefined && tls === undefined) assertLoopback(nodes);
-  return {
-    ...(tls !== undefined && { tls: typeof tls === "string" ? loadTlsDirectory(tls) : tls }),
-    ...(login !== undefined && { credentials: loginCredentials(login) }),
-  };
+  return tls === undefined ? {} : { tls: typeof tls === "string" ? loadTlsDirectory(tls) : tls };
 }
 
-/** Returns whether the Clerk may connect to a discovered address. Passwords require TLS, except on loopback. */
-export function mayConnect({ tls, login }: Security, { host }: { readonly host: string }): boolean {
-  return tls !== undefined || login === undefined || isLoopbackHost(host);
+/**
+ * Returns whether the Clerk may connect to an address. Without TLS, only the address identifies a server, so passwords
+ * are sent only on loopback, and never to where a removed member was.
+ */
+export function mayConnect(
+  { tls, login }: Security,
+  { host }: { readonly host: string },
+  isRemoved: boolean,
+): boolean {
+  return tls !== undefined || login === undefined || (isLoopbackHost(host) && !isRemoved);
 }
 
 /** @throws ClerkError INVALID_ARGUMENT if any of `nodes` is not a loopback address. */
@@ -62,20 +70,67 @@ export function assertLoopback(nodes: readonly { readonly host: string }[]): voi
   throw invalidArgument(problem);
 }
 
-/** Logs in on each new connection. */
-export function loginCredentials({ user, password }: Login): ChannelCredentials {
+export interface HandshakeOptions {
+  readonly login?: Login | undefined;
+  /** Set if the server may be a C++ node, which would never respond to the check. */
+  readonly mayBeCpp?: boolean;
+  /** Identifies the server to `KnownCluster.learn`. */
+  readonly node?: object;
+  /** Receives the member list of a server that has passed the checks. */
+  readonly onMembers?: (list: MemberList) => void;
+}
+
+/**
+ * Returns credentials that check each new connection against `cluster`, and only then log in. Calls to a rejected server
+ * fail with UNAVAILABLE, without having been sent.
+ */
+export function createCredentials(
+  cluster: KnownCluster,
+  { login, mayBeCpp = false, node = {}, onMembers }: HandshakeOptions = {},
+): ChannelCredentials {
   return {
     async authenticate(connection) {
-      const options = { timeoutMs: loginTimeoutMs };
-      await callUnary(connection, AccessMethods.Login, { user, password }, options);
+      if (mayBeCpp && cluster.id === undefined) return cluster.track(connection, node);
+      rejectIf(cluster.checkCertificate(connection));
+      const list = await fetchMembers(connection);
+      // Another connection may have revealed a revocation in the meantime.
+      rejectIf(cluster.checkCertificate(connection) ?? cluster.checkList(list));
+      cluster.learn(list, node);
+      onMembers?.(list);
+      // A removed node that is still draining reports its replacement, and its own revocation.
+      rejectIf(cluster.checkCertificate(connection));
+      cluster.track(connection, node);
+      if (login !== undefined)
+        await callUnary(connection, AccessMethods.Login, login, { timeoutMs: loginTimeoutMs });
     },
   };
+}
+
+/** Returns credentials for diagnostics, which accept a node of any cluster unless its certificate is revoked. */
+export function checkCertificateOnly(cluster: KnownCluster): ChannelCredentials {
+  return { authenticate: async (connection) => rejectIf(cluster.checkCertificate(connection)) };
+}
+
+async function fetchMembers(connection: ManagedConnection): Promise<MemberList> {
+  try {
+    return readMembers(await callUnary(connection, ClusterMethods.ListMembers, {}));
+  } catch (error) {
+    if (error instanceof RpcError && error.status === RpcStatus.UNIMPLEMENTED)
+      return readMembers({});
+    // The channel would report any other status, such as overload, as a rejected login.
+    throw new RpcError(RpcStatus.UNAVAILABLE, getErrorMessage(error), { cause: error });
+  }
+}
+
+function rejectIf(problem: string | null): void {
+  if (problem !== null) throw new RpcError(RpcStatus.UNAVAILABLE, problem);
 }
 
 function loadTlsDirectory(directory: string): ClientTlsOptions {
   try {
     // Fail early. Otherwise every call would retry the connection until its deadline.
     tlsDirectory(directory).load();
+    readRevocationList(directory);
   } catch (error) {
     throw new ClerkError("INVALID_ARGUMENT", `tls: ${getErrorMessage(error)}`, { cause: error });
   }

@@ -8,6 +8,7 @@ import { RpcStatus } from "../rpc/api/status.js";
 import { callOptionNames, Call, type CallOptions, type NodeReply } from "./calls/call.js";
 import { checkTimeout, type Calls } from "./calls/calls.js";
 import { readMembers, type ClusterMember, type MemberList } from "./calls/members.js";
+import { isWrongCluster } from "./calls/knownCluster.js";
 import type { KnownNode } from "./calls/nodeTable.js";
 import { getRemedy } from "./calls/outcome.js";
 import type { Attempt, AttemptFailure, ServerNode } from "./calls/serverNode.js";
@@ -58,7 +59,10 @@ export class ClusterMembers {
     this.#calls = calls;
   }
 
-  /** Returns the leader's member list or, if there is no leader, the newest list among the reachable nodes. */
+  /**
+   * Returns the cluster ID and the leader's member list or, if there is no leader, the newest list among the reachable
+   * nodes.
+   */
   async list(options: Pick<CallOptions, "timeoutMs"> = {}): Promise<MemberList> {
     checkOptions("members.list", options, listOptionNames);
     const { table, options: defaults } = this.#calls;
@@ -68,7 +72,8 @@ export class ClusterMembers {
     for (;;) {
       // Responses may reveal additional members, so loop until all have been queried.
       const nodes = table.all.filter((node) => !queried.has(node));
-      if (nodes.length === 0) return withoutLeader(await Promise.allSettled(requests));
+      if (nodes.length === 0)
+        return withoutLeader(await Promise.allSettled(requests), table.cluster.id);
       for (const node of nodes) {
         queried.add(node);
         requests.push(this.#queryNode(node, timeoutMs));
@@ -167,6 +172,9 @@ export class ClusterMembers {
       stub.call(ClusterMethods.ListMembers, {}, timeoutMs, (reply, failure) => {
         if (reply === null) return reject(toClerkError(stub, failure!));
         const members = readMembers(reply);
+        const text = this.#calls.table.cluster.checkList(members);
+        if (text !== null)
+          return reject(toClerkError(stub, { status: RpcStatus.UNAVAILABLE, text, sent: true }));
         this.#calls.updateMembers(node, members);
         resolve(members);
       });
@@ -227,11 +235,22 @@ async function requireLeader(response: Promise<MemberList>): Promise<MemberList>
   throw new Error("this node is not the leader");
 }
 
-/** Returns the newest member list among the responses. @throws the first error if no node responded. */
-function withoutLeader(responses: readonly PromiseSettledResult<MemberList>[]): MemberList {
-  const provided = responses.flatMap((each) => (each.status === "fulfilled" ? each.value : []));
+/** Returns the newest member list of the cluster. @throws ClerkError if none of its nodes responded. */
+function withoutLeader(
+  responses: readonly PromiseSettledResult<MemberList>[],
+  clusterId: string | undefined,
+): MemberList {
+  const provided = responses
+    .flatMap((each) => (each.status === "fulfilled" ? each.value : []))
+    .filter((list) => list.clusterId === clusterId);
   const [newest] = provided.sort((a, b) => b.index - a.index);
-  if (newest === undefined) throw responses.find((each) => each.status === "rejected")?.reason;
+  if (newest === undefined) {
+    const errors = responses.flatMap((each) =>
+      each.status === "rejected" ? (each.reason as ClerkError) : [],
+    );
+    const error = errors.find(({ code }) => code === "WRONG_CLUSTER") ?? errors[0];
+    throw error ?? new ClerkError("UNREACHABLE", `no node of cluster ${clusterId} responded`);
+  }
   const up = new Set(provided.map(({ reportedBy }) => reportedBy));
   const members = newest.members.map((member) => ({ ...member, reachable: up.has(member.id) }));
   return { ...newest, leader: undefined, members };
@@ -243,7 +262,7 @@ function checkAddress(address: string): string {
 }
 
 function toClerkError({ address }: ServerNode, failure: AttemptFailure): ClerkError {
-  const remedy = getRemedy(failure);
+  const remedy = isWrongCluster(failure) ? "WRONG_CLUSTER" : getRemedy(failure);
   const code = remedy === "nextNode" || remedy === "wait" ? "UNREACHABLE" : remedy;
   return new ClerkError(code, `${address}: ${failure.text}`);
 }

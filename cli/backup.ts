@@ -78,7 +78,9 @@ export function backupCommand(machine?: Pick<DataContext, "fs" | "now">): Comman
       const members = await withClerk(values, terminal, {}, (clerk) =>
         clerk.members.list(parseTimeout(values)),
       );
-      const channelTo = await channelsTo(values, terminal, { streamWindowBytes: windowBytes });
+      const channelTo = await channelsTo(members, values, terminal, {
+        streamWindowBytes: windowBytes,
+      });
       const nodes = sources(members, values);
       for (const [at, node] of nodes.entries()) {
         try {

@@ -1,8 +1,9 @@
 /** Connection and authentication flags and environment variables shared by all commands that contact a cluster. */
 import { Clerk, type ClerkSettings } from "../clerk/clerk.js";
 import { ClerkError } from "../clerk/errors.js";
-import type { ClusterMember } from "../clerk/calls/members.js";
-import { channelSecurity, type Login } from "../clerk/login.js";
+import { KnownCluster } from "../clerk/calls/knownCluster.js";
+import type { ClusterMember, MemberList } from "../clerk/calls/members.js";
+import { createCredentials, resolveTls, type Login } from "../clerk/login.js";
 import { parseAddress } from "../lib/address.js";
 import {
   exitCodes,
@@ -57,17 +58,21 @@ export async function withClerk<T>(
   }
 }
 
-/** Returns a factory for channels to individual members, for services that the Clerk does not expose. */
+/** Returns a factory for channels to the members in `list`, for services that the Clerk does not expose. */
 export async function channelsTo(
+  list: MemberList,
   values: ClusterValues,
   { env }: Terminal,
   options: ChannelOptions = {},
 ): Promise<(member: ClusterMember) => MprpcChannel> {
   const security = { tls: getCertsDirectory(values, env), login: await loadLogin(values, env) };
+  const cluster = new KnownCluster(list.clusterId);
+  cluster.learn(list);
+  const credentials = createCredentials(cluster, { login: security.login });
   return (member) => {
     const nodes = member.addresses.flatMap((address) => parseAddress(address) ?? []);
     const addresses = (): typeof nodes => nodes;
-    return new MprpcChannel({ ...options, ...channelSecurity(security, nodes), addresses });
+    return new MprpcChannel({ ...options, ...resolveTls(security, nodes), credentials, addresses });
   };
 }
 

@@ -58,10 +58,10 @@ export const command: Command<typeof flags> = {
   flags,
   async run(values, operands, terminal) {
     checkOperands("top", [], operands);
-    const channelTo = await channelsTo(values, terminal);
     return withClerk(values, terminal, {}, async (clerk) => {
-      const { members } = await clerk.members.list(parseTimeout(values));
-      const channels = new Map(members.map((member) => [member.id, channelTo(member)]));
+      const list = await clerk.members.list(parseTimeout(values));
+      const channelTo = await channelsTo(list, values, terminal);
+      const channels = new Map(list.members.map((member) => [member.id, channelTo(member)]));
       const { once = false, json = false } = values;
       const { timeoutMs = clerkDefaults.attemptTimeoutMs } = parseTimeout(values);
       try {

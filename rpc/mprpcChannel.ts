@@ -437,7 +437,13 @@ export class MprpcChannel implements RpcChannel {
     let failure: unknown = null;
     try {
       const identity = socket instanceof TLSSocket ? peerIdentity(socket) : undefined;
-      await credentials.authenticate({ ...this.#channelOver(connection), identity });
+      await credentials.authenticate({
+        ...this.#channelOver(connection),
+        identity,
+        isClosed: () => connection.lost !== null,
+        close: (reason) => connection.destroy(new RpcError(RpcStatus.UNAVAILABLE, reason)),
+        drain: () => connection.drain(),
+      });
       failure = connection.lost;
     } catch (error) {
       failure = error;

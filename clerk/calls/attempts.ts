@@ -8,6 +8,7 @@ import type { ClerkEnvironment } from "../../lib/environment.js";
 import { PlainCalls } from "../cpp/plainCalls.js";
 import { isTooLargeForV1 } from "../cpp/v1.js";
 import type { ClerkErrorCode } from "../errors.js";
+import { isWrongCluster } from "./knownCluster.js";
 import { LeaderTracker } from "./leaderTracker.js";
 import type { MemberList } from "./members.js";
 import { Membership } from "./membership.js";
@@ -99,7 +100,10 @@ export class Attempts {
     this.#owner = owner;
     this.#leader = new LeaderTracker(table);
     this.#probes = new Probes(this.#plainCalls, options.attemptTimeoutMs, (...result) => {
-      if (result[1] !== null) this.#watch.onReply();
+      if (result[1] !== null) {
+        this.#watch.onReply();
+        this.#members.identify(result[0]);
+      }
       this.#probed(...result);
     });
     this.#watch = this.#watchSilence();
@@ -148,8 +152,9 @@ export class Attempts {
     if (call.attempt !== null || probing) this.#nodeFailed(call, node);
   }
 
-  /** Applies a member list received from `from`. */
-  updateMembers(from: KnownNode, members: MemberList): void {
+  /** Applies a member list received from `from`. Returns false if it is from another cluster. */
+  updateMembers(from: KnownNode, members: MemberList): boolean {
+    if (!this.#table.cluster.learn(members, from)) return false;
     const unneeded = this.#table.update(from, members);
     this.#leader.onMembersUpdated(members.leader);
     for (const node of unneeded) {
@@ -157,6 +162,7 @@ export class Attempts {
       node.stub.close();
     }
     this.#wakeSleepers();
+    return true;
   }
 
   stop(): void {
@@ -334,6 +340,8 @@ export class Attempts {
   #succeeded(call: Call, reply: NodeReply): void {
     if (!call.isForAnyNode) this.#leader.confirmLeader(call.node!);
     if (call.node!.slowWriteMs > 0) this.#measureWrite(call.node!, call);
+    // The node may have obtained its cluster ID since it was probed.
+    if (call instanceof OpenSessionCall) this.#members.identify(call.node!);
     this.#owner.succeed(call, reply);
     this.#wakeSleepers();
     if (this.#members.needsRefresh) this.#members.refresh();
@@ -369,6 +377,8 @@ export class Attempts {
     if (remedy !== "nextNode") return this.#owner.fail(call, remedy);
     this.#nodeFailed(call, call.node!);
     this.#members.needsRefresh = true;
+    if (this.#table.all.every((node) => call.foreignNodes?.has(node) === true))
+      return this.#owner.fail(call, "WRONG_CLUSTER");
     this.#retry(call);
   }
 
@@ -391,6 +401,8 @@ export class Attempts {
     call.failedNode = call.node;
     call.lastFailure = failure;
     if (failure.sent) call.reached = true;
+    if (isWrongCluster(failure)) (call.foreignNodes ??= new Map()).set(call.node!, failure);
+    else call.foreignNodes?.delete(call.node!);
   }
 
   #retry(call: Call): void {

@@ -84,6 +84,8 @@ export abstract class Call<Result = never> implements AbortListener {
   /** The node that caused `lastFailure`. */
   failedNode: KnownNode | null = null;
   lastFailure: AttemptFailure | null = null;
+  /** The nodes whose latest failure showed that they belong to another cluster. */
+  foreignNodes: Map<KnownNode, AttemptFailure> | null = null;
   /** Called when `signal` is aborted before the call is settled. */
   onAbort: () => void = ignore;
 

@@ -172,6 +172,11 @@ export class Dispatcher {
     const diagnosis = this.#diagnosis(call);
     this.#attempts.expiring(diagnosis);
     const reached = diagnosis.reached || diagnosis.attempt?.sent === true;
+    const [foreign] = diagnosis.foreignNodes ?? [];
+    if (foreign !== undefined && !reached) {
+      [diagnosis.failedNode, diagnosis.lastFailure] = foreign;
+      return this.#fail(call, "WRONG_CLUSTER");
+    }
     const tried = diagnosis.lastFailure !== null;
     this.#fail(call, tried && !reached ? "UNREACHABLE" : "TIMEOUT");
   }

@@ -35,6 +35,12 @@ export interface MemberList {
   readonly members: readonly ClusterMember[];
   /** The outgoing voters during joint consensus, whose majority is also required. Otherwise empty. */
   readonly oldVoters: readonly number[];
+  /** 32 hex digits. Undefined in C++-compatible mode, and until the cluster is bootstrapped. */
+  readonly clusterId: string | undefined;
+  /** Orders the restores of a cluster: a later one has a higher generation. 0 if it was never restored. */
+  readonly generation: number;
+  /** The certificate IDs of removed members. */
+  readonly revokedCertificates: readonly string[];
 }
 
 const { Role } = mprpc.cluster.v1.Member;
@@ -72,5 +78,8 @@ export function readMembers(sent: mprpc.cluster.v1.MemberList.$Properties): Memb
     index: list.index,
     members: members.sort((a, b) => a.id - b.id),
     oldVoters: list.old_voters,
+    clusterId: list.cluster_id || undefined,
+    generation: list.generation,
+    revokedCertificates: list.revoked_certificates,
   };
 }

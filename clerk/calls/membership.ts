@@ -12,8 +12,8 @@ export const minMemberRefreshMs = 1_000;
 /** The subset of `Attempts` that `Membership` depends on. */
 interface MembershipOwner {
   readonly leader: KnownNode;
-  /** Applies a member list received from `from`. */
-  updateMembers(from: KnownNode, members: MemberList): void;
+  /** Applies a member list received from `from`. Returns false if it is from another cluster. */
+  updateMembers(from: KnownNode, members: MemberList): boolean;
 }
 
 /**
@@ -30,6 +30,7 @@ export class Membership {
   #nextRefreshAt = -Infinity;
   #isRefreshing = false;
   #isStopped = false;
+  #refreshes = 0;
   #timer: Timer | null = null;
 
   constructor(
@@ -56,7 +57,18 @@ export class Membership {
     this.#nextRefreshAt = now + minMemberRefreshMs;
     const { all, seeds } = this.#table;
     const nodes = new Set([first, ...all, ...seeds]);
-    this.#queryNext(Array.from(nodes).filter((node) => this.#supportsListMembers(node)));
+    const candidates = Array.from(nodes).filter((node) => this.#supportsListMembers(node));
+    // A removed node could conceal its removal, so also ask the other members, one per refresh.
+    const others = candidates.slice(1).filter((node) => all.includes(node));
+    const witness = this.#refreshes++ === 0 ? undefined : others[this.#refreshes % others.length];
+    this.#queryNext(candidates);
+    if (witness !== undefined) this.#queryNode(witness, () => {});
+  }
+
+  /** Asks `node` for the cluster ID unless it is known. The reply precedes those of later calls to that node. */
+  identify(node: KnownNode): void {
+    if (this.#table.cluster.id === undefined && this.#supportsListMembers(node))
+      this.#queryNode(node, () => {});
   }
 
   stop(): void {
@@ -64,10 +76,10 @@ export class Membership {
     this.#timer?.();
   }
 
-  /** Protocol v1 nodes ignore ListMembers. They can be ruled out once the log contains a membership entry. */
+  /** Protocol v1 nodes ignore ListMembers. They can be ruled out once the cluster has an ID or a membership entry. */
   #supportsListMembers({ stub }: KnownNode): boolean {
-    const isNew =
-      stub.protocolVersion === 2 || (stub.protocolVersion === 0 && this.#table.index > 0);
+    const isNative = this.#table.cluster.id !== undefined || this.#table.index > 0;
+    const isNew = stub.protocolVersion === 2 || (stub.protocolVersion === 0 && isNative);
     return isNew && stub.call !== undefined;
   }
 
@@ -88,8 +100,7 @@ export class Membership {
     const { attemptTimeoutMs } = this.#options;
     node.stub.call!(ClusterMethods.ListMembers, {}, attemptTimeoutMs, (list) => {
       if (this.#isStopped) return;
-      if (list !== null) this.#owner.updateMembers(node, readMembers(list));
-      done(list !== null);
+      done(list !== null && this.#owner.updateMembers(node, readMembers(list)));
     });
   }
 

@@ -1,4 +1,5 @@
 import { formatAddress, parseAddress } from "../../lib/address.js";
+import { KnownCluster } from "./knownCluster.js";
 import type { ClusterMember, MemberList } from "./members.js";
 import type { ServerNode } from "./serverNode.js";
 
@@ -14,7 +15,10 @@ export interface ClerkNode {
 }
 
 /** Creates the stub for one node. `addresses` is called before each connection attempt. */
-type Connect = (addresses: () => readonly ClerkNode[]) => ServerNode;
+type Connect = (addresses: () => readonly ClerkNode[], node: KnownNode) => ServerNode;
+
+/** Decides whether the Clerk may connect to a discovered address, or to that of a removed member. */
+type AddressFilter = (address: ClerkNode, isRemoved: boolean) => boolean;
 
 /** The Clerk's state for one cluster node. */
 export class KnownNode {
@@ -30,7 +34,7 @@ export class KnownNode {
   constructor(id: number, addresses: readonly ClerkNode[], connect: Connect) {
     this.id = id;
     this.addresses = addresses;
-    this.stub = connect(() => this.addresses);
+    this.stub = connect(() => this.addresses, this);
   }
 }
 
@@ -43,21 +47,26 @@ export class KnownNode {
  * assumed to belong to the member whose ID equals its index.
  */
 export class NodeTable {
+  readonly cluster: KnownCluster;
   readonly #connect: Connect;
-  readonly #accepts: (address: ClerkNode) => boolean;
+  readonly #accepts: AddressFilter;
   readonly #configured: readonly ClerkNode[];
   /** Maps each configured address to the ID of the member that responded there. */
   readonly #memberIdByAddress = new Map<string, number>();
+  /** Addresses of removed members that no current member has taken over. */
+  readonly #removed = new Set<string>();
   #all: readonly KnownNode[];
   #seeds: readonly KnownNode[] = [];
-  #index = 0;
+  /** The member list in use; null until one has been received. */
+  #list: MemberList | null = null;
 
-  /** @param accepts decides whether the Clerk may connect to a discovered address. */
   constructor(
     configured: readonly ClerkNode[],
     connect: Connect,
-    accepts: (address: ClerkNode) => boolean = () => true,
+    accepts: AddressFilter = () => true,
+    cluster = new KnownCluster(),
   ) {
+    this.cluster = cluster;
     this.#configured = configured;
     this.#connect = connect;
     this.#accepts = accepts;
@@ -79,7 +88,7 @@ export class NodeTable {
 
   /** Log index of the current member list; 0 for the initial members from the config file. */
   get index(): number {
-    return this.#index;
+    return this.#list?.index ?? 0;
   }
 
   find(id: number): KnownNode | undefined {
@@ -92,12 +101,19 @@ export class NodeTable {
   }
 
   /**
-   * Applies a member list received from `from`. Returns the obsolete nodes: the caller must move their calls to other
-   * nodes and close their stubs.
+   * Applies a member list that `from` sent and `cluster` accepted. Returns the obsolete nodes: the caller must move their
+   * calls to other nodes and close their stubs.
    */
-  update(from: KnownNode, { reportedBy, leader, index, members }: MemberList): Iterable<KnownNode> {
-    // Accept an older list only from a leader, since a new cluster may have been started at the same addresses.
-    if (index < this.#index && leader !== reportedBy) return [];
+  update(from: KnownNode, list: MemberList): Iterable<KnownNode> {
+    const { reportedBy, index, members, clusterId } = list;
+    // Log indexes and member IDs start over in a restored cluster.
+    if (this.#list?.clusterId !== undefined && this.#list.clusterId !== clusterId) {
+      this.#list = null;
+      this.#memberIdByAddress.clear();
+      this.#removed.clear();
+    }
+    if (index < this.index) return [];
+    this.#recordRemovals(members);
     const at = from.stub.address;
     if (this.#configured.some((address) => formatNode(address) === at))
       this.#memberIdByAddress.set(at, reportedBy);
@@ -105,7 +121,7 @@ export class NodeTable {
     const named = members
       .map(({ id, addresses }) => {
         // Keep previously learned addresses: a freshly started node may not know yet that a peer has moved.
-        const before = index === this.#index ? this.#learned(id) : [];
+        const before = index === this.#list?.index ? this.#learned(id) : [];
         const all = new Set([...addresses, ...before]);
         return { id, addresses: this.#getAddresses(id, Array.from(all), owners) };
       })
@@ -115,7 +131,7 @@ export class NodeTable {
     for (const node of free) node.id = owners.get(node.stub.address) ?? node.id;
     from.id = reportedBy;
     this.#all = named.map(({ id, addresses }) => this.#take(free, id, addresses));
-    this.#index = index;
+    this.#list = list;
     this.#seeds = this.#configured
       .filter((address) => owners.get(formatNode(address)) === noMember)
       .map((address) => this.#seedAt(address));
@@ -125,6 +141,15 @@ export class NodeTable {
 
   close(): void {
     for (const { stub } of [...this.#all, ...this.#seeds]) stub.close();
+  }
+
+  #recordRemovals(members: readonly ClusterMember[]): void {
+    for (const { id } of this.#list?.members ?? []) {
+      if (members.some((member) => member.id === id)) continue;
+      for (const address of this.find(id)?.addresses ?? []) this.#removed.add(formatNode(address));
+    }
+    for (const address of members.flatMap(({ addresses }) => addresses))
+      this.#removed.delete(address);
   }
 
   /** Removes and returns the node with this ID from `free`, preferring a connected one, or creates a new node. */
@@ -143,16 +168,20 @@ export class NodeTable {
     return known ?? new KnownNode(noMember, [address], this.#connect);
   }
 
-  /** Maps each configured address to its member's ID, or to `noMember`. */
+  /** Maps each configured address that may still be used to its member's ID, or to `noMember`. */
   #mapConfiguredAddresses(members: readonly ClusterMember[]): ReadonlyMap<string, number> {
     const owners = new Map<string, number>();
-    for (const address of this.#configured.map(formatNode)) {
+    const usable = this.#configured.filter(
+      (address) => !this.#removed.has(formatNode(address)) || this.#accepts(address, true),
+    );
+    for (const address of usable.map(formatNode)) {
       const responder = members.find(({ id }) => id === this.#memberIdByAddress.get(address));
       const owner = responder ?? members.find(({ addresses }) => addresses.includes(address));
       owners.set(address, owner?.id ?? noMember);
     }
     for (const [position, address] of this.#configured.map(formatNode).entries()) {
-      const isOpen = owners.get(address) === noMember && !this.#memberIdByAddress.has(address);
+      const isKnown = this.#memberIdByAddress.has(address) || this.#removed.has(address);
+      const isOpen = owners.get(address) === noMember && !isKnown;
       const isFree = !Array.from(owners.values()).includes(position);
       if (isOpen && isFree && members.some(({ id }) => id === position))
         owners.set(address, position);
@@ -179,7 +208,7 @@ export class NodeTable {
     const others = listed
       .filter((address) => !owners.has(address))
       .map(parseAddress)
-      .filter((address) => address !== null && this.#accepts(address));
+      .filter((address) => address !== null && this.#accepts(address, false));
     return [...configured, ...(others as ClerkNode[])];
   }
 }

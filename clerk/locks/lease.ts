@@ -4,7 +4,6 @@ import {
   type AbortListener,
 } from "../../lib/abortListeners.js";
 import { setAsyncDispose } from "../../lib/asyncDispose.js";
-import { noBytes } from "../../lib/bytes.js";
 import type { OptionNames } from "../../lib/optionNames.js";
 import { withoutStack } from "../../rpc/api/status.js";
 import { ClerkError } from "../errors.js";
@@ -61,8 +60,6 @@ export class ManagedLease implements Lease, AbortListener {
   renewAt = Infinity;
   /** The lock key held under this lease. If it is deleted, the lease is revoked too. */
   lockKey: LockKey | null = null;
-  /** History ID at the time the lock was acquired, used to detect restores. Empty if acquired without waiting. */
-  acquiredInHistory = noBytes;
   readonly #keeper: LeaseKeeper;
   readonly #controller = new AbortController();
   #acquireSignal: AbortSignal | undefined;

@@ -1,4 +1,3 @@
-import { equalBytes, noBytes } from "../../lib/bytes.js";
 import { type Timer, maxTimerMs } from "../../lib/environment.js";
 import { OperationKind, Outcome, promisedMs, type KvReply } from "../../proto/keyValue.js";
 import { replicated } from "../../proto/limits.js";
@@ -98,6 +97,12 @@ export class LeaseManager implements LeaseKeeper {
     void lease.revoke(createLeaseError("not renewed in time"));
   }
 
+  /** A restore rolls back the keys of every lease and may reinstate earlier lock holders, so no lease survives it. */
+  onRestore(): void {
+    const reason = createLeaseError("the cluster was restored from a backup");
+    for (const lease of Array.from(this.#kept)) void lease.revoke(reason);
+  }
+
   /** Revokes all leases, so that other clients need not wait for them to expire. */
   async close(): Promise<void> {
     this.#closed = true;
@@ -194,29 +199,16 @@ export class LeaseManager implements LeaseKeeper {
     }
   }
 
-  /**
-   * Detects locks that were lost despite a live lease: the lock key was deleted, or a backup restore may have
-   * reinstated previous holders.
-   */
+  /** Detects locks that were lost despite a live lease, because their keys were deleted. */
   async #checkLockKeys(leases: readonly ManagedLease[], timeoutMs: number): Promise<void> {
     const holders = leases.filter(({ lockKey }) => lockKey !== null);
     if (holders.length === 0) return;
     const reads = holders.map(({ lockKey }) => ({ key: lockKey!.key, keysOnly: true }));
     const read = (): ReadCall<KvReply> => new ReadCall("lock", { reads }, rawReply, { timeoutMs });
-    const { results, history = noBytes } = await this.#calls.run(read);
+    const { results } = await this.#calls.run(read);
     const unchecked: ManagedLease[] = [];
     for (const [i, lease] of holders.entries()) {
       const result = results[i];
-      if (
-        history.length > 0 &&
-        lease.acquiredInHistory.length > 0 &&
-        !equalBytes(history, lease.acquiredInHistory)
-      ) {
-        void lease.revoke(
-          createLeaseError("a backup was restored, so another client may hold the lock"),
-        );
-        continue;
-      }
       if (result?.entries[0]?.createRevision === lease.lockKey!.token) continue;
       // The reply was truncated before this key, so check it again.
       if (result?.more === true) unchecked.push(lease);

@@ -139,13 +139,8 @@ export class WaitQueue {
           departures = new Departures(this.#calls, this.#keys, watched, member, revision + 1);
         }
         const leftAt = await departures.oneLeaves(watched);
-        lease.acquiredInHistory = departures.history;
         if (leftAt > 0 && ahead.length === permits) break;
-        ({
-          entries,
-          revision,
-          history: lease.acquiredInHistory,
-        } = await this.#readAt(leftAt, lease.signal));
+        ({ entries, revision } = await this.#readAt(leftAt, lease.signal));
         if (!entries.some(({ createRevision }) => createRevision === token)) throw hasLeft();
       }
     } finally {
@@ -198,10 +193,6 @@ class Departures {
     const ranges = each.length > replicated.maxRequestItems ? [queue] : each;
     // Watch on the leader, which applies deletions first.
     this.#changes = new Changes(calls, ranges, from, false, own.lease.signal, calls.leader);
-  }
-
-  get history(): Uint8Array {
-    return this.#changes.history;
   }
 
   /** Returns whether all of `others` are being watched, as `oneLeaves` requires. */

@@ -64,11 +64,6 @@ export class Changes implements AbortListener {
     if (signal !== undefined) listenToAbort(signal, this);
   }
 
-  /** ID of the history that the last reply belongs to; empty if unknown. */
-  get history(): Uint8Array {
-    return this.#history;
-  }
-
   /**
    * Returns the next reply, or null if `from` has been compacted, or is in the future because an older backup was
    * restored.

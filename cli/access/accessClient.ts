@@ -1,7 +1,13 @@
 /** Client of the `Access` service, used by the commands that manage users and roles. */
 import { setTimeout as sleep } from "node:timers/promises";
-import { listNodes } from "../../clerk/clerk.js";
-import { channelSecurity, loginTimeoutMs, assertLoopback } from "../../clerk/login.js";
+import { KnownCluster } from "../../clerk/calls/knownCluster.js";
+import { getPinnedId, listNodes } from "../../clerk/clerk.js";
+import {
+  assertLoopback,
+  createCredentials,
+  loginTimeoutMs,
+  resolveTls,
+} from "../../clerk/login.js";
 import { clerkDefaults } from "../../clerk/options.js";
 import { backoffMs } from "../../lib/backoff.js";
 import type { AccessDocument } from "../../kvserver/access/accessDocument.js";
@@ -24,9 +30,12 @@ export async function withAccess<T>(
   { env }: Terminal,
   use: (access: AccessClient) => Promise<T>,
 ): Promise<T> {
-  const nodes = listNodes(findConfigFile(values, env));
+  const file = findConfigFile(values, env);
+  const nodes = listNodes(file);
   const tls = getCertsDirectory(values, env);
-  const security = channelSecurity({ tls, login: await loadLogin(values, env) }, nodes);
+  const login = await loadLogin(values, env);
+  const credentials = createCredentials(new KnownCluster(getPinnedId(file)), { login });
+  const security = { ...resolveTls({ tls, login }, nodes), credentials };
   const channels = nodes.map(({ host, port }) => new MprpcChannel({ ...security, host, port }));
   const { timeoutMs = clerkDefaults.timeoutMs } = parseTimeout(values);
   try {

@@ -48,7 +48,16 @@ function listConfiguredNodes({ nodes }: Reachability): MemberList {
     behind: undefined,
     certificateId: undefined,
   }));
-  return { reportedBy: -1, leader: undefined, index: 0, members, oldVoters: [] };
+  return {
+    reportedBy: -1,
+    leader: undefined,
+    index: 0,
+    members,
+    oldVoters: [],
+    clusterId: undefined,
+    generation: 0,
+    revokedCertificates: [],
+  };
 }
 
 function getFaultTolerance(

@@ -91,7 +91,9 @@ export class NodeSecurity {
   get clientTls(): ClientTlsOptions | undefined {
     const { certs } = this.#options;
     if (certs === undefined) return undefined;
-    return { ...createClientTlsOptions(certs), allowPlain: this.isInsecure };
+    // The handshake also enforces the revocation list, and applies it to open connections.
+    const { verifyServer: _, ...tls } = createClientTlsOptions(certs);
+    return { ...tls, allowPlain: this.isInsecure };
   }
 
   /** @throws Error if the revocation list is unreadable or malformed. */

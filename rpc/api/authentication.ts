@@ -7,6 +7,15 @@ export interface NewConnection extends UnaryChannel {
   readonly identity?: PeerIdentity | undefined;
 }
 
+/** Lets credentials end a connection after the handshake, for example when they no longer trust its server. */
+export interface ManagedConnection extends NewConnection {
+  isClosed(): boolean;
+  /** Closes the connection immediately. Its calls fail with UNAVAILABLE and the message `reason`. */
+  close(reason: string): void;
+  /** Closes the connection once its calls have completed. Later calls use a new connection. */
+  drain(): void;
+}
+
 /**
  * Client-side authentication for a channel. The handshake consists of ordinary calls, so each scheme is a service on
  * the server plus a `ChannelCredentials` on the client:
@@ -23,5 +32,5 @@ export interface ChannelCredentials {
    * Performs the handshake on `connection`. If the promise rejects, the channel closes the connection and fails the
    * queued calls.
    */
-  authenticate(connection: NewConnection): Promise<void>;
+  authenticate(connection: ManagedConnection): Promise<void>;
 }

@@ -25,8 +25,16 @@ export interface PeerIdentity {
   readonly certificate: X509Certificate;
 }
 
+/** On a client socket, some Node.js versions return the server's certificate only once. */
+const identities = new WeakMap<TLSSocket, PeerIdentity | undefined>();
+
 /** Returns the peer's identity, or undefined if it presented no certificate. */
 export function peerIdentity(socket: TLSSocket): PeerIdentity | undefined {
+  if (!identities.has(socket)) identities.set(socket, readIdentity(socket));
+  return identities.get(socket);
+}
+
+function readIdentity(socket: TLSSocket): PeerIdentity | undefined {
   const certificate = socket.getPeerX509Certificate();
   if (certificate === undefined) return undefined;
   // Contrary to Node's typings, `subject` is undefined for a SAN-only certificate.

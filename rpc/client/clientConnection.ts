@@ -33,7 +33,7 @@ export interface ClientConnectionOwner {
   onDrain(): void;
   /**
    * The connection is draining: it accepts no new calls and closes once its calls complete. `error` is the server's
-   * reason, or null if the connection was idle for `idleTimeoutMs`.
+   * reason, or null if the client decided to drain it.
    */
   onRetired(connection: ClientConnection, error: RpcError | null): void;
   /** The server rejected a call without executing it. Returns true if the call will be resent. */
@@ -247,6 +247,12 @@ export class ClientConnection
   }
 
   onIdle(): void {
+    this.drain();
+  }
+
+  /** Accepts no new calls, and closes once the in-flight calls have completed. */
+  drain(): void {
+    if (this.#lost !== null) return;
     this.#retire(null);
     this.#onCallsEnded();
   }

@@ -1,6 +1,12 @@
 import { isIP, Socket } from "node:net";
-import { connect as connectTls, createSecureContext, type SecureContext } from "node:tls";
+import {
+  connect as connectTls,
+  createSecureContext,
+  type SecureContext,
+  type TLSSocket,
+} from "node:tls";
 import { asError, getErrorMessage } from "../../lib/errors.js";
+import { peerIdentity } from "../api/peerIdentity.js";
 import type { RpcError } from "../api/status.js";
 import { unavailable } from "../connection/systemError.js";
 import { maybePlain, tlsErrorText } from "../tls/tlsError.js";
@@ -105,6 +111,14 @@ export class Dialer {
       reached = true;
     });
     socket.once(tls === undefined ? "connect" : "secureConnect", () => {
+      try {
+        tls?.verifyServer?.(peerIdentity(socket as TLSSocket));
+      } catch (error) {
+        // The TLS handshake has succeeded, so `allowPlain` must not retry without it.
+        reached = false;
+        socket.destroy(asError(error));
+        return;
+      }
       connected = true;
       clearTimeout(timer);
       socket.off("error", onError);

@@ -1,5 +1,6 @@
 import { join } from "node:path";
 import type { PeerIdentity } from "../api/peerIdentity.js";
+import { readRevocationList, revocationListFile } from "./revocationList.js";
 import { parseCertificates } from "./tlsCheck.js";
 import { TlsFiles, type TlsSource } from "./tlsFiles.js";
 import type { ClientTlsOptions } from "./tlsOptions.js";
@@ -37,9 +38,22 @@ export function tlsDirectory(directory: string): TlsFiles {
   );
 }
 
-/** Returns TLS options for a client that may connect to any node of the cluster. */
+/**
+ * Returns TLS options for a client that may connect to any node of the cluster, except those in the directory's
+ * revocation list. The list is read for each connection; if it is unreadable or malformed, the connection fails.
+ */
 export function createClientTlsOptions(directory: string): ClientTlsOptions {
-  return { credentials: tlsDirectory(directory), minVersion: "TLSv1.3", servername: anyNodeName };
+  return {
+    credentials: tlsDirectory(directory),
+    minVersion: "TLSv1.3",
+    servername: anyNodeName,
+    verifyServer(identity) {
+      const revoked = readRevocationList(directory);
+      const id = getCertificateNodeIds(identity).find((each) => revoked.has(each));
+      if (id === undefined) return;
+      throw new Error(`certificate ${id} is revoked by ${join(directory, revocationListFile)}`);
+    },
+  };
 }
 
 /**

@@ -1,5 +1,6 @@
 import type { SecureVersion } from "node:tls";
 import type { OptionNames } from "../../lib/optionNames.js";
+import type { PeerIdentity } from "../api/peerIdentity.js";
 import { checkCredentials } from "./tlsCheck.js";
 import type { TlsCredentials, TlsSource } from "./tlsFiles.js";
 
@@ -27,6 +28,8 @@ export interface ServerTlsOptions extends TlsOptions {
 export interface ClientTlsOptions extends Partial<TlsOptions> {
   /** The name that must be in the server's certificate. Default: the channel's host. */
   readonly servername?: string;
+  /** Called after each TLS handshake, before any request is sent. Throw to reject the server. */
+  readonly verifyServer?: (identity: PeerIdentity | undefined) => void;
   /** If false, accepts any certificate, including an attacker's. For testing only. Default: true. */
   readonly rejectUnauthorized?: boolean;
   /**
@@ -50,6 +53,7 @@ export const serverTlsOptionNames: OptionNames<ServerTlsOptions> = {
 export const clientTlsOptionNames: OptionNames<ClientTlsOptions> = {
   ...tlsOptionNames,
   servername: true,
+  verifyServer: true,
 };
 
 export const defaultTlsMinVersion: SecureVersion = "TLSv1.2";

@@ -47,6 +47,8 @@ export class FakeCluster {
   details: Readonly<Record<number, mprpc.cluster.v1.Member.$Properties>> = {};
   /** Broken links, as [from, to] member IDs. */
   brokenLinks: readonly (readonly [number, number])[] = [];
+  /** The cluster ID and generation in member lists. Default: none, as in C++-compatible mode. */
+  identity: Pick<MemberList, "cluster_id" | "generation"> = {};
   /** The id assigned to the next added node. */
   nextId = 9;
   /** If set, the leader rejects changes with this error. */
@@ -222,6 +224,7 @@ export class FakeCluster {
       index: this.#index,
       members,
       old_voters: [],
+      ...this.identity,
     };
   }
 }

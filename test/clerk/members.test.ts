@@ -92,13 +92,13 @@ describe("a Clerk", () => {
     expect(await servedBy(cluster, clerk)).toBe(4);
   });
 
-  it("polls at most once per second while the membership is unchanged", async () => {
+  it("polls two nodes at most once per second while the membership is unchanged", async () => {
     const cluster = new FakeCluster({ 0: 1, 1: 2 }, 8);
     const clerk = cluster.clerk([1, 2]);
     await servedBy(cluster, clerk).catch(() => {});
-    expect(cluster.takeListRequestCount()).toBeLessThanOrEqual(7);
+    expect(cluster.takeListRequestCount()).toBeLessThanOrEqual(2 * 7);
     await cluster.clock.advance(10 * memberRefreshMs);
-    expect(cluster.takeListRequestCount()).toBeLessThanOrEqual(11);
+    expect(cluster.takeListRequestCount()).toBeLessThanOrEqual(2 * 11);
   });
 
   it("never sends a password to another machine without encryption", async () => {
@@ -114,6 +114,29 @@ describe("a Clerk", () => {
 });
 
 describe("when a member leaves", () => {
+  it("the Clerk notices within one poll, even if that node conceals it", async () => {
+    const cluster = new FakeCluster({ 0: 1, 1: 2, 2: 3 }, 0);
+    const clerk = cluster.clerk([1]);
+    expect(await servedBy(cluster, clerk)).toBe(0);
+    await cluster.clock.advance(1);
+    const liar = new FakeCluster({ 0: 1, 1: 2, 2: 3 }, 0);
+    cluster.node(1).call = liar.node(1).call;
+    cluster.change({ 1: 2, 2: 3 }, 1);
+    for (const { clock } of [cluster, liar]) await clock.advance(memberRefreshMs);
+    expect(cluster.node(1).closed).toBe(true);
+  });
+
+  it("the Clerk ignores an older member list, even from a leader", async () => {
+    const cluster = new FakeCluster({ 0: 1, 1: 2 }, 0);
+    cluster.change({ 0: 1, 1: 2 }, 0);
+    const clerk = cluster.clerk([1]);
+    await cluster.wait(clerk.members.list());
+    const stale = new FakeCluster({ 0: 1 }, 0);
+    cluster.node(1).call = stale.node(1).call;
+    await stale.wait(clerk.members.list());
+    expect(cluster.node(2).closed).toBe(false);
+  });
+
   it("its in-flight calls are retried on another node, and writes keep their request ids", async () => {
     const cluster = new FakeCluster({ 0: 1, 1: 2 }, 0);
     const clerk = cluster.clerk([1, 2], { silenceMs: Infinity, attemptTimeoutMs: 1e6 });

@@ -27,6 +27,9 @@ function membersWith(port: number, index: number): MemberList {
     index,
     members: [memberAt(0, 1), memberAt(1, port)],
     oldVoters: [],
+    clusterId: undefined,
+    generation: 0,
+    revokedCertificates: [],
   };
 }
 

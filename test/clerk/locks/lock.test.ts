@@ -1,4 +1,5 @@
 import { beforeEach, describe, expect, it } from "vitest";
+import { createClusterId } from "../../../lib/clusterId.js";
 import type { Lock } from "../../../clerk/index.js";
 import { getFailure } from "../harness.js";
 import { threeForOneLock, FakeCluster, type Client } from "../fakeCluster.js";
@@ -53,19 +54,26 @@ describe("a lock", () => {
     await cluster.wait(Promise.all([second, third]));
   });
 
-  it("is lost on restore if its holder had to wait, since earlier holders may reappear", async () => {
-    const atOnce = await cluster.wait(cluster.client().clerk.lock("free"));
-    const first = await cluster.wait(cluster.client().clerk.lock("x"));
-    const second = cluster.client().clerk.lock("x");
-    await cluster.clock.advance(5);
-    await cluster.wait(first.release());
-    const { signal } = await cluster.wait(second);
-    await cluster.clock.advance(5_000);
-    expect(signal.aborted).toBe(false);
-    cluster.model.history = Uint8Array.of(2);
-    await cluster.clock.advance(5_000);
-    expect(String(signal.reason)).toContain("a backup was restored");
-    expect(atOnce.signal.aborted).toBe(false);
+  it("is lost on restore, like every lease, although the restored data contains it", async () => {
+    const id = createClusterId();
+    cluster.identity = { cluster_id: id };
+    const clerk = cluster.clerk([1]);
+    const held = await cluster.wait(
+      Promise.all([
+        clerk.lock("x"),
+        clerk.lock("y", { permits: 2 }),
+        clerk.election("e").campaign("me"),
+        clerk.lease(),
+      ]),
+    );
+    const waiter = clerk.lock("x");
+    await cluster.clock.advance(20_000);
+    expect(held.filter(({ signal }) => signal.aborted)).toEqual([]);
+    cluster.identity = { cluster_id: createClusterId(id), generation: 1 };
+    await cluster.wait(clerk.members.list());
+    for (const { signal } of held)
+      expect(String(signal.reason)).toContain("restored from a backup");
+    expect((await cluster.wait(waiter)).signal.aborted).toBe(false);
   });
 
   it("wakes only the next two clients when it is released", async () => {

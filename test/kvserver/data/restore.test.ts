@@ -1,3 +1,4 @@
+import { copyFile, mkdir } from "node:fs/promises";
 import path from "node:path";
 import { Etcd3 } from "etcd3";
 import { expect, test, vi } from "vitest";
@@ -78,6 +79,34 @@ test("a restored cluster keeps its versions, leases and sessions, and gets a new
   );
   expect(await restored.read({ revision })).toMatchObject({ outcome: Outcome.compacted });
   expect(await historyOf(restored)).not.toEqual(history);
+});
+
+test("a running Clerk follows a restore, but not a node that has lost its data", async () => {
+  const cluster = await startNodes(1);
+  const restartIn = async (dataDir: string): Promise<void> => {
+    await mkdir(dataDir, { recursive: true });
+    await copyFile(path.join(cluster.dataDir, "cluster.key"), path.join(dataDir, "cluster.key"));
+    await cluster.startIn(dataDir, 0);
+  };
+  const clerk = cluster.clerk();
+  const lock = await clerk.lock("l", { ttlMs: 3_600_000 });
+  await clerk.put("a", "1");
+  const events = clerk.watch("a", { initial: true });
+  await events.next();
+  const reset = events.next();
+
+  await restartIn(await restoreFrom(cluster));
+  expect((await reset).value).toMatchObject({ type: "reset", entries: [{ key: "a" }] });
+  expect(lock.signal.reason).toMatchObject({ code: "LEASE_EXPIRED" });
+  expect((await clerk.lock("l")).token).toBeGreaterThan(lock.token);
+  const { clusterId } = await clerk.members.list();
+
+  const failure = events.next().catch((error: unknown) => error);
+  await cluster.stop(0);
+  await restartIn(path.join(cluster.dataDir, "empty"));
+  expect(await failure).toMatchObject({ code: "WRONG_CLUSTER" });
+  await expect(clerk.put("a", "2")).rejects.toThrow(`the unrelated cluster ${clusterId}`);
+  expect(await cluster.getString("a")).toBeUndefined();
 });
 
 async function getClusterId(cluster: InProcessCluster): Promise<bigint> {

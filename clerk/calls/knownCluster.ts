@@ -1,0 +1,102 @@
+import { haveSameLineage } from "../../lib/clusterId.js";
+import type { ManagedConnection } from "../../rpc/api/authentication.js";
+import { getCertificateNodeIds } from "../../rpc/tls/tlsDirectory.js";
+import type { MemberList } from "./members.js";
+
+/** Failures reach the Clerk's retry logic as text, which these phrases identify. */
+const wrongClusterText = "the node belongs to cluster";
+const noClusterText = "the node does not belong to a cluster yet";
+
+export function isWrongCluster({ text }: { readonly text: string }): boolean {
+  return text.includes(wrongClusterText);
+}
+
+/** Returns true for the failure of a node that belongs to another cluster, or to none. */
+export function isOutsideCluster(text: string): boolean {
+  return isWrongCluster({ text }) || text.includes(noClusterText);
+}
+
+/**
+ * What a client knows about the identity of its cluster: the ID and the revoked certificates. It adopts the first ID
+ * that it sees, and afterwards only that of a later restore. No connection outlives the knowledge that admitted it.
+ */
+export class KnownCluster {
+  readonly #isPinned: boolean;
+  #id: string | undefined;
+  #generation = 0;
+  readonly #revoked = new Set<string>();
+  /** Maps each open connection to the node that it leads to. */
+  readonly #connections = new Map<ManagedConnection, object>();
+  readonly #onRestore: () => void;
+
+  /**
+   * @param pinnedId the only cluster ID to accept.
+   * @param onRestore called after switching to a later restore.
+   */
+  constructor(pinnedId?: string, onRestore: () => void = () => {}) {
+    this.#id = pinnedId;
+    this.#isPinned = pinnedId !== undefined;
+    this.#onRestore = onRestore;
+  }
+
+  /** Undefined until a node has reported an ID. A cluster in C++-compatible mode has none. */
+  get id(): string | undefined {
+    return this.#id;
+  }
+
+  /** Returns an error message if the server's certificate is revoked; otherwise null. */
+  checkCertificate({ identity }: ManagedConnection): string | null {
+    const id = getCertificateNodeIds(identity).find((each) => this.#revoked.has(each));
+    return id === undefined ? null : `certificate ${id} is revoked: the node has been removed`;
+  }
+
+  /** Returns an error message if the sender of `list` is not in this cluster or a later restore; otherwise null. */
+  checkList({
+    clusterId,
+    generation,
+  }: Pick<MemberList, "clusterId" | "generation">): string | null {
+    const known = this.#id;
+    if (known === undefined || clusterId === known) return null;
+    if (clusterId === undefined) return noClusterText;
+    const problem = `${wrongClusterText} ${clusterId}, but this client`;
+    if (this.#isPinned) return `${problem} is configured with clusterId=${known}`;
+    if (!haveSameLineage(clusterId, known)) return `${problem} uses the unrelated cluster ${known}`;
+    return generation > this.#generation ? null : `${problem} uses the later restore ${known}`;
+  }
+
+  /** Learns from a list that `node` sent over an accepted connection. Ignores it and returns false if it is foreign. */
+  learn(list: MemberList, node?: object): boolean {
+    if (this.checkList(list) !== null) return false;
+    const [previousId, revocations] = [this.#id, this.#revoked.size];
+    this.#id = list.clusterId;
+    this.#generation = list.generation;
+    for (const id of list.revokedCertificates) this.#revoked.add(id);
+    if (previousId === undefined && this.#id !== undefined) this.#drainUnverified(node);
+    const isRestored = previousId !== undefined && this.#id !== previousId;
+    if (isRestored || this.#revoked.size > revocations) this.#closeRejected(isRestored);
+    if (isRestored) this.#onRestore();
+    return true;
+  }
+
+  /** Registers a connection that has passed all checks so far, to be closed once it no longer would. */
+  track(connection: ManagedConnection, node: object): void {
+    for (const each of this.#connections.keys())
+      if (each.isClosed()) this.#connections.delete(each);
+    this.#connections.set(connection, node);
+  }
+
+  /** Moves later calls to new connections, which are checked. `source` has just reported the ID, so it is exempt. */
+  #drainUnverified(source: object | undefined): void {
+    for (const [connection, node] of Array.from(this.#connections))
+      if (node !== source) connection.drain();
+  }
+
+  #closeRejected(isRestored: boolean): void {
+    for (const connection of Array.from(this.#connections.keys())) {
+      const problem = isRestored
+        ? `the cluster has been restored as ${this.#id}`
+        : this.checkCertificate(connection);
+      if (problem !== null) connection.close(problem);
+    }
+  }
+}
