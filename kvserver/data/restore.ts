@@ -32,7 +32,7 @@ export async function restore(command: RestoreCommand, context: DataContext): Pr
   for (const { id } of config.nodes) {
     const directory = path.join(dataDir, `node${id}`);
     await checkEmptyDirectory(directory);
-    if (isQuarantined(directory))
+    if (await isQuarantined(directory))
       throw new DataError(`${directory}.rebuilding belongs to the old cluster: move it away first`);
   }
   const cluster = await restoreFirstNode(command, config, settings, context);

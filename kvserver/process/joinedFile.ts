@@ -29,7 +29,7 @@ export async function readJoined(dataDir: string): Promise<JoinState | null> {
   }
   if (joined.id === undefined) return joined;
   const directory = path.join(dataDir, `node${joined.id}`);
-  return existsSync(directory) || isQuarantined(directory) ? joined : null;
+  return existsSync(directory) || (await isQuarantined(directory)) ? joined : null;
 }
 
 export function writeJoined(dataDir: string, joined: JoinState): Promise<void> {

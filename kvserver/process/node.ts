@@ -1,6 +1,5 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { ConfigError, type Logger } from "../../config/index.js";
-import { firstMembers } from "../../raft/core/members.js";
 import { nativeVersion } from "../../raft/core/clusterVersions.js";
 import type { WalPersister } from "../../raft/persister/walPersister.js";
 import type { ClusterKey } from "../../raft/transport/clusterKey.js";
@@ -23,8 +22,7 @@ import type { EtcdPort } from "../etcd/etcdPort.js";
 import type { Settings } from "../settings.js";
 import { BackupSchedule } from "./backupSchedule.js";
 import { NodeSecurity } from "./nodeSecurity.js";
-import type { NodeBootstrap } from "./nodeBootstrap.js";
-import { openNodeStorage, type NodeStorage } from "./nodeStorage.js";
+import { openNodeStorage, type NodeStorage, type StorageConfig } from "./nodeStorage.js";
 import { RemovedError } from "./storageExitCode.js";
 import { isBoostOp } from "../cpp/boostOp.js";
 import { platform } from "../../lib/platform.js";
@@ -36,26 +34,11 @@ const cppFirstRequestTimeoutMs = 60 * 60_000;
 /** How long a removed node keeps serving the member list to connected clients before it exits. */
 const removedNodeDrainMs = 8_000;
 
-/**
- * Startup mode for a node with an empty data directory.
- * - "join": join the cluster of the other nodes, or bootstrap one if they are all reachable and empty.
- * - "newCluster": like "join", but a majority is enough to bootstrap. With C++ nodes: vote immediately.
- * - "rebuild": quarantine the old directory, and fetch the data from the cluster again.
- */
-export type StartMode = "join" | "newCluster" | "rebuild";
-
-export interface NodeConfig {
-  /** The node's ID, addresses and initial members. */
-  readonly bootstrap: NodeBootstrap;
-  /** Parent data directory. This node's files are in its `node<id>` subdirectory. */
-  readonly dataDir: string;
-  readonly newNode: StartMode;
+export interface NodeConfig extends StorageConfig {
   /** Admits peers on unencrypted connections. A getter supports key rotation; with null, such peers are rejected. */
   readonly clusterKey: ClusterKey | (() => ClusterKey) | null;
   /** The directory with this node's certificate, created by `mprpc cert node`. Default: none. */
   readonly certs?: string | undefined;
-  readonly settings: Settings;
-  readonly log: Logger;
   /** Audit log for administrative changes and denied requests. Default: `log`. */
   readonly audit?: Logger;
   readonly version: string;
@@ -119,11 +102,7 @@ export class KvNode {
     const security = new NodeSecurity(config);
     const address = await security.address();
     const storage = await openNodeStorage(config, security.certificateId);
-    const { persister, state, mode } = storage;
-    // A single node that may not bootstrap must not elect itself either.
-    const members =
-      state.members ??
-      (mode === "never" && listed.members.length === 1 ? firstMembers([]) : listed);
+    const { persister, initialMembers: members } = storage;
     const cppCluster = settings.kv.commandCodec === "boost" ? await loadCppCluster(config) : null;
     const raft = new Raft({
       options: settings.raft,

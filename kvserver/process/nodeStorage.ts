@@ -4,7 +4,8 @@ import { ConfigError } from "../../lib/configError.js";
 import { tick } from "../../lib/tick.js";
 import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
 import type { RecoveredState } from "../../raft/persister/persister.js";
-import { WalPersister } from "../../raft/persister/walPersister.js";
+import { WalPersister, type WalPersisterOptions } from "../../raft/persister/walPersister.js";
+import { firstMembers, type Members } from "../../raft/core/members.js";
 import {
   createCluster,
   withIdentities,
@@ -18,40 +19,67 @@ import {
   type MemberState,
 } from "../../raft/transport/memberFile.js";
 import { MemberKey } from "../../raft/transport/memberKey.js";
-import type { NodeConfig } from "./node.js";
+import type { Logger } from "../../lib/logger.js";
+import type { Settings } from "../settings.js";
+import type { NodeBootstrap } from "./nodeBootstrap.js";
 import { clearRebuildMarker, isQuarantined, quarantine, readMemberState } from "./quarantine.js";
+
+/**
+ * Startup mode for a node with an empty data directory.
+ * - "join": join the cluster of the other nodes, or bootstrap one if they are all reachable and empty.
+ * - "newCluster": like "join", but a majority is enough to bootstrap. With C++ nodes: vote immediately.
+ * - "rebuild": quarantine the old directory, and fetch the data from the cluster again.
+ */
+export type StartMode = "join" | "newCluster" | "rebuild";
+
+export interface StorageConfig {
+  /** The node's ID, addresses and initial members. */
+  readonly bootstrap: NodeBootstrap;
+  /** Parent data directory. This node's files are in its `node<id>` subdirectory. */
+  readonly dataDir: string;
+  readonly newNode: StartMode;
+  readonly settings: Settings;
+  readonly log: Logger;
+}
 
 export interface NodeStorage {
   readonly persister: WalPersister;
   readonly state: MemberState;
   readonly save: (state: MemberState) => Promise<void>;
   readonly mode: BootstrapMode;
+  /** The value of `RaftConfig.members`. */
+  readonly initialMembers: Members;
 }
 
 /**
  * @param certificateId the ID in the node's certificate.
+ * @param overrides replaces the file system and the timers, for simulations.
  * @throws StorageError if the directory can't be used, ConfigError if it belongs to another cluster than `clusterId`.
  */
 export async function openNodeStorage(
-  config: NodeConfig,
+  config: StorageConfig,
   certificateId: string | undefined,
+  overrides: Partial<WalPersisterOptions> = {},
 ): Promise<NodeStorage> {
   const { bootstrap, dataDir, newNode, settings, log } = config;
   const { id, members: listed } = bootstrap;
+  const { fs = nodeFs } = overrides;
   const directory = path.join(dataDir, `node${id}`);
   const file = getMemberFilePath(directory);
   const hasCppNodes = settings.kv.commandCodec === "boost";
   const mode = getBootstrapMode(config);
-  if (newNode === "rebuild") await quarantine(directory, log);
-  const stored = await readMemberState(directory);
+  if (newNode === "rebuild") await quarantine(directory, log, fs);
+  const stored = await readMemberState(directory, fs);
+  const isRebuilding = await isQuarantined(directory, fs);
   const persister = await WalPersister.open(directory, {
     ...settings.storage,
     nodeId: id,
     newNodeVotes: hasCppNodes && newNode === "newCluster",
-    clusterExists: isQuarantined(directory) || !!stored?.members,
+    clusterExists: isRebuilding || !!stored?.members,
     // Run late in the tick, so that requests to followers are sent before the event loop blocks on the local disk.
     schedule: (task) => tick.late(task),
     log: (message) => log.warn({ node: id }, message),
+    ...overrides,
   });
   try {
     const { recovered } = persister;
@@ -67,17 +95,20 @@ export async function openNodeStorage(
       members = createCluster(
         withIdentities(listed, [{ id, publicKey: key.publicKey, certificateId }]),
       );
-    const save = (state: MemberState): Promise<void> => writeMemberFile(nodeFs, file, state);
-    if (members !== stored?.members || isQuarantined(directory)) await save({ key, members });
-    await clearRebuildMarker(directory);
-    return { persister, state: { key, members }, save, mode };
+    const save = (state: MemberState): Promise<void> => writeMemberFile(fs, file, state);
+    if (members !== stored?.members || isRebuilding) await save({ key, members });
+    await clearRebuildMarker(directory, fs);
+    // A single node that may not bootstrap must not elect itself either.
+    const initialMembers =
+      members ?? (mode === "never" && listed.members.length === 1 ? firstMembers([]) : listed);
+    return { persister, state: { key, members }, save, mode, initialMembers };
   } catch (error) {
     await persister.close();
     throw error;
   }
 }
 
-function getBootstrapMode({ bootstrap, newNode, settings }: NodeConfig): BootstrapMode {
+function getBootstrapMode({ bootstrap, newNode, settings }: StorageConfig): BootstrapMode {
   const { members, seeds } = bootstrap;
   // Seeds tell the only node of a config file that its cluster has grown since.
   const isJoining = members.members.length <= 1 && seeds.length > 0;

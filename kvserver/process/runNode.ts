@@ -13,7 +13,8 @@ import { checkCanServe, checkHasOtherVoters } from "./preflight.js";
 import { assertNotInUse } from "./quarantine.js";
 import { StateDivergedError } from "../service/stateChecks.js";
 import { storageExitCode } from "./storageExitCode.js";
-import { KvNode, type NodeConfig, type StartMode } from "./node.js";
+import { KvNode, type NodeConfig } from "./node.js";
+import type { StartMode } from "./nodeStorage.js";
 import { packageVersion } from "../../lib/version.js";
 import { formatAddress } from "../../lib/address.js";
 

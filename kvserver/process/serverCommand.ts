@@ -23,7 +23,7 @@ import { defaultNodePort } from "../options.js";
 import { describeSettings, readSettings } from "../settings.js";
 import { writeConfigWithFreePorts } from "./localConfig.js";
 import { launch, type LaunchedStatus, type SignalSource } from "./launcher.js";
-import type { StartMode } from "./node.js";
+import type { StartMode } from "./nodeStorage.js";
 import { ScriptSignals, stopWhenParentDies } from "./parentWatch.js";
 import { parseAddressList, joinFlags, parseJoinOptions } from "./joinFlags.js";
 import {

@@ -3,7 +3,6 @@
  * a prefix of the unsynced directory changes. Any operation can be made to fail. After a failed sync the data stays
  * readable, but no later sync persists it.
  */
-import { dirname } from "node:path";
 import { StorageError, systemError } from "../../raft/persister/disk/storageError.js";
 import type { OpenMode, StorageFile, StorageFs } from "../../raft/persister/disk/storageFs.js";
 
@@ -133,10 +132,9 @@ export class MemoryDisk {
           if (boot === this.#boots) this.#locked.delete(directory);
         };
       },
-      list: async (directory) =>
-        [...this.#names.keys()]
-          .filter((path) => dirname(path) === directory)
-          .map((path) => path.slice(directory.length + 1)),
+      list: async (directory) => [
+        ...new Set(this.#findBelow(directory).map((path) => path.split("/")[0]!)),
+      ],
       open: async (path, mode) => {
         alive("open", path);
         return new MemoryFile(path, this.#inode(path, mode), alive, (task) => {
@@ -146,8 +144,11 @@ export class MemoryDisk {
       },
       rename: async (from, to) => {
         alive("rename", from);
-        this.#change(to, this.#existing(from));
-        this.#change(from, null);
+        const below = this.#findBelow(from);
+        for (const name of below) this.#move(`${from}/${name}`, `${to}/${name}`);
+        // A directory is renamed durably, so that a crash can't split it.
+        if (below.length > 0) this.#syncNames(this.#nameChanges.length);
+        else this.#move(from, to);
       },
       unlink: async (path) => {
         alive("unlink", path);
@@ -274,6 +275,17 @@ export class MemoryDisk {
     const inode = this.#names.get(path);
     if (inode === undefined) throw systemError(errno("ENOENT"), "open", path);
     return inode;
+  }
+
+  /** Returns the relative paths of all files in `directory` and its subdirectories. */
+  #findBelow(directory: string): string[] {
+    const paths = [...this.#names.keys()].filter((path) => path.startsWith(`${directory}/`));
+    return paths.map((path) => path.slice(directory.length + 1));
+  }
+
+  #move(from: string, to: string): void {
+    this.#change(to, this.#existing(from));
+    this.#change(from, null);
   }
 
   #change(path: string, inode: Inode | null): void {
