@@ -70,7 +70,7 @@ export class NodeCredentials implements ChannelCredentials {
     const contact = this.#member === null ? "seed" : "member";
     node.onPeer?.(peer, decodeIntroduction(reply.Introduction, peer), contact);
     if (onProbed !== undefined) return onProbed(peer);
-    const problem = directory?.check(peer) ?? reply.Rejection;
+    const problem = directory?.checkRecipient(peer) ?? reply.Rejection;
     // A joining node is not a member yet, and needs the connection to become one.
     if (node.me < 0) return;
     if (problem !== "") reject(problem);

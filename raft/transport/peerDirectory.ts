@@ -130,9 +130,16 @@ export class PeerDirectory {
     if (findMember(this.#committed, id)?.publicKey === publicKey) return null;
     // This node may be lagging, and must accept a leader that its configuration doesn't list (thesis §4.1).
     if (peer.secret !== undefined && peer.secret === this.secret) return null;
-    return member === undefined
-      ? describeUnknownMember(id)
-      : `the node does not have the member key of node ${id}`;
+    return member === undefined ? describeUnknownMember(id) : describeWrongKey(id);
+  }
+
+  /**
+   * Like `check`, for a peer that this node sends Raft requests to. It must have the latest key in the log, committed or
+   * not: the entry that replaces a key contains the next secret, and the old key's votes must not count after it.
+   */
+  checkRecipient(peer: Peer): string | null {
+    const isLatest = (this.find(peer.id)?.publicKey ?? peer.publicKey) === peer.publicKey;
+    return this.check(peer) ?? (isLatest ? null : describeWrongKey(peer.id));
   }
 
   /** Returns null unless the peer's certificate is revoked or belongs to another member. */
@@ -212,6 +219,10 @@ export function describeClusterMismatch(theirs: string, ours: string): string {
 
 export function describeRevocation(certificateId: string): string {
   return `certificate ${certificateId} is revoked: it belongs to a removed node`;
+}
+
+function describeWrongKey(id: number): string {
+  return `the node does not have the member key of node ${id}`;
 }
 
 function describeUnknownMember(id: number): string {

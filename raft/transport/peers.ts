@@ -18,12 +18,12 @@ import { isRevoked, PeerDirectory, type Peer } from "./peerDirectory.js";
 /** Probe intervals, which double with each round: without a cluster, and in a cluster without a leader. */
 const withoutCluster = { minMs: 50, maxMs: 1_000 };
 const withoutLeader = { minMs: 1_000, maxMs: 8_000 };
-/** How long a peer's report or new key stays valid. Peers that are still there renew them sooner. */
+/** How long a peer's report stays valid. Peers that are still there renew them sooner. */
 const reportMs = 20_000;
 const maxReports = 128;
 /** How long a node without a cluster waits for unresponsive peers before it decides, and before it logs that it waits. */
 const patienceMs = 2_000;
-/** Interval at which the leader proposes the addresses, certificates and keys that members have reported. */
+/** Interval at which the leader proposes the addresses and certificates that members have reported. */
 const updateIntervalMs = 1_000;
 
 export interface PeersConfig extends Pick<
@@ -56,13 +56,6 @@ export interface PeersConfig extends Pick<
   readonly log: Logger;
 }
 
-/** The new key of a member that has lost its data directory. */
-interface NewKey {
-  readonly publicKey: string;
-  readonly replaces: string | undefined;
-  readonly at: number;
-}
-
 /** A node's relationship to its peers: it finds its cluster, connects to the members, and follows their changes. */
 export class Peers {
   readonly directory: PeerDirectory;
@@ -78,7 +71,6 @@ export class Peers {
   readonly #reports = new Map<string, Omit<Report, "isDialed"> & { readonly at: number }>();
   /** Reported by members, and not yet in the log. */
   readonly #certificates = new Map<number, string>();
-  readonly #newKeys = new Map<number, NewKey>();
   /** The members that report this node's removal. */
   readonly #accusers = new Set<number>();
   #state: "starting" | "running" | "adopting" | "removed" | "stopped" = "starting";
@@ -144,12 +136,17 @@ export class Peers {
   /** Implements `Raft.onMembers`. */
   followLog(): void {
     const { members, committedMembers } = this.#config.raft;
+    const before = members.members.map(({ id }) => this.directory.find(id));
     this.directory.setLogged(members);
     if (committedMembers.index > 0 && this.directory.commit(committedMembers))
       void this.#save(committedMembers);
-    for (const known of [this.#stubs, this.#certificates, this.#newKeys])
+    for (const known of [this.#stubs, this.#certificates])
       for (const id of known.keys())
         if (!members.members.some((it) => it.id === id)) known.delete(id);
+    // An open connection may lead to the key that was just replaced.
+    for (const old of before)
+      if (old?.publicKey !== undefined && old.publicKey !== this.directory.find(old.id)?.publicKey)
+        this.#stubs.get(old.id)?.reconnect?.();
   }
 
   /** Reopens all connections to peers, which authenticates them again. */
@@ -207,7 +204,6 @@ export class Peers {
   #onMember(peer: Peer, { addresses, members }: Introduction, contact: Contact): void {
     const { directory } = this;
     const { id, certificateId } = peer;
-    this.#newKeys.delete(id);
     if (certificateId !== undefined && directory.find(id))
       this.#certificates.set(id, certificateId);
     if (members !== null) directory.addAddresses(members);
@@ -242,9 +238,11 @@ export class Peers {
     // A log from C++-compatible mode may belong to any history.
     if (member.publicKey === publicKey || peer.isCppCompatible) return;
     if (contact === "member") {
-      const at = this.#environment.now();
-      this.#newKeys.set(id, { publicKey, replaces: member.publicKey, at });
-      return this.#proposeUpdates();
+      // The old key can't help to commit its replacement. Without a quorum of the others, the entry would block the
+      // cluster even if the old directory came back. If nothing is proposed now, the next handshake tries again.
+      return this.#config.raft.readIndex((index) => {
+        if (index >= 0) this.#proposeUpdates(peer);
+      });
     }
     if (certificateId !== undefined && certificateId === member.certificateId)
       directory.addAddresses({ members: [{ id, addresses }] });
@@ -260,12 +258,15 @@ export class Peers {
     });
   }
 
-  /** Raft rejects the proposal while another change is in progress. It is retried on the next interval. */
-  #proposeUpdates(): void {
+  /**
+   * Raft rejects the proposal while another change is in progress. It is retried on the next interval.
+   * @param emptyNode a member with a new key.
+   */
+  #proposeUpdates(emptyNode?: Peer): void {
     const { raft, log } = this.#config;
     if (!raft.getState().isLeader || raft.members.index === 0) return;
     const current = raft.members;
-    const members = current.members.map((member) => this.#getUpdated(member));
+    const members = current.members.map((member) => this.#getUpdated(member, emptyNode));
     if (JSON.stringify(members) === JSON.stringify(current.members)) return;
     if (typeof raft.changeMembers({ ...current, members }) === "string") return;
     for (const [at, { id, publicKey }] of members.entries())
@@ -273,20 +274,15 @@ export class Peers {
         log.warn({ node: id }, `node ${id} has a new data directory: recording its new member key`);
   }
 
-  #getUpdated(member: Member): Member {
+  #getUpdated(member: Member, emptyNode: Peer | undefined): Member {
     const { id } = member;
     const addresses = this.directory.getAdvertisedAddresses(id) ?? member.addresses;
     const certificateId = member.certificateId ?? this.#certificates.get(id);
-    const newKey = this.#newKeys.get(id);
-    const isNewKeyValid =
-      newKey !== undefined &&
-      newKey.replaces === member.publicKey &&
-      this.#environment.now() - newKey.at < reportMs;
     return {
       ...member,
       addresses,
       ...(certificateId !== undefined && { certificateId }),
-      ...(isNewKeyValid && { publicKey: newKey.publicKey }),
+      ...(id === emptyNode?.id && { publicKey: emptyNode.publicKey }),
     };
   }
 

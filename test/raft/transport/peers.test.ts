@@ -43,6 +43,7 @@ function startLeader() {
     members: three,
     committedMembers: three,
     bootstrap() {},
+    readIndex: (done: (index: number) => void) => done(2),
     getState: () => ({ isLeader: true }),
     changeMembers: (next: Members) => seen.proposed.push(next),
   };
@@ -89,12 +90,13 @@ function createPeer(
   return { handshake, heard };
 }
 
-async function connect(client: NodeHandshake, server: NodeHandshake, to: number): Promise<void> {
+async function dial(client: NodeHandshake, server: NodeHandshake, to: number): Promise<void> {
   const { channel } = await serve([server]);
-  await client
-    .credentialsFor(to)
-    .authenticate(channel)
-    .catch(() => {});
+  await client.credentialsFor(to).authenticate(channel);
+}
+
+function connect(client: NodeHandshake, server: NodeHandshake, to: number): Promise<void> {
+  return dial(client, server, to).catch(() => {});
 }
 
 test("a member's new address is dialed at once, and proposed for the log", async () => {
@@ -147,6 +149,25 @@ test("a new key is proposed only for an empty node that was found at the member'
   expect(seen.proposed).toEqual([]);
   await connect(peers.handshake, wiped.handshake, 1);
   expect(seen.proposed[0]!.members[1]!.publicKey).toBe(newKey.publicKey);
+});
+
+test("a new key is not proposed unless the other voters could commit it", async () => {
+  const { peers, raft, seen } = startLeader();
+  raft.readIndex = (done) => done(-1);
+  await connect(peers.handshake, createPeer(1, MemberKey.generate(), listed).handshake, 1);
+  expect(seen.proposed).toEqual([]);
+});
+
+test("a key gets no Raft requests once its replacement is in the log, but may still send them", async () => {
+  const { peers, raft, seen } = startLeader();
+  const members = three.members.with(1, { ...three.members[1]!, publicKey: "new" });
+  raft.members = { ...three, index: 9, members };
+  peers.followLog();
+  expect(seen.reconnects).toBe(1);
+  const old = createPeer(1, keys[1]!, three).handshake;
+  await expect(dial(peers.handshake, old, 1)).rejects.toThrow("member key of node 1");
+  // It may be the leader that overwrites the entry.
+  await dial(old, peers.handshake, 0);
 });
 
 test("the membership secrets go only to a node whose key is in the committed list", async () => {
