@@ -7,7 +7,7 @@ import { createDataContext, getExitCode } from "./data.js";
 const help = `Usage: mprpc restore FILE -f NODES [options]
 
 Creates a new cluster from a backup, by writing the data directory of node 0 in
-the config file NODES. Run it once, on the machine of node 0: there is no -i.
+the config file NODES. Run it once, on the machine of node 0.
 The other nodes start empty and copy the data from node 0.
 
 First stop all nodes of the old cluster, and move their data directories away on
@@ -15,6 +15,7 @@ every machine. This command never overwrites data. If only one node has lost its
 data, use "mprpc server --rebuild" instead.
 
   -f, --file NODES   the config file
+  -i, --id N         not supported: each run would create a separate cluster
   --data-dir DIR     parent of the nodes' data directories; node 0 uses
                      DIR/node0 (default: KV_DATA_DIR, or ./data)
   -h, --help
