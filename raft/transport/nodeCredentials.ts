@@ -1,4 +1,3 @@
-import { silentLogger } from "../../lib/logger.js";
 import { nodeHandshakeMethods } from "../../proto/index.js";
 import type { ChannelCredentials, NewConnection } from "../../rpc/api/authentication.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
@@ -14,7 +13,7 @@ import {
   type NodeHello,
 } from "./nodeHello.js";
 import { describeRevocation, uninitialized, type Peer } from "./peerDirectory.js";
-import { ThrottledLog } from "./throttledLog.js";
+import type { ThrottledLog } from "./throttledLog.js";
 
 export interface CredentialsOptions {
   /** Suppresses the timeout warning, because C++ nodes never respond to the handshake. */
@@ -33,12 +32,16 @@ export class NodeCredentials implements ChannelCredentials {
   readonly #options: CredentialsOptions;
   readonly #warnings: ThrottledLog;
 
-  constructor(node: LocalNode, member: number | null, options: CredentialsOptions) {
+  constructor(
+    node: LocalNode,
+    member: number | null,
+    options: CredentialsOptions,
+    warnings: ThrottledLog,
+  ) {
     this.#node = node;
     this.#member = member;
     this.#options = options;
-    const log = node.log ?? silentLogger;
-    this.#warnings = new ThrottledLog((fields, text) => log.warn(fields, text));
+    this.#warnings = warnings;
   }
 
   /** @param options applied to each of the two handshake calls. */

@@ -84,7 +84,9 @@ export class NodeHandshake extends nodeHandshake {
   readonly authenticates = true;
   readonly #node: LocalNode;
   readonly #log: Logger;
-  readonly #warnings: ThrottledLog;
+  readonly #warnings = this.#createThrottledLog();
+  /** Shared, because each probe has its own credentials. */
+  readonly #probeWarnings = this.#createThrottledLog();
   /** Per connection; null once consumed, because each connection gets only one handshake. */
   readonly #challenges = new WeakMap<CallOrigin, Challenge | null>();
 
@@ -92,12 +94,12 @@ export class NodeHandshake extends nodeHandshake {
     super();
     this.#node = { ...options, memberKey: options.memberKey ?? MemberKey.generate() };
     this.#log = options.log ?? silentLogger;
-    this.#warnings = new ThrottledLog((fields, text) => this.#log.warn(fields, text));
   }
 
   /** Returns credentials for a channel that accepts only node `member`, or any member if it is null. */
   credentialsFor(member: number | null, options: CredentialsOptions = {}): NodeCredentials {
-    return new NodeCredentials(this.#node, member, options);
+    const warnings = options.onProbed ? this.#probeWarnings : this.#createThrottledLog();
+    return new NodeCredentials(this.#node, member, options, warnings);
   }
 
   override Hello(
@@ -165,6 +167,10 @@ export class NodeHandshake extends nodeHandshake {
       this.#warn(origin, getErrorMessage(error));
       return reject(getErrorMessage(error));
     }
+  }
+
+  #createThrottledLog(): ThrottledLog {
+    return new ThrottledLog((fields, text) => this.#log.warn(fields, text));
   }
 
   #warn({ peer }: CallOrigin, reason: string): void {

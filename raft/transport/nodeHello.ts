@@ -235,8 +235,9 @@ export function decodeIntroduction(
   if (!sent?.Members?.length) return { addresses, members: null };
   try {
     const members = decodeMembers(sent.Members);
-    if (isWellFormed(members) && members.clusterId === from.clusterId)
-      return { addresses, members };
+    // The peer may have adopted a cluster since it sent its hello.
+    const isCurrent = members.clusterId === from.clusterId;
+    if (isWellFormed(members)) return { addresses, members: isCurrent ? members : null };
   } catch {
     // Rejected below.
   }
