@@ -73,9 +73,8 @@ async function waitForCommit(clerk: Clerk, { list, timeoutMs }: Removal): Promis
   const pending = new Set(list.members.map(({ id }) => id));
   for (;;) {
     const nodes = await clerk.status();
-    const clusterId = nodes.find(({ id }) => id === list.reportedBy)?.status?.ClusterId;
     const isMember = ({ id, status }: NodeStatus): boolean =>
-      status?.NodeId === id && status.ClusterId === (clusterId ?? status.ClusterId);
+      status?.NodeId === id && status.ClusterId === (list.clusterId ?? "");
     const responding = nodes.filter(isMember);
     for (const { id, status } of responding)
       if (status!.CommitIndex >= list.index) pending.delete(id);

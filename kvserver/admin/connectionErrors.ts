@@ -45,7 +45,7 @@ const causes: readonly ConnectionCause[] = [
       "The node runs from a data directory that the cluster does not know, such as an old copy. Check --data-dir. If its current directory is lost, move this one away and restart the node",
   },
   {
-    pattern: /different clusters|(another|unrelated|earlier) cluster/,
+    pattern: /different clusters|belongs to cluster/,
     isRejection: true,
     advice: "Check that the addresses and the clusterId setting belong to the intended cluster",
   },
