@@ -170,6 +170,21 @@ test("a key gets no Raft requests once its replacement is in the log, but may st
   await dial(old, peers.handshake, 0);
 });
 
+test("a node may adopt a cluster in the middle of a handshake", async () => {
+  const directory = new PeerDirectory(1, listed);
+  const adopting = new NodeHandshake({
+    key,
+    me: 1,
+    raft: versions,
+    directory,
+    onPeer: () => directory.commit(three),
+    introduce: () => ({ addresses: [], members: directory.committed }),
+  });
+  const { handshake, heard } = createPeer(2, keys[2]!, listed);
+  await connect(handshake, adopting, 1);
+  expect(heard).toEqual([{ addresses: [], members: null }]);
+});
+
 test("the membership secrets go only to a node whose key is in the committed list", async () => {
   const { peers } = startLeader();
   const others = [MemberKey.generate(), keys[2]!, keys[1]!].map((own) =>
