@@ -76,10 +76,7 @@ export class VirtualNode {
       setImmediate: (task: () => void) =>
         void this.#immediates.push({ process: this.#process, task }),
     });
-    process.nextTick = (task: (...args: unknown[]) => void, ...args: unknown[]) => {
-      this.#hasTicked = true;
-      real.nextTick(task, ...args);
-    };
+    process.nextTick = this.#nextTick;
     Math.random = this.#prng.float;
     performance.now = () => startedAtMs + this.#clock.now;
     Object.assign(net, {
@@ -101,6 +98,11 @@ export class VirtualNode {
 
   /** Runs pending immediates; call after draining ticks and microtasks. Returns whether more work may be pending. */
   settle(): boolean {
+    // A tick after each message to its main process, Vitest restores the function that it saw before the message.
+    if (process.nextTick !== this.#nextTick) {
+      process.nextTick = this.#nextTick;
+      return true;
+    }
     if (this.#hasTicked) {
       this.#hasTicked = false;
       return true;
@@ -114,6 +116,11 @@ export class VirtualNode {
     }
     return true;
   }
+
+  readonly #nextTick = (task: (...args: unknown[]) => void, ...args: unknown[]): void => {
+    this.#hasTicked = true;
+    real.nextTick(task, ...args);
+  };
 
   get #process(): SimProcess {
     if (this.#running === null) throw new Error("no simulated process is running");
