@@ -5,24 +5,27 @@
 import { setImmediate } from "node:timers/promises";
 import { parseArgs } from "node:util";
 import { Cores } from "./core/cores.js";
+import { Machines } from "./identity/machines.js";
 import { Servers } from "./servers/servers.js";
 import { SimCluster } from "./simCluster.js";
 import { Totals } from "./totals.js";
 
 /** Interval between progress lines. */
 const progressMs = 5_000;
-const usage = `usage: npm run sim -- [--seed N [--trace] | --seeds FIRST..LAST | --seconds S] [--core]
+const usage = `usage: npm run sim -- [--seed N [--trace] | --seeds FIRST..LAST | --seconds S] [--core | --identity]
 
   --seed N            one deterministic run; --trace prints its events
   --seeds FIRST..LAST a range of seeds (default: 1..1000)
   --seconds S         run seeds until S seconds have been simulated
-  --core              simulate only the Raft cores`;
+  --core              simulate only the Raft cores
+  --identity          simulate bootstraps, restores, lost disks and hostile nodes`;
 
 interface Plan {
   readonly first: number;
   readonly last: number;
   readonly maxMs: number;
   readonly core: boolean;
+  readonly identity: boolean;
   readonly printTrace: boolean;
 }
 
@@ -47,6 +50,7 @@ function parsePlan(args: string[]): Plan | null {
       seeds: { type: "string" },
       seconds: { type: "string" },
       core: { type: "boolean", default: false },
+      identity: { type: "boolean", default: false },
       trace: { type: "boolean", default: false },
       help: { type: "boolean", short: "h", default: false },
     },
@@ -55,7 +59,13 @@ function parsePlan(args: string[]): Plan | null {
   const maxMs = values.seconds === undefined ? Infinity : 1_000 * seconds(values.seconds);
   const all = maxMs === Infinity ? "1..1000" : `1..${Number.MAX_SAFE_INTEGER}`;
   const seeds = range(values.seed ?? values.seeds ?? all);
-  return { ...seeds, maxMs, core: values.core, printTrace: values.trace };
+  return {
+    ...seeds,
+    maxMs,
+    core: values.core,
+    identity: values.identity,
+    printTrace: values.trace,
+  };
 }
 
 /** Parses the arguments; exits on invalid usage or --help. */
@@ -71,7 +81,7 @@ function parsePlanOrExit(args: string[]): Plan {
   return process.exit(0);
 }
 
-const { first, last, maxMs, core, printTrace } = parsePlanOrExit(process.argv.slice(2));
+const { first, last, maxMs, core, identity, printTrace } = parsePlanOrExit(process.argv.slice(2));
 const totals = new Totals();
 
 const stopping = new AbortController();
@@ -85,7 +95,9 @@ for (let seed = first; seed <= last && totals.simulatedMs < maxMs; seed++) {
   try {
     const cluster = core
       ? new SimCluster(Cores, seed, { printTrace })
-      : new SimCluster(Servers, seed, { printTrace });
+      : identity
+        ? new SimCluster(Machines, seed, { printTrace })
+        : new SimCluster(Servers, seed, { printTrace });
     const result = await cluster.run();
     totals.add(result);
     if (first === last) console.log(`seed ${seed}, trace hash ${result.traceHash}`);

@@ -62,7 +62,7 @@ export class Totals {
       `joint crashes      ${this.#members.jointCrashes} leaders crashed during joint consensus`,
       `events             ${this.#events}`,
       `faults             ${faultSummary}`,
-      ...faults.map(([kind, count]) => `  ${kind.padEnd(16)} ${count}`),
+      ...faults.map(([kind, count]) => `  ${kind.padEnd(24)} ${count}`),
       `violations         ${this.failedSeeds.length}${this.failedSeeds.map((seed) => ` ${seed}`).join("")}`,
     ].join("\n");
   }

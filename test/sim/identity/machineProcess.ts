@@ -1,0 +1,261 @@
+import { KvServer } from "../../../kvserver/kvServer.js";
+import { encodeOp } from "../../../kvserver/op/opCodec.js";
+import { openNodeStorage } from "../../../kvserver/process/nodeStorage.js";
+import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
+import { KiB, noBytes } from "../../../lib/bytes.js";
+import { delay, type RaftEnvironment } from "../../../lib/environment.js";
+import { silentLogger, type Logger } from "../../../lib/logger.js";
+import { Cluster_Stub } from "../../../proto/index.js";
+import { nativeVersion } from "../../../raft/core/clusterVersions.js";
+import { decodeMembers, firstMembers, type Members } from "../../../raft/core/members.js";
+import type { StorageFs } from "../../../raft/persister/disk/storageFs.js";
+import { Raft } from "../../../raft/raft.js";
+import { RaftService } from "../../../raft/raftService.js";
+import { getMemberFilePath, writeMemberFile } from "../../../raft/transport/memberFile.js";
+import { MemberKey } from "../../../raft/transport/memberKey.js";
+import { NodeHandshake, type NodeIdentity } from "../../../raft/transport/nodeHandshake.js";
+import { Peers } from "../../../raft/transport/peers.js";
+import type { CallOrigin } from "../../../rpc/mprpcController.js";
+import { MprpcChannel } from "../../../rpc/mprpcChannel.js";
+import { RpcProvider } from "../../../rpc/rpcProvider.js";
+import { newClusterKey } from "../../support/testKey.js";
+import { port, toHostName, type SimProcess } from "../sockets/simTcp.js";
+import { check, type Directory } from "./histories.js";
+import { toAddress, type Host, type MachineContext } from "./context.js";
+
+export const clusterKey = await newClusterKey();
+export const dataDir = "/data";
+
+export const settings = {
+  rpc: {},
+  // Heartbeats would otherwise be most of the events.
+  raft: { heartbeatMs: 100 },
+  storage: { segmentBytes: 64 * KiB },
+  kv: { snapshotLogBytes: 2 * KiB, trailingEntries: 10 },
+  node: {},
+};
+/** A committed member list must be in the member file after this time. */
+const maxSaveMs = 200;
+
+/** One run of `mprpc server`, wired like `KvNode` but without TLS and the admin and etcd ports. */
+export class MachineProcess implements SimProcess {
+  readonly endpoint: number;
+  /** Null until the node serves. */
+  node: { raft: Raft; kvServer: KvServer; peers: Peers; directory: Directory } | null = null;
+  hasExited = false;
+  readonly #machine: Host;
+  readonly #context: MachineContext;
+  readonly #fs: StorageFs;
+  readonly #environment: RaftEnvironment;
+  readonly #startedAt: number;
+  /** The keys of the writes that this process has proposed, by log index. */
+  readonly #proposed = new Map<number, Uint8Array>();
+  #checkedIndex = 0;
+  #appliedIndex = 0;
+  #committed: Members | null = null;
+
+  constructor(machine: Host, context: MachineContext) {
+    const { clock, prng } = context;
+    this.endpoint = machine.id;
+    this.#machine = machine;
+    this.#context = context;
+    this.#fs = machine.disk.mount();
+    this.#startedAt = clock.now;
+    const setTimer = (ms: number, task: () => void) => clock.after(ms, () => this.run(task));
+    const schedule = (task: () => void): void => void setTimer(prng.between(0, 1), task);
+    this.#environment = { now: () => clock.now, random: prng.float, setTimer, schedule };
+  }
+
+  run(task: () => void): void {
+    if (this.hasExited) return;
+    this.#context.sockets.enter(this);
+    this.#context.touched.add(this);
+    task();
+  }
+
+  async boot(): Promise<void> {
+    const [machine, environment, log] = [this.#machine, this.#environment, this.#createLogger()];
+    if (machine.setup!.id < 0) await this.#join();
+    const { id: me, listed, seeds = [], newNode = "join" } = machine.setup!;
+    const members = firstMembers(listed.map((at, id) => ({ id, addresses: [toAddress(at)] })));
+    const bootstrap = {
+      id: me,
+      host: toHostName(machine.id),
+      port,
+      addresses: [toAddress(machine.id)],
+      members,
+      seeds: seeds.map((at) => ({ host: toHostName(at), port })),
+      source: { name: "nodes.conf", line: 0 },
+      nodes: [],
+    };
+    const storage = await openNodeStorage(
+      { bootstrap, dataDir, newNode, settings, log },
+      undefined,
+      {
+        fs: this.#fs,
+        schedule: environment.schedule,
+        every: () => () => {},
+      },
+    );
+    const { persister, state, initialMembers } = storage;
+    const directory = this.#context.histories.open(me, state.key);
+    const raft: Raft = new Raft({
+      options: settings.raft,
+      members: initialMembers,
+      knownVersion: nativeVersion,
+      connect: ({ id }) => peers.connect(id),
+      environment,
+      log,
+    });
+    const kvServer = new KvServer({ raft, persister, options: settings.kv, environment });
+    const onFailure = (error: Error): void => void (this.hasExited || this.#context.fail(error));
+    raft.onFailure = kvServer.onFailure = onFailure;
+    kvServer.onApplied = (...it) => this.#guard(() => this.#checkApplied(...it));
+    const peers = new Peers({
+      ...storage,
+      ...bootstrap,
+      me,
+      key: clusterKey,
+      raft,
+      listed: members,
+      options: { raft: settings.raft },
+      onRemoved: () => this.#guard(() => machine.exitAsRemoved()),
+      onFailure,
+      environment,
+      log,
+    });
+    const provider = new RpcProvider();
+    const service = new ObservedService(raft, (...it) => this.#guard(() => this.#accepted(...it)));
+    for (const each of [service, peers.handshake, ...kvServer.services])
+      provider.notifyService(each);
+    if (!this.hasExited) await provider.run(bootstrap.host, port);
+    if (this.hasExited) return;
+    raft.onMembers = () => peers.followLog();
+    const stubs = Array.from({ length: peers.directory.committed.nextId }, (_, id) =>
+      id === me || peers.directory.find(id) === undefined ? null : peers.connect(id),
+    );
+    raft.init(stubs, me, persister, kvServer.applyChan);
+    peers.start();
+    directory.log = raft.consensus.log;
+    this.node = { raft, kvServer, peers, directory };
+    machine.started(directory);
+  }
+
+  /** Proposes a put. It counts as acknowledged once this process has applied it. */
+  put(name: string): void {
+    const key = Buffer.from(name);
+    const session = { clientId: key, owner: noBytes, requestId: 1, firstUnfinished: 0 };
+    const op = { operation: "Put", key, value: key, ...session, logTimeMs: 0 } as const;
+    this.run(() => this.#proposed.set(this.node!.raft.start(encodeOp(op, "compact")).index, key));
+  }
+
+  /** Checks the invariants after an event in this process. */
+  check(): void {
+    if (this.node === null || this.hasExited) return;
+    const { raft, peers, directory } = this.node;
+    const { committed } = peers.directory;
+    if (committed.clusterId === undefined) return;
+    if (this.#committed === null) this.#assignHistory(directory, committed);
+    const history = directory.history!;
+    const known = directory.secrets.size + history.lists.length;
+    history.checkCore(directory, raft.consensus, this.#checkedIndex + 1);
+    this.#checkedIndex = raft.consensus.log.commitIndex;
+    for (const { secrets = [] } of [committed, raft.members])
+      for (const secret of secrets) directory.secrets.add(secret);
+    if (directory.secrets.size + history.lists.length > known) history.checkRevocations();
+    if (committed === this.#committed) return;
+    this.#committed = committed;
+    this.#environment.setTimer(maxSaveMs, () => (directory.enforcedIndex = committed.index));
+  }
+
+  #assignHistory(directory: Directory, members: Members): void {
+    const { histories } = this.#context;
+    let history = histories.trace(members);
+    if (history === undefined) {
+      history = histories.begin(members);
+      this.#context.bootstrapped(this.endpoint, this.#startedAt);
+    }
+    histories.assign(directory, history);
+    this.#machine.event(`is node ${directory.id} of ${history.name}`);
+  }
+
+  #accepted(from: number, { publicKey }: NodeIdentity): void {
+    const { raft, peers, directory } = this.node!;
+    const { histories, count } = this.#context;
+    histories.checkExchange(histories.find(publicKey), directory, raft.committedMembers.index);
+    if (peers.directory.find(from) === undefined) count("unlisted peer");
+  }
+
+  #checkApplied(index: number, state: KvStateMachine): void {
+    const { history, id } = this.node!.directory;
+    const { name, writes, lineage, minRevision } = history!;
+    const since = index === this.#appliedIndex + 1 ? index : 0;
+    this.#appliedIndex = index;
+    const lost = writes.find((it) => it.index >= since && it.index <= index && !state.get(it.key));
+    check(!lost, `node ${id} of ${name} lacks the write that was acknowledged at ${lost?.index}`);
+    const key = this.#proposed.get(index);
+    if (key === undefined || state.get(key) === undefined) return;
+    const { revision } = state.data;
+    check(revision > minRevision, `${name} issued revision ${revision} after ${minRevision}`);
+    lineage.revision = Math.max(lineage.revision, revision);
+    writes.push({ index, key });
+  }
+
+  /** Does what `joinCluster` does, which itself needs DNS and a real file system. */
+  async #join(): Promise<void> {
+    const machine = this.#machine;
+    const setup = machine.setup!;
+    const key = (setup.joinKey ??= MemberKey.generate());
+    const raft = { clusterVersion: 1, knownVersion: nativeVersion };
+    const handshake = new NodeHandshake({
+      key: clusterKey,
+      me: -1,
+      memberKey: key,
+      raft: { ...raft, setSupportedVersion: () => {}, nodeConnected: () => {} },
+    });
+    const request = { addresses: [toAddress(machine.id)], replaces: (setup.replaces ?? -1) + 1 };
+    for (const seed of setup.seeds!) {
+      const credentials = handshake.credentialsFor(null);
+      const channel = new MprpcChannel({ host: toHostName(seed), port, credentials });
+      const reply = await new Cluster_Stub(channel).AddMember(request).catch(() => null);
+      channel.close();
+      if (reply === null) continue;
+      const file = getMemberFilePath(`${dataDir}/node${reply.id}`);
+      await writeMemberFile(this.#fs, file, { key, members: decodeMembers(reply.record) });
+      setup.id = reply.id;
+      return this.#context.count("join");
+    }
+    machine.decommission();
+    // The process has exited, so this never resolves.
+    await delay(this.#environment, 1);
+  }
+
+  /** Keeps the code under test from catching a violation. */
+  #guard(task: () => void): void {
+    try {
+      if (!this.hasExited) task();
+    } catch (error) {
+      this.#context.fail(error as Error);
+    }
+  }
+
+  #createLogger(): Logger {
+    const write = (_fields: object, text: string): void => this.#machine.event(text);
+    return { ...silentLogger, info: write, warn: write, error: write };
+  }
+}
+
+class ObservedService extends RaftService {
+  readonly #onAccepted: (from: number, sender: NodeIdentity) => void;
+
+  constructor(raft: Raft, onAccepted: (from: number, sender: NodeIdentity) => void) {
+    super(raft);
+    this.#onAccepted = onAccepted;
+  }
+
+  protected override isFrom(from: number, origin: CallOrigin): boolean {
+    const isAccepted = super.isFrom(from, origin);
+    if (isAccepted) this.#onAccepted(from, origin.principal as NodeIdentity);
+    return isAccepted;
+  }
+}

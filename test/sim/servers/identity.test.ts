@@ -1,0 +1,81 @@
+import { describe, expect, test } from "vitest";
+import { getSampleSize } from "../../support/thorough.js";
+import { Machines } from "../identity/machines.js";
+import { SimCluster } from "../simCluster.js";
+
+interface Mix {
+  readonly name: string;
+  readonly nodes: number;
+  readonly faults: readonly string[];
+  /** What must have happened in at least one run. */
+  readonly expected: readonly string[];
+}
+
+/** Each mix concentrates on a few faults. `npm run sim -- --identity` combines them all. */
+const mixes: readonly Mix[] = [
+  {
+    name: "a bootstrap with crashes and mismatched config files",
+    nodes: 5,
+    faults: ["crash in a write", "split", "wrong config", "new cluster"],
+    expected: ["crash in a write", "crash without a cluster", "wrong config", "new cluster"],
+  },
+  {
+    name: "lost disks",
+    nodes: 3,
+    faults: ["lose disk", "lose majority", "rebuild", "stale copy", "isolate", "crash"],
+    expected: ["readmission", "lose majority", "rebuild", "stale copy", "exit as removed"],
+  },
+  {
+    name: "a disk that comes back while its key is being replaced",
+    nodes: 3,
+    faults: ["unmounted disk", "isolate", "cut links"],
+    expected: ["unmounted disk", "isolate", "cut links"],
+  },
+  {
+    name: "a cluster that has outgrown its config file",
+    nodes: 1,
+    faults: ["join", "join", "lose disk"],
+    expected: ["join", "lose the only disk"],
+  },
+  {
+    name: "a lagging node whose peers have all been replaced",
+    nodes: 3,
+    faults: ["replace peers"],
+    expected: ["replace peers", "unlisted peer"],
+  },
+  {
+    name: "repeated restores of one backup",
+    nodes: 3,
+    faults: ["restore", "one-way"],
+    expected: ["repeated restore", "leftover node", "leftover majority"],
+  },
+  {
+    name: "a hostile removed node",
+    nodes: 5,
+    faults: ["remove", "join", "crash", "attack"],
+    expected: ["remove", "hostile handshake"],
+  },
+];
+const minSeeds = getSampleSize(5);
+const maxSeeds = 30;
+
+function run({ nodes, faults: kinds }: Mix, seed: number) {
+  const faults = { kinds, maxIntervalMs: 600, maxDurationMs: 600, minStableMs: 0 };
+  return new SimCluster(Machines, seed, { nodes, runMs: 6_000, faults }).run();
+}
+
+describe("nodes that exchange Raft messages share one history, and the cluster recovers", () => {
+  test.each(mixes.map((mix) => [mix.name, mix] as const))("%s", async (_, mix) => {
+    let missing = mix.expected;
+    for (let seed = 1; seed <= (missing.length > 0 ? maxSeeds : minSeeds); seed++) {
+      const { faults } = await run(mix, seed);
+      missing = missing.filter((name) => !(name in faults));
+    }
+    expect(missing).toEqual([]);
+  });
+});
+
+test("a run is deterministic, including its keys and cluster IDs", async () => {
+  const first = await run(mixes[1]!, 1);
+  expect(await run(mixes[1]!, 1)).toEqual(first);
+});
