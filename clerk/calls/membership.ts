@@ -108,6 +108,8 @@ export class Membership {
     this.#isRefreshing = false;
     if (this.#table.all.some((node) => this.#supportsListMembers(node)))
       this.#scheduleRefresh(memberRefreshMs);
+    // No node could be asked yet, so start polling after the next successful call.
+    else this.needsRefresh = true;
   }
 
   #scheduleRefresh(ms: number): void {

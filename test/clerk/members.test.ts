@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { memberRefreshMs } from "../../clerk/calls/membership.js";
+import { memberRefreshMs, minMemberRefreshMs } from "../../clerk/calls/membership.js";
 import { Clerk } from "../../clerk/index.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { FakeCluster } from "./fakeCluster.js";
@@ -42,19 +42,22 @@ describe("a Clerk", () => {
     expect(Array.from(cluster.nodes.values(), ({ closed }) => closed)).toContain(true);
   });
 
-  it("polls the members even if its only call had to wait for the cluster to start", async () => {
-    const cluster = new FakeCluster({}, 0);
-    const clerk = cluster.clerk([1]);
-    const first = clerk.getString("x");
-    await cluster.clock.advance(10);
-    cluster.change({ 0: 1 }, 0);
-    await cluster.wait(first);
-    expect(cluster.lastServedBy).toBe(0);
-    cluster.change({ 0: 1, 1: 2 }, 1);
-    await cluster.clock.advance(memberRefreshMs);
-    cluster.change({ 1: 2 }, 1);
-    expect(await servedBy(cluster, clerk)).toBe(1);
-  });
+  it.each([10, minMemberRefreshMs + 1])(
+    "polls the members even if its only call had to wait %i ms for the cluster to start",
+    async (ms) => {
+      const cluster = new FakeCluster({}, 0);
+      const clerk = cluster.clerk([1]);
+      const first = clerk.getString("x");
+      await cluster.clock.advance(ms);
+      cluster.change({ 0: 1 }, 0);
+      await cluster.wait(first);
+      expect(cluster.lastServedBy).toBe(0);
+      cluster.change({ 0: 1, 1: 2 }, 1);
+      await cluster.clock.advance(memberRefreshMs);
+      cluster.change({ 1: 2 }, 1);
+      expect(await servedBy(cluster, clerk)).toBe(1);
+    },
+  );
 
   it("follows hints immediately when its addresses are not in id order", async () => {
     const cluster = new FakeCluster({ 0: 3, 1: 2, 2: 1 }, 2);
