@@ -133,8 +133,10 @@ export class TestCluster extends NodeGroup<KvNode> {
     const { raft } = this.slots[0]!;
     const until = performance.now() + this.maxLeaderMs;
     while (performance.now() < until && raft.term === 0) {
-      const problems = await Promise.all(this.nodes.map(async (_, id) => raft.probe(id)));
-      if (!raft.isJoining && !problems.some(Boolean)) return;
+      if (this.slots.every((node) => !node!.raft.isJoining)) {
+        const problems = await Promise.all(this.nodes.map(async (_, id) => raft.probe(id)));
+        if (!problems.some(Boolean)) return;
+      }
       await sleep(2);
     }
   }

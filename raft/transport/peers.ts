@@ -246,7 +246,7 @@ export class Peers {
     }
     if (certificateId !== undefined && certificateId === member.certificateId)
       directory.addAddresses({ members: [{ id, addresses }] });
-    this.#config.raft.nodeConnected(id);
+    if (this.#config.raft.getState().isLeader) this.#config.raft.nodeConnected(id);
   }
 
   // --- Updates to the member list
@@ -298,7 +298,7 @@ export class Peers {
     const { minMs, maxMs } = hasCluster ? withoutLeader : withoutCluster;
     if (hasCluster && raft.hasSettledLeader) return this.#scheduleDiscovery(minMs);
     for (const seed of seeds) this.#probe(formatAddress(seed.host, seed.port), () => [seed]);
-    for (const id of this.#stubs.keys()) this.#probe(id, () => this.directory.getAddresses(id));
+    for (const id of this.#stubs.keys()) this.#probeMember(id);
     this.#scheduleDiscovery(Math.min(2 * waitMs, maxMs));
     this.#decide();
   }
@@ -306,6 +306,10 @@ export class Peers {
   #scheduleDiscovery(ms: number): void {
     this.#probeTimer?.();
     this.#probeTimer = this.#setTimer(ms, () => this.#discover(ms));
+  }
+
+  #probeMember(id: number): void {
+    this.#probe(id, () => this.directory.getAddresses(id));
   }
 
   /** Connects only to perform the handshake. @param target a member ID or a seed address. */
@@ -316,7 +320,12 @@ export class Peers {
     const credentials = this.handshake.credentialsFor(typeof target === "number" ? target : null, {
       onProbed: (peer) => (answer = peer),
     });
-    const channel = new MprpcChannel({ addresses, credentials, ...(tls && { tls }) });
+    const channel = new MprpcChannel({
+      addresses,
+      credentials,
+      maxCallsInFlight: 1,
+      ...(tls && { tls }),
+    });
     const finish = (): void => {
       // Keep the channel open while it is trying the next address.
       if (channel.state === "connecting" || !this.#probes.delete(target)) return;
@@ -324,8 +333,8 @@ export class Peers {
       if (this.#state !== "running" || this.directory.clusterId !== undefined) return;
       const isNew = this.#answers.get(target)?.publicKey !== answer?.publicKey;
       this.#answers.set(target, answer);
-      // Tell the other nodes whom this node has reached.
-      if (isNew) this.#scheduleDiscovery(1);
+      // The next round tells the other nodes whom this node has reached.
+      if (isNew) this.#scheduleDiscovery(withoutCluster.minMs);
       this.#decide();
     };
     channel.onConnected = finish;
@@ -356,16 +365,15 @@ export class Peers {
   }
 
   #addReport(peer: Peer, { addresses, members }: Introduction): void {
-    const before = this.#reports.get(peer.publicKey);
-    this.#reports.delete(peer.publicKey);
+    const isNew = !this.#reports.delete(peer.publicKey);
     this.#reports.set(peer.publicKey, { peer, members, at: this.#environment.now() });
     if (this.#reports.size > maxReports) this.#reports.delete(this.#reports.keys().next().value!);
     // Nodes of a C++-compatible cluster can change their addresses too.
     if (this.directory.check(peer) === null)
       this.directory.setAdvertisedAddresses(peer.id, addresses);
-    const isNew = before === undefined || before.peer.clusterId !== peer.clusterId;
-    if (isNew) this.#scheduleDiscovery(1);
-    else this.#decide();
+    // The peer has just started, so its address is worth trying again.
+    if (isNew && this.#stubs.has(peer.id)) this.#probeMember(peer.id);
+    this.#decide();
   }
 
   #decide(): void {
