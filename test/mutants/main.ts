@@ -105,6 +105,7 @@ async function judge(mutant: Mutant): Promise<Verdict> {
   // The rule tests are the fastest and catch most mutants, so they run first.
   const suites = suiteNames
     .toReversed()
+    .filter((suite) => getSuiteFiles(mutant.layer, suite).length > 0)
     .map((suite) => ({ suite, known: knownFailure(page, mutant, suite) }));
   const haveNoticed = suites.filter(({ known }) => known !== null);
   for (const { suite, known } of new Set([...haveNoticed, ...suites])) {

@@ -16,6 +16,7 @@ export interface Mutant extends Edit {
     | "core"
     | "joining"
     | "peer"
+    | "machines"
     | "server"
     | "members"
     | "backup"

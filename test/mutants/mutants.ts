@@ -6,6 +6,7 @@ import { http2Mutants } from "./http2Mutants.js";
 import { identityMutants } from "./identityMutants.js";
 import { joiningMutants } from "./joiningMutants.js";
 import { logMutants } from "./logMutants.js";
+import { machineMutants } from "./machineMutants.js";
 import { memberMutants } from "./memberMutants.js";
 import type { Mutant } from "./mutant.js";
 import { operatorMutants } from "./operatorMutants.js";
@@ -27,6 +28,7 @@ export const mutants: readonly Mutant[] = [
   ...joiningMutants,
   ...memberMutants,
   ...peerMutants,
+  ...machineMutants,
   ...identityMutants,
   ...readMutants,
   ...serverMutants,

@@ -28,6 +28,8 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
       "test/raft/raftService.test.ts",
     ],
   },
+  // No other suites, so that these mutants test the simulation itself.
+  machines: { seeds: ["test/sim/servers/identity.test.ts"], scenarios: [], rules: [] },
   server: {
     ...servers,
     rules: [

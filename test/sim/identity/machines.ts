@@ -79,6 +79,7 @@ export class Machines implements NodeKind<Machine> {
   readonly #attacker: SimProcess;
   #backup: Backup | null = null;
   #puts = 0;
+  #isStopped = false;
   #failure: Error | null = null;
   #restoreCrypto = (): void => {};
 
@@ -177,6 +178,7 @@ export class Machines implements NodeKind<Machine> {
   }
 
   stopLoad(): void {
+    this.#isStopped = true;
     for (const machine of this.#machines) {
       machine.operationsToCrash = 0;
       machine.isHeldDown = false;
@@ -195,25 +197,8 @@ export class Machines implements NodeKind<Machine> {
     crash: (machine) => machine.crash(),
     "crash in a write": (machine) => (machine.operationsToCrash = this.#prng.int(1, 50)),
     "lose disk": (machine) => this.#mayLoseData(machine) && this.#wipe(machine),
-    // The node starts on an empty mount point, and the operator notices.
-    "unmounted disk": (machine) => {
-      const { setup, disk, directory } = machine;
-      if (!directory?.history || setup!.listed.length === 0 || !this.#mayLoseData(machine)) return;
-      this.#wipe(machine);
-      const empty = machine.disk;
-      this.#context.oldDisks.pop();
-      this.#cluster.faults.later(() => {
-        if (machine.disk !== empty || !this.#mayLoseData(machine)) return;
-        this.#context.count("unmounted disk");
-        machine.reinstall(setup, disk, directory);
-      });
-    },
-    "lose majority": ({ directory }) => {
-      const members = this.#machines.filter((it) => it.directory?.history === directory?.history);
-      if (directory?.history === undefined || members.length < 3 || this.#prng.chance(0.7)) return;
-      this.#context.count("lose majority");
-      for (const machine of this.#draw(members, (members.length >> 1) + 1)) this.#wipe(machine);
-    },
+    "unmounted disk": (machine) => this.#unmountDisk(machine),
+    "lose majority": ({ directory }) => this.#wipeMajority(directory?.history),
     rebuild: (machine) => {
       if (machine.directory?.history === undefined || !this.#mayLoseData(machine)) return;
       machine.crash();
@@ -277,6 +262,48 @@ export class Machines implements NodeKind<Machine> {
     // Without a config file, the node doesn't know its ID, and has to join as a new member.
     machine.reinstall(listed.length > 0 ? { id, listed } : null);
     if (listed.length === 0) this.#join(directory?.history, id, machine);
+  }
+
+  /** The node starts on an empty mount point, until the operator notices. */
+  #unmountDisk(machine: Machine): void {
+    const { clock, faults, network } = this.#cluster;
+    const { setup, disk, directory } = machine;
+    if (!directory?.history || setup!.listed.length === 0 || !this.#mayLoseData(machine)) return;
+    this.#wipe(machine);
+    const empty = machine.disk;
+    this.#context.oldDisks.pop();
+    const mount = (): void => {
+      if (machine.disk !== empty || !this.#mayLoseData(machine)) return;
+      this.#context.count("unmounted disk");
+      machine.reinstall(setup, disk, directory);
+    };
+    const waitForStart = (): void => {
+      if (machine.disk !== empty || this.#isStopped) return;
+      if (machine.node === null) return void clock.after(5, waitForStart);
+      // Keep the new key from being committed.
+      const other = this.#prng.pick(setup!.listed);
+      if (other !== machine.id) network.split(new Set([other]));
+      faults.later(() => network.heal());
+      faults.later(mount);
+    };
+    waitForStart();
+  }
+
+  /** The nodes that keep their data come back last, which tempts the others to bootstrap. */
+  #wipeMajority(history: History | undefined): void {
+    const members = this.#machines.filter((it) => it.directory?.history === history);
+    if (history === undefined || members.length < 3 || this.#prng.chance(0.7)) return;
+    this.#context.count("lose majority");
+    const wiped = this.#draw(members, (members.length >> 1) + 1);
+    for (const machine of wiped) this.#wipe(machine);
+    for (const machine of members.filter((it) => !wiped.includes(it))) {
+      machine.isHeldDown = true;
+      machine.crash();
+      this.#cluster.clock.after(this.#prng.between(0, 6_000), () => {
+        machine.isHeldDown = false;
+        machine.start();
+      });
+    }
   }
 
   #join(history?: History, replaces?: number | false, machine = this.#findSpare(history)): void {

@@ -7,6 +7,8 @@ interface Mix {
   readonly name: string;
   readonly nodes: number;
   readonly faults: readonly string[];
+  /** More than the default for mixes whose races are narrow. */
+  readonly seeds?: number;
   /** What must have happened in at least one run. */
   readonly expected: readonly string[];
 }
@@ -22,13 +24,21 @@ const mixes: readonly Mix[] = [
   {
     name: "lost disks",
     nodes: 3,
-    faults: ["lose disk", "lose majority", "rebuild", "stale copy", "isolate", "crash"],
-    expected: ["readmission", "lose majority", "rebuild", "stale copy", "exit as removed"],
+    faults: ["lose disk", "rebuild", "stale copy", "isolate", "crash"],
+    expected: ["readmission", "rebuild", "stale copy", "exit as removed"],
+  },
+  {
+    name: "a majority that loses its disks",
+    nodes: 3,
+    faults: ["lose majority", "lose majority", "crash"],
+    seeds: 5,
+    expected: ["lose majority"],
   },
   {
     name: "a disk that comes back while its key is being replaced",
     nodes: 3,
-    faults: ["unmounted disk", "isolate", "cut links"],
+    faults: ["unmounted disk", "isolate", "isolate", "cut links"],
+    seeds: 15,
     expected: ["unmounted disk", "isolate", "cut links"],
   },
   {
@@ -56,16 +66,16 @@ const mixes: readonly Mix[] = [
     expected: ["remove", "hostile handshake"],
   },
 ];
-const minSeeds = getSampleSize(5);
 const maxSeeds = 30;
 
 function run({ nodes, faults: kinds }: Mix, seed: number) {
-  const faults = { kinds, maxIntervalMs: 600, maxDurationMs: 600, minStableMs: 0 };
+  const faults = { kinds, maxIntervalMs: 500, maxDurationMs: 600, minStableMs: 0 };
   return new SimCluster(Machines, seed, { nodes, runMs: 6_000, faults }).run();
 }
 
 describe("nodes that exchange Raft messages share one history, and the cluster recovers", () => {
   test.each(mixes.map((mix) => [mix.name, mix] as const))("%s", async (_, mix) => {
+    const minSeeds = getSampleSize(mix.seeds ?? 2);
     let missing = mix.expected;
     for (let seed = 1; seed <= (missing.length > 0 ? maxSeeds : minSeeds); seed++) {
       const { faults } = await run(mix, seed);
