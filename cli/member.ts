@@ -1,6 +1,6 @@
 /** `mprpc member`: lists and changes cluster membership. */
 import { setTimeout as sleep } from "node:timers/promises";
-import type { ClusterMember, MemberList } from "../clerk/calls/members.js";
+import { readMembers, type ClusterMember, type MemberList } from "../clerk/calls/members.js";
 import type { Clerk, ClerkSettings } from "../clerk/clerk.js";
 import { clerkDefaults } from "../clerk/options.js";
 import {
@@ -14,8 +14,10 @@ import {
 import { ClerkError } from "../clerk/errors.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
 import { fetchClusterState, forecast, summarize, type PlannedChange } from "./member/forecast.js";
+import { Cluster_Stub } from "../proto/index.js";
 import { finishRemoval } from "./member/removal.js";
 import {
+  channelsTo,
   getCertsDirectory,
   clusterFlags,
   clusterHelp,
@@ -70,7 +72,10 @@ const flags = {
 const pollMs = 100;
 const clearLine = "\r\x1b[K";
 
+const maxQueryMs = 5_000;
+
 interface MemberContext {
+  readonly fetchList: typeof fetchOwnList;
   readonly clerk: Clerk;
   readonly operands: readonly string[];
   readonly values: Values<typeof flags>;
@@ -88,8 +93,24 @@ const subcommands = {
 
 export const command = memberCommand({});
 
-/** @param settings Clerk overrides, which tests use to inject nodes. */
-export function memberCommand(settings: ClerkSettings): Command<typeof flags> {
+async function fetchOwnList(
+  from: ClusterMember,
+  known: MemberList,
+  { values, terminal }: MemberContext,
+): Promise<MemberList> {
+  const channel = (await channelsTo(known, values, terminal))(from);
+  try {
+    return readMembers(await new Cluster_Stub(channel).ListMembers({}, { timeoutMs: maxQueryMs }));
+  } finally {
+    channel.close();
+  }
+}
+
+/** Tests use both parameters to inject nodes. */
+export function memberCommand(
+  settings: ClerkSettings,
+  fetchList = fetchOwnList,
+): Command<typeof flags> {
   return {
     help,
     flags,
@@ -98,7 +119,7 @@ export function memberCommand(settings: ClerkSettings): Command<typeof flags> {
       const common = Object.keys(clusterFlags);
       const { run } = findSubcommand("member", subcommands, operands, values, common);
       return withClerk(values, terminal, settings, (clerk) =>
-        run({ clerk, operands: operands.slice(1), values, terminal }),
+        run({ clerk, operands: operands.slice(1), values, terminal, fetchList }),
       );
     },
   };
@@ -216,7 +237,9 @@ async function change(
   if (removed === undefined) return exitCodes.done;
   const { timeoutMs = clerkDefaults.timeoutMs } = parseTimeout(values);
   const removal = { member: removed, list: after, certs, usesClusterKey, timeoutMs };
-  await print(`\n${await finishRemoval(clerk, removal)}`);
+  await print(
+    `\n${await finishRemoval({ ...removal, fetchList: (from, known) => context.fetchList(from, known, context) })}`,
+  );
   return exitCodes.done;
 }
 

@@ -4,6 +4,7 @@ import { ApplyChan } from "../raft/applyChan.js";
 import type { ApplyMsg } from "../raft/applyMsg.js";
 import type { LogEntry, SoftState } from "../raft/core/types.js";
 import type { Persister } from "../raft/persister/persister.js";
+import { nativeVersion } from "../raft/core/clusterVersions.js";
 import type { Raft } from "../raft/raft.js";
 import { AccessControl } from "./access/accessControl.js";
 import { AccessService, type AccessServiceConfig } from "./access/accessService.js";
@@ -135,6 +136,8 @@ export class KvServer {
       environment,
       state,
       usersLoggedAt: findLastAccessIndex(persister.recovered.entries),
+      isCatchingUp:
+        persister.recovered.hardState.joining === true && raft.knownVersion >= nativeVersion,
       watches,
       passwords,
       audit,

@@ -15,7 +15,7 @@ const groups = {
     rpc: [tool("bench/rpc/main"), "RPC calls, against grpc-js and a raw socket"],
     storage: [tool("bench/storage/main"), "the WAL, against better-sqlite3 and classic-level"],
     compare: [tool("bench/compare"), "this checkout against another one"],
-    floor: [tool("bench/floor/main"), "sequential writes, against raw sockets and fsync"],
+    floor: [tool("bench/floor/main"), "sequential writes vs. a raw socket and fsync baseline"],
     failover: [tool("bench/failover"), "write downtime after a leader failure"],
     members: [tool("bench/members"), "write downtime while nodes are replaced"],
     state: [tool("bench/kv/state"), "memory use and restart time, against etcd and Redis"],

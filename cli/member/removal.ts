@@ -2,7 +2,6 @@
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { ClusterMember, MemberList } from "../../clerk/calls/members.js";
-import type { Clerk, NodeStatus } from "../../clerk/clerk.js";
 import { formatNodes } from "../../kvserver/admin/availability.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import { revocationListFile } from "../../rpc/tls/revocationList.js";
@@ -19,10 +18,15 @@ export interface Removal {
   /** Whether the cluster accepts unencrypted connections, which the cluster key admits. */
   readonly usesClusterKey: boolean;
   readonly timeoutMs: number;
+  /** Asks a member directly for its own list, and rejects the certificates that `known` revokes. */
+  readonly fetchList: (from: ClusterMember, known: MemberList) => Promise<MemberList>;
 }
 
-/** Waits for the other members to commit the removal, revokes the certificate locally, and returns the text to print. */
-export async function finishRemoval(clerk: Clerk, removal: Removal): Promise<string> {
+/**
+ * Waits for the other members to commit the removal, revokes the certificate locally, and returns the text to print.
+ * @throws Error if none of them confirms the removal.
+ */
+export async function finishRemoval(removal: Removal): Promise<string> {
   const { member, list } = removal;
   const { id, certificateId } = member;
   const steps = [
@@ -39,11 +43,20 @@ export async function finishRemoval(clerk: Clerk, removal: Removal): Promise<str
       `A client or a wiped node that does not know of the removal still trusts its certificate. Run "mprpc cert ` +
         `revoke DIR ${certificateId}" on the CA's directory, and copy ${revocationListFile} to all nodes and clients.`,
     );
+  else if (removal.certs !== undefined)
+    steps.push(
+      "WARNING: it never connected with a certificate, so the cluster can't revoke one. If one was issued for it, it " +
+        `can join again with it: run "mprpc cert revoke DIR NAME" on the CA's directory, and copy ${revocationListFile} to all nodes.`,
+    );
   if (list.members.some((each) => each.id === id))
     return format(`Node ${id} remains a member until its replacement has caught up. Then:`, steps);
 
+  const unconfirmed = await waitForCommit(removal);
+  if (unconfirmed.length === list.members.length)
+    throw new Error(
+      `no other member confirms the removal of node ${id}: turn it off, and run the command again`,
+    );
   const saved = await saveRevocation(removal);
-  const unconfirmed = await waitForCommit(clerk, removal);
   const headline = `Node ${id} was removed. All etcd tokens are now invalid, so etcd clients must log in again.`;
   const state =
     unconfirmed.length === 0
@@ -67,21 +80,25 @@ async function saveRevocation({ member: { certificateId }, certs }: Removal): Pr
   return [`Its certificate, ${certificateId}, is revoked, ${outcome}.`];
 }
 
-/** Waits for the members that respond, and returns the IDs of those that are not known to have committed `list`. */
-async function waitForCommit(clerk: Clerk, { list, timeoutMs }: Removal): Promise<number[]> {
+/**
+ * Waits for the members that respond, and returns the IDs of those that are not known to have committed the removal.
+ * Each is asked directly, because `list` may have come from the removed node.
+ */
+async function waitForCommit({ member, list, timeoutMs, fetchList }: Removal): Promise<number[]> {
   const deadline = performance.now() + timeoutMs;
-  const pending = new Set(list.members.map(({ id }) => id));
-  for (;;) {
-    const nodes = await clerk.status();
-    const isMember = ({ id, status }: NodeStatus): boolean =>
-      status?.NodeId === id && status.ClusterId === (list.clusterId ?? "");
-    const responding = nodes.filter(isMember);
-    for (const { id, status } of responding)
-      if (status!.CommitIndex >= list.index) pending.delete(id);
-    const isWaiting = responding.some(({ id }) => pending.has(id));
-    if (!isWaiting || performance.now() > deadline) return [...pending];
-    await sleep(pollMs);
-  }
+  const revokedCertificates = member.certificateId === undefined ? [] : [member.certificateId];
+  const confirms = async (other: ClusterMember): Promise<boolean> => {
+    for (;;) {
+      const own = await fetchList(other, { ...list, revokedCertificates }).catch(() => null);
+      if (own?.reportedBy !== other.id) return false;
+      // A node that has just restarted may report a list from before the member joined.
+      if (own.index >= list.index && own.members.every(({ id }) => id !== member.id)) return true;
+      if (performance.now() > deadline) return false;
+      await sleep(pollMs);
+    }
+  };
+  const confirmed = await Promise.all(list.members.map(confirms));
+  return list.members.filter((_, at) => !confirmed[at]).map(({ id }) => id);
 }
 
 function describeUnconfirmed(ids: readonly number[], { member, usesClusterKey }: Removal): string {

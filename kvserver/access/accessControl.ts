@@ -34,12 +34,14 @@ import {
 } from "./users.js";
 
 export interface AccessControlConfig {
-  readonly raft: Pick<Raft, "status" | "followsSettledLeader">;
+  readonly raft: Pick<Raft, "status" | "followsSettledLeader" | "isJoining">;
   readonly options: ClientOptions;
   readonly environment: Pick<RaftEnvironment, "now">;
   readonly state: Pick<AppliedState, "machine" | "lastApplied">;
   /** Index of the last access control entry in the log at startup; 0 if there was none. */
   readonly usersLoggedAt: number;
+  /** Whether the node started without all of its data, in a cluster that may have users. */
+  readonly isCatchingUp: boolean;
   readonly watches: Pick<WatchHub, "recheck">;
   readonly passwords: Passwords;
   readonly audit: Audit;
@@ -64,9 +66,12 @@ export class AccessControl {
   readonly #limits: UserLimits;
   #record = noAccessRecord;
   #users = noUsers;
+  /** The index that a node must apply before it knows whether there are users; null until it has been admitted. */
+  #caughtUpAt: number | null;
 
   constructor(config: AccessControlConfig) {
     this.#config = config;
+    this.#caughtUpAt = config.isCatchingUp ? null : 0;
     this.#limits = new UserLimits(() => config.environment.now());
   }
 
@@ -85,11 +90,16 @@ export class AccessControl {
   }
 
   getUserForOrigin(origin: CallOrigin): User {
-    const user = resolveUser(origin, this.users, this.#config.options);
+    const user = this.getUserForStatus(origin);
     // A node that is still replaying its log may not have reached the entry that enabled access control.
     const isTooEarly =
       user === unrestrictedUser && this.#isLoadingUsers && origin.principal?.privileged !== true;
     return isTooEarly ? loadingUser : user;
+  }
+
+  /** Like `getUserForOrigin`, but does not wait for the users to load, so that such a node can be diagnosed. */
+  getUserForStatus(origin: CallOrigin): User {
+    return resolveUser(origin, this.users, this.#config.options);
   }
 
   /** Returns the owner of the connection's sessions, which is empty for all clients while access control is disabled. */
@@ -210,14 +220,22 @@ export class AccessControl {
    */
   applied(): void {
     const { watches, state } = this.#config;
+    this.#checkAdmission();
     watches.recheck(state.machine.access, ({ ranges }, controller) => {
       const user = this.getUser(controller);
       return toRejection(user, checkReads(ranges, user));
     });
   }
 
+  #checkAdmission(): void {
+    const { raft } = this.#config;
+    if (this.#caughtUpAt === null && !raft.isJoining) this.#caughtUpAt = raft.status().commitIndex;
+  }
+
   get #isLoadingUsers(): boolean {
     const { raft, state, usersLoggedAt } = this.#config;
+    this.#checkAdmission();
+    if (this.#caughtUpAt === null || state.lastApplied < this.#caughtUpAt) return true;
     // The access control entry may have been uncommitted and later truncated. Rejecting all requests also stops the log
     // from growing, so stop waiting once the whole log is applied.
     return state.lastApplied < usersLoggedAt && state.lastApplied < raft.status().lastLogIndex;

@@ -16,6 +16,12 @@ export const sameConfigAdvice =
 /** Ordered from most to least specific. */
 const causes: readonly ConnectionCause[] = [
   {
+    pattern: /member file of node \d+ is forged/,
+    isRejection: true,
+    advice:
+      "Make sure that no removed node is running, then delete the named node's data directory and restart it",
+  },
+  {
     pattern: /certificate has expired|CERT_HAS_EXPIRED|not yet valid|CERT_NOT_YET_VALID/i,
     isRejection: true,
     advice:
@@ -36,7 +42,7 @@ const causes: readonly ConnectionCause[] = [
     pattern: /certificate does not belong|has no node certificate/,
     isRejection: true,
     advice:
-      'Start the node with the certificate whose ID "mprpc member list" shows for it. If that certificate is lost, replace the node (docs/guides/members.md)',
+      'Start the node with its registered certificate (see "mprpc member list"). If that certificate is lost, replace the node (docs/guides/members.md)',
   },
   {
     pattern: /member key/,

@@ -18,7 +18,7 @@ export class HttpError extends Error {
 }
 
 export interface HttpAuthConfig {
-  readonly access: Pick<AccessControl, "users" | "login" | "getUserForOrigin">;
+  readonly access: Pick<AccessControl, "users" | "login" | "getUserForOrigin" | "getUserForStatus">;
   /** Returns the host names of the cluster members. */
   readonly hostNames: () => ReadonlySet<string>;
   /** Whether the node's RPC port requires a client certificate or a login. */
@@ -82,7 +82,7 @@ export async function identifyCaller(
     },
     get canViewStatus() {
       return (
-        access.getUserForOrigin(origin).rejection === null ||
+        access.getUserForStatus(origin).rejection === null ||
         (isLocal && !access.users.isAuthEnabled)
       );
     },

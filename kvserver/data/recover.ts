@@ -160,7 +160,7 @@ Created the new cluster ${clusterId}, at revision ${revision}, with node ${id} a
      mprpc server -f NODES -i ${id} --data-dir ${dataDir}
    If the node is in no config file:
      mprpc server --join ${address} --data-dir ${dataDir}
-3. Add each other node with an empty data directory. A node that keeps its directory stays in the old cluster.
+3. Add each other node with an empty data directory. With its old directory, it remains in the old cluster.
      mprpc server --join ${address} --data-dir DIR
 `;
 }

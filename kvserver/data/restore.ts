@@ -76,7 +76,7 @@ function describeNextSteps(
   const start = `mprpc server -f ${configPath} --data-dir ${dataDir}`;
   const steps = [
     "Stop all nodes of the old cluster, and move their data directories away on every machine.\n" +
-      "   A node that keeps its directory stays in the old cluster.",
+      "   A node with its old directory remains a member of the old cluster.",
   ];
   if (node.clusterId) steps.push(`Set clusterId=${clusterId} for all nodes and clients.`);
   if (nodes.length === 1) steps.push(`Start the node: ${start}`);

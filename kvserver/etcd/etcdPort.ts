@@ -26,7 +26,7 @@ import { ElectionService } from "./electionService.js";
 import { KvService } from "./kvService.js";
 import { LeaderCheck } from "./leaderCheck.js";
 import { LeaseService } from "./leaseService.js";
-import { LocalNode } from "./localCalls.js";
+import { LocalNode, OwnCluster } from "./localCalls.js";
 import { LockService } from "./lockService.js";
 import { MaintenanceService } from "./maintenanceService.js";
 import { Store } from "./store.js";
@@ -181,10 +181,11 @@ class NodeChannel extends MprpcChannel {
 /** Creates the client that forwards calls to the leader, in-process if this node is the leader. */
 function callsOf({ kvServer, address, channel }: EtcdPortConfig): Calls {
   const ownAddress = formatAddress(address.host, address.port);
-  const table = new NodeTable([address], (addresses) => {
+  const connect = (addresses: () => readonly ClerkNode[]): RaftServerRpcUtil => {
     if (addresses()[0] === address) return new LocalNode(ownAddress, kvServer.services);
     const remote = new NodeChannel({ ...channel, addresses });
     return new RaftServerRpcUtil(() => formatAddress(remote.host, remote.port), remote);
-  });
+  };
+  const table = new NodeTable([address], connect, undefined, new OwnCluster());
   return new Calls(table, clerkDefaults, rpcDefaults, realEnvironment);
 }

@@ -1,3 +1,6 @@
+import { KnownCluster } from "../../clerk/calls/knownCluster.js";
+import type { MemberList } from "../../clerk/calls/members.js";
+import { KnownNode } from "../../clerk/calls/nodeTable.js";
 import { RaftServerRpcUtil, type ServerChannel } from "../../clerk/raftServerRpcUtil.js";
 import type { Codec, MethodDescriptor, RpcService, StreamFlow } from "../../rpc/api/service.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
@@ -58,6 +61,13 @@ export const ownOrigin: CallOrigin = {
 export class LocalNode extends RaftServerRpcUtil {
   constructor(address: string, services: readonly RpcService[]) {
     super(address, new LocalChannel(services));
+  }
+}
+
+/** Makes an embedded Clerk take the member list from the local node alone, because a node being removed could lie. */
+export class OwnCluster extends KnownCluster {
+  override learn(list: MemberList, node?: object): boolean {
+    return node instanceof KnownNode && node.stub instanceof LocalNode && super.learn(list, node);
   }
 }
 

@@ -8,10 +8,12 @@ import { formatAddress } from "../../lib/address.js";
 import { ConfigError } from "../../lib/configError.js";
 import { getErrorCode, getErrorMessage } from "../../lib/errors.js";
 import { silentLogger } from "../../lib/logger.js";
+import { Configuration } from "../../raft/core/configuration.js";
 import { getVoterIds } from "../../raft/core/members.js";
 import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
 import { inspect, membersAfter } from "../data/directory.js";
 import { NodeSecurity, type NodeSecurityOptions } from "./nodeSecurity.js";
+import { readMemberState } from "./quarantine.js";
 import type { NodeBootstrap } from "./nodeBootstrap.js";
 
 /**
@@ -59,8 +61,8 @@ export async function checkCanServe(
 }
 
 /**
- * Rejects rebuilding a cluster's only voter, because no other node could send it the data. The check passes if the
- * directory is missing or corrupt, since the voters are then unknown.
+ * Rejects a rebuild if the other voters are not a quorum, because only a leader can send the node its data. The check
+ * passes if the voters are unknown.
  * @throws ConfigError
  */
 export async function checkHasOtherVoters(
@@ -69,11 +71,14 @@ export async function checkHasOtherVoters(
 ): Promise<void> {
   const inspection = await inspect(nodeFs, directory, { readsSnapshots: false }).catch(() => null);
   const start = inspection?.start ?? null;
-  if (start === null || start.hardState.joining === true) return;
-  const members = membersAfter(start) ?? bootstrap.members;
-  if ([...getVoterIds(members), ...members.oldVoters].some((id) => id !== bootstrap.id)) return;
-  const problem = `node ${bootstrap.id} is the only voter according to ${directory}, so there is no peer to rebuild from`;
-  const advice =
-    'Start it without --rebuild, or use "mprpc restore". If other voters do exist, move the directory away first';
+  if (start?.hardState.joining === true) return;
+  const stored = await readMemberState(directory).catch(() => null);
+  const members = start === null ? stored?.members : (membersAfter(start) ?? bootstrap.members);
+  if (!members) return;
+  const others = members.members.map(({ id }) => id).filter((id) => id !== bootstrap.id);
+  if (new Configuration(members).hasQuorum(new Set(others))) return;
+  const isAlone = getVoterIds(members).every((id) => id === bootstrap.id);
+  const problem = `node ${bootstrap.id} is ${isAlone ? "the only voter" : "needed for a quorum"} according to ${directory}, so no leader could send it the data`;
+  const advice = `Start it without --rebuild, or use ${isAlone ? '"mprpc restore"' : '"mprpc data recover" on the other voter'}. If more voters do exist, move the directory away first`;
   throw new ConfigError("--rebuild", 0, `${problem}. ${advice}`);
 }

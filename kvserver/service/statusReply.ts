@@ -24,7 +24,7 @@ export async function statusReply(
     if (principal?.privileged === true) return requestStatus(parts.raft, ForwardTo - 1);
     throw new RpcError(RpcStatus.PERMISSION_DENIED, "only members may set ForwardTo");
   }
-  const { isAdmin, read } = parts.access.getUser(controller);
+  const { isAdmin, read } = parts.access.getUserForStatus(controller.origin);
   if (!read.isAll) return briefStatus(parts, version);
   const Links = ProbePeers ? await probeLinks(parts.raft) : [];
   const status = { ...fullStatus(parts, version), Links };

@@ -43,7 +43,7 @@ class LruLists {
     this.newer[slot] = slot;
   }
 
-  /** Makes `slot` the newest in the list of `sentinel`. */
+  /** Moves `slot` to the most recently used end of the list headed by `sentinel`. */
   touch(slot: number, sentinel: number): void {
     const newest = this.older[sentinel]!;
     if (newest === slot) return;

@@ -15,6 +15,8 @@ export interface Member {
   readonly certificateId?: string;
   /** The public half of the node's `MemberKey`. Absent for a member whose node has not started yet. */
   readonly publicKey?: string;
+  /** `Members.secretNumber` when `publicKey` was recorded. The node has learned that secret or a later one. */
+  readonly secretNumber?: number;
   /** If set, this learner is promoted to voter as soon as it has caught up. */
   readonly becomesVoter?: boolean;
   /** The voter to remove when this learner is promoted. */
@@ -45,9 +47,11 @@ export interface Members {
    * log these or send them to a non-member.
    */
   readonly secrets?: readonly string[];
+  /** How many secrets preceded the newest one. Default: 0. */
+  readonly secretNumber?: number;
 }
 
-/** A node that has missed this many revocations no longer recognizes members that it does not list. */
+/** A node that has missed this many revocations has no secret in common with its peers, and is rejected. */
 const maxSecrets = 100;
 /** Older revocations are forgotten; by then, their certificates have normally expired. */
 const maxRevokedCertificates = 1_000;
@@ -67,24 +71,35 @@ export function withoutSecrets(members: Members): Members {
   return rest;
 }
 
-/** Revokes the credentials of the members that `next` removes, and of those whose keys it replaces. */
+/**
+ * Revokes the credentials of the members that `next` removes, and of those whose keys it replaces. Ties each new key to
+ * the resulting secret.
+ */
 export function withRevocations(now: Members, next: Members, createSecret?: () => string): Members {
-  const find = (id: number): Member | undefined => next.members.find((member) => member.id === id);
-  const revoked = now.members.filter(
-    ({ id, publicKey }) =>
-      !find(id) || (publicKey !== undefined && find(id)!.publicKey !== publicKey),
+  if (now.secrets === undefined || createSecret === undefined) return next;
+  const removed = now.members.filter(({ id }) => !findMember(next, id));
+  const getOldKey = (id: number): string | undefined => findMember(now, id)?.publicKey;
+  const withNewKey = next.members.filter(({ id, publicKey }) => publicKey !== getOldKey(id));
+  const revokesKey = removed.length > 0 || withNewKey.some(({ id }) => getOldKey(id) !== undefined);
+  const secretNumber = (now.secretNumber ?? 0) + (revokesKey ? 1 : 0);
+  const members = next.members.map((it) =>
+    withNewKey.includes(it) ? { ...it, secretNumber } : it,
   );
-  if (revoked.length === 0 || now.secrets === undefined || createSecret === undefined) return next;
-  const certificates = revoked.flatMap(({ id, certificateId }) =>
-    find(id) ? [] : (certificateId ?? []),
-  );
+  if (!revokesKey) return { ...next, members };
+  const certificates = removed.flatMap(({ certificateId }) => certificateId ?? []);
   return {
     ...next,
+    members,
+    secretNumber,
     secrets: [createSecret(), ...now.secrets].slice(0, maxSecrets),
     revokedCertificates: [...(now.revokedCertificates ?? []), ...certificates].slice(
       -maxRevokedCertificates,
     ),
   };
+}
+
+export function findMember({ members }: Members, id: number): Member | undefined {
+  return members.find((member) => member.id === id);
 }
 
 export function encodeMembers(members: Members): Uint8Array {

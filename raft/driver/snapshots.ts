@@ -118,7 +118,7 @@ export class Snapshots {
     return result;
   }
 
-  /** Computes `NeededLog.after` for a snapshot at `index`. */
+  /** Returns the index after which followers still need the log, for a snapshot at `index`. */
   neededAfter(index: number, followers: readonly FollowerStatus[]): number {
     let after = index;
     for (const { id, matchIndex } of followers) {

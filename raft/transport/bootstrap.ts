@@ -76,9 +76,12 @@ function findOwnCluster({ self, clusterId }: Situation, all: readonly Report[]):
   const dialed = all.filter(({ isDialed }) => isDialed);
   const reports = dialed.length > 0 ? dialed : all;
   // A removed node may invent a member list, and may accuse the others of having been removed.
-  const isTrusted = ({ peer }: Report): boolean =>
-    2 * reports.filter(({ members }) => members && isRevoked(members, peer)).length <
-    reports.length;
+  const isTrusted = ({ peer }: Report): boolean => {
+    const accuses = ({ members }: Report): boolean => members !== null && isRevoked(members, peer);
+    const supports = (other: Report): boolean =>
+      other.peer.clusterId === peer.clusterId && !accuses(other);
+    return countNodes(reports.filter(supports)) > countNodes(all.filter(accuses));
+  };
   const isOwn = ({ id, publicKey }: Member): boolean =>
     id === self.id && publicKey === self.publicKey;
   const own = reports.find(
@@ -93,7 +96,16 @@ function findOwnCluster({ self, clusterId }: Situation, all: readonly Report[]):
   const next = isKnown
     ? `waiting for its leader to admit this node${self.isCppCompatible ? ", which requires --rebuild unless the cluster is migrating right now" : " at its recorded address"}`
     : `node ${self.id} is not one of its members: add it with "mprpc server --join"`;
-  return `found an existing cluster (${names.join(", ")}): ${next}`;
+  return `found an existing cluster (${[...new Set(names)].sort().join(", ")}): ${next}`;
+}
+
+/** Keys are free, so nodes are told apart by their certificates or, without TLS, by their IDs. */
+export function getNodeName({ certificateId, id }: Peer): string {
+  return certificateId ?? String(id);
+}
+
+function countNodes(reports: readonly Report[]): number {
+  return new Set(reports.map(({ peer }) => getNodeName(peer))).size;
 }
 
 /** Returns null if this node may create the cluster now. */

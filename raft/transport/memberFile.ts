@@ -63,7 +63,7 @@ export function checkMemberFile(own: string | undefined, log: Log, file: string)
     throw new StorageError("MISSING", why, { file });
   }
   if (logged !== undefined && logged !== own) {
-    const why = `the log belongs to cluster ${logged}, and the member file to cluster ${own}`;
+    const why = `cluster ID mismatch: the log has ${logged}, but the member file has ${own}`;
     throw new StorageError("FOREIGN", why, { file });
   }
 }

@@ -1,6 +1,7 @@
 import { getErrorMessage } from "../../lib/errors.js";
 import { silentLogger, type Logger } from "../../lib/logger.js";
 import { nodeHandshake, type raftRpcProctoc } from "../../proto/index.js";
+import type { ManagedConnection } from "../../rpc/api/authentication.js";
 import type { Principal } from "../../rpc/api/peerIdentity.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
 import { MemberKey } from "./memberKey.js";
@@ -89,6 +90,7 @@ export class NodeHandshake extends nodeHandshake {
   readonly #probeWarnings = this.#createThrottledLog();
   /** Per connection; null once consumed, because each connection gets only one handshake. */
   readonly #challenges = new WeakMap<CallOrigin, Challenge | null>();
+  readonly #outbound = new Map<ManagedConnection, Peer>();
 
   constructor(options: NodeHandshakeOptions) {
     super();
@@ -99,7 +101,20 @@ export class NodeHandshake extends nodeHandshake {
   /** Returns credentials for a channel that accepts only node `member`, or any member if it is null. */
   credentialsFor(member: number | null, options: CredentialsOptions = {}): NodeCredentials {
     const warnings = options.onProbed ? this.#probeWarnings : this.#createThrottledLog();
-    return new NodeCredentials(this.#node, member, options, warnings);
+    const track = (connection: ManagedConnection, peer: Peer): void => {
+      this.closeRevoked();
+      this.#outbound.set(connection, peer);
+    };
+    return new NodeCredentials(this.#node, member, options, { warnings, track });
+  }
+
+  /** Closes the connections of `credentialsFor(null)` whose servers are no longer members. */
+  closeRevoked(): void {
+    for (const [connection, peer] of this.#outbound) {
+      const problem = this.#check(peer);
+      if (problem !== null) connection.close(problem);
+      if (problem !== null || connection.isClosed()) this.#outbound.delete(connection);
+    }
   }
 
   override Hello(

@@ -167,12 +167,16 @@ export class Exchange {
       reject(`the ${this.#other} failed to prove that it has its member key`);
     const secret = this.#secret;
     const knowsSecret = secret !== undefined && proves(secret, "membership", proof?.Secret);
+    const shared = [hello.SecretId, ...(knowsSecret ? [getSecretId(secret)] : [])];
     return {
       id: hello.Member - 1,
       publicKey: hello.PublicKey,
       clusterId: hello.ClusterId || undefined,
       certificateId: getCertificateNodeIds(this.#certificate)[0],
       secret: knowsSecret ? secret : undefined,
+      secretNumber: Math.max(
+        ...shared.map((id) => this.#node.directory?.getSecretNumber(id) ?? -1),
+      ),
       isCppCompatible: hello.IsCppCompatible,
       knownVersion: hello.KnownVersion,
     };

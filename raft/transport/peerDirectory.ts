@@ -1,6 +1,6 @@
 import { parseAddress } from "../../lib/address.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
-import type { Member, Members } from "../core/members.js";
+import { findMember, type Member, type Members } from "../core/members.js";
 import { getSecretId } from "./secrets.js";
 
 /** Maximum number of addresses stored per member. */
@@ -17,6 +17,8 @@ export interface Peer {
   readonly certificateId: string | undefined;
   /** The local node's membership secret, if the peer knows it too. */
   readonly secret: string | undefined;
+  /** The number of the newest membership secret that both nodes know, or -1. See `Members.secretNumber`. */
+  readonly secretNumber: number;
   /** See `NodeHello.IsCppCompatible`. */
   readonly isCppCompatible: boolean;
   /** The highest cluster version that it supports. */
@@ -97,6 +99,13 @@ export class PeerDirectory {
     return this.#newest.secrets?.find((secret) => getSecretId(secret) === id);
   }
 
+  /** Returns the number of the membership secret with this ID, or -1 if this node does not know it. */
+  getSecretNumber(id: string): number {
+    const { secrets = [], secretNumber = 0 } = this.#newest;
+    const age = secrets.findIndex((secret) => getSecretId(secret) === id);
+    return age === -1 ? -1 : secretNumber - age;
+  }
+
   /** Records a committed member list. Returns false, with no effect, unless it is newer than the known one. */
   commit(members: Members): boolean {
     const isFirst = this.clusterId === undefined && members.clusterId !== undefined;
@@ -126,10 +135,12 @@ export class PeerDirectory {
       return `node ${id} was removed from the cluster`;
     const problem = this.checkCertificate(peer);
     if (problem !== null) return problem;
-    if (member?.publicKey === publicKey) return null;
-    if (findMember(this.#committed, id)?.publicKey === publicKey) return null;
     // This node may be lagging, and must accept a leader that its configuration doesn't list (thesis §4.1).
     if (peer.secret !== undefined && peer.secret === this.secret) return null;
+    const owner = member?.publicKey === publicKey ? member : findMember(this.#committed, id);
+    // A removed node may have given the key's owner a forged member list, but can't have included a recent secret.
+    if (owner?.publicKey === publicKey)
+      return peer.secretNumber >= (owner.secretNumber ?? 0) ? null : describeWrongList(id);
     return member === undefined ? describeUnknownMember(id) : describeWrongKey(id);
   }
 
@@ -221,16 +232,16 @@ export function describeRevocation(certificateId: string): string {
   return `certificate ${certificateId} is revoked: it belongs to a removed node`;
 }
 
+function describeWrongList(id: number): string {
+  return `the member file of node ${id} is forged or too old: delete its data directory, and restart it`;
+}
+
 function describeWrongKey(id: number): string {
   return `the node does not have the member key of node ${id}`;
 }
 
 function describeUnknownMember(id: number): string {
   return `node ${id} is not a known member: add a new node with "mprpc server --join"`;
-}
-
-function findMember({ members }: Members, id: number): Member | undefined {
-  return members.find((member) => member.id === id);
 }
 
 function merge(first: readonly string[] = [], then: readonly string[] = []): readonly string[] {

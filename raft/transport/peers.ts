@@ -9,7 +9,13 @@ import { getVoterIds, withoutSecrets, type Member, type Members } from "../core/
 import type { Raft } from "../raft.js";
 import type { RaftPeer } from "../raftPeer.js";
 import { RaftRpcUtil, type PeerOptions, type RaftRpcUtilOptions } from "../raftRpcUtil.js";
-import { chooseCluster, withIdentities, type BootstrapMode, type Report } from "./bootstrap.js";
+import {
+  chooseCluster,
+  getNodeName,
+  withIdentities,
+  type BootstrapMode,
+  type Report,
+} from "./bootstrap.js";
 import type { MemberState } from "./memberFile.js";
 import { NodeHandshake } from "./nodeHandshake.js";
 import type { Contact, Introduction, NodeHandshakeOptions } from "./nodeHello.js";
@@ -18,10 +24,10 @@ import { isRevoked, PeerDirectory, type Peer } from "./peerDirectory.js";
 /** Probe intervals, which double with each round: without a cluster, and in a cluster without a leader. */
 const withoutCluster = { minMs: 50, maxMs: 1_000 };
 const withoutLeader = { minMs: 1_000, maxMs: 8_000 };
-/** How long a peer's report stays valid. Peers that are still there renew them sooner. */
+/** How long the report of a peer that was not dialed stays valid. A peer that is still there renews it sooner. */
 const reportMs = 20_000;
 const maxReports = 128;
-/** How long a node without a cluster waits for unresponsive peers before it decides, and before it logs that it waits. */
+/** How long a node without a cluster waits for unresponsive peers before it decides. */
 const patienceMs = 2_000;
 /** Interval at which the leader proposes the addresses and certificates that members have reported. */
 const updateIntervalMs = 1_000;
@@ -76,6 +82,8 @@ export class Peers {
   #state: "starting" | "running" | "adopting" | "removed" | "stopped" = "starting";
   #saved: Promise<void> = Promise.resolve();
   #startedAt = 0;
+  /** The latest reason for waiting, which is reported once it has lasted for `patienceMs`. */
+  #obstacle = { text: "", since: 0 };
   #waitingFor = "";
   #probeTimer: Timer | undefined;
   #updateTimer: Timer | undefined;
@@ -143,6 +151,7 @@ export class Peers {
     for (const known of [this.#stubs, this.#certificates])
       for (const id of known.keys())
         if (!members.members.some((it) => it.id === id)) known.delete(id);
+    this.handshake.closeRevoked();
     // An open connection may lead to the key that was just replaced.
     for (const old of before)
       if (old?.publicKey !== undefined && old.publicKey !== this.directory.find(old.id)?.publicKey)
@@ -165,7 +174,7 @@ export class Peers {
 
   // --- Introductions
 
-  get #self(): Omit<Peer, "secret" | "knownVersion"> {
+  get #self(): Omit<Peer, "secret" | "secretNumber" | "knownVersion"> {
     const { me, state, certificateId } = this.#config;
     const { clusterId, isCppCompatible } = this.directory;
     return { id: me, publicKey: state.key.publicKey, certificateId, clusterId, isCppCompatible };
@@ -196,6 +205,7 @@ export class Peers {
 
   #onPeer(peer: Peer, introduction: Introduction, contact: Contact): void {
     if (this.#state !== "running" || peer.id < 0) return;
+    if (this.directory.isCertificateRevoked(peer.certificateId ?? "")) return;
     if (this.directory.clusterId === undefined) this.#addReport(peer, introduction);
     else if (peer.clusterId === undefined) this.#onEmptyNode(peer, introduction, contact);
     else if (this.directory.check(peer) === null) this.#onMember(peer, introduction, contact);
@@ -331,7 +341,10 @@ export class Peers {
       if (channel.state === "connecting" || !this.#probes.delete(target)) return;
       channel.close();
       if (this.#state !== "running" || this.directory.clusterId !== undefined) return;
-      const isNew = this.#answers.get(target)?.publicKey !== answer?.publicKey;
+      const before = this.#answers.get(target);
+      // What a member has said about removals still counts after it has become unreachable.
+      if (answer === null && before?.clusterId !== undefined) return this.#decide();
+      const isNew = before?.publicKey !== answer?.publicKey;
       this.#answers.set(target, answer);
       // The next round tells the other nodes whom this node has reached.
       if (isNew) this.#scheduleDiscovery(withoutCluster.minMs);
@@ -359,15 +372,26 @@ export class Peers {
     return withIdentities(listed, [this.#self, ...found]);
   }
 
-  get #freshReports(): Omit<Report, "isDialed">[] {
+  get #freshReports(): Report[] {
     const now = this.#environment.now();
-    return [...this.#reports.values()].filter(({ at }) => now - at < reportMs);
+    return [...this.#reports.values()]
+      .map((report) => ({ ...report, isDialed: this.#isDialed(report.peer) }))
+      .filter(({ at, isDialed }) => isDialed || now - at < reportMs);
+  }
+
+  #isDialed({ publicKey }: Peer): boolean {
+    return [...this.#answers.values()].some((peer) => peer?.publicKey === publicKey);
   }
 
   #addReport(peer: Peer, { addresses, members }: Introduction): void {
     const isNew = !this.#reports.delete(peer.publicKey);
+    // A node must not be able to push out the reports of others by connecting with many keys.
+    for (const [key, { peer: other }] of this.#reports) {
+      const isSurplus =
+        this.#reports.size >= maxReports || getNodeName(other) === getNodeName(peer);
+      if (isSurplus && !this.#isDialed(other)) this.#reports.delete(key);
+    }
     this.#reports.set(peer.publicKey, { peer, members, at: this.#environment.now() });
-    if (this.#reports.size > maxReports) this.#reports.delete(this.#reports.keys().next().value!);
     // Nodes of a C++-compatible cluster can change their addresses too.
     if (this.directory.check(peer) === null)
       this.directory.setAdvertisedAddresses(peer.id, addresses);
@@ -382,15 +406,16 @@ export class Peers {
     const waitedMs = this.#environment.now() - this.#startedAt;
     // Hear every peer first: one of them may know that another was removed, or that the cluster exists.
     if (this.#answers.size < this.#stubs.size + seeds.length && waitedMs < patienceMs) return;
-    const dialed = new Set([...this.#answers.values()].map((peer) => peer?.publicKey));
-    const reports = this.#freshReports.map((report) => ({
-      ...report,
-      isDialed: dialed.has(report.peer.publicKey),
-    }));
-    const [self, mode, listed] = [this.#self, this.#mode, this.#listed];
+    const [self, mode, listed, reports] = [
+      this.#self,
+      this.#mode,
+      this.#listed,
+      this.#freshReports,
+    ];
     const choice = chooseCluster({ self, mode, clusterId, listed, reports, waitedMs });
     if (typeof choice !== "string") return void this.#adopt(choice);
-    if (choice === this.#waitingFor || waitedMs < patienceMs) return;
+    if (choice !== this.#obstacle.text) this.#obstacle = { text: choice, since: waitedMs };
+    if (choice === this.#waitingFor || waitedMs < this.#obstacle.since + patienceMs) return;
     this.#waitingFor = choice;
     log[self.isCppCompatible ? "info" : "warn"]({ node: self.id }, choice);
   }

@@ -229,7 +229,7 @@ export class FakeCluster {
   }
 }
 
-/** One process with a Clerk, and its connection to the cluster. */
+/** A simulated client process: a Clerk and its cluster connection. */
 export class Client {
   readonly clerk: Clerk;
   readonly node: FakeNode;

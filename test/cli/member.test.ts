@@ -1,9 +1,10 @@
 import { describe, expect, it } from "vitest";
+import { readMembers, type MemberList } from "../../clerk/calls/members.js";
+import { ClusterMethods } from "../../proto/index.js";
 import { memberCommand } from "../../cli/member.js";
 import { readRevocationList } from "../../rpc/tls/revocationList.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { FakeCluster } from "../clerk/fakeCluster.js";
-import { createStatuses } from "../kvserver/admin/status.js";
 import { startSecured } from "../support/access.js";
 import { closeAfterTest } from "../support/fixtures.js";
 import { readCertificateId } from "../support/nodeIdentity.js";
@@ -23,11 +24,21 @@ function start(
   cluster: FakeCluster,
   args: readonly string[],
   provided: Partial<TestTerminal> = {},
+  change = (list: MemberList): MemberList => list,
 ): Promise<CommandResult> {
-  const command = memberCommand({
-    environment: cluster.clock,
-    connect: ({ port }) => cluster.node(port),
-  });
+  const command = memberCommand(
+    {
+      environment: cluster.clock,
+      connect: ({ port }) => cluster.node(port),
+    },
+    ({ addresses }) =>
+      new Promise((resolve, reject) => {
+        const node = cluster.node(Number(addresses[0]!.split(":")[1]));
+        node.call!(ClusterMethods.ListMembers, {}, 1_000, (list, failure) =>
+          list ? resolve(change(readMembers(list))) : reject(new Error(failure!.text)),
+        );
+      }),
+  );
   const terminal = { env: { KV_NODES: "config/nodes.conf" }, ...provided };
   return runInTerminal(command, args, terminal);
 }
@@ -186,13 +197,9 @@ describe("a removal", () => {
 
   it("does not count a member that responds but has not committed it", async () => {
     const cluster = threeNodes();
-    cluster.node(29017).status = (_timeoutMs, done) => {
-      cluster.clock.setTimer(0, () =>
-        done(createStatuses(2, {}, { CommitIndex: 1 })[1]!.status, null),
-      );
-      return { sent: true, startCancel: () => {} };
-    };
-    const ran = start(cluster, ["remove", "2", "--yes", "--timeout", "300"]);
+    const lagging = (list: MemberList): MemberList =>
+      list.reportedBy === 1 ? { ...list, index: 0 } : list;
+    const ran = start(cluster, ["remove", "2", "--yes", "--timeout", "300"], {}, lagging);
     // The command measures its timeout in real time.
     const passing = setInterval(() => void cluster.clock.advance(1), 1);
     const { out } = await ran.finally(() => clearInterval(passing));

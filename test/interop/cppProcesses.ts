@@ -21,7 +21,7 @@ export interface CppExit {
 }
 
 export interface CppNodeOptions {
-  /** Startup delay before the config file is read; `peerMs` is added for each later node in the file. */
+  /** Startup delay before the config file is read; `peerMs` is added for each node listed after this one. */
   readonly listMs?: number;
   readonly peerMs?: number;
   /** A snapshot is taken when the Raft state reaches a tenth of this size; -1 disables snapshots. */

@@ -210,4 +210,12 @@ export const accessMutants: readonly Mutant[] = [
     from: "checkOperations(otherwise, user, state) ?? checkWriter(user)",
     to: "checkOperations(otherwise, user, state)",
   },
+  {
+    name: "catching up: reads served before the users are known",
+    breaks: "a node that is being rebuilt serves data to anyone",
+    layer,
+    file: "kvserver/access/accessControl.ts",
+    from: "config.isCatchingUp ? null : 0",
+    to: "0",
+  },
 ];

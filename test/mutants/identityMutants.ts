@@ -29,8 +29,8 @@ export const identityMutants: readonly Mutant[] = (
       "identity: any member key accepted",
       "a holder of the cluster key can claim any member's ID",
       directory,
-      "if (member?.publicKey === publicKey) return null;",
-      "if (member !== undefined) return null;",
+      "if (owner?.publicKey === publicKey)",
+      "if (owner !== undefined)",
     ],
     [
       "identity: former secret accepted",
@@ -135,6 +135,27 @@ export const identityMutants: readonly Mutant[] = (
       "a removed node leads a wiped one into a fake cluster",
       bootstrap,
       "&& isTrusted(report)",
+      "",
+    ],
+    [
+      "identity: forged member list accepted",
+      "a removed node reaches real data through a wiped node that it has misled",
+      directory,
+      "peer.secretNumber >= (owner.secretNumber ?? 0)",
+      "peer.secretNumber >= -1",
+    ],
+    [
+      "identity: peers counted by key",
+      "a removed node outvotes the members by using many keys",
+      bootstrap,
+      "getNodeName(peer))).size",
+      "peer.publicKey)).size",
+    ],
+    [
+      "identity: forwarding outlives a removal",
+      "a node forwards etcd writes and passwords to a removed leader",
+      peers,
+      "this.handshake.closeRevoked();",
       "",
     ],
   ] satisfies Row[]

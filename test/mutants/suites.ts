@@ -85,7 +85,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
   clerk: { ...servers, rules: ["test/clerk/"] },
   access: {
     seeds: ["test/kvserver/access/secrecy.test.ts"],
-    scenarios: ["test/security/methods.test.ts"],
+    scenarios: ["test/security/catchingUp.test.ts", "test/security/methods.test.ts"],
     rules: [
       "test/kvserver/access/access.test.ts",
       "test/kvserver/access/audit.test.ts",

@@ -163,7 +163,7 @@ test("a node does not start with a missing or foreign member file, and --rebuild
   };
   await cluster.stop(0);
   await cp(path.join(other.nodeDir(0), "member"), file);
-  await expectFailure("and the member file to cluster");
+  await expectFailure("cluster ID mismatch");
   await rm(file);
   await expectFailure("but the member file does not");
   await writeFile(file, "{}\n00000000\n");

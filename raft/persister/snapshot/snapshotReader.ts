@@ -18,7 +18,7 @@ import {
 import { corruptionError, StorageError } from "../disk/storageError.js";
 import { readPart, type StorageFile, type StorageFs } from "../disk/storageFs.js";
 
-/** Bytes verified per event-loop iteration, which takes less than a millisecond. */
+/** Bytes verified per event-loop iteration (under 1 ms of work). */
 const verifyBytes = 16 * snapshotBlockBytes;
 
 export class FileSnapshotReader implements SnapshotReader {

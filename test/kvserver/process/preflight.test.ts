@@ -104,6 +104,7 @@ describe("--rebuild leaves the data directory in place", () => {
     ["node0port=BUSY node1ip=127.0.0.1 node1port=1", "port is in use"],
     ["node0port=FREE node1ip=127.0.0.1 node1port=1 etcdPort=BUSY", "etcdPort: can't listen"],
     ["node0port=FREE", "node 0 is the only voter"],
+    ["node0port=FREE node1ip=127.0.0.1 node1port=1", "node 0 is needed for a quorum"],
   ])("%s", async (lines, message) => {
     const dataDir = newDataDir();
     const options = { nodeId: 0, newNodeVotes: true, segmentBytes: 65_536 };

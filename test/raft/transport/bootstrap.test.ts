@@ -11,7 +11,14 @@ import type { Peer } from "../../../raft/transport/peerDirectory.js";
 
 function peer(id: number, more: Partial<Peer> = {}): Peer {
   const identity = { id, clusterId: undefined, publicKey: `k${id}`, certificateId: `c${id}` };
-  return { ...identity, secret: undefined, isCppCompatible: false, knownVersion: 2, ...more };
+  return {
+    ...identity,
+    secret: undefined,
+    secretNumber: 0,
+    isCppCompatible: false,
+    knownVersion: 2,
+    ...more,
+  };
 }
 
 /** The view of a node whose config file has `size` nodes, and that has reached `reached`. */
@@ -100,6 +107,16 @@ describe("an existing cluster", () => {
     const reports = [report(3, forged), report(1, honest), report(2, honest)];
     expect(choose({ reports })).toBe(honest);
     expect(choose({ reports: reports.slice(0, 2) })).toContain("found an existing cluster");
+  });
+
+  test("is not adopted from a removed node that uses many keys, or that alone was dialed", () => {
+    const [honest, forged] = [without(real, 3), without(real, 1, 2)];
+    const copies = ["a", "b", "c"].map((publicKey) => report(3, forged, { publicKey }));
+    const accuser = {
+      ...report(1, withIdentities(honest, [peer(0, { publicKey: "old" })])),
+      isDialed: false,
+    };
+    expect(choose({ reports: [...copies, accuser] })).toContain("found an existing cluster");
   });
 
   test("is not adopted from a node that merely connected, if a configured peer has another", () => {

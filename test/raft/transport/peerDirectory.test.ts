@@ -6,6 +6,7 @@ import {
   type Members,
 } from "../../../raft/core/members.js";
 import { PeerDirectory, type Peer } from "../../../raft/transport/peerDirectory.js";
+import { getSecretId } from "../../../raft/transport/secrets.js";
 
 const clusterId = "a".repeat(32);
 
@@ -32,7 +33,14 @@ const replaced = change(three, 9, [0, 1, 3].map(createMember));
 
 function peer(id: number, more: Partial<Peer> = {}): Peer {
   const identity = { id, clusterId, publicKey: `k${id}`, certificateId: `c${id}` };
-  return { ...identity, secret: undefined, isCppCompatible: false, knownVersion: 2, ...more };
+  return {
+    ...identity,
+    secret: undefined,
+    secretNumber: 0,
+    isCppCompatible: false,
+    knownVersion: 2,
+    ...more,
+  };
 }
 
 describe("a peer is a member", () => {
@@ -81,8 +89,18 @@ test("a member's new key revokes its old key and secret, but not its certificate
   const directory = new PeerDirectory(0, three);
   const members = three.members.map((it) => (it.id === 1 ? { ...it, publicKey: "new" } : it));
   directory.commit(change(three, 5, members));
-  expect(directory.check(peer(1, { publicKey: "new" }))).toBeNull();
+  expect(directory.check(peer(1, { publicKey: "new", secretNumber: 1 }))).toBeNull();
   expect(directory.check(peer(1, { secret: "s0" }))).toContain("member key of node 1");
+});
+
+test("a node with a new key is no member with a member list that a removed node gave it", () => {
+  const directory = new PeerDirectory(0, replaced);
+  const withSecret = (secret: string) =>
+    directory.check(peer(3, { secretNumber: directory.getSecretNumber(getSecretId(secret)) }));
+  expect(withSecret("s9")).toBeNull();
+  for (const known of ["s0", "invented"]) expect(withSecret(known)).toContain("forged or too old");
+  // A member that was there before may lag.
+  expect(directory.check(peer(1, { secretNumber: 0 }))).toBeNull();
 });
 
 test("the revocation list applies to a member that the log does not know to be removed", () => {
@@ -94,7 +112,10 @@ test("the revocation list applies to a member that the log does not know to be r
 test("a member list that may still be rolled back removes no node", () => {
   const directory = new PeerDirectory(0, three);
   directory.setLogged(replaced);
-  expect([directory.check(peer(2)), directory.check(peer(3))]).toEqual([null, null]);
+  expect([directory.check(peer(2)), directory.check(peer(3, { secretNumber: 1 }))]).toEqual([
+    null,
+    null,
+  ]);
   directory.setLogged(three);
   expect(directory.check(peer(3))).not.toBeNull();
 });

@@ -14,7 +14,7 @@ export class Machine implements SimNode {
   disk!: MemoryDisk;
   /** Undefined until a process has opened the disk. */
   directory: Directory | undefined;
-  /** When the machine was first seen to belong to a cluster with its current disk. */
+  /** When the machine first became a cluster member since its disk was last replaced. */
   memberSince = Infinity;
   process: MachineProcess | null = null;
   /** If positive, the machine crashes during that disk operation from now. */

@@ -352,7 +352,7 @@ export class Machines implements NodeKind<Machine> {
     step();
   }
 
-  /** Restores the same backup every time, and forgets to stop some of the old nodes. */
+  /** Always restores the same backup. Leaves some old nodes running to simulate operator error. */
   #restore(forgets = true): void {
     const [source] = this.#leaders;
     // A backup fails if its node is busy or loses its state.
