@@ -34,9 +34,7 @@ test.each(["a follower", "the leader"])(
     const node = cluster.processes.get(removed)!;
     await remove(removed);
     expect(await node.exited).toEqual({ code: 78, signal: null });
-    expect(node.errors).toContain(
-      `node ${removed} was removed from the cluster: its data directory`,
-    );
+    expect(node.errors).toContain(`node ${removed} was removed from the cluster, or replaced`);
     // After a restart, the removed node learns of its removal from its peers.
     expect(await cluster.start(removed).exited).toEqual({ code: 78, signal: null });
     await clerk.put("x", "2");

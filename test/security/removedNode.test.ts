@@ -3,7 +3,8 @@ import { describe, expect, test } from "vitest";
 import { UserPrincipal } from "../../kvserver/access/clients.js";
 import { KVDescriptor } from "../../kvserver/etcd/gen/services.js";
 import { Tokens } from "../../kvserver/etcd/tokens.js";
-import { readMemberState } from "../../kvserver/process/quarantine.js";
+import { quarantine, readMemberState } from "../../kvserver/process/quarantine.js";
+import { silentLogger } from "../../lib/logger.js";
 import { Access_Stub, kvServerRpc_Stub, raftRpc_Stub } from "../../proto/index.js";
 import type { Members } from "../../raft/core/members.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
@@ -97,7 +98,9 @@ describe.each([
       cluster.ports.slice(0, 2).map((port) => [`127.0.0.1:${port}`]),
     );
     await cluster.stopAll();
-    cluster.start(0, ["--rebuild"]);
+    // `--rebuild` rejects one of two voters, so do what it would have done.
+    await quarantine(cluster.nodeDir(0), silentLogger);
+    cluster.start(0);
     await attack(cluster, kept);
   });
 });
