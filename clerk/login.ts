@@ -10,7 +10,7 @@ import type { ChannelOptions } from "../rpc/mprpcChannel.js";
 import { readRevocationList } from "../rpc/tls/revocationList.js";
 import { createClientTlsOptions, tlsDirectory } from "../rpc/tls/tlsDirectory.js";
 import { clientTlsOptionNames, type ClientTlsOptions } from "../rpc/tls/tlsOptions.js";
-import type { KnownCluster } from "./calls/knownCluster.js";
+import type { KnownCluster, Source } from "./calls/knownCluster.js";
 import { readMembers, type MemberList } from "./calls/members.js";
 import { checkOptions, ClerkError, invalidArgument } from "./errors.js";
 
@@ -75,7 +75,7 @@ export interface HandshakeOptions {
   /** Set if the server may be a C++ node, which would never respond to the check. */
   readonly mayBeCpp?: boolean;
   /** Identifies the server to `KnownCluster.learn`. */
-  readonly node?: object;
+  readonly node?: Source;
   /** Receives the member list of a server that has passed the checks. */
   readonly onMembers?: (list: MemberList) => void;
 }
@@ -94,7 +94,7 @@ export function createCredentials(
       rejectIf(cluster.checkCertificate(connection));
       const list = await fetchMembers(connection);
       // Another connection may have revealed a revocation in the meantime.
-      rejectIf(cluster.checkCertificate(connection) ?? cluster.checkList(list));
+      rejectIf(cluster.checkCertificate(connection) ?? cluster.checkList(list, node));
       cluster.learn(list, node);
       onMembers?.(list);
       // A removed node that is still draining reports its replacement, and its own revocation.

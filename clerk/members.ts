@@ -172,7 +172,7 @@ export class ClusterMembers {
       stub.call(ClusterMethods.ListMembers, {}, timeoutMs, (reply, failure) => {
         if (reply === null) return reject(toClerkError(stub, failure!));
         const members = readMembers(reply);
-        const text = this.#calls.table.cluster.checkList(members);
+        const text = this.#calls.table.cluster.checkList(members, node);
         if (text !== null)
           return reject(toClerkError(stub, { status: RpcStatus.UNAVAILABLE, text, sent: true }));
         this.#calls.updateMembers(node, members);

@@ -439,6 +439,7 @@ export class MprpcChannel implements RpcChannel {
       const identity = socket instanceof TLSSocket ? peerIdentity(socket) : undefined;
       await credentials.authenticate({
         ...this.#channelOver(connection),
+        address: this.#address,
         identity,
         isClosed: () => connection.lost !== null,
         close: (reason) => connection.destroy(new RpcError(RpcStatus.UNAVAILABLE, reason)),

@@ -16,6 +16,11 @@ export function isOutsideCluster(text: string): boolean {
   return isWrongCluster({ text }) || text.includes(noClusterText);
 }
 
+/** The node at the other end of a connection. Its ID is -1 if it is only a seed. */
+export interface Source {
+  readonly id?: number;
+}
+
 /**
  * What a client knows about the identity of its cluster: the ID and the revoked certificates. It adopts the first ID
  * that it sees, and afterwards only that of a later restore. No connection outlives the knowledge that admitted it.
@@ -24,6 +29,8 @@ export class KnownCluster {
   readonly #isPinned: boolean;
   #id: string | undefined;
   #generation = 0;
+  /** Whether the cluster had a leader when it last responded, and has not become unreachable since. */
+  #isAvailable = false;
   readonly #revoked = new Set<string>();
   /** Maps each open connection to the node that it leads to. */
   readonly #connections = new Map<ManagedConnection, object>();
@@ -50,26 +57,35 @@ export class KnownCluster {
     return id === undefined ? null : `certificate ${id} is revoked: the node has been removed`;
   }
 
-  /** Returns an error message if the sender of `list` is not in this cluster or a later restore; otherwise null. */
-  checkList({
-    clusterId,
-    generation,
-  }: Pick<MemberList, "clusterId" | "generation">): string | null {
+  /** Called when no member responds. */
+  markUnreachable(): void {
+    this.#isAvailable = false;
+  }
+
+  /** Returns an error message if `node`, which sent `list`, is not in this cluster or a later restore; otherwise null. */
+  checkList(
+    { clusterId, generation }: Pick<MemberList, "clusterId" | "generation">,
+    node?: Source,
+  ): string | null {
     const known = this.#id;
     if (known === undefined || clusterId === known) return null;
     if (clusterId === undefined) return noClusterText;
     const problem = `${wrongClusterText} ${clusterId}, but this client`;
     if (this.#isPinned) return `${problem} is configured with clusterId=${known}`;
     if (!haveSameLineage(clusterId, known)) return `${problem} uses the unrelated cluster ${known}`;
+    // A restore on a machine that is not a member, next to a working cluster, is a rehearsal and not a successor.
+    if (this.#isAvailable && node?.id === -1)
+      return `${problem} uses ${known}, which is still running`;
     return generation > this.#generation ? null : `${problem} uses the later restore ${known}`;
   }
 
   /** Learns from a list that `node` sent over an accepted connection. Ignores it and returns false if it is foreign. */
-  learn(list: MemberList, node?: object): boolean {
-    if (this.checkList(list) !== null) return false;
+  learn(list: MemberList, node?: Source): boolean {
+    if (this.checkList(list, node) !== null) return false;
     const [previousId, revocations] = [this.#id, this.#revoked.size];
     this.#id = list.clusterId;
     this.#generation = list.generation;
+    this.#isAvailable = list.leader !== undefined;
     for (const id of list.revokedCertificates) this.#revoked.add(id);
     if (previousId === undefined && this.#id !== undefined) this.#drainUnverified(node);
     const isRestored = previousId !== undefined && this.#id !== previousId;

@@ -85,7 +85,8 @@ export class Membership {
 
   #queryNext([node, ...others]: readonly KnownNode[]): void {
     if (node === undefined) return this.#ended();
-    const { index } = this.#table;
+    const { index, seeds, cluster } = this.#table;
+    if (seeds.includes(node)) cluster.markUnreachable();
     this.#queryNode(node, (hasResponded) => {
       if (!hasResponded) return this.#queryNext(others);
       // Lift the rate limit while the membership is changing.

@@ -93,7 +93,7 @@ export class AccessControl {
     const user = this.getUserForStatus(origin);
     // A node that is still replaying its log may not have reached the entry that enabled access control.
     const isTooEarly =
-      user === unrestrictedUser && this.#isLoadingUsers && origin.principal?.privileged !== true;
+      !this.users.isAuthEnabled && this.#isLoadingUsers && origin.principal?.privileged !== true;
     return isTooEarly ? loadingUser : user;
   }
 

@@ -2,6 +2,7 @@
  * `mprpc data recover`: creates a single-node cluster from the data of a cluster that has permanently lost quorum.
  * docs/guides/backup.md describes the full procedure.
  */
+import path from "node:path";
 import { parseAddress } from "../../lib/address.js";
 import { formatTable } from "../../lib/table.js";
 import { getVoterIds } from "../../raft/core/members.js";
@@ -126,10 +127,12 @@ function formatSources(inspections: readonly NodeInspection[], newest: Source | 
 
 /** Describes which acknowledged writes may have been lost. */
 function describeDataLoss(sources: readonly Source[], { start, last }: Source): string {
-  // A node that is still joining may have lost entries that it had acknowledged.
+  // A node that is still joining may have lost entries that it had acknowledged, and a quarantined directory lacks
+  // those that its successor acknowledged.
   const nodes = new Set(
     sources
       .filter((source) => source.start.hardState.joining !== true)
+      .filter(({ inspection }) => !path.basename(inspection.directory).includes(".broken"))
       .map(({ identity }) => identity.nodeId),
   );
   const members = membersAfter(start);
@@ -162,5 +165,6 @@ Created the new cluster ${clusterId}, at revision ${revision}, with node ${id} a
      mprpc server --join ${address} --data-dir ${dataDir}
 3. Add each other node with an empty data directory. With its old directory, it remains in the old cluster.
      mprpc server --join ${address} --data-dir DIR
+4. With certificates, run "mprpc cert revoke" for each old node that will not return.
 `;
 }

@@ -78,6 +78,7 @@ function describeNextSteps(
     "Stop all nodes of the old cluster, and move their data directories away on every machine.\n" +
       "   A node with its old directory remains a member of the old cluster.",
   ];
+  steps.push(`With certificates, run "mprpc cert revoke" for each old node that will not return.`);
   if (node.clusterId) steps.push(`Set clusterId=${clusterId} for all nodes and clients.`);
   if (nodes.length === 1) steps.push(`Start the node: ${start}`);
   else

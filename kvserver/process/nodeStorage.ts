@@ -3,6 +3,7 @@ import path from "node:path";
 import { ConfigError } from "../../lib/configError.js";
 import { tick } from "../../lib/tick.js";
 import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
+import { StorageError } from "../../raft/persister/disk/storageError.js";
 import type { RecoveredState } from "../../raft/persister/persister.js";
 import { WalPersister, type WalPersisterOptions } from "../../raft/persister/walPersister.js";
 import { firstMembers, type Members } from "../../raft/core/members.js";
@@ -88,7 +89,11 @@ export async function openNodeStorage(
     const key = stored?.key ?? MemberKey.generate();
     let members = stored?.members ?? null;
     // A migration can be rolled back until the log has left C++-compatible mode.
-    if (hasCppNodes && findClusterId(recovered) === undefined) members = null;
+    if (hasCppNodes && findClusterId(recovered) !== undefined) {
+      const why = "the cluster has left C++-compatible mode: remove commandCodec=boost";
+      throw new StorageError("UNSUPPORTED_FORMAT", why, { file: directory });
+    }
+    if (hasCppNodes) members = null;
     const isEligible = recovered.hardState.term === 0 || findLastIndex(recovered) > 0;
     // A single node has no peer to wait for, and needs its cluster ID before it elects itself.
     if (!members && !hasCppNodes && mode !== "never" && listed.members.length === 1 && isEligible)

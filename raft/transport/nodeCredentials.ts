@@ -82,7 +82,7 @@ export class NodeCredentials implements ChannelCredentials {
     const args = { Proof: exchange.createProof(), Introduction: encodeIntroduction(node, peer) };
     const reply = await callUnary(connection, nodeHandshakeMethods.Prove, args, options);
     const contact = this.#member === null ? "seed" : "member";
-    node.onPeer?.(peer, decodeIntroduction(reply.Introduction, peer), contact);
+    node.onPeer?.(peer, decodeIntroduction(reply.Introduction, peer), contact, connection.address);
     if (onProbed !== undefined) return onProbed(peer);
     const problem = directory?.checkRecipient(peer) ?? reply.Rejection;
     // A joining node is not a member yet, and needs the connection to become one.

@@ -53,7 +53,12 @@ export interface NodeHandshakeOptions {
   readonly readRevocationList?: (() => ReadonlySet<string>) | undefined;
   readonly introduce?: (to: Peer) => Introduction;
   /** Called after each handshake with an admitted peer, whether or not it is a member. */
-  readonly onPeer?: (peer: Peer, introduction: Introduction, contact: Contact) => void;
+  readonly onPeer?: (
+    peer: Peer,
+    introduction: Introduction,
+    contact: Contact,
+    dialed?: string,
+  ) => void;
   /** The software version, which peers include in their logs. */
   readonly version?: string;
   /** Receives peer connection events and provides the cluster version that peers must support. */

@@ -1,4 +1,4 @@
-import { formatAddress } from "../../lib/address.js";
+import { formatAddress, parseAddress } from "../../lib/address.js";
 import { realEnvironment, type Environment, type Timer } from "../../lib/environment.js";
 import type { Logger } from "../../lib/logger.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
@@ -102,7 +102,7 @@ export class Peers {
       memberKey: state.key,
       directory: this.directory,
       introduce: (peer) => this.#introduce(peer),
-      onPeer: (peer, introduction, contact) => this.#onPeer(peer, introduction, contact),
+      onPeer: (...args) => this.#onPeer(...args),
     });
   }
 
@@ -203,11 +203,11 @@ export class Peers {
     };
   }
 
-  #onPeer(peer: Peer, introduction: Introduction, contact: Contact): void {
+  #onPeer(peer: Peer, introduction: Introduction, contact: Contact, dialed?: string): void {
     if (this.#state !== "running" || peer.id < 0) return;
     if (this.directory.isCertificateRevoked(peer.certificateId ?? "")) return;
     if (this.directory.clusterId === undefined) this.#addReport(peer, introduction);
-    else if (peer.clusterId === undefined) this.#onEmptyNode(peer, introduction, contact);
+    else if (peer.clusterId === undefined) this.#onEmptyNode(peer, introduction, contact, dialed);
     else if (this.directory.check(peer) === null) this.#onMember(peer, introduction, contact);
   }
 
@@ -237,25 +237,26 @@ export class Peers {
   }
 
   /**
-   * Handles a node without a cluster that claims a member's ID. It has no key that the cluster knows, so it must be
-   * found at the member's address and, over TLS, have the member's certificate. Only that certificate lets it move.
+   * Handles a node without a cluster that claims a member's ID. It has no key that the cluster knows, so it must have the
+   * member's certificate or, if there is none, be found at the member's current address.
    */
-  #onEmptyNode(peer: Peer, { addresses }: Introduction, contact: Contact): void {
+  #onEmptyNode(peer: Peer, { addresses }: Introduction, contact: Contact, dialed?: string): void {
     const { directory } = this;
     const { id, publicKey, certificateId } = peer;
     const member = directory.find(id);
     if (member === undefined || directory.checkCertificate(peer) !== null) return;
     // A log from C++-compatible mode may belong to any history.
     if (member.publicKey === publicKey || peer.isCppCompatible) return;
-    if (contact === "member") {
+    const needsCertificate = member.certificateId !== undefined && this.tls !== undefined;
+    if (needsCertificate && certificateId === undefined) return;
+    if (contact === "member" && (needsCertificate || isCurrentAddress(member, dialed))) {
       // The old key can't help to commit its replacement. Without a quorum of the others, the entry would block the
       // cluster even if the old directory came back. If nothing is proposed now, the next handshake tries again.
       return this.#config.raft.readIndex((index) => {
         if (index >= 0) this.#proposeUpdates(peer);
       });
     }
-    if (certificateId !== undefined && certificateId === member.certificateId)
-      directory.addAddresses({ members: [{ id, addresses }] });
+    if (needsCertificate) directory.addAddresses({ members: [{ id, addresses }] });
     if (this.#config.raft.getState().isLeader) this.#config.raft.nodeConnected(id);
   }
 
@@ -452,4 +453,10 @@ export class Peers {
     timer.setRef?.(false);
     return timer;
   }
+}
+
+/** A member is also dialed at its former addresses, where another machine may be listening by now. */
+function isCurrentAddress({ addresses }: Member, dialed: string | undefined): boolean {
+  const current = addresses.flatMap((text) => parseAddress(text) ?? []);
+  return current.length === 0 || current.some(({ host, port }) => `${host}:${port}` === dialed);
 }

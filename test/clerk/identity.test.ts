@@ -304,3 +304,18 @@ describe("a removed node", () => {
     );
   });
 });
+
+it("follows a restore at a seed address only once its cluster has stopped responding", async () => {
+  const [port, seedPort] = (await freePorts(2)) as [number, number];
+  // Member 0 is the only one, so the second configured address is just a seed.
+  const production = await serve(port, { cluster_id: ours });
+  const clerk = connect([port, seedPort]);
+  await clerk.put("x", "1");
+  const rehearsal = await serve(seedPort, { cluster_id: restored, generation: 1 });
+  await eventually("the seed to be polled", async () => rehearsal.methods.length > 0);
+  expect(await clerk.getString("x")).toBe("1");
+  expect((await clerk.members.list()).clusterId).toBe(ours);
+  expect(rehearsal.getPrivateMethods()).toEqual([]);
+  await production.close();
+  expect(await clerk.getString("x")).toBeUndefined();
+});

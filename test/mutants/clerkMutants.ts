@@ -99,7 +99,7 @@ export const clerkMutants: readonly Mutant[] = [
     breaks: "a Clerk sends its password and requests to a node of another cluster",
     layer,
     file: "clerk/login.ts",
-    from: " ?? cluster.checkList(list))",
+    from: " ?? cluster.checkList(list, node))",
     to: ")",
   },
   {

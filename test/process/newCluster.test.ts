@@ -56,4 +56,9 @@ it("a cluster starts C++-compatible with commandCodec=boost, and migrates withou
   );
   expect(await clerk.getString("stock")).toBe("10");
   await expectNativeMode();
+
+  await cluster.stop(0);
+  const rolledBack = cluster.start(0, [], "export KV_COMMAND_CODEC=boost");
+  expect(await rolledBack.exited).toMatchObject({ code: 65 });
+  expect(rolledBack.errors).toContain("remove commandCodec=boost");
 });

@@ -1,5 +1,5 @@
 /** Runs `mprpc data recover`, which creates a new cluster after a permanent loss of quorum. */
-import { cp, readdir, truncate } from "node:fs/promises";
+import { cp, readdir, rename, truncate } from "node:fs/promises";
 import path from "node:path";
 import { beforeAll, describe, expect, test } from "vitest";
 import { kvServerRpcMethods } from "../../../proto/index.js";
@@ -146,6 +146,15 @@ describe("the data loss report", () => {
     expect(out).toContain(verdict);
     expect(out).toMatch(new RegExp(`node${newest} +${newest} .* the newest log\n`));
     expect(await readdir(directory)).toEqual(["node0", "node1", "node2", "node3"]);
+  });
+
+  test("does not count a quarantined directory toward the majority", async () => {
+    const quarantined = path.join(directory, "node2.broken-20260101");
+    await rename(path.join(directory, "node2"), quarantined);
+    const directories = [path.join(directory, "node0"), quarantined];
+    const { out } = await recover([...directories, "--to", path.join(directory, "new")], ["no"]);
+    await rename(quarantined, path.join(directory, "node2"));
+    expect(out).toContain("Acknowledged writes may be missing");
   });
 
   test("creates nothing from corrupt directories or in a non-empty target", async () => {

@@ -111,7 +111,8 @@ describe("an existing cluster", () => {
 
   test("is not adopted from a removed node that uses many keys, or that alone was dialed", () => {
     const [honest, forged] = [without(real, 3), without(real, 1, 2)];
-    const copies = ["a", "b", "c"].map((publicKey) => report(3, forged, { publicKey }));
+    const withAnyKey = { ...forged, nextId: 3 };
+    const copies = ["a", "b", "c"].map((publicKey) => report(3, withAnyKey, { publicKey }));
     const accuser = {
       ...report(1, withIdentities(honest, [peer(0, { publicKey: "old" })])),
       isDialed: false,
@@ -120,9 +121,9 @@ describe("an existing cluster", () => {
   });
 
   test("is not adopted from a node that merely connected, if a configured peer has another", () => {
-    const stranger = { ...report(2, createCluster(view(3, all))), isDialed: false };
-    const reports = [stranger, report(1, withIdentities(real, [peer(0, { publicKey: "old" })]))];
+    const inbound = { ...report(2, createCluster(view(3, all))), isDialed: false };
+    const reports = [inbound, report(1, withIdentities(real, [peer(0, { publicKey: "old" })]))];
     expect(choose({ reports })).toContain("waiting for its leader");
-    expect(choose({ reports: [stranger] })).toBe(stranger.members);
+    expect(choose({ reports: [inbound] })).toBe(inbound.members);
   });
 });

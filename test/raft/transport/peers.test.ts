@@ -90,13 +90,23 @@ function createPeer(
   return { handshake, heard };
 }
 
-async function dial(client: NodeHandshake, server: NodeHandshake, to: number): Promise<void> {
+async function dial(
+  client: NodeHandshake,
+  server: NodeHandshake,
+  to: number,
+  address = `n${to}:1`,
+): Promise<void> {
   const { channel } = await serve([server]);
-  await client.credentialsFor(to).authenticate(channel);
+  await client.credentialsFor(to).authenticate(Object.assign(channel, { address }));
 }
 
-function connect(client: NodeHandshake, server: NodeHandshake, to: number): Promise<void> {
-  return dial(client, server, to).catch(() => {});
+function connect(
+  client: NodeHandshake,
+  server: NodeHandshake,
+  to: number,
+  address = `n${to}:1`,
+): Promise<void> {
+  return dial(client, server, to, address).catch(() => {});
 }
 
 test("a member's new address is dialed at once, and proposed for the log", async () => {
@@ -146,6 +156,7 @@ test("a new key is proposed only for an empty node that was found at the member'
     createPeer(1, newKey, listed, { isCppCompatible: true }).handshake,
     1,
   );
+  await connect(peers.handshake, wiped.handshake, 1, "former:1");
   expect(seen.proposed).toEqual([]);
   await connect(peers.handshake, wiped.handshake, 1);
   expect(seen.proposed[0]!.members[1]!.publicKey).toBe(newKey.publicKey);
