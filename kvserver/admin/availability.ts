@@ -117,7 +117,7 @@ function describeNoLeader(
       ...finding,
       why: `no data on ${formatNodes(joining)}. An uninitialized node does not vote until it has caught up with a leader, and the remaining voters can't form a quorum of ${quorum}`,
       remedy:
-        'Start the voters that have data, and check that each node uses its own data directory (--data-dir). A rebuilt node keeps its old data in node*.broken-*; if that is lost too, see \"Recovering from quorum loss\" in docs/guides/backup.md. Do not delete any data directory',
+        'Start the voters that have data, and check that each node uses its own data directory (--data-dir). A rebuilt node keeps its old data in node*.broken-*; if that is lost too, see "Recovering from quorum loss" in docs/guides/backup.md. Do not delete any data directory',
     };
   if (reachability.getFaultTolerance(voters).max < 0)
     return {

@@ -43,6 +43,10 @@ function start(
   return runInTerminal(command, args, terminal);
 }
 
+function withNode1Lagging(list: MemberList): MemberList {
+  return list.reportedBy === 1 ? { ...list, index: 0 } : list;
+}
+
 function threeNodes(): FakeCluster {
   return new FakeCluster({ 0: 29016, 1: 29017, 2: 29018 }, 0);
 }
@@ -197,9 +201,7 @@ describe("a removal", () => {
 
   it("does not count a member that responds but has not committed it", async () => {
     const cluster = threeNodes();
-    const lagging = (list: MemberList): MemberList =>
-      list.reportedBy === 1 ? { ...list, index: 0 } : list;
-    const ran = start(cluster, ["remove", "2", "--yes", "--timeout", "300"], {}, lagging);
+    const ran = start(cluster, ["remove", "2", "--yes", "--timeout", "300"], {}, withNode1Lagging);
     // The command measures its timeout in real time.
     const passing = setInterval(() => void cluster.clock.advance(1), 1);
     const { out } = await ran.finally(() => clearInterval(passing));
