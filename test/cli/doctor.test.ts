@@ -209,7 +209,7 @@ it("reports a certificate that is revoked or belongs to another node", async () 
   await cluster.stop(2);
   await cp(cluster.certs("node1"), cluster.certs("node2"), { recursive: true });
   await cluster.start(2);
-  const texts = ["does not belong to node 2", "Start the node with the certificate whose ID"];
+  const texts = ["does not belong to node 2", "Start the node with its registered certificate"];
   await expectDiagnosis(cluster.nodes, texts, flags);
 });
 
