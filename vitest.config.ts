@@ -13,9 +13,15 @@ const files: Readonly<Record<string, string>> = {
 
 /** The server simulation replaces its process's global timers. */
 const withoutTimers = ["test/sim/{servers,labs/kv}/*.test.ts"];
+/** In-process tests that inject faults into whole clusters, or drive a browser. */
+const slow = [
+  "test/cli/doctor.test.ts",
+  "test/kvserver/service/survival.test.ts",
+  "test/ui/ui.test.ts",
+];
 /** Quick mode excludes the full-cluster fault and security tests. */
 const getExcludes = (mode: string): string[] =>
-  mode === "quick" ? ["test/{process,security}/**", ...withoutTimers] : [];
+  mode === "quick" ? ["test/{process,security}/**", ...withoutTimers, ...slow] : [];
 
 export default defineConfig(({ mode }) => ({
   test: {
