@@ -73,6 +73,8 @@ export class Peers {
   /** The probes in progress, and the node that last answered each, by member ID or seed address. */
   readonly #probes = new Map<number | string, MprpcChannel>();
   readonly #answers = new Map<number | string, Peer | null>();
+  /** The key that last answered each target. What it has said about removals still counts after it has gone away. */
+  readonly #witnesses = new Map<number | string, string>();
   /** The latest introductions by public key, while this node has no cluster. */
   readonly #reports = new Map<string, Omit<Report, "isDialed"> & { readonly at: number }>();
   /** Reported by members, and not yet in the log. */
@@ -343,8 +345,7 @@ export class Peers {
       channel.close();
       if (this.#state !== "running" || this.directory.clusterId !== undefined) return;
       const before = this.#answers.get(target);
-      // What a member has said about removals still counts after it has become unreachable.
-      if (answer === null && before?.clusterId !== undefined) return this.#decide();
+      if (answer !== null) this.#witnesses.set(target, answer.publicKey);
       const isNew = before?.publicKey !== answer?.publicKey;
       this.#answers.set(target, answer);
       // The next round tells the other nodes whom this node has reached.
@@ -377,11 +378,15 @@ export class Peers {
     const now = this.#environment.now();
     return [...this.#reports.values()]
       .map((report) => ({ ...report, isDialed: this.#isDialed(report.peer) }))
-      .filter(({ at, isDialed }) => isDialed || now - at < reportMs);
+      .filter(({ at, peer }) => this.#isWitness(peer) || now - at < reportMs);
   }
 
   #isDialed({ publicKey }: Peer): boolean {
     return [...this.#answers.values()].some((peer) => peer?.publicKey === publicKey);
+  }
+
+  #isWitness({ publicKey }: Peer): boolean {
+    return [...this.#witnesses.values()].includes(publicKey);
   }
 
   #addReport(peer: Peer, { addresses, members }: Introduction): void {
@@ -390,7 +395,7 @@ export class Peers {
     for (const [key, { peer: other }] of this.#reports) {
       const isSurplus =
         this.#reports.size >= maxReports || getNodeName(other) === getNodeName(peer);
-      if (isSurplus && !this.#isDialed(other)) this.#reports.delete(key);
+      if (isSurplus && !this.#isWitness(other)) this.#reports.delete(key);
     }
     this.#reports.set(peer.publicKey, { peer, members, at: this.#environment.now() });
     // Nodes of a C++-compatible cluster can change their addresses too.

@@ -86,7 +86,9 @@ export class SimChannel implements PeerChannel, ServerChannel {
         if (isOver) return;
         isOver = true;
         cancelTimeout();
-        if (!this.#isClosed) task();
+        // Like a real channel, a closed one still completes its calls.
+        if (this.#isClosed) fail(RpcStatus.CANCELLED, "the channel was closed");
+        else task();
       });
     const fail = (status: RpcStatus, text: string): void => {
       controller.setFailed(text, status);
