@@ -198,11 +198,11 @@ describe("a removed node", () => {
   const [kept, revoked] = ["a".repeat(32), "b".repeat(32)];
 
   async function issueCertificates(): Promise<string> {
-    const authority = await CertificateAuthority.create();
+    const ca = await CertificateAuthority.create();
     const all = join(directory, createClusterId());
     for (const id of [kept, revoked])
-      await writeIdentity(join(all, id), authority.ca, await authority.issueNode(id));
-    await writeIdentity(join(all, "client"), authority.ca);
+      await writeIdentity(join(all, id), ca.ca, await ca.issueNode(id));
+    await writeIdentity(join(all, "client"), ca.ca);
     return all;
   }
 

@@ -132,7 +132,7 @@ export const identityMutants: readonly Mutant[] = (
     ],
     [
       "identity: cluster adopted from a removed node",
-      "a removed node leads a wiped one into a fake cluster",
+      "a removed node lures a wiped one into a fake cluster",
       bootstrap,
       "&& isTrusted(report)",
       "",
