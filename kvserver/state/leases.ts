@@ -1,3 +1,4 @@
+import { keysPerStep, sortInSteps, type Job } from "../../lib/scheduler.js";
 import { replicated } from "../../proto/limits.js";
 import { copyBytes } from "../store/freshBytes.js";
 import type { LeaseListener, Version, VersionedStore } from "../store/versionedStore.js";
@@ -52,6 +53,8 @@ export class LeaseTable implements LeaseListener {
   #nodes = new Int32Array(minCapacity);
   #rows = 1;
   readonly #rowsFree: number[] = [];
+  /** Counts the leases and keys that jobs have visited. */
+  #work = 0;
 
   constructor(maxExpiredKeysPerEntry: number = replicated.maxExpiredKeysPerEntry) {
     this.#maxExpiredKeysPerEntry = maxExpiredKeysPerEntry;
@@ -103,12 +106,17 @@ export class LeaseTable implements LeaseListener {
     return this.#shared.ttlMs(lease >> 1);
   }
 
+  /** Returns the name of the user who granted a shared lease. Empty if it was granted without authentication. */
+  getOwner(lease: number): string {
+    return this.#shared.owner(lease >> 1);
+  }
+
   /** Returns the number of keys attached to a shared lease. */
   keyCount(lease: number): number {
     return this.#shared.keyCount(lease >> 1);
   }
 
-  /** Yields a shared lease's keys, unordered, as views that are valid until the next change. */
+  /** Lazily yields a shared lease's keys, unordered. The iterator and its views are valid until the next change. */
   *getKeys(
     lease: number,
     store: Pick<VersionedStore, "keyOfNode">,
@@ -125,9 +133,11 @@ export class LeaseTable implements LeaseListener {
    * Creates the shared lease `id`, which must not exist yet, and returns its handle.
    * @param timeMs the current log time (`KvStateMachine.logTimeMs`).
    * @param revision the store's current revision.
+   * @param owner a user name of at most `maxUserNameBytes` in UTF-8.
    */
-  grant(id: Uint8Array, ttlMs: number, timeMs: number, revision = 0): number {
-    return this.#addShared({ id, ttlMs, deadlineMs: deadlineAfter(timeMs, ttlMs) }, revision);
+  grant(id: Uint8Array, ttlMs: number, timeMs: number, revision = 0, owner = ""): number {
+    const deadlineMs = deadlineAfter(timeMs, ttlMs);
+    return this.#addShared({ id, owner, ttlMs, deadlineMs }, revision);
   }
 
   /** Creates a private lease. The returned handle must be passed to the store's `put` immediately. */
@@ -135,9 +145,9 @@ export class LeaseTable implements LeaseListener {
     return this.#addPrivate(deadlineAfter(timeMs, ttlMs));
   }
 
-  /** Removes a shared lease and deletes its keys. */
-  end(lease: number, store: LeasedKeys): void {
-    deleteInOrder(this.#shared.keys(lease >> 1), store);
+  /** Removes a shared lease and deletes its keys. Nothing else may modify the store until the job has finished. */
+  *end(lease: number, store: LeasedKeys): Job {
+    yield* this.#deleteInOrder(this.#shared.keys(lease >> 1), store);
     this.#shared.remove(lease >> 1);
     this.observer?.ended(lease);
   }
@@ -147,15 +157,15 @@ export class LeaseTable implements LeaseListener {
    * leases by deadline and create revision. Private leases beyond the per-entry limit are left for the next entry.
    * @param ids shared lease IDs. Unknown ones are ignored.
    */
-  expire(ids: Iterable<Uint8Array>, timeMs: number, store: LeasedKeys): void {
+  *expire(ids: Iterable<Uint8Array>, timeMs: number, store: LeasedKeys): Job {
     for (const id of ids) {
       const lease = this.find(id);
-      if (lease !== 0 && this.deadlineMs(lease) <= timeMs) this.end(lease, store);
+      if (lease !== 0 && this.deadlineMs(lease) <= timeMs) yield* this.end(lease, store);
     }
     let count = 0;
     while (this.#deadlines.firstMs <= timeMs && count < this.#maxExpiredKeysPerEntry) {
       const nodes = this.#takeFirst();
-      deleteInOrder(nodes, store);
+      yield* this.#deleteInOrder(nodes, store);
       count += nodes.length;
     }
   }
@@ -237,13 +247,22 @@ export class LeaseTable implements LeaseListener {
     }
     return nodes;
   }
-}
 
-/** Deletes in key order, so that a revision's changes have the same order on all replicas. */
-function deleteInOrder(nodes: readonly number[], store: LeasedKeys): void {
-  if (nodes.length === 1) return void store.delete(copyBytes(store.keyOfNode(nodes[0]!)));
-  const keys = nodes.map((node) => copyBytes(store.keyOfNode(node)));
-  for (const key of keys.sort(compareBytes)) store.delete(key);
+  /** Deletes in key order, so that a revision's changes have the same order on all replicas. */
+  *#deleteInOrder(unordered: Iterable<number>, store: LeasedKeys): Job {
+    if (this.#isStepFull()) yield;
+    const nodes: number[] = [];
+    for (const node of unordered) if (nodes.push(node) % (16 * keysPerStep) === 0) yield;
+    const byKey = (a: number, b: number) => compareBytes(store.keyOfNode(a), store.keyOfNode(b));
+    for (const node of yield* sortInSteps(nodes, byKey)) {
+      store.delete(copyBytes(store.keyOfNode(node)));
+      if (this.#isStepFull()) yield;
+    }
+  }
+
+  #isStepFull(): boolean {
+    return ++this.#work % keysPerStep === 0;
+  }
 }
 
 /** Clamps the deadline to the safe integer range. */

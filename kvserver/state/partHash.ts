@@ -1,6 +1,7 @@
 import { noBytes } from "../../lib/bytes.js";
 import { crc32c } from "../../lib/crc32c.js";
 import { copyBytes } from "../store/freshBytes.js";
+import { isSharedLease } from "./leases.js";
 import type { KvStateMachine } from "./stateMachine.js";
 
 export interface PartHash {
@@ -45,6 +46,7 @@ export function hashPart(machine: KvStateMachine, from: Uint8Array): PartHash {
     if (lease !== 0) {
       hash.bytes(leases.getId(lease));
       hash.number(leases.deadlineMs(lease));
+      if (isSharedLease(lease)) hash.bytes(Buffer.from(leases.getOwner(lease)));
     }
     keys++;
     bytes += key.length + value.length;

@@ -7,6 +7,8 @@ export const maxLeaseIdBytes = 16;
 
 export interface SharedLease {
   readonly id: Uint8Array;
+  /** The name of the user who granted the lease, or empty. */
+  readonly owner: string;
   readonly ttlMs: number;
   /** Log time of the grant plus `ttlMs`. */
   readonly deadlineMs: number;
@@ -29,6 +31,7 @@ export class SharedLeases {
   readonly #hasher = new ByteHash();
   #ids = new Uint8Array(minCapacity * maxLeaseIdBytes);
   #idLengths = new Uint8Array(minCapacity);
+  #owners = [""];
   #ttls = new Float64Array(minCapacity);
   /** The store's revision before the lease was granted. */
   #since = new Float64Array(minCapacity);
@@ -51,11 +54,12 @@ export class SharedLeases {
   }
 
   /** Adds a lease, whose ID must be unused. @param since the store's current revision. */
-  add({ id, ttlMs, deadlineMs }: SharedLease, since: number): number {
+  add({ id, owner, ttlMs, deadlineMs }: SharedLease, since: number): number {
     const lease = this.#ended.count > maxEnded ? this.#takeEnded() : this.#rows++;
     if (lease === this.#ttls.length) this.#grow();
     this.#ids.set(id, lease * maxLeaseIdBytes);
     this.#idLengths[lease] = id.length;
+    this.#owners[lease] = owner;
     this.#ttls[lease] = ttlMs;
     this.#since[lease] = since;
     this.#deadlines[lease] = deadlineMs;
@@ -91,6 +95,10 @@ export class SharedLeases {
     return revision > this.#since[lease]!;
   }
 
+  owner(lease: number): string {
+    return this.#owners[lease]!;
+  }
+
   ttlMs(lease: number): number {
     return this.#ttls[lease]!;
   }
@@ -121,9 +129,9 @@ export class SharedLeases {
   }
 
   /** Returns the skip list nodes of the lease's keys. */
-  keys(lease: number): number[] {
+  keys(lease: number): Iterable<number> {
     const only = this.#onlyKeys[lease]!;
-    return only === 0 ? [...(this.#keySets.get(lease) ?? [])] : [only];
+    return only === 0 ? (this.#keySets.get(lease) ?? []) : [only];
   }
 
   /** Yields the leases in grant order. */
@@ -133,7 +141,12 @@ export class SharedLeases {
 
   *records(): Generator<SharedLease, void, undefined> {
     for (const lease of this.inOrder())
-      yield { id: this.id(lease), ttlMs: this.ttlMs(lease), deadlineMs: this.deadlineMs(lease) };
+      yield {
+        id: this.id(lease),
+        owner: this.owner(lease),
+        ttlMs: this.ttlMs(lease),
+        deadlineMs: this.deadlineMs(lease),
+      };
   }
 
   /** Maps each lease to its 1-based position in grant order. */
@@ -152,6 +165,7 @@ export class SharedLeases {
     copy.#rows = rows;
     copy.#ids = this.#ids.slice(0, rows * maxLeaseIdBytes);
     copy.#idLengths = this.#idLengths.slice(0, rows);
+    copy.#owners = this.#owners.slice();
     copy.#ttls = this.#ttls.slice(0, rows);
     copy.#deadlines = this.#deadlines.slice(0, rows);
     copy.#newer = this.#newer.slice(0, rows);

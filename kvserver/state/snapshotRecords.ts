@@ -40,7 +40,7 @@ export interface VersionRecord extends Omit<Version, "lease"> {
 
 export const headerBytes = 96;
 export const accessHeadBytes = 16;
-export const leaseBytes = 40;
+export const leaseHeadBytes = 40;
 export const sessionHeadBytes = 32;
 export const versionHeadBytes = 40;
 
@@ -118,20 +118,32 @@ export function decodeAccessRecord(record: Uint8Array): AccessRecord {
 
 // --- leases
 
-export function encodeLease({ id, ttlMs, deadlineMs }: SharedLease): Uint8Array {
-  const record = new Uint8Array(leaseBytes);
+export function encodeLease({ id, owner, ttlMs, deadlineMs }: SharedLease): Uint8Array {
+  const record = Buffer.alloc(leaseHeadBytes + Buffer.byteLength(owner));
   putU32(record, 0, id.length);
+  putU32(record, 4, record.write(owner, leaseHeadBytes));
   record.set(id, 8);
   setInt64(record, 24, ttlMs);
   setInt64(record, 32, deadlineMs);
   return record;
 }
 
+/** Returns the size of the body that follows a lease record's fixed head. */
+export function leaseBodyBytes(bytes: Uint8Array, at: number): number {
+  const ownerBytes = getU32(bytes, at + 4);
+  check(ownerBytes <= replicated.maxUserNameBytes, "the length of a lease's owner");
+  return ownerBytes;
+}
+
 export function decodeLease(record: Uint8Array): SharedLease {
   const length = getU32(record, 0);
   check(length > 0 && length <= maxLeaseIdBytes, "the lease ID length");
-  const id = record.subarray(8, 8 + length);
-  return { id, ttlMs: getInt64(record, 24), deadlineMs: getInt64(record, 32) };
+  return {
+    id: record.subarray(8, 8 + length),
+    owner: Buffer.from(record.subarray(leaseHeadBytes)).toString(),
+    ttlMs: getInt64(record, 24),
+    deadlineMs: getInt64(record, 32),
+  };
 }
 
 // --- sessions

@@ -1,3 +1,4 @@
+import { runToEnd } from "../../lib/scheduler.js";
 import { Outcome, type WriteRequest } from "../../proto/keyValue.js";
 import { applyWrite, type Write } from "../../proto/operations.js";
 import { firstVersion, nativeVersion } from "../../raft/core/clusterVersions.js";
@@ -134,7 +135,7 @@ export class KvStateMachine {
 
   #expire(command: Uint8Array): PackedOutcome {
     this.sessions.advanceClock(getLogTime(command));
-    this.leases.expire(expiredLeases(command), this.logTimeMs, this.data);
+    runToEnd(this.leases.expire(expiredLeases(command), this.logTimeMs, this.data));
     this.data.commit();
     return this.#done(Outcome.ok);
   }

@@ -11,7 +11,8 @@ import {
   decodeLease,
   decodeSession,
   headerBytes,
-  leaseBytes,
+  leaseBodyBytes,
+  leaseHeadBytes,
   readVersion,
   sessionBodyBytes,
   sessionHeadBytes,
@@ -119,7 +120,9 @@ export class StateParser {
       records(header.sessionCount, sessionHeadBytes, sessionBodyBytes, (bytes) =>
         visitor.session(decodeSession(bytes)),
       ),
-      records(header.leaseCount, leaseBytes, noBody, (bytes) => visitor.lease(decodeLease(bytes))),
+      records(header.leaseCount, leaseHeadBytes, leaseBodyBytes, (bytes) =>
+        visitor.lease(decodeLease(bytes)),
+      ),
       records(header.hasAccess ? 1 : 0, accessHeadBytes, accessBodyBytes, (bytes) =>
         visitor.access(decodeAccessRecord(bytes)),
       ),

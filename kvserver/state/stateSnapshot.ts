@@ -8,7 +8,8 @@
  *               | i64 sessions | i64 keys | 16 bytes history id | i64 cluster version | i64 revision
  *               | i64 floor | i64 leases | i64 changes
  *     access    i64 revision | u32 document length | u32 0 | document
- *     lease     u32 id length | u32 0 | 16 bytes id | i64 time to live in ms | i64 deadline in ms
+ *     lease     u32 id length | u32 owner length | 16 bytes id | i64 time to live in ms | i64 deadline in ms
+ *               | owner
  *     session   u32 client id length | u32 outcome count | u32 1 if opened, else 0
  *               | i64 floor | i64 last active in ms | u32 owner length | client id | owner
  *               | i64 each: outcome (see packedOutcome.ts)
@@ -34,7 +35,7 @@ import {
   encodeHeader,
   encodeLease,
   encodeSession,
-  leaseBytes,
+  leaseHeadBytes,
   sessionHeadBytes,
   versionHeadBytes,
   writeVersionHead,
@@ -70,7 +71,7 @@ export function snapshotBytes(machine: KvStateMachine, withHistory = true): numb
   const history = withHistory ? data.historyBytes : 0;
   const heads =
     data.size * versionHeadBytes +
-    leases.sharedCount * leaseBytes +
+    leases.sharedCount * leaseHeadBytes +
     sessionCount * sessionBytesUsual;
   return data.bytes + history + heads + access.document.length;
 }

@@ -1,4 +1,5 @@
 /** Applies a `KeyValue` Write. All checks run before the first modification, so a transaction is atomic. */
+import { runToEnd } from "../../lib/scheduler.js";
 import { equalBytes, toLatin1, noBytes } from "../../lib/bytes.js";
 import {
   OperationKind,
@@ -51,7 +52,7 @@ export class Transactions {
     if (outcome !== Outcome.ok) return outcome;
     for (const operation of chosen) this.#perform(operation);
     // Revoke leases last, so that keys detached earlier in the transaction are not deleted.
-    for (const lease of this.#ended) this.#state.leases.end(lease, this.#state.data);
+    for (const lease of this.#ended) runToEnd(this.#state.leases.end(lease, this.#state.data));
     return holds ? Outcome.ok : Outcome.comparedFalse;
   }
 

@@ -1,7 +1,7 @@
 import { StorageError } from "./disk/storageError.js";
 
 /** The format number at byte 8 of every file: identity, WAL segment, snapshot, state and backup. */
-export const fileFormat = 6;
+export const fileFormat = 7;
 
 /** Returns the error message for an unsupported file format. */
 export function describeUnsupportedFormat(format: number): string {

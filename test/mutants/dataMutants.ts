@@ -41,8 +41,8 @@ export const dataMutants: readonly Mutant[] = [
     breaks: "an Expire entry also expires leases that have since been granted again",
     layer,
     file: "kvserver/state/leases.ts",
-    from: "if (lease !== 0 && this.deadlineMs(lease) <= timeMs) this.end(lease, store);",
-    to: "if (lease !== 0) this.end(lease, store);",
+    from: "if (lease !== 0 && this.deadlineMs(lease) <= timeMs) yield* this.end(lease, store);",
+    to: "if (lease !== 0) yield* this.end(lease, store);",
   },
   {
     name: "snapshot omits lease deadlines",

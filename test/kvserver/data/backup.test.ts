@@ -34,7 +34,7 @@ function readAsDocumented(backup: Uint8Array): {
 } {
   const view = Buffer.from(backup);
   expect(view.subarray(0, 8).toString()).toBe("KVBACKUP");
-  expect(view.readUInt32LE(8)).toBe(6);
+  expect(view.readUInt32LE(8)).toBe(7);
   let crc = view.readUInt32LE(60);
   expect(crc).toBe(crc32c(view, 0, 60));
   const payloads = [];

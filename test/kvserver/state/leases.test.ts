@@ -1,5 +1,6 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
+import { runToEnd } from "../../../lib/scheduler.js";
 import { LeaseTable } from "../../../kvserver/state/leases.js";
 import type { Version } from "../../../kvserver/store/versionedStore.js";
 import { ModelStore } from "../../support/modelStore.js";
@@ -29,7 +30,7 @@ class LeasedStore {
   /** Applies an Expire entry and returns the deleted keys in order. */
   expire(timeMs: number, ...ids: string[]): string[] {
     const before = this.data.revision;
-    this.leases.expire(ids.map(bytes), timeMs, this.data);
+    runToEnd(this.leases.expire(ids.map(bytes), timeMs, this.data));
     this.data.commit();
     const changes = this.data.changes(before);
     const keys: string[] = [];
@@ -119,7 +120,7 @@ test("a shared lease expires with all its keys", () => {
   store.put("other");
   expect(store.leases.find(bytes("L"))).toBe(lease);
   expect(store.leases.keyCount(lease)).toBe(3);
-  store.leases.end(lease, store.data);
+  runToEnd(store.leases.end(lease, store.data));
   expect(store.leases.find(bytes("L"))).toBe(0);
   expect(store.data.size).toBe(1);
 });
@@ -151,16 +152,16 @@ test("the deadline of a lease with the maximum TTL is representable", () => {
 
 test("a snapshot holds the leases as they were when it was taken", () => {
   const store = new LeasedStore();
-  const lease = store.leases.grant(bytes("L"), 1000, 5);
+  const lease = store.leases.grant(bytes("L"), 1000, 5, 0, "zoë");
   const own = store.leases.createPrivate(700, 5);
   store.put("a", own);
   const snapshot = store.leases.snapshot();
-  store.leases.end(lease, store.data);
+  runToEnd(store.leases.end(lease, store.data));
   store.data.delete(bytes("a"));
   store.putFor("b", 9);
   store.leases.grant(bytes("M"), 9, 9);
   expect([...snapshot.shared]).toEqual([
-    { id: Uint8Array.from(bytes("L")), ttlMs: 1000, deadlineMs: 1005 },
+    { id: Uint8Array.from(bytes("L")), owner: "zoë", ttlMs: 1000, deadlineMs: 1005 },
   ]);
   expect(snapshot.referenceTo(lease)).toBe(-1);
   expect(snapshot.referenceTo(own)).toBe(705);
@@ -169,7 +170,7 @@ test("a snapshot holds the leases as they were when it was taken", () => {
 
 test("a snapshot with a duplicate or unknown lease is rejected", () => {
   const { leases } = new LeasedStore();
-  const record = { id: bytes("L"), ttlMs: 1, deadlineMs: 1 };
+  const record = { id: bytes("L"), owner: "", ttlMs: 1, deadlineMs: 1 };
   expect([leases.restoreShared(record), leases.restoreShared(record)]).toEqual([true, false]);
   expect([leases.restoreReference(-1) > 0, leases.restoreReference(-2)]).toEqual([true, -1]);
 });

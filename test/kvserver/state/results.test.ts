@@ -1,5 +1,6 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
+import { runToEnd } from "../../../lib/scheduler.js";
 import { noBytes } from "../../../lib/bytes.js";
 import {
   endOfKeys,
@@ -225,7 +226,7 @@ describe("reading ranges", () => {
     const first = leases.grant(bytes("first"), 5000, 0, data.revision);
     data.put(bytes("a"), bytes("1"), first);
     const revision = data.commit();
-    leases.end(first, data);
+    runToEnd(leases.end(first, data));
     data.commit();
     const leaseNow = (): string => {
       const [result] = whole(readRanges({ data, leases }, [readOf({})], revision, options))!;
@@ -234,7 +235,7 @@ describe("reading ranges", () => {
     expect(leaseNow()).toBe("first");
     // Lease numbers are reused after a few thousand grants.
     for (let i = 0; i < 5000; i++)
-      leases.end(leases.grant(bytes(`${i}`), 5000, 0, data.revision), data);
+      runToEnd(leases.end(leases.grant(bytes(`${i}`), 5000, 0, data.revision), data));
     expect(leaseNow()).toBe("");
   });
 });

@@ -17,7 +17,10 @@ export function stateHash(machine: KvStateMachine): number {
     for (const number of [createRevision, modRevision, version]) hash.word(number);
     if (lease !== 0) hash.lease(leases, lease);
   }
-  for (const lease of leases.allShared()) hash.lease(leases, lease);
+  for (const lease of leases.allShared()) {
+    hash.lease(leases, lease);
+    hash.bytes(Buffer.from(leases.getOwner(lease)));
+  }
   for (const session of machine.sessions.snapshot()) {
     hash.bytes(session.owner);
     hash.bytes(session.clientId);
