@@ -99,6 +99,12 @@ export interface CallOrigin {
   readonly identity?: PeerIdentity | undefined;
   /** gRPC clients only: returns true if more than `maxOutputBytes` of replies are buffered. */
   readonly isOutputFull?: () => boolean;
+  /**
+   * Calls `callback` once the output queued on the connection so far, such as the reply just passed to `done`, has been
+   * handed to the kernel or dropped. Later output does not delay it, nor does an open gRPC stream that the client has
+   * stopped reading earlier. May call back synchronously.
+   */
+  readonly whenFlushed?: (callback: () => void) => void;
   /** Undefined until the client has authenticated. */
   principal?: Principal | undefined;
   /** Called by an authentication service to set `principal` for all later calls. */

@@ -3,6 +3,7 @@ import { TLSSocket } from "node:tls";
 import { maxTransferMs, type RpcOptions } from "../options.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
 import { tick } from "../../lib/tick.js";
+import { Fifo } from "./fifo.js";
 
 /** Output is flushed before the end of the tick once it reaches this size. */
 export const flushBytes = 16 * 1024;
@@ -14,6 +15,8 @@ const outputBufferBytes = 1024;
 const maxOutputPoolBytes = 8 * 1024 * 1024;
 /** Maximum size of a socket's send buffer with Linux defaults. */
 const maxKernelOutputBytes = 4 * 1024 * 1024;
+/** Large output that one connection writes before it yields to the event loop, however fast the peer reads. */
+export const maxWriteBytesPerTick = 4 * 1024 * 1024;
 const tcpKeepAliveMs = 15_000;
 
 export interface ConnectionOwner {
@@ -62,6 +65,10 @@ export class Connection {
   /** Called once buffered output falls to `#drainThresholdBytes`. */
   #onDrain: (() => void) | null = null;
   #drainThresholdBytes = 0;
+  /** Callbacks of `whenFlushed`, with the output position that each waits for. */
+  readonly #flushWaiters = new Fifo<{ readonly position: number; readonly callback: () => void }>();
+  /** True while the remaining slices wait for the next event-loop iteration. */
+  #isYielding = false;
   #needed = true;
   #referenced = true;
   #closing = false;
@@ -159,6 +166,17 @@ export class Connection {
   whenDrained(bytes: number, onDrain: () => void): void {
     this.#drainThresholdBytes = bytes;
     this.#onDrain = onDrain;
+  }
+
+  /** Calls `callback` once the kernel has accepted all output so far, or the connection has closed. */
+  whenFlushed(callback: () => void): void {
+    if (this.#closed || this.outputBytes === 0) callback();
+    else this.#flushWaiters.push({ position: this.position, callback });
+  }
+
+  #notifyFlushed(position: number): void {
+    const waiters = this.#flushWaiters;
+    while (waiters.length > 0 && waiters.first!.position <= position) waiters.shift()!.callback();
   }
 
   /**
@@ -260,13 +278,25 @@ export class Connection {
 
   /** Writes one slice at a time, to distinguish a slow peer from a stalled one. */
   #writeSlices(writer: ByteWriter | null): void {
+    const yieldAt = this.#bytesWritten + maxWriteBytesPerTick;
     for (let slice = this.#slices.pop(); slice !== undefined; slice = this.#slices.pop()) {
       this.#writeSlice(slice);
-      if (this.socket.writableLength === 0) continue;
+      if (this.socket.writableLength === 0) {
+        if (this.#bytesWritten < yieldAt || this.#slices.length === 0) continue;
+        this.#yield();
+      }
       this.#becomeBusy(writer);
       return;
     }
     if (writer !== null) returnWriter(writer);
+  }
+
+  #yield(): void {
+    this.#isYielding = true;
+    setImmediate(() => {
+      this.#isYielding = false;
+      this.#onWritten();
+    });
   }
 
   /** Writes all parts in one system call. */
@@ -289,7 +319,7 @@ export class Connection {
 
   readonly #onWritten = (error?: Error | null): void => {
     // A destroyed socket reports success even for unwritten data. A failed socket's writer is not returned to the pool.
-    if (error || this.socket.destroyed) return;
+    if (error || this.socket.destroyed || this.#isYielding) return;
     if (!this.#busy || this.socket.writableLength > 0 || this.#closed) return;
     this.#busy = false;
     const written = this.#written;
@@ -319,6 +349,7 @@ export class Connection {
       if (!this.#closed) this.#owner.onOutputFull(full);
     }
     if (this.#onDrain !== null && waiting <= this.#drainThresholdBytes) this.#notifyDrain();
+    if (this.#flushWaiters.length > 0) this.#notifyFlushed(this.position - this.outputBytes);
   }
 
   #notifyDrain(): void {
@@ -341,6 +372,7 @@ export class Connection {
     this.#closed = true;
     this.#watchSlowReader(false);
     this.#dropOutput();
+    this.#notifyFlushed(Infinity);
     this.#owner.onClosed(this.#error);
   }
 

@@ -14,6 +14,7 @@ import {
   isOneMessage,
   MessageFrames,
   prefixBytes,
+  releaseMessage,
   type MessageFramesOwner,
 } from "./messageFrames.js";
 import type { HeaderList, Http2Stream, Http2StreamOwner } from "./transport.js";
@@ -180,6 +181,7 @@ export class GrpcCall
       const { maxReplyBytes } = this.#owner.options;
       const body = encodeMessage(offered.method.response, response, maxReplyBytes);
       this.#http2.reply(headers, body, trailers);
+      releaseMessage(body);
     } catch (error) {
       this.#setBroken(error);
       this.#http2.end(this.#lastHeaders(noMetadata));
@@ -199,7 +201,9 @@ export class GrpcCall
         this.#http2.respond(withMetadata(replyHeaders, controller.replyMetadata));
       }
       this.#http2.send(body);
-      return body.length;
+      const { length } = body;
+      releaseMessage(body);
+      return length;
     } catch (error) {
       this.#owner.report(this, error);
       this.#owner.onBroken(this, unsendable(error));

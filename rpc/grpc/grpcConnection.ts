@@ -107,6 +107,7 @@ export class GrpcConnection
     this.#origin = {
       ...createOrigin(socket, this.#peer),
       isOutputFull: () => this.outputOverLimit,
+      whenFlushed: (callback) => this.#runner.afterReplies(() => this.#http2.whenFlushed(callback)),
     };
     this.#runner = new CallRunner(this.#peer, owner, this);
     this.#idle = new IdleTimer(this);

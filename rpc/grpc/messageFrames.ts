@@ -125,3 +125,8 @@ export function encodeMessage(
     .byte(size);
   return writer.seek(end);
 }
+
+/** Drops the references of an encoded message to borrowed values, which may be large. */
+export function releaseMessage(body: ByteWriter): void {
+  if (body.hasBorrowed) body.reset();
+}

@@ -56,6 +56,8 @@ export interface Http2Connection {
    * replies until `Http2ConnectionOwner.onDrain`.
    */
   readonly outputFull: boolean;
+  /** See `CallOrigin.whenFlushed`. */
+  whenFlushed(callback: () => void): void;
   /** Sends GOAWAY, rejects new requests, and closes once all streams have completed. */
   end(): void;
   /** Closes immediately. `error` is passed to `onClosed`. */

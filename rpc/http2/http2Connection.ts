@@ -102,6 +102,10 @@ class ServerSession
     return this.#sender.outputFull;
   }
 
+  whenFlushed(callback: () => void): void {
+    this.#sender.whenFlushed(callback);
+  }
+
   end(): void {
     if (this.#streams.draining || this.#closing) return;
     this.#streams.draining = true;

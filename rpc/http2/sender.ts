@@ -1,4 +1,5 @@
-import type { Connection } from "../connection/connection.js";
+import { tick } from "../../lib/tick.js";
+import { maxWriteBytesPerTick, type Connection } from "../connection/connection.js";
 import { Fifo } from "../connection/fifo.js";
 import type { HeaderList, Http2Limits } from "../grpc/transport.js";
 import { rpcLimits } from "../options.js";
@@ -19,7 +20,7 @@ export interface OutgoingResponse {
   /** The stream's send window in bytes; negative after the client lowers INITIAL_WINDOW_SIZE. */
   window: number;
   /** Data buffered because of flow control or a full socket. */
-  waiting: Buffer[];
+  waiting: Uint8Array[];
   /** Trailers to send once the buffered data is flushed. */
   trailers: HeaderList | null;
   /** True if `onDrain` should be called when a message can be sent again. */
@@ -29,6 +30,14 @@ export interface OutgoingResponse {
   onDrain(): void;
   /** Called once the trailers are written. */
   onSent(): void;
+}
+
+/** The state of a response that has buffered data. */
+interface Backlog {
+  /** The tick in which data was last added. */
+  tick: number;
+  /** Called once the data has been written or dropped. */
+  readonly callbacks: (() => void)[];
 }
 
 export interface SenderOwner {
@@ -56,6 +65,10 @@ export class Sender {
   readonly #queue = new Fifo<OutgoingResponse>();
   /** Responses that are blocked until the total buffered size falls below the limit. */
   readonly #blockedOnBuffer = new Set<OutgoingResponse>();
+  readonly #backlogs = new Map<OutgoingResponse, Backlog>();
+  /** The value of `#sentBytes` at which `run` yields to the event loop. */
+  #yieldAtBytes = maxWriteBytesPerTick;
+  #isYielding = false;
   #window = defaultWindowBytes;
   #waitingBytes = 0;
   #sentBytes = 0;
@@ -125,10 +138,35 @@ export class Sender {
       this.#frame(response, length).append(body);
       return;
     }
-    response.waiting.push(body.finish());
+    for (const part of body.finishParts()) response.waiting.push(part);
+    const callbacks = this.#backlogs.get(response)?.callbacks ?? [];
+    this.#backlogs.set(response, { tick: tick.count, callbacks });
     this.#waitingBytes += length;
     this.enqueue(response);
     this.run();
+  }
+
+  /** See `CallOrigin.whenFlushed`. */
+  whenFlushed(callback: () => void): void {
+    let pending = 1;
+    const countDown = (): void => {
+      if (--pending === 0) this.#connection.whenFlushed(callback);
+    };
+    for (const [response, backlog] of this.#backlogs) {
+      // A client may leave an open stream unread indefinitely.
+      if (response.trailers === null && backlog.tick !== tick.count) continue;
+      pending++;
+      backlog.callbacks.push(countDown);
+    }
+    countDown();
+  }
+
+  #endBacklog(response: OutgoingResponse): void {
+    const backlog = this.#backlogs.get(response);
+    if (backlog === undefined) return;
+    this.#backlogs.delete(response);
+    // Deferred, because a callback may send more.
+    for (const callback of backlog.callbacks) queueMicrotask(callback);
   }
 
   /** Sends the trailers after any buffered data. */
@@ -151,6 +189,7 @@ export class Sender {
     response.trailers = null;
     response.wantsDrain = false;
     this.#blockedOnBuffer.delete(response);
+    this.#endBacklog(response);
     this.#releaseBuffered(bytes);
   }
 
@@ -178,6 +217,10 @@ export class Sender {
         this.#waitForKernel();
         break;
       }
+      if (this.#sentBytes >= this.#yieldAtBytes) {
+        this.#yield();
+        break;
+      }
       this.#serve(this.#queue.shift()!);
     }
     this.#running = false;
@@ -185,6 +228,16 @@ export class Sender {
     this.#reportedFull = false;
     this.#owner.onDrain();
   };
+
+  #yield(): void {
+    if (this.#isYielding) return;
+    this.#isYielding = true;
+    setImmediate(() => {
+      this.#isYielding = false;
+      this.#yieldAtBytes = this.#sentBytes + maxWriteBytesPerTick;
+      this.run();
+    });
+  }
 
   stop(): void {
     if (this.#stuckTimer !== null) clearTimeout(this.#stuckTimer);
@@ -226,6 +279,7 @@ export class Sender {
     this.#releaseBuffered(length);
     if (length < first.length) waiting[0] = first.subarray(length);
     else waiting.shift();
+    if (waiting.length === 0) this.#endBacklog(response);
     const { trailers } = response;
     if (waiting.length > 0 || trailers === null) {
       this.enqueue(response);

@@ -29,7 +29,7 @@ export class ServerStream implements Http2Stream, OutgoingResponse {
   ended = false;
 
   window: number;
-  waiting: Buffer[] = [];
+  waiting: Uint8Array[] = [];
   trailers: HeaderList | null = null;
   wantsDrain = false;
   queued = false;

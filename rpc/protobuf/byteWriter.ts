@@ -78,14 +78,23 @@ export class ByteWriter {
 
   /** Returns the content in order, as buffer views interleaved with borrowed values. */
   parts(): Uint8Array[] {
+    return this.#interleave(this.view());
+  }
+
+  /** Like `parts`, but copies the buffer, so the writer can be reused. Borrowed values are not copied. */
+  finishParts(): Uint8Array[] {
+    return this.#interleave(Buffer.from(this.view()));
+  }
+
+  #interleave(own: Buffer): Uint8Array[] {
     const parts: Uint8Array[] = [];
     let start = 0;
     for (const { at, bytes } of this.#borrowed) {
-      if (at > start) parts.push(this.view(start, at));
+      if (at > start) parts.push(own.subarray(start, at));
       parts.push(bytes);
       start = at;
     }
-    if (this.#length > start) parts.push(this.view(start));
+    if (this.#length > start) parts.push(own.subarray(start));
     return parts;
   }
 

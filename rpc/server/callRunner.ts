@@ -42,6 +42,13 @@ export interface ProviderContext {
   readonly onError: (error: Error, context: ServerErrorContext) => void;
 }
 
+interface UnsentReply {
+  readonly call: ServerCall;
+  readonly response: unknown;
+  /** See `CallRunner.afterReplies`. */
+  readonly callbacks: (() => void)[];
+}
+
 /** The protocol-specific side of a connection. */
 export interface CallRunnerOwner {
   /** While true, the replies of finished calls are deferred; see `CallRunner.sendReplies`. */
@@ -88,7 +95,9 @@ export class CallRunner implements ServerCallOwner {
   /** Set when a parked call times out. Until a call completes, calls over the limit are rejected without parking. */
   #stuck = false;
   /** Responses whose encoding is deferred until the output drains. */
-  readonly #unsent = new Fifo<{ readonly call: ServerCall; readonly response: unknown }>();
+  readonly #unsent = new Fifo<UnsentReply>();
+  /** The newest entry of `#unsent`. */
+  #lastUnsent: UnsentReply | null = null;
   /** Arrival time of the current chunk; 0 until a deadline needs it. */
   #now = 0;
 
@@ -267,17 +276,27 @@ export class CallRunner implements ServerCallOwner {
   /** Called when the handler finishes. Until then the call is in flight, even if the client has abandoned it. */
   onDone(call: ServerCall, response: unknown): void {
     this.reportFault(call);
-    if (this.#owner.outputOverLimit && mayWait(call)) this.#unsent.push({ call, response });
+    if (this.#owner.outputOverLimit && mayWait(call))
+      this.#unsent.push((this.#lastUnsent = { call, response, callbacks: [] }));
     else this.#sendReply(call, response);
+  }
+
+  /** Calls `callback` once the replies that are deferred now have been encoded or dropped. */
+  afterReplies(callback: () => void): void {
+    if (this.#lastUnsent === null) callback();
+    else this.#lastUnsent.callbacks.push(callback);
   }
 
   /** Sends the replies deferred by output backpressure. */
   sendReplies(): void {
-    while (!this.#owner.outputOverLimit) {
-      const next = this.#unsent.shift();
-      if (next === undefined) return;
-      this.#sendReply(next.call, next.response);
-    }
+    while (!this.#owner.outputOverLimit && this.#unsent.length > 0) this.#sendUnsent();
+  }
+
+  #sendUnsent(): void {
+    const { call, response, callbacks } = this.#unsent.shift()!;
+    if (this.#unsent.length === 0) this.#lastUnsent = null;
+    this.#sendReply(call, response);
+    for (const callback of callbacks) callback();
   }
 
   #sendReply(call: ServerCall, response: unknown): void {
@@ -378,8 +397,9 @@ export class CallRunner implements ServerCallOwner {
   /** Cancels all calls after the connection has closed. */
   onClosed(): void {
     this.#deadlines.clear();
-    for (let next = this.#unsent.shift(); next !== undefined; next = this.#unsent.shift()) {
-      this.release(next.call);
+    while (this.#unsent.length > 0) {
+      this.#unsent.first!.call.replied = true;
+      this.#sendUnsent();
     }
     this.#calls.forEach((call) => {
       // One-way calls keep running; calls that failed early are already canceled.

@@ -61,6 +61,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     this.origin = {
       ...createOrigin(connection.socket, peer),
       authenticate: (principal) => this.#authenticated(principal),
+      whenFlushed: (callback) => this.#runner.afterReplies(() => connection.whenFlushed(callback)),
     };
     this.#runner = new CallRunner(peer, context, this);
     const { options } = context;
