@@ -221,6 +221,16 @@ export class Raft {
   // --- Extensions to the C++ API
 
   /**
+   * Call on the leader when a client of node `member` is waiting for that node to apply `index`. The node then learns of
+   * the commit at once, instead of up to `heartbeatMs` later. See `RaftCore.notifyOnCommit`.
+   */
+  notifyOnCommit(member: number, index: number): void {
+    if (this.#state !== "running") return;
+    this.#core.notifyOnCommit(member, index);
+    if (index <= this.#core.log.commitIndex) this.#schedule(true);
+  }
+
+  /**
    * Requests a linearizable read (thesis §6.4). `done` receives the index that the state machine must apply before
    * serving the read, or -1 if this node is not the leader.
    */

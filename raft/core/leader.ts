@@ -404,6 +404,12 @@ export class Leader {
       this.#uncommittedBytes -= this.#log.bytesAt(index);
   }
 
+  /** See `RaftCore.notifyOnCommit`. */
+  notifyOnCommit(member: number, index: number): void {
+    const follower = this.#byId.get(member);
+    if (follower !== undefined) follower.awaitedCommit = Math.max(follower.awaitedCommit, index);
+  }
+
   // --- Reads
 
   /** See `RaftCore.requestRead`. */
@@ -585,7 +591,8 @@ export class Leader {
     if (now >= this.#heartbeatAt || this.#reads.canBegin) return true;
     return this.#followers.some(
       (follower) =>
-        this.#hasEntriesFor(follower) || (this.#owesRound(follower) && follower.canSendHeartbeat),
+        this.#hasEntriesFor(follower) ||
+        (this.#owesHeartbeat(follower) && follower.canSendHeartbeat),
     );
   }
 
@@ -604,7 +611,7 @@ export class Leader {
       if (!this.#sendEntries(follower, outbox, now)) break;
     }
     const entriesSuffice = follower.sequence !== before && follower.isPrompt;
-    if (entriesSuffice || !(beat || this.#owesRound(follower)) || !follower.canSendHeartbeat)
+    if (entriesSuffice || !(beat || this.#owesHeartbeat(follower)) || !follower.canSendHeartbeat)
       return;
     const { heartbeatIndex } = follower;
     const prevLogTerm = heartbeatIndex === 0 ? 0 : this.#log.term(heartbeatIndex);
@@ -633,8 +640,9 @@ export class Leader {
     return Math.min(last, maxIndexToSend);
   }
 
-  /** Returns true if the open read round has not been sent to the follower yet. */
-  #owesRound(follower: Progress): boolean {
+  /** Returns true if a commit index that the follower awaits, or the open read round, has not been sent to it yet. */
+  #owesHeartbeat(follower: Progress): boolean {
+    if (follower.needsCommitIndex) return true;
     return this.#reads.isOpen && follower.sentRound !== this.#reads.stamp;
   }
 

@@ -43,6 +43,8 @@ export class Progress {
   ackedRound = 0;
   /** The latest read round sent to the follower. */
   sentRound = 0;
+  /** The highest index whose commit the follower is waiting for. See `RaftCore.notifyOnCommit`. */
+  awaitedCommit = 0;
   /** True from when a snapshot transfer is requested until it ends. */
   transferring = false;
   /**
@@ -74,6 +76,8 @@ export class Progress {
   #abandoned = 0;
   /** Sequence number of the in-flight probe, or 0. */
   #probeSequence = 0;
+  /** The highest index that a request has allowed the follower to commit. */
+  #sentCommit = 0;
   /** See `maxIndexToSend`. */
   #lastUnackedIndex = 0;
   /**
@@ -147,6 +151,12 @@ export class Progress {
     return this.inflightBytes <= maxPromptBytes;
   }
 
+  /** True if the follower is waiting for a commit, and a heartbeat would advance its commit index. */
+  get needsCommitIndex(): boolean {
+    if (this.#sentCommit >= this.awaitedCommit) return false;
+    return this.#sentCommit < Math.min(this.log.commitIndex, this.heartbeatIndex);
+  }
+
   /** Unpauses replication. Called when a heartbeat is due. */
   resume(): void {
     this.#paused = false;
@@ -167,7 +177,12 @@ export class Progress {
       this.inflight++;
       this.inflightBytes += context.bytes;
     }
-    if (context.mayOvertake || this.isPrompt) this.sentRound = context.readRound;
+    if (context.mayOvertake || this.isPrompt) {
+      this.sentRound = context.readRound;
+      // If the request is lost or rejected, its retransmission or the next heartbeat carries the commit index.
+      const commit = Math.min(this.log.commitIndex, context.lastIndex);
+      this.#sentCommit = Math.max(this.#sentCommit, commit);
+    }
     if (context.mayOvertake || context.prevLogIndex !== this.nextIndex - 1) return;
     if (this.state === "probe") this.#probeSequence = context.sequence;
     else if (this.state === "replicate") this.nextIndex = context.lastIndex + 1;

@@ -190,6 +190,15 @@ export class RaftCore {
   }
 
   /**
+   * Makes the leader send its commit index to `member` as soon as `index` is committed and the member has that entry.
+   * By default, the commit index travels with the next entries or heartbeat, which saves a message per commit. Has no
+   * effect unless this node is the leader and `member` is one of its followers or learners.
+   */
+  notifyOnCommit(member: number, index: number): void {
+    this.#leader?.notifyOnCommit(member, index);
+  }
+
+  /**
    * Requests a linearizable read (thesis §6.4). Returns the round that a later `ReadState` will confirm, or 0 if this
    * node is not the leader.
    */
