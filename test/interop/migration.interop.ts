@@ -3,6 +3,7 @@ import path from "node:path";
 import { expect, it } from "vitest";
 import type { Clerk } from "../../clerk/index.js";
 import { command as migrateCommand } from "../../cli/migrate.js";
+import { nativeVersion } from "../../raft/core/clusterVersions.js";
 import { eventually } from "../support/eventually.js";
 import type { ProcessCluster } from "../support/processCluster.js";
 import { runInTerminal } from "../support/terminal.js";
@@ -127,7 +128,11 @@ it("migrates node by node under load without losing an acknowledged put", async 
   }
   await load.stop();
   await expectAllPuts(load);
-  // All remaining nodes support the new log entry types.
+  // The nodes agree on a cluster ID and raise the cluster version in the background, while they keep serving puts.
+  await eventually("cluster version 2 on all nodes", async () => {
+    const nodes = await clerk.status({ timeoutMs: 500 });
+    return nodes.every(({ status }) => status?.ClusterVersion === nativeVersion);
+  });
   expect(await clerk.delete({ prefix: "key." })).toMatchObject({ count: load.count });
   console.log(`migration: ${load.count} puts, 5 nodes replaced, 3 restarted`);
 });
