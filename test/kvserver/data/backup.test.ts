@@ -57,7 +57,7 @@ function readAsDocumented(backup: Uint8Array): {
   const payload = Buffer.concat(payloads.slice(1));
   const pairs = [];
   // These states have no users, leases or changes.
-  expect(payload.subarray(0, 12).toString()).toBe("KVSTATE\n\x06\0\0\0");
+  expect(payload.subarray(0, 12).toString()).toBe("KVSTATE\n\x07\0\0\0");
   expect([payload.readBigUInt64LE(80), payload.readBigUInt64LE(88)]).toEqual([0n, 0n]);
   let p = 96;
   for (let sessions = payload.readUInt32LE(24); sessions > 0; sessions--)
