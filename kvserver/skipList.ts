@@ -83,6 +83,14 @@ export class SkipList implements VersionedStore {
     return this.#history.changesFloor;
   }
 
+  get compactedRevision(): number {
+    return this.#history.compactedRevision;
+  }
+
+  get pinnedFloor(): number {
+    return this.#history.pinnedFloor;
+  }
+
   get historyBytes(): number {
     return this.#history.bytes;
   }
@@ -126,6 +134,8 @@ export class SkipList implements VersionedStore {
   at(key: Uint8Array, revision: number): Version | undefined {
     this.#checkRevision(revision);
     const node = this.#keys.find(key);
+    if (revision === this.#revision && !this.#hasUncommitted)
+      return node === 0 ? undefined : this.#getNewest(node);
     const block = node === 0 ? noBlock : this.#versions.at(this.#nodes.block(node), revision);
     const found = block === noBlock ? this.#history.deletedAt(key, revision) : block;
     return found === noBlock ? undefined : this.#versions.read(found);
@@ -136,23 +146,23 @@ export class SkipList implements VersionedStore {
     return new RangeCursor(this.#keys, this.#versions, this.#history, range, revision, reverse);
   }
 
-  countNow({ key, end }: Range, maxKeys: number): number | null {
-    if (end.length === 0) {
-      if (!this.has(key)) return 0;
-      return maxKeys > 0 ? 1 : null;
-    }
-    const isUnbounded = Buffer.compare(end, endOfKeys) === 0;
-    if (!isUnbounded && Buffer.compare(key, end) >= 0) return 0;
-    const last = isUnbounded ? 0 : this.#keys.lowerBound(end);
+  countNow(range: Range, maxKeys: number): number | null {
+    if (this.#hasUncommitted) return null;
+    const [first, end] = this.#findNodes(range);
     let count = 0;
-    for (let node = this.#keys.lowerBound(key); node !== last; node = this.#nodes.next(node))
+    for (let node = first; node !== end; node = this.#nodes.next(node))
       if (++count > maxKeys) return null;
     return count;
   }
 
   changes(revision: number): Cursor<Change> {
-    this.#checkRevision(revision, this.changesFloor);
+    this.#checkRevision(revision);
     return this.#history.changes(revision, this.#revision);
+  }
+
+  pin(revision: number): () => void {
+    this.#checkRevision(revision);
+    return this.#history.pin(revision);
   }
 
   /** Inserts the key or replaces its value. Returns true if the key is new. */
@@ -203,6 +213,17 @@ export class SkipList implements VersionedStore {
     this.#keys.remove(node, key);
     this.#changed(old, noBlock, key.length, 0);
     return true;
+  }
+
+  deleteSome(range: Range, maxKeys: number): number {
+    const [first, end] = this.#findNodes(range);
+    let count = 0;
+    for (let node = first; node !== end && count < maxKeys; count++) {
+      const key = this.keyOfNode(node);
+      node = this.#nodes.next(node);
+      this.delete(key);
+    }
+    return count;
   }
 
   enableRevisions(): void {
@@ -262,15 +283,18 @@ export class SkipList implements VersionedStore {
   /**
    * Opens a snapshot of the store. To restore it, call `restoreHistory`, then `restoreChange` for each change, then
    * `restorePair` for each key-value pair.
-   * @param withHistory if false, omits the changes and sets `floor` to the current revision.
-   * @throws Error if another snapshot is open.
+   * @param withHistory if false, omits the changes and sets `changesFloor` to the current revision.
+   * @throws Error if another snapshot is open, or if changes are uncommitted.
    */
   snapshot(withHistory = true): StoreSnapshot {
+    if (this.#hasUncommitted)
+      throw new Error("cannot open a snapshot while changes are uncommitted");
     const pairs = this.snapshotIterator();
     const { changeCount, changes, close } = withHistory ? this.#history.snapshot() : noHistory;
     return {
       revision: this.#revision,
-      floor: withHistory ? this.floor : this.#revision,
+      changesFloor: withHistory ? this.changesFloor : this.#revision,
+      compactedRevision: this.compactedRevision,
       pairCount: pairs.size,
       changeCount,
       changes,
@@ -282,10 +306,15 @@ export class SkipList implements VersionedStore {
     };
   }
 
-  restoreHistory(floor: number, revision: number): void {
+  restoreHistory({
+    revision,
+    changesFloor,
+    compactedRevision,
+  }: Pick<StoreSnapshot, "revision" | "changesFloor" | "compactedRevision">): void {
     this.#revision = revision;
     this.enableRevisions();
-    this.#history.startAt(floor);
+    this.#history.startAt(changesFloor);
+    this.#history.compact(compactedRevision);
   }
 
   /** Reads only three fields of `change.now`: `key`, `modRevision` and `version` (0 for a deletion). */
@@ -313,7 +342,24 @@ export class SkipList implements VersionedStore {
     return this.#nextRevision > this.#revision;
   }
 
-  #checkRevision(revision: number, floor = this.floor): void {
+  get #hasUncommitted(): boolean {
+    return this.#isChanged && this.#revisionsEnabled;
+  }
+
+  /** Returns the first node of a range and the node that follows its last. They are equal if the range is empty. */
+  #findNodes({ key, end }: Range): [first: number, end: number] {
+    if (end.length === 0) {
+      const node = this.#keys.find(key);
+      return [node, node === 0 ? 0 : this.#nodes.next(node)];
+    }
+    const isUnbounded = Buffer.compare(end, endOfKeys) === 0;
+    if (!isUnbounded && Buffer.compare(key, end) >= 0) return [0, 0];
+    const last = isUnbounded ? 0 : this.#keys.lowerBound(end);
+    return [this.#keys.lowerBound(key), last];
+  }
+
+  #checkRevision(revision: number): void {
+    const floor = this.pinnedFloor;
     if (revision < floor || revision > this.#revision)
       throw new RangeError(
         `revision ${revision} is outside the retained history (${floor} to ${this.#revision})`,

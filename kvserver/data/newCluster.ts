@@ -70,7 +70,7 @@ export async function writeNewCluster(
     const revision = chooseRevision(header.revision, environment);
     meta = createMeta(seed, key, header, revision);
     // The history starts there too, so that a read or watch at a lost revision fails instead of returning other data.
-    return { ...header, clusterVersion: meta.clusterVersion, revision, floor: revision };
+    return { ...header, clusterVersion: meta.clusterVersion, revision, changesFloor: revision };
   };
   const records: Uint8Array[] = [];
   const parser = new StateParser(withoutHistory(begin, (record) => records.push(record)));

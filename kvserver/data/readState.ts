@@ -68,7 +68,7 @@ export function withoutHistory(
   const order = new KeyOrder();
   return {
     header: (header) =>
-      write(encodeHeader(begin({ ...header, floor: header.revision, changeCount: 0 }))),
+      write(encodeHeader(begin({ ...header, changesFloor: header.revision, changeCount: 0 }))),
     access: (record) => write(encodeAccessRecord(record)),
     lease: (lease) => write(encodeLease(lease)),
     session: (session) => write(encodeSession(session)),

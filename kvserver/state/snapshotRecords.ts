@@ -24,7 +24,8 @@ export interface SnapshotHeader {
   readonly hasAccess: boolean;
   readonly clusterVersion: ClusterVersion;
   readonly revision: number;
-  readonly floor: number;
+  readonly changesFloor: number;
+  readonly compactedRevision: number;
   readonly leaseCount: number;
   readonly changeCount: number;
 }
@@ -38,7 +39,7 @@ export interface VersionRecord extends Omit<Version, "lease"> {
   readonly reference: number;
 }
 
-export const headerBytes = 96;
+export const headerBytes = 104;
 export const accessHeadBytes = 16;
 export const leaseHeadBytes = 40;
 export const sessionHeadBytes = 32;
@@ -58,9 +59,10 @@ export function encodeHeader(header: SnapshotHeader): Uint8Array {
   bytes.set(header.clusterVersion.id, 40);
   setInt64(bytes, 56, header.clusterVersion.version);
   setInt64(bytes, 64, header.revision);
-  setInt64(bytes, 72, header.floor);
+  setInt64(bytes, 72, header.changesFloor);
   setInt64(bytes, 80, header.leaseCount);
   setInt64(bytes, 88, header.changeCount);
+  setInt64(bytes, 96, header.compactedRevision);
   return bytes;
 }
 
@@ -78,15 +80,17 @@ export function decodeHeader(bytes: Uint8Array): SnapshotHeader {
     keyCount: getInt64(bytes, 32),
     clusterVersion: { version: getInt64(bytes, 56), id },
     revision: getInt64(bytes, 64),
-    floor: getInt64(bytes, 72),
+    changesFloor: getInt64(bytes, 72),
     leaseCount: getInt64(bytes, 80),
     changeCount: getInt64(bytes, 88),
+    compactedRevision: getInt64(bytes, 96),
   };
-  const { sessionCount, floor } = header;
+  const { sessionCount, revision, changesFloor, compactedRevision } = header;
   check(sessionCount >= 0 && sessionCount <= replicated.maxSessions, "the session count");
   check(header.keyCount >= 0, "the key count");
   check(header.clusterVersion.version > 0, "the cluster version");
-  check(floor > 0 && header.revision >= floor, "the revision");
+  check(changesFloor > 0 && revision >= changesFloor, "the revision");
+  check(compactedRevision >= 0 && revision >= compactedRevision, "the compacted revision");
   check(header.leaseCount >= 0 && header.changeCount >= 0, "a count");
   return header;
 }

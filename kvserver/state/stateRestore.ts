@@ -47,7 +47,7 @@ export async function restoreState(
 function begin(machine: KvStateMachine, header: SnapshotHeader): void {
   // Set the clock first: advancing it later would expire restored sessions that other replicas still have.
   machine.sessions.advanceClock(header.logTimeMs);
-  machine.data.restoreHistory(header.floor, header.revision);
+  machine.data.restoreHistory(header);
   machine.raiseVersion(header.clusterVersion);
 }
 

@@ -6,7 +6,7 @@
  *
  *     header    magic "KVSTATE\n" | u32 format | u32 1 with an access record, else 0 | i64 log time in ms
  *               | i64 sessions | i64 keys | 16 bytes history id | i64 cluster version | i64 revision
- *               | i64 floor | i64 leases | i64 changes
+ *               | i64 changes floor | i64 leases | i64 changes | i64 compacted revision
  *     access    i64 revision | u32 document length | u32 0 | document
  *     lease     u32 id length | u32 owner length | 16 bytes id | i64 time to live in ms | i64 deadline in ms
  *               | owner
@@ -90,7 +90,13 @@ export class StateSnapshot implements Iterable<Uint8Array> {
     this.#access = machine.access;
     this.#leases = machine.leases.snapshot();
     this.#sessions = machine.sessions.snapshot();
-    const { revision, floor, changeCount, pairCount: keyCount } = this.#data;
+    const {
+      revision,
+      changesFloor,
+      compactedRevision,
+      changeCount,
+      pairCount: keyCount,
+    } = this.#data;
     const hasAccess = this.#access.revision > 0;
     const leaseCount = this.#leases.sharedCount;
     this.#header = encodeHeader({
@@ -100,7 +106,8 @@ export class StateSnapshot implements Iterable<Uint8Array> {
       hasAccess,
       clusterVersion,
       revision,
-      floor,
+      changesFloor,
+      compactedRevision,
       leaseCount,
       changeCount,
     });

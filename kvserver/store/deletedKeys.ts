@@ -1,75 +1,73 @@
+import { compareBytes } from "../../lib/bytes.js";
+import { keysPerStep } from "../../lib/scheduler.js";
 import { Heap } from "./heap.js";
 import type { History } from "./history.js";
-import { noBlock, type Versions } from "./versions.js";
+import { noBlock } from "./versions.js";
 
-/** The keys in a range that existed at a given revision and have since been deleted. */
+/** The unread part of a run of deletions. */
+interface Run {
+  next: number;
+  remaining: number;
+}
+
+/** The keys in a range that were deleted after a given revision, in key order. Merges the history's sorted runs. */
 export class DeletedKeys {
-  readonly #versions: Versions;
   readonly #history: History;
-  readonly #revision: number;
-  readonly #reverse: boolean;
-  /** Delete events, ordered by key. */
-  readonly #events: Heap<number>;
-  /** The next history event to scan. */
-  #next: number;
-  /** Iterator over the sorted delete events of the latest revision. They are merged into `#events` one at a time. */
-  #sorted: Iterator<number, void> | null = null;
-  #nextSorted = -1;
+  /** 1 for ascending order, -1 for descending order. */
+  readonly #direction: number;
+  /** Ordered by their next key. */
+  readonly #runs: Heap<Run>;
+  /** Runs are found back to front. The events in [`#low`, `#high`) and from `#end` on have not been searched yet. */
+  #low = 0;
+  #high = 0;
+  #end: number;
 
-  constructor(versions: Versions, history: History, revision: number, reverse: boolean) {
-    this.#versions = versions;
+  constructor(history: History, revision: number, reverse: boolean) {
     this.#history = history;
-    this.#revision = revision;
-    this.#reverse = reverse;
-    const sign = reverse ? -1 : 1;
-    this.#events = new Heap((a, b) => sign * Buffer.compare(this.#getKey(a), this.#getKey(b)) < 0);
-    this.#next = history.after(revision);
+    this.#direction = reverse ? -1 : 1;
+    this.#runs = new Heap(
+      (a, b) =>
+        this.#direction * compareBytes(history.keyDeletedBy(a.next), history.keyDeletedBy(b.next)) <
+        0,
+    );
+    this.#end = history.after(revision);
   }
 
-  /** True if `search` has scanned all events. */
+  /** True if `search` has seen all events. */
   get isUpToDate(): boolean {
-    return this.#next === this.#history.end;
+    return this.#low === this.#high && this.#end === this.#history.end;
   }
 
-  /** Scans up to `maxEvents` events for deletions in [`from`, `end`). Returns false if events remain. */
-  search(from: Uint8Array, end: Uint8Array | null, maxEvents: number): boolean {
-    if (this.#sorted === null && this.#history.isInLatestRevision(this.#next)) {
-      this.#sorted = this.#history.deletions(this.#next, from, end, this.#reverse);
-      this.#next = this.#history.end;
-      this.#takeSorted();
-      return true;
+  /** Searches a bounded number of runs for deletions in [`from`, `end`). Returns false if runs remain. */
+  search(from: Uint8Array, end: Uint8Array | null): boolean {
+    const history = this.#history;
+    for (let searched = 0; searched < keysPerStep && !this.isUpToDate;) {
+      if (this.#low === this.#high) {
+        this.#low = this.#end;
+        this.#high = this.#end = history.end;
+      }
+      const runEnd = this.#high;
+      const runStart = history.runStart(runEnd - 1, this.#low);
+      this.#high = runStart;
+      if (history.deletedBy(runStart) === noBlock) continue;
+      searched++;
+      const low = history.lowerBound(from, runStart, runEnd);
+      const high = end === null ? runEnd : history.lowerBound(end, low, runEnd);
+      if (low < high)
+        this.#runs.push({ next: this.#direction > 0 ? low : high - 1, remaining: high - low });
     }
-    const last = Math.min(this.#history.end, this.#next + maxEvents);
-    for (; this.#next < last; this.#next++) {
-      const block = this.#history.deletedBy(this.#next);
-      if (block === noBlock || this.#versions.createRevision(block) > this.#revision) continue;
-      const key = this.#versions.key(block);
-      if (Buffer.compare(key, from) < 0) continue;
-      if (end === null || Buffer.compare(key, end) < 0) this.#events.push(this.#next);
-    }
-    return last === this.#history.end;
+    return this.isUpToDate;
   }
 
-  /** Returns the final version of the next deleted key in iteration order, or `noBlock`. */
+  /** Returns the final version of the next deleted key, or `noBlock`. A key appears once per deletion. */
   first(): number {
-    const event = this.#events.first();
-    return event === undefined ? noBlock : this.#history.deletedBy(event);
+    const run = this.#runs.first();
+    return run === undefined ? noBlock : this.#history.deletedBy(run.next);
   }
 
   shift(): void {
-    if (this.#events.shift() === this.#nextSorted) this.#takeSorted();
-  }
-
-  #takeSorted(): void {
-    const sorted = this.#sorted!;
-    for (let { value } = sorted.next(); value !== undefined; { value } = sorted.next()) {
-      if (this.#versions.createRevision(this.#history.deletedBy(value)) > this.#revision) continue;
-      this.#nextSorted = value;
-      return this.#events.push(value);
-    }
-  }
-
-  #getKey(event: number): Uint8Array {
-    return this.#versions.key(this.#history.deletedBy(event));
+    const run = this.#runs.shift()!;
+    run.next += this.#direction;
+    if (--run.remaining > 0) this.#runs.push(run);
   }
 }

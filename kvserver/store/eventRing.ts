@@ -1,7 +1,7 @@
 /**
  * A ring buffer with one fixed-size record per change to the store, in pages of 4096 records:
  *
- *     event    | f64 revision |   and   | i32 cost | i32 block before | i32 block now |
+ *     event    | f64 revision | f64 total cost of earlier events |   and   | i32 run | i32 before | i32 now |
  *
  * Event numbers increase monotonically. Pages are addressed by the low bits of the number, so the 30-bit ID from
  * `toEventId` identifies an event for as long as it is in the buffer.
@@ -9,29 +9,34 @@
 const pageShift = 12;
 const eventsPerPage = 1 << pageShift;
 const pageMask = eventsPerPage - 1;
-const costField = 0;
+const revisionField = 0;
+const totalField = 1;
+const doublesPerEvent = 2;
+const runField = 0;
 const beforeField = 1;
 const nowField = 2;
 const intsPerEvent = 3;
-const eventBytes = 8 + 4 * intsPerEvent;
+const eventBytes = 8 * doublesPerEvent + 4 * intsPerEvent;
 const idMask = (1 << 30) - 1;
 /**
  * Event numbers start just below 2^32, so that 32-bit overflow and ID wraparound bugs surface immediately instead of
  * after hours of uptime.
  */
 const firstEvent = 2 ** 32 - eventsPerPage;
+/** The total cost wraps around before it loses precision. It also starts just below the limit. */
+const totalModulus = 2 ** 52;
 
 interface Page {
-  readonly revisions: Float64Array;
+  readonly doubles: Float64Array;
   readonly ints: Int32Array;
 }
 
 export class EventRing {
-  /**
-   * Event n is stored in page `(n / 4096) % pages.length`. The length is a power of two, and pages are allocated
-   * lazily.
-   */
+  /** Event n is stored in page `(n / 4096) % pages.length`. The length is a power of two. Unused pages are null. */
   #pages: (Page | null)[] = [null];
+  /** The page that was emptied last, kept for reuse. */
+  #sparePage: Page | null = null;
+  #total = totalModulus - 1000;
   #begin = firstEvent;
   #end = firstEvent;
 
@@ -46,34 +51,51 @@ export class EventRing {
   }
 
   get memoryBytes(): number {
-    const pages = this.#pages.filter((page) => page !== null);
+    const pages = [...this.#pages, this.#sparePage].filter((page) => page !== null);
     return pages.length * eventsPerPage * eventBytes;
   }
 
-  push(revision: number, cost: number, before: number, now: number): number {
+  /** @param extendsRun whether the event belongs to the same run as the previous event. */
+  push(revision: number, cost: number, before: number, now: number, extendsRun: boolean): number {
     const event = this.#end;
+    // The mask splits a run that would overflow the field.
+    const run = extendsRun ? (event - this.runStart(event - 1)) & idMask : 0;
     if ((event & pageMask) === 0) this.#openPage();
-    const page = this.#getPage(event);
+    const { doubles, ints } = this.#getPage(event);
+    doubles[doubleIndexOf(event) + revisionField] = revision;
+    doubles[doubleIndexOf(event) + totalField] = this.#total;
     const at = indexOf(event);
-    page.revisions[event & pageMask] = revision;
-    page.ints[at + costField] = cost;
-    page.ints[at + beforeField] = before;
-    page.ints[at + nowField] = now;
+    ints[at + runField] = run;
+    ints[at + beforeField] = before;
+    ints[at + nowField] = now;
+    this.#total += cost;
+    if (this.#total >= totalModulus) this.#total -= totalModulus;
     this.#end++;
     return event;
   }
 
   /** Removes the oldest event. */
   shift(): void {
-    this.#begin++;
+    if ((++this.#begin & pageMask) !== 0) return;
+    const index = this.#getPageIndex(this.#begin - 1);
+    this.#sparePage = this.#pages[index]!;
+    this.#pages[index] = null;
   }
 
   revision(event: number): number {
-    return this.#getPage(event).revisions[event & pageMask]!;
+    return this.#getPage(event).doubles[doubleIndexOf(event) + revisionField]!;
   }
 
-  cost(event: number): number {
-    return this.#getPage(event).ints[indexOf(event) + costField]!;
+  /** Returns the total cost of `event` and all later events. `event` may be `end`. */
+  costFrom(event: number): number {
+    if (event === this.#end) return 0;
+    const cost = this.#total - this.#getPage(event).doubles[doubleIndexOf(event) + totalField]!;
+    return cost < 0 ? cost + totalModulus : cost;
+  }
+
+  /** Returns the first event of the event's run, which may be below `begin`. */
+  runStart(event: number): number {
+    return event - this.#getPage(event).ints[indexOf(event) + runField]!;
   }
 
   /** Returns the block of the version that the event replaced. */
@@ -113,7 +135,8 @@ export class EventRing {
     const firstPage = Math.floor(this.#begin / eventsPerPage);
     const pageCount = this.#end / eventsPerPage - firstPage;
     if (pageCount === this.#pages.length) this.#grow(firstPage);
-    this.#pages[this.#getPageIndex(this.#end)] ??= newPage();
+    this.#pages[this.#getPageIndex(this.#end)] = this.#sparePage ?? newPage();
+    this.#sparePage = null;
   }
 
   #grow(firstPage: number): void {
@@ -133,9 +156,13 @@ function indexOf(event: number): number {
   return (event & pageMask) * intsPerEvent;
 }
 
+function doubleIndexOf(event: number): number {
+  return (event & pageMask) * doublesPerEvent;
+}
+
 function newPage(): Page {
   return {
-    revisions: new Float64Array(eventsPerPage),
+    doubles: new Float64Array(eventsPerPage * doublesPerEvent),
     ints: new Int32Array(eventsPerPage * intsPerEvent),
   };
 }

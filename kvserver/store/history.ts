@@ -1,4 +1,4 @@
-import { toLatin1, noBytes } from "../../lib/bytes.js";
+import { compareBytes, equalBytes, toLatin1, noBytes } from "../../lib/bytes.js";
 import { EventRing, toEventId } from "./eventRing.js";
 import {
   changeOverheadBytes,
@@ -11,21 +11,23 @@ import { noBlock, type Versions } from "./versions.js";
 
 /** Arena owner IDs from this value up identify history events; lower IDs identify skip list nodes. */
 export const firstEventOwner = 1 << 30;
-/**
- * Maximum number of evicted versions freed per write. Freeing is incremental because one write can evict 100,000
- * versions.
- */
+/** Evicted versions are freed incrementally, this many per change, because one commit can evict a million. */
 const freedPerChange = 16;
-/** Evicted versions above this size are freed immediately rather than incrementally, to bound memory usage. */
-const maxWaitingBytes = 1024;
+/** A change frees one more version per this many bytes of its cost, so that large writes cannot outpace freeing. */
+const bytesPerFreed = 256;
 
 /**
  * The versions that recent writes replaced or deleted, in write order.
  *
- *     events   | evicted, not yet freed       | retained                                  |
- *              begin                          first                                       end
+ *     revisions           pinnedFloor           changesFloor
+ *     events   | not yet freed | evicted, but pinned | retained          | uncommitted |
+ *              begin                                 first                             end
  *
- * Each event owns the block of the version that it replaced and is responsible for freeing it.
+ * Each event owns the block of the version that it replaced. Blocks are freed strictly in event order, so the version
+ * that an event created always outlives the event.
+ *
+ * Consecutive events form runs. A run consists either of puts, or of deletions in ascending key order. A search for
+ * deleted keys skips the former and bisects the latter, so a range delete costs it about as much as a single delete.
  */
 export class History {
   readonly #versions: Versions;
@@ -36,11 +38,10 @@ export class History {
   #changesFloor = 1;
   /** The revision of the last explicit compaction. */
   #compactedRevision = 0;
-  #bytes = 0;
-  /** Events from this one onward are pinned by an open snapshot and must not be freed. */
-  #pinnedFrom = Infinity;
-  /** Caches the last sort result of `deletions`. */
-  #sorted = { first: 0, end: 0, events: [] as number[] };
+  /** Whether the last event is a deletion. During a restore, the event itself does not tell. */
+  #isLastDeletion = false;
+  /** The pinned revisions in ascending order, with one entry per pin. */
+  readonly #pins: number[] = [];
   /** During a snapshot restore: events whose new version has not been loaded yet, by key. */
   readonly #unfinished = new Map<string, number>();
 
@@ -49,7 +50,7 @@ export class History {
     this.#maxBytes = maxBytes;
   }
 
-  /** The oldest readable revision. */
+  /** The oldest revision that clients may read. */
   get floor(): number {
     return Math.max(this.#changesFloor, this.#compactedRevision);
   }
@@ -58,9 +59,19 @@ export class History {
     return this.#changesFloor;
   }
 
+  get compactedRevision(): number {
+    return this.#compactedRevision;
+  }
+
+  get pinnedFloor(): number {
+    return this.#pins.length === 0
+      ? this.#changesFloor
+      : Math.min(this.#pins[0]!, this.#changesFloor);
+  }
+
   /** The size that counts against `maxHistoryBytes`. */
   get bytes(): number {
-    return this.#bytes;
+    return this.#events.costFrom(this.#first);
   }
 
   get memoryBytes(): number {
@@ -81,34 +92,58 @@ export class History {
     this.#compactedRevision = Math.max(this.#compactedRevision, revision);
   }
 
+  /** @param revision must be at least `pinnedFloor`. */
+  pin(revision: number): () => void {
+    const pins = this.#pins;
+    let at = pins.length;
+    for (; at > 0 && pins[at - 1]! > revision; at--) pins[at] = pins[at - 1]!;
+    pins[at] = revision;
+    let isPinned = true;
+    return () => {
+      if (!isPinned) return;
+      isPinned = false;
+      if (pins.at(-1) === revision) pins.pop();
+      else pins.splice(pins.indexOf(revision), 1);
+    };
+  }
+
   /**
    * Records a key's change from version `before` to version `now`. Either may be `noBlock`.
    * @param bytes combined size of the key and the replaced value.
    */
   record(revision: number, before: number, now: number, bytes: number): void {
     const cost = changeOverheadBytes + bytes;
-    this.#bytes += cost;
-    const id = toEventId(this.#events.push(revision, cost, before, now));
+    const extendsRun = this.#extendsRun(now === noBlock ? before : noBlock);
+    const id = toEventId(this.#events.push(revision, cost, before, now, extendsRun));
     if (before !== noBlock) this.#versions.setOwner(before, firstEventOwner + id);
     if (now !== noBlock) this.#versions.setEvent(now, id);
-    this.#freeSome();
+    this.#free(freedPerChange + cost / bytesPerFreed);
   }
 
   /** Evicts the oldest revisions until the history fits its limit. The latest revision is always kept. */
   trim(newest: number): void {
-    while (this.#bytes > this.#maxBytes) {
-      const revision = this.#events.revision(this.#first);
-      if (revision === newest) return;
-      // A revision has few changes, so a linear scan is cheaper than the binary search in `after`.
-      while (this.#first < this.#events.end && this.#events.revision(this.#first) === revision)
-        this.#dropFirst();
-      this.#changesFloor = revision;
+    const events = this.#events;
+    // Usually only a few events are evicted, so the step starts small. It doubles until it overshoots, then halves.
+    let kept = this.#first;
+    for (let step = 1, isGrowing = true; step >= 1; step = isGrowing ? 2 * step : step >> 1) {
+      const last = kept + step - 1;
+      if (
+        last < events.end &&
+        events.costFrom(last) > this.#maxBytes &&
+        events.revision(last) < newest
+      )
+        kept += step;
+      else isGrowing = false;
     }
+    if (kept === this.#first) return;
+    this.#changesFloor = events.revision(kept - 1);
+    this.#first =
+      events.revision(kept) > this.#changesFloor ? kept : this.after(this.#changesFloor);
   }
 
-  /** Returns the first event after `revision`. */
+  /** Returns the first event after `revision`, which must be at least `pinnedFloor`. */
   after(revision: number): number {
-    let low = this.#first;
+    let low = this.#events.begin;
     let high = this.#events.end;
     // Fast path: most reads are at the latest revision, and the binary search causes cache misses.
     if (low < high && this.#events.revision(high - 1) <= revision) return high;
@@ -120,44 +155,45 @@ export class History {
     return low;
   }
 
+  /** Returns the version that an event replaced. `id` is from `Versions.event`, and survives relocation. */
+  replacedBy(id: number): number {
+    return this.#events.before(this.#events.find(id, this.#events.begin)!);
+  }
+
   /** Returns the version that the event deleted, or `noBlock` if the event is not a deletion. */
   deletedBy(event: number): number {
     return this.#events.now(event) === noBlock ? this.#events.before(event) : noBlock;
   }
 
-  /** Returns true if `first` and all later events belong to the latest revision. */
-  isInLatestRevision(first: number): boolean {
-    const { end } = this.#events;
-    return first < end && this.#events.revision(first) === this.#events.revision(end - 1);
+  /** Returns the first event of the run that contains `event`, but no event below `min`. */
+  runStart(event: number, min: number): number {
+    return Math.max(this.#events.runStart(event), min);
   }
 
-  /**
-   * Yields the delete events for keys in [`from`, `end`) in key order, starting at event `first`. The sort is cached,
-   * because a transaction may delete thousands of keys and then look up each one.
-   */
-  *deletions(
-    first: number,
-    from: Uint8Array,
-    end: Uint8Array | null,
-    reverse = false,
-  ): Generator<number, void, undefined> {
-    const newest = this.#events.end;
-    if (this.#sorted.first !== first || this.#sorted.end !== newest)
-      this.#sorted = { first, end: newest, events: this.#sortedDeletions(first, newest) };
-    const { events } = this.#sorted;
-    const low = this.#lowerBound(from, events);
-    const high = end === null ? events.length : this.#lowerBound(end, events);
-    if (reverse) for (let at = high - 1; at >= low; at--) yield events[at]!;
-    else for (let at = low; at < high; at++) yield events[at]!;
+  /** Returns the first event in [`low`, `high`), part of a run of deletions, whose key is >= `key`; or `high`. */
+  lowerBound(key: Uint8Array, low: number, high: number): number {
+    while (low < high) {
+      const middle = Math.floor((low + high) / 2);
+      if (compareBytes(this.keyDeletedBy(middle), key) < 0) low = middle + 1;
+      else high = middle;
+    }
+    return low;
+  }
+
+  keyDeletedBy(event: number): Uint8Array {
+    return this.#versions.key(this.#events.before(event));
   }
 
   /** Returns the key's version at `revision` if the key has since been deleted; otherwise `noBlock`. */
   deletedAt(key: Uint8Array, revision: number): number {
-    for (const event of this.deletions(this.after(revision), key, null)) {
-      const block = this.deletedBy(event);
-      if (Buffer.compare(this.#versions.key(block), key) !== 0) return noBlock;
-      if (this.#versions.createRevision(block) <= revision)
-        return this.#versions.at(block, revision);
+    const first = this.after(revision);
+    for (let end = this.#events.end, start = end; end > first; end = start) {
+      start = this.runStart(end - 1, first);
+      if (this.deletedBy(start) === noBlock) continue;
+      const event = this.lowerBound(key, start, end);
+      if (event === end || !equalBytes(this.keyDeletedBy(event), key)) continue;
+      const block = this.#versions.at(this.deletedBy(event), revision);
+      if (block !== noBlock) return block;
     }
     return noBlock;
   }
@@ -168,7 +204,8 @@ export class History {
     let event = this.after(from);
     const next = (): Change | null => {
       if (event >= end) return null;
-      if (event < this.#first) throw new RangeError("the next change has been compacted");
+      if (event < this.#events.begin || this.#events.revision(event) <= this.pinnedFloor)
+        throw new RangeError("the next change has been compacted");
       return this.#change(event++);
     };
     return { next };
@@ -178,10 +215,8 @@ export class History {
   snapshot(): Pick<StoreSnapshot, "changeCount" | "changes" | "close"> {
     const end = this.#events.end;
     let event = this.#first;
-    this.#pinnedFrom = event;
-    const close = (): void => {
-      this.#pinnedFrom = Infinity;
-    };
+    let release = this.pin(this.#changesFloor);
+    const close = (): void => release();
     const next = (): Change | null => {
       if (event === end) {
         // Unpin now rather than on close: reading the key-value pairs can take minutes, and a pinned history could grow
@@ -189,7 +224,9 @@ export class History {
         close();
         return null;
       }
-      this.#pinnedFrom = event;
+      const releasePrevious = release;
+      release = this.pin(this.#events.revision(event) - 1);
+      releasePrevious();
       return this.#change(event++);
     };
     return { changeCount: end - this.#first, changes: { next }, close };
@@ -201,8 +238,7 @@ export class History {
     const from = this.#events.before(event);
     this.#events.setBefore(event, block);
     const now = this.#events.now(event);
-    // If the event has been evicted, its newer version may already have been freed.
-    if (event >= this.#first && now !== noBlock) this.#versions.setOlder(now, block);
+    if (now !== noBlock) this.#versions.setOlder(now, block);
     this.movedFrom(from, block);
   }
 
@@ -217,13 +253,8 @@ export class History {
     const owner = firstEventOwner + toEventId(this.#events.end);
     const block = before === null ? noBlock : this.#versions.restore(owner, before);
     const cost = changeOverheadBytes + now.key.length + (before?.value.length ?? 0);
-    this.#bytes += cost;
-    // After `compact`, a snapshot can contain changes at or below the floor.
-    if (now.modRevision <= this.#changesFloor) {
-      this.compact(this.#changesFloor);
-      this.#changesFloor = now.modRevision - 1;
-    }
-    const event = this.#events.push(now.modRevision, cost, block, noBlock);
+    const extendsRun = this.#extendsRun(now.version === 0 ? block : noBlock);
+    const event = this.#events.push(now.modRevision, cost, block, noBlock, extendsRun);
     if (block !== noBlock) this.restored(now.key, block);
     if (now.version > 0) this.#unfinished.set(toLatin1(now.key), event);
   }
@@ -240,50 +271,33 @@ export class History {
     this.#versions.setOlder(block, this.#events.before(event));
   }
 
-  #sortedDeletions(first: number, end: number): number[] {
-    const deletions: number[] = [];
-    for (let event = first; event < end; event++)
-      if (this.deletedBy(event) !== noBlock) deletions.push(event);
-    return deletions.sort((a, b) => Buffer.compare(this.#keyDeletedBy(a), this.#keyDeletedBy(b)));
+  /**
+   * Returns true if a new event belongs to the last run.
+   * @param deleted the version that the event deletes, or `noBlock` for a put.
+   */
+  #extendsRun(deleted: number): boolean {
+    const followsDeletion = this.#isLastDeletion;
+    this.#isLastDeletion = deleted !== noBlock;
+    const last = this.#events.end - 1;
+    if (last < this.#events.begin || followsDeletion !== this.#isLastDeletion) return false;
+    return (
+      !followsDeletion || compareBytes(this.keyDeletedBy(last), this.#versions.key(deleted)) < 0
+    );
   }
 
-  /** Binary search: returns the index of the first deletion whose key is >= `key`. */
-  #lowerBound(key: Uint8Array, deletions: readonly number[]): number {
-    let low = 0;
-    let high = deletions.length;
-    while (low < high) {
-      const middle = (low + high) >> 1;
-      if (Buffer.compare(this.#keyDeletedBy(deletions[middle]!), key) < 0) low = middle + 1;
-      else high = middle;
+  /** Frees up to `maxEvents` events that are neither retained nor pinned. */
+  #free(maxEvents: number): void {
+    const events = this.#events;
+    const end = Math.min(this.#first, events.begin + maxEvents);
+    const { pinnedFloor } = this;
+    for (let event = events.begin; event < end && events.revision(event) <= pinnedFloor; event++) {
+      const block = events.before(event);
+      if (block !== noBlock) {
+        const cost = events.costFrom(event) - events.costFrom(event + 1);
+        this.#versions.release(block, cost - changeOverheadBytes);
+      }
+      events.shift();
     }
-    return low;
-  }
-
-  #keyDeletedBy(event: number): Uint8Array {
-    return this.#versions.key(this.deletedBy(event));
-  }
-
-  #dropFirst(): void {
-    const event = this.#first++;
-    const cost = this.#events.cost(event);
-    this.#bytes -= cost;
-    if (cost <= maxWaitingBytes || event >= this.#pinnedFrom) return;
-    this.#free(event);
-    this.#events.setBefore(event, noBlock);
-  }
-
-  #freeSome(): void {
-    const end = Math.min(this.#first, this.#pinnedFrom, this.#events.begin + freedPerChange);
-    while (this.#events.begin < end) {
-      this.#free(this.#events.begin);
-      this.#events.shift();
-    }
-  }
-
-  #free(event: number): void {
-    const block = this.#events.before(event);
-    if (block !== noBlock)
-      this.#versions.release(block, this.#events.cost(event) - changeOverheadBytes);
   }
 
   #change(event: number): Change {

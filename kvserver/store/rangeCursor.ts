@@ -1,4 +1,5 @@
 import { compareBytes, equalBytes } from "../../lib/bytes.js";
+import { keysPerStep } from "../../lib/scheduler.js";
 import { endOfKeys, type Range } from "../../proto/keyValue.js";
 import { DeletedKeys } from "./deletedKeys.js";
 import { copyBytes } from "./freshBytes.js";
@@ -7,8 +8,6 @@ import { KeyWalk, type OrderedKeys } from "./keyWalk.js";
 import type { Cursor, Version } from "./versionedStore.js";
 import { noBlock, type Versions } from "./versions.js";
 
-/** Maximum number of keys or changes to skip per `next` call before yielding. */
-const maxSkipped = 4096;
 /** Initial size of the buffer for the last returned key. It grows on demand. */
 const initialKeyBytes = 64;
 
@@ -32,6 +31,8 @@ export class RangeCursor implements Cursor<Version> {
   #lastKey = new Uint8Array(initialKeyBytes);
   /** The length of the key in `#lastKey`, or -1 if no key has been returned yet. */
   #lastKeyLength = -1;
+  /** After a pause within a version chain: the ID of the event that replaced the next version to visit. */
+  #pausedAt: number | null = null;
 
   constructor(
     keys: OrderedKeys,
@@ -47,34 +48,32 @@ export class RangeCursor implements Cursor<Version> {
     this.#revision = revision;
     this.#reverse = reverse;
     this.#walk = new KeyWalk(keys, reverse);
-    this.#deleted = new DeletedKeys(versions, history, revision, reverse);
+    this.#deleted = new DeletedKeys(history, revision, reverse);
     this.#range = { key: copyBytes(range.key), end: copyBytes(range.end) };
     const end = this.#end();
     this.#isEmpty = end !== null && compareBytes(range.key, end) >= 0;
   }
 
   next(): Version | null | undefined {
-    if (this.#revision < this.#history.floor)
+    if (this.#revision < this.#history.pinnedFloor)
       throw new RangeError(`revision ${this.#revision} has been compacted`);
     if (this.#isEmpty) return null;
-    if (!this.#deleted.isUpToDate && !this.#deleted.search(this.#from(), this.#end(), maxSkipped))
+    if (!this.#deleted.isUpToDate && !this.#deleted.search(this.#from(), this.#end()))
       return undefined;
-    for (let skipped = 1; ; skipped++) {
-      const newest = this.#takeFirst();
-      if (newest === noBlock) return null;
-      const version = this.#readAt(newest);
-      if (version === undefined && skipped < maxSkipped) continue;
-      this.#saveLastKey(newest);
-      return version;
+    const versions = this.#versions;
+    let block = this.#pausedAt === null ? noBlock : this.#history.replacedBy(this.#pausedAt);
+    for (let visited = 1; ; visited++) {
+      if (block === noBlock) block = this.#takeFirst();
+      if (block === noBlock) return null;
+      const isVisible = versions.modRevision(block) <= this.#revision;
+      const hasOlder = !isVisible && versions.createRevision(block) <= this.#revision;
+      if (isVisible || visited === keysPerStep) {
+        this.#saveLastKey(block);
+        this.#pausedAt = hasOlder ? versions.event(block) : null;
+        return isVisible ? versions.read(block) : undefined;
+      }
+      block = hasOlder ? versions.older(block) : noBlock;
     }
-  }
-
-  /** Returns undefined if the key did not exist at the cursor's revision. */
-  #readAt(newest: number): Version | undefined {
-    const version = this.#versions.read(newest);
-    if (version.modRevision <= this.#revision) return version;
-    const block = this.#versions.at(newest, this.#revision);
-    return block === noBlock ? undefined : this.#versions.read(block);
   }
 
   /** Advances to the next key, live or deleted, and returns its most recent version. */

@@ -3,7 +3,7 @@
  * trace them. A row fills one cache line and holds everything a search needs: the key prefix and the links for the
  * lowest four levels. One node in 256 is taller and stores its remaining links in a tower.
  *
- *     row    | key's first 28 bytes | block | key length | unused | epoch | next * 4 | tower |
+ *     row    | key's first 28 bytes | block | key length | next free | epoch | next * 4 | tower |
  *     tower  | links | next at level 4 | next at level 5 | ...
  *
  * Node 0 is the head. As a link value, 0 marks the end of the list.
@@ -24,6 +24,7 @@ export const prefixBytes = 4 * prefixInts;
 
 const blockField = 7;
 const keyLengthField = 8;
+const nextFreeField = 9;
 const epochField = 10;
 const nextField = 11;
 const towerField = 15;
@@ -32,7 +33,8 @@ const levelsInRow = towerField - nextField;
 export class SkipListNodes {
   readonly #pages: Int32Array[] = [];
   readonly #towerPages: Int32Array[] = [];
-  readonly #nodesFree: number[] = [];
+  /** Head of the free list, or 0. It is linked through the rows, because growing a large array causes a pause. */
+  #firstFree = 0;
   /** Free lists of towers, indexed by link count. */
   readonly #towersFree: number[][] = Array.from({ length: maxLevels }, () => []);
   #nodesUsed = 0;
@@ -51,7 +53,8 @@ export class SkipListNodes {
 
   /** Allocates a zero-initialized node with `height` levels. */
   create(height: number): number {
-    const node = this.#nodesFree.pop() ?? this.#nodesUsed++;
+    const node = this.#firstFree || this.#nodesUsed++;
+    if (this.#firstFree !== 0) this.#firstFree = this.#field(node, nextFreeField);
     if (node >> nodesPerPageShift === this.#pages.length) {
       this.#pages.push(new Int32Array(nodesPerPage << rowShift));
     }
@@ -65,7 +68,8 @@ export class SkipListNodes {
   destroy(node: number): void {
     const tower = this.#field(node, towerField);
     if (tower !== 0) this.#towersFree[this.#towerInt(tower)]?.push(tower);
-    this.#nodesFree.push(node);
+    this.#setField(node, nextFreeField, this.#firstFree);
+    this.#firstFree = node;
   }
 
   next(node: number): number {

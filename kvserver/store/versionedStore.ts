@@ -48,7 +48,12 @@ export interface LeaseListener {
  * The MVCC store: an ordered map with a bounded history of recent changes.
  *
  * All changes between two calls to `commit` share one new revision. The history retains the versions that recent
- * revisions replaced or deleted. `floor` is the oldest revision that can still be read.
+ * revisions replaced or deleted. A key may be written several times in one revision; each write is a change. Reads at a
+ * revision never see uncommitted changes, provided that revisions are enabled.
+ *
+ *     pinnedFloor <= changesFloor <= floor <= revision
+ *
+ * Reads throw a RangeError only outside `pinnedFloor` to `revision`. Callers enforce `floor` and `changesFloor`.
  *
  * The history is bounded by `replicated.maxHistoryBytes`. A change costs the size of its key and replaced value, plus
  * `changeOverheadBytes`. `commit` evicts the oldest revisions until the history fits, but always keeps the latest one.
@@ -57,10 +62,17 @@ export interface LeaseListener {
 export interface VersionedStore {
   /** The revision of the last `commit`; 1 for a new store. */
   readonly revision: number;
-  /** The oldest revision that `at` and `range` can read. */
+  /** The oldest revision at which clients may read keys: the greater of `changesFloor` and `compactedRevision`. */
   readonly floor: number;
-  /** The oldest revision that `changes` can read. May be below `floor` after `compact`. */
+  /** The history retains all changes after this revision. Only eviction raises it. */
   readonly changesFloor: number;
+  /**
+   * The highest revision passed to `compact`, or 0. Unlike the floors, it is the same after restoring a snapshot without
+   * history, so the outcome of a write may depend on it.
+   */
+  readonly compactedRevision: number;
+  /** The oldest revision that can be read: the lesser of `changesFloor` and the oldest pin. Local to this replica. */
+  readonly pinnedFloor: number;
   /** Number of keys. */
   readonly size: number;
   /** Total size of all keys and values in bytes, excluding the history. */
@@ -72,14 +84,24 @@ export interface VersionedStore {
   peek(key: Uint8Array): Uint8Array | undefined;
   /** Like `peek`, but also returns the version's metadata. */
   newest(key: Uint8Array): Version | undefined;
-  /** Reads the key at `revision`, which must be between `floor` and the current revision. */
+  /**
+   * Reads the key at `revision`. The cost is that of `newest` if the key is unchanged since then, or if nothing is.
+   * Otherwise it is not bounded: it grows with the later writes to the key and with the later deletes of any key, where
+   * deletes in ascending key order count as one. Use `range` to read an old revision in bounded steps.
+   */
   at(key: Uint8Array, revision: number): Version | undefined;
-  /** Reads a range at `revision`, in key order. The cursor survives writes as long as `revision >= floor`. */
+  /** Reads a range at `revision`, in key order. The cursor survives writes as long as `revision >= pinnedFloor`. */
   range(range: Range, revision: number, reverse?: boolean): Cursor<Version>;
-  /** Counts the live keys in a range. Returns null if there are more than `maxKeys`. */
+  /** Counts the live keys in a range. Returns null if there are more than `maxKeys`, or if changes are uncommitted. */
   countNow(range: Range, maxKeys: number): number | null;
-  /** Reads the committed changes after `revision` (at least `changesFloor`) in order. The cursor survives writes. */
+  /** Reads the committed changes after `revision` in order. The cursor survives writes, down to `pinnedFloor`. */
   changes(revision: number): Cursor<Change>;
+  /**
+   * Keeps `revision` and all later revisions readable until the returned function is called, which is idempotent. A pin
+   * holds every version that is replaced in the meantime in memory, and has no effect on replicated state.
+   * @throws RangeError if `revision` is not readable.
+   */
+  pin(revision: number): () => void;
 
   /** @param lease the handle of the lease to attach, or 0 for none. */
   put(key: Uint8Array, value: Uint8Array, lease?: number): void;
@@ -87,12 +109,14 @@ export interface VersionedStore {
   append(key: Uint8Array, tail: Uint8Array, maxValueBytes: number): boolean;
   /** Returns true if the key existed. */
   delete(key: Uint8Array): boolean;
+  /** Deletes the first `maxKeys` keys of the range, or all if there are fewer, in key order. Returns their number. */
+  deleteSome(range: Range, maxKeys: number): number;
   /**
    * Enables revisions. Until then the store keeps no history, its revision stays 1, and every key has version, create
    * revision and mod revision 1. Idempotent.
    */
   enableRevisions(): void;
-  /** Makes all earlier revisions unreadable. Their changes remain available to open change cursors. */
+  /** Raises `compactedRevision` to `revision`, which may be below `floor`. Frees nothing: only eviction does. */
   compact(revision: number): void;
   /** Commits the pending changes and returns the revision, which is incremented only if there were any. */
   commit(): number;
@@ -115,10 +139,11 @@ export function oldestChange({
 /** A point-in-time view of the store that stays readable while the store is modified. */
 export interface StoreSnapshot {
   readonly revision: number;
-  readonly floor: number;
+  readonly changesFloor: number;
+  readonly compactedRevision: number;
   readonly pairCount: number;
   readonly changeCount: number;
-  /** The changes after `floor`, in order. Read them before the pairs, because unread changes are pinned in memory. */
+  /** The changes after `changesFloor`, in order. Read them before the pairs, because unread changes are pinned. */
   readonly changes: Cursor<Change>;
   /** The latest version of each key, in key order. */
   readonly pairs: Cursor<Version>;

@@ -30,7 +30,7 @@ const idBytes = 4;
  *     | i32 key length | i32 value length | key | value, or i32 id of a shared value
  *
  * `event` is the history event that created the version, and `older` is the previous version. Both may dangle: follow
- * `older` only from a version that is newer than the history floor.
+ * `older` only from a version that is newer than `pinnedFloor`.
  */
 export class Versions {
   readonly #arena: ByteArena;

@@ -22,6 +22,7 @@ interface Recorded {
 export class ModelStore implements VersionedStore {
   revision = 1;
   changesFloor = 1;
+  compactedRevision = 0;
   bytes = 0;
   historyBytes = 0;
   readonly #maxHistoryBytes: number;
@@ -31,9 +32,11 @@ export class ModelStore implements VersionedStore {
   readonly #keys = new Map<string, Version>();
   readonly #nodes = new Map<string, number>();
   readonly #keysOfNodes: Uint8Array[] = [noBytes];
-  #changes: Recorded[] = [];
+  /** Every change ever made, including evicted ones. */
+  readonly #changes: Recorded[] = [];
+  #evicted = 0;
   #isChanged = false;
-  #forgotten = 0;
+  readonly #pins = new Set<{ revision: number }>();
 
   constructor(
     leases: LeaseListener | null = null,
@@ -44,7 +47,11 @@ export class ModelStore implements VersionedStore {
   }
 
   get floor(): number {
-    return Math.max(this.changesFloor, this.#forgotten);
+    return Math.max(this.changesFloor, this.compactedRevision);
+  }
+
+  get pinnedFloor(): number {
+    return Math.min(this.changesFloor, ...[...this.#pins].map(({ revision }) => revision));
   }
 
   get size(): number {
@@ -73,6 +80,7 @@ export class ModelStore implements VersionedStore {
   }
 
   countNow(range: Range, maxKeys: number): number | null {
+    if (this.#isChanged && this.#counts) return null;
     const count = [...this.#keys.values()].filter(({ key }) => isInRange(key, range)).length;
     return count > maxKeys ? null : count;
   }
@@ -83,6 +91,12 @@ export class ModelStore implements VersionedStore {
         .filter(({ revision: changedAt }) => changedAt > revision && changedAt <= this.revision)
         .map(({ change }) => change),
     );
+  }
+
+  pin(revision: number): () => void {
+    const pin = { revision };
+    this.#pins.add(pin);
+    return () => void this.#pins.delete(pin);
   }
 
   put(key: Uint8Array, value: Uint8Array, lease = 0): void {
@@ -120,8 +134,18 @@ export class ModelStore implements VersionedStore {
     return true;
   }
 
+  deleteSome(range: Range, maxKeys: number): number {
+    const keys = [...this.#keys.values()]
+      .map(({ key }) => key)
+      .filter((key) => isInRange(key, range));
+    return keys
+      .toSorted(Buffer.compare)
+      .slice(0, maxKeys)
+      .filter((key) => this.delete(key)).length;
+  }
+
   compact(revision: number): void {
-    this.#forgotten = Math.max(this.#forgotten, revision);
+    this.compactedRevision = Math.max(this.compactedRevision, revision);
   }
 
   enableRevisions(): void {
@@ -134,10 +158,10 @@ export class ModelStore implements VersionedStore {
     if (!this.#counts) return this.revision;
     this.revision++;
     while (this.historyBytes > this.#maxHistoryBytes) {
-      const oldest = this.#changes[0]!.revision;
+      const oldest = this.#changes[this.#evicted]!.revision;
       if (oldest === this.revision) break;
-      while (this.#changes[0]!.revision === oldest) {
-        this.historyBytes -= getChangeBytes(this.#changes.shift()!.change);
+      while (this.#changes[this.#evicted]!.revision === oldest) {
+        this.historyBytes -= getChangeBytes(this.#changes[this.#evicted++]!.change);
       }
       this.changesFloor = oldest;
     }
@@ -169,7 +193,7 @@ export class ModelStore implements VersionedStore {
 
   /** Reconstructs the state at `revision` by undoing all later changes. */
   #stateAt(revision: number): Map<string, Version> {
-    if (revision < this.floor || revision > this.revision)
+    if (revision < this.pinnedFloor || revision > this.revision)
       throw new RangeError(`revision ${revision} is not in the history`);
     const state = new Map(this.#keys);
     for (const { revision: changedAt, change } of this.#changes.toReversed()) {

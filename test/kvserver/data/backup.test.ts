@@ -59,7 +59,7 @@ function readAsDocumented(backup: Uint8Array): {
   // These states have no users, leases or changes.
   expect(payload.subarray(0, 12).toString()).toBe("KVSTATE\n\x07\0\0\0");
   expect([payload.readBigUInt64LE(80), payload.readBigUInt64LE(88)]).toEqual([0n, 0n]);
-  let p = 96;
+  let p = 104;
   for (let sessions = payload.readUInt32LE(24); sessions > 0; sessions--)
     p +=
       32 + payload.readUInt32LE(p) + payload.readUInt32LE(p + 28) + 8 * payload.readUInt32LE(p + 4);
@@ -204,7 +204,12 @@ async function backupOf(
   const writer = await BackupWriter.create(disk.mount(), file);
   writer.begin(header, ["ab".repeat(16)]);
   const counts = { sessionCount: 0, keyCount: pairs.length, leaseCount: 0, changeCount: 0 };
-  const history = { clusterVersion: firstVersion, revision: 5, floor: 5 };
+  const history = {
+    clusterVersion: firstVersion,
+    revision: 5,
+    changesFloor: 5,
+    compactedRevision: 0,
+  };
   writer.append(encodeHeader({ logTimeMs: 0, hasAccess: false, ...counts, ...history }));
   const head = { createRevision: 2, modRevision: 3, version: 2, reference: 0 };
   for (const [key, value] of pairs) {
@@ -230,7 +235,7 @@ describe("a backup", () => {
       [bytes("b"), bytes("22")],
     ]);
     const whole = disk.contents(file);
-    expect(hex(await readAll(disk))).toHaveLength(2 * (96 + 40 + 2 + 40 + 3));
+    expect(hex(await readAll(disk))).toHaveLength(2 * (104 + 40 + 2 + 40 + 3));
     for (let bit = 0; bit < whole.length * 8; bit++) {
       const changed = whole.slice();
       changed[bit >> 3]! ^= 1 << (bit & 7);

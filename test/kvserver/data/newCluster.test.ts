@@ -34,7 +34,14 @@ async function create(options: Options = {}): Promise<NewCluster & { warnings: s
   const { fs = new MemoryDisk().mount(), directory = "/data", revision = 5 } = options;
   const counts = { sessionCount: 0, keyCount: 0, leaseCount: 0, changeCount: 0 };
   const clusterVersion = { version: 2, id: decodeClusterId(ancestor) };
-  const header = { logTimeMs: 0, hasAccess: false, clusterVersion, revision, floor: revision };
+  const header = {
+    logTimeMs: 0,
+    hasAccess: false,
+    clusterVersion,
+    revision,
+    changesFloor: revision,
+    compactedRevision: 0,
+  };
   const seed = {
     nodeId: 0,
     members: [{ id: 0, addresses: [] }],

@@ -128,7 +128,7 @@ describe("a transaction", () => {
     const restored = await restoreState(snapshotState(machine));
     for (const state of [machine, restored]) {
       expect(write(state, compactBefore(3))).toBe(Outcome.compacted);
-      expect(() => state.data.at(bytes("a"), 2)).toThrow(RangeError);
+      expect([state.data.floor, state.data.compactedRevision]).toEqual([3, 3]);
       expect(textOf(state.data.at(bytes("a"), 3)!.value)).toBe("2");
       // Slightly lagging watches can still continue.
       expect(drainCursor(state.data.changes(1), ({ now }) => now.modRevision)).toEqual([2, 3, 4]);

@@ -103,7 +103,7 @@ function snapshotReader({ list, pairs }: BusyStore): Reader {
   const snapshot = list.snapshot();
   const changes = changesOf(list);
   const restored = new SkipList(null, maxHistoryBytes);
-  restored.restoreHistory(snapshot.floor, snapshot.revision);
+  restored.restoreHistory(snapshot);
   let round = 0;
   return {
     read: () =>

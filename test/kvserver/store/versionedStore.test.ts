@@ -190,7 +190,7 @@ describe("SkipList as a versioned store", () => {
         for (const store of [list, model]) startRevisions(store);
         const snapshot = list.snapshot();
         const restored = new SkipList(null, maxBytes);
-        restored.restoreHistory(snapshot.floor, snapshot.revision);
+        restored.restoreHistory(snapshot);
         const writes = during.values();
         const writeMore = (): void => {
           for (const action of writes) {
@@ -237,7 +237,7 @@ describe("SkipList as a versioned store", () => {
 test("revisions may be larger than 32 bits", () => {
   const first = 2 ** 40;
   const list = new SkipList();
-  list.restoreHistory(first, first);
+  list.restoreHistory({ revision: first, changesFloor: first, compactedRevision: 0 });
   for (const text of ["a", "b"]) {
     list.put(bytes("key"), bytes(text));
     list.commit();
@@ -260,7 +260,7 @@ test("changes are found after a revision jump, as caused by `mprpc data recover`
   const last = write(old, "a");
   const snapshot = old.snapshot();
   const list = new SkipList();
-  list.restoreHistory(snapshot.floor, 1e11);
+  list.restoreHistory({ ...snapshot, revision: 1e11 });
   list.restoreChange(snapshot.changes.next()!);
   list.restorePair(snapshot.pairs.next()!);
   snapshot.close();

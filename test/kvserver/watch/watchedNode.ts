@@ -132,8 +132,8 @@ export class WatchedNode {
 
   #copy(from: SkipList): SkipList {
     const copy = this.#newStore();
-    const { floor, revision, changes, pairs, close } = from.snapshot();
-    copy.restoreHistory(floor, revision);
+    const { changes, pairs, close, ...revisions } = from.snapshot();
+    copy.restoreHistory(revisions);
     for (let change = changes.next(); change; change = changes.next()) copy.restoreChange(change);
     for (let pair = pairs.next(); pair !== null; pair = pairs.next())
       if (pair !== undefined) copy.restorePair(pair);
