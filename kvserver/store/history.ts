@@ -216,7 +216,10 @@ export class History {
     const end = this.#events.end;
     let event = this.#first;
     let release = this.pin(this.#changesFloor);
-    const close = (): void => release();
+    const close = (): void => {
+      event = end;
+      release();
+    };
     const next = (): Change | null => {
       if (event === end) {
         // Unpin now rather than on close: reading the key-value pairs can take minutes, and a pinned history could grow

@@ -29,6 +29,19 @@ async function replica(restarts: readonly number[]): Promise<KvStateMachine> {
   return machine;
 }
 
+test.each([true, false])(
+  "a snapshot stores the compacted revision (with history: %s)",
+  async (withHistory) => {
+    const machine = machineOfVersion2();
+    for (let index = 1; index <= 4; index++) apply(machine, index);
+    machine.data.compact(3);
+    const { data } = await restoreState(snapshotState(machine, withHistory));
+    expect([data.compactedRevision, data.changesFloor]).toEqual([3, withHistory ? 1 : 5]);
+    data.compact(4);
+    expect([data.compactedRevision, data.floor]).toEqual([4, withHistory ? 4 : 5]);
+  },
+);
+
 test("replicas retain the same history, even after restoring a snapshot", async () => {
   const first = await replica([]);
   const { revision, floor } = first.data;

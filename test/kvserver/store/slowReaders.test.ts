@@ -79,11 +79,11 @@ function take<T>(cursor: Cursor<T>, max: number, use: (item: T) => void): boolea
   return true;
 }
 
-/** Reads a range at a revision that will not be compacted soon. */
+/** Reads a range at a pinned revision. Half of the readers start at a revision that is about to be evicted. */
 function rangeReader({ list, past }: BusyStore, prng: Prng, range: Range): Reader {
-  const revision = prng.pick(
-    [...past.keys()].filter((at) => at > (list.floor + list.revision) / 2),
-  );
+  const retained = [...past.keys()].filter((at) => at >= list.floor);
+  const revision = prng.chance(0.5) ? retained[0]! : prng.pick(retained);
+  const release = list.pin(revision);
   const [from, end] = [range.key, range.end].map(textOf) as [string, string];
   const expected = past
     .get(revision)!
@@ -94,7 +94,10 @@ function rangeReader({ list, past }: BusyStore, prng: Prng, range: Range): Reade
   const found: Pair[] = [];
   return {
     read: () => take(cursor, 5, (version) => found.push(pairOf(version))),
-    check: () => expect(found.join("\n")).toBe(expected.join("\n")),
+    check() {
+      release();
+      expect(found.join("\n")).toBe(expected.join("\n"));
+    },
   };
 }
 

@@ -14,7 +14,8 @@ import { getSampleSize } from "../../support/thorough.js";
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const textOf = (value: Uint8Array): string => Buffer.from(value).toString("latin1");
 
-const key = fc.constantFrom("", "\0", "a", "a\0", "b", "key", "p".repeat(40), "z").map(bytes);
+const keys = ["", "\0", "a", "a\0", "b", "key", "p".repeat(40), "z"].map(bytes);
+const key = fc.constantFrom(...keys);
 /** Sizes around the thresholds at which the storage strategy changes. */
 const value = fc
   .tuple(fc.constantFrom(0, 3, 40, 1_100, 16_300, 17_000), fc.nat(255))
@@ -31,10 +32,19 @@ const step = fc.oneof(
   },
   { weight: 3, arbitrary: fc.record({ kind: fc.constant("append" as const), key, value }) },
   { weight: 4, arbitrary: fc.record({ kind: fc.constant("delete" as const), key }) },
-  { weight: 8, arbitrary: fc.record({ kind: fc.constant("commit" as const) }) },
-  { weight: 1, arbitrary: fc.record({ kind: fc.constant("forget" as const), age: fc.nat(4) }) },
+  {
+    weight: 2,
+    arbitrary: fc.record({ kind: fc.constant("deleteSome" as const), range, maxKeys: fc.nat(4) }),
+  },
+  { weight: 1, arbitrary: fc.record({ kind: fc.constant("pin" as const), age: fc.nat(4) }) },
+  { weight: 1, arbitrary: fc.record({ kind: fc.constant("release" as const), which: fc.nat(3) }) },
+  { weight: 5, arbitrary: fc.record({ kind: fc.constant("commit" as const) }) },
+  { weight: 1, arbitrary: fc.record({ kind: fc.constant("compact" as const), age: fc.nat(4) }) },
 );
 type Step = typeof step extends fc.Arbitrary<infer T> ? T : never;
+
+/** The release function of every pin, including released ones. */
+const pins = new WeakMap<VersionedStore, (() => void)[]>();
 
 function apply(store: VersionedStore, action: Step): unknown {
   switch (action.kind) {
@@ -45,7 +55,16 @@ function apply(store: VersionedStore, action: Step): unknown {
       return store.append(action.key, action.value, 30_000);
     case "delete":
       return store.delete(action.key);
-    case "forget":
+    case "deleteSome":
+      return store.deleteSome(action.range, action.maxKeys);
+    case "pin": {
+      const release = store.pin(Math.max(store.pinnedFloor, store.revision - action.age));
+      pins.set(store, [release, ...(pins.get(store) ?? [])]);
+      return null;
+    }
+    case "release":
+      return pins.get(store)?.[action.which]?.();
+    case "compact":
       return store.compact(store.revision - action.age);
     default:
       return store.commit();
@@ -88,27 +107,34 @@ function newStores(maxHistoryBytes: number) {
 }
 
 function stateOf(store: VersionedStore): unknown {
-  const { revision, floor, size, bytes: total, historyBytes } = store;
+  const {
+    revision,
+    floor,
+    compactedRevision,
+    pinnedFloor,
+    size,
+    bytes: total,
+    historyBytes,
+  } = store;
   const everything = { key: bytes(""), end: endOfKeys };
   const past = [];
-  for (let at = floor; at <= revision; at++)
+  for (let at = pinnedFloor; at <= revision; at++)
     past.push(drainCursor(store.range(everything, at), (version) => described(version, true)));
   return {
-    numbers: { revision, floor, size, total, historyBytes },
-    now: drainCursor(store.range(everything, revision), (version) => described(version)),
+    numbers: { revision, floor, compactedRevision, pinnedFloor, size, total, historyBytes },
+    now: keys.map((name) => described(store.newest(name))),
     past,
-    changes: drainCursor(store.changes(store.changesFloor), describedChange),
+    changes: drainCursor(store.changes(pinnedFloor), describedChange),
   };
 }
 
-/** Applies the steps and enables revisions partway through, as a cluster upgrade does. */
+/** Applies the steps and enables revisions partway through, as a cluster upgrade does. May leave changes uncommitted. */
 function applyAll(stores: readonly VersionedStore[], steps: readonly Step[]): void {
   for (const [i, action] of steps.entries()) {
     if (i === 5) for (const store of stores) startRevisions(store);
     const results = stores.map((store) => apply(store, action));
     expect(new Set(results).size).toBeLessThan(2);
   }
-  for (const store of stores) store.commit();
 }
 
 function startRevisions(store: VersionedStore): void {
@@ -117,7 +143,7 @@ function startRevisions(store: VersionedStore): void {
 }
 
 const maxHistoryBytes = fc.constantFrom(0, 300, 3_000, 100_000);
-const steps = fc.array(step, { maxLength: 60 });
+const steps = fc.array(step, { maxLength: 60, size: "max" });
 
 describe("SkipList as a versioned store", () => {
   test("matches the reference model", () => {
@@ -138,7 +164,7 @@ describe("SkipList as a versioned store", () => {
         const { list, model } = newStores(maxBytes);
         applyAll([list, model], actions);
         expect(described(list.newest(wanted))).toEqual(described(model.newest(wanted)));
-        for (let at = list.floor; at <= list.revision; at++)
+        for (let at = list.pinnedFloor; at <= list.revision; at++)
           expect(described(list.at(wanted, at), true)).toEqual(
             described(model.at(wanted, at), true),
           );
@@ -156,27 +182,32 @@ describe("SkipList as a versioned store", () => {
     );
   });
 
-  test("reads a range at one revision while the store changes", () => {
+  test("reads a range and the changes at a pinned revision while the store changes", () => {
     const reading = fc.record({ range, reverse: fc.boolean(), age: fc.nat(5) });
     fc.assert(
-      fc.property(steps, steps, reading, (before, during, { range: wanted, reverse, age }) => {
-        const { list, model } = newStores(1_000_000);
-        applyAll([list, model], before);
+      fc.property(steps, steps, reading, maxHistoryBytes, (before, during, read, maxBytes) => {
+        const { range: wanted, reverse, age } = read;
+        const { list, model } = newStores(maxBytes);
         for (const store of [list, model]) startRevisions(store);
-        const revision = Math.max(list.floor, list.revision - age);
+        applyAll([list, model], before);
+        const revision = Math.max(list.pinnedFloor, list.revision - age);
+        list.pin(revision);
+        const changes = list.changes(revision);
         const expected = drainCursor(model.range(wanted, revision, reverse), (found) =>
           described(found, true),
         );
         const cursor = list.range(wanted, revision, reverse);
-        const read = [];
-        for (const action of during) {
-          if (action.kind !== "forget") apply(list, action);
-          const found = cursor.next();
-          if (!found) break;
-          read.push(described(found, true));
+        const actual = [];
+        for (const [i, action] of during.entries()) {
+          apply(list, action);
+          const found = i % 4 === 0 ? cursor.next() : null;
+          if (found) actual.push(described(found, true));
         }
-        read.push(...drainCursor(cursor, (found) => described(found, true)));
-        expect(read).toEqual(expected);
+        actual.push(...drainCursor(cursor, (found) => described(found, true)));
+        expect(actual).toEqual(expected);
+        expect(drainCursor(changes, describedChange)).toEqual(
+          drainCursor(model.changes(revision), describedChange),
+        );
       }),
       { numRuns: getSampleSize(500) },
     );
@@ -208,6 +239,8 @@ describe("SkipList as a versioned store", () => {
           writeMore();
         }
         snapshot.close();
+        for (const release of pins.get(model) ?? []) release();
+        pins.delete(model);
         expect(stateOf(restored)).toEqual(stateOf(model));
         applyAll([restored, model], during);
         expect(stateOf(restored)).toEqual(stateOf(model));
@@ -228,10 +261,20 @@ describe("SkipList as a versioned store", () => {
     expect(() => list.at(bytes("key"), 2)).toThrow(RangeError);
     expect(() => list.at(bytes("key"), 5)).toThrow(RangeError);
     expect(() => list.changes(2)).toThrow(RangeError);
+    expect(() => list.pin(2)).toThrow(RangeError);
     list.put(bytes("key"), bytes("d"));
     list.commit();
     expect(() => slow.next()).toThrow(/has been compacted/);
   });
+});
+
+test("a snapshot cannot be opened while changes are uncommitted", () => {
+  const list = new SkipList();
+  list.enableRevisions();
+  list.put(bytes("key"), bytes("value"));
+  expect(() => list.snapshot()).toThrow(/uncommitted/);
+  list.commit();
+  expect(list.snapshot().pairCount).toBe(1);
 });
 
 test("revisions may be larger than 32 bits", () => {

@@ -1,0 +1,141 @@
+import { expect, test } from "vitest";
+import { SkipList } from "../../../kvserver/skipList.js";
+import type { Cursor, Version } from "../../../kvserver/store/versionedStore.js";
+import { noBytes, toLatin1 } from "../../../lib/bytes.js";
+import { keysPerStep } from "../../../lib/scheduler.js";
+import { endOfKeys } from "../../../proto/keyValue.js";
+import { countCompares } from "../../support/countCompares.js";
+import { drainCursor } from "../../support/modelStore.js";
+
+const keyCount = 10_000;
+const everything = { key: noBytes, end: endOfKeys };
+/** Long enough to be compared with `Buffer.compare`, which `countCompares` counts. */
+const toKey = (n: number): Uint8Array => Buffer.from(String(n).padStart(200, "0"));
+const toNumber = ({ key }: Version): number => Number(toLatin1(key));
+const allNumbers = Array.from({ length: keyCount }, (_, n) => n);
+
+/** Returns a store at revision 2 that retains only its latest revision. */
+function createStore(): SkipList {
+  const list = new SkipList(null, 0);
+  list.enableRevisions();
+  for (const n of allNumbers) list.put(toKey(n), Buffer.from("old"));
+  list.commit();
+  return list;
+}
+
+/** Drains a cursor, and returns its keys and the most comparisons that one call made. */
+function measure(cursor: Cursor<Version>): { numbers: number[]; maxCompares: number } {
+  const compares = countCompares();
+  let maxCompares = 0;
+  const next = (): Version | null | undefined => {
+    const before = compares();
+    const version = cursor.next();
+    maxCompares = Math.max(maxCompares, compares() - before);
+    return version;
+  };
+  const numbers = drainCursor({ next }, toNumber);
+  return { numbers, maxCompares };
+}
+
+test.each(["uncommitted", "committed", "evicted", "restored"])(
+  "a small read before a large range delete that is %s does not scan the deletions",
+  (state) => {
+    let list = createStore();
+    list.pin(2);
+    while (list.deleteSome(everything, keysPerStep) > 0);
+    if (state !== "uncommitted") list.commit();
+    if (state === "evicted") {
+      list.put(toKey(0), noBytes);
+      list.commit();
+    }
+    if (state === "restored") {
+      const snapshot = list.snapshot();
+      list = new SkipList();
+      list.restoreHistory(snapshot);
+      drainCursor(snapshot.changes, (change) => list.restoreChange(change));
+    }
+    const compares = countCompares();
+    expect(toLatin1(list.at(toKey(77), 2)!.value)).toBe("old");
+    const cursor = list.range({ key: toKey(5_000), end: toKey(5_002) }, 2, true);
+    const numbers = [toNumber(cursor.next()!), toNumber(cursor.next()!), cursor.next()];
+    expect(numbers).toEqual([5_001, 5_000, null]);
+    expect(compares()).toBeGreaterThan(0);
+    expect(compares()).toBeLessThan(100);
+  },
+);
+
+test.each([false, true])(
+  "a cursor merges unordered deletions in steps (reverse: %s)",
+  (reverse) => {
+    const list = createStore();
+    for (const n of allNumbers) list.delete(toKey((n * 7_919) % keyCount));
+    list.commit();
+    const { numbers, maxCompares } = measure(list.range(everything, 2, reverse));
+    expect(numbers).toEqual(reverse ? allNumbers.toReversed() : allNumbers);
+    expect(maxCompares).toBeLessThan(20 * keysPerStep);
+  },
+);
+
+test("a cursor keeps up with a range delete that overtakes it", () => {
+  const list = createStore();
+  const cursor = list.range(everything, 2);
+  const numbers = allNumbers.map(() => {
+    list.deleteSome(everything, 3);
+    return toNumber(cursor.next()!);
+  });
+  expect(numbers).toEqual(allNumbers);
+});
+
+test("a cursor pauses within a long version chain, and resumes after the key is deleted", () => {
+  const list = createStore();
+  list.pin(2);
+  for (let i = 0; i < 10 * keysPerStep; i++) list.put(toKey(1), Buffer.from("new"));
+  list.commit();
+  const cursor = list.range({ key: toKey(1), end: toKey(3) }, 2);
+  let pauses = 0;
+  let version = cursor.next();
+  for (; version === undefined; version = cursor.next()) {
+    pauses++;
+    list.delete(toKey(1));
+    list.put(toKey(1), noBytes);
+    list.commit();
+  }
+  expect(pauses).toBeGreaterThanOrEqual(9);
+  expect([toNumber(version!), toLatin1(version!.value)]).toEqual([1, "old"]);
+  expect(drainCursor(cursor, toNumber)).toEqual([2]);
+});
+
+test("later writes free an evicted revision gradually, once it is no longer pinned", () => {
+  const list = new SkipList(null, 0);
+  list.enableRevisions();
+  const value = new Uint8Array(20_000);
+  for (let n = 0; n < 1_000; n++) list.put(toKey(n), value);
+  const release = list.pin(list.commit());
+  list.deleteSome(everything, Infinity);
+  list.commit();
+  const write = (times: number): void => {
+    for (let i = 0; i < times; i++) {
+      list.put(toKey(0), noBytes);
+      list.commit();
+    }
+  };
+  write(200);
+  expect(list.memoryBytes).toBeGreaterThan(20_000_000);
+  release();
+  write(1);
+  expect(list.memoryBytes).toBeGreaterThan(19_000_000);
+  write(200);
+  expect(list.memoryBytes).toBeLessThan(2_000_000);
+});
+
+test("large writes do not pile up behind many small evicted versions", () => {
+  const list = new SkipList(null, 0);
+  list.enableRevisions();
+  for (let i = 0; i < 50_000; i++) list.put(noBytes, noBytes);
+  const value = new Uint8Array(1_000_000);
+  for (let i = 0; i < 100; i++) {
+    list.commit();
+    list.put(noBytes, value);
+    expect(list.memoryBytes).toBeLessThan(30_000_000);
+  }
+});
