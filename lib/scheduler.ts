@@ -1,4 +1,5 @@
 import type { Environment } from "./environment.js";
+import { Fifo } from "./fifo.js";
 
 /**
  * Long-running work, written as a generator that yields after each step. A step should take well under a millisecond,
@@ -9,15 +10,20 @@ export type Job<Result = void> = Generator<void, Result, void>;
 /** The number of keys, events or similar items that make up one step of a job. */
 export const keysPerStep = 256;
 
-/** Time for jobs per event-loop iteration, so that heartbeats and other requests are not delayed. */
-const maxTickMs = 4;
+/** Time for requests and jobs per event-loop iteration, after which timers and peers are served. */
+const maxTickMs = 10;
 /**
- * Jobs run for as long as the other work took since they last ran, but at least this long. Short requests therefore
- * stay fast on an idle node, and jobs get half of a busy node's time.
+ * Queued jobs run for as long as the other work took since they last ran, within these bounds. Short requests therefore
+ * stay fast on an idle node, and a busy node still makes progress on its jobs.
  */
-const minTickMs = 0.25;
-/** Bounds a tick under a virtual clock, which does not advance while a job runs. */
-const maxStepsPerTick = 256;
+const minSliceMs = 0.25;
+const maxSliceMs = 4;
+/** Bounds a slice under a virtual clock, which does not advance while a job runs. */
+const maxStepsPerSlice = 256;
+/** Requests between clock reads, which are too slow to do per request. */
+const requestsPerClockCheck = 64;
+/** The first step of a job counts as this many requests. */
+const requestsPerStep = 16;
 
 /** Owns the jobs that run before all others. */
 export const urgent = Symbol("urgent");
@@ -26,15 +32,27 @@ export const urgent = Symbol("urgent");
 type Step = () => boolean;
 
 /**
- * Runs jobs in slices, within one time budget per event-loop iteration. Owners take turns. Each owner's jobs run one
- * after the other, so that only one of them holds partial results.
+ * A thread's time budget per event-loop iteration (tick), shared by the requests of all ports and by all jobs. It keeps
+ * client work from delaying heartbeats.
+ *
+ *     tick: ─► a slice of queued jobs ─► connections that waited ─► new requests ─► budget is spent: wait
+ *
+ * The owners of jobs take turns. Each owner's queued jobs run one after the other, so that only one of them holds more
+ * than the results of its first step.
  */
 export class Scheduler {
   readonly #environment: Pick<Environment, "now" | "setTimer">;
   /** Unfinished jobs by owner, in round-robin order. */
-  readonly #queues = new Map<unknown, Step[]>();
-  #spentMs = 0;
-  #steps = 0;
+  readonly #queues = new Map<unknown, Fifo<Step>>();
+  /** Connections to resume in a later tick. */
+  readonly #waiting = new Fifo<() => void>();
+  #requestsUntilCheck = requestsPerClockCheck;
+  /** Set at the tick's first clock check, so that ticks with few requests never read the clock. */
+  #tickEndMs: number | null = null;
+  #isSpent = false;
+  /** Total estimated cost of deferred tasks, which is added to the clock. */
+  #chargedMs = 0;
+  #isUrgentTurn = false;
   #isScheduled = false;
 
   constructor(environment: Pick<Environment, "now" | "setTimer">) {
@@ -63,52 +81,105 @@ export class Scheduler {
       if (next.done === true) done(next.value);
       return next.done === true;
     };
-    if (this.#spentMs >= maxTickMs || !this.#timed(step)) this.#enqueue(owner, step);
+    if (!this.spend(requestsPerStep) || !step()) this.#enqueue(owner, step);
+  }
+
+  /**
+   * Runs `task` as a one-step job, never synchronously, and after pending I/O.
+   * @param costMs the estimated time of the work that `task` only triggers, such as a socket write.
+   */
+  defer(task: () => void, owner: unknown, costMs: number): void {
+    this.#enqueue(owner, () => {
+      this.#chargedMs += costMs;
+      task();
+      return true;
+    });
+  }
+
+  /** Charges for `requests` requests or equivalent work. Returns true if this tick has budget left. */
+  spend(requests: number): boolean {
+    this.#requestsUntilCheck -= requests;
+    if (this.#requestsUntilCheck <= 0) this.#checkClock();
+    return !this.#isSpent;
+  }
+
+  /** Calls `resume` in a later tick with budget left, after the callers already waiting. It must `spend` as it works. */
+  wait(resume: () => void): void {
+    this.#waiting.push(resume);
     this.#schedule();
   }
 
   #enqueue(owner: unknown, step: Step): void {
-    const queue = this.#queues.get(owner);
-    if (queue === undefined) this.#queues.set(owner, [step]);
-    else queue.push(step);
+    let queue = this.#queues.get(owner);
+    if (queue === undefined) this.#queues.set(owner, (queue = new Fifo()));
+    queue.push(step);
+    this.#schedule();
   }
 
-  #timed(step: Step): boolean {
-    const startMs = this.#environment.now();
-    const isDone = step();
-    this.#spentMs += this.#environment.now() - startMs;
-    return isDone;
+  #now(): number {
+    return this.#environment.now() + this.#chargedMs;
+  }
+
+  #checkClock(): number {
+    const nowMs = this.#now();
+    this.#requestsUntilCheck = requestsPerClockCheck;
+    this.#tickEndMs ??= nowMs + maxTickMs;
+    this.#isSpent = nowMs >= this.#tickEndMs;
+    this.#schedule();
+    return nowMs;
   }
 
   #schedule(): void {
-    if (this.#isScheduled || (this.#queues.size === 0 && this.#spentMs < maxTickMs)) return;
+    if (this.#isScheduled) return;
     this.#isScheduled = true;
-    const pausedMs = this.#environment.now();
-    this.#environment.setTimer(0, () => this.#resume(this.#environment.now() - pausedMs));
+    const pausedMs = this.#now();
+    this.#environment.setTimer(0, () => this.#beginTick(pausedMs));
   }
 
-  #resume(otherWorkMs: number): void {
-    const budgetMs = Math.min(Math.max(otherWorkMs, minTickMs), maxTickMs);
-    this.#spentMs = 0;
-    this.#steps = 0;
+  #beginTick(pausedMs: number): void {
+    this.#tickEndMs = null;
+    this.#isSpent = false;
+    if (this.#queues.size === 0 && this.#waiting.length === 0) {
+      this.#isScheduled = false;
+      return;
+    }
     try {
-      while (this.#queues.size > 0 && this.#spentMs < budgetMs && this.#steps < maxStepsPerTick)
-        this.#runNext();
+      this.#runSlice(pausedMs);
     } finally {
-      this.#spentMs = 0;
       this.#isScheduled = false;
       this.#schedule();
+    }
+    // Resume at least one, even if a long step has spent the budget.
+    for (let count = this.#waiting.length; count > 0; count--) {
+      this.#waiting.shift()!();
+      if (!this.spend(1)) return;
+    }
+  }
+
+  #runSlice(pausedMs: number): void {
+    const startMs = this.#checkClock();
+    const endMs = startMs + Math.min(Math.max(startMs - pausedMs, minSliceMs), maxSliceMs);
+    for (let steps = 0; steps < maxStepsPerSlice && this.#queues.size > 0; steps++) {
+      this.#runNext();
+      if (this.#checkClock() >= endMs) return;
     }
   }
 
   /** Every other step is urgent, so that a stream of urgent jobs cannot starve the rest. */
   #runNext(): void {
-    const isUrgent = this.#steps++ % 2 === 0 && this.#queues.has(urgent);
+    this.#isUrgentTurn = !this.#isUrgentTurn;
+    const isUrgent = this.#isUrgentTurn && this.#queues.has(urgent);
     const owner = isUrgent ? urgent : this.#queues.keys().next().value;
     const queue = this.#queues.get(owner)!;
-    if (this.#timed(queue[0]!)) queue.shift();
-    this.#queues.delete(owner);
-    if (queue.length > 0) this.#queues.set(owner, queue);
+    // A step whose callback throws has finished too.
+    let isDone = true;
+    try {
+      isDone = queue.first!();
+    } finally {
+      if (isDone) queue.shift();
+      this.#queues.delete(owner);
+      if (queue.length > 0) this.#queues.set(owner, queue);
+    }
   }
 }
 

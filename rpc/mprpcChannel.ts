@@ -17,7 +17,7 @@ import { callWithRetries, streamWithRetries } from "./client/attempts.js";
 import { ClientConnection, type ClientConnectionOwner } from "./client/clientConnection.js";
 import { DeadlineTimer } from "./connection/deadlineTimer.js";
 import { Dialer, type DialOwner, type ServerAddress } from "./client/dial.js";
-import { Fifo } from "./connection/fifo.js";
+import { Fifo } from "../lib/fifo.js";
 import { toRequestSource, type Requests } from "./client/requestSource.js";
 import { MprpcController, type CallOptions } from "./mprpcController.js";
 import type {

@@ -13,7 +13,6 @@ import {
 import { MethodTable } from "./server/methodTable.js";
 import { CallLoad } from "./server/serverCall.js";
 import { ServerConnection, type ServerConnectionOwner } from "./server/serverConnection.js";
-import { TickBudget } from "./server/tickBudget.js";
 import type { ServerErrorContext } from "./server/serverErrors.js";
 import type { MethodDescriptor, RpcService, ServiceDescriptor } from "./api/service.js";
 import { serverTlsOptionNames, type ServerTlsOptions } from "./tls/tlsOptions.js";
@@ -69,7 +68,6 @@ export class RpcProvider {
       options,
       methods: new MethodTable(),
       load: new CallLoad(options.maxTotalCallsInFlight),
-      budget: new TickBudget(),
       onError,
       tls,
       interceptors,

@@ -1,7 +1,7 @@
 import { randomInt } from "node:crypto";
 import type { ClientHttp2Stream } from "node:http2";
 import type protobuf from "protobufjs";
-import { Fifo } from "../../rpc/connection/fifo.js";
+import { Fifo } from "../../lib/fifo.js";
 import { EtcdClient, etcdType, framed, prefixBytes } from "../kv/etcdClient.js";
 import { LeanEtcdClient } from "../kv/leanEtcdClient.js";
 import type { DataClient, KeyRange, Lease, SwapResult } from "./client.js";

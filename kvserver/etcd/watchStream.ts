@@ -3,7 +3,7 @@ import type { StreamOutput, StreamSource } from "../../rpc/api/service.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { equalBytes } from "../../lib/bytes.js";
-import { Fifo } from "../../rpc/connection/fifo.js";
+import { Fifo } from "../../lib/fifo.js";
 import { watchLimits } from "../options.js";
 import { hasLeader } from "../service/linearizableReads.js";
 import { cancelReasonOf, etcdError, rejectionError } from "./errors.js";

@@ -1,4 +1,4 @@
-import { Fifo } from "../connection/fifo.js";
+import { Fifo } from "../../lib/fifo.js";
 import { streamsRequests, type MethodDescriptor } from "../api/service.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 import { iterate } from "../streams/streamSource.js";

@@ -3,7 +3,7 @@ import { TLSSocket } from "node:tls";
 import { maxTransferMs, type RpcOptions } from "../options.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
 import { tick } from "../../lib/tick.js";
-import { Fifo } from "./fifo.js";
+import { Fifo } from "../../lib/fifo.js";
 
 /** Output is flushed before the end of the tick once it reaches this size. */
 export const flushBytes = 16 * 1024;

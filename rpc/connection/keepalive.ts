@@ -1,7 +1,7 @@
-import { PacedTasks } from "./pacedTasks.js";
+import { scheduler } from "./threadScheduler.js";
 
-/** Keepalive checks per tick when many are due at once. */
-export const pacedTasksPerTick = 64;
+/** Estimated cost of sending a ping. Thousands of connections that were opened together also ping together. */
+const pingCostMs = 1 / 16;
 
 export interface KeepaliveOwner {
   /** True if the peer is known to support pings. */
@@ -70,7 +70,7 @@ export class Keepalive {
   readonly #onTimer = (): void => {
     // After a process pause, timers fire before sockets are read. Defer the check until after I/O, so that data
     // received during the pause counts.
-    checks.run(this.#checkUnlessStopped);
+    scheduler.defer(this.#checkUnlessStopped, Keepalive, pingCostMs);
   };
 
   readonly #checkUnlessStopped = (): void => {
@@ -100,6 +100,3 @@ export class Keepalive {
     this.#wait(this.#timeoutMs);
   }
 }
-
-/** Keepalive checks of all connections in the process. */
-const checks = new PacedTasks(pacedTasksPerTick, "oldest first");

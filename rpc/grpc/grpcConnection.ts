@@ -1,7 +1,7 @@
 import type { Socket } from "node:net";
 import { decodePart } from "../api/service.js";
 import { RpcStatus, type RpcError } from "../api/status.js";
-import { Fifo } from "../connection/fifo.js";
+import { Fifo } from "../../lib/fifo.js";
 import { IdleTimer, type IdleTimerOwner } from "../connection/idleTimer.js";
 import { isSystemError } from "../connection/systemError.js";
 import { acceptHttp2 } from "../http2/http2Connection.js";
@@ -117,7 +117,7 @@ export class GrpcConnection
       maxStreams: options.maxCallsInFlight + options.maxStreams + rpcLimits.maxWaitingCalls,
       windowBytes: options.streamWindowBytes,
     };
-    this.#http2 = acceptHttp2(socket, this, limits, owner.budget);
+    this.#http2 = acceptHttp2(socket, this, limits);
   }
 
   end(): void {

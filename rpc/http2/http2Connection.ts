@@ -2,6 +2,7 @@ import type { Socket } from "node:net";
 import { Connection, type ConnectionOwner } from "../connection/connection.js";
 import { FrameWatch, type FrameProgress } from "../connection/frameWatch.js";
 import { Keepalive, type KeepaliveOwner } from "../connection/keepalive.js";
+import { scheduler } from "../connection/threadScheduler.js";
 import {
   Http2Error,
   type Http2Connection,
@@ -9,7 +10,6 @@ import {
   type Http2Limits,
 } from "../grpc/transport.js";
 import { rpcLimits } from "../options.js";
-import type { TickBudget } from "../server/tickBudget.js";
 import { isTlsHello } from "../tls/tlsError.js";
 import {
   maxFrameBytes,
@@ -31,9 +31,8 @@ export function acceptHttp2(
   socket: Socket,
   owner: Http2ConnectionOwner,
   limits: Http2Limits,
-  budget: TickBudget,
 ): Http2Connection {
-  return new ServerSession(socket, owner, limits, budget);
+  return new ServerSession(socket, owner, limits);
 }
 
 /** The ping payload is irrelevant, because any frame proves that the client is alive. */
@@ -52,7 +51,6 @@ class ServerSession
 {
   readonly #owner: Http2ConnectionOwner;
   readonly #limits: Http2Limits;
-  readonly #budget: TickBudget;
   readonly #connection: Connection;
   readonly #sender: Sender;
   readonly #streams: ServerStreams;
@@ -68,14 +66,8 @@ class ServerSession
   /** True while a received chunk is deferred because this tick's budget is exhausted. */
   #waitsForTick = false;
 
-  constructor(
-    socket: Socket,
-    owner: Http2ConnectionOwner,
-    limits: Http2Limits,
-    budget: TickBudget,
-  ) {
+  constructor(socket: Socket, owner: Http2ConnectionOwner, limits: Http2Limits) {
     this.#owner = owner;
-    this.#budget = budget;
     this.#limits = limits;
     this.#connection = new Connection(socket, this, limits);
     this.#sender = new Sender(this.#connection, limits, this);
@@ -165,10 +157,10 @@ class ServerSession
 
   onData(chunk: Buffer): void {
     this.#keepalive.recordActivity();
-    if (this.#closing || this.#budget.spend(0)) return this.#read(chunk);
+    if (this.#closing || scheduler.spend(0)) return this.#read(chunk);
     this.#waitsForTick = true;
     this.#updateReading();
-    this.#budget.wait(() => {
+    scheduler.wait(() => {
       this.#waitsForTick = false;
       this.#read(chunk);
       this.#updateReading();
@@ -189,7 +181,7 @@ class ServerSession
     this.#anyData = true;
     this.#sender.run();
     this.#frameWatch.onChunk();
-    this.#budget.spend(this.framesRead - framesRead);
+    scheduler.spend(this.framesRead - framesRead);
   }
 
   onOutputFull(full: boolean): void {
@@ -215,13 +207,15 @@ class ServerSession
     this.#frameWatch.stop();
     this.#keepalive.stop();
     if (this.#lingerTimer !== null) clearTimeout(this.#lingerTimer);
-    this.#budget.run(() => {
+    const endCalls = (): void => {
       const { streams } = this;
       this.#streams.resetAll();
       // Canceling a call costs about as much as starting one.
-      this.#budget.spend(streams);
+      scheduler.spend(streams);
       this.#owner.onClosed(this.#error ?? error);
-    });
+    };
+    if (scheduler.spend(0)) endCalls();
+    else scheduler.wait(endCalls);
   }
 
   #fail(error: Error): void {

@@ -1,6 +1,6 @@
 import { tick } from "../../lib/tick.js";
 import { maxWriteBytesPerTick, type Connection } from "../connection/connection.js";
-import { Fifo } from "../connection/fifo.js";
+import { Fifo } from "../../lib/fifo.js";
 import type { HeaderList, Http2Limits } from "../grpc/transport.js";
 import { rpcLimits } from "../options.js";
 import type { ByteWriter } from "../protobuf/byteWriter.js";

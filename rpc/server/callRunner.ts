@@ -3,7 +3,7 @@ import { TLSSocket } from "node:tls";
 import { asError } from "../../lib/errors.js";
 import { isLoopback } from "../../lib/loopback.js";
 import { DeadlineTimer } from "../connection/deadlineTimer.js";
-import { Fifo } from "../connection/fifo.js";
+import { Fifo } from "../../lib/fifo.js";
 import { peerIdentity } from "../api/peerIdentity.js";
 import { streamsReplies } from "../api/service.js";
 import { RpcError, RpcStatus } from "../api/status.js";
@@ -28,7 +28,6 @@ import {
   tooMuchMemory,
   type ServerErrorContext,
 } from "./serverErrors.js";
-import type { TickBudget } from "./tickBudget.js";
 
 /** Maximum time that reading from a client stays paused while none of its calls completes. */
 export const parkedTimeoutMs = 5_000;
@@ -38,7 +37,6 @@ export interface ProviderContext {
   readonly options: RpcOptions;
   readonly methods: MethodTable;
   readonly load: CallLoad;
-  readonly budget: TickBudget;
   readonly onError: (error: Error, context: ServerErrorContext) => void;
 }
 

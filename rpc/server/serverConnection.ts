@@ -4,6 +4,7 @@ import { Connection, type ConnectionOwner } from "../connection/connection.js";
 import { FrameWatch } from "../connection/frameWatch.js";
 import { IdleTimer, type IdleTimerOwner } from "../connection/idleTimer.js";
 import { Keepalive, type KeepaliveOwner } from "../connection/keepalive.js";
+import { scheduler } from "../connection/threadScheduler.js";
 import { FrameReader, type FrameSink } from "../frames/frameReader.js";
 import {
   cancelFlag,
@@ -198,16 +199,15 @@ export class ServerConnection
     if (error !== null && !isSystemError(error)) {
       this.#owner.onError(error, { peer: this.#peer, method: "" });
     }
-    const { budget } = this.#owner;
     const endCalls = (): void => {
       const { callsRunning } = this.#dispatch;
       this.#dispatch.onClosed(error === null);
       // Canceling a call costs about as much as starting one.
-      budget.spend(callsRunning);
+      scheduler.spend(callsRunning);
       this.#owner.onConnectionClosed(this);
     };
-    if (this.#privileged) endCalls();
-    else budget.run(endCalls);
+    if (this.#privileged || scheduler.spend(0)) endCalls();
+    else scheduler.wait(endCalls);
   }
 
   onOutputFull(full: boolean): void {
@@ -266,7 +266,7 @@ export class ServerConnection
    */
   #countRequest(): void {
     if (this.#tick !== tick.count) this.#beginTick();
-    const hasCapacity = this.#privileged || this.#owner.budget.spend(1);
+    const hasCapacity = this.#privileged || scheduler.spend(1);
     if (--this.#requestsLeft <= 0 || !hasCapacity) this.#waitForTick();
   }
 
@@ -277,7 +277,7 @@ export class ServerConnection
       this.#setPaused(pausedUntilNextTick, false);
     };
     if (this.#privileged) setImmediate(resume);
-    else this.#owner.budget.wait(resume);
+    else scheduler.wait(resume);
   }
 
   #beginTick(): void {

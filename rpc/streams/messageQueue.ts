@@ -1,4 +1,4 @@
-import { Fifo } from "../connection/fifo.js";
+import { Fifo } from "../../lib/fifo.js";
 
 /** A received message that has not been consumed yet. */
 interface Arrived<T> {

@@ -1,5 +1,5 @@
 import { Readable } from "node:stream";
-import { Fifo } from "../connection/fifo.js";
+import { Fifo } from "../../lib/fifo.js";
 import type { StreamOutput, StreamSource } from "../api/service.js";
 import type { MprpcController } from "../mprpcController.js";
 

@@ -1,16 +1,16 @@
 import { Socket } from "node:net";
 import { createServer, type Server, type TLSSocket } from "node:tls";
 import { getErrorCode } from "../../lib/errors.js";
-import { PacedTasks } from "../connection/pacedTasks.js";
 import { isSystemError } from "../connection/systemError.js";
+import { scheduler } from "../connection/threadScheduler.js";
 import type { RpcOptions } from "../options.js";
 import { FirstBytes } from "./firstBytes.js";
 import { isTlsHello, tlsErrorText } from "./tlsError.js";
 import type { TlsCredentials } from "./tlsFiles.js";
 import { CredentialsCache, defaultTlsMinVersion, type ServerTlsOptions } from "./tlsOptions.js";
 
-/** Handshake limit per tick. Each costs milliseconds of CPU, so a burst could delay heartbeats. */
-export const tlsHandshakesPerTick = 4;
+/** Estimated CPU time of a handshake. A burst of them could delay heartbeats. */
+const handshakeCostMs = 1;
 
 export interface TlsAcceptorOwner {
   /** `socket` has completed its TLS handshake, or is plaintext if `allowPlain` is set. */
@@ -31,7 +31,7 @@ type TimeLimits = Pick<RpcOptions, "tlsHandshakeTimeoutMs" | "firstRequestTimeou
  * Process-wide queue of TLS handshakes. It is LIFO because, under overload, the clients that have waited longest are
  * about to time out, so their handshakes would be wasted.
  */
-const handshakes = new PacedTasks(tlsHandshakesPerTick, "newest first");
+const handshakes: (() => void)[] = [];
 
 /**
  * Performs server-side TLS handshakes. Each handshake uses the credentials that are current when it starts; new
@@ -87,7 +87,8 @@ export class TlsAcceptor {
     socket.on("close", () => this.#removePending(connectionKey, socket));
     const first = new FirstBytes(socket, this.#maxSilenceMs, (bytes) => {
       if (!this.#allowPlain || isTlsHello(bytes)) {
-        handshakes.run(() => this.#beginHandshake(socket, first));
+        handshakes.push(() => this.#beginHandshake(socket, first));
+        scheduler.defer(() => handshakes.pop()!(), handshakes, handshakeCostMs);
       } else {
         first.unshift();
         this.#removePending(connectionKey, socket);

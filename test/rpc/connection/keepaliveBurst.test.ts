@@ -1,9 +1,5 @@
 import { expect, test } from "vitest";
-import {
-  Keepalive,
-  type KeepaliveOwner,
-  pacedTasksPerTick,
-} from "../../../rpc/connection/keepalive.js";
+import { Keepalive, type KeepaliveOwner } from "../../../rpc/connection/keepalive.js";
 import { until } from "../support.js";
 import { closeLater } from "../../support/cleanup.js";
 
@@ -20,7 +16,7 @@ function countTicks(): { now: number; stop: () => void } {
 }
 
 test("when many connections go idle together, only a few are pinged per tick", async () => {
-  const count = 10 * pacedTasksPerTick;
+  const count = 640;
   const pingsOf = new Map<number, number>();
   const pinged = new Set<KeepaliveOwner>();
   const ticks = countTicks();
@@ -40,5 +36,5 @@ test("when many connections go idle together, only a few are pinged per tick", a
   }
   await until(() => pinged.size === count, "every connection is pinged");
   ticks.stop();
-  expect(Math.max(...pingsOf.values())).toBeLessThanOrEqual(2 * pacedTasksPerTick);
+  expect(Math.max(...pingsOf.values())).toBeLessThanOrEqual(128);
 });

@@ -11,7 +11,6 @@ import { HpackDecoder } from "../../../rpc/http2/hpackDecoder.js";
 import { acceptHttp2 } from "../../../rpc/http2/http2Connection.js";
 import { rpcDefaults } from "../../../rpc/options.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
-import { TickBudget } from "../../../rpc/server/tickBudget.js";
 import { closeLater, rawClient, until, type RawSocket } from "../support.js";
 import { listenOnLoopback } from "../../support/listen.js";
 
@@ -79,7 +78,6 @@ export class TestServer {
   ): Promise<TestServer> {
     const test = new TestServer();
     const all = { ...rpcDefaults, windowBytes: 65_535, ...limits };
-    const budget = new TickBudget();
     const server = createServer({ allowHalfOpen: true }, (socket) => {
       const owner = {
         onRequest(stream: Http2Stream, list: HeaderList): TestRequest {
@@ -90,7 +88,7 @@ export class TestServer {
         onDrain: () => test.timesDrained++,
         onClosed: (error: Error | null) => test.endings.push(error),
       };
-      test.connections.push(acceptHttp2(socket, owner, all, budget));
+      test.connections.push(acceptHttp2(socket, owner, all));
     });
     test.port = await listenOnLoopback(server);
     closeLater(async () => {

@@ -113,6 +113,25 @@ test("many concurrent clients don't block the event loop, and all their requests
   expect(largest()).toBeLessThanOrEqual(run / 5);
 });
 
+test("all providers of a thread share one budget", async () => {
+  let run = 0;
+  const clients = [];
+  for (let i = 0; i < 40; i++) {
+    const { service, port, provider } = await startProvider();
+    service.get = () => {
+      run++;
+      busyWait();
+      return { Err: bytes("OK") };
+    };
+    clients.push(await rawClient(port));
+    await until(() => provider.connections === 1, "the connection was accepted");
+  }
+  const largest = trackMaxPerTick(() => run);
+  for (const client of clients) client.send(burst);
+  await until(() => run === burstRequests * clients.length, "all requests were executed");
+  expect(largest()).toBeLessThanOrEqual(run / 5);
+});
+
 test("when many clients disconnect together, their calls are canceled over several ticks", async () => {
   const { service, port, provider } = await startProvider();
   let [run, cancelled] = [0, 0];

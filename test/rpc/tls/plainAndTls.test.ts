@@ -1,7 +1,6 @@
 import { describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import type { CallOrigin } from "../../../rpc/index.js";
-import { tlsHandshakesPerTick } from "../../../rpc/tls/tlsAcceptor.js";
 import { hasOpenssl } from "../../support/certificates.js";
 import { eventually } from "../../support/eventually.js";
 import {
@@ -99,7 +98,7 @@ describe.runIf(hasOpenssl)("when many clients start a handshake concurrently", (
       await new Promise((resolve) => setImmediate(resolve));
     }
     // The event loop may start another tick between two samples.
-    expect(Math.max(...perTick)).toBeLessThanOrEqual(2 * tlsHandshakesPerTick);
+    expect(Math.max(...perTick)).toBeLessThanOrEqual(8);
   });
 
   test("the newest handshake is started first, because older clients are about to time out", async () => {

@@ -27,11 +27,6 @@ export class Fifo<T> {
     return item;
   }
 
-  /** Removes and returns the newest item. */
-  pop(): T | undefined {
-    return this.length === 0 ? undefined : this.#items.pop();
-  }
-
   /** Removes and returns the item with the highest `score`; ties go to the oldest. */
   takeMax(score: (item: T) => number): T | undefined {
     let best = this.#first;
