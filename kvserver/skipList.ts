@@ -239,7 +239,7 @@ export class SkipList implements VersionedStore {
     this.#isChanged = false;
     if (!this.#revisionsEnabled) return this.#revision;
     this.#revision = this.#nextRevision++;
-    this.#history.trim(this.#revision);
+    this.#history.commit();
     return this.#revision;
   }
 

@@ -1,7 +1,8 @@
 /**
  * A ring buffer with one fixed-size record per change to the store, in pages of 4096 records:
  *
- *     event    | f64 revision | f64 total cost of earlier events |   and   | i32 run | i32 before | i32 now |
+ *     event    | f64 revision | f64 total cost of earlier events |
+ *              | i32 cost | i32 position in its run | i32 block before | i32 block now |
  *
  * Event numbers increase monotonically. Pages are addressed by the low bits of the number, so the 30-bit ID from
  * `toEventId` identifies an event for as long as it is in the buffer.
@@ -15,7 +16,8 @@ const doublesPerEvent = 2;
 const runField = 0;
 const beforeField = 1;
 const nowField = 2;
-const intsPerEvent = 3;
+const costField = 3;
+const intsPerEvent = 4;
 const eventBytes = 8 * doublesPerEvent + 4 * intsPerEvent;
 const idMask = (1 << 30) - 1;
 /**
@@ -37,6 +39,8 @@ export class EventRing {
   /** The page that was emptied last, kept for reuse. */
   #sparePage: Page | null = null;
   #total = totalModulus - 1000;
+  /** The position of the last event in its run. */
+  #run = 0;
   #begin = firstEvent;
   #end = firstEvent;
 
@@ -59,13 +63,14 @@ export class EventRing {
   push(revision: number, cost: number, before: number, now: number, extendsRun: boolean): number {
     const event = this.#end;
     // The mask splits a run that would overflow the field.
-    const run = extendsRun ? (event - this.runStart(event - 1)) & idMask : 0;
+    this.#run = extendsRun ? (this.#run + 1) & idMask : 0;
     if ((event & pageMask) === 0) this.#openPage();
     const { doubles, ints } = this.#getPage(event);
     doubles[doubleIndexOf(event) + revisionField] = revision;
     doubles[doubleIndexOf(event) + totalField] = this.#total;
     const at = indexOf(event);
-    ints[at + runField] = run;
+    ints[at + runField] = this.#run;
+    ints[at + costField] = cost;
     ints[at + beforeField] = before;
     ints[at + nowField] = now;
     this.#total += cost;
@@ -84,6 +89,10 @@ export class EventRing {
 
   revision(event: number): number {
     return this.#getPage(event).doubles[doubleIndexOf(event) + revisionField]!;
+  }
+
+  cost(event: number): number {
+    return this.#getPage(event).ints[indexOf(event) + costField]!;
   }
 
   /** Returns the total cost of `event` and all later events. `event` may be `end`. */

@@ -34,6 +34,8 @@ export class History {
   readonly #maxBytes: number;
   readonly #events = new EventRing();
   #first = this.#events.begin;
+  /** The first uncommitted event. */
+  #uncommitted = this.#events.begin;
   /** All changes after this revision are retained. */
   #changesFloor = 1;
   /** The revision of the last explicit compaction. */
@@ -120,19 +122,19 @@ export class History {
     this.#free(freedPerChange + cost / bytesPerFreed);
   }
 
-  /** Evicts the oldest revisions until the history fits its limit. The latest revision is always kept. */
-  trim(newest: number): void {
+  /** Ends a revision, and evicts earlier ones until the history fits its limit. */
+  commit(): void {
     const events = this.#events;
-    // Usually only a few events are evicted, so the step starts small. It doubles until it overshoots, then halves.
+    const latest = this.#uncommitted;
+    this.#uncommitted = events.end;
+    // Usually only one event is evicted, so the step starts small. It grows until it overshoots, then halves.
     let kept = this.#first;
-    for (let step = 1, isGrowing = true; step >= 1; step = isGrowing ? 2 * step : step >> 1) {
-      const last = kept + step - 1;
-      if (
-        last < events.end &&
-        events.costFrom(last) > this.#maxBytes &&
-        events.revision(last) < newest
-      )
-        kept += step;
+    for (
+      let step = 1, isGrowing = true;
+      step > 0;
+      step = isGrowing ? (kept - this.#first) | 0 : step >> 1
+    ) {
+      if (kept + step <= latest && events.costFrom(kept + step - 1) > this.#maxBytes) kept += step;
       else isGrowing = false;
     }
     if (kept === this.#first) return;
@@ -258,6 +260,7 @@ export class History {
     const cost = changeOverheadBytes + now.key.length + (before?.value.length ?? 0);
     const extendsRun = this.#extendsRun(now.version === 0 ? block : noBlock);
     const event = this.#events.push(now.modRevision, cost, block, noBlock, extendsRun);
+    this.#uncommitted = event + 1;
     if (block !== noBlock) this.restored(now.key, block);
     if (now.version > 0) this.#unfinished.set(toLatin1(now.key), event);
   }
@@ -292,13 +295,11 @@ export class History {
   #free(maxEvents: number): void {
     const events = this.#events;
     const end = Math.min(this.#first, events.begin + maxEvents);
-    const { pinnedFloor } = this;
-    for (let event = events.begin; event < end && events.revision(event) <= pinnedFloor; event++) {
+    for (let event = events.begin; event < end; event++) {
+      if (this.#pins.length > 0 && events.revision(event) > this.#pins[0]!) return;
       const block = events.before(event);
-      if (block !== noBlock) {
-        const cost = events.costFrom(event) - events.costFrom(event + 1);
-        this.#versions.release(block, cost - changeOverheadBytes);
-      }
+      if (block !== noBlock)
+        this.#versions.release(block, events.cost(event) - changeOverheadBytes);
       events.shift();
     }
   }

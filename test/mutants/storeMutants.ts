@@ -41,7 +41,7 @@ export const storeMutants: readonly Mutant[] = [
     breaks: "dropped versions are freed although an open snapshot has not read them yet",
     layer,
     file: "kvserver/store/history.ts",
-    from: " && events.revision(event) <= pinnedFloor",
+    from: "if (this.#pins.length > 0 && events.revision(event) > this.#pins[0]!) return;",
     to: "",
   },
   {

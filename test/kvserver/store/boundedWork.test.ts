@@ -128,6 +128,28 @@ test("later writes free an evicted revision gradually, once it is no longer pinn
   expect(list.memoryBytes).toBeLessThan(2_000_000);
 });
 
+test("evicted versions stay readable under a pin while freeing older ones relocates them", () => {
+  const list = new SkipList(null, 0);
+  list.enableRevisions();
+  const write = (n: number, text: string): void => {
+    list.put(toKey(n), Buffer.from(text.padEnd(1_000)));
+    list.commit();
+  };
+  // One block in eight stays pinned. The others are freed after it has been evicted, which leaves the slabs sparse.
+  const releaseOld = list.pin(1);
+  const numbers = allNumbers.slice(0, 1_000);
+  for (const n of numbers) for (let i = 0; i < 8; i++) write(n, `${n}.${i}`);
+  const { revision } = list;
+  list.pin(revision);
+  for (const n of numbers) write(n, "new");
+  releaseOld();
+  for (const n of numbers) for (let i = 0; i < 4; i++) write(n, "newer");
+  const values = drainCursor(list.range(everything, revision), ({ value }) =>
+    toLatin1(value).trim(),
+  );
+  expect(values).toEqual(numbers.map((n) => `${n}.7`));
+});
+
 test("large writes do not pile up behind many small evicted versions", () => {
   const list = new SkipList(null, 0);
   list.enableRevisions();
