@@ -136,7 +136,7 @@ export class EventRing {
   }
 
   #getPageIndex(event: number): number {
-    return (event / eventsPerPage) & (this.#pages.length - 1);
+    return (event >>> pageShift) & (this.#pages.length - 1);
   }
 
   /** Advances to the next page, reusing it if possible and growing the ring if it is full. */
