@@ -3,6 +3,7 @@ import { describe, expect, test, vi } from "vitest";
 import type { LogEntry } from "../../../raft/core/types.js";
 import { putU32 } from "../../../lib/bytes.js";
 import { crc32c } from "../../../lib/crc32c.js";
+import { fileFormat } from "../../../raft/persister/fileFormat.js";
 import type { StorageLog } from "../../../raft/persister/log/logRecovery.js";
 import type { WalPersister } from "../../../raft/persister/walPersister.js";
 import {
@@ -319,7 +320,7 @@ describe("missing and wrong files", () => {
   test.each([
     [1, "a pre-release build"],
     [2, "a pre-release build"],
-    [7, "a newer release"],
+    [fileFormat + 1, "a newer release"],
   ])("format %i, of %s, is rejected and not reported as corruption", async (format, writer) => {
     const disk = await manySegments();
     const persister = await open(disk);

@@ -35,6 +35,7 @@ function observe(): Promise<{ term: number; leader: number }> {
 function forgedState(): Uint8Array {
   const machine = new KvStateMachine();
   machine.data.put(Buffer.from("x"), Buffer.from("forged"));
+  machine.data.commit();
   return Buffer.concat([...snapshotState(machine)].map((chunk) => Buffer.from(chunk)));
 }
 
