@@ -76,6 +76,7 @@ export class Raft {
   #reportedIsCommitted = false;
   #me = -1;
   #maxCommandBytes = 0;
+  #recoveredCommitIndex = 0;
   #core!: RaftCore;
   #persister!: Persister;
   #feed!: ApplyFeed;
@@ -101,7 +102,7 @@ export class Raft {
   /**
    * Starts node `me` from the state that `persister` recovered. `peers[id]` is the RPC client for node `id`, and
    * `peers[me]` is null. Clients for other members are created with `RaftConfig.connect`. A recovered snapshot is
-   * delivered as the first message in `applyChan`.
+   * delivered as the first message in `applyChan`, followed by the entries up to `recoveredCommitIndex`.
    */
   init(
     peers: readonly (RaftPeer | null)[],
@@ -109,7 +110,7 @@ export class Raft {
     persister: Persister,
     applyChan: ApplyChan,
   ): void {
-    const { hardState, snapshot, entries } = persister.recovered;
+    const { hardState, snapshot, entries, commitHint } = persister.recovered;
     this.#me = me;
     this.#persister = persister;
     const { members } = this.#config;
@@ -133,9 +134,11 @@ export class Raft {
         hardState,
         snapshot: snapshot ?? noSnapshot,
         entries,
+        commitHint,
       },
       this.#environment.now(),
     );
+    this.#recoveredCommitIndex = this.#core.log.commitIndex;
     this.#snapshots = new Snapshots(persister, this.options, this.#environment, this.#log);
     this.#feed = new ApplyFeed(applyChan, this.#core.log, () => this.#snapshots.open());
     persister.onFailure = (error) => this.#fail(error);
@@ -423,6 +426,14 @@ export class Raft {
     return this.#maxCommandBytes;
   }
 
+  /**
+   * The commit index that `init` recovered from disk, or 0. These entries are applied without waiting for a leader. After
+   * a crash, it may lack the commits of the last `syncMarkMs`. With C++ nodes, it is the index of the snapshot.
+   */
+  get recoveredCommitIndex(): number {
+    return this.#recoveredCommitIndex;
+  }
+
   get term(): number {
     return this.#core.term;
   }
@@ -539,6 +550,9 @@ export class Raft {
       this.#tick();
       for (let ready = this.#core.ready(); ready !== null; ready = this.#core.ready())
         this.#processReady(ready);
+      // This also runs for every heartbeat, which persists the hint of an idle node.
+      const { commitHint } = this.#core.log;
+      if (commitHint !== undefined) this.#persister.saveCommitHint(commitHint);
       this.#feed.pump();
       this.#snapshots.expire();
       this.#clock.arm(this.#core);

@@ -179,8 +179,11 @@ export class KeyValueService implements RpcService {
     const isForAnyNode = request.anyNode || request.maxAgeMs > 0;
     const invalid = checkRead(request, options.maxKeyBytes);
     if (invalid !== null) return rejectCall(controller, done, RpcStatus.INVALID_ARGUMENT, invalid);
-    // Wait for the first entry: the state is empty at startup and while a snapshot is being installed.
-    if (request.stale) return state.whenApplied(1, () => this.#read(request, controller, done));
+    // The state is empty or incomplete during the log replay at startup, and while a snapshot is being installed.
+    if (request.stale) {
+      const recovered = Math.max(1, raft.recoveredCommitIndex);
+      return state.whenApplied(recovered, () => this.#read(request, controller, done));
+    }
     // Past revisions are immutable, so reading one needs no quorum check.
     const { revision } = request;
     const { data } = state.machine;

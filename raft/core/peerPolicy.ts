@@ -12,6 +12,8 @@ export interface PeerPolicy {
   readonly preVotesAtStart: boolean;
   /** If true, the cluster version may be upgraded beyond version 1. */
   readonly raisesVersion: boolean;
+  /** If true, no leader ever overwrites a committed entry, so a restarted node may rely on its `CommitHint`. */
+  readonly commitsAreFinal: boolean;
   /** Called when `leader` is seen as the leader of `term`. At startup, `leader` is -1 (unknown). */
   leaderSeen(leader: number, term: number): void;
   /** Called when the process of node `id` has exited. */
@@ -22,6 +24,7 @@ export const plainPolicy: PeerPolicy = {
   newProgress: (id, log, limits, now) => new Progress(id, log, limits, now),
   preVotesAtStart: true,
   raisesVersion: true,
+  commitsAreFinal: true,
   leaderSeen() {},
   peerDown() {},
 };

@@ -104,6 +104,9 @@ export class RaftCore {
     this.#diskProgressAt = now;
     this.#reported = this.#softState();
     this.#reportedCommit = this.log.commitIndex;
+    const { index, term } = start.commitHint ?? snapshot;
+    if (this.#peerPolicy.commitsAreFinal && index > snapshot.index && this.log.term(index) === term)
+      this.log.commitTo(index);
     if (this.#currentTerm > 0) this.#peerPolicy.leaderSeen(-1, this.#currentTerm);
     // A leader may still hold a lease that this node acknowledged before the restart.
     if (options.readMode === "lease" && this.#currentTerm > 0) this.#leaderHeardAt = now;

@@ -4,7 +4,7 @@ import { invariant } from "./invariant.js";
 import { LoggedValue } from "./loggedValue.js";
 import { decodeMembers } from "./members.js";
 import { PackedEntries } from "./packedEntries.js";
-import type { LogEntry, SnapshotMeta } from "./types.js";
+import type { CommitHint, LogEntry, SnapshotMeta } from "./types.js";
 
 /** Estimated per-entry overhead on the wire and on disk, in bytes. */
 export const entryOverheadBytes = 16;
@@ -113,6 +113,13 @@ export class RaftLog {
   /** The highest index that is durable on the local disk. */
   get durableIndex(): number {
     return this.#durable;
+  }
+
+  /** The last entry that is both committed and locally durable; undefined if there is none in the log. */
+  get commitHint(): CommitHint | undefined {
+    const index = Math.min(this.#commit, this.#durable);
+    const term = this.term(index);
+    return term > 0 ? { index, term } : undefined;
   }
 
   /** Returns true if all entries up to `index` are both committed and locally durable. */

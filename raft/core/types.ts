@@ -32,6 +32,15 @@ export interface HardState {
   readonly joining?: boolean;
 }
 
+/**
+ * An entry that is known to be committed. It is persisted lazily, so that a restarted node can apply its log without a
+ * leader. It applies only to a log that has this index with this term, and therefore the same prefix (Raft §5.3).
+ */
+export interface CommitHint {
+  readonly index: number;
+  readonly term: number;
+}
+
 /** Snapshot metadata, as of the last log entry that the snapshot includes. */
 export interface SnapshotMeta {
   readonly index: number;

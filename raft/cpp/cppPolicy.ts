@@ -19,6 +19,8 @@ export class CppPolicy implements PeerPolicy {
    */
   readonly preVotesAtStart = false;
   readonly raisesVersion = false;
+  /** C++ nodes lose their logs when they restart, and may then elect a leader that lacks committed entries. */
+  readonly commitsAreFinal = false;
   /** ID of the last known leader. After a restart, this is the presumed leader. */
   #leader = -1;
   /** The leader's term, or -1 if the leader is known to be down. */

@@ -1,6 +1,6 @@
 /** The storage interface that Raft requires. `WalPersister` implements it on a data directory. */
 import type { Histogram } from "../../lib/measure.js";
-import type { LogEntry, HardState, SnapshotMeta } from "../core/types.js";
+import type { CommitHint, LogEntry, HardState, SnapshotMeta } from "../core/types.js";
 
 /** The state recovered from a data directory when it was opened. */
 export interface RecoveredState {
@@ -9,6 +9,8 @@ export interface RecoveredState {
   readonly snapshot: SnapshotMeta | null;
   /** Contiguous entries: all those after the snapshot, plus any earlier ones still in the log. */
   readonly entries: readonly LogEntry[];
+  /** The latest hint that reached the disk, if any. */
+  readonly commitHint?: CommitHint | undefined;
 }
 
 export interface SaveBatch {
@@ -86,6 +88,12 @@ export interface Persister {
    * (group commit). `onDurable` is always called asynchronously.
    */
   save(batch: SaveBatch, onDurable: () => void): void;
+
+  /**
+   * Persists `hint` on a best-effort basis, without an fsync of its own. Writes are rate-limited, so call this
+   * periodically even if the hint is unchanged. `close` persists the latest hint. Never throws.
+   */
+  saveCommitHint(hint: CommitHint): void;
 
   /** Starts a new snapshot file. At most one snapshot of each kind can be in progress. */
   createSnapshot(meta: SnapshotMeta, kind: SnapshotKind): Promise<SnapshotWriter>;

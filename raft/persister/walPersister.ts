@@ -2,7 +2,7 @@
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
 import type { Histogram } from "../../lib/measure.js";
-import type { HardState, SnapshotMeta } from "../core/types.js";
+import type { CommitHint, HardState, SnapshotMeta } from "../core/types.js";
 import { DiskReserve } from "./disk/diskReserve.js";
 import { closedError, FailureLatch } from "./disk/failureLatch.js";
 import { nodeFs } from "./disk/nodeFs.js";
@@ -183,6 +183,10 @@ export class WalPersister implements Persister {
     this.#wal.save(batch, onDurable);
   }
 
+  saveCommitHint(hint: CommitHint): void {
+    if (this.#closing === null) this.#wal.saveCommitHint(hint);
+  }
+
   async createSnapshot(meta: SnapshotMeta, kind: SnapshotKind): Promise<SnapshotWriter> {
     this.#check();
     void this.#reserve.check();
@@ -249,7 +253,7 @@ export class WalPersister implements Persister {
       }
       if (logIsObsolete && snapshot !== null) await wal.reset(snapshot);
       const hardState = settings.newNodeVotes ? votingIfBlank(found) : found.hardState;
-      const recovered = { hardState, snapshot, entries };
+      const recovered = { hardState, snapshot, entries, commitHint: found.position.commitHint };
       await reserve.start();
       return new WalPersister({
         latch,

@@ -2,7 +2,7 @@
  * Splits saved records into batches and assigns them to segments. `Batch` encodes the records, and `GroupCommit`
  * dequeues and writes the batches.
  */
-import type { LogEntry, HardState } from "../../core/types.js";
+import type { CommitHint, LogEntry, HardState } from "../../core/types.js";
 import { Batch, BufferPool } from "./batch.js";
 import {
   hardStatePayloadBytes,
@@ -23,6 +23,7 @@ export interface LogPosition {
   readonly offset: number;
   readonly hardState: HardState;
   readonly last: LogEnd;
+  readonly commitHint?: CommitHint | undefined;
 }
 
 export interface BatchQueueOptions {

@@ -5,6 +5,7 @@
  *     add -> request -> (end of tick) -> write -> sync -> callbacks -> next
  */
 import { Histogram } from "../../../lib/measure.js";
+import type { CommitHint } from "../../core/types.js";
 import type { Batch } from "./batch.js";
 import type { FailureLatch } from "../disk/failureLatch.js";
 import type { BatchQueue } from "./batchQueue.js";
@@ -39,6 +40,8 @@ export class GroupCommit {
   #startedAt = 0;
   /** Moving average of the batch size. */
   batchBytes = 0;
+  /** Written with every sync mark. */
+  commitHint: CommitHint | undefined;
 
   readonly #queue: BatchQueue;
   readonly #files: SegmentFiles;
@@ -46,6 +49,8 @@ export class GroupCommit {
   readonly #latch: FailureLatch;
   readonly #environment: GroupCommitEnvironment;
   #markedAt: number;
+  /** False if `commitHint` has changed since the last sync mark. */
+  #isHintMarked = true;
   #running = false;
   #scheduled = false;
   /** Number of preallocation writes that completed while a batch was waiting for its segment file. */
@@ -87,6 +92,14 @@ export class GroupCommit {
     if (this.#scheduled || this.#running) return;
     this.#scheduled = true;
     this.#environment.schedule(this.#onTickEnd);
+  }
+
+  /** Under load, the hint waits for the mark after an fsync. An idle log is fully synced and can be marked directly. */
+  saveCommitHint(hint: CommitHint): void {
+    if (hint.index !== this.commitHint?.index) this.#isHintMarked = false;
+    this.commitHint = hint;
+    if (this.#isHintMarked || this.#running || this.#queue.hasPending) return;
+    this.#markIfDue(this.#queue.sequence, this.#queue.end, this.#environment.now());
   }
 
   readonly #onTickEnd = (): void => {
@@ -182,7 +195,7 @@ export class GroupCommit {
     this.#policy.observe(batch.entryCount, now - startedAt);
     this.durableSequence = batch.segment.sequence;
     this.syncs++;
-    if (now - this.#markedAt >= this.#environment.syncMarkMs && !this.#mark(batch, now)) return;
+    if (!this.#markIfDue(batch.segment.sequence, batch.end, now)) return;
     if (batch.seals) {
       const { sequence } = batch.segment;
       this.#files.finish(sequence).catch((error: unknown) => this.#fail(error, batch));
@@ -190,15 +203,18 @@ export class GroupCommit {
     this.#finish(batch);
   }
 
-  #mark(batch: Batch, now: number): boolean {
+  /** Returns false if the write fails. */
+  #markIfDue(sequence: number, end: number, now: number): boolean {
+    if (now - this.#markedAt < this.#environment.syncMarkMs) return true;
     this.#markedAt = now;
+    this.#isHintMarked = true;
     // Another operation may have failed during the fsync, in which case no further writes are allowed.
     if (this.#latch.failed) return true;
     try {
-      this.#files.mark(batch.segment.sequence, batch.end);
+      this.#files.mark(sequence, { marked: end, commitHint: this.commitHint });
       return true;
     } catch (error) {
-      this.#fail(error, batch);
+      this.#latch.fail(error, this.#files.path(sequence));
       return false;
     }
   }

@@ -5,6 +5,7 @@ import {
   readSegmentMark,
   segmentHeaderBytes,
   segmentIdentity,
+  type SegmentMark,
   segmentSequence,
 } from "./segment.js";
 import { type ScanResult, scanSegment } from "./segmentScan.js";
@@ -18,7 +19,7 @@ export interface LogReaderOptions {
   readonly path: (sequence: number) => string;
 }
 
-export interface SegmentReading extends ScanResult {
+export interface SegmentReading extends ScanResult, SegmentMark {
   readonly sequence: number;
   readonly bytes: Uint8Array;
   readonly sealed: boolean;
@@ -26,8 +27,6 @@ export interface SegmentReading extends ScanResult {
   readonly firstIndex: number;
   /** The highest entry index in the segment, including overwritten entries; 0 if there are none. */
   readonly lastIndex: number;
-  /** The segment's sync mark: all data before this offset was synced. 0 if there is no mark. */
-  readonly marked: number;
 }
 
 /** Called for corruption that is not a torn write. Reading continues unless the callback throws. */
@@ -99,8 +98,8 @@ export class LogReader {
       // A preallocated segment is empty and does not belong to any part of the log.
       if (result.end > segmentHeaderBytes && !follows) this.parts.push(replay);
       const { sealed, firstIndexOfSegment: firstIndex, lastIndexOfSegment: lastIndex } = replay;
-      const marked = readSegmentMark(bytes, identity);
-      return { ...result, sequence, bytes, sealed, firstIndex, lastIndex, marked };
+      const mark = readSegmentMark(bytes, identity);
+      return { ...result, ...mark, sequence, bytes, sealed, firstIndex, lastIndex };
     } catch (error) {
       if (!(error instanceof StorageError)) throw error;
       onCorruption(error);

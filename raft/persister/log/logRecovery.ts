@@ -66,7 +66,8 @@ export class LogRecovery {
     await this.#makeDurable(readings.findLast(hasRecords)!);
     const { hardState, entries, last } = this.#reader.parts[0]!;
     const position = await this.#openCurrent(readings);
-    return { hardState, last, entries, position: { ...position, hardState, last } };
+    const commitHint = readings.findLast((reading) => reading.commitHint)?.commitHint;
+    return { hardState, last, entries, position: { ...position, hardState, last, commitHint } };
   }
 
   /**

@@ -4,6 +4,7 @@
  */
 import { getU32, getU64, putU32, putU64 } from "../../../lib/bytes.js";
 import { crc32c } from "../../../lib/crc32c.js";
+import type { CommitHint } from "../../core/types.js";
 import { corruptionError, StorageError } from "../disk/storageError.js";
 import { checkFileFormat, fileFormat } from "../fileFormat.js";
 import { storageIdBytes } from "../identity.js";
@@ -111,21 +112,33 @@ export function readStorageId(header: Uint8Array): Uint8Array | null {
   return isIntact ? header.slice(16, 16 + storageIdBytes) : null;
 }
 
-/**
- * Encodes the sync mark, which records that all data before `end` was synced. It is updated periodically and lets
- * recovery distinguish corruption at the tail of the log from a torn write.
- */
-export function encodeSegmentMark({ seed }: SegmentIdentity, end: number): Uint8Array {
+/** The contents of the sync mark, which is rewritten in place periodically. */
+export interface SegmentMark {
+  /**
+   * All data before this offset was synced, which lets recovery distinguish corruption at the tail of the log from a
+   * torn write. 0 if the mark is absent or torn.
+   */
+  readonly marked: number;
+  readonly commitHint?: CommitHint | undefined;
+}
+
+export function encodeSegmentMark(
+  { seed }: SegmentIdentity,
+  { marked, commitHint }: SegmentMark,
+): Uint8Array {
   const mark = new Uint8Array(MARK_BYTES);
-  putU64(mark, 0, end);
+  putU64(mark, 0, marked);
+  putU64(mark, 8, commitHint?.index ?? 0);
+  putU64(mark, 16, commitHint?.term ?? 0);
   putU32(mark, MARK_CRC_AT, crc32c(mark, 0, MARK_CRC_AT, seed));
   return mark;
 }
 
-/** Returns the offset stored in the sync mark, or 0 if the mark is absent or torn. */
-export function readSegmentMark(segment: Uint8Array, { seed }: SegmentIdentity): number {
+export function readSegmentMark(segment: Uint8Array, { seed }: SegmentIdentity): SegmentMark {
   const mark = segment.subarray(segmentMarkAt, segmentMarkAt + MARK_BYTES);
-  if (mark.length < MARK_BYTES) return 0;
-  const isIntact = getU32(mark, MARK_CRC_AT) === crc32c(mark, 0, MARK_CRC_AT, seed);
-  return isIntact ? getU64(mark, 0) : 0;
+  const isIntact =
+    mark.length === MARK_BYTES && getU32(mark, MARK_CRC_AT) === crc32c(mark, 0, MARK_CRC_AT, seed);
+  if (!isIntact) return { marked: 0 };
+  const hint = { index: getU64(mark, 8), term: getU64(mark, 16) };
+  return { marked: getU64(mark, 0), commitHint: hint.index === 0 ? undefined : hint };
 }

@@ -8,6 +8,7 @@ import {
   encodeSegmentHeader,
   encodeSegmentMark,
   segmentIdentity,
+  type SegmentMark,
   segmentMarkAt,
   segmentName,
 } from "./segment.js";
@@ -96,17 +97,17 @@ export class SegmentFiles {
     return made;
   }
 
-  /** Updates an open segment's sync mark to `end`. */
-  mark(sequence: number, end: number): void {
-    const mark = encodeSegmentMark(segmentIdentity(this.#storageId, sequence), end);
-    this.#open.get(sequence)?.writeSync(mark, segmentMarkAt);
+  /** Updates an open segment's sync mark. */
+  mark(sequence: number, mark: SegmentMark): void {
+    const bytes = encodeSegmentMark(segmentIdentity(this.#storageId, sequence), mark);
+    this.#open.get(sequence)?.writeSync(bytes, segmentMarkAt);
   }
 
   /** Like `mark`, followed by an fsync. */
-  async markDurably(sequence: number, end: number): Promise<void> {
+  async markDurably(sequence: number, mark: SegmentMark): Promise<void> {
     const file = this.#open.get(sequence);
     if (file === undefined) return;
-    this.mark(sequence, end);
+    this.mark(sequence, mark);
     await dataSync(file);
   }
 

@@ -1,7 +1,7 @@
 /** The write-ahead log, composed of a batch queue, group commit and the segment files. */
 import { isCount } from "../../../lib/bytes.js";
 import type { Histogram } from "../../../lib/measure.js";
-import type { HardState, SnapshotMeta } from "../../core/types.js";
+import type { CommitHint, HardState, SnapshotMeta } from "../../core/types.js";
 import type { FailureLatch } from "../disk/failureLatch.js";
 import { GroupCommit, type GroupCommitEnvironment } from "./groupCommit.js";
 import { BatchQueue, type BatchQueueOptions, type LogPosition } from "./batchQueue.js";
@@ -93,6 +93,7 @@ export class Wal {
     this.#preparedSequence = position.sequence;
     const hasStart = position.offset > segmentHeaderBytes;
     this.#commit.durableSequence = hasStart ? position.sequence : position.sequence - 1;
+    this.#commit.commitHint = position.commitHint;
   }
 
   get diskSteps(): number {
@@ -123,6 +124,11 @@ export class Wal {
     }
     this.#queue.addCallback(onDurable);
     this.#wake();
+  }
+
+  /** See `Persister.saveCommitHint`. */
+  saveCommitHint(hint: CommitHint): void {
+    this.#commit.saveCommitHint(hint);
   }
 
   /** Clears the log so that the next entry follows `base`. Resolves when the reset is durable. */
@@ -158,7 +164,7 @@ export class Wal {
     await this.flush();
     const { sequence, end } = this.#queue;
     await this.#latch.guard(this.#files.path(sequence), () =>
-      this.#files.markDurably(sequence, end),
+      this.#files.markDurably(sequence, { marked: end, commitHint: this.#commit.commitHint }),
     );
   }
 

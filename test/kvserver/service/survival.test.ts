@@ -113,6 +113,19 @@ test.each(Object.keys(faults))("no key expires early because of %s", async (faul
   expect(Math.min(endMs, leasedEndMs)).toBeGreaterThan(renewedMs + promisedMs);
 });
 
+test("a node that restarts without a quorum serves stale reads from the state that it had", async () => {
+  const key = bytes("before the restart");
+  const { revision } = await write({ operations: [{ key, value: bytes("value") }] });
+  const follower = await cluster.follower();
+  await cluster.read({ reads: [{ key }], anyNode: true }, follower);
+  await cluster.stopAll();
+  await cluster.start(follower);
+  const reply = await cluster.read({ reads: [{ key }], stale: true }, follower);
+  await cluster.restartAll();
+  expect(reply.revision).toBeGreaterThanOrEqual(revision);
+  expect(reply.results[0]!.entries.map(({ value }) => text(value))).toEqual(["value"]);
+});
+
 test("a node that is installing a snapshot serves stale reads from a consistent state", async () => {
   const keys = ["x", "y"].map(bytes);
   const revisions: number[] = [];

@@ -62,6 +62,7 @@ export class TestNode {
       hardState,
       snapshot,
       entries,
+      commitHint,
       ...options
     } = setup;
     this.core = new RaftCore(
@@ -72,6 +73,7 @@ export class TestNode {
         hardState: hardState ?? { term: entries?.at(-1)?.term ?? 0, votedFor: -1 },
         snapshot: snapshot ?? { index: 0, term: 0 },
         entries: entries ?? [],
+        commitHint,
       },
       this.now,
     );

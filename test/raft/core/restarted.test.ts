@@ -3,6 +3,7 @@ import { CppPolicy } from "../../../raft/cpp/cppPolicy.js";
 import {
   TestNode,
   appendEntries,
+  createLog,
   minElectionTimeoutMs,
   granted,
   heartbeatMs,
@@ -59,5 +60,40 @@ describe("a node whose process has just started", () => {
     node.elapse(minElectionTimeoutMs - 1);
     const elections = getVoteRequests(node.settle()).filter(({ request }) => request.term > 0);
     expect(elections).toEqual([]);
+  });
+});
+
+describe("the commit hint", () => {
+  const entries = createLog([1, 1, 3, 3]);
+
+  test("lets a restarted node apply its committed prefix without a leader", () => {
+    const node = restarted({ entries, commitHint: { index: 3, term: 3 } });
+    expect(node.ready().commitIndex).toBe(3);
+  });
+
+  test.each([
+    ["if the log ends before it", { commitHint: { index: 5, term: 3 } }, 0],
+    ["if the log has a different entry there", { commitHint: { index: 3, term: 2 } }, 0],
+    [
+      "if the snapshot is newer",
+      { commitHint: { index: 2, term: 1 }, snapshot: { index: 3, term: 3 } },
+      3,
+    ],
+    [
+      "if there may be C++ nodes",
+      { commitHint: { index: 3, term: 3 }, peerPolicy: new CppPolicy() },
+      0,
+    ],
+  ])("is ignored %s", (_which, options, commitIndex) => {
+    expect(restarted({ entries, ...options }).core.log.commitIndex).toBe(commitIndex);
+  });
+
+  test("never names an entry that is not durable yet", () => {
+    const node = restarted({ entries });
+    node.core.appendEntries(appendEntries({ term: 4, after: [2, 1], terms: [4], commit: 3 }), 1);
+    node.ready();
+    expect(node.core.log.commitHint).toEqual({ index: 2, term: 1 });
+    node.persist();
+    expect(node.core.log.commitHint).toEqual({ index: 3, term: 4 });
   });
 });

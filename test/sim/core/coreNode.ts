@@ -10,6 +10,7 @@ import {
   type Ready,
   type Reply,
 } from "../../../raft/core/index.js";
+import type { CommitHint } from "../../../raft/core/types.js";
 import { ChainMachine } from "./chainMachine.js";
 import { CoreSnapshots } from "./coreSnapshots.js";
 import type { CoreTuning } from "./coreTuning.js";
@@ -79,6 +80,8 @@ export class CoreNode implements SimNode {
   #reads: PendingRead[] = [];
   #replies = new Map<number, PendingReply>();
   #replyTokens = 0;
+  /** Kept even if the disk is wiped, because a hint must be harmless with any log. */
+  #commitHint: CommitHint | undefined;
   #snapshots: CoreSnapshots;
   /** Number of snapshots installed from a leader. */
   installedSnapshots = 0;
@@ -111,7 +114,7 @@ export class CoreNode implements SimNode {
         random: this.#prng.float,
         knownVersion: this.knownVersion,
       },
-      { ...recovered, configuration: this.configuration },
+      { ...recovered, configuration: this.configuration, commitHint: this.#commitHint },
       this.clock.now,
     );
     this.event("start", this.core.term, this.core.log.commitIndex, this.core.log.lastIndex);
@@ -126,6 +129,8 @@ export class CoreNode implements SimNode {
     if (this.core === null) return;
     this.#cluster.invariants.members.crashes(this);
     this.event("crash");
+    // The hint is persisted lazily, so about half of the crashes leave an older one.
+    if (this.core.log.lastIndex % 2 === 0) this.#commitHint = this.core.log.commitHint;
     this.core = null;
     this.disk.crash();
     this.#cancelTimer();

@@ -1,4 +1,5 @@
 import type { SnapshotMeta } from "../../../raft/core/index.js";
+import type { CommitHint } from "../../../raft/core/types.js";
 import type {
   DiskSpace,
   Persister,
@@ -86,6 +87,10 @@ export class WatchedPersister implements Persister {
       this.#settle(write);
       onDurable();
     });
+  }
+
+  saveCommitHint(hint: CommitHint): void {
+    this.#inner.saveCommitHint(hint);
   }
 
   async createSnapshot(meta: SnapshotMeta, kind: "local" | "received"): Promise<SnapshotWriter> {

@@ -32,6 +32,7 @@ interface Reading {
   } | null;
   /** Index, term, command, type. */
   readonly entries: [number, number, string, number][];
+  readonly commitHint: { index: number; term: number } | null;
   readonly torn: { file: string; offset: number } | null;
   readonly problem: { code: string; file: string; offset: number | null } | null;
 }
@@ -65,7 +66,7 @@ async function recovered(): Promise<Partial<Reading>> {
   const copy = tempDir();
   await cp(dir, copy, { recursive: true });
   const persister = await open(copy);
-  const { hardState, snapshot, entries: found } = persister.recovered;
+  const { hardState, snapshot, entries: found, commitHint = null } = persister.recovered;
   await persister.close();
   const { version, id = "" } = snapshot?.clusterVersion ?? {};
   const cluster = version === undefined ? null : { version, id: Buffer.from(id).toString("hex") };
@@ -81,6 +82,7 @@ async function recovered(): Promise<Partial<Reading>> {
       Buffer.from(command).toString("hex"),
       type,
     ]),
+    commitHint,
     problem: null,
   };
 }
@@ -162,10 +164,12 @@ describe.runIf(hasPython)("a reader written from the documentation", () => {
     const persister = await open();
     expect(await readByPage()).toMatchObject({ term: 0, votedFor: -1, entries: [] });
     const state = await live(persister);
+    const commitHint = { index: 110, term: 5 };
+    persister.saveCommitHint(commitHint);
     await persister.close();
     const reading = await readByPage();
     expect(brief(reading)).toEqual(expect.objectContaining(await recovered()));
-    expect(reading).toMatchObject({ term: 5, votedFor: 1, joining: false, torn: null });
+    expect(reading).toMatchObject({ term: 5, votedFor: 1, joining: false, commitHint, torn: null });
     expect(reading.snapshot).toEqual({
       index: 60,
       term: 2,

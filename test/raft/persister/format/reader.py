@@ -48,7 +48,7 @@ def check_head(data, magic, name):
     """Validates the 64-byte header common to all files."""
     if len(data) < 64 or data[:8] != magic or u32(data, 60) != crc(data[:60]):
         raise Problem("CORRUPT", name, 0)
-    if u32(data, 8) != 6:
+    if u32(data, 8) != 7:
         raise Problem("UNSUPPORTED_FORMAT", name)
 
 
@@ -83,10 +83,10 @@ class Segment:
             raise Problem("CORRUPT", self.name, len(self.data))
 
     @property
-    def synced(self):
-        """Returns the segment's mark, or 0 if it is absent or invalid."""
+    def mark(self):
+        """Returns the synced offset and the commit hint's index and term; zeros if the mark is absent or invalid."""
         mark = self.data[64:128]
-        return u64(mark, 0) if u32(mark, 60) == crc(mark[:60], self.seed) else 0
+        return struct.unpack_from("<QQQ", mark) if u32(mark, 60) == crc(mark[:60], self.seed) else (0, 0, 0)
 
     @property
     def is_begun(self):
@@ -124,6 +124,7 @@ class Log:
     def __init__(self):
         self.term, self.voted_for, self.joining = 0, -1, False
         self.before = (0, 0)
+        self.commit_hint = None
         self.entries = []
 
     @property
@@ -181,7 +182,10 @@ def read_log(directory, names, storage_id):
     torn = None
     for at, segment in enumerate(segments):
         is_last = all(not later.is_begun and later.rest_is_zero for later in segments[at + 1 :])
-        if segment.synced > segment.end:
+        synced, hint_index, hint_term = segment.mark
+        if hint_index > 0:
+            log.commit_hint = {"index": hint_index, "term": hint_term}
+        if synced > segment.end:
             raise Problem("CORRUPT", segment.name, segment.end)
         if not segment.is_sealed and not is_last:
             raise Problem("CORRUPT", segment.name, segment.end)
@@ -282,6 +286,7 @@ def read(directory):
         "joining": log.joining,
         "snapshot": snapshot,
         "entries": bring_together(log, snapshot, broken),
+        "commitHint": log.commit_hint,
         "torn": torn,
         "problem": None,
     }
