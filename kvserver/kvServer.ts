@@ -189,9 +189,9 @@ export class KvServer {
     return isLeader && this.#newLeader.isReady(term);
   }
 
-  /** Returns a shared lease's remaining lifetime, or null if this node is not the leader. */
-  leaseLeftMs(lease: number): number | null {
-    return this.#expiry.leftMs(lease);
+  /** Returns a lease's remaining lifetime. On a follower, it is an estimate. */
+  leaseLeftMs(lease: number): number {
+    return this.machine.leases.leftMs(lease, this.#clock.estimateMs);
   }
 
   get machine(): KvStateMachine {
@@ -224,12 +224,12 @@ export class KvServer {
     forAccess: Pick<AccessServiceConfig, "passwords" | "audit">,
     version: string,
   ): KvServer["services"] {
-    const { raft, environment, reads } = parts;
+    const { environment } = parts;
     const plain = new KvServerRpcService(parts, version);
     const keyValue = new KeyValueService({
       ...parts,
       slicedReads: new SlicedReads(environment),
-      keepAlives: new KeepAlives({ raft, environment, expiry: this.#expiry, reads }),
+      keepAlives: new KeepAlives({ ...parts, waitApplyCh: this.#waitApplyCh }),
       watches: this.watches,
       writeOp: (op, write) => plain.write(op, write),
     });
@@ -242,9 +242,8 @@ export class KvServer {
   #roleChanged({ role }: SoftState): void {
     const isLeader = role === "leader";
     this.#redirects.roleChanged(isLeader);
-    if (isLeader) this.#clock.lead(this.#state.machine.logTimeMs);
-    else {
-      this.#clock.follow();
+    this.#clock.roleChanged(isLeader);
+    if (!isLeader) {
       this.#waitApplyCh.loseAll();
       this.services[0].leadershipLost();
     }

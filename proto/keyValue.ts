@@ -246,11 +246,3 @@ export function existence(key: Uint8Array): Compare {
 export function areOverlapping(a: Range, b: Range): boolean {
   return isBeforeEnd(a.key, b) && isBeforeEnd(b.key, a);
 }
-
-/**
- * Returns the guaranteed lifetime of a lease after a grant or renewal. It holds across leader changes: renewals are not
- * replicated, so a new leader extends every lease by this much.
- */
-export function promisedMs(ttlMs: number): number {
-  return Math.ceil((ttlMs * 2) / 3);
-}

@@ -17,8 +17,8 @@ export const replicated = {
   /** Sessions evicted per command, to bound apply latency. */
   maxSessionDropsPerCommand: 64,
   /**
-   * Maximum number of TTL keys expired per log entry, to bound apply latency. Keys created by the same write with the
-   * same deadline always expire together.
+   * Maximum number of keys expired per log entry, to bound apply latency. The keys of one lease always expire together,
+   * as do keys created by the same write with the same deadline.
    */
   maxExpiredKeysPerEntry: 1000,
   maxClientIdBytes: 256,

@@ -1,5 +1,5 @@
 import { type Timer, maxTimerMs } from "../../lib/environment.js";
-import { OperationKind, Outcome, promisedMs, type KvReply } from "../../proto/keyValue.js";
+import { OperationKind, Outcome, type KvReply } from "../../proto/keyValue.js";
 import { replicated } from "../../proto/limits.js";
 import type { Calls } from "../calls/calls.js";
 import { KeepAliveCall, ReadCall, WriteCall, rawReply, type Steps } from "../calls/requests.js";
@@ -68,7 +68,7 @@ export class LeaseManager implements LeaseKeeper {
       const call = this.#grant(name, lease, stepsFor(lease.id));
       try {
         const reply = await this.#calls.run(() => call);
-        if (reply.outcome === Outcome.ok) this.#extend(lease, call.sentAt, promisedMs(lease.ttlMs));
+        if (reply.outcome === Outcome.ok) this.#extend(lease, call.sentAt, lease.ttlMs);
         else this.#untrack(lease);
         lease.signal.throwIfAborted();
         return { lease, reply };

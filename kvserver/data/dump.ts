@@ -1,7 +1,7 @@
 /** `mprpc data dump`: prints log entries or a snapshot's key-value pairs, one per line. */
 import { exitCodes } from "../../lib/commandLine.js";
 import type { AccessRecord } from "../state/accessRecord.js";
-import type { SharedLease } from "../state/sharedLeases.js";
+import type { LeaseRecord } from "../state/leases.js";
 import type { VersionRecord } from "../state/snapshotRecords.js";
 import { ignoreRecords } from "../state/stateParser.js";
 import { formatCorruption, listCorruptions } from "./corruption.js";
@@ -63,7 +63,7 @@ async function dumpState(command: DumpCommand, context: DataContext): Promise<nu
     lines.gather(`key=${escapeBytes(key)} ${valueField(value, keysOnly)}`);
   // Print only the revision, so that the dump does not leak password hashes.
   const access = ({ revision }: AccessRecord): void => lines.gather(`access revision=${revision}`);
-  const lease = ({ id, owner, ttlMs, deadlineMs }: SharedLease): void => {
+  const lease = ({ id, owner, ttlMs, deadlineMs }: LeaseRecord): void => {
     const user = escapeBytes(Buffer.from(owner));
     lines.gather(`lease=${escapeBytes(id)} owner=${user} ttl=${ttlMs} deadline=${deadlineMs}`);
   };

@@ -11,14 +11,14 @@ import {
   decodeAccess,
   checkKind,
   decodeCheck,
-  expiredLeases,
-  expireKind,
+  leaseKind,
   getLogTime,
   getWriteOwner,
   decodeWrite,
   writeKind,
   type StateCheck,
 } from "../op/entries.js";
+import { getRenewedLeases } from "../op/leaseEntry.js";
 import type { Op } from "../op/op.js";
 import { decodeOp } from "../op/opCodec.js";
 
@@ -32,7 +32,7 @@ type EntryContent =
       readonly owner: Uint8Array;
       readonly request: WriteRequest;
     }
-  | { readonly kind: "expire"; readonly timeMs: number; readonly leases: readonly Uint8Array[] }
+  | { readonly kind: "lease"; readonly timeMs: number; readonly leases: readonly Uint8Array[] }
   | { readonly kind: "access"; readonly timeMs: number; readonly expected: number }
   | { readonly kind: "check"; readonly timeMs: number; readonly check: StateCheck }
   | { readonly kind: "boost" | "compact"; readonly op: Op };
@@ -56,8 +56,8 @@ export function readEntry(entry: LogEntry): EntryContent | null {
         owner: getWriteOwner(command),
         request: decodeWrite(command),
       };
-    if (command[0] === expireKind)
-      return { kind: "expire", timeMs, leases: expiredLeases(command) };
+    if (command[0] === leaseKind)
+      return { kind: "lease", timeMs, leases: getRenewedLeases(command) };
     // Omit the document, which contains password hashes.
     if (command[0] === accessKind)
       return { kind: "access", timeMs, expected: decodeAccess(command).expected };
@@ -89,7 +89,7 @@ function formatFields(content: EntryContent, keysOnly: boolean): string {
       return `version=${content.raised.version} id=${toHex(content.raised.id)}`;
     case "members":
       return JSON.stringify(content.members);
-    case "expire":
+    case "lease":
       return [`time=${content.timeMs}`, ...content.leases.map(leaseField)].join(" ");
     case "access":
       return `time=${content.timeMs} replaces=${content.expected}`;

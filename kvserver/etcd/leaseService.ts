@@ -51,9 +51,8 @@ export class LeaseService extends Lease {
     controller: MprpcController,
   ): AsyncGenerator<etcdserverpb.LeaseKeepAliveResponse.$Properties, void, undefined> {
     for await (const { ID } of requests) {
-      const [promisedMs] =
-        ID === 0n ? [0] : await this.#store.keepAlive([leaseIdOf(ID)], controller);
-      yield { header: this.#store.header(), ID, TTL: BigInt(secondsOf(promisedMs!)) };
+      const [ttlMs] = ID === 0n ? [0] : await this.#store.keepAlive([leaseIdOf(ID)], controller);
+      yield { header: this.#store.header(), ID, TTL: BigInt(Math.floor(ttlMs! / 1000)) };
     }
   }
 
@@ -98,9 +97,4 @@ export class LeaseService extends Lease {
   get #leases(): Store["kvServer"]["machine"]["leases"] {
     return this.#store.kvServer.machine.leases;
   }
-}
-
-/** Recovers the full TTL from the guaranteed lifetime, which is two thirds of it (see `promisedMs`). */
-function secondsOf(promisedMs: number): number {
-  return Math.round((promisedMs * 3) / 2 / 1000);
 }

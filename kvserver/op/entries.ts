@@ -3,12 +3,11 @@
  * starts with 0x08 or "2":
  *
  *     Write    1 | u48 log time in ms | u8 owner length | session owner | the client's WriteRequest, verbatim
- *     Expire   2 | u48 log time in ms | for each shared lease to expire: u8 length, id
+ *     Lease    2 | u48 log time in ms | see leaseEntry.ts
  *     Access   3 | u48 log time in ms | u48 expected revision | all users and roles, see AccessRecord
  *     Check    4 | u48 log time in ms | StateCheck in proto/maintenance.proto
  *
- * Numbers are little-endian. An Expire without a lease only expires keys whose own TTL has elapsed, and
- * advances the log clock.
+ * Numbers are little-endian.
  */
 import { getU32, joinHalves, noBytes, putU32 } from "../../lib/bytes.js";
 import { mprpc } from "../../proto/index.js";
@@ -16,11 +15,11 @@ import { writeRequestCodec, type ReceivedWrite } from "../../proto/keyValueCodec
 import { freshBytes } from "../store/freshBytes.js";
 
 export const writeKind = 1;
-export const expireKind = 2;
+export const leaseKind = 2;
 export const accessKind = 3;
 export const checkKind = 4;
 export type StateCheck = mprpc.maintenance.v1.StateCheck.$Properties;
-const headBytes = 7;
+export const headBytes = 7;
 const revisionBytes = 6;
 const two32 = 2 ** 32;
 
@@ -44,19 +43,6 @@ export function encodeWrite(logTimeMs: number, owner: Uint8Array, request: Uint8
   command[headBytes] = owner.length;
   for (let i = 0; i < owner.length; i++) command[headBytes + 1 + i] = owner[i]!;
   command.set(request, getRequestOffset(command));
-  return command;
-}
-
-/** @param leases the IDs of shared leases. */
-export function encodeExpire(logTimeMs: number, leases: readonly Uint8Array[]): Uint8Array {
-  const bytes = leases.reduce((sum, id) => sum + 1 + id.length, 0);
-  const command = withHead(expireKind, logTimeMs, bytes);
-  let at = headBytes;
-  for (const id of leases) {
-    command[at] = id.length;
-    command.set(id, at + 1);
-    at += 1 + id.length;
-  }
   return command;
 }
 
@@ -101,14 +87,6 @@ export function decodeWrite(command: Uint8Array): ReceivedWrite {
   return writeRequestCodec.decodePart!(command, getRequestOffset(command), command.length);
 }
 
-/** Returns the lease IDs in an Expire command, as zero-copy views. */
-export function expiredLeases(command: Uint8Array): Uint8Array[] {
-  const leases = [];
-  for (let at = headBytes; at < command.length; at += 1 + command[at]!)
-    leases.push(command.subarray(at + 1, at + 1 + command[at]!));
-  return leases;
-}
-
 /** Decodes an Access command. The document is a zero-copy view. */
 export function decodeAccess(command: Uint8Array): { expected: number; document: Uint8Array } {
   const document = command.subarray(headBytes + revisionBytes);
@@ -120,7 +98,8 @@ export function decodeCheck(command: Uint8Array): mprpc.maintenance.v1.StateChec
   return mprpc.maintenance.v1.StateCheck.decode(command.subarray(headBytes));
 }
 
-function withHead(kind: number, logTimeMs: number, bodyBytes: number): Uint8Array {
+/** Allocates a command and fills in its head. */
+export function withHead(kind: number, logTimeMs: number, bodyBytes: number): Uint8Array {
   const command = freshBytes(headBytes + bodyBytes);
   command[0] = kind;
   putU48(command, 1, logTimeMs);

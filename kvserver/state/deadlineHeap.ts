@@ -50,6 +50,11 @@ export class DeadlineHeap {
     this.#move(this.#positions[item]! - 1, item, deadlineMs, order);
   }
 
+  /** Changes the deadline of an item that is in the heap, and keeps its `order`. */
+  reschedule(item: number, deadlineMs: number): void {
+    this.set(item, deadlineMs, this.#orders[this.#positions[item]! - 1]);
+  }
+
   /** A no-op if the item is not in the heap. */
   remove(item: number): void {
     if (!this.has(item)) return;
@@ -58,11 +63,6 @@ export class DeadlineHeap {
     const last = --this.#size;
     if (position === last) return;
     this.#move(position, this.#items[last]!, this.#deadlines[last]!, this.#orders[last]!);
-  }
-
-  clear(): void {
-    this.#size = 0;
-    this.#positions.fill(0);
   }
 
   /** Returns a lookup function over a copy of the current deadlines. */

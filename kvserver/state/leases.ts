@@ -6,22 +6,20 @@ import { compareBytes, copyIntoLarger, noBytes } from "../../lib/bytes.js";
 import { DeadlineHeap } from "./deadlineHeap.js";
 import { SharedLeases, type SharedLease } from "./sharedLeases.js";
 
-export type { SharedLease };
-
 /** The store methods needed to delete a lease's keys. */
 export type LeasedKeys = Pick<VersionedStore, "keyOfNode" | "delete">;
 
-/** Notified when shared leases are granted or removed. Implemented by `LeaseExpiry` on the leader. */
-export interface SharedLeaseObserver {
-  granted(lease: number): void;
-  ended(lease: number): void;
+/** A shared lease as stored in a snapshot. */
+export interface LeaseRecord extends SharedLease {
+  /** Log time of the grant or last renewal, plus `ttlMs`. */
+  readonly deadlineMs: number;
 }
 
 /** A point-in-time copy of the leases for a snapshot, unaffected by later changes. */
 export interface LeaseSnapshot {
   readonly sharedCount: number;
   /** In grant order. */
-  readonly shared: Iterable<SharedLease>;
+  readonly shared: Iterable<LeaseRecord>;
   /**
    * Encodes a lease for a key's snapshot record: the deadline of a private lease, the negated 1-based position of a
    * shared lease in `shared`, or 0 for no lease.
@@ -41,14 +39,17 @@ const minCapacity = 16;
  * The store records each key's lease as a handle, which is even for private leases. Handles differ between replicas and
  * are never visible to clients.
  *
- * All times are log times. Renewals are not replicated; only the leader tracks them.
+ * Every lease has one deadline on the log clock (see `LogClock`).
  */
 export class LeaseTable implements LeaseListener {
-  observer: SharedLeaseObserver | null = null;
   readonly #maxExpiredKeysPerEntry: number;
   readonly #shared = new SharedLeases();
-  /** Deadlines of the private leases, keyed by their row in `#nodes`. */
+  /**
+   * All deadlines, by handle. Ties are broken in the same way on all replicas: shared leases come first, in grant order,
+   * then private leases by their key's create revision.
+   */
   readonly #deadlines = new DeadlineHeap();
+  #nextGrantOrder = Number.MIN_SAFE_INTEGER;
   /** Maps a private lease's row to its key's skip list node. */
   #nodes = new Int32Array(minCapacity);
   #rows = 1;
@@ -65,11 +66,11 @@ export class LeaseTable implements LeaseListener {
   }
 
   get privateCount(): number {
-    return this.#deadlines.size;
+    return this.#deadlines.size - this.#shared.size;
   }
 
-  /** The earliest deadline of a private lease, or Infinity. */
-  get nextPrivateMs(): number {
+  /** The earliest deadline of any lease, or Infinity. */
+  get nextDeadlineMs(): number {
     return this.#deadlines.firstMs;
   }
 
@@ -94,11 +95,14 @@ export class LeaseTable implements LeaseListener {
       : noBytes;
   }
 
-  /** Returns a private lease's expiry time, or a shared lease's earliest possible expiry time. */
+  /** Returns the log time at which a lease expires. */
   deadlineMs(lease: number): number {
-    return isSharedLease(lease)
-      ? this.#shared.deadlineMs(lease >> 1)
-      : this.#deadlines.deadlineMs(lease >> 1);
+    return this.#deadlines.deadlineMs(lease);
+  }
+
+  /** Returns a lease's remaining lifetime at log time `timeMs`. At least 1, because it has not been removed yet. */
+  leftMs(lease: number, timeMs: number): number {
+    return Math.max(1, this.deadlineMs(lease) - timeMs);
   }
 
   /** Returns a shared lease's TTL. */
@@ -149,24 +153,31 @@ export class LeaseTable implements LeaseListener {
   *end(lease: number, store: LeasedKeys): Job {
     yield* this.#deleteInOrder(this.#shared.keys(lease >> 1), store);
     this.#shared.remove(lease >> 1);
-    this.observer?.ended(lease);
+    this.#deadlines.remove(lease);
   }
 
   /**
-   * Applies an Expire entry. Removes the listed shared leases that are past their deadline, then the overdue private
-   * leases by deadline and create revision. Private leases beyond the per-entry limit are left for the next entry.
-   * @param ids shared lease IDs. Unknown ones are ignored.
+   * Applies a Lease entry: renews the listed leases, then removes the overdue ones by deadline. Leases beyond the
+   * per-entry limit are left for the next entry.
+   * @param renewed shared lease IDs. Unknown ones are ignored.
    */
-  *expire(ids: Iterable<Uint8Array>, timeMs: number, store: LeasedKeys): Job {
-    for (const id of ids) {
+  *renewAndExpire(renewed: Iterable<Uint8Array>, timeMs: number, store: LeasedKeys): Job {
+    for (const id of renewed) {
       const lease = this.find(id);
-      if (lease !== 0 && this.deadlineMs(lease) <= timeMs) yield* this.end(lease, store);
+      if (lease !== 0) this.#deadlines.reschedule(lease, deadlineAfter(timeMs, this.ttlMs(lease)));
+      if (this.#isStepFull()) yield;
     }
     let count = 0;
     while (this.#deadlines.firstMs <= timeMs && count < this.#maxExpiredKeysPerEntry) {
-      const nodes = this.#takeFirst();
-      yield* this.#deleteInOrder(nodes, store);
-      count += nodes.length;
+      const lease = this.#deadlines.first;
+      if (isSharedLease(lease)) {
+        count += Math.max(1, this.keyCount(lease));
+        yield* this.end(lease, store);
+      } else {
+        const nodes = this.#takeFirst();
+        count += nodes.length;
+        yield* this.#deleteInOrder(nodes, store);
+      }
     }
   }
 
@@ -175,13 +186,12 @@ export class LeaseTable implements LeaseListener {
   attached(lease: number, node: number, createRevision: number): void {
     if (isSharedLease(lease)) return this.#shared.attach(lease >> 1, node);
     this.#nodes[lease >> 1] = node;
-    // Break ties by create revision, which is the same on all replicas.
-    this.#deadlines.set(lease >> 1, this.deadlineMs(lease), createRevision);
+    this.#deadlines.set(lease, this.deadlineMs(lease), createRevision);
   }
 
   detached(lease: number, node: number): void {
     if (isSharedLease(lease)) return this.#shared.detach(lease >> 1, node);
-    this.#deadlines.remove(lease >> 1);
+    this.#deadlines.remove(lease);
     this.#rowsFree.push(lease >> 1);
   }
 
@@ -193,16 +203,16 @@ export class LeaseTable implements LeaseListener {
     const deadlineMs = this.#deadlines.copyDeadlines();
     return {
       sharedCount: shared.size,
-      shared: shared.records(),
+      shared: toRecords(shared, deadlineMs),
       referenceTo(lease) {
         if (lease === 0) return 0;
-        return isSharedLease(lease) ? -positions[lease >> 1]! : deadlineMs(lease >> 1);
+        return isSharedLease(lease) ? -positions[lease >> 1]! : deadlineMs(lease);
       },
     };
   }
 
   /** Restores a shared lease from a snapshot, before any keys. Returns false for a duplicate. */
-  restoreShared(record: SharedLease): boolean {
+  restoreShared(record: LeaseRecord): boolean {
     if (this.#shared.find(record.id) !== 0) return false;
     this.#addShared(record, 0);
     return true;
@@ -219,9 +229,9 @@ export class LeaseTable implements LeaseListener {
     return -reference <= this.#shared.size ? toSharedHandle(-reference) : -1;
   }
 
-  #addShared(record: SharedLease, since: number): number {
+  #addShared(record: LeaseRecord, since: number): number {
     const lease = toSharedHandle(this.#shared.add(record, since));
-    this.observer?.granted(lease);
+    this.#deadlines.set(lease, record.deadlineMs, this.#nextGrantOrder++);
     return lease;
   }
 
@@ -229,7 +239,7 @@ export class LeaseTable implements LeaseListener {
     const row = this.#rowsFree.pop() ?? this.#rows++;
     if (row === this.#nodes.length)
       this.#nodes = copyIntoLarger(this.#nodes, new Int32Array(this.#nodes.length * 2));
-    this.#deadlines.set(row, deadlineMs);
+    this.#deadlines.set(row << 1, deadlineMs);
     return row << 1;
   }
 
@@ -241,9 +251,9 @@ export class LeaseTable implements LeaseListener {
     const { firstMs: deadlineMs, firstOrder: order } = this.#deadlines;
     const nodes: number[] = [];
     while (this.#deadlines.firstMs === deadlineMs && this.#deadlines.firstOrder === order) {
-      const row = this.#deadlines.first;
-      this.#deadlines.remove(row);
-      nodes.push(this.#nodes[row]!);
+      const lease = this.#deadlines.first;
+      this.#deadlines.remove(lease);
+      nodes.push(this.#nodes[lease >> 1]!);
     }
     return nodes;
   }
@@ -262,6 +272,16 @@ export class LeaseTable implements LeaseListener {
 
   #isStepFull(): boolean {
     return ++this.#work % keysPerStep === 0;
+  }
+}
+
+function* toRecords(
+  shared: SharedLeases,
+  getDeadlineMs: (lease: number) => number,
+): Generator<LeaseRecord, void, undefined> {
+  for (const row of shared.inOrder()) {
+    const deadlineMs = getDeadlineMs(toSharedHandle(row));
+    yield { id: shared.id(row), owner: shared.owner(row), ttlMs: shared.ttlMs(row), deadlineMs };
   }
 }
 

@@ -10,8 +10,6 @@ export interface SharedLease {
   /** The name of the user who granted the lease, or empty. */
   readonly owner: string;
   readonly ttlMs: number;
-  /** Log time of the grant plus `ttlMs`. */
-  readonly deadlineMs: number;
 }
 
 const minCapacity = 16;
@@ -35,7 +33,6 @@ export class SharedLeases {
   #ttls = new Float64Array(minCapacity);
   /** The store's revision before the lease was granted. */
   #since = new Float64Array(minCapacity);
-  #deadlines = new Float64Array(minCapacity);
   #older = new Int32Array(minCapacity);
   #newer = new Int32Array(minCapacity);
   /** The skip list node of a lease's only key. 0 if it has no keys, or several (see `#keySets`). */
@@ -54,7 +51,7 @@ export class SharedLeases {
   }
 
   /** Adds a lease, whose ID must be unused. @param since the store's current revision. */
-  add({ id, owner, ttlMs, deadlineMs }: SharedLease, since: number): number {
+  add({ id, owner, ttlMs }: SharedLease, since: number): number {
     const lease = this.#ended.count > maxEnded ? this.#takeEnded() : this.#rows++;
     if (lease === this.#ttls.length) this.#grow();
     this.#ids.set(id, lease * maxLeaseIdBytes);
@@ -62,7 +59,6 @@ export class SharedLeases {
     this.#owners[lease] = owner;
     this.#ttls[lease] = ttlMs;
     this.#since[lease] = since;
-    this.#deadlines[lease] = deadlineMs;
     const newest = this.#older[0]!;
     this.#newer[newest] = lease;
     this.#older[lease] = newest;
@@ -103,10 +99,6 @@ export class SharedLeases {
     return this.#ttls[lease]!;
   }
 
-  deadlineMs(lease: number): number {
-    return this.#deadlines[lease]!;
-  }
-
   attach(lease: number, node: number): void {
     const keys = this.#keySets.get(lease);
     const only = this.#onlyKeys[lease]!;
@@ -139,16 +131,6 @@ export class SharedLeases {
     for (let lease = this.#newer[0]!; lease !== 0; lease = this.#newer[lease]!) yield lease;
   }
 
-  *records(): Generator<SharedLease, void, undefined> {
-    for (const lease of this.inOrder())
-      yield {
-        id: this.id(lease),
-        owner: this.owner(lease),
-        ttlMs: this.ttlMs(lease),
-        deadlineMs: this.deadlineMs(lease),
-      };
-  }
-
   /** Maps each lease to its 1-based position in grant order. */
   positions(): Int32Array {
     const positions = new Int32Array(this.#rows);
@@ -167,7 +149,6 @@ export class SharedLeases {
     copy.#idLengths = this.#idLengths.slice(0, rows);
     copy.#owners = this.#owners.slice();
     copy.#ttls = this.#ttls.slice(0, rows);
-    copy.#deadlines = this.#deadlines.slice(0, rows);
     copy.#newer = this.#newer.slice(0, rows);
     return copy;
   }
@@ -200,7 +181,6 @@ export class SharedLeases {
     this.#idLengths = copyIntoLarger(this.#idLengths, new Uint8Array(rows));
     this.#ttls = copyIntoLarger(this.#ttls, new Float64Array(rows));
     this.#since = copyIntoLarger(this.#since, new Float64Array(rows));
-    this.#deadlines = copyIntoLarger(this.#deadlines, new Float64Array(rows));
     this.#older = copyIntoLarger(this.#older, new Int32Array(rows));
     this.#newer = copyIntoLarger(this.#newer, new Int32Array(rows));
     this.#onlyKeys = copyIntoLarger(this.#onlyKeys, new Int32Array(rows));

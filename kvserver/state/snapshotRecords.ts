@@ -7,8 +7,9 @@ import { describeUnsupportedFormat, fileFormat } from "../../raft/persister/file
 import { freshBytes } from "../store/freshBytes.js";
 import type { Version } from "../store/versionedStore.js";
 import type { AccessRecord } from "./accessRecord.js";
+import type { LeaseRecord } from "./leases.js";
 import type { SessionRecord } from "./sessionTable.js";
-import { maxLeaseIdBytes, type SharedLease } from "./sharedLeases.js";
+import { maxLeaseIdBytes } from "./sharedLeases.js";
 
 /** The data is not a snapshot, is truncated, or contains invalid values. */
 export class SnapshotFormatError extends Error {
@@ -122,7 +123,7 @@ export function decodeAccessRecord(record: Uint8Array): AccessRecord {
 
 // --- leases
 
-export function encodeLease({ id, owner, ttlMs, deadlineMs }: SharedLease): Uint8Array {
+export function encodeLease({ id, owner, ttlMs, deadlineMs }: LeaseRecord): Uint8Array {
   const record = Buffer.alloc(leaseHeadBytes + Buffer.byteLength(owner));
   putU32(record, 0, id.length);
   putU32(record, 4, record.write(owner, leaseHeadBytes));
@@ -139,7 +140,7 @@ export function leaseBodyBytes(bytes: Uint8Array, at: number): number {
   return ownerBytes;
 }
 
-export function decodeLease(record: Uint8Array): SharedLease {
+export function decodeLease(record: Uint8Array): LeaseRecord {
   const length = getU32(record, 0);
   check(length > 0 && length <= maxLeaseIdBytes, "the lease ID length");
   return {

@@ -9,14 +9,14 @@ import {
   accessKind,
   decodeAccess,
   checkKind,
-  expiredLeases,
-  expireKind,
+  leaseKind,
   getLogTime,
   getWriteOwner,
   decodeWrite,
   UnknownCommandError,
   writeKind,
 } from "../op/entries.js";
+import { getRenewedLeases } from "../op/leaseEntry.js";
 import { OpCodecError, type Op } from "../op/op.js";
 import { isOpCommand, decodeOp } from "../op/opCodec.js";
 import { decodePlainPut, type PlainPut } from "../op/plainPut.js";
@@ -103,7 +103,7 @@ export class KvStateMachine {
   apply(command: Uint8Array, index: number): PackedOutcome {
     if (command.length === 0) return this.#done(Outcome.ok);
     if (command[0] === writeKind) return this.#applyWrite(command, index);
-    if (command[0] === expireKind) return this.#expire(command);
+    if (command[0] === leaseKind) return this.#renewAndExpire(command);
     if (command[0] === accessKind) return this.#replaceAccess(command);
     if (command[0] === checkKind) return this.#check(command);
     if (!isOpCommand(command)) throw new UnknownCommandError(index);
@@ -133,9 +133,9 @@ export class KvStateMachine {
     return known ?? this.#commitWrite(this.#transactions.execute(request));
   }
 
-  #expire(command: Uint8Array): PackedOutcome {
+  #renewAndExpire(command: Uint8Array): PackedOutcome {
     this.sessions.advanceClock(getLogTime(command));
-    runToEnd(this.leases.expire(expiredLeases(command), this.logTimeMs, this.data));
+    runToEnd(this.leases.renewAndExpire(getRenewedLeases(command), this.logTimeMs, this.data));
     this.data.commit();
     return this.#done(Outcome.ok);
   }

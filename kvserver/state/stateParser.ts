@@ -1,7 +1,7 @@
 /** Streaming parser for snapshot records (see `stateSnapshot.ts`). */
 import { allocateBytes } from "../store/freshBytes.js";
 import type { AccessRecord } from "./accessRecord.js";
-import type { SharedLease } from "./sharedLeases.js";
+import type { LeaseRecord } from "./leases.js";
 import type { SessionRecord } from "./sessionTable.js";
 import {
   accessBodyBytes,
@@ -28,7 +28,7 @@ export interface StateVisitor {
   header(header: SnapshotHeader): void;
   /** Called only if users have ever been configured. */
   access(record: AccessRecord): void;
-  lease(lease: SharedLease): void;
+  lease(lease: LeaseRecord): void;
   session(session: SessionRecord): void;
   change(change: VersionRecord): void;
   pair(pair: VersionRecord): void;

@@ -7,7 +7,6 @@ import {
   endOfKeys,
   OperationKind,
   Outcome,
-  promisedMs,
   type KvReply,
   type ReadRequest,
   type Result,
@@ -125,7 +124,7 @@ export class StoreModel {
     const lease = this.#machine.leases.find(id);
     if (lease === 0) return 0;
     const name = Buffer.from(id).toString("hex");
-    const ttlMs = promisedMs(this.#machine.leases.ttlMs(lease));
+    const ttlMs = this.#machine.leases.ttlMs(lease);
     this.#cancelExpiry.get(name)?.();
     const cancel = this.#clock.setTimer(ttlMs, () => this.endLease(id));
     this.#cancelExpiry.set(name, cancel);

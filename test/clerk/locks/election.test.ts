@@ -29,7 +29,7 @@ describe("an election", () => {
   });
 
   // Guards against a bug in the etcd3 npm package, where the old campaign continues after a new one starts.
-  it.each([1_000, 8_000, 30_000, 200_000])(
+  it.each([1_000, 10_000, 30_000, 200_000])(
     "never has two winners after a cluster outage of %i ms (etcd3 issue 158)",
     async (awayMs) => {
       const cluster = new FakeCluster();

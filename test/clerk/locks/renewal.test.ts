@@ -84,7 +84,7 @@ describe("a lock's abort signal", () => {
       else await cluster.wait(cluster.client().clerk.delete(lock.key));
       const put = clerk.transaction().holding(lock).put("data", "1");
       expect(await cluster.wait(put.commit())).toMatchObject({ ok: false });
-      await cluster.clock.advance(2_500);
+      await cluster.clock.advance(3_500);
       expect(lock.signal).toMatchObject({ aborted: true, reason: { code: "LEASE_EXPIRED" } });
       expect(await cluster.wait(clerk.tryLock("x"))).toBeDefined();
     },

@@ -15,7 +15,7 @@ it("does not block the event loop while listing a key's large historical values"
     tick = setImmediate(count);
   };
   let tick = setImmediate(count);
-  const view = await getKeyView({ machine, leaseLeftMs: () => null }, key);
+  const view = await getKeyView({ machine, leaseLeftMs: () => 0 }, key);
   clearImmediate(tick);
   expect(ticks).toBeGreaterThan(40);
   const { history } = view!;

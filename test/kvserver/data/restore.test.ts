@@ -7,7 +7,7 @@ import { command as restore } from "../../../cli/restore.js";
 import { KVDescriptor, WatchDescriptor } from "../../../kvserver/etcd/gen/services.js";
 import { Caller } from "../etcd/caller.js";
 import { kvServerRpcMethods } from "../../../proto/index.js";
-import { OperationKind, Outcome, promisedMs, type KvEntry } from "../../../proto/keyValue.js";
+import { OperationKind, Outcome, type KvEntry } from "../../../proto/keyValue.js";
 import { keepAliveMethod, watchMethod } from "../../../proto/keyValueCodecs.js";
 import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
 import { callServerStream } from "../../../rpc/client/messageStream.js";
@@ -69,7 +69,7 @@ test("a restored cluster keeps its versions, leases and sessions, and gets a new
   expect(a.ttlMs).toBeLessThanOrEqual(hourMs);
   expect(Buffer.from(b.lease)).toEqual(lease);
   const renewed = await restored.call(keepAliveMethod, { leases: [lease] });
-  expect(renewed.ttlMs).toEqual([promisedMs(hourMs)]);
+  expect(renewed.ttlMs).toEqual([hourMs]);
   expect(await restored.write(add)).toEqual(added);
   expect(await entryOf(restored, "count")).toMatchObject({ version: 1 });
   await restored.write({ operations: [{ kind: OperationKind.revoke, lease }] });

@@ -2,22 +2,21 @@ import { expect, test } from "vitest";
 import {
   decodeAccess,
   encodeAccess,
-  encodeExpire,
   encodeWrite,
-  expiredLeases,
   getLogTime,
   getWriteOwner,
   decodeWrite,
 } from "../../../kvserver/op/entries.js";
+import { encodeLeaseEntry, getRenewedLeases } from "../../../kvserver/op/leaseEntry.js";
 
 const hex = (command: Uint8Array): string => Buffer.from(command).toString("hex");
 const logTimeMs = 0x1234_5678_9abc;
 
-test("an Expire entry has the documented encoding and round-trips", () => {
+test("a Lease entry has the documented encoding and round-trips", () => {
   const leases = [Uint8Array.of(0x41), Uint8Array.of(0x42, 0x43)];
-  const command = encodeExpire(logTimeMs, leases);
+  const command = encodeLeaseEntry(logTimeMs, leases);
   expect(hex(command)).toBe("02bc9a785634120141024243");
-  expect([getLogTime(command), expiredLeases(command)]).toEqual([logTimeMs, leases]);
+  expect([getLogTime(command), getRenewedLeases(command)]).toEqual([logTimeMs, leases]);
 });
 
 test("a Write entry has the documented encoding and round-trips", () => {

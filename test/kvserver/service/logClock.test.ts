@@ -1,4 +1,4 @@
-import { expect, test } from "vitest";
+import { beforeEach, expect, test } from "vitest";
 import { LogClock } from "../../../kvserver/service/logClock.js";
 import { eventually } from "../../support/eventually.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
@@ -6,46 +6,70 @@ import { open, save } from "../../raft/persister/support.js";
 import { createCommand } from "../commands.js";
 import { TestServer } from "../testServer.js";
 
-test("continues from the last time in the log", () => {
-  let now = 5_000.4;
-  const clock = new LogClock(() => now);
-  clock.lead(100);
+let now: number;
+let clock: LogClock;
+
+beforeEach(() => {
+  now = 5_000.4;
+  clock = new LogClock(() => now);
+  clock.reached(100);
+});
+
+/** Lets time pass while the clock is read regularly, and returns the last reading. */
+function runFor(ms: number): number {
+  let timeMs = clock.timeMs;
+  for (let left = ms; left > 0; left -= 50) {
+    now += 50;
+    timeMs = clock.timeMs;
+  }
+  return timeMs;
+}
+
+test("continues from the last time in the log, and does not count the election", () => {
+  now += 300;
+  clock.roleChanged(true);
   expect(clock.timeMs).toBe(100);
   now += 50.5;
   expect(clock.timeMs).toBe(150);
 });
 
 test("advances with entries applied after the election, and never goes back", () => {
-  let now = 0;
-  const clock = new LogClock(() => now);
-  // The node is elected before it has loaded its snapshot.
-  clock.lead(0);
+  clock.roleChanged(true);
   now += 10;
   clock.reached(86_400_000);
   expect(clock.timeMs).toBe(86_400_000);
   now += 5;
   clock.reached(86_400_001);
-  clock.reached(7);
   expect(clock.timeMs).toBe(86_400_005);
 });
 
-test("does not advance on a non-leader, regardless of the wall clock", () => {
-  let now = 86_400_000;
-  const clock = new LogClock(() => now);
-  clock.reached(100);
-  expect(clock.timeMs).toBe(100);
-  clock.lead(200);
-  now += 50;
-  clock.follow();
-  now += 86_400_000;
+test("does not advance on a follower, and drops the time that a deposed leader did not log", () => {
+  expect(runFor(500)).toBe(100);
+  clock.roleChanged(true);
+  expect(runFor(500)).toBe(600);
+  clock.roleChanged(false);
   clock.reached(260);
+  expect(runFor(500)).toBe(260);
+  clock.roleChanged(true);
   expect(clock.timeMs).toBe(260);
 });
 
+test("does not count a pause or a leap", () => {
+  clock.roleChanged(true);
+  runFor(200);
+  now += 86_400_000;
+  expect(clock.timeMs).toBe(300);
+  expect(runFor(200)).toBe(500);
+});
+
+test("stops while no entries are applied", () => {
+  clock.roleChanged(true);
+  expect(runFor(60_000)).toBe(1_100);
+  clock.reached(600);
+  expect(runFor(200)).toBe(1_300);
+});
+
 test("a follower estimates the time, so that it can report remaining TTLs", () => {
-  let now = 1_000;
-  const clock = new LogClock(() => now);
-  clock.reached(100);
   now += 50.5;
   expect(clock.estimateMs).toBe(150);
   clock.reached(160);

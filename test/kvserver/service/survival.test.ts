@@ -91,7 +91,6 @@ test.each(Object.keys(faults))("no key expires early because of %s", async (faul
   const lease = bytes("lease");
   const ttlMs = 1500;
   let renewedMs = performance.now();
-  let promisedMs = (ttlMs * 2) / 3;
   let endMs = Infinity;
   const put = { key: bytes("leased"), lease };
   await write({ operations: [{ kind: OperationKind.grant, lease, ttlMs }, put] });
@@ -99,9 +98,9 @@ test.each(Object.keys(faults))("no key expires early because of %s", async (faul
   await write({ operations: [{ key: bytes("ttl"), ttlMs }] });
   const renew = async (): Promise<void> => {
     const sentMs = performance.now();
-    const { outcome, ttlMs: promised } = await cluster.keepAlive(lease);
+    const { outcome, ttlMs: lifetimes } = await cluster.keepAlive(lease);
     if (outcome !== Outcome.ok) return;
-    if (promised[0]! > 0) [renewedMs, promisedMs] = [sentMs, promised[0]!];
+    if (lifetimes[0]! > 0) renewedMs = sentMs;
     // On a very busy machine, the renewals may arrive too late.
     else endMs = Math.min(endMs, performance.now());
   };
@@ -110,7 +109,7 @@ test.each(Object.keys(faults))("no key expires early because of %s", async (faul
   while (performance.now() < putMs + ttlMs + 500) await renew();
   const [ttlEndMs, leasedEndMs] = await Promise.all([endOf("ttl"), endOf("leased")]);
   expect(ttlEndMs).toBeGreaterThan(putMs + ttlMs);
-  expect(Math.min(endMs, leasedEndMs)).toBeGreaterThan(renewedMs + promisedMs);
+  expect(Math.min(endMs, leasedEndMs)).toBeGreaterThan(renewedMs + ttlMs);
 });
 
 test("a node that restarts without a quorum serves stale reads from the state that it had", async () => {

@@ -2,6 +2,7 @@ import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { runToEnd } from "../../../lib/scheduler.js";
 import { LeaseTable } from "../../../kvserver/state/leases.js";
+import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import type { Version } from "../../../kvserver/store/versionedStore.js";
 import { ModelStore } from "../../support/modelStore.js";
 
@@ -27,10 +28,10 @@ class LeasedStore {
     this.put(key, this.leases.createPrivate(ttlMs, timeMs));
   }
 
-  /** Applies an Expire entry and returns the deleted keys in order. */
+  /** Applies a Lease entry that renews `ids`, and returns the deleted keys in order. */
   expire(timeMs: number, ...ids: string[]): string[] {
     const before = this.data.revision;
-    runToEnd(this.leases.expire(ids.map(bytes), timeMs, this.data));
+    runToEnd(this.leases.renewAndExpire(ids.map(bytes), timeMs, this.data));
     this.data.commit();
     const changes = this.data.changes(before);
     const keys: string[] = [];
@@ -125,23 +126,51 @@ test("a shared lease expires with all its keys", () => {
   expect(store.data.size).toBe(1);
 });
 
-test("a shared lease expires only when an entry lists it, and not before its deadline", () => {
+test("a shared lease expires one TTL after its last renewal", () => {
   const store = new LeasedStore();
   store.put("a", store.leases.grant(bytes("L"), 1000, 0));
   expect(store.expire(999, "L", "unknown")).toEqual([]);
-  expect(store.expire(2000)).toEqual([]);
-  expect(store.expire(2000, "L")).toEqual(["a"]);
+  expect(store.expire(1998)).toEqual([]);
+  expect(store.expire(1999)).toEqual(["a"]);
+});
+
+test("an entry does not expire a lease that it renews", () => {
+  const store = new LeasedStore();
+  for (const id of ["L", "M"]) store.put(id, store.leases.grant(bytes(id), 1000, 0));
+  expect(store.expire(5000, "L")).toEqual(["M"]);
 });
 
 test("an id can be granted again after its lease has expired", () => {
   const store = new LeasedStore();
   store.put("a", store.leases.grant(bytes("L"), 1000, 0));
-  store.expire(1000, "L");
-  const again = store.leases.grant(bytes("L"), 1000, 1000);
-  store.put("b", again);
-  // This Expire entry refers to the earlier lease with the same ID.
-  expect(store.expire(1000, "L")).toEqual([]);
-  expect(store.leases.keyCount(again)).toBe(1);
+  store.expire(1000);
+  store.put("b", store.leases.grant(bytes("L"), 1000, 1000, 0, "ada"));
+  expect(store.expire(1000)).toEqual([]);
+  expect(store.leases.getOwner(store.leases.find(bytes("L")))).toBe("ada");
+  expect(store.expire(2000)).toEqual(["b"]);
+});
+
+test("a large lease expires in bounded steps, in key order and in one revision", () => {
+  const { leases, data } = new KvStateMachine();
+  const lease = leases.grant(bytes("L"), 1000, 0);
+  const keys = Array.from({ length: 20_000 }, (_, i) => `${(i * 7919) % 20_000}`);
+  for (const key of keys) data.put(bytes(key), bytes(""), lease);
+  const revision = data.commit();
+  const deleted: string[] = [];
+  let visits = 0;
+  const job = leases.renewAndExpire([], 1000, {
+    keyOfNode(node) {
+      visits++;
+      return data.keyOfNode(node);
+    },
+    delete(key) {
+      deleted.push(Buffer.from(key).toString());
+      return data.delete(key);
+    },
+  });
+  for (; job.next().done !== true; visits = 0) expect(visits).toBeLessThan(keys.length / 2);
+  expect(deleted).toEqual(keys.toSorted());
+  expect([data.commit(), data.size, leases.sharedCount]).toEqual([revision + 1, 0, 0]);
 });
 
 test("the deadline of a lease with the maximum TTL is representable", () => {

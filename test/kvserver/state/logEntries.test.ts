@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
-import { encodeAccess, encodeExpire, UnknownCommandError } from "../../../kvserver/op/entries.js";
+import { encodeAccess, UnknownCommandError } from "../../../kvserver/op/entries.js";
+import { encodeLeaseEntry } from "../../../kvserver/op/leaseEntry.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { unpackOutcome } from "../../../kvserver/state/packedOutcome.js";
 import { Outcome, type KvOperation, type WriteRequest } from "../../../proto/keyValue.js";
@@ -23,9 +24,9 @@ test("a TTL starts at the log time even if the entry's timestamp is older", () =
   const machine = machineOfVersion2();
   machine.apply(createWrite(put({ key: bytes("a") }), 1000), 1);
   machine.apply(createWrite(put({ key: bytes("b"), ttlMs: 500 }), 0), 2);
-  machine.apply(encodeExpire(1499, []), 3);
+  machine.apply(encodeLeaseEntry(1499, []), 3);
   expect(machine.keyCount).toBe(2);
-  machine.apply(encodeExpire(1500, []), 4);
+  machine.apply(encodeLeaseEntry(1500, []), 4);
   expect(machine.keyCount).toBe(1);
 });
 

@@ -26,13 +26,17 @@ interface Pair {
   readonly deadlineMs: number;
 }
 
+interface SharedLease {
+  readonly ttlMs: number;
+  readonly renewedMs: number;
+}
+
 /** Reference model of the state machine, covering transactions, leases and TTLs. */
 export class StateModel {
   revision = 1;
   timeMs = 0;
   #state: State = new Map();
-  /** The deadlines of the shared leases. */
-  #leases: ReadonlyMap<string, number> = new Map();
+  #leases: ReadonlyMap<string, SharedLease> = new Map();
   /** Expiry times for per-key TTLs. Entries for keys that no longer have a TTL are ignored. */
   readonly #deadlines = new Map<string, number>();
 
@@ -66,12 +70,14 @@ export class StateModel {
     return outcome;
   }
 
-  expire(ids: readonly string[], timeMs: number): void {
+  renewAndExpire(ids: readonly string[], timeMs: number): void {
     this.timeMs = Math.max(this.timeMs, timeMs);
     const state = new Map(this.#state);
     const leases = new Map(this.#leases);
-    for (const id of ids) {
-      if ((leases.get(id) ?? Infinity) > this.timeMs) continue;
+    for (const [id, { ttlMs, renewedMs }] of this.#leases) {
+      const fromMs = ids.includes(id) ? this.timeMs : renewedMs;
+      leases.set(id, { ttlMs, renewedMs: fromMs });
+      if (fromMs + ttlMs > this.timeMs) continue;
       leases.delete(id);
       deleteLeased(Buffer.from(id, "latin1"), state);
     }
@@ -106,13 +112,13 @@ function checkLeases(
   { kind, key, lease, keepLease, ttlMs }: KvOperation,
   state: State,
   operations: readonly KvOperation[],
-  leases: Map<string, number>,
+  leases: Map<string, SharedLease>,
   timeMs: number,
 ): Outcome | null {
   const id = toLatin1(lease);
   if (kind === grant) {
     if (leases.has(id)) return Outcome.leaseExists;
-    leases.set(id, timeMs + ttlMs);
+    leases.set(id, { ttlMs, renewedMs: timeMs });
   }
   if (!writesOfKey.includes(kind)) return null;
   const isProvided = kind === put && !keepLease;

@@ -1,6 +1,7 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { encodeExpire, decodeWrite } from "../../../kvserver/op/entries.js";
+import { decodeWrite } from "../../../kvserver/op/entries.js";
+import { encodeLeaseEntry } from "../../../kvserver/op/leaseEntry.js";
 import { unpackOutcome, unpackRevision } from "../../../kvserver/state/packedOutcome.js";
 import { readResults } from "../../../kvserver/state/results.js";
 import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
@@ -323,8 +324,8 @@ test("transactions, leases and restored snapshots match the reference model", as
         machine = restored;
       } else if (entry.kind === "expire") {
         const timeMs = model.timeMs + entry.laterMs;
-        machine.apply(encodeExpire(timeMs, entry.leases.map(bytes)), 1);
-        model.expire(entry.leases, timeMs);
+        machine.apply(encodeLeaseEntry(timeMs, entry.leases.map(bytes)), 1);
+        model.renewAndExpire(entry.leases, timeMs);
       } else {
         const request = { clientId: noBytes, requestId: 0, firstUnfinished: 0, ...entry.request };
         const packed = machine.apply(createWrite(request, model.timeMs), 1);

@@ -1,5 +1,5 @@
 import { afterEach, expect, test, vi } from "vitest";
-import { expireKind } from "../../../kvserver/op/entries.js";
+import { leaseKind } from "../../../kvserver/op/entries.js";
 import {
   OperationKind,
   Outcome,
@@ -50,6 +50,11 @@ async function start(nodes = 1, seed = 1): Promise<void> {
 async function elect(id: number): Promise<void> {
   const node = cluster.node(id)!;
   if (node === cluster.leader) await elect((id + 1) % cluster.nodes.length);
+  // A running leader may log a tick at any moment, which would defeat a campaign.
+  if (cluster.leader?.isPaused === false) {
+    cluster.leader.transfer(id);
+    return cluster.runUntilOrFail("the transfer failed", 10_000, () => cluster.leader === node);
+  }
   const isAhead = ({ core }: SimServer) => core!.log.lastIndex > node.core!.log.lastIndex;
   await cluster.runUntilOrFail(
     "the candidate is behind",
@@ -96,13 +101,21 @@ function expectWithin(ms: number, holds: () => boolean): Promise<void> {
   return cluster.runUntilOrFail(`the condition does not hold after ${ms} ms`, ms, holds);
 }
 
-/** Returns a function that lists the proposer of each Expire entry from now on. */
+/** Returns a function that lists the proposer of each Lease entry from now on. */
 function recordProposals(): () => unknown[] {
   const { mock } = vi.spyOn(Raft.prototype, "start");
   return () =>
     (mock.contexts as Raft[])
-      .filter((_, i) => mock.calls[i]![0][0] === expireKind)
+      .filter((_, i) => mock.calls[i]![0][0] === leaseKind)
       .map((raft) => raft.consensus);
+}
+
+function pauseFollowers(): void {
+  for (const node of cluster.nodes) if (node !== leader()) node.pause();
+}
+
+function resumeAll(): void {
+  for (const node of cluster.nodes) if (node.isPaused) node.resume();
 }
 
 function setRoundTrip(ms: number): void {
@@ -143,8 +156,8 @@ test("an expired lease can be granted again", async () => {
   await expectWithin(2000, ended("a"));
   await write(...grant("L", 3000, "b"));
   await advance(2000);
-  expect(await keepAlive("L")).toMatchObject({ ttlMs: [2000] });
-  await advance(2900);
+  expect(await keepAlive("L")).toMatchObject({ ttlMs: [3000] });
+  await advance(2895);
   expect(has(leader(), "b")).toBe(true);
   await expectWithin(1000, ended("b"));
 });
@@ -153,8 +166,7 @@ test("a pause does not extend a lease that is renewed right after it", async () 
   await start(3);
   await write(...grant("L", 5000, "a"));
   await advance(210);
-  // The read confirmation arrives during the pause, so on resume the leader processes the renewal before its expiry
-  // check.
+  // The renewal commits during the pause.
   let remainingMs = 0;
   sendKeepAlive(leader(), "L", ({ ttlMs }) => (remainingMs = ttlMs[0]!));
   await advance(0.9);
@@ -195,23 +207,81 @@ test("nothing is proposed without leases, or by non-leaders", async () => {
   expect(getProposers()).toHaveLength(before.length);
 });
 
-test("the log clock advances across leader changes while a TTL is pending", async () => {
-  await start(2);
-  await write(putFor("a", 20_000));
-  for (let i = 0; i < 10; i++) {
-    await advance(1900);
-    await elect(i % 2);
+test.each([30, 200, 1900])(
+  "leases that nobody renews expire although the leader changes every %i ms",
+  async (termMs) => {
+    await start(3);
+    await write(putFor("a", 6000), ...grant("L", 6000, "b"));
+    const grantedMs = cluster.clock.now;
+    for (let term = 1; has(leader(), "a") || has(leader(), "b"); term++) {
+      expect(cluster.clock.now - grantedMs).toBeLessThan(12_000);
+      await advance(termMs);
+      await elect(term % 3);
+    }
+  },
+);
+
+test("the TTL in a reply is honored in full across leader changes", async () => {
+  for (let seed = 1; seed <= 5; seed++) {
+    await start(3, seed);
+    const { clock, operatorPrng: random } = cluster;
+    await write(...grant("L", 6000, "a"));
+    await advance(random.int(0, 5000));
+    // Log time is truncated to whole milliseconds.
+    const aliveUntilMs = clock.now + 6000 - 1;
+    expect(await keepAlive("L", 20)).toMatchObject({ ttlMs: [6000] });
+    // The leader keeps stamping entries that commit only much later.
+    for (let changes = random.int(1, 4); changes > 0; changes--) {
+      pauseFollowers();
+      await advance(random.int(0, 800));
+      resumeAll();
+      await elect(random.int(0, 2));
+    }
+    await expectWithin(8000, () => !cluster.nodes.every((node) => has(node, "a")));
+    expect(clock.now, `seed ${seed}`).toBeGreaterThan(aliveUntilMs);
   }
-  // Each election loses at most one second of log time: the interval since the last tick.
-  await expectWithin(12_000, ended("a"));
 });
 
-test("a last-moment renewal counts even if its confirmation is slow", async () => {
+test("concurrent renewals share a log entry", async () => {
+  await start(3);
+  await write(...grant("L", 3000), ...grant("M", 5000));
+  const getProposers = recordProposals();
+  const replies: number[] = [];
+  for (const id of ["L", "M", "unknown", "L"])
+    sendKeepAlive(leader(), id, (reply) => replies.push(...reply.ttlMs));
+  await expectWithin(100, () => replies.length === 4);
+  expect(replies).toEqual([3000, 5000, 0, 3000]);
+  expect(getProposers().length).toBeLessThan(3);
+});
+
+test.each<[string, () => void, () => void]>([
+  ["has no quorum", pauseFollowers, resumeAll],
+  ["is paused", () => leader().pause(), resumeAll],
+  ["sees its clock leap", () => leader().clock.leap(7_200_000), () => {}],
+])("leases keep their remaining time while the leader %s", async (name, fail, heal) => {
+  await start(3);
+  await write(...grant("L", 5000, "a"));
+  fail();
+  if (!name.includes("leap")) await advance(20_000);
+  heal();
+  await advance(3500);
+  expect(cluster.nodes.every((node) => has(node, "a"))).toBe(true);
+  await expectWithin(3000, ended("a"));
+});
+
+test("the log clock runs in an idle cluster, so that sessions expire", async () => {
+  await start();
+  await advance(60_000);
+  await write(putFor("a", 1000));
+  expect(leader().logTimeMs).toBeGreaterThan(59_000);
+});
+
+test("a last-moment renewal counts even if it commits slowly", async () => {
   await start(3);
   await write(...grant("L", 3000, "a"));
-  setRoundTrip(700);
   await advance(2980);
-  expect(await keepAlive("L", 2000)).toMatchObject({ ttlMs: [2000] });
+  setRoundTrip(700);
+  expect(await keepAlive("L", 2000)).toMatchObject({ ttlMs: [3000] });
   expect(has(leader(), "a")).toBe(true);
 });
 
@@ -219,26 +289,44 @@ test("a lease whose expiry has been proposed can't be renewed", async () => {
   const getProposers = recordProposals();
   await start();
   await write(...grant("L", 3000, "a"));
-  await advance(2900);
+  await advance(2950);
   setSyncTime(1000);
   const ticks = getProposers().length;
   await advance(700);
   expect(getProposers().length).toBeGreaterThan(ticks);
   expect(has(leader(), "a")).toBe(true);
-  expect(await keepAlive("L")).toMatchObject({ ttlMs: [0] });
+  expect(await keepAlive("L", 3000)).toMatchObject({ ttlMs: [0] });
 });
 
-test("while the leader rejects writes, nothing expires and leases can be renewed", async () => {
+function rejectProposals(rejection: "diskIsLow" | "overloaded") {
+  const rejected = { index: -1, term: leader().core!.term, isLeader: true, rejection };
+  return vi.spyOn(Raft.prototype, "start").mockReturnValue(rejected);
+}
+
+test("while the disk is nearly full, nothing expires and renewals report the remaining time", async () => {
   await start();
-  await write(...grant("L", 1000, "a"), ...grant("M", 1000, "b"));
-  const rejected = { index: -1, term: leader().core!.term, isLeader: true, rejection: null };
-  const rejecting = vi.spyOn(Raft.prototype, "start").mockReturnValue(rejected);
-  await advance(5000);
-  expect(await keepAlive("L")).toMatchObject({ ttlMs: [667] });
+  await write(...grant("L", 3000, "a"));
+  const rejecting = rejectProposals("diskIsLow");
+  await advance(10_000);
+  const [leftMs] = (await keepAlive("L"))!.ttlMs;
+  expect(leftMs).toBeGreaterThan(1900);
+  expect(await keepAlive("L")).toMatchObject({ ttlMs: [leftMs] });
   rejecting.mockRestore();
-  await expectWithin(500, ended("b"));
+  await advance(leftMs! - 1);
   expect(has(leader(), "a")).toBe(true);
-  await expectWithin(2000, ended("a"));
+  await expectWithin(1000, ended("a"));
+});
+
+test("an overloaded leader delays a renewal instead of rejecting it", async () => {
+  await start();
+  await write(...grant("L", 3000, "a"));
+  const rejecting = rejectProposals("overloaded");
+  let reply: KeepAliveReply | undefined;
+  sendKeepAlive(leader(), "L", (received) => (reply = received));
+  await advance(500);
+  rejecting.mockRestore();
+  await advance(100);
+  expect(reply).toMatchObject({ ttlMs: [3000] });
 });
 
 test("a partitioned leader can't renew a lease", async () => {
@@ -252,12 +340,12 @@ test("a partitioned leader can't renew a lease", async () => {
   await expectWithin(1500, () => !has(leader(), "a"));
 });
 
-test("a leader that is still applying earlier entries gives leases a grace period and renews them", async () => {
+test("a leader that is still applying earlier entries honors their renewals", async () => {
   await start(3);
   await write(...grant("L", 3000, "a"), putFor("b", 100_000));
   for (let i = 0; i < 10; i++) {
     await advance(1000);
-    expect(await keepAlive("L")).toMatchObject({ ttlMs: [2000] });
+    expect(await keepAlive("L")).toMatchObject({ ttlMs: [3000] });
   }
   // After a restart, node 1 has the log but has not applied it.
   const [old, behind] = [leader(), cluster.node(1)!];
@@ -267,10 +355,10 @@ test("a leader that is still applying earlier entries gives leases a grace perio
   await expectWithin(100, () => behind.core !== null);
   await elect(1);
   expect(behind.lastApplied).toBeLessThan(old.lastApplied);
-  await advance(1900);
+  await advance(2700);
   expect(has(behind, "a")).toBe(true);
   await elect(2);
-  expect(await keepAlive("L")).toMatchObject({ outcome: Outcome.ok, ttlMs: [2000] });
+  expect(await keepAlive("L")).toMatchObject({ outcome: Outcome.ok, ttlMs: [3000] });
 });
 
 const ttlMs = 3000;
@@ -278,7 +366,7 @@ const ttlMs = 3000;
 /** Simulates a client that renews lease L every third of its TTL. The lease must stay alive until `aliveUntilMs`. */
 function startOwner(): { aliveUntilMs: number } {
   const { clock, nodes } = cluster;
-  const owner = { aliveUntilMs: clock.now + (ttlMs * 2) / 3 };
+  const owner = { aliveUntilMs: clock.now + ttlMs - 100 };
   const renew = (): void => {
     const sentMs = clock.now;
     let hasResponse = false;

@@ -13,12 +13,12 @@ export class LockReferee {
   readonly writes: FencedWrite[] = [];
   /** Number of lock acquisitions. */
   acquisitions = 0;
-  readonly #clocksAreGood: boolean;
+  readonly clocksAreGood: boolean;
   #holders: readonly Lock[] = [];
 
   /** @param clocksAreGood whether clock drift is within the Clerk's bound. If not, only fenced writes are checked. */
   constructor(clocksAreGood: boolean) {
-    this.#clocksAreGood = clocksAreGood;
+    this.clocksAreGood = clocksAreGood;
   }
 
   /** Returns a violation message if another client still believes that it holds the lock. */
@@ -27,7 +27,7 @@ export class LockReferee {
     this.#holders = this.#holders.filter(({ signal }) => !signal.aborted);
     const [other] = this.#holders;
     this.#holders = [...this.#holders, lock];
-    if (other === undefined || !this.#clocksAreGood) return null;
+    if (other === undefined || !this.clocksAreGood) return null;
     return `the lock has two holders, with the tokens ${other.token} and ${lock.token}`;
   }
 }

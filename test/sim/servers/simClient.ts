@@ -253,8 +253,9 @@ export class SimClient {
     return this.#attempt("end lease", () => this.#store.endLease());
   }
 
-  /** Checks that these store changes did not expire a lease that this client holds. */
+  /** Checks that these store changes did not expire a lease within the TTL of its last grant or renewal. */
   changed(changes: readonly LoggedChange[]): void {
+    if (!this.#context.referee.clocksAreGood) return;
     // Deferred, because server code is currently executing.
     this.#context.clock.after(0, () =>
       this.#process.run(() => {

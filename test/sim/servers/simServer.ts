@@ -217,6 +217,10 @@ export class SimServer implements ProcessHost {
     this.#operationsToCrash = operation;
   }
 
+  get isPaused(): boolean {
+    return this.#process?.isPaused === true;
+  }
+
   pause(): void {
     this.#process?.pause();
   }
@@ -288,6 +292,10 @@ export class SimServer implements ProcessHost {
 
   get data(): KvStateMachine["data"] {
     return this.#machine!.data;
+  }
+
+  get logTimeMs(): number {
+    return this.#machine!.logTimeMs;
   }
 
   get isCorrupt(): boolean {
