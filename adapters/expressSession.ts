@@ -1,6 +1,5 @@
 import session, { type SessionData } from "express-session";
 import { json, type Clerk, type Key, type Namespace } from "../clerk/index.js";
-import { deleteAll } from "../clerk/deleteAll.js";
 import { checkOptions, checkInteger } from "../clerk/errors.js";
 import type { OptionNames } from "../lib/optionNames.js";
 
@@ -69,7 +68,7 @@ export class ClerkStore extends session.Store {
   }
 
   override clear(done?: Callback): void {
-    toCallback(deleteAll(this.#sessions, { prefix: "" }), done);
+    toCallback(this.#sessions.delete({ prefix: "" }), done);
   }
 
   override length(done: (error: unknown, length?: number) => void): void {

@@ -1,7 +1,6 @@
 import { EventEmitter } from "node:events";
 import { checkOptions } from "../clerk/errors.js";
 import { text, type Clerk, type Key, type Namespace } from "../clerk/index.js";
-import { deleteAll } from "../clerk/deleteAll.js";
 import type { OptionNames } from "../lib/optionNames.js";
 
 export interface KeyvClerkOptions {
@@ -83,7 +82,7 @@ export class KeyvClerk extends EventEmitter {
 
   /** Deletes all keys in the current namespace. */
   async clear(): Promise<void> {
-    await deleteAll(this.#entries, { prefix: "" });
+    await this.#entries.delete({ prefix: "" });
   }
 
   async *iterator(): AsyncGenerator<[key: string, value: string], void> {

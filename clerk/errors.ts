@@ -11,8 +11,10 @@ export const clerkErrorCodes = {
   TOO_LARGE: "too large",
   /** The store has reached its quota (`maxDataBytes`). Deletes are still accepted. */
   STORE_FULL: "storage quota exceeded",
-  /** A write would affect over 10,000 keys, or a lease would hold over 8,192. Nothing was changed: use batches. */
-  TOO_MANY_KEYS: "too many keys for one transaction or lease",
+  /** The request would visit more keys than the server allows. Nothing was changed: split it, or raise the setting. */
+  TOO_MANY_KEYS: "request exceeds the server's maxKeysPerRequest",
+  /** The results would exceed 16 MiB or the server's limit. Nothing was changed: read large ranges with `list`. */
+  RESULT_TOO_LARGE: "results exceed the size of a reply or the server's maxResultBytes",
   /** An append or add would exceed the value size limit. Nothing was changed. */
   VALUE_TOO_LARGE: "value too large",
   /** The target of an add is not an integer, or the sum exceeds 2^53 - 1. Nothing was changed. */

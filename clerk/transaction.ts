@@ -1,8 +1,6 @@
 import { isUint8Array } from "node:util/types";
-import { noBytes } from "../lib/bytes.js";
 import type { OptionNames } from "../lib/optionNames.js";
 import {
-  areOverlapping,
   existence,
   OperationKind,
   Outcome,
@@ -95,9 +93,9 @@ export type TransactionResult<Reads, OtherwiseReads> =
  *       .commit();
  *     if (!done.ok) // "stock" was modified concurrently.
  *
- * Operations execute in order: a read sees earlier writes, but not later ones. A transaction may write each key only
- * once, and may read a range only after all writes to it. It is limited to 1,024 checks and 1,024 operations. Each
- * `commit` executes a separate transaction.
+ * Operations execute in order: a read sees earlier writes, but not later ones. A transaction is limited to 1,024
+ * checks and 1,024 operations and, unless it only reads, to 16 MiB of results. Each `commit` executes a separate
+ * transaction.
  */
 export class Transaction<
   In,
@@ -201,8 +199,8 @@ export class Transaction<
 
   /**
    * Executes the transaction at most once, regardless of retries. A failed check is not an error.
-   * @throws ClerkError if the transaction could not be executed, or if it was applied but fetching its read results
-   *   failed. In the latter case `mayHaveHappened` is true.
+   * @throws ClerkError if the transaction could not be executed, or if its reply was lost and its results were
+   *   compacted before the retry. In the latter case `mayHaveHappened` is true.
    */
   async commit(options?: CallOptions): Promise<TransactionResult<Reads, OtherwiseReads>> {
     checkOptions("transaction.commit", options, callOptionNames);
@@ -243,37 +241,20 @@ export class Transaction<
     }
     const steps = {
       compares: this.#compares,
-      operations: inOrder(operations),
-      otherwise: inOrder(this.#otherwise === null ? [] : this.#otherwise.#operations),
+      operations,
+      otherwise: this.#otherwise === null ? [] : this.#otherwise.#operations,
     };
     return new WriteCall("transaction", steps, rawReply, options);
   }
 
+  /** Only the results of a `ReadCall` can be truncated. */
   async #collectReads(reply: KvReply, options: CallOptions | undefined): Promise<unknown[]> {
-    const operations = inOrder(this.#operations);
-    const isChanged = hasChanged(operations, reply);
-    try {
-      const before = isChanged ? reply.revision - 1 : reply.revision;
-      return await this.#readAll(operations, reply, before, options);
-    } catch (error) {
-      throw isChanged ? afterWriting(error) : error;
-    }
-  }
-
-  /** @param before the latest revision that does not include the transaction's writes. */
-  async #readAll(
-    operations: readonly Operation[],
-    reply: KvReply,
-    before: number,
-    options: CallOptions | undefined,
-  ): Promise<unknown[]> {
     const reads: unknown[] = [];
-    for (const [index, { read, previous }] of operations.entries()) {
+    for (const [index, { read }] of this.#operations.entries()) {
       if (read === undefined) continue;
       const result = reply.results[index];
       if (result === undefined) throw readsCompacted();
-      const revision = previous === true ? before : reply.revision;
-      const rest = await readRest(this.#calls, read, result, revision, options);
+      const rest = await readRest(this.#calls, read, result, reply.revision, options);
       const entries = [...result.entries, ...rest].map((entry) => this.#view.entry(entry));
       reads.push(read.end.length === 0 ? entries[0] : entries);
     }
@@ -343,39 +324,8 @@ function isRead({ read }: Operation): boolean {
   return read !== undefined;
 }
 
-/** Returns whether the transaction modified the store and therefore created a revision. */
-function hasChanged(operations: readonly Operation[], { results }: KvReply): boolean {
-  return operations.some(({ kind, read }, index) =>
-    kind === OperationKind.delete ? results[index]?.count !== 0 : read === undefined,
-  );
-}
-
-/** Sets `mayHaveHappened`, so that the application does not retry a transaction that was already applied. */
-function afterWriting(error: unknown): unknown {
-  if (!(error instanceof ClerkError) || error.mayHaveHappened) return error;
-  const explanation = `the transaction was applied, but one of its reads failed: ${error.message}`;
-  const details = { mayHaveHappened: true, cause: error, key: error.key };
-  return new ClerkError(error.code, explanation, details);
-}
-
 /** Error for a transaction whose reply was lost and whose revision was compacted before the retry. */
 function readsCompacted(): ClerkError {
   const explanation = "the transaction was applied, but its read results are no longer available";
   return new ClerkError("COMPACTED", explanation, { mayHaveHappened: true });
-}
-
-/** Emulates sequential execution. On the wire, a read sees all of the transaction's writes, or none with `previous`. */
-function inOrder(operations: readonly Operation[]): readonly Operation[] {
-  if (operations.length < 2) return operations;
-  return operations.map((operation, index) => {
-    const { read } = operation;
-    if (read === undefined) return operation;
-    const writes = operations.slice(index + 1).filter((later) => !isRead(later));
-    const isWritten = writes.some(({ key = noBytes, end = noBytes }) =>
-      areOverlapping({ key, end }, read),
-    );
-    if (!isWritten) return operation;
-    if (read.end.length === 0) return { ...operation, previous: true };
-    throw invalidArgument("a range must be read after all writes to it");
-  });
 }

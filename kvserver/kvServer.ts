@@ -1,37 +1,39 @@
 import { realEnvironment, type RaftEnvironment } from "../lib/environment.js";
 import { silentLogger, type Logger } from "../lib/logger.js";
 import { ApplyChan } from "../raft/applyChan.js";
-import type { ApplyMsg } from "../raft/applyMsg.js";
 import type { LogEntry, SoftState } from "../raft/core/types.js";
 import type { Persister } from "../raft/persister/persister.js";
 import { nativeVersion } from "../raft/core/clusterVersions.js";
 import type { Raft } from "../raft/raft.js";
 import { AccessControl } from "./access/accessControl.js";
-import { AccessService, type AccessServiceConfig } from "./access/accessService.js";
+import { AccessService } from "./access/accessService.js";
 import { Audit } from "./access/audit.js";
+import { resolveCredential } from "./access/clients.js";
 import { Passwords } from "./access/passwords.js";
+import { unrestrictedUser } from "./access/users.js";
 import { ClusterService } from "./members/clusterService.js";
-import { accessKind } from "./op/entries.js";
+import { accessKind, decodeWrite, getWriteCredential, writeKind } from "./op/entries.js";
+import { decodeOp, isOpCommand } from "./op/opCodec.js";
 import { resolveKvOptions, type KvOptions } from "./options.js";
 import { AppliedState } from "./service/appliedState.js";
 import { BusyKeys } from "./service/busyKeys.js";
 import { DataLimit } from "./service/dataLimit.js";
 import { LeaseExpiry } from "./service/expiry.js";
+import { ForwardingService } from "./service/forwarding.js";
 import { KeepAlives } from "./service/keepAlives.js";
 import { KeyValueService } from "./service/keyValueService.js";
 import { KvServerRpcService } from "./service/kvServerRpcService.js";
 import { LinearizableReads } from "./service/linearizableReads.js";
 import { MaintenanceService } from "./service/maintenanceService.js";
 import { LogClock } from "./service/logClock.js";
-import { NewLeader } from "./service/newLeader.js";
+import { PendingRequests } from "./service/pendingRequests.js";
 import { Proposals } from "./service/proposals.js";
 import { Redirects } from "./service/redirects.js";
+import { ReplicatedStore } from "./service/replicatedStore.js";
 import type { LoadReport, PortSecurity, ServiceParts } from "./service/serviceParts.js";
-import { SlicedReads } from "./service/slicedReads.js";
 import { StateChecks } from "./service/stateChecks.js";
-import { WaitApplyCh } from "./service/waitApplyCh.js";
-import type { PackedOutcome } from "./state/packedOutcome.js";
 import type { KvStateMachine } from "./state/stateMachine.js";
+import type { Store } from "./store.js";
 import { WatchHub } from "./watch/watchHub.js";
 
 export interface KvServerConfig {
@@ -57,8 +59,8 @@ const unprotected = { certificateExpiresAtMs: 0, caExpiresAtMs: 0, insecure: tru
 /**
  * One node's key-value server: the replicated state machine and the client-facing services.
  *
- *     Write, PutAppend -> Raft.start -> log -> applyChan -> KvStateMachine -> waitApplyCh[index] -> reply
- *     Read, Get        -> Raft.readIndex -> wait until applied -> KvStateMachine -> reply
+ *     Write, PutAppend -> Store.txn -> Raft.start on the leader -> applyChan -> KvStateMachine -> waitApplyCh -> reply
+ *     Read, Get        -> Store.range -> Raft.readIndex -> wait until applied -> KvStateMachine -> reply
  *
  * The caller starts and stops Raft:
  *
@@ -71,14 +73,17 @@ const unprotected = { certificateExpiresAtMs: 0, caExpiresAtMs: 0, insecure: tru
  */
 export class KvServer {
   readonly applyChan: ApplyChan;
-  /** `kvServerRpc`, `KeyValue`, `Access`, `Cluster` and `Maintenance`. Register them all with one provider. */
+  /** `kvServerRpc`, `KeyValue`, `Access`, `Cluster`, `Maintenance` and `Forwarding`. Register them all with one provider. */
   readonly services: readonly [
     KvServerRpcService,
     KeyValueService,
     AccessService,
     ClusterService,
     MaintenanceService,
+    ForwardingService,
   ];
+  /** The interface for all front ends. */
+  readonly store: Store;
   /** Permission checks, shared with the node's other services. */
   readonly access: AccessControl;
   /** Lets the node's other services wait until the local state is up to date. */
@@ -93,11 +98,11 @@ export class KvServer {
   load: () => LoadReport | null = () => null;
   readonly #raft: Raft;
   readonly #environment: RaftEnvironment;
-  readonly #waitApplyCh = new WaitApplyCh<PackedOutcome>();
+  readonly #requests: PendingRequests;
+  readonly #proposals: Proposals;
   readonly #clock: LogClock;
   readonly #redirects: Redirects;
   readonly #state: AppliedState;
-  readonly #newLeader: NewLeader;
   readonly #expiry: LeaseExpiry;
   readonly #checks: StateChecks;
   readonly #audit: Audit;
@@ -108,11 +113,32 @@ export class KvServer {
     const options = resolveKvOptions(config.options ?? {});
     this.#raft = raft;
     this.#environment = environment;
-    const waitApplyCh = this.#waitApplyCh;
     const clock = new LogClock(() => environment.now());
     const redirects = new Redirects(raft, environment);
     const space = () => persister.space;
-    const state = new AppliedState({ raft, options, log, waitApplyCh, space, clock });
+    const requests = new PendingRequests(environment, options.requestTimeoutMs);
+    const proposals: Proposals = new Proposals({
+      raft,
+      persister,
+      environment,
+      clock,
+      redirects,
+      requests,
+      getLastApplied: () => state.lastApplied,
+      checkQuota: (command) => this.#checkQuota(command),
+    });
+    const state = new AppliedState({
+      raft,
+      options,
+      log,
+      environment,
+      proposals,
+      space,
+      clock,
+      onProgress: () => this.#applied(),
+    });
+    this.#requests = requests;
+    this.#proposals = proposals;
     this.#clock = clock;
     this.#redirects = redirects;
     this.#state = state;
@@ -125,7 +151,6 @@ export class KvServer {
     const reads = new LinearizableReads(raft, state, () => environment.now());
     this.reads = reads;
     this.watches = new WatchHub({ raft, environment, state, reads });
-    this.#newLeader = new NewLeader(raft, state);
     const audit = new Audit(config.audit ?? log, environment);
     this.#audit = audit;
     const passwords = new Passwords(environment);
@@ -142,34 +167,42 @@ export class KvServer {
       passwords,
       audit,
     });
-    this.services = this.#createServices(
-      {
-        raft,
-        persister,
-        options,
-        environment,
-        state,
-        clock,
-        dataLimit: this.dataLimit,
-        redirects,
-        proposals: new Proposals({ raft, persister, redirects, waitApplyCh }),
-        reads,
-        access: this.access,
-        newLeader: this.#newLeader,
-        checks: this.#checks,
-        security: config.security ?? (() => unprotected),
-        waitingFor: config.waitingFor ?? (() => ""),
-        busyKeys: this.busyKeys,
-        load: () => this.load(),
-        backups: () => this.services[4],
-      },
-      { passwords, audit },
-      config.version ?? "",
-    );
+    const parts: ServiceParts = {
+      raft,
+      persister,
+      options,
+      environment,
+      state,
+      clock,
+      dataLimit: this.dataLimit,
+      redirects,
+      proposals,
+      requests,
+      reads,
+      access: this.access,
+      checks: this.#checks,
+      security: config.security ?? (() => unprotected),
+      waitingFor: config.waitingFor ?? (() => ""),
+      busyKeys: this.busyKeys,
+      load: () => this.load(),
+      backups: () => this.services[4],
+    };
+    const forwarding = new ForwardingService({ raft, proposals, getServices: () => this.services });
+    const keepAlives = new KeepAlives(parts);
+    const store = new ReplicatedStore({ ...parts, keepAlives, watches, forwarding });
+    this.store = store;
+    this.services = [
+      new KvServerRpcService(parts, store, config.version ?? ""),
+      new KeyValueService(parts, store),
+      new AccessService({ ...parts, passwords, audit }),
+      new ClusterService({ ...parts, audit }),
+      new MaintenanceService({ ...parts, audit }),
+      forwarding,
+    ];
     raft.onSoftState = (soft) => this.#roleChanged(soft);
     this.applyChan = new ApplyChan(raft.options);
     this.#applying = this.applyChan
-      .consume((batch) => this.#apply(batch))
+      .consume((batch) => state.apply(batch))
       .catch((error: unknown) => this.onFailure(error as Error));
   }
 
@@ -181,12 +214,6 @@ export class KvServer {
   /** Builds this node's status report. */
   get status(): KvServerRpcService["status"] {
     return this.services[0].status;
-  }
-
-  /** True if this node is the leader and has applied all user changes from earlier terms. */
-  get isLeaderWithCurrentUsers(): boolean {
-    const { isLeader, term } = this.#raft.getState();
-    return isLeader && this.#newLeader.isReady(term);
   }
 
   /** Returns a lease's remaining lifetime. On a follower, it is an estimate. */
@@ -203,7 +230,7 @@ export class KvServer {
     return this.#state.lastApplied;
   }
 
-  /** Fails in-flight requests as if leadership had been lost. Stop Raft first. */
+  /** Fails in-flight requests. Stop Raft first. */
   async stop(): Promise<void> {
     const [plain] = this.services;
     this.applyChan.close();
@@ -211,51 +238,34 @@ export class KvServer {
     this.#expiry.stop();
     this.#checks.stop();
     this.watches.stop();
-    this.#waitApplyCh.loseAll();
+    this.#requests.stop();
     plain.leadershipLost();
-    this.#newLeader.release();
     this.#redirects.release();
     plain.stop();
     this.#audit.flush();
   }
 
-  #createServices(
-    parts: ServiceParts,
-    forAccess: Pick<AccessServiceConfig, "passwords" | "audit">,
-    version: string,
-  ): KvServer["services"] {
-    const { environment } = parts;
-    const plain = new KvServerRpcService(parts, version);
-    const keyValue = new KeyValueService({
-      ...parts,
-      slicedReads: new SlicedReads(environment),
-      keepAlives: new KeepAlives({ ...parts, waitApplyCh: this.#waitApplyCh }),
-      watches: this.watches,
-      writeOp: (op, write) => plain.write(op, write),
-    });
-    const access = new AccessService({ ...parts, ...forAccess });
-    const { audit } = forAccess;
-    const cluster = new ClusterService({ ...parts, audit });
-    return [plain, keyValue, access, cluster, new MaintenanceService({ ...parts, audit })];
+  #checkQuota(command: Uint8Array): string | null {
+    const state = this.#state;
+    if (this.dataLimit.hasCapacity(state)) return null;
+    if (command[0] === writeKind) {
+      const { read } = resolveCredential(getWriteCredential(command), state.machine.users);
+      return this.dataLimit.checkWrite(state, decodeWrite(command), read);
+    }
+    const op = isOpCommand(command) ? decodeOp(command) : null;
+    if (op === null || op.operation === "OpenSession") return null;
+    return this.dataLimit.checkWrite(state, op, unrestrictedUser.read);
   }
 
   #roleChanged({ role }: SoftState): void {
     const isLeader = role === "leader";
     this.#redirects.roleChanged(isLeader);
     this.#clock.roleChanged(isLeader);
-    if (!isLeader) {
-      this.#waitApplyCh.loseAll();
-      this.services[0].leadershipLost();
-    }
+    if (!isLeader) this.services[0].leadershipLost();
     this.#expiry.roleChanged(isLeader);
     this.#checks.roleChanged(isLeader);
-    if (!isLeader) this.#newLeader.release();
-  }
-
-  #apply(batch: readonly ApplyMsg[]): void | Promise<void> {
-    const installing = this.#state.apply(batch);
-    if (installing !== undefined) return installing.then(() => this.#applied());
-    this.#applied();
+    this.#proposals.roleChanged();
+    this.services[5].leaderChanged();
   }
 
   #applied(): void {
@@ -266,7 +276,6 @@ export class KvServer {
     // Update permissions first, because revoking one may cancel watches.
     this.access.applied();
     this.watches.applied();
-    this.#newLeader.applied();
     this.services[0].applied();
   }
 }

@@ -1,7 +1,15 @@
 import { parseHost, parseSubnets } from "../lib/address.js";
 import { KiB, MiB } from "../lib/bytes.js";
 import { isClusterId } from "../lib/clusterId.js";
-import { choice, count, getDefaults, integer, text, type OptionValues } from "../lib/options.js";
+import {
+  choice,
+  count,
+  duration,
+  getDefaults,
+  integer,
+  text,
+  type OptionValues,
+} from "../lib/options.js";
 
 const TiB = 1024 * 1024 * MiB;
 
@@ -28,6 +36,22 @@ export const kvTable = {
     0,
     TiB,
     "Storage quota. Above it, writes that add data are rejected. Each entry is charged its key and value size plus 128 bytes. The lowest quota of all nodes applies. 0 selects half of the machine's memory.",
+  ),
+  maxKeysPerRequest: integer(
+    10_000_000,
+    1,
+    0xffff_ffff,
+    "Maximum number of keys that one request may visit, in all its comparisons, reads, deletes and lease revocations. Later writes wait while a write is applied, for about a second per million keys.",
+  ),
+  maxResultBytes: integer(
+    384 * MiB,
+    1,
+    2047 * MiB,
+    "Maximum size of one request's results, counting 64 bytes extra per entry. Large results that have not been sent yet may take this much memory per user, and twice as much per node.",
+  ),
+  requestTimeoutMs: duration(
+    7_000,
+    "How long a request may wait for a leader, a quorum or the disk. A client's deadline can only shorten this.",
   ),
   /** A protocol v1 put that is not applied within this time fails with ErrWrongLeader. */
   consensusTimeoutMs: 500,

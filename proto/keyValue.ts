@@ -16,6 +16,9 @@ export const Outcome = {
   compacted: 8,
   futureRevision: 9,
   tooManyKeys: 10,
+  keyNotFound: 11,
+  resultTooLarge: 12,
+  denied: 13,
 } as const;
 export type Outcome = (typeof Outcome)[keyof typeof Outcome];
 
@@ -53,68 +56,25 @@ export const OperationKind = {
   grant: 5,
   revoke: 6,
   compact: 7,
+  txn: 8,
 } as const;
 export type OperationKind = (typeof OperationKind)[keyof typeof OperationKind];
 
-/** Bit flags for the fields of an `Operation`, other than `kind`. */
-export const operationFields = {
-  key: 1,
-  value: 2,
-  end: 4,
-  lease: 8,
-  ttl_ms: 16,
-  keep_value: 32,
-  keep_lease: 64,
-  number: 128,
-  read: 256,
-  previous: 512,
-} as const;
-
-const field = operationFields;
-
-interface OperationSpec {
-  readonly name: string;
-  /** Bitmask of the allowed fields. Requests that set any other field are rejected. */
-  readonly fields: number;
-  readonly needed?: number;
-  /**
-   * If true, the operation is rejected when the storage quota is exceeded. `DataLimit` checks puts and adds
-   * individually.
-   */
-  readonly addsData?: boolean;
-}
-
-export const operationKinds: Readonly<Record<OperationKind, OperationSpec>> = {
-  [OperationKind.put]: {
-    name: "PUT",
-    fields:
-      field.key |
-      field.value |
-      field.lease |
-      field.ttl_ms |
-      field.keep_value |
-      field.keep_lease |
-      field.previous,
-  },
-  [OperationKind.append]: { name: "APPEND", fields: field.key | field.value, addsData: true },
-  [OperationKind.delete]: { name: "DELETE", fields: field.key | field.end | field.previous },
-  [OperationKind.add]: { name: "ADD", fields: field.key | field.number },
-  [OperationKind.read]: { name: "READ", fields: field.read | field.previous, needed: field.read },
-  [OperationKind.grant]: {
-    name: "GRANT",
-    fields: field.lease | field.ttl_ms,
-    needed: field.lease | field.ttl_ms,
-    addsData: true,
-  },
-  [OperationKind.revoke]: { name: "REVOKE", fields: field.lease, needed: field.lease },
-  [OperationKind.compact]: { name: "COMPACT", fields: field.number, needed: field.number },
-};
+export const SortBy = { key: 0, version: 1, createRevision: 2, modRevision: 3, value: 4 } as const;
+export type SortBy = (typeof SortBy)[keyof typeof SortBy];
 
 export interface RangeRead extends Range {
   readonly limit: number;
   readonly reverse: boolean;
   readonly keysOnly: boolean;
   readonly countOnly: boolean;
+  readonly withCount: boolean;
+  readonly revision: number;
+  readonly sortBy: SortBy;
+  readonly minModRevision: number;
+  readonly maxModRevision: number;
+  readonly minCreateRevision: number;
+  readonly maxCreateRevision: number;
 }
 
 export interface KvOperation extends Range {
@@ -127,15 +87,20 @@ export interface KvOperation extends Range {
   readonly number: number;
   readonly read: RangeRead | null;
   readonly previous: boolean;
+  readonly txn: Txn | null;
+  readonly mustExist: boolean;
 }
 
-export interface WriteRequest {
-  readonly clientId: Uint8Array;
-  readonly requestId: number;
-  readonly firstUnfinished: number;
+export interface Txn {
   readonly compares: readonly Compare[];
   readonly operations: readonly KvOperation[];
   readonly otherwise: readonly KvOperation[];
+}
+
+export interface WriteRequest extends Txn {
+  readonly clientId: Uint8Array;
+  readonly requestId: number;
+  readonly firstUnfinished: number;
 }
 
 export interface KvEntry {
@@ -152,6 +117,8 @@ export interface Result {
   readonly entries: readonly KvEntry[];
   readonly count: number;
   readonly more: boolean;
+  readonly results: readonly Result[];
+  readonly succeeded: boolean;
 }
 
 /** `WriteReply` or `ReadReply`. */

@@ -7,7 +7,7 @@
 import { noBytes } from "../lib/bytes.js";
 import { handCodec, tag, writeBytes, writeNumber } from "../rpc/api/handCodec.js";
 import type { MethodDescriptor } from "../rpc/api/service.js";
-import { ByteWriter } from "../rpc/protobuf/byteWriter.js";
+import type { ByteWriter } from "../rpc/protobuf/byteWriter.js";
 import type { MessageReader } from "../rpc/protobuf/messageReader.js";
 import { KeyValueMethods } from "./gen/services.js";
 import type {
@@ -49,66 +49,68 @@ export { writeRequestCodec, type ReceivedWrite } from "./writeRequestCodec.js";
 
 // --- Write and Read
 
-/** Initial buffer size, enough for the results of a small read. */
-const minResultsBytes = 4096;
-
-function writeResult({ entries, count, more }: Init<Result>, writer: ByteWriter): void {
-  if (entries !== undefined) for (const entry of entries) writeEntryPart(writer, tag.bytes1, entry);
-  writeResultEnd(writer, count, more);
+/** An outgoing `Result`. Its entries may be pre-encoded as chunks of `entries` fields. */
+export interface ResultInit extends Init<Omit<Result, "results">> {
+  readonly chunks?: readonly Uint8Array[];
+  readonly results?: readonly ResultInit[] | undefined;
 }
 
-function writeResultEnd(
-  writer: ByteWriter,
-  count: number | undefined,
-  more: boolean | undefined,
-): void {
-  writeNumber(writer, tag.varint2, count);
-  writeFlag(writer, tag.varint3, more);
+/** Writes one element of `Result.entries`. */
+export function writeResultEntry(entry: Init<KvEntry>, writer: ByteWriter): void {
+  writeEntryPart(writer, tag.bytes1, entry);
 }
 
-/** Encodes read results directly for a `KvReplyInit`, which is three times as fast as creating an object per entry. */
-export class ResultWriter {
-  readonly writer = new ByteWriter(minResultsBytes, true);
+function writeResult(result: ResultInit, writer: ByteWriter): void {
+  const { entries = none, chunks = none } = result;
+  for (const entry of entries) writeResultEntry(entry, writer);
+  for (const chunk of chunks) writer.borrowRaw(chunk);
+  writeNumber(writer, tag.varint2, result.count);
+  writeFlag(writer, tag.varint3, result.more);
+  writeResults(result.results, writer);
+  writeFlag(writer, tag.varint5, result.succeeded);
+}
 
-  begin(bytesExpected: number): void {
-    this.writer.uint32(tag.bytes4).fork(bytesExpected);
-  }
-
-  add(entry: Init<KvEntry>): void {
-    writeEntryPart(this.writer, tag.bytes1, entry);
-  }
-
-  end(count: number, more: boolean): void {
-    writeResultEnd(this.writer, count, more);
-    this.writer.ldelim();
-  }
+/** Writes field 4 of a reply or of a nested result. */
+function writeResults(results: readonly ResultInit[] | undefined, writer: ByteWriter): void {
+  for (const result of results ?? none)
+    writePart(writer, tag.bytes4, result, writeResult, result.chunks?.[0]?.length);
 }
 
 function readResult(reader: MessageReader): Result {
   const entries: KvEntry[] = [];
   let count = 0;
   let more = false;
+  let results: readonly Result[] = none;
+  let succeeded = false;
   while (reader.pos < reader.len) {
     const field = reader.tag();
     if (field === tag.bytes1) entries.push(readPart(reader, readEntry));
     else if (field === tag.varint2) count = reader.int64();
     else if (field === tag.varint3) more = reader.bool();
+    else if (field === tag.bytes4) results = add(results, readPart(reader, readResult), "results");
+    else if (field === tag.varint5) succeeded = reader.bool();
     else reader.skipType(field & 7);
   }
-  return { entries, count, more };
+  return { entries, count, more, results, succeeded };
 }
 
-/** An outgoing reply. Its results may be pre-encoded by `ResultWriter`. */
+const resultCodec = handCodec<Result, ResultInit>("Result", writeResult, readResult);
+
+/** Decodes the chunks of a result whose entries were written with `writeResultEntry`. */
+export function decodeEntries(chunks: readonly Uint8Array[]): readonly KvEntry[] {
+  return resultCodec.decode(Buffer.concat(chunks)).entries;
+}
+
+/** An outgoing `WriteReply` or `ReadReply`. */
 export interface KvReplyInit extends Init<Omit<KvReply, "results">> {
-  readonly results?: readonly Init<Result>[] | ByteWriter;
+  readonly results?: readonly ResultInit[];
 }
 
 function writeKvReply(reply: KvReplyInit, writer: ByteWriter): void {
   writeNumber(writer, tag.varint1, reply.outcome);
   writeNumber(writer, tag.varint2, reply.leader);
   writeNumber(writer, tag.varint3, reply.revision);
-  if (reply.results instanceof ByteWriter) writer.append(reply.results);
-  else writeParts(writer, tag.bytes4, reply.results, writeResult);
+  writeResults(reply.results, writer);
 }
 
 function readKvReply(reader: MessageReader, isReadReply: boolean): KvReply {

@@ -4,7 +4,7 @@ import { varintFieldBytes } from "../lib/varint.js";
 import { tag, writeBytes, writeNumber } from "../rpc/api/handCodec.js";
 import type { ByteWriter } from "../rpc/protobuf/byteWriter.js";
 import type { MessageReader } from "../rpc/protobuf/messageReader.js";
-import type { KvEntry, Range, RangeRead } from "./keyValue.js";
+import type { KvEntry, Range, RangeRead, SortBy } from "./keyValue.js";
 import { replicated } from "./limits.js";
 
 /** The encoder's input type for a message: fields with default values (empty, 0, false) may be omitted. */
@@ -96,26 +96,57 @@ export function writeRangeRead(read: Init<RangeRead>, writer: ByteWriter): void 
   writeFlag(writer, tag.varint4, read.reverse);
   writeFlag(writer, tag.varint5, read.keysOnly);
   writeFlag(writer, tag.varint6, read.countOnly);
+  writeFlag(writer, tag.varint7, read.withCount);
+  writeNumber(writer, tag.varint8, read.revision);
+  writeNumber(writer, tag.varint9, read.sortBy);
+  writeNumber(writer, tag.varint10, read.minModRevision);
+  writeNumber(writer, tag.varint11, read.maxModRevision);
+  writeNumber(writer, tag.varint12, read.minCreateRevision);
+  writeNumber(writer, tag.varint13, read.maxCreateRevision);
+}
+
+/** Makes all properties assignable, for a message under construction. */
+export type Mutable<T> = { -readonly [Name in keyof T]: T[Name] };
+
+/** Creates a read of [key, end) with default options. */
+export function createRead(key = noBytes, end = noBytes): Mutable<RangeRead> {
+  return {
+    key,
+    end,
+    limit: 0,
+    reverse: false,
+    keysOnly: false,
+    countOnly: false,
+    withCount: false,
+    revision: 0,
+    sortBy: 0,
+    minModRevision: 0,
+    maxModRevision: 0,
+    minCreateRevision: 0,
+    maxCreateRevision: 0,
+  };
 }
 
 export function readRangeRead(reader: MessageReader): RangeRead {
-  let key = noBytes;
-  let end = noBytes;
-  let limit = 0;
-  let reverse = false;
-  let keysOnly = false;
-  let countOnly = false;
+  const read = createRead();
   while (reader.pos < reader.len) {
     const field = reader.tag();
-    if (field === tag.bytes1) key = reader.plainBytes();
-    else if (field === tag.bytes2) end = reader.plainBytes();
-    else if (field === tag.varint3) limit = reader.int64();
-    else if (field === tag.varint4) reverse = reader.bool();
-    else if (field === tag.varint5) keysOnly = reader.bool();
-    else if (field === tag.varint6) countOnly = reader.bool();
+    if (field === tag.bytes1) read.key = reader.plainBytes();
+    else if (field === tag.bytes2) read.end = reader.plainBytes();
+    else if (field === tag.varint3) read.limit = reader.int64();
+    else if (field === tag.varint4) read.reverse = reader.bool();
+    else if (field === tag.varint5) read.keysOnly = reader.bool();
+    else if (field === tag.varint6) read.countOnly = reader.bool();
+    else if (field === tag.varint7) read.withCount = reader.bool();
+    else if (field === tag.varint8) read.revision = reader.int64();
+    else if (field === tag.varint9) read.sortBy = reader.int32() as SortBy;
+    else if (field === tag.varint10) read.minModRevision = reader.int64();
+    else if (field === tag.varint11) read.maxModRevision = reader.int64();
+    else if (field === tag.varint12) read.minCreateRevision = reader.int64();
+    else if (field === tag.varint13) read.maxCreateRevision = reader.int64();
     else rejectUnknownField(field, "a read");
   }
-  return { key, end, limit, reverse, keysOnly, countOnly };
+  return read;
 }
 
 // --- entries

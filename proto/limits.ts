@@ -26,12 +26,12 @@ export const replicated = {
   maxUserNameBytes: 64,
   /** Maximum session name size: the client ID plus, for protocol v1, a per-process suffix. */
   maxSessionNameBytes: 256 + 19,
-  /** Maximum number of keys that one write may touch through ranges and leases, to avoid delaying heartbeats. */
-  maxKeysPerWrite: 10_000,
-  /** Maximum number of keys per lease. A soft limit: the write that reaches it may exceed it. */
-  maxKeysPerLease: 8192,
-  /** Maximum number of comparisons, operations, ranges or leases per `KeyValue` request. */
+  /** Maximum number of comparisons, operations, ranges or leases in one list of a `KeyValue` request. */
   maxRequestItems: 1024,
+  /** Maximum number of comparisons and operations in a transaction, including nested ones. */
+  maxTxnItems: 8192,
+  /** Maximum nesting depth of transactions. */
+  maxTxnDepth: 32,
   /** Total size of all users and roles: enough for about 5,000 users. */
   maxAccessBytes: 1 * MiB,
   /** Maximum key size in a log entry. Requests are checked against the lower `KvOptions.maxKeyBytes`. */

@@ -7,15 +7,15 @@ import {
   writeBytes,
   writeNumber,
 } from "../rpc/api/handCodec.js";
-import type { ByteWriter } from "../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../rpc/protobuf/byteWriter.js";
 import type { MessageReader } from "../rpc/protobuf/messageReader.js";
 import type {
   Compare,
   KvOperation,
   OperationKind,
-  RangeRead,
   Relation,
   Target,
+  Txn,
   WriteRequest,
 } from "./keyValue.js";
 import {
@@ -30,7 +30,9 @@ import {
   writeRange,
   writeRangeRead,
   type Init,
+  type Mutable,
 } from "./keyValueParts.js";
+import { replicated } from "./limits.js";
 
 /** A decoded WriteRequest. */
 export interface ReceivedWrite extends WriteRequest {
@@ -80,49 +82,51 @@ function writeOperation(operation: Init<KvOperation>, writer: ByteWriter): void 
   const { read } = operation;
   if (read !== undefined && read !== null) writePart(writer, tag.bytes10, read, writeRangeRead);
   writeFlag(writer, tag.varint11, operation.previous);
+  const { txn } = operation;
+  if (txn !== undefined && txn !== null) writePart(writer, tag.bytes12, txn, writeTxn);
+  writeFlag(writer, tag.varint13, operation.mustExist);
+}
+
+/** Creates an operation whose other fields have their default values. */
+export function createOperation(kind: OperationKind): Mutable<KvOperation> {
+  return {
+    kind,
+    key: noBytes,
+    value: noBytes,
+    end: noBytes,
+    lease: noBytes,
+    ttlMs: 0,
+    keepValue: false,
+    keepLease: false,
+    number: 0,
+    read: null,
+    previous: false,
+    txn: null,
+    mustExist: false,
+  };
 }
 
 function readOperation(reader: MessageReader): KvOperation {
-  let kind = 0;
-  let key = noBytes;
-  let value = noBytes;
-  let end = noBytes;
-  let lease = noBytes;
-  let ttlMs = 0;
-  let keepValue = false;
-  let keepLease = false;
-  let number = 0;
-  let read: RangeRead | null = null;
-  let previous = false;
+  const operation = createOperation(0);
   while (reader.pos < reader.len) {
     const field = reader.tag();
-    if (field === tag.bytes2) key = reader.plainBytes();
-    else if (field === tag.bytes3) value = reader.plainBytes();
-    else if (field === tag.varint1) kind = reader.int32();
-    else if (field === tag.bytes4) end = reader.plainBytes();
-    else if (field === tag.bytes5) lease = reader.plainBytes();
-    else if (field === tag.varint6) ttlMs = reader.int64();
-    else if (field === tag.varint7) keepValue = reader.bool();
-    else if (field === tag.varint8) keepLease = reader.bool();
-    else if (field === tag.varint9) number = reader.int64();
-    else if (field === tag.bytes10) read = readPart(reader, readRangeRead);
-    else if (field === tag.varint11) previous = reader.bool();
+    if (field === tag.bytes2) operation.key = reader.plainBytes();
+    else if (field === tag.bytes3) operation.value = reader.plainBytes();
+    // Unknown kinds are rejected later, by validation.
+    else if (field === tag.varint1) operation.kind = reader.int32() as OperationKind;
+    else if (field === tag.bytes4) operation.end = reader.plainBytes();
+    else if (field === tag.bytes5) operation.lease = reader.plainBytes();
+    else if (field === tag.varint6) operation.ttlMs = reader.int64();
+    else if (field === tag.varint7) operation.keepValue = reader.bool();
+    else if (field === tag.varint8) operation.keepLease = reader.bool();
+    else if (field === tag.varint9) operation.number = reader.int64();
+    else if (field === tag.bytes10) operation.read = readPart(reader, readRangeRead);
+    else if (field === tag.varint11) operation.previous = reader.bool();
+    else if (field === tag.bytes12) operation.txn = readPart(reader, readNestedTxn);
+    else if (field === tag.varint13) operation.mustExist = reader.bool();
     else rejectUnknownField(field, "an operation");
   }
-  return {
-    // Unknown kinds are rejected later, by the service.
-    kind: kind as OperationKind,
-    key,
-    value,
-    end,
-    lease,
-    ttlMs,
-    keepValue,
-    keepLease,
-    number,
-    read,
-    previous,
-  };
+  return operation;
 }
 
 function writeOperations(
@@ -135,6 +139,37 @@ function writeOperations(
     const bytes = (operation.key?.length ?? 0) + (operation.value?.length ?? 0);
     writePart(writer, field, operation, writeOperation, bytes + 4);
   }
+}
+
+function writeTxn({ compares, operations, otherwise }: Init<Txn>, writer: ByteWriter): void {
+  writeParts(writer, tag.bytes4, compares, writeCompare);
+  writeOperations(writer, tag.bytes5, operations);
+  writeOperations(writer, tag.bytes6, otherwise);
+}
+
+/** The size of the request that is being decoded, so far. */
+const decoded = { items: 0, depth: 0 };
+
+/** Reads a field that `Txn` and `WriteRequest` have in common. */
+function readTxnField(txn: Mutable<Txn>, field: number, reader: MessageReader): void {
+  if (++decoded.items > replicated.maxTxnItems)
+    throw new RangeError(`more than ${replicated.maxTxnItems} compares and operations`);
+  if (field === tag.bytes4)
+    txn.compares = add(txn.compares, readPart(reader, readCompare), "compares");
+  else if (field === tag.bytes5)
+    txn.operations = add(txn.operations, readPart(reader, readOperation), "operations");
+  else if (field === tag.bytes6)
+    txn.otherwise = add(txn.otherwise, readPart(reader, readOperation), "operations");
+  else rejectUnknownField(field, "the request");
+}
+
+function readNestedTxn(reader: MessageReader): Txn {
+  if (++decoded.depth > replicated.maxTxnDepth)
+    throw new RangeError(`transactions are nested more than ${replicated.maxTxnDepth} deep`);
+  const txn = { compares: none, operations: none, otherwise: none };
+  while (reader.pos < reader.len) readTxnField(txn, reader.tag(), reader);
+  decoded.depth--;
+  return txn;
 }
 
 /** Creates the `encoded` view lazily. */
@@ -163,18 +198,14 @@ class DecodedWrite implements ReceivedWrite {
 
 function readWriteRequest(reader: MessageReader): ReceivedWrite {
   const request = new DecodedWrite(reader);
+  decoded.items = 0;
+  decoded.depth = 0;
   while (reader.pos < reader.len) {
     const field = reader.tag();
     if (field === tag.bytes1) request.clientId = reader.plainBytes();
     else if (field === tag.varint2) request.requestId = reader.int64();
     else if (field === tag.varint3) request.firstUnfinished = reader.int64();
-    else if (field === tag.bytes4)
-      request.compares = add(request.compares, readPart(reader, readCompare), "compares");
-    else if (field === tag.bytes5)
-      request.operations = add(request.operations, readPart(reader, readOperation), "operations");
-    else if (field === tag.bytes6)
-      request.otherwise = add(request.otherwise, readPart(reader, readOperation), "operations");
-    else rejectUnknownField(field, "the request");
+    else readTxnField(request, field, reader);
   }
   return request;
 }
@@ -185,10 +216,23 @@ export const writeRequestCodec = handCodec<ReceivedWrite, Init<WriteRequest>>(
     writeBytes(writer, tag.bytes1, request.clientId);
     writeNumber(writer, tag.varint2, request.requestId);
     writeNumber(writer, tag.varint3, request.firstUnfinished);
-    writeParts(writer, tag.bytes4, request.compares, writeCompare);
-    writeOperations(writer, tag.bytes5, request.operations);
-    writeOperations(writer, tag.bytes6, request.otherwise);
+    writeTxn(request, writer);
   },
   readWriteRequest,
   { borrowsFields: true },
 );
+
+/** Encoded requests share buffers of this size, because allocating one for each would double their cost. */
+const sharedBufferBytes = 32_768;
+let sharedWriter = new ByteWriter(0);
+
+/**
+ * Returns the request as the state machine will decode it. A decoded request is returned as it is.
+ * @throws RpcError INVALID_ARGUMENT if it cannot be encoded or decoded.
+ */
+export function toReceivedWrite(request: Init<WriteRequest>): ReceivedWrite {
+  if (request instanceof DecodedWrite) return request;
+  if (sharedWriter.capacity < 1024) sharedWriter = new ByteWriter(sharedBufferBytes);
+  writeRequestCodec.encode(request, sharedWriter.reset());
+  return writeRequestCodec.decode(sharedWriter.take());
+}

@@ -13,7 +13,7 @@ const schemas = [
   {
     out: "proto/gen",
     args: "--runtime ../../rpc/runtime.js",
-    protos: "rpcheader raftRPC nodeHandshake kvServerRPC keyValue access cluster maintenance",
+    protos: "rpcheader raftRPC nodeHandshake kvServerRPC keyValue access cluster maintenance forwarding",
   },
   {
     out: "rpc/services/gen",

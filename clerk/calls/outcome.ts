@@ -20,6 +20,7 @@ export const errorCodes: ReadonlyMap<Outcome, ClerkErrorCode> = new Map([
   [Outcome.compacted, "COMPACTED"],
   [Outcome.futureRevision, "FUTURE_REVISION"],
   [Outcome.tooManyKeys, "TOO_MANY_KEYS"],
+  [Outcome.resultTooLarge, "RESULT_TOO_LARGE"],
 ]);
 
 /** Statuses that guarantee that the request was not executed, except when the reply was too large. */

@@ -1,7 +1,6 @@
 /** The `mprpc kv` subcommands that read and write keys. */
 import { readFile } from "node:fs/promises";
 import type { KeyRange, PutOptions, ReadOptions } from "../../clerk/index.js";
-import { deleteAll } from "../../clerk/deleteAll.js";
 import {
   printError,
   exitCodes,
@@ -79,7 +78,7 @@ export async function count(context: KvContext): Promise<number> {
 }
 
 export async function del(context: KvContext): Promise<number> {
-  const deleted = await deleteAll(context.clerk, parseTarget(context));
+  const deleted = await context.clerk.delete(parseTarget(context));
   return printResult(context, deleted, `${deleted.count}\n`);
 }
 

@@ -18,6 +18,8 @@ type UserEntries = Map<string, UserEntry>;
 
 /** Bounds the cost of authorization, which searches the user's ranges on every request. */
 const maxGrantsPerUser = 1024;
+/** The ID is logged with each of the user's writes. */
+const maxSecretIdBytes = 32;
 const namePattern = new RegExp(`^[\\w.@-]{1,${replicated.maxUserNameBytes}}$`);
 
 /**
@@ -67,6 +69,10 @@ function changeSecrets(users: UserEntries, request: ChangeRequest, secret: Secre
   if (added !== null && secret !== null) {
     const user = users.get(added.user);
     if (user === undefined) throw preconditionError(`user "${added.user}" does not exist`);
+    if (secret.id.length === 0 || secret.id.length > maxSecretIdBytes) {
+      const text = `the ID of a password or token must be 1 to ${maxSecretIdBytes} bytes`;
+      throw new RpcError(RpcStatus.INVALID_ARGUMENT, text);
+    }
     const others = user.secrets.filter(
       ({ id, cost }) => !equalBytes(id, secret.id) && (cost === 0 || secret.cost === 0),
     );

@@ -1,29 +1,17 @@
-import { noBytes } from "../../lib/bytes.js";
 import type { RaftEnvironment } from "../../lib/environment.js";
 import { getErrorMessage } from "../../lib/errors.js";
-import type { Range, WatchRequest } from "../../proto/keyValue.js";
-import type { ReceivedWrite } from "../../proto/keyValueCodecs.js";
+import type { WatchRequest } from "../../proto/keyValue.js";
 import type { Raft } from "../../raft/raft.js";
 import type { Principal } from "../../rpc/api/peerIdentity.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
 import type { AppliedState } from "../service/appliedState.js";
 import { hasLeader } from "../service/linearizableReads.js";
-import { noAccessRecord } from "../state/accessRecord.js";
 import type { WatchHub } from "../watch/watchHub.js";
-import { decodeDocument } from "./accessDocument.js";
 import type { Audit } from "./audit.js";
-import { resolveUser, UserPrincipal, type ClientOptions } from "./clients.js";
+import { getCredential, resolveUser, UserPrincipal, type ClientOptions } from "./clients.js";
 import type { Passwords } from "./passwords.js";
-import {
-  checkWriter,
-  checkLeases,
-  checkRangeAccess,
-  checkReads,
-  checkWrite,
-  formatDenial,
-  type Denial,
-} from "./permissions.js";
+import { checkReads, formatDenial, type Denial } from "./permissions.js";
 import { UserLimits } from "./userLimits.js";
 import {
   unrestrictedUser,
@@ -47,9 +35,10 @@ export interface AccessControlConfig {
   readonly audit: Audit;
 }
 
+/** Returns the first permission that the user lacks, or null. Administrators are not checked. */
+export type AccessCheck = (user: User) => Denial | null;
+
 export const wrongLoginText = "wrong user or password";
-/** Owns the sessions in which nodes forward etcd requests. It is not a valid user name. */
-const nodeSessionOwner = new TextEncoder().encode("(node)");
 const noUsers = new Users({ roles: [], users: [] });
 const loadingText = "the node is loading its state";
 const loadingUser = createDeniedUser(RpcStatus.UNAVAILABLE, loadingText);
@@ -64,7 +53,6 @@ const loadingUser = createDeniedUser(RpcStatus.UNAVAILABLE, loadingText);
 export class AccessControl {
   readonly #config: AccessControlConfig;
   readonly #limits: UserLimits;
-  #record = noAccessRecord;
   #users = noUsers;
   /** The index that a node must apply before it knows whether there are users; null until it has been admitted. */
   #caughtUpAt: number | null;
@@ -79,9 +67,7 @@ export class AccessControl {
   get users(): Users {
     const { machine, lastApplied } = this.#config.state;
     // The state is empty while a snapshot is being installed, so keep using the previous users.
-    if (machine.access === this.#record || lastApplied === 0) return this.#users;
-    this.#record = machine.access;
-    return (this.#users = new Users(decodeDocument(machine.access.document)));
+    return lastApplied === 0 ? this.#users : (this.#users = machine.users);
   }
 
   /** Returns the user that the call's connection is authenticated as. */
@@ -102,76 +88,58 @@ export class AccessControl {
     return resolveUser(origin, this.users, this.#config.options);
   }
 
-  /** Returns the owner of the connection's sessions, which is empty for all clients while access control is disabled. */
-  getSessionOwner(origin: CallOrigin): Uint8Array {
-    if (origin.principal?.privileged === true) return nodeSessionOwner;
-    return this.getUserForOrigin(origin).sessionOwner;
+  /** See `getCredential` in clients.ts. */
+  getCredential({ origin }: MprpcController): Uint8Array {
+    return getCredential(origin, this.#config.options);
   }
 
-  authorizeWrite(request: ReceivedWrite, controller: MprpcController): RequestRejection | null {
+  /** True if no check can reject the caller. */
+  isUnrestricted(controller: MprpcController): boolean {
+    return this.getUser(controller) === unrestrictedUser;
+  }
+
+  /** Like `check`, but neither charges nor audits. */
+  wouldAllow(check: AccessCheck, controller: MprpcController): boolean {
     const user = this.getUser(controller);
-    if (user === unrestrictedUser) return null;
-    return this.#check(user, controller, "Write", request.encoded.length, () =>
-      checkWrite(request, user, this.#config.state.machine),
-    );
+    return user.rejection === null && (user.isAdmin || check(user) === null);
   }
 
-  authorizeRead(reads: readonly Range[], controller: MprpcController): RequestRejection | null {
-    const user = this.getUser(controller);
-    if (user === unrestrictedUser) return null;
-    // Without a leader, the local permissions may be arbitrarily stale.
-    if (!hasLeader(this.#config.raft))
-      return { status: RpcStatus.UNAVAILABLE, text: "the node has lost contact with the leader" };
-    return this.#check(user, controller, "Read", 0, () => checkReads(reads, user));
-  }
-
-  authorizeWatch({ ranges }: WatchRequest, controller: MprpcController): RequestRejection | null {
-    const user = this.getUser(controller);
-    if (user === unrestrictedUser) return null;
-    return this.#check(user, controller, "Watch", 0, () => checkReads(ranges, user));
-  }
-
-  authorizeLeases(
-    ids: readonly Uint8Array[],
-    controller: MprpcController,
-  ): RequestRejection | null {
-    const user = this.getUser(controller);
-    if (user === unrestrictedUser) return null;
-    return this.#check(user, controller, "KeepAlive", 0, () =>
-      checkLeases(ids, user, this.#config.state.machine),
-    );
-  }
-
-  /** Authorizes a single-key call of the C++-compatible API. @param bytes the size of the request. */
-  authorizeKey(
-    key: Uint8Array,
-    method: "Put" | "Append" | "Get",
+  /** @param bytes the size of the request. */
+  check(
+    method: string,
+    check: AccessCheck,
     controller: MprpcController,
     bytes = 0,
   ): RequestRejection | null {
     const user = this.getUser(controller);
     if (user === unrestrictedUser) return null;
-    const range = { key, end: noBytes };
-    const findDenial = (): Denial | null =>
-      (method === "Get" ? null : checkRangeAccess("write", range, user)) ??
-      (method === "Put" ? null : checkRangeAccess("read", range, user));
-    // Don't audit a Get of the empty key, which every Clerk uses to discover the leader.
-    const isAudited = key.length > 0 || user.rejection !== null;
-    return this.#check(user, controller, method, bytes, findDenial, isAudited);
+    const excess = this.#limits.charge(user, bytes);
+    if (excess !== null) return { status: RpcStatus.RESOURCE_EXHAUSTED, text: excess };
+    const denial = user.isAdmin ? null : check(user);
+    const rejection = toRejection(user, denial);
+    if (rejection !== null) {
+      const fields = { user: user.name, peer: controller.peer, method };
+      // Keys can contain secrets, so they appear in the client's error but not in the audit log.
+      const text = user.rejection?.text ?? formatDenial(user, { ...denial!, target: method });
+      this.#config.audit.denied("denied", fields, text);
+    }
+    return rejection;
   }
 
-  /** Authorizes a call that involves no key. "writer" requires write permission for at least one key. */
-  authorize(
-    needs: "writer" | "admin",
-    method: string,
-    controller: MprpcController,
-  ): RequestRejection | null {
-    const user = this.getUser(controller);
-    if (user === unrestrictedUser) return null;
-    return this.#check(user, controller, method, 0, () => {
-      if (needs === "writer") return checkWriter(user);
-      return user.isAdmin ? null : { permission: "admin", target: method };
-    });
+  authorizeRead(check: AccessCheck, controller: MprpcController): RequestRejection | null {
+    if (this.isUnrestricted(controller)) return null;
+    // Without a leader, the local permissions may be arbitrarily stale.
+    if (!hasLeader(this.#config.raft))
+      return { status: RpcStatus.UNAVAILABLE, text: "the node has lost contact with the leader" };
+    return this.check("Read", check, controller);
+  }
+
+  authorizeWatch({ ranges }: WatchRequest, controller: MprpcController): RequestRejection | null {
+    return this.check("Watch", (user) => checkReads(ranges, user), controller);
+  }
+
+  authorizeAdmin(method: string, controller: MprpcController): RequestRejection | null {
+    return this.check(method, () => ({ permission: "admin", target: method }), controller);
   }
 
   hasBytesLeft(controller: MprpcController): boolean {
@@ -239,27 +207,6 @@ export class AccessControl {
     // The access control entry may have been uncommitted and later truncated. Rejecting all requests also stops the log
     // from growing, so stop waiting once the whole log is applied.
     return state.lastApplied < usersLoggedAt && state.lastApplied < raft.status().lastLogIndex;
-  }
-
-  #check(
-    user: User,
-    controller: MprpcController,
-    method: string,
-    bytes: number,
-    findDenial: () => Denial | null,
-    isAudited = true,
-  ): RequestRejection | null {
-    const excess = this.#limits.charge(user, bytes);
-    if (excess !== null) return { status: RpcStatus.RESOURCE_EXHAUSTED, text: excess };
-    const denial = user.isAdmin ? null : findDenial();
-    const rejection = toRejection(user, denial);
-    if (rejection !== null && isAudited) {
-      const fields = { user: user.name, peer: controller.peer, method };
-      // Keys can contain secrets, so they appear in the client's error but not in the audit log.
-      const text = user.rejection?.text ?? formatDenial(user, { ...denial!, target: method });
-      this.#config.audit.denied("denied", fields, text);
-    }
-    return rejection;
   }
 }
 

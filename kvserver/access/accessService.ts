@@ -4,9 +4,9 @@ import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { encodeAccess } from "../op/entries.js";
 import { nativeVersion } from "../../raft/core/clusterVersions.js";
-import { PendingWrite } from "../service/proposals.js";
 import type { ServiceParts } from "../service/serviceParts.js";
 import { unpackOutcome, type PackedOutcome } from "../state/packedOutcome.js";
+import { toPromise } from "../store.js";
 import { wrongLoginText } from "./accessControl.js";
 import { applyAccessChange, preconditionError, type ChangeRequest } from "./accessChange.js";
 import { decodeDocument, type Secret } from "./accessDocument.js";
@@ -60,19 +60,18 @@ export class AccessService extends Access {
     const secret =
       added && (await passwords.createSecret(added.id, added.password, added.is_token));
     const { name: user } = access.getUser(controller);
-    let outcome: PackedOutcome | null;
+    let outcome: PackedOutcome;
     // Retry on conflict. Reauthorize each attempt, because a concurrent change may have removed this administrator.
     do {
       await requireAdmin(this.#config, "Change", controller);
       const { if_revision: expected } = request;
       if (expected > 0 && expected !== state.machine.access.revision) return { is_outdated: true };
       outcome = await this.#replace(request, secret, controller);
-    } while (outcome !== null && unpackOutcome(outcome) === Outcome.comparedFalse);
-    if (outcome !== null)
-      audit.changed(
-        { user, peer: controller.peer, method: "Change", ...getAffectedNames(request) },
-        "users or roles changed",
-      );
+    } while (unpackOutcome(outcome) === Outcome.comparedFalse);
+    audit.changed(
+      { user, peer: controller.peer, method: "Change", ...getAffectedNames(request) },
+      "users or roles changed",
+    );
     return {};
   }
 
@@ -88,20 +87,21 @@ export class AccessService extends Access {
     };
   }
 
-  /** Proposes the modified document. Resolves to null if the call has already been failed. */
+  /** Proposes the modified document. */
   #replace(
     request: ChangeRequest,
     secret: Secret | null,
     controller: MprpcController,
-  ): Promise<PackedOutcome | null> {
-    const { state, clock, proposals } = this.#config;
+  ): Promise<PackedOutcome> {
+    const { state, clock, proposals, requests } = this.#config;
     const { revision, document } = state.machine.access;
     const changed = applyAccessChange(decodeDocument(document), request, secret);
     this.#checkAdministrators(new Users(decodeDocument(changed)), request, controller);
-    return new Promise((resolve) => {
-      const done = (outcome: unknown): void => resolve(outcome as PackedOutcome | null);
+    return toPromise((done) => {
+      const request = requests.add(controller, done);
       const command = encodeAccess(clock.timeMs, revision, changed);
-      proposals.propose(command, new PendingChange(controller, done));
+      const applied = (outcome: PackedOutcome): void => request.finish(outcome);
+      proposals.propose({ request, command, leaderOnly: true, output: null, applied });
     });
   }
 
@@ -126,21 +126,11 @@ export function requireAdmin(
 ): Promise<void> {
   return new Promise((resolve, reject) =>
     reads.whenUpToDate((isLeader) => {
-      const rejection = isLeader ? access.authorize("admin", method, controller) : notLeader;
+      const rejection = isLeader ? access.authorizeAdmin(method, controller) : notLeader;
       if (rejection === null) resolve();
       else reject(new RpcError(rejection.status, rejection.text));
     }),
   );
-}
-
-class PendingChange extends PendingWrite {
-  applied(outcome: PackedOutcome): void {
-    this.done(outcome);
-  }
-
-  wrongLeader(): void {
-    this.failRetryable(notLeader.status, notLeader.text);
-  }
 }
 
 export const notLeader: RequestRejection = {

@@ -1,4 +1,5 @@
-import { equalBytes } from "../../lib/bytes.js";
+import { equalBytes, noBytes } from "../../lib/bytes.js";
+import { replicated } from "../../proto/limits.js";
 import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
 import type { PeerIdentity, Principal } from "../../rpc/api/peerIdentity.js";
 import { RpcStatus } from "../../rpc/api/status.js";
@@ -31,10 +32,20 @@ export class UserPrincipal implements Principal {
   /** Cached lookup result, valid as long as the current users are `#users`. */
   #user = unrestrictedUser;
   #users: Users | null = null;
+  #credential: Uint8Array | null = null;
 
   constructor(name: string, secretId: Uint8Array | null = null) {
     this.name = name;
     this.secretId = secretId;
+  }
+
+  /** This principal as it is logged and forwarded: u8 length, name, secret ID. Empty if no user can have the name. */
+  get credential(): Uint8Array {
+    if (this.#credential !== null) return this.#credential;
+    const name = Buffer.from(this.name);
+    if (name.length > replicated.maxUserNameBytes) return noBytes;
+    const parts = [Uint8Array.of(name.length), name, this.secretId ?? noBytes];
+    return (this.#credential = Buffer.concat(parts));
   }
 
   resolve(users: Users): User {
@@ -65,7 +76,7 @@ export class UserPrincipal implements Principal {
  * | anything else without TLS   | full access                     | denied                 |
  * | anything else with TLS      | full access if `allowAnonymous` | denied                 |
  *
- * Members get full access because they forward etcd API requests that they have already authorized.
+ * A member's own access ends at the log, where a write without a credential is anonymous.
  */
 export function resolveUser(origin: CallOrigin, users: Users, options: ClientOptions): User {
   const { principal, identity } = origin;
@@ -78,13 +89,41 @@ export function resolveUser(origin: CallOrigin, users: Users, options: ClientOpt
       : noCertificate;
   }
   if (principal instanceof UserPrincipal) return principal.resolve(users);
-  // Anyone can open a TLS connection, whereas a node accepts plaintext only on loopback or with `insecure`.
-  const isPlainV1 = origin.protocolVersion === 1 && origin.encrypted !== true;
-  const name = isPlainV1 ? options.v1User : getCertificateUser(identity);
-  if (name === "") return unauthenticated;
-  const found = new UserPrincipal(name);
+  const found = identify(origin, options);
+  if (found === undefined) return unauthenticated;
   origin.principal = found;
   return found.resolve(users);
+}
+
+/** Returns the user that a connection has without a login. */
+function identify(origin: CallOrigin, { v1User }: ClientOptions): UserPrincipal | undefined {
+  // Anyone can open a TLS connection, whereas a node accepts plaintext only on loopback or with `insecure`.
+  const isPlainV1 = origin.protocolVersion === 1 && origin.encrypted !== true;
+  const name = isPlainV1 ? v1User : getCertificateUser(origin.identity);
+  return name === "" ? undefined : new UserPrincipal(name);
+}
+
+/**
+ * Returns the credential with which a client's requests are logged and forwarded, or empty bytes for an anonymous one.
+ * It does not depend on whether access control is enabled, which a lagging node cannot know.
+ */
+export function getCredential(origin: CallOrigin, options: ClientOptions): Uint8Array {
+  const principal = (origin.principal ??= identify(origin, options));
+  return principal instanceof UserPrincipal ? principal.credential : noBytes;
+}
+
+export function decodeCredential(credential: Uint8Array): UserPrincipal | undefined {
+  if (credential.length === 0) return undefined;
+  const bytes = Buffer.from(credential);
+  const nameEnd = 1 + bytes[0]!;
+  const secretId = nameEnd < bytes.length ? bytes.subarray(nameEnd) : null;
+  return new UserPrincipal(bytes.toString("utf8", 1, nameEnd), secretId);
+}
+
+/** Returns the user of a logged write. Depends only on replicated state. */
+export function resolveCredential(credential: Uint8Array, users: Users): User {
+  if (!users.isAuthEnabled) return unrestrictedUser;
+  return decodeCredential(credential)?.resolve(users) ?? unauthenticated;
 }
 
 /** Whether the certificate is signed by a trusted CA and is not a node certificate. */

@@ -2,20 +2,20 @@
  * Permission checks for requests. Each returns the first missing permission, or null. A range must be permitted in
  * full: results are never filtered.
  */
-import { equalBytes, toHex, noBytes } from "../../lib/bytes.js";
+import { equalBytes, toHex } from "../../lib/bytes.js";
 import { escapeBytes } from "../../lib/escape.js";
 import {
   endOfKeys,
   isPrefixRange,
-  OperationKind,
   type KvOperation,
   type Range,
-  type WriteRequest,
+  type Txn,
 } from "../../proto/keyValue.js";
-import type { KvStateMachine } from "../state/stateMachine.js";
+import { canWrite, operationRules } from "../op/operationRules.js";
+import type { LeaseTable } from "../state/leases.js";
 import type { User } from "./users.js";
 
-export type LeasedState = Pick<KvStateMachine, "leases" | "data">;
+type LeaseOwners = Pick<LeaseTable, "find" | "getOwner">;
 
 type KeyPermission = "read" | "write";
 
@@ -28,18 +28,10 @@ export interface Denial {
 /** Longer keys are truncated in error messages. */
 const maxQuotedKeyBytes = 200;
 
-export function checkWrite(
-  { compares, operations, otherwise }: WriteRequest,
-  user: User,
-  state: LeasedState,
-): Denial | null {
-  return (
-    checkReads(compares, user) ??
-    checkOperations(operations, user, state) ??
-    checkOperations(otherwise, user, state) ??
-    // Even a request that modifies nothing creates a log entry. Checked last, because the other errors name the key.
-    checkWriter(user)
-  );
+/** Checks both branches, as etcd does. Revoking a lease also requires access to its keys; see `Evaluation`. */
+export function checkTxn(txn: Txn, user: User, leases: LeaseOwners): Denial | null {
+  // Even a write that modifies nothing creates a log entry. Checked last, because the other errors name the key.
+  return checkBranches(txn, user, leases) ?? (canWrite(txn) ? checkWriter(user) : null);
 }
 
 export function checkReads(ranges: readonly Range[], user: User): Denial | null {
@@ -49,9 +41,9 @@ export function checkReads(ranges: readonly Range[], user: User): Denial | null 
 export function checkLeases(
   ids: readonly Uint8Array[],
   user: User,
-  state: LeasedState,
+  leases: LeaseOwners,
 ): Denial | null {
-  return findDenial(ids, (id) => checkLease("write", id, user, state)) ?? checkWriter(user);
+  return findDenial(ids, (id) => checkLease(id, user, leases)) ?? checkWriter(user);
 }
 
 export function checkRangeAccess(
@@ -71,72 +63,36 @@ export function formatDenial(user: User, { permission, target }: Denial): string
   return `user "${user.name}" has no ${permission} permission for ${target}`;
 }
 
-function checkOperations(
-  operations: readonly KvOperation[],
-  user: User,
-  state: LeasedState,
-): Denial | null {
-  const usable = new Set<number>();
-  return findDenial(operations, (operation) => checkOperation(operation, user, state, usable));
+function checkBranches(txn: Txn, user: User, leases: LeaseOwners): Denial | null {
+  const check = (operation: KvOperation): Denial | null => checkOperation(operation, user, leases);
+  return (
+    checkReads(txn.compares, user) ??
+    findDenial(txn.operations, check) ??
+    findDenial(txn.otherwise, check)
+  );
 }
 
-/** @param usable leases already authorized by earlier operations of the same request. */
-function checkOperation(
-  operation: KvOperation,
-  user: User,
-  state: LeasedState,
-  usable: Set<number>,
-): Denial | null {
-  const { kind, read, lease } = operation;
-  switch (kind) {
-    case OperationKind.read:
-      return checkRangeAccess("read", read!, user);
-    case OperationKind.compact:
-      return user.isAdmin ? null : { permission: "admin", target: "compaction" };
-    case OperationKind.grant:
-      return null;
-    case OperationKind.revoke:
-      // Revoking deletes the lease's keys, and the resulting revision reveals whether they had been overwritten.
-      return checkLease("write", lease, user, state) ?? checkLease("read", lease, user, state);
-    case OperationKind.put: {
-      const denial =
-        checkRangeAccess("write", operation, user) ??
-        (revealsEntry(operation) ? checkRangeAccess("read", operation, user) : null);
-      if (denial !== null || lease.length === 0 || usable.has(state.leases.find(lease)))
-        return denial;
-      usable.add(state.leases.find(lease));
-      return checkLease("write", lease, user, state);
-    }
-    default:
-      // Also require read permission, because the outcome or an unchanged revision reveals the previous value.
-      return (
-        checkRangeAccess("write", operation, user) ?? checkRangeAccess("read", operation, user)
-      );
-  }
-}
-
-/** Whether a put can leak information about the previous entry or, through lease expiry, about later writes. */
-function revealsEntry({ previous, keepValue, keepLease, lease }: KvOperation): boolean {
-  return previous || keepValue || keepLease || lease.length > 0;
+function checkOperation(operation: KvOperation, user: User, leases: LeaseOwners): Denial | null {
+  const rules = operationRules[operation.kind];
+  const { writes, reads, lease, txn, isAdminOnly } = rules.getPermissions(operation);
+  if (isAdminOnly === true) return { permission: "admin", target: rules.name };
+  return (
+    (writes === undefined ? null : checkRangeAccess("write", writes, user)) ??
+    (reads === undefined ? null : checkRangeAccess("read", reads, user)) ??
+    (lease === undefined ? null : checkLease(lease, user, leases)) ??
+    (txn === undefined ? null : checkBranches(txn, user, leases))
+  );
 }
 
 /**
- * Requires the permission for every key attached to the lease: renewing or revoking it controls their lifetime, and
- * attaching a key can prevent others from renewing it. Any writer may refer to a nonexistent lease.
+ * Only its owner may attach keys to a lease, renew it or revoke it. Any writer may use a lease that an anonymous client
+ * granted before access control was enabled, or refer to one that does not exist.
  */
-function checkLease(
-  permission: KeyPermission,
-  id: Uint8Array,
-  user: User,
-  { leases, data }: LeasedState,
-): Denial | null {
+function checkLease(id: Uint8Array, user: User, leases: LeaseOwners): Denial | null {
   const lease = leases.find(id);
-  if (lease !== 0 && !user[permission].isAll)
-    for (const key of leases.getKeys(lease, data))
-      // Omit the key from the error, because the user may not be allowed to know that it exists.
-      if (!user[permission].includes({ key, end: noBytes }))
-        return { permission, target: `a key attached to lease ${toHex(id)}` };
-  return null;
+  const owner = lease === 0 ? "" : leases.getOwner(lease);
+  if (owner === "" || owner === user.name) return null;
+  return { permission: "write", target: `lease ${toHex(id)}, which belongs to another user` };
 }
 
 function findDenial<T>(items: readonly T[], check: (item: T) => Denial | null): Denial | null {

@@ -4,16 +4,14 @@
  * not greater.
  */
 import { noBytes } from "../../lib/bytes.js";
-import { RpcStatus } from "../../rpc/api/status.js";
-import type { MprpcController } from "../../rpc/mprpcController.js";
-import { rejectCall } from "../../rpc/server/rejectCall.js";
+import { OperationKind, type WriteRequest } from "../../proto/keyValue.js";
+import { OpCodecError, type Op } from "../op/op.js";
+import { encodeOp } from "../op/opCodec.js";
+import type { KvOptions } from "../options.js";
+import { StoreError } from "../service/storeError.js";
 import { encodeBoostOp } from "./boostOp.js";
-import { Outcome } from "../../proto/keyValue.js";
-import type { Op } from "../op/op.js";
-import type { PendingWrite } from "../service/proposals.js";
-import { packOutcome } from "../state/packedOutcome.js";
 
-type ReplyCallback = (response: unknown) => void;
+type CommandCodec = KvOptions["commandCodec"];
 
 const nothing = { key: noBytes, value: noBytes, clientId: noBytes, owner: noBytes };
 const numbers = { requestId: 0, firstUnfinished: 0, logTimeMs: 0 };
@@ -21,21 +19,38 @@ const numbers = { requestId: 0, firstUnfinished: 0, logTimeMs: 0 };
 /** Used as `RaftConfig.noop`. C++ nodes can't apply an empty command, so a new leader appends a Get instead. */
 export const mixedNoop = encodeBoostOp({ operation: "Get", ...nothing, ...numbers });
 
-/** Rejects a write that C++ replicas would skip. Returns true if it was rejected. */
-export function rejectIncompatibleWrite(op: Op, write: PendingWrite): boolean {
-  if (op.clientId.length === 0 || op.requestId <= 0) {
+/** Converts a write to an `Op`. @throws StoreError unless it is a plain put or append that C++ replicas would apply. */
+export function toOp(request: WriteRequest, logTimeMs: number, codec: CommandCodec): Op {
+  const { clientId, requestId, firstUnfinished } = request;
+  if (!isPlainWrite(request)) {
+    const text =
+      "a cluster in C++-compatible mode (a node has commandCodec=boost) accepts only single puts and appends, without leases or TTLs";
+    throw StoreError.of("unsupported", text);
+  }
+  if (codec === "boost" && (clientId.length === 0 || requestId <= 0)) {
     const text =
       "in a cluster with C++ nodes, a write requires a ClientId and a RequestId of at least 1";
-    write.reject(RpcStatus.INVALID_ARGUMENT, text);
-  } else if (op.firstUnfinished > 0) {
-    // Expire sessions that were opened before C++ nodes joined the cluster.
-    write.applied(packOutcome(Outcome.sessionExpired, 0));
-  } else return false;
-  return true;
+    throw StoreError.of("invalid", text);
+  }
+  const { kind, key, value } = request.operations[0]!;
+  const operation = kind === OperationKind.put ? "Put" : "Append";
+  return { operation, key, value, clientId, owner: noBytes, requestId, firstUnfinished, logTimeMs };
 }
 
-/** Rejects OpenSession: a session's writes may be logged out of order, and C++ nodes would skip some of them. */
-export function rejectSession(controller: MprpcController, done: ReplyCallback): void {
-  const text = "sessions are not supported in a cluster with C++ nodes (commandCodec=boost)";
-  rejectCall(controller, done, RpcStatus.UNIMPLEMENTED, text);
+function isPlainWrite({ compares, operations, otherwise }: WriteRequest): boolean {
+  if (operations.length !== 1 || compares.length + otherwise.length > 0) return false;
+  const { kind, lease, ttlMs, keepValue, keepLease, previous, mustExist } = operations[0]!;
+  if (kind !== OperationKind.put && kind !== OperationKind.append) return false;
+  return !(lease.length > 0 || ttlMs > 0 || keepValue || keepLease || previous || mustExist);
+}
+
+/** @throws StoreError if the codec can't represent the op. */
+export function encodeCompatibleOp(op: Op, codec: CommandCodec): Uint8Array {
+  try {
+    // A log time of 0 would mark the op as one from a C++ leader.
+    const logTimeMs = codec === "boost" ? Math.max(1, op.logTimeMs) : op.logTimeMs;
+    return encodeOp({ ...op, logTimeMs }, codec);
+  } catch (error) {
+    throw error instanceof OpCodecError ? StoreError.of("invalid", error.message) : error;
+  }
 }

@@ -5,6 +5,7 @@ import { OperationKind, type KvOperation, type WriteRequest } from "../../proto/
 import { parseClusterVersion, EntryType } from "../../raft/core/clusterVersions.js";
 import { decodeMembers, withoutSecrets, type Members } from "../../raft/core/members.js";
 import type { ClusterVersion, LogEntry } from "../../raft/core/types.js";
+import { decodeCredential } from "../access/clients.js";
 import { isBoostOp } from "../cpp/boostOp.js";
 import {
   accessKind,
@@ -13,7 +14,7 @@ import {
   decodeCheck,
   leaseKind,
   getLogTime,
-  getWriteOwner,
+  getWriteCredential,
   decodeWrite,
   writeKind,
   type StateCheck,
@@ -53,7 +54,7 @@ export function readEntry(entry: LogEntry): EntryContent | null {
       return {
         kind: "write",
         timeMs,
-        owner: getWriteOwner(command),
+        owner: Buffer.from(decodeCredential(getWriteCredential(command))?.name ?? ""),
         request: decodeWrite(command),
       };
     if (command[0] === leaseKind)
@@ -130,7 +131,7 @@ function sessionFields(
 }
 
 function operationFields(operation: KvOperation, keysOnly: boolean): string {
-  const { kind, key, end, value, lease, ttlMs, number } = operation;
+  const { kind, key, end, value, lease, ttlMs, number, txn } = operation;
   const fields = [`op=${kindNames[kind]}`];
   if (key.length > 0) fields.push(`key=${escapeBytes(key)}`);
   if (end.length > 0) fields.push(`end=${escapeBytes(end)}`);
@@ -138,6 +139,10 @@ function operationFields(operation: KvOperation, keysOnly: boolean): string {
   if (lease.length > 0) fields.push(leaseField(lease));
   if (ttlMs > 0) fields.push(`ttl=${ttlMs}`);
   if (number !== 0) fields.push(`number=${number}`);
+  if (txn !== null) {
+    const nested = [...txn.operations, ...txn.otherwise];
+    fields.push(`(${nested.map((each) => operationFields(each, keysOnly)).join(" ")})`);
+  }
   return fields.join(" ");
 }
 

@@ -65,5 +65,7 @@ export function plainPut(key: Uint8Array, value: Uint8Array): KvOperation {
     number: 0,
     read: null,
     previous: false,
+    txn: null,
+    mustExist: false,
   };
 }

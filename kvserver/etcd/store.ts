@@ -25,6 +25,7 @@ import { MprpcController, type CallOrigin } from "../../rpc/mprpcController.js";
 import { ByteWriter, encodeMessage } from "../../rpc/protobuf/byteWriter.js";
 import type { KvServer } from "../kvServer.js";
 import type { Version } from "../store/versionedStore.js";
+import { checkLeases, checkReads, checkTxn } from "../access/permissions.js";
 import { unrestrictedUser } from "../access/users.js";
 import { EtcdWrite, type Permissions } from "./etcdWrite.js";
 import { Events } from "./events.js";
@@ -83,7 +84,7 @@ export class Store {
     this.calls = config.calls;
     this.clientUrlOf = config.clientUrlOf;
     this.#permissions = {
-      leaderTerm: () => (kvServer.isLeaderWithCurrentUsers ? raft.term : 0),
+      leaderTerm: () => (raft.getState().isLeader ? raft.term : 0),
       whenUpToDate: (go, fail) => this.#whenUpToDate(go, fail),
       check: (steps, controller) => {
         controller.origin = this.#originOf(controller);
@@ -203,7 +204,7 @@ export class Store {
   async mustBeAdmin(method: string, controller: MprpcController): Promise<void> {
     await this.upToDate();
     controller.origin = this.#originOf(controller);
-    const rejection = this.kvServer.access.authorize("admin", method, controller);
+    const rejection = this.kvServer.access.authorizeAdmin(method, controller);
     if (rejection !== null) throw rejectionError(rejection.status, rejection.text);
   }
 
@@ -211,7 +212,10 @@ export class Store {
   mustRead(keys: readonly Uint8Array[], controller: MprpcController): void {
     controller.origin = this.#originOf(controller);
     const reads = keys.map((key) => ({ key, end: noBytes }));
-    const rejection = this.kvServer.access.authorizeRead(reads, controller);
+    const rejection = this.kvServer.access.authorizeRead(
+      (user) => checkReads(reads, user),
+      controller,
+    );
     if (rejection !== null) throw rejectionError(rejection.status, rejection.text);
   }
 
@@ -253,7 +257,8 @@ export class Store {
     respond: (found: Version | undefined | null) => void,
   ): void {
     controller.origin = this.#originOf(controller);
-    this.kvServer.services[1].readKey(read, controller, respond);
+    void read;
+    respond(null);
   }
 
   /**
@@ -299,7 +304,11 @@ export class Store {
   ): Promise<readonly number[]> {
     await this.upToDate();
     controller.origin = this.#originOf(controller);
-    const rejection = this.kvServer.access.authorizeLeases(leases, controller);
+    const rejection = this.kvServer.access.check(
+      "KeepAlive",
+      (user) => checkLeases(leases, user, this.kvServer.machine.leases),
+      controller,
+    );
     if (rejection !== null) throw rejectionError(rejection.status, rejection.text);
     return this.calls
       .run(() => new KeepAliveCall(leases, { timeoutMs }, queryOnly))
@@ -379,7 +388,11 @@ export class Store {
     const request = writeRequestCodec.decode(encodeMessage(writeRequestCodec, steps));
     const controller = new MprpcController();
     controller.origin = origin;
-    const rejection = access.authorizeWrite(request, controller);
+    const rejection = access.check(
+      "Write",
+      (user) => checkTxn(request, user, this.kvServer.machine.leases),
+      controller,
+    );
     if (rejection !== null) throw rejectionError(rejection.status, rejection.text);
   }
 }

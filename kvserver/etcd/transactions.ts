@@ -14,7 +14,7 @@ import {
 } from "../../proto/keyValue.js";
 import type { Init } from "../../proto/keyValueCodecs.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { compareHolds } from "../state/transaction.js";
+import { compareHolds } from "../state/evaluation.js";
 import { Branch, type Plan } from "./branch.js";
 import { etcdError } from "./errors.js";
 import { etcdserverpb } from "./gen/messages.js";
@@ -192,8 +192,8 @@ class Planner implements Plan {
       : first;
     const stays = { ...compare, target: Target.modRevision, relation: Relation.equal };
     if (entries.length === 0)
-      return compareHolds(compare, undefined, () => noBytes) ? null : { ...stays, number: 0 };
-    const wrong = entries.find((entry) => !compareHolds(compare, entry, () => entry.lease));
+      return compareHolds(compare, undefined) ? null : { ...stays, number: 0 };
+    const wrong = entries.find((entry) => !compareHolds(compare, entry));
     return wrong === undefined
       ? null
       : { ...stays, key: wrong.key, end: noBytes, number: wrong.modRevision };

@@ -1,11 +1,16 @@
 /**
- * Log commands of the `KeyValue` service. The first byte distinguishes them from an `Op`, which
- * starts with 0x08 or "2":
+ * Log commands of the `KeyValue` service. The first byte distinguishes them from an `Op`, which starts with 0x08 or
+ * "2". All have the same head:
  *
- *     Write    1 | u48 log time in ms | u8 owner length | session owner | the client's WriteRequest, verbatim
- *     Lease    2 | u48 log time in ms | see leaseEntry.ts
- *     Access   3 | u48 log time in ms | u48 expected revision | all users and roles, see AccessRecord
- *     Check    4 | u48 log time in ms | StateCheck in proto/maintenance.proto
+ *     u8 kind | u48 log time in ms | u48 proposer | u48 sequence number
+ *
+ * The last two identify the proposal to the node that is waiting for it (see `Proposals`), and are otherwise 0. The
+ * body depends on the kind:
+ *
+ *     Write    1   u32 max keys | u32 max result bytes | u8 length | credential | the client's WriteRequest, verbatim
+ *     Lease    2   see leaseEntry.ts
+ *     Access   3   u48 expected revision | all users and roles, see AccessRecord
+ *     Check    4   StateCheck in proto/maintenance.proto
  *
  * Numbers are little-endian.
  */
@@ -19,7 +24,10 @@ export const leaseKind = 2;
 export const accessKind = 3;
 export const checkKind = 4;
 export type StateCheck = mprpc.maintenance.v1.StateCheck.$Properties;
-export const headBytes = 7;
+export const headBytes = 19;
+const proposerAt = 7;
+const sequenceAt = 13;
+const credentialAt = headBytes + 9;
 const revisionBytes = 6;
 const two32 = 2 ** 32;
 
@@ -35,13 +43,31 @@ export class UnknownCommandError extends Error {
 }
 
 /**
- * @param owner the owner of the request's session; see `Sessions`.
- * @param request an encoded WriteRequest, which is copied.
+ * Limits on the cost of one request. They are settings of the node that received it, and are logged with a write so
+ * that all replicas enforce the same ones.
  */
-export function encodeWrite(logTimeMs: number, owner: Uint8Array, request: Uint8Array): Uint8Array {
-  const command = withHead(writeKind, logTimeMs, 1 + owner.length + request.length);
-  command[headBytes] = owner.length;
-  for (let i = 0; i < owner.length; i++) command[headBytes + 1 + i] = owner[i]!;
+export interface CostLimits {
+  /** Keys visited by comparisons, reads, deletes and lease revocations. Below 2^32. */
+  readonly maxKeys: number;
+  /** Bytes of results, and of values that the transaction copies. Below 2^32. */
+  readonly maxBytes: number;
+}
+
+/**
+ * Encodes a Write whose head is filled in when it is proposed.
+ * @param request an encoded WriteRequest, which is copied.
+ * @param credential identifies the user; see `getCredential`.
+ */
+export function encodeWrite(
+  request: Uint8Array,
+  credential: Uint8Array,
+  { maxKeys, maxBytes }: CostLimits,
+): Uint8Array {
+  const command = withHead(writeKind, 0, 9 + credential.length + request.length);
+  putU32(command, headBytes, maxKeys);
+  putU32(command, headBytes + 4, maxBytes);
+  command[credentialAt - 1] = credential.length;
+  for (let i = 0; i < credential.length; i++) command[credentialAt + i] = credential[i]!;
   command.set(request, getRequestOffset(command));
   return command;
 }
@@ -70,16 +96,37 @@ export function getLogTime(command: Uint8Array): number {
   return getU48(command, 1);
 }
 
-/** Returns the session owner in a Write command, as a zero-copy view. */
-export function getWriteOwner(command: Uint8Array): Uint8Array {
-  return command[headBytes] === 0
+export function setLogTime(command: Uint8Array, logTimeMs: number): void {
+  putU48(command, 1, logTimeMs);
+}
+
+export function setProposalId(command: Uint8Array, proposer: number, sequence: number): void {
+  putU48(command, proposerAt, proposer);
+  putU48(command, sequenceAt, sequence);
+}
+
+export function getProposer(command: Uint8Array): number {
+  return getU48(command, proposerAt);
+}
+
+export function getSequence(command: Uint8Array): number {
+  return getU48(command, sequenceAt);
+}
+
+export function getWriteLimits(command: Uint8Array): CostLimits {
+  return { maxKeys: getU32(command, headBytes), maxBytes: getU32(command, headBytes + 4) };
+}
+
+/** Returns the credential in a Write command, as a zero-copy view. */
+export function getWriteCredential(command: Uint8Array): Uint8Array {
+  return command[credentialAt - 1] === 0
     ? noBytes
-    : command.subarray(headBytes + 1, getRequestOffset(command));
+    : command.subarray(credentialAt, getRequestOffset(command));
 }
 
 /** Returns the offset of the WriteRequest in a Write command. */
 export function getRequestOffset(command: Uint8Array): number {
-  return headBytes + 1 + command[headBytes]!;
+  return credentialAt + command[credentialAt - 1]!;
 }
 
 /** Decodes a Write command without copying its byte fields. @throws RpcError if it is malformed. */
@@ -102,7 +149,8 @@ export function decodeCheck(command: Uint8Array): mprpc.maintenance.v1.StateChec
 export function withHead(kind: number, logTimeMs: number, bodyBytes: number): Uint8Array {
   const command = freshBytes(headBytes + bodyBytes);
   command[0] = kind;
-  putU48(command, 1, logTimeMs);
+  setLogTime(command, logTimeMs);
+  setProposalId(command, 0, 0);
   return command;
 }
 

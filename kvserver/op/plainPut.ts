@@ -1,3 +1,4 @@
+import { noBytes } from "../../lib/bytes.js";
 import { readInt64, type ByteCursor } from "../../lib/varint.js";
 import { tag } from "../../rpc/api/handCodec.js";
 import { getRequestOffset } from "./entries.js";
@@ -22,7 +23,8 @@ export function decodePlainPut(command: Uint8Array): PlainPut | null {
   cursor.at = getRequestOffset(command);
   // The `buffer` getter is as slow as creating a view, so call it only once.
   const { buffer } = command;
-  const clientId = readField(command, buffer, tag.bytes1);
+  const hasSession = command[cursor.at] === tag.bytes1;
+  const clientId = hasSession ? readField(command, buffer, tag.bytes1) : noBytes;
   const requestId = readNumber(command, tag.varint2);
   const firstUnfinished = readNumber(command, tag.varint3);
   if (clientId === null || !Number.isFinite(requestId) || !Number.isFinite(firstUnfinished))

@@ -1,3 +1,5 @@
+import type { Environment } from "../../lib/environment.js";
+import { getScheduler, urgent, type Job, type Scheduler } from "../../lib/scheduler.js";
 import type { Logger } from "../../lib/logger.js";
 import type { ApplyMsg, CommandMsg, SnapshotMsg } from "../../raft/applyMsg.js";
 import type { SnapshotMeta } from "../../raft/core/types.js";
@@ -11,14 +13,17 @@ import type { PackedOutcome } from "../state/packedOutcome.js";
 import { KvStateMachine } from "../state/stateMachine.js";
 import { restoreState } from "../state/stateRestore.js";
 import type { LogClock } from "./logClock.js";
+import type { Proposal, Proposals } from "./proposals.js";
 import { SnapshotTaker } from "./snapshotTaker.js";
-import type { WaitApplyCh } from "./waitApplyCh.js";
 
 export interface AppliedStateConfig {
   readonly raft: Pick<Raft, "snapshot" | "condInstallSnapshot">;
   readonly options: KvOptions;
   readonly log: Logger;
-  readonly waitApplyCh: WaitApplyCh<PackedOutcome>;
+  readonly environment: Pick<Environment, "now" | "setTimer">;
+  readonly proposals: Pick<Proposals, "take" | "applied" | "installed">;
+  /** Called whenever applying pauses: after a batch, and before an entry that takes several ticks. */
+  readonly onProgress: () => void;
   readonly space: () => DiskSpace;
   readonly clock: Pick<LogClock, "reached">;
 }
@@ -44,19 +49,25 @@ export class AppliedState {
   readonly #raft: AppliedStateConfig["raft"];
   readonly #log: Logger;
   readonly #clock: AppliedStateConfig["clock"];
-  readonly #waitApplyCh: WaitApplyCh<PackedOutcome>;
+  readonly #proposals: AppliedStateConfig["proposals"];
+  readonly #onProgress: () => void;
+  readonly #scheduler: Scheduler;
   readonly #snapshots: SnapshotTaker;
   #machine: KvStateMachine;
   #lastApplied = 0;
-  /** The term of the entry at `#lastApplied`. */
   #lastTerm = 0;
+  /** True while an entry is partly applied. */
+  #isApplying = false;
   #reads: PendingRead[] = [];
 
-  constructor({ raft, options, log, waitApplyCh, space, clock }: AppliedStateConfig) {
+  constructor(config: AppliedStateConfig) {
+    const { raft, options, log, space, clock } = config;
     this.#raft = raft;
     this.#clock = clock;
     this.#log = log;
-    this.#waitApplyCh = waitApplyCh;
+    this.#proposals = config.proposals;
+    this.#onProgress = config.onProgress;
+    this.#scheduler = getScheduler(config.environment);
     this.#snapshots = new SnapshotTaker({ raft, options, log, space });
     this.#machine = this.#logSkipped(new KvStateMachine());
   }
@@ -69,8 +80,14 @@ export class AppliedState {
     return this.#lastApplied;
   }
 
-  /** See `SnapshotTaker.snapshotForBackup`. */
+  /** The term of the entry at `lastApplied`. */
+  get lastTerm(): number {
+    return this.#lastTerm;
+  }
+
+  /** See `SnapshotTaker.snapshotForBackup`. Also returns null while an entry is partly applied. */
   snapshotForBackup(): BackupSnapshot | null {
+    if (this.#isApplying) return null;
     const snapshot = this.#snapshots.snapshotForBackup(this.#machine);
     const meta = { index: this.#lastApplied, term: this.#lastTerm };
     return snapshot === null ? null : { meta, snapshot };
@@ -82,28 +99,62 @@ export class AppliedState {
     else this.#reads.push({ index, serve });
   }
 
-  /** Applies commands synchronously. Messages that follow a snapshot wait until it is installed. */
+  /** Applies messages in order. Returns a promise if it has to wait for a snapshot or a large transaction. */
   apply(batch: readonly ApplyMsg[], from = 0): void | Promise<void> {
     for (let i = from; i < batch.length; i++) {
       const message = batch[i]!;
-      if (message.commandValid) this.#applyCommand(message);
-      else return this.#installSnapshot(message).then(() => this.apply(batch, i + 1));
+      const rest = message.commandValid
+        ? this.#applyCommand(message)
+        : this.#installSnapshot(message);
+      if (rest === undefined) continue;
+      if (i > from) this.#reportProgress();
+      return rest.then(() => this.apply(batch, i + 1));
     }
+    this.#reportProgress();
+  }
+
+  #reportProgress(): void {
     // Advance the clock first: waiting callbacks, such as lease renewals, may depend on the log time.
     this.#clock.reached(this.#machine.logTimeMs);
     this.#serveReads();
+    this.#proposals.applied(this.#lastApplied, this.#lastTerm);
+    this.#onProgress();
   }
 
-  #applyCommand({ command, commandIndex, commandTerm, clusterVersion }: CommandMsg): void {
+  #applyCommand(message: CommandMsg): void | Promise<void> {
+    const { command, commandIndex, clusterVersion } = message;
     // `SnapshotMsg.open` may have returned a newer snapshot, which includes this command.
     if (commandIndex <= this.#lastApplied) return;
     if (clusterVersion !== undefined) this.#machine.raiseVersion(clusterVersion);
-    const result = this.#machine.apply(command, commandIndex);
+    const proposal = this.#proposals.take(message);
+    const started = this.#machine.begin(command, commandIndex, proposal?.output ?? null);
+    if (typeof started === "number") return this.#finish(message, started, proposal);
+    this.#isApplying = true;
+    const job = this.#finishAfter(started, message, proposal);
+    let hasSucceeded = false;
+    const finished = new Promise<void>((resolve, reject) => {
+      const succeed = (): void => {
+        hasSucceeded = true;
+        resolve();
+      };
+      this.#scheduler.run(job, urgent, succeed, reject);
+    });
+    return hasSucceeded ? undefined : finished;
+  }
+
+  *#finishAfter(job: Job<PackedOutcome>, message: CommandMsg, proposal?: Proposal): Job {
+    const outcome = yield* job;
+    this.#isApplying = false;
+    this.#finish(message, outcome, proposal);
+  }
+
+  #finish(message: CommandMsg, outcome: PackedOutcome, proposal?: Proposal): void {
+    const { command, commandIndex, commandTerm } = message;
     if (command[0] === checkKind) this.onCheck(commandIndex, command, this.#machine);
     this.#lastApplied = commandIndex;
     this.#lastTerm = commandTerm;
     this.onApplied(commandIndex, this.#machine);
-    this.#waitApplyCh.applied(commandIndex, commandTerm, result);
+    proposal?.applied(outcome);
     this.#snapshots.applied(command.length, commandIndex, this.#machine);
   }
 
@@ -128,6 +179,7 @@ export class AppliedState {
       this.#lastApplied = reader.meta.index;
       this.#lastTerm = reader.meta.term;
       this.#snapshots.restart();
+      this.#proposals.installed();
       this.onApplied(this.#lastApplied, restored);
       this.#log.info(
         { index: reader.meta.index, term: reader.meta.term, keys: restored.keyCount },

@@ -1,15 +1,10 @@
 import { formatBytes, noBytes } from "../../lib/bytes.js";
 import { platform } from "../../lib/platform.js";
-import {
-  OperationKind,
-  operationKinds,
-  type KvOperation,
-  type WriteRequest,
-} from "../../proto/keyValue.js";
+import type { WriteRequest } from "../../proto/keyValue.js";
 import { growsData } from "../../proto/operations.js";
 import type { KeyRanges } from "../access/keyRanges.js";
 import type { Op } from "../op/op.js";
-import type { KvStateMachine } from "../state/stateMachine.js";
+import { listOperations, operationRules } from "../op/operationRules.js";
 import type { AppliedState } from "./appliedState.js";
 import { LockReserve } from "./lockReserve.js";
 
@@ -57,21 +52,24 @@ export class DataLimit {
     this.#maxBytes = Math.min(this.maxOwnBytes, ...this.#peerLimits.values());
   }
 
+  /** Returns true if every write is allowed. Otherwise each must pass `checkWrite`. */
+  hasCapacity({ machine: { data, dataBytes } }: Pick<AppliedState, "machine">): boolean {
+    if (dataBytes >= this.#maxBytes || data.isNearlyFull) return false;
+    this.#reserve.reset();
+    return true;
+  }
+
   /**
    * Returns the error message if the leader must reject the write, or null. Writes that add no data are always allowed,
    * except on keys that the client may not read, where success would leak the value's length. Locks and leases draw on
    * a reserve.
    */
   checkWrite(state: AppliedState, write: Op | WriteRequest, readable: KeyRanges): string | null {
+    if (this.hasCapacity(state)) return null;
     const { data, dataBytes } = state.machine;
-    const isFull = dataBytes >= this.#maxBytes;
-    if (!isFull && !data.isNearlyFull) {
-      this.#reserve.reset();
-      return null;
-    }
     if ("operations" in write) {
-      const growing = [...write.operations, ...write.otherwise].filter((operation) =>
-        addsData(data, operation, readable),
+      const growing = listOperations(write).filter((operation) =>
+        operationRules[operation.kind].addsData(operation, data, readable),
       );
       if (growing.length === 0 || this.#reserve.admit(write, growing, state)) return null;
     } else if (
@@ -79,23 +77,7 @@ export class DataLimit {
       !growsData(data, write.operation, write.key, write.value)
     )
       return null;
-    return isFull ? dataFullText(dataBytes, this.#maxBytes) : memoryFullText;
-  }
-}
-
-function addsData(
-  data: KvStateMachine["data"],
-  operation: KvOperation,
-  readable: KeyRanges,
-): boolean {
-  const { kind, key, value } = operation;
-  switch (kind) {
-    case OperationKind.put:
-      return !readable.includes(operation) || growsData(data, "Put", key, value);
-    case OperationKind.add:
-      return !data.has(key);
-    default:
-      return operationKinds[kind].addsData === true;
+    return dataBytes >= this.#maxBytes ? dataFullText(dataBytes, this.#maxBytes) : memoryFullText;
   }
 }
 

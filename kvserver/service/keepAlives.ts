@@ -1,20 +1,13 @@
-import type { RaftEnvironment } from "../../lib/environment.js";
 import { Outcome, type KeepAliveReply, type KeepAliveRequest } from "../../proto/keyValue.js";
-import type { Raft } from "../../raft/raft.js";
+import { MprpcController } from "../../rpc/mprpcController.js";
 import { encodeLeaseEntry } from "../op/leaseEntry.js";
-import type { KvStateMachine } from "../state/stateMachine.js";
-import type { LinearizableReads } from "./linearizableReads.js";
-import type { LogClock } from "./logClock.js";
-import type { WaitApplyCh } from "./waitApplyCh.js";
+import type { ServiceParts } from "./serviceParts.js";
+import type { StoreError } from "./storeError.js";
 
-export interface KeepAlivesConfig {
-  readonly raft: Pick<Raft, "leaderHint" | "start">;
-  readonly environment: Pick<RaftEnvironment, "schedule" | "setTimer">;
-  readonly clock: Pick<LogClock, "timeMs">;
-  readonly state: { readonly machine: Pick<KvStateMachine, "leases" | "isNative"> };
-  readonly waitApplyCh: Pick<WaitApplyCh<unknown>, "add">;
-  readonly reads: Pick<LinearizableReads, "whenUpToDate">;
-}
+export type KeepAlivesConfig = Pick<
+  ServiceParts,
+  "raft" | "environment" | "clock" | "state" | "reads" | "requests" | "proposals"
+>;
 
 interface KeepAliveCall {
   readonly leases: readonly Uint8Array[];
@@ -23,7 +16,7 @@ interface KeepAliveCall {
 
 /** A batch is proposed as soon as it has this many leases, which bounds the size of its entry. */
 const maxBatchLeases = 1024;
-/** Delay before a batch is proposed again, if the leader is overloaded or is transferring leadership. */
+/** Delay before a batch is proposed again, if the leader is overloaded. */
 const retryMs = 10;
 
 /**
@@ -55,18 +48,19 @@ export class KeepAlives {
   }
 
   #renew(calls: readonly KeepAliveCall[]): void {
-    const { raft, environment, clock, state, waitApplyCh } = this.#config;
+    const { environment, state, requests, proposals } = this.#config;
     const ids = calls.flatMap(({ leases }) => leases);
-    const { index, term, rejection } = raft.start(encodeLeaseEntry(clock.timeMs, ids));
-    // Nothing can be logged, so the log clock stops and each lease keeps its remaining time.
-    if (rejection === "diskIsLow") return this.#query(calls);
-    if (rejection !== null) return void environment.setTimer(retryMs, () => this.#renew(calls));
-    if (index < 0) return this.#redirect(calls);
-    waitApplyCh.add(index, {
-      term,
-      applied: () => this.#respond(calls, (lease) => state.machine.leases.ttlMs(lease)),
-      lost: () => this.#redirect(calls),
+    const request = requests.add(new MprpcController(), (error: StoreError | null) => {
+      if (error === null) this.#respond(calls, (lease) => state.machine.leases.ttlMs(lease));
+      // Nothing can be logged, so the log clock stops and each lease keeps its remaining time.
+      else if (error.reason === "storageFull") this.#query(calls);
+      else if (error.reason === "overloaded")
+        environment.setTimer(retryMs, () => this.#renew(calls));
+      else this.#redirect(calls);
     });
+    const command = encodeLeaseEntry(0, ids);
+    const applied = (): void => request.finish(null);
+    proposals.propose({ request, command, leaderOnly: true, output: null, applied });
   }
 
   /** Responds with the remaining lifetimes. */

@@ -4,11 +4,9 @@
  */
 import {
   endOfKeys,
-  isBeforeEnd,
-  operationFields,
   OperationKind,
-  operationKinds,
   Relation,
+  SortBy,
   Target,
   type Compare,
   type KeepAliveRequest,
@@ -16,21 +14,30 @@ import {
   type Range,
   type RangeRead,
   type ReadRequest,
+  type Txn,
   type WatchRequest,
   type WriteRequest,
 } from "../../proto/keyValue.js";
-import { equalBytes, toLatin1 } from "../../lib/bytes.js";
+import { equalBytes } from "../../lib/bytes.js";
+import { replicated } from "../../proto/limits.js";
+import { operationFields, operationRules, type OperationRules } from "../op/operationRules.js";
 import { maxLeaseIdBytes } from "../state/sharedLeases.js";
 import { checkClientId, checkKey, checkRequestId, checkValue } from "./requestChecks.js";
 
 export function checkWrite(request: WriteRequest, maxKeyBytes: number): string | null {
-  const { clientId, requestId, firstUnfinished, compares, operations, otherwise } = request;
+  const { clientId, requestId, firstUnfinished } = request;
   return (
     checkRequestId(requestId, firstUnfinished) ??
-    checkClientId(clientId) ??
+    checkClientId(clientId, replicated.maxSessionNameBytes) ??
+    checkTxn(request, maxKeyBytes)
+  );
+}
+
+function checkTxn({ compares, operations, otherwise }: Txn, maxKeyBytes: number): string | null {
+  return (
     findFirstError("compares", compares, checkCompare, maxKeyBytes) ??
-    checkOperations("operations", operations, maxKeyBytes) ??
-    checkOperations("otherwise", otherwise, maxKeyBytes)
+    findFirstError("operations", operations, checkOperation, maxKeyBytes) ??
+    findFirstError("otherwise", otherwise, checkOperation, maxKeyBytes)
   );
 }
 
@@ -75,14 +82,12 @@ function checkRange(range: Range, maxKeyBytes: number): string | null {
   return Buffer.compare(end, key) < 0 ? "range end is before its start key" : null;
 }
 
-function isEmpty(range: Range): boolean {
-  return (
-    range.end.length > 0 && !equalBytes(range.end, endOfKeys) && equalBytes(range.key, range.end)
-  );
-}
+const maxSortBy = Math.max(...Object.values(SortBy));
 
 function checkRangeRead(read: RangeRead, maxKeyBytes: number): string | null {
   if (read.limit < 0) return `limit must not be negative (got ${read.limit})`;
+  if (read.revision < 0) return `revision must not be negative (got ${read.revision})`;
+  if (!(read.sortBy >= 0 && read.sortBy <= maxSortBy)) return `unknown sort order ${read.sortBy}`;
   return checkRange(read, maxKeyBytes);
 }
 
@@ -117,38 +122,27 @@ function getFieldMask(operation: KvOperation): number {
     (operation.keepLease ? field.keep_lease : 0) |
     (operation.number === 0 ? 0 : field.number) |
     (operation.read === null ? 0 : field.read) |
-    (operation.previous ? field.previous : 0)
-  );
-}
-
-function checkOperations(
-  name: string,
-  operations: readonly KvOperation[],
-  maxKeyBytes: number,
-): string | null {
-  const error = findFirstError(name, operations, checkOperation, maxKeyBytes);
-  if (error !== null || operations.length < 2) return error;
-  return (
-    checkCompact(name, operations) ??
-    checkDifferentKeys(name, operations) ??
-    checkDifferentLeases(name, operations)
+    (operation.previous ? field.previous : 0) |
+    (operation.txn === null ? 0 : field.txn) |
+    (operation.mustExist ? field.must_exist : 0)
   );
 }
 
 function checkOperation(operation: KvOperation, maxKeyBytes: number): string | null {
-  const kind = operationKinds[operation.kind] as (typeof operationKinds)[OperationKind] | undefined;
-  if (kind === undefined) return `unknown operation kind ${operation.kind}`;
-  const { name, fields, needed = 0 } = kind;
+  const rules = operationRules[operation.kind] as OperationRules | undefined;
+  if (rules === undefined) return `unknown operation kind ${operation.kind}`;
+  const { name, fields, needed } = rules;
   const present = getFieldMask(operation);
   if ((present & ~fields) !== 0)
     return `${name} does not accept ${getFieldName(present & ~fields)}`;
   if ((needed & ~present) !== 0) return `${name} requires ${getFieldName(needed & ~present)}`;
-  const { key, value, lease, ttlMs, read, end } = operation;
+  const { key, value, lease, ttlMs, read, end, txn } = operation;
   if (ttlMs < 0) return `ttl_ms must not be negative (got ${ttlMs})`;
   return (
     (lease.length > 0 ? checkLeaseId(lease) : null) ??
     (operation.kind === OperationKind.put ? checkLifetime(present) : null) ??
     (read === null ? null : checkRangeRead(read, maxKeyBytes)) ??
+    (txn === null ? null : checkTxn(txn, maxKeyBytes)) ??
     (end.length > 0
       ? checkRange(operation, maxKeyBytes)
       : (checkKey(key, maxKeyBytes) ?? checkValue(value)))
@@ -165,59 +159,4 @@ function checkLifetime(present: number): string | null {
     present & (operationFields.lease | operationFields.ttl_ms | operationFields.keep_lease);
   if ((lifetime & (lifetime - 1)) === 0) return null;
   return "PUT accepts only one of `lease`, `ttl_ms` and `keep_lease`";
-}
-
-// --- conflicting operations
-
-/** A write operation and its index in the request. */
-interface Step {
-  readonly index: number;
-  readonly operation: KvOperation;
-}
-
-function selectSteps(
-  operations: readonly KvOperation[],
-  ...wanted: readonly OperationKind[]
-): Step[] {
-  const steps = operations.map((operation, index) => ({ index, operation }));
-  return steps.filter(({ operation }) => wanted.includes(operation.kind));
-}
-
-/**
- * Rejects COMPACT combined with other operations. After a restart, the history floor may be higher, so a replayed
- * COMPACT can fail although it originally succeeded. That would also abort the rest of its transaction.
- */
-function checkCompact(name: string, operations: readonly KvOperation[]): string | null {
-  const index = operations.findIndex(({ kind }) => kind === OperationKind.compact);
-  return index < 0 ? null : `${name}[${index}]: COMPACT must be the only operation`;
-}
-
-function checkDifferentKeys(name: string, operations: readonly KvOperation[]): string | null {
-  const { put, append, add, delete: remove } = OperationKind;
-  const steps = selectSteps(operations, put, append, add, remove).filter(
-    ({ operation }) => !isEmpty(operation),
-  );
-  steps.sort((a, b) => Buffer.compare(a.operation.key, b.operation.key));
-  for (let i = 1; i < steps.length; i++) {
-    const [before, after] = [steps[i - 1]!, steps[i]!];
-    if (isBeforeEnd(after.operation.key, before.operation))
-      return `${name}[${before.index}] and ${name}[${after.index}] write the same key`;
-  }
-  return null;
-}
-
-function checkDifferentLeases(name: string, operations: readonly KvOperation[]): string | null {
-  const indexes = new Map<string, number>();
-  for (const { index, operation } of selectSteps(
-    operations,
-    OperationKind.grant,
-    OperationKind.revoke,
-  )) {
-    const id = toLatin1(operation.lease);
-    const before = indexes.get(id);
-    if (before !== undefined)
-      return `${name}[${before}] and ${name}[${index}] grant or revoke the same lease`;
-    indexes.set(id, index);
-  }
-  return null;
 }

@@ -7,24 +7,29 @@ import {
   type GetArgs,
   type PutAppendArgs,
 } from "../../proto/kvCodecs.js";
+import { OperationKind } from "../../proto/keyValue.js";
+import { decodeEntries, writeResultEntry } from "../../proto/keyValueCodecs.js";
+import { createRead } from "../../proto/keyValueParts.js";
 import { parseWriteOp } from "../../proto/operations.js";
+import { nativeVersion } from "../../raft/core/clusterVersions.js";
 import { withMethods, type MethodDescriptor, type RpcService } from "../../rpc/api/service.js";
 import { RpcStatus } from "../../rpc/api/status.js";
-import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
+import { MprpcController } from "../../rpc/mprpcController.js";
 import { rejectCall } from "../../rpc/server/rejectCall.js";
 import { toSessionRequestId } from "../cpp/incarnations.js";
-import { rejectSession, rejectIncompatibleWrite } from "../cpp/mixedCluster.js";
 import { V1Clients } from "../cpp/v1Clients.js";
-import { OpCodecError, type Op } from "../op/op.js";
-import { encodeOp } from "../op/opCodec.js";
-import { unpackOutcome, type PackedOutcome } from "../state/packedOutcome.js";
-import { PendingWrite, type ReplyCallback } from "./proposals.js";
-import type { Redirects } from "./redirects.js";
-import { checkClientId, checkKey, checkPutAppend } from "./requestChecks.js";
+import type { Op } from "../op/op.js";
+import { StoreError, type ResultOptions } from "../store.js";
+import type { ReplicatedStore } from "./replicatedStore.js";
+import { checkClientId, checkPutAppend } from "./requestChecks.js";
 import { maxRequestBytesInFlight, type ServiceParts } from "./serviceParts.js";
 import { statusReply, fullStatus } from "./statusReply.js";
 
+type ReplyCallback = (response: unknown) => void;
 type OpenSessionArgs = raftKVRpcProctoc.OpenSessionArgs;
+
+const storeOptions: ResultOptions = { redirects: true, format: writeResultEntry };
+const latest = { revision: 0, stale: false, anyNode: false, maxAgeMs: 0 };
 
 /**
  * Implements `kvServerRpc`: the C++ original's PutAppend and Get, plus sessions and status. See
@@ -32,21 +37,18 @@ type OpenSessionArgs = raftKVRpcProctoc.OpenSessionArgs;
  */
 export class KvServerRpcService implements RpcService {
   readonly descriptor = withMethods(kvServerRpcDescriptor, [putAppendMethod, getMethod]);
-  /** A GetReply holds a view of the stored value. */
-  readonly borrowsBytes = true;
   readonly maxRequestBytesInFlight = maxRequestBytesInFlight;
   readonly #parts: ServiceParts;
+  readonly #store: ReplicatedStore;
   readonly #version: string;
-  /** True if the cluster may include C++ nodes, which must derive the same state from the log. */
-  readonly #isMixed: boolean;
   /** Created on the first call from a protocol v1 client. */
   #v1Clients: V1Clients | null = null;
 
   /** @param version the software version reported by Status. */
-  constructor(parts: ServiceParts, version: string) {
+  constructor(parts: ServiceParts, store: ReplicatedStore, version: string) {
     this.#parts = parts;
     this.#version = version;
-    this.#isMixed = parts.options.commandCodec === "boost";
+    this.#store = store;
   }
 
   callMethod(
@@ -97,89 +99,69 @@ export class KvServerRpcService implements RpcService {
   #PutAppend(args: PutAppendArgs, controller: MprpcController, done: ReplyCallback): void {
     const invalid = checkPutAppend(args, this.#parts.options.maxKeyBytes);
     if (invalid !== null) return rejectCall(controller, done, RpcStatus.INVALID_ARGUMENT, invalid);
-    const { raft, newLeader } = this.#parts;
-    const { isLeader, term } = raft.getState();
-    if (!isLeader) return this.#replyWrongLeader(done);
-    if (!newLeader.isReady(term))
-      return newLeader.whenReady(() => this.#PutAppend(args, controller, done));
-    const operation = parseWriteOp(args.Op)!;
-    const bytes = args.Key.length + args.Value.length;
-    const rejection = this.#parts.access.authorizeKey(args.Key, operation, controller, bytes);
-    if (rejection !== null) return rejectCall(controller, done, rejection.status, rejection.text);
+    const { raft, access } = this.#parts;
+    if (!raft.getState().isLeader) return this.#replyWrongLeader(done);
     const op: Op = {
-      operation,
+      operation: parseWriteOp(args.Op)!,
       key: args.Key,
       value: args.Value,
       clientId: args.ClientId,
-      owner: this.#parts.access.getSessionOwner(controller.origin),
+      owner: access.getUser(controller).sessionOwner,
       requestId: args.RequestId,
       firstUnfinished: args.FirstUnfinished,
-      logTimeMs: this.#parts.clock.timeMs,
+      logTimeMs: 0,
     };
-    const write = new PendingPutAppend(controller, done, this.#parts.redirects);
-    if (controller.protocolVersion === 2) this.write(op, write);
+    if (controller.protocolVersion === 2) this.#write(op, controller, done);
     else this.#v1.write(op, controller, done);
   }
 
-  /** Proposes the write and responds once it is applied. A duplicate gets its original outcome. */
-  write(op: Op, write: PendingWrite): void {
-    if (this.#isMixed && rejectIncompatibleWrite(op, write)) return;
-    const { machine } = this.#parts.state;
-    const known = machine.sessions.lookup(
-      op.clientId,
-      toSessionRequestId(op),
-      op.firstUnfinished,
-      op.owner,
-    );
-    if (known !== null) return write.applied(known);
-    const { read } = this.#parts.access.getUser(write.controller);
-    const full = this.#parts.dataLimit.checkWrite(this.#parts.state, op, read);
-    if (full === null) this.#propose(op, write);
-    else write.failRetryable(RpcStatus.RESOURCE_EXHAUSTED, full);
+  #write(op: Op, controller: MprpcController, done: ReplyCallback): void {
+    const { operation, key, value, clientId, firstUnfinished } = op;
+    // The state machine derives the same ID from an `Op`.
+    const isNative = this.#parts.raft.clusterVersion >= nativeVersion;
+    const requestId = isNative ? toSessionRequestId(op) : op.requestId;
+    const kind = operation === "Put" ? OperationKind.put : OperationKind.append;
+    const request = { clientId, requestId, firstUnfinished, operations: [{ kind, key, value }] };
+    this.#store.txn(request, controller, storeOptions, (reply) => {
+      if (reply instanceof StoreError) this.#fail(reply, controller, done);
+      else done(writeReply(reply.outcome));
+    });
   }
 
   #OpenSession(args: OpenSessionArgs, controller: MprpcController, done: ReplyCallback): void {
     const invalid = args.ClientId.length === 0 ? "ClientId is empty" : checkClientId(args.ClientId);
     if (invalid !== null) return rejectCall(controller, done, RpcStatus.INVALID_ARGUMENT, invalid);
-    if (this.#isMixed) return rejectSession(controller, done);
-    const { raft, newLeader } = this.#parts;
-    const { isLeader, term } = raft.getState();
-    if (!isLeader) return this.#replyWrongLeader(done);
-    if (!newLeader.isReady(term))
-      return newLeader.whenReady(() => this.#OpenSession(args, controller, done));
-    const rejection = this.#parts.access.authorize("writer", "OpenSession", controller);
-    if (rejection !== null) return rejectCall(controller, done, rejection.status, rejection.text);
+    // A session's writes may be logged out of order, and C++ nodes would skip some of them.
+    if (this.#parts.options.commandCodec === "boost") {
+      const text = "sessions are not supported in a cluster with C++ nodes (commandCodec=boost)";
+      return rejectCall(controller, done, RpcStatus.UNIMPLEMENTED, text);
+    }
     const respond = controller.protocolVersion === 2 ? done : this.#v1.withDeadline(done);
-    const write = new PendingPutAppend(controller, respond, this.#parts.redirects);
-    this.#propose(this.#sessionOp("OpenSession", args.ClientId, controller.origin), write);
-  }
-
-  #sessionOp(
-    operation: "OpenSession" | "CloseSession",
-    clientId: Uint8Array,
-    origin: CallOrigin,
-  ): Op {
-    const owner = this.#parts.access.getSessionOwner(origin);
-    const nothing = { key: noBytes, value: noBytes, requestId: 0, firstUnfinished: 0 };
-    return { operation, clientId, owner, ...nothing, logTimeMs: this.#parts.clock.timeMs };
+    this.#store.openSession(args.ClientId, controller, (outcome) => {
+      if (outcome instanceof StoreError) this.#fail(outcome, controller, respond);
+      else respond(writeReply(outcome));
+    });
   }
 
   #Get(args: GetArgs, controller: MprpcController, done: ReplyCallback): void {
-    const invalid = checkKey(args.Key, this.#parts.options.maxKeyBytes);
-    if (invalid !== null) return rejectCall(controller, done, RpcStatus.INVALID_ARGUMENT, invalid);
     const respond = controller.protocolVersion === 2 ? done : this.#v1.withSmallReply(done);
-    const { reads, access, state } = this.#parts;
-    reads.whenUpToDate((isLeader) => {
-      if (!isLeader) return this.#replyWrongLeader(respond);
-      const rejection = access.authorizeKey(args.Key, "Get", controller);
-      if (rejection !== null) return rejectCall(controller, done, rejection.status, rejection.text);
-      // No copy is needed, because the reply is encoded before `respond` returns.
-      const value = state.machine.data.peek(args.Key);
-      access.chargeReply(value?.length ?? 0, controller);
+    const request = { ...latest, reads: [createRead(args.Key)] };
+    this.#store.range(request, controller, storeOptions, (reply) => {
+      if (reply instanceof StoreError) return this.#fail(reply, controller, done);
       if (controller.protocolVersion === 1) this.#v1.readServed(controller.origin);
-      const err = value === undefined ? Err.noKey : Err.ok;
-      respond({ Err: errBytes(err), Value: value ?? noBytes, LeaderHint: 0 });
+      const [entry] = decodeEntries(reply.results?.[0]?.chunks ?? []);
+      const err = entry === undefined ? Err.noKey : Err.ok;
+      respond({ Err: errBytes(err), Value: entry?.value ?? noBytes, LeaderHint: 0 });
     });
+  }
+
+  /** Protocol v1 has no status codes, so its clients are redirected if a retry may succeed. */
+  #fail(error: StoreError, controller: MprpcController, done: ReplyCallback): void {
+    const { status, reason, message } = error;
+    const isRetryable = status === RpcStatus.UNAVAILABLE || status === RpcStatus.RESOURCE_EXHAUSTED;
+    if (reason === "notLeader" || (isRetryable && controller.protocolVersion === 1))
+      this.#replyWrongLeader(done);
+    else rejectCall(controller, done, status, message);
   }
 
   #Status(
@@ -194,33 +176,15 @@ export class KvServerRpcService implements RpcService {
   }
 
   #RaiseVersion(controller: MprpcController, done: ReplyCallback): void {
-    const { access, raft, newLeader } = this.#parts;
-    const { isLeader, term } = raft.getState();
-    if (isLeader && !newLeader.isReady(term))
-      return newLeader.whenReady(() => this.#RaiseVersion(controller, done));
-    const denied = access.authorize("admin", "RaiseVersion", controller);
-    if (denied !== null) return rejectCall(controller, done, denied.status, denied.text);
-    const rejection = raft.raiseClusterVersion();
-    if (rejection !== null) rejectCall(controller, done, RpcStatus.FAILED_PRECONDITION, rejection);
-    else done({});
-  }
-
-  // --- writing to the log
-
-  #propose(op: Op, write: PendingWrite): void {
-    try {
-      this.#parts.proposals.propose(this.#encode(op), write);
-    } catch (error) {
-      // The configured codec can't represent this operation.
-      if (!(error instanceof OpCodecError)) throw error;
-      write.reject(RpcStatus.INVALID_ARGUMENT, error.message);
-    }
-  }
-
-  #encode(op: Op): Uint8Array {
-    if (!this.#isMixed) return encodeOp(op, "compact");
-    // A log time of 0 would mark the op as one from a C++ leader.
-    return encodeOp({ ...op, logTimeMs: Math.max(1, op.logTimeMs) }, "boost");
+    const { access, raft, reads } = this.#parts;
+    reads.whenUpToDate(() => {
+      const denied = access.authorizeAdmin("RaiseVersion", controller);
+      if (denied !== null) return rejectCall(controller, done, denied.status, denied.text);
+      const rejection = raft.raiseClusterVersion();
+      if (rejection !== null)
+        rejectCall(controller, done, RpcStatus.FAILED_PRECONDITION, rejection);
+      else done({});
+    });
   }
 
   #replyWrongLeader(done: ReplyCallback): void {
@@ -233,38 +197,11 @@ export class KvServerRpcService implements RpcService {
       lastLogIndex: () => this.#parts.raft.status().lastLogIndex,
       lastApplied: () => this.#parts.state.lastApplied,
       machine: () => this.#parts.state.machine,
-      write: (op, controller, done) =>
-        this.write(op, new PendingPutAppend(controller, done, this.#parts.redirects)),
+      write: (op, controller, done) => this.#write(op, controller, done),
       replyWrongLeader: (done) => this.#replyWrongLeader(done),
-      // Best effort: if this node is no longer the leader, the session expires through its idle timeout.
       closeSession: (name, origin) =>
-        void this.#parts.raft.start(this.#encode(this.#sessionOp("CloseSession", name, origin))),
+        this.#store.closeSession(name, Object.assign(new MprpcController(), { origin })),
     }));
-  }
-}
-
-/** A PutAppend or OpenSession call that is waiting for its entry to be applied. */
-class PendingPutAppend extends PendingWrite {
-  readonly #redirects: Redirects;
-
-  constructor(controller: MprpcController, done: ReplyCallback, redirects: Redirects) {
-    super(controller, done);
-    this.#redirects = redirects;
-  }
-
-  applied(outcome: PackedOutcome): void {
-    this.done(writeReply(unpackOutcome(outcome)));
-  }
-
-  wrongLeader(leader: number): void {
-    this.done(wrongLeaderReply(leader));
-  }
-
-  /** Protocol v1 has no status codes, so redirect the client instead. */
-  override failRetryable(status: RpcStatus, why: string): void {
-    if (this.controller.protocolVersion === 1)
-      this.#redirects.redirect((leader) => this.wrongLeader(leader));
-    else super.failRetryable(status, why);
   }
 }
 

@@ -1,80 +1,228 @@
+import type { Environment } from "../../lib/environment.js";
+import { ForwardingMethods, type mprpc } from "../../proto/index.js";
+import type { CommandMsg } from "../../raft/applyMsg.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
-import { RpcStatus } from "../../rpc/api/status.js";
-import type { MprpcController } from "../../rpc/mprpcController.js";
-import { rejectCall } from "../../rpc/server/rejectCall.js";
+import { MprpcController } from "../../rpc/mprpcController.js";
+import { getProposer, getSequence, setLogTime, setProposalId } from "../op/entries.js";
+import { isOpCommand } from "../op/opCodec.js";
 import type { PackedOutcome } from "../state/packedOutcome.js";
+import type { Output } from "../state/results.js";
+import { copyBytes } from "../store/freshBytes.js";
+import type { LogClock } from "./logClock.js";
+import type { PendingRequest, PendingRequests } from "./pendingRequests.js";
 import type { Redirects } from "./redirects.js";
 import { noSpaceText } from "./requestChecks.js";
-import type { WaitApplyCh, Waiter } from "./waitApplyCh.js";
+import { notLeaderError, StoreError, type StoreErrorReason } from "./storeError.js";
 
-export type ReplyCallback = (response: unknown) => void;
+type ProposeReply = mprpc.forwarding.v1.ProposeReply.$Properties;
 
-/** A client call that writes to the log. Exactly one of its methods is called, which sends the response. */
-export abstract class PendingWrite implements Waiter<PackedOutcome> {
-  /** The term of the log entry, or 0 until it is proposed. */
-  term = 0;
-  readonly controller: MprpcController;
-  protected readonly done: ReplyCallback;
+/** A command, and the request that waits until this node has applied it. */
+export interface Proposal {
+  readonly request: PendingRequest;
+  readonly command: Uint8Array;
+  /** Fail unless this node is and remains the leader. Required for an `Op`, which has no proposal ID. */
+  readonly leaderOnly: boolean;
+  /** Receives the results of a Write. */
+  readonly output: Output | null;
+  applied(outcome: PackedOutcome): void;
+}
 
-  constructor(controller: MprpcController, done: ReplyCallback) {
-    this.controller = controller;
-    this.done = done;
-  }
-
-  abstract applied(outcome: PackedOutcome): void;
-
-  /** @param leader the leader's ID plus 1, or 0 if unknown. */
-  abstract wrongLeader(leader: number): void;
-
-  lost(): void {
-    const why = "leadership was lost while the request was in flight: it may still take effect";
-    this.failRetryable(RpcStatus.UNAVAILABLE, why);
-  }
-
-  /** Fails the call with a retryable error. */
-  failRetryable(status: RpcStatus, why: string): void {
-    this.reject(status, why);
-  }
-
-  reject(status: RpcStatus, why: string): void {
-    rejectCall(this.controller, this.done, status, why);
-  }
+/** One attempt to get a proposal into the log of one term. */
+interface Attempt {
+  readonly proposal: Proposal;
+  readonly term: number;
+  /** The attempt's entry, if it has one, is at or before this index. */
+  lastIndex: number;
 }
 
 export interface ProposalsConfig {
   readonly raft: Raft;
-  readonly persister: Persister;
-  readonly redirects: Redirects;
-  readonly waitApplyCh: WaitApplyCh<PackedOutcome>;
+  readonly persister: Pick<Persister, "space">;
+  readonly environment: Pick<Environment, "random">;
+  readonly clock: Pick<LogClock, "timeMs">;
+  readonly redirects: Pick<Redirects, "transferStarted">;
+  readonly requests: PendingRequests;
+  readonly getLastApplied: () => number;
+  /** Called on the leader. Returns the error message if the command exceeds the storage quota. */
+  readonly checkQuota: (command: Uint8Array) => string | null;
 }
 
-/** Proposes client commands to Raft. */
+const leaderChanged = StoreError.of(
+  "leaderChanged",
+  "leadership was lost while the request was in flight: it may still take effect",
+);
+
+/**
+ * Gets commands into the log from any node, at most once and in one hop. A follower sends the command to the leader and
+ * recognizes it by its proposal ID when it applies the log itself.
+ *
+ * An attempt is valid for one term. It is repeated, with a new ID, only when it is certain not to be in the log:
+ *
+ * - this node has applied an entry of a later term, which no entry of an earlier term can follow (Raft §5.3); or
+ * - the leader has seen the ID or a later one, so that it will never append it, and this node has applied everything
+ *   that the leader had appended by then.
+ *
+ * Forwarded writes therefore need no session, and no replicated state.
+ */
 export class Proposals {
   readonly #config: ProposalsConfig;
+  /** Distinguishes this process from all others, including earlier ones of this node. */
+  readonly #proposer: number;
+  #sequence = 0;
+  /** Attempts by sequence number or, for an `Op`, by negated log index. */
+  readonly #waitApplyCh = new Map<number, Attempt>();
+  #appliedTerm = 0;
+  /** Whether any attempt may have a finite `lastIndex`. */
+  #hasFenced = false;
+  /** On the leader: the highest sequence number that each proposer has forwarded in `#forwardedTerm`. */
+  readonly #forwarded = new Map<number, number>();
+  #forwardedTerm = 0;
 
   constructor(config: ProposalsConfig) {
     this.#config = config;
+    this.#proposer = 1 + Math.floor(config.environment.random() * (2 ** 48 - 1));
   }
 
-  /** Completes `write` when its entry is applied, or when it is rejected or lost. */
-  propose(command: Uint8Array, write: PendingWrite): void {
-    const { raft, persister, redirects, waitApplyCh } = this.#config;
-    const { index, term, rejection } = raft.start(command);
-    if (rejection === "tooLarge") {
-      const text = `log entry too large (${command.length} bytes, max ${raft.maxCommandBytes})`;
-      return write.reject(RpcStatus.INVALID_ARGUMENT, text);
+  /** Calls `proposal.applied`, or finishes its request with an error. */
+  propose(proposal: Proposal, command = proposal.command): void {
+    const { raft } = this.#config;
+    const { request, leaderOnly } = proposal;
+    const { isLeader, term } = raft.getState();
+    if (!isLeader && leaderOnly) return request.finish(notLeaderError);
+    const channel = isLeader ? undefined : raft.channelTo(raft.leaderHint - 1);
+    if (!isLeader && channel === undefined) return this.#proposeLater(proposal);
+    const isOp = isOpCommand(command);
+    const sequence = ++this.#sequence;
+    if (!isOp) setProposalId(command, this.#proposer, sequence);
+    const index = isLeader ? this.#append(command) : 0;
+    if (index === notLeaderError && !leaderOnly) return this.#proposeLater(proposal);
+    if (index instanceof StoreError) return request.finish(index);
+    const id = isOp ? -index : sequence;
+    const attempt = { proposal, term, lastIndex: Infinity };
+    this.#waitApplyCh.set(id, attempt);
+    request.onFinished = () => this.#waitApplyCh.delete(id);
+    if (!isLeader) this.#forward(id, attempt, command);
+  }
+
+  /** Returns the proposal of an entry that is about to be applied, if this node is waiting for it. */
+  take({ command, commandIndex, commandTerm }: CommandMsg): Proposal | undefined {
+    if (this.#waitApplyCh.size === 0 || command.length === 0) return undefined;
+    const isOp = isOpCommand(command);
+    if (!isOp && getProposer(command) !== this.#proposer) return undefined;
+    const id = isOp ? -commandIndex : getSequence(command);
+    const attempt = this.#waitApplyCh.get(id);
+    if (attempt?.term !== commandTerm) return undefined;
+    this.#waitApplyCh.delete(id);
+    const { request } = attempt.proposal;
+    request.onFinished = null;
+    request.timeLeftMs = Infinity;
+    return attempt.proposal;
+  }
+
+  /** Called after a batch of entries has been applied, with the last one. Repeats the attempts that have failed. */
+  applied(index: number, term: number): void {
+    if (term === this.#appliedTerm && !this.#hasFenced) return;
+    this.#appliedTerm = term;
+    this.#hasFenced = false;
+    for (const [id, attempt] of this.#waitApplyCh) {
+      if (attempt.term < term || attempt.lastIndex <= index) {
+        this.#waitApplyCh.delete(id);
+        this.#proposeLater(attempt.proposal);
+      } else if (attempt.lastIndex < Infinity) this.#hasFenced = true;
     }
-    if (rejection === "handingOver") redirects.transferStarted();
-    else if (rejection !== null) {
-      const why =
-        rejection === "overloaded"
-          ? "the leader is overloaded: too much uncommitted data"
-          : noSpaceText(raft.id, persister.space);
-      return write.failRetryable(RpcStatus.RESOURCE_EXHAUSTED, why);
+  }
+
+  /** Called when the role, term or leader changes. */
+  roleChanged(): void {
+    const { isLeader, term } = this.#config.raft.getState();
+    for (const { proposal, term: proposedIn } of this.#waitApplyCh.values())
+      if (proposal.leaderOnly && (!isLeader || proposedIn !== term))
+        proposal.request.finish(leaderChanged);
+  }
+
+  /** Called when a snapshot has been installed. It may contain the entries of any attempts. */
+  installed(): void {
+    const text = "the node has caught up from a snapshot: the request may have taken effect";
+    for (const { proposal } of this.#waitApplyCh.values())
+      proposal.request.finish(StoreError.of("unavailable", text));
+  }
+
+  /** Handles `Forwarding.Propose`. */
+  receive(from: number, term: number, command: Uint8Array): ProposeReply {
+    const { raft } = this.#config;
+    if (!raft.getState().isLeader || raft.term !== term) return {};
+    if (term !== this.#forwardedTerm) this.#forwarded.clear();
+    this.#forwardedTerm = term;
+    const [proposer, sequence] = [getProposer(command), getSequence(command)];
+    const isNew = sequence > (this.#forwarded.get(proposer) ?? 0);
+    if (isNew) this.#forwarded.set(proposer, sequence);
+    const index = isNew ? this.#append(copyBytes(command)) : notLeaderError;
+    if (index instanceof StoreError && index !== notLeaderError)
+      return { reason: index.reason, message: index.message };
+    const lastIndex = index instanceof StoreError ? raft.status().lastLogIndex : index;
+    raft.notifyOnCommit(from, lastIndex);
+    return index === lastIndex ? {} : { last_index: lastIndex };
+  }
+
+  /** Copies the command, because the log or a socket may still hold the previous attempt's. */
+  #proposeLater(proposal: Proposal): void {
+    const { request, command } = proposal;
+    request.onFinished = null;
+    this.#config.requests.retry(request, () => this.propose(proposal, copyBytes(command)));
+  }
+
+  /** Returns the index of the new entry. */
+  #append(command: Uint8Array): number | StoreError {
+    const { raft, persister, clock, redirects, checkQuota } = this.#config;
+    const full = checkQuota(command);
+    if (full !== null) return StoreError.of("storageFull", full);
+    if (!isOpCommand(command)) setLogTime(command, clock.timeMs);
+    const { index, rejection } = raft.start(command);
+    switch (rejection) {
+      case null:
+        return index < 0 ? notLeaderError : index;
+      case "handingOver":
+        redirects.transferStarted();
+        return notLeaderError;
+      case "tooLarge": {
+        const text = `log entry too large (${command.length} bytes, max ${raft.maxCommandBytes})`;
+        return StoreError.of("tooLarge", text);
+      }
+      case "overloaded":
+        return StoreError.of("overloaded", "the leader is overloaded: too much uncommitted data");
+      default:
+        return StoreError.of("storageFull", noSpaceText(raft.id, persister.space));
     }
-    if (index < 0) return redirects.redirect((leader) => write.wrongLeader(leader));
-    write.term = term;
-    waitApplyCh.add(index, write);
+  }
+
+  /** Sends the attempt until the leader responds. If the term ends first, the log decides. */
+  #forward(id: number, attempt: Attempt, command: Uint8Array): void {
+    const { raft, requests, getLastApplied } = this.#config;
+    const { proposal, term } = attempt;
+    const isWaiting = (): boolean => this.#waitApplyCh.get(id) === attempt;
+    const resend = (): void =>
+      requests.retry(proposal.request, () => {
+        if (isWaiting() && raft.term === term) this.#forward(id, attempt, command);
+      });
+    const channel = raft.channelTo(raft.leaderHint - 1);
+    if (channel === undefined) return resend();
+    const received = (reply: ProposeReply | null): void => {
+      if (!isWaiting()) return;
+      if (reply === null) return resend();
+      const { last_index, reason, message } = reply;
+      if (reason)
+        return proposal.request.finish(StoreError.of(reason as StoreErrorReason, message!));
+      if (!last_index) return;
+      attempt.lastIndex = last_index;
+      this.#hasFenced = true;
+      this.applied(getLastApplied(), this.#appliedTerm);
+    };
+    channel.callMethod(
+      ForwardingMethods.Propose,
+      new MprpcController(),
+      { term, command },
+      received,
+    );
   }
 }

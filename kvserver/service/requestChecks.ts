@@ -10,9 +10,12 @@ export function checkKey(key: Uint8Array, maxKeyBytes: number): string | null {
   return `key too long (${key.length} bytes, maxKeyBytes is ${maxKeyBytes})`;
 }
 
-export function checkClientId(clientId: Uint8Array): string | null {
-  if (clientId.length <= replicated.maxClientIdBytes) return null;
-  return `ClientId too long (${clientId.length} bytes, max ${replicated.maxClientIdBytes})`;
+export function checkClientId(
+  clientId: Uint8Array,
+  maxBytes: number = replicated.maxClientIdBytes,
+): string | null {
+  if (clientId.length <= maxBytes) return null;
+  return `ClientId too long (${clientId.length} bytes, max ${maxBytes})`;
 }
 
 export function checkValue(value: Uint8Array): string | null {

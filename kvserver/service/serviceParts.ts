@@ -9,7 +9,7 @@ import type { BusyKeys } from "./busyKeys.js";
 import type { DataLimit } from "./dataLimit.js";
 import type { LinearizableReads } from "./linearizableReads.js";
 import type { LogClock } from "./logClock.js";
-import type { NewLeader } from "./newLeader.js";
+import type { PendingRequests } from "./pendingRequests.js";
 import type { Proposals } from "./proposals.js";
 import type { Redirects } from "./redirects.js";
 import type { StateChecks } from "./stateChecks.js";
@@ -43,7 +43,7 @@ export interface ServiceParts {
   readonly proposals: Proposals;
   readonly reads: LinearizableReads;
   readonly access: AccessControl;
-  readonly newLeader: NewLeader;
+  readonly requests: PendingRequests;
   readonly checks: StateChecks;
   readonly security: () => PortSecurity;
   /** See `StatusReply.WaitingFor`. */

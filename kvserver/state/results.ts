@@ -1,260 +1,132 @@
-/**
- * Reads ranges from the store, for Read replies and for the results of writes. The state machine does not cache
- * results: they are read from the store after the write, and again for a retry.
- */
-import { noBytes } from "../../lib/bytes.js";
-import {
-  OperationKind,
-  Outcome,
-  type KvEntry,
-  type KvOperation,
-  type RangeRead,
-  type WriteRequest,
-} from "../../proto/keyValue.js";
-import { ResultWriter } from "../../proto/keyValueCodecs.js";
-import type { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
-import type { Cursor, Version, VersionedStore } from "../store/versionedStore.js";
+/** The results of a transaction or read, encoded in the front end's own format while they are produced. */
+import { KiB, noBytes } from "../../lib/bytes.js";
+import type { KvEntry, OperationKind } from "../../proto/keyValue.js";
+import { none } from "../../proto/keyValueParts.js";
+import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import { maxSlabContentBytes } from "../store/byteArena.js";
+import { copyBytes } from "../store/freshBytes.js";
+import type { Version, VersionedStore } from "../store/versionedStore.js";
 import { isSharedLease, type LeaseTable } from "./leases.js";
-import {
-  unpackOutcome,
-  revisionBefore,
-  unpackRevision,
-  type PackedOutcome,
-} from "./packedOutcome.js";
 
-/** The subset of `KvStateMachine` needed for reads. */
-export interface ReadableState {
-  readonly data: Pick<
-    VersionedStore,
-    "revision" | "floor" | "newest" | "at" | "range" | "countNow"
-  >;
-  readonly leases: Pick<LeaseTable, "getIdForVersion" | "deadlineMs">;
-}
+/**
+ * Writes one entry of a result. The entry is valid only during the call, but large values may be passed to
+ * `ByteWriter.borrow`.
+ * @param kind the operation that returns the entry: a read, or a put or delete with `previous`.
+ */
+export type EntryFormat = (entry: KvEntry, writer: ByteWriter, kind: OperationKind) => void;
 
-export interface ReadOptions {
-  /** Total size limit for the results. The first entry may exceed it, so that any entry can be read. */
-  readonly maxBytes: number;
-  /** The current log time, used to compute `Entry.ttlMs`. */
-  readonly timeMs: number;
-}
-
-/** A read at one revision. */
-interface PlannedRead {
-  readonly read: RangeRead;
+/** The result of one operation. See `Result` in proto/keyValue.proto. */
+export interface EncodedResult {
+  /** Everything that the `EntryFormat` wrote, in order. Immutable, so a reply can borrow the chunks. */
+  readonly chunks: readonly Uint8Array[];
+  readonly count: number;
+  readonly more: boolean;
+  readonly succeeded: boolean;
+  readonly results: readonly EncodedResult[];
+  /** The store's revision as the next operation sees it: the transaction's own once anything has been modified. */
   readonly revision: number;
-  /** Fill in `Result.count` even without `countOnly`. */
-  readonly counts: boolean;
-  /** Complete the read in one tick, without time slicing. */
-  readonly isUnsliced: boolean;
 }
 
-/** Maximum number of keys read per tick (a few milliseconds of work). */
-const maxKeysPerTick = 4096;
-/** Number of keys between clock checks. Reading the clock is as expensive as reading a key. */
-const keysPerClockCheck = 64;
-/** Cost ratio between reading a key and counting it. */
-const keysCountedPerRead = 16;
-const maxCountedKeys = maxKeysPerTick * keysCountedPerRead;
-/** Estimated encoding overhead of an entry in a reply, excluding its key and value. */
-const entryOverheadBytes = 32;
-/** Size hint for a range result (see `ByteWriter.fork`). */
-const rangeBytesExpected = 16_384;
+/** A chunk is closed at this size, so that no step copies a large buffer. */
+const chunkBytes = 512 * KiB;
+/** Small results share buffers of this size. */
+const sharedBufferBytes = 32 * KiB;
+const minFreeBytes = KiB;
 
-/** A reusable writer. One is enough, because most reads complete synchronously. */
-let spare: ResultWriter | null = null;
+/** A writer that no output is using. One is enough, because most results are produced in a single step. */
+let spare: ByteWriter | null = null;
 
-/** Starts reading the ranges of a ReadRequest at `revision`, which must not be compacted. */
-export function readRanges(
-  state: ReadableState,
-  reads: readonly RangeRead[],
-  revision: number,
-  options: ReadOptions,
-): IncrementalRead {
-  return new IncrementalRead(
-    state,
-    reads.map((read) => ({ read, revision, counts: read.countOnly, isUnsliced: false })),
-    options,
-  );
-}
+/** Collects the results of one request, on the node that replies to it. */
+export class Output {
+  /** Set by `Evaluation` once the transaction has succeeded, unless the output was dropped. */
+  results: readonly EncodedResult[] | null = null;
+  /** The memory that the request has used. */
+  bytes = 0;
+  readonly #format: EntryFormat;
+  readonly #reserve: (bytes: number) => boolean;
+  #writer: ByteWriter | null = null;
+  #chunks: Uint8Array[] = [];
+  #isDropped = false;
 
-/** Starts reading the results of an applied write. Also works for the retry of an earlier write. */
-export function readResults(
-  state: ReadableState,
-  request: WriteRequest,
-  packed: PackedOutcome,
-  options: ReadOptions,
-): IncrementalRead {
-  const outcome = unpackOutcome(packed);
-  if (outcome > Outcome.comparedFalse) return new IncrementalRead(state, [], options);
-  const operations = outcome === Outcome.ok ? request.operations : request.otherwise;
-  const isNewest = unpackRevision(packed) === state.data.revision;
-  const reads = operations.map((operation) => plan(operation, packed, isNewest));
-  return new IncrementalRead(state, reads.some((read) => read !== null) ? reads : [], options);
-}
-
-/** Returns true if the operation produces a result for `readResults` to read. */
-export function hasResult({ kind, previous }: KvOperation): boolean {
-  return kind === OperationKind.read || kind === OperationKind.delete || previous;
-}
-
-function plan(
-  operation: KvOperation,
-  packed: PackedOutcome,
-  isNewest: boolean,
-): PlannedRead | null {
-  if (!hasResult(operation)) return null;
-  const before = revisionBefore(packed);
-  const { kind, key, end, previous, read } = operation;
-  if (kind === OperationKind.read) {
-    if (read === null) return null;
-    const revision = previous ? before : unpackRevision(packed);
-    return { read, revision, counts: read.countOnly, isUnsliced: false };
-  }
-  const isDelete = kind === OperationKind.delete;
-  const range = { key, end: isDelete ? end : noBytes };
-  const all = { limit: 0, reverse: false, keysOnly: false, countOnly: !previous };
-  // Read synchronously: the next write may evict the deleted keys from the history, and their number is bounded.
-  return { read: { ...range, ...all }, revision: before, counts: isDelete, isUnsliced: isNewest };
-}
-
-/** An incremental read, which runs in slices so that a large range does not block the event loop. */
-export class IncrementalRead {
-  readonly #state: ReadableState;
-  readonly #reads: readonly (PlannedRead | null)[];
-  readonly #options: ReadOptions;
-  readonly #results: ResultWriter;
-  #done = 0;
-  #cursor: Cursor<Version> | null = null;
-  /** Number of entries in the current result. */
-  #entries = 0;
-  #count = 0;
-  #more = false;
-  /** The size of all results so far. */
-  #bytes = 0;
-
-  constructor(state: ReadableState, reads: readonly (PlannedRead | null)[], options: ReadOptions) {
-    this.#state = state;
-    this.#reads = reads;
-    this.#options = options;
-    this.#results = spare ?? new ResultWriter();
-    spare = null;
-    this.#results.writer.reset();
+  /** @param reserve called with the memory in use as it grows. Returning false drops the output. */
+  constructor(format: EntryFormat, reserve: (bytes: number) => boolean) {
+    this.#format = format;
+    this.#reserve = reserve;
   }
 
-  /**
-   * Runs one slice. Returns the encoded results, one per read or operation, which must be consumed before the next
-   * `IncrementalRead` starts. Returns undefined if the read is incomplete and must be resumed on a later tick, or null
-   * if its revision has been compacted.
-   * @param isTimeUp polled periodically to end the slice early.
-   */
-  next(isTimeUp?: () => boolean): ByteWriter | null | undefined {
-    let keysLeft = maxKeysPerTick;
-    let keysRead = 0;
-    while (this.#done < this.#reads.length) {
-      const planned = this.#reads[this.#done]!;
-      if (planned === null) {
-        this.#results.begin(0);
-        this.#finish();
-        continue;
-      }
-      if (planned.revision < this.#state.data.floor) return null;
-      if (this.#cursor === null) {
-        if (keysLeft <= 0 && !planned.isUnsliced) return undefined;
-        this.#results.begin(planned.read.end.length > 0 ? rangeBytesExpected : 0);
-        this.#cursor = this.#open(planned);
-        // Charge the cursor's setup cost: scanning newer changes for a historical read, and counting keys.
-        const age = this.#state.data.revision - planned.revision;
-        keysLeft -= age + this.#count / keysCountedPerRead;
-      }
-      for (let version = this.#cursor.next(); ; version = this.#cursor.next()) {
-        if (version === undefined && planned.isUnsliced) continue;
-        if (version === undefined) return undefined;
-        if (version === null || !this.#take(planned, version)) break;
-        if (++keysRead % keysPerClockCheck === 0 && isTimeUp?.() === true) keysLeft = 0;
-        if (--keysLeft <= 0 && !planned.isUnsliced) return undefined;
-      }
-      this.#finish();
+  /** True if the node lacked the memory or the history for the results. That does not affect the transaction. */
+  get isDropped(): boolean {
+    return this.#isDropped;
+  }
+
+  drop(): void {
+    this.#isDropped = true;
+    this.#writer = null;
+    this.#chunks = [];
+  }
+
+  /** Accounts for the memory that the request uses in total. */
+  reserve(bytes: number): void {
+    if (this.#isDropped || bytes <= this.bytes) return;
+    if (this.#reserve(bytes)) this.bytes = bytes;
+    else this.drop();
+  }
+
+  add(entry: KvEntry, kind: OperationKind): void {
+    if (this.#isDropped) return;
+    if (this.#writer === null) {
+      this.#writer = spare ?? new ByteWriter(sharedBufferBytes, true);
+      spare = null;
     }
-    const { writer } = this.#results;
-    // Don't reuse a writer that references borrowed values, or it would pin them until the next read.
-    if (!writer.hasBorrowed) spare = this.#results;
-    return writer;
+    this.#format(entry, this.#writer, kind);
+    if (this.#writer.length >= chunkBytes) this.#closeChunk(this.#writer);
   }
 
-  #open({ read, revision }: PlannedRead): Cursor<Version> {
-    const { data } = this.#state;
-    const { key, end, reverse, countOnly } = read;
-    const age = data.revision - revision;
-    // Point lookup. At older revisions, a deleted key may require scanning the history, so use a cursor.
-    if (end.length === 0 && age < 2)
-      return createSingleCursor((age === 0 ? data.newest(key) : data.at(key, revision)) ?? null);
-    const count =
-      countOnly && revision === data.revision ? data.countNow(read, maxCountedKeys) : null;
-    if (count === null) return data.range(read, revision, reverse);
-    this.#count = count;
-    return createSingleCursor(null);
+  /** Returns the entries added since the last call. */
+  take(): readonly Uint8Array[] {
+    if (this.#writer !== null) this.#closeChunk(this.#writer);
+    const chunks = this.#chunks;
+    if (chunks.length === 0) return none;
+    this.#chunks = [];
+    return chunks;
   }
 
-  /** Adds a version to the result. Returns false if the scan can stop. */
-  #take({ read, counts }: PlannedRead, version: Version): boolean {
-    if (counts) this.#count++;
-    if (read.countOnly) return true;
-    if (!this.#more && this.#hasCapacity(read, version)) {
-      this.#results.add(this.#toEntry(read, version));
-      this.#entries++;
-    } else this.#more = true;
-    return counts || !this.#more;
-  }
-
-  #hasCapacity({ limit, keysOnly }: RangeRead, { key, value }: Version): boolean {
-    if (limit > 0 && this.#entries >= limit) return false;
-    const bytes = entryOverheadBytes + key.length + (keysOnly ? 0 : value.length);
-    if (this.#bytes > 0 && this.#bytes + bytes > this.#options.maxBytes) return false;
-    this.#bytes += bytes;
-    return true;
-  }
-
-  #toEntry({ keysOnly }: RangeRead, found: Version): KvEntry {
-    const { key, createRevision, modRevision, version } = found;
-    const lease = found.lease === 0 ? noBytes : this.#state.leases.getIdForVersion(found);
-    return {
-      key,
-      value: keysOnly ? noBytes : found.value,
-      createRevision,
-      modRevision,
-      version,
-      lease,
-      ttlMs: found.lease === 0 || lease.length > 0 ? 0 : this.#ttlMs(found),
-    };
-  }
-
-  /**
-   * Returns the remaining TTL of a key with a private lease. Returns 0 for a shared lease, whose renewals only the
-   * leader tracks, and for an old version, whose lease handle may have been reused.
-   */
-  #ttlMs({ key, modRevision, lease }: Version): number {
-    const { data, leases } = this.#state;
-    if (isSharedLease(lease) || data.newest(key)?.modRevision !== modRevision) return 0;
-    return Math.max(1, leases.deadlineMs(lease) - this.#options.timeMs);
-  }
-
-  #finish(): void {
-    this.#results.end(this.#count, this.#more);
-    this.#done++;
-    this.#cursor = null;
-    this.#entries = 0;
-    this.#count = 0;
-    this.#more = false;
+  #closeChunk(writer: ByteWriter): void {
+    if (writer.hasBorrowed) {
+      this.#chunks.push(...writer.parts());
+      writer.take();
+    } else this.#chunks.push(writer.take());
+    this.#writer = null;
+    if (writer.capacity >= minFreeBytes) spare = writer;
   }
 }
 
-function createSingleCursor(version: Version | null): Cursor<Version> {
-  let left = version;
+/** The subset of `KvStateMachine` that transactions use. */
+export interface KeyValueState {
+  readonly data: VersionedStore;
+  readonly leases: LeaseTable;
+}
+
+/** Converts a version to an entry with the same borrowed bytes. @param timeMs the log time, for `ttlMs`. */
+export function toEntry(found: Version, state: KeyValueState, timeMs: number): KvEntry {
+  const { key, value, createRevision, modRevision, version } = found;
+  const lease = found.lease === 0 ? noBytes : state.leases.getIdForVersion(found);
+  // The private lease of an old version may have been reused.
+  const hasTtl =
+    found.lease !== 0 &&
+    !isSharedLease(found.lease) &&
+    state.data.newest(key)?.modRevision === modRevision;
+  const ttlMs = hasTtl ? Math.max(1, state.leases.deadlineMs(found.lease) - timeMs) : 0;
+  return { key, value, createRevision, modRevision, version, lease, ttlMs };
+}
+
+/** Returns a copy of a borrowed entry that stays valid. Large values are immutable, so they are shared. */
+export function retainEntry(entry: KvEntry): KvEntry {
+  const { key, value, lease } = entry;
   return {
-    next() {
-      const next = left;
-      left = null;
-      return next;
-    },
+    ...entry,
+    key: copyBytes(key),
+    value: value.length > maxSlabContentBytes ? value : copyBytes(value),
+    lease: lease.length === 0 ? lease : copyBytes(lease),
   };
 }

@@ -1,8 +1,13 @@
-import { runToEnd } from "../../lib/scheduler.js";
+import { runToEnd, type Job } from "../../lib/scheduler.js";
+import { noBytes } from "../../lib/bytes.js";
 import { Outcome, type WriteRequest } from "../../proto/keyValue.js";
 import { applyWrite, type Write } from "../../proto/operations.js";
 import { firstVersion, nativeVersion } from "../../raft/core/clusterVersions.js";
 import type { ClusterVersion } from "../../raft/core/index.js";
+import { decodeDocument } from "../access/accessDocument.js";
+import { decodeCredential, resolveCredential } from "../access/clients.js";
+import { checkTxn } from "../access/permissions.js";
+import { Users, type User } from "../access/users.js";
 import { CppLeaderOps, isFromCppLeader } from "../cpp/cppLeaderOps.js";
 import { toSessionRequestId } from "../cpp/incarnations.js";
 import {
@@ -11,7 +16,8 @@ import {
   checkKind,
   leaseKind,
   getLogTime,
-  getWriteOwner,
+  getWriteCredential,
+  getWriteLimits,
   decodeWrite,
   UnknownCommandError,
   writeKind,
@@ -23,10 +29,12 @@ import { decodePlainPut, type PlainPut } from "../op/plainPut.js";
 import { SkipList } from "../skipList.js";
 import { copyBytes } from "../store/freshBytes.js";
 import { noAccessRecord, type AccessRecord } from "./accessRecord.js";
+import { applyWrites } from "./applyWrites.js";
+import { Evaluation } from "./evaluation.js";
 import { LeaseTable } from "./leases.js";
 import { packOutcome, type PackedOutcome } from "./packedOutcome.js";
+import type { Output } from "./results.js";
 import { Sessions } from "./sessions.js";
-import { Transactions } from "./transaction.js";
 
 /** Memory overhead per key or shared lease. */
 const itemOverheadBytes = 128;
@@ -44,8 +52,8 @@ export class KvStateMachine {
   readonly cppLeaderOps = new CppLeaderOps(this.sessions, (op) => this.#write("Put", op, op.owner));
   /** Called for the first `Op` that can't be decoded. All replicas skip such commands. */
   onUndecodable: (index: number, error: OpCodecError) => void = () => {};
-  readonly #transactions = new Transactions(this);
   #access = noAccessRecord;
+  #users: Users | null = null;
   #clusterVersion = firstVersion;
   #hasSkipped = false;
 
@@ -73,6 +81,12 @@ export class KvStateMachine {
 
   restoreAccess({ revision, document }: AccessRecord): void {
     this.#access = { revision, document: copyBytes(document) };
+    this.#users = null;
+  }
+
+  /** The decoded form of `access`. */
+  get users(): Users {
+    return (this.#users ??= new Users(decodeDocument(this.#access.document)));
   }
 
   /** The log clock: the latest timestamp of any applied command, in ms. */
@@ -95,14 +109,26 @@ export class KvStateMachine {
     this.#clusterVersion = clusterVersion;
   }
 
+  /** Like `begin`, but runs to completion. */
+  apply(command: Uint8Array, index: number, output: Output | null = null): PackedOutcome {
+    const started = this.begin(command, index, output);
+    return typeof started === "number" ? started : runToEnd(started);
+  }
+
   /**
-   * Applies the committed command at `index` without retaining its bytes. An empty command is the no-op that each new
+   * Applies the committed command at `index`, or returns a job that does so. The job's changes become visible together
+   * in its last step, and no other command may be applied before that. An empty command is the no-op that each new
    * leader appends.
+   * @param output receives the results of a transaction, unless it is a duplicate.
    * @throws UnknownCommandError if the command was written by a newer version.
    */
-  apply(command: Uint8Array, index: number): PackedOutcome {
+  begin(
+    command: Uint8Array,
+    index: number,
+    output: Output | null,
+  ): PackedOutcome | Job<PackedOutcome> {
     if (command.length === 0) return this.#done(Outcome.ok);
-    if (command[0] === writeKind) return this.#applyWrite(command, index);
+    if (command[0] === writeKind) return this.#applyWrite(command, index, output);
     if (command[0] === leaseKind) return this.#renewAndExpire(command);
     if (command[0] === accessKind) return this.#replaceAccess(command);
     if (command[0] === checkKind) return this.#check(command);
@@ -122,20 +148,54 @@ export class KvStateMachine {
     return this.data.get(key);
   }
 
-  #applyWrite(command: Uint8Array, index: number): PackedOutcome {
+  #applyWrite(
+    command: Uint8Array,
+    index: number,
+    output: Output | null,
+  ): PackedOutcome | Job<PackedOutcome> {
     this.sessions.advanceClock(getLogTime(command));
-    const owner = getWriteOwner(command);
+    const user = resolveCredential(getWriteCredential(command), this.users);
+    if (user.rejection !== null) return this.#done(Outcome.denied);
     const put = decodePlainPut(command);
-    if (put !== null) return this.#write("Put", put, owner);
+    if (put !== null && (user.isAdmin || user.write.includes({ key: put.key, end: noBytes })))
+      return this.#write("Put", put, user.sessionOwner);
     const request = this.#request(command, index);
     const { clientId, requestId, firstUnfinished } = request;
-    const known = this.sessions.admit(clientId, requestId, firstUnfinished, owner);
-    return known ?? this.#commitWrite(this.#transactions.execute(request));
+    const known = this.sessions.admit(clientId, requestId, firstUnfinished, user.sessionOwner);
+    if (known !== null) return known;
+    if (!user.isAdmin && checkTxn(request, user, this.leases) !== null)
+      return this.#commitWrite(Outcome.denied);
+    return this.#runTransaction(request, command, user, output);
   }
 
-  #renewAndExpire(command: Uint8Array): PackedOutcome {
+  *#runTransaction(
+    request: WriteRequest,
+    command: Uint8Array,
+    writer: User,
+    output: Output | null,
+  ): Job<PackedOutcome> {
+    const evaluation = new Evaluation({
+      state: this,
+      revision: this.data.revision,
+      timeMs: this.logTimeMs,
+      output,
+      maxPageBytes: Infinity,
+      limits: getWriteLimits(command),
+      floor: this.data.compactedRevision,
+      writer,
+    });
+    const outcome = yield* evaluation.run(request);
+    if (outcome === Outcome.ok || outcome === Outcome.comparedFalse) {
+      // Leases have an owner even while access control is disabled, so that they are protected once it is enabled.
+      const owner = writer.name || (decodeCredential(getWriteCredential(command))?.name ?? "");
+      yield* applyWrites(evaluation.writes, this, this.logTimeMs, owner);
+    }
+    return this.#commitWrite(outcome);
+  }
+
+  *#renewAndExpire(command: Uint8Array): Job<PackedOutcome> {
     this.sessions.advanceClock(getLogTime(command));
-    runToEnd(this.leases.renewAndExpire(getRenewedLeases(command), this.logTimeMs, this.data));
+    yield* this.leases.renewAndExpire(getRenewedLeases(command), this.logTimeMs, this.data);
     this.data.commit();
     return this.#done(Outcome.ok);
   }
@@ -144,7 +204,7 @@ export class KvStateMachine {
     this.sessions.advanceClock(getLogTime(command));
     const { expected, document } = decodeAccess(command);
     if (expected !== this.#access.revision) return this.#done(Outcome.comparedFalse);
-    this.#access = { revision: expected + 1, document: copyBytes(document) };
+    this.restoreAccess({ revision: expected + 1, document });
     return this.#done(Outcome.ok);
   }
 

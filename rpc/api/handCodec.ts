@@ -18,7 +18,10 @@ export const tag = {
   varint7: 56,
   varint8: 64,
   varint9: 72,
+  varint10: 80,
   varint11: 88,
+  varint12: 96,
+  varint13: 104,
   bytes1: 10,
   bytes2: 18,
   bytes3: 26,
@@ -26,6 +29,7 @@ export const tag = {
   bytes5: 42,
   bytes6: 50,
   bytes10: 82,
+  bytes12: 98,
 } as const;
 
 interface HandCodecOptions {

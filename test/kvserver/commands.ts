@@ -1,13 +1,20 @@
 import { createHash } from "node:crypto";
 import { noBytes } from "../../lib/bytes.js";
-import { encodeWrite } from "../../kvserver/op/entries.js";
+import { encodeWrite, setLogTime, type CostLimits } from "../../kvserver/op/entries.js";
 import type { Op } from "../../kvserver/op/op.js";
 import { encodeOp } from "../../kvserver/op/opCodec.js";
+import { Evaluation } from "../../kvserver/state/evaluation.js";
+import { Output, type EncodedResult, type KeyValueState } from "../../kvserver/state/results.js";
 import { KvStateMachine } from "../../kvserver/state/stateMachine.js";
 import { snapshotState } from "../../kvserver/state/stateSnapshot.js";
-import type { Result, WriteRequest } from "../../proto/keyValue.js";
-import { readReplyCodec, writeRequestCodec, type Init } from "../../proto/keyValueCodecs.js";
-import type { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import { runToEnd } from "../../lib/scheduler.js";
+import type { Outcome, Result, Txn, WriteRequest } from "../../proto/keyValue.js";
+import {
+  readReplyCodec,
+  writeRequestCodec,
+  writeResultEntry,
+  type Init,
+} from "../../proto/keyValueCodecs.js";
 import { encode } from "../support/encoding.js";
 
 export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
@@ -26,9 +33,18 @@ export function createCommand(
   return encodeOp(createOp(fields), codec);
 }
 
+export const noLimits: CostLimits = { maxKeys: 0xffff_ffff, maxBytes: 0xffff_ffff };
+
 /** Encodes a `KeyValue` write request as a log command. */
-export function createWrite(request: Init<WriteRequest>, logTimeMs = 0): Uint8Array {
-  return encodeWrite(logTimeMs, noBytes, encode(writeRequestCodec, request));
+export function createWrite(
+  request: Init<WriteRequest>,
+  logTimeMs = 0,
+  limits = noLimits,
+  credential = noBytes,
+): Uint8Array {
+  const command = encodeWrite(encode(writeRequestCodec, request), credential, limits);
+  setLogTime(command, logTimeMs);
+  return command;
 }
 
 export function machineOfVersion2(): KvStateMachine {
@@ -37,9 +53,22 @@ export function machineOfVersion2(): KvStateMachine {
   return machine;
 }
 
-/** Decodes the results of a `Reading`. */
-export function decodedResults(results: ByteWriter): readonly Result[] {
+export function decodedResults(results: readonly EncodedResult[]): readonly Result[] {
   return readReplyCodec.decode(encode(readReplyCodec, { results })).results;
+}
+
+/** Evaluates a transaction without applying it, as a read or a retry does. */
+export function evaluate(
+  state: KeyValueState,
+  txn: Txn,
+  revision = state.data.revision,
+  succeeded?: boolean,
+): { outcome: Outcome; results: readonly Result[] } {
+  const output = new Output(writeResultEntry, () => true);
+  const config = { state, revision, output, timeMs: 0, maxPageBytes: Infinity, writer: null };
+  const evaluation = new Evaluation({ ...config, limits: noLimits, floor: state.data.floor });
+  const outcome = runToEnd(evaluation.run(txn, succeeded));
+  return { outcome, results: decodedResults(output.results ?? []) };
 }
 
 /** Returns a digest that is equal on replicas that applied the same log. */

@@ -106,7 +106,9 @@ export class FakeRequest implements Attempt {
     if (this.write !== null || this.reading !== null) {
       const entry = { ...noEntry, key: Buffer.from(this.key), value: bytes ?? noBytes };
       const entries = err === "OK" && this.reading !== null ? [entry] : [];
-      const results = [{ entries, count: entries.length, more: false }];
+      const results = [
+        { entries, count: entries.length, more: false, results: [], succeeded: false },
+      ];
       this.replyKv({ outcome: outcomes[err] ?? unknownOutcome, leader: hint, results });
     } else {
       const Value = bytes === undefined ? {} : { Value: bytes };

@@ -1,6 +1,10 @@
 import type { PutAppendRequest } from "../../clerk/calls/serverNode.js";
-import { unpackOutcome, unpackRevision } from "../../kvserver/state/packedOutcome.js";
-import { readRanges, readResults, type IncrementalRead } from "../../kvserver/state/results.js";
+import {
+  revisionBefore,
+  unpackOutcome,
+  unpackRevision,
+} from "../../kvserver/state/packedOutcome.js";
+import { canWrite, hasResults } from "../../kvserver/op/operationRules.js";
 import { KvStateMachine } from "../../kvserver/state/stateMachine.js";
 import { noBytes } from "../../lib/bytes.js";
 import {
@@ -12,14 +16,13 @@ import {
   type Result,
   type WriteRequest,
 } from "../../proto/keyValue.js";
+import { createOperation } from "../../proto/writeRequestCodec.js";
 import { replicated } from "../../proto/limits.js";
-import { createCommand, createWrite, decodedResults } from "../kvserver/commands.js";
+import { createCommand, createWrite, evaluate } from "../kvserver/commands.js";
 import { toText } from "../kvserver/testServer.js";
 import type { FakeRequest } from "./fakeNode.js";
 import { drainCursor } from "./modelStore.js";
 import { VirtualEnvironment } from "./virtualClock.js";
-
-const readOptions = { maxBytes: Infinity, timeMs: 0 };
 
 /** A leader without a log: it applies each request to the real state machine at once. */
 export class StoreModel {
@@ -28,7 +31,7 @@ export class StoreModel {
   readonly sessions = this.#machine.sessions;
   /** See `ReadReply`. */
   history = noBytes;
-  /** Page size in entries, across all results of a reply. */
+  /** Page size in entries, across all results of a Read reply. */
   maxPage = 100;
   /** Requests that a correct client would not send. */
   readonly violations: string[] = [];
@@ -69,13 +72,20 @@ export class StoreModel {
 
   write(request: WriteRequest): KvReply {
     const isNew = this.#inspect(request);
+    const { revision } = this.store;
+    if (!canWrite(request)) return { ...evaluate(this.#machine, request), leader: 0, revision };
     const packed = this.#machine.apply(createWrite(request), 0);
     const outcome = unpackOutcome(packed);
     const applied = outcome === Outcome.ok ? request.operations : request.otherwise;
     for (const { kind, lease } of applied)
       if (isNew && kind === OperationKind.grant) this.#renew(lease);
     this.onChange();
-    const results = this.#readPage(readResults(this.#machine, request, packed, readOptions));
+    const before = revisionBefore(packed);
+    const isReadable = outcome <= Outcome.comparedFalse && before >= this.store.floor;
+    const { results = [] } =
+      isReadable && hasResults(request)
+        ? evaluate(this.#machine, request, before, outcome === Outcome.ok)
+        : {};
     return { outcome, leader: 0, revision: unpackRevision(packed), results };
   }
 
@@ -92,8 +102,10 @@ export class StoreModel {
     const reply = { leader: 0, revision, results: [], history: this.history };
     if (revision > newest) return { ...reply, outcome: Outcome.futureRevision, revision: newest };
     if (revision < floor) return { ...reply, outcome: Outcome.compacted, revision: floor };
-    const results = this.#readPage(readRanges(this.#machine, reads, revision, readOptions));
-    return { ...reply, outcome: Outcome.ok, results };
+    const operations = reads.map((read) => ({ ...createOperation(OperationKind.read), read }));
+    const txn = { compares: [], operations, otherwise: [] };
+    const { results } = evaluate(this.#machine, txn, revision);
+    return { ...reply, outcome: Outcome.ok, results: this.#paginate(results) };
   }
 
   /** Protocol v1 clients are unaffected, because a C++ node never forgets them. */
@@ -131,14 +143,13 @@ export class StoreModel {
     return ttlMs;
   }
 
-  #readPage(reading: IncrementalRead): Result[] {
-    let encoded = reading.next();
-    while (encoded === undefined) encoded = reading.next();
+  #paginate(results: readonly Result[]): Result[] {
     let remaining = this.maxPage;
-    return (encoded === null ? [] : decodedResults(encoded)).map(({ entries, count, more }) => {
+    return results.map((result) => {
+      const { entries, more } = result;
       const page = entries.slice(0, remaining);
       remaining -= page.length;
-      return { entries: page, count, more: more || page.length < entries.length };
+      return { ...result, entries: page, more: more || page.length < entries.length };
     });
   }
 }

@@ -1,0 +1,170 @@
+import { getScheduler, type Job, type Scheduler } from "../../lib/scheduler.js";
+import { OperationKind, Outcome, type RangeRead, type Txn } from "../../proto/keyValue.js";
+import { none } from "../../proto/keyValueParts.js";
+import type { CostLimits } from "../op/entries.js";
+import { listOperations } from "../op/operationRules.js";
+import { Evaluation } from "../state/evaluation.js";
+import { entryOverheadBytes } from "../state/rangeReader.js";
+import { Output, toEntry } from "../state/results.js";
+import type { ResultOptions, StoreReply } from "../store.js";
+import type { PendingRequest } from "./pendingRequests.js";
+import type { Reservation, ResultMemory } from "./resultMemory.js";
+import type { ServiceParts } from "./serviceParts.js";
+import { StoreError } from "./storeError.js";
+
+export interface LocalReadsConfig extends Pick<
+  ServiceParts,
+  "environment" | "options" | "state" | "clock" | "access" | "requests"
+> {
+  readonly memory: ResultMemory;
+}
+
+/** An authorized evaluation that needs no log entry. */
+export interface LocalRead {
+  readonly txn: Txn;
+  /** The revision to read; 0 for the latest. */
+  readonly revision: number;
+  /** For the results of a write that was applied earlier: whether its comparisons were true. */
+  readonly succeeded?: boolean;
+  readonly options: ResultOptions;
+  readonly request: PendingRequest;
+  /** Called unless the request finishes with an error. */
+  readonly done: (outcome: Outcome, revision: number, results: StoreReply["results"]) => void;
+}
+
+/** Keys that a request visits are charged to the user's byte rate limit at this size. */
+const chargedBytesPerKey = 16;
+
+/** Evaluates transactions against this node's state, in steps, at a pinned revision and within the memory budget. */
+export class LocalReads {
+  readonly #config: LocalReadsConfig;
+  readonly #scheduler: Scheduler;
+
+  constructor(config: LocalReadsConfig) {
+    this.#config = config;
+    this.#scheduler = getScheduler(config.environment);
+  }
+
+  getLimits({ maxResultBytes = Infinity }: ResultOptions): CostLimits {
+    const { options } = this.#config;
+    const maxBytes = Math.min(options.maxResultBytes, maxResultBytes);
+    return { maxKeys: options.maxKeysPerRequest, maxBytes };
+  }
+
+  /** Fast path for the latest value of one key. Returns null for any other read, or if the value is too large. */
+  readKey(read: RangeRead, request: PendingRequest, options: ResultOptions): StoreReply["results"] {
+    const { state, clock, access } = this.#config;
+    if (!isPlainGet(read)) return null;
+    const { machine } = state;
+    const { revision } = machine.data;
+    const found = machine.data.at(read.key, revision);
+    const bytes = found === undefined ? 0 : found.key.length + found.value.length;
+    if (entryOverheadBytes + bytes > maxQuickBytes) return null;
+    const output = new Output(options.format, isAlwaysReserved);
+    if (found !== undefined) {
+      // Skip the clock for keys without a TTL.
+      const timeMs = found.lease === 0 ? 0 : clock.estimateMs;
+      output.add(toEntry(found, machine, timeMs), OperationKind.read);
+    }
+    access.chargeReply(bytes, request.controller);
+    const count = read.withCount && found !== undefined ? 1 : 0;
+    const chunks = output.take();
+    return [{ chunks, count, more: false, succeeded: false, results: none, revision }];
+  }
+
+  run(read: LocalRead): void {
+    const { access, memory } = this.#config;
+    const { request } = read;
+    const { name } = access.getUser(request.controller);
+    const reservation = memory.open(name);
+    const { origin } = request.controller;
+    this.#scheduler.run(
+      this.#evaluate(read, name, reservation),
+      name === "" ? origin : name,
+      () => reservation.release(origin),
+      (cause) => {
+        reservation.release();
+        request.finish(StoreError.of("internal", "the read failed", { cause }));
+      },
+    );
+  }
+
+  *#evaluate(read: LocalRead, user: string, reservation: Reservation): Job {
+    const { state, clock, access } = this.#config;
+    const { txn, options, request, done } = read;
+    if (request.isFinished) return;
+    // The state is empty while a snapshot is being installed.
+    if (state.lastApplied === 0) return this.#runLater(read, user);
+    const { machine } = state;
+    const { data } = machine;
+    const revision = read.revision === 0 ? data.revision : read.revision;
+    // The results of a write are available for as long as the history is, whatever clients have compacted.
+    const floor = read.succeeded === undefined ? data.floor : data.changesFloor;
+    if (revision > data.revision) return done(Outcome.futureRevision, data.revision, none);
+    if (revision < floor) return done(Outcome.compacted, floor, none);
+    const output = new Output(options.format, reservation.reserve);
+    const evaluation = new Evaluation({
+      state: machine,
+      revision,
+      timeMs: clock.estimateMs,
+      output,
+      maxPageBytes: options.maxPageBytes ?? Infinity,
+      limits: this.getLimits(options),
+      floor,
+      writer: null,
+    });
+    const job = evaluation.run(txn, read.succeeded);
+    let step = job.next();
+    if (step.done !== true) {
+      // Pin only when it is this job's turn, so that queued jobs cannot retain history.
+      yield;
+      const oldest = Math.max(floor, findOldestRevision(txn, revision));
+      if (oldest < data.pinnedFloor) return this.#runLater(read, user);
+      const unpin = data.pin(oldest);
+      const { timeLeftMs } = request;
+      request.timeLeftMs = Infinity;
+      try {
+        while (!request.isFinished && !output.isDropped && (step = job.next()).done !== true) yield;
+      } finally {
+        unpin();
+        request.timeLeftMs = timeLeftMs;
+      }
+    }
+    const { keys, bytes } = evaluation.cost;
+    access.chargeReply(bytes + keys * chargedBytesPerKey, request.controller);
+    if (step.done === true && !output.isDropped) {
+      const isCompacted = step.value === Outcome.compacted;
+      return done(step.value, isCompacted ? floor : revision, output.results ?? none);
+    }
+    reservation.release();
+    this.#runLater(read, user);
+  }
+
+  /** Starts over, once other large results have been sent. */
+  #runLater(read: LocalRead, user: string): void {
+    const { requests, memory } = this.#config;
+    requests.retry(read.request, () =>
+      memory.hasCapacity(user) ? this.run(read) : this.#runLater(read, user),
+    );
+  }
+}
+
+/** Larger values take the general path, which accounts for their memory. */
+const maxQuickBytes = 64 * 1024;
+const isAlwaysReserved = (): boolean => true;
+
+function isPlainGet(read: RangeRead): boolean {
+  const { minModRevision, maxModRevision, minCreateRevision, maxCreateRevision } = read;
+  const bounds = minModRevision || maxModRevision || minCreateRevision || maxCreateRevision;
+  return (
+    read.end.length === 0 && read.revision === 0 && !read.keysOnly && !read.countOnly && !bounds
+  );
+}
+
+/** Returns the lowest revision that any branch of the transaction reads, given that it runs at `revision`. */
+export function findOldestRevision(txn: Txn, revision: number): number {
+  let oldest = revision;
+  for (const { read } of listOperations(txn))
+    if (read !== null && read.revision > 0) oldest = Math.min(oldest, read.revision);
+  return oldest;
+}

@@ -1,0 +1,463 @@
+import { noBytes } from "../../lib/bytes.js";
+import { getErrorMessage } from "../../lib/errors.js";
+import {
+  OperationKind,
+  Outcome,
+  type KeepAliveReply,
+  type KeepAliveRequest,
+  type ReadRequest,
+  type WatchRequest,
+  type WriteRequest,
+} from "../../proto/keyValue.js";
+import { keepAliveMethod, type Init, type ReceivedWrite } from "../../proto/keyValueCodecs.js";
+import { none } from "../../proto/keyValueParts.js";
+import { createOperation, toReceivedWrite } from "../../proto/writeRequestCodec.js";
+import { nativeVersion } from "../../raft/core/clusterVersions.js";
+import type { MethodDescriptor, StreamSource } from "../../rpc/api/service.js";
+import { RpcError, RpcStatus } from "../../rpc/api/status.js";
+import type { MprpcController } from "../../rpc/mprpcController.js";
+import type { AccessCheck } from "../access/accessControl.js";
+import { checkLeases, checkReads, checkTxn, checkWriter } from "../access/permissions.js";
+import { toSessionRequestId } from "../cpp/incarnations.js";
+import { encodeCompatibleOp, toOp } from "../cpp/mixedCluster.js";
+import { encodeWrite } from "../op/entries.js";
+import type { Op } from "../op/op.js";
+import { canWrite, hasResults, listOperations } from "../op/operationRules.js";
+import {
+  packOutcome,
+  revisionBefore,
+  unpackOutcome,
+  unpackRevision,
+  type PackedOutcome,
+} from "../state/packedOutcome.js";
+import { Output } from "../state/results.js";
+import type { RequestOptions, ResultOptions, Store, StoreCallback, StoreReply } from "../store.js";
+import type { WatchHub } from "../watch/watchHub.js";
+import type { ForwardingService } from "./forwarding.js";
+import type { KeepAlives } from "./keepAlives.js";
+import { checkKeepAlive, checkRead, checkWatch, checkWrite } from "./keyValueChecks.js";
+import { LocalReads, type LocalRead } from "./localReads.js";
+import type { PendingRequest } from "./pendingRequests.js";
+import { ResultMemory } from "./resultMemory.js";
+import type { ServiceParts } from "./serviceParts.js";
+import { notLeaderError, StoreError } from "./storeError.js";
+
+export interface ReplicatedStoreConfig extends ServiceParts {
+  readonly keepAlives: KeepAlives;
+  readonly watches: WatchHub;
+  readonly forwarding: ForwardingService;
+}
+
+/** A write from its arrival until its reply. */
+interface Write {
+  readonly txn: ReceivedWrite;
+  readonly request: PendingRequest<StoreReply>;
+  readonly options: ResultOptions;
+}
+
+const retriedStatuses = new Set<RpcStatus>([
+  RpcStatus.UNAVAILABLE,
+  RpcStatus.DEADLINE_EXCEEDED,
+  RpcStatus.CANCELLED,
+]);
+
+/** Bounds the waits that outlive their requests on a node that has stopped applying the log. */
+const maxBarrierWaits = 262_144;
+
+/**
+ * Implements `Store`.
+ *
+ *     write   validate -> authorize -> Proposals -> leader's log -> this node applies: authorize, evaluate -> reply
+ *     read    validate -> read barrier -> authorize -> LocalReads -> reply
+ *
+ * The state machine decides whether a write is allowed. The earlier check only keeps denied writes out of the log.
+ */
+export class ReplicatedStore implements Store {
+  readonly #config: ReplicatedStoreConfig;
+  readonly #memory: ResultMemory;
+  readonly #localReads: LocalReads;
+  #barrierWaits = 0;
+
+  constructor(config: ReplicatedStoreConfig) {
+    this.#config = config;
+    this.#memory = new ResultMemory(config.options.maxResultBytes);
+    this.#localReads = new LocalReads({ ...config, memory: this.#memory });
+  }
+
+  txn(
+    init: Init<WriteRequest>,
+    controller: MprpcController,
+    options: ResultOptions,
+    done: StoreCallback<StoreReply>,
+  ): void {
+    let txn: ReceivedWrite;
+    try {
+      txn = toReceivedWrite(init);
+    } catch (error) {
+      return done(StoreError.of("invalid", getErrorMessage(error)));
+    }
+    const { raft, state, access, requests } = this.#config;
+    const invalid = checkWrite(txn, this.#config.options.maxKeyBytes);
+    if (invalid !== null) return done(StoreError.of("invalid", invalid));
+    const request = requests.add(controller, done);
+    const check: AccessCheck = (user) => checkTxn(txn, user, state.machine.leases);
+    if (!canWrite(txn)) {
+      const consistency = { stale: options.stale === true, anyNode: false, maxAgeMs: 0 };
+      return this.#whenReadable({ ...consistency, revision: 0 }, request, options, () => {
+        if (this.#mayRead(check, txn.compares, request)) this.#read(txn, 0, 0, request, options);
+      });
+    }
+    if (options.redirects === true && !raft.getState().isLeader)
+      return request.finish(notLeaderError);
+    const write = { txn, request, options };
+    // Skip the closure in the common case.
+    if (access.isUnrestricted(controller)) return this.#write(write);
+    this.#authorize("Write", check, txn.encoded.length, request, options, () => this.#write(write));
+  }
+
+  range(
+    message: ReadRequest,
+    controller: MprpcController,
+    options: ResultOptions,
+    done: StoreCallback<StoreReply>,
+  ): void {
+    const invalid = checkRead(message, this.#config.options.maxKeyBytes);
+    if (invalid !== null) return done(StoreError.of("invalid", invalid));
+    const request = this.#config.requests.add(controller, done);
+    const { reads, revision } = message;
+    this.#whenReadable(message, request, options, (ageMs) => {
+      if (!this.#mayRead((user) => checkReads(reads, user), reads, request)) return;
+      const isOneRead = reads.length === 1 && revision === 0;
+      const results = isOneRead ? this.#localReads.readKey(reads[0]!, request, options) : null;
+      if (results !== null)
+        return request.finish({
+          outcome: Outcome.ok,
+          revision: results[0]!.revision,
+          results,
+          ageMs,
+        });
+      const operations = reads.map((read) => ({ ...createOperation(OperationKind.read), read }));
+      const txn = { compares: none, operations, otherwise: none };
+      this.#read(txn, revision, ageMs, request, options);
+    });
+  }
+
+  watch(request: WatchRequest, controller: MprpcController): StreamSource {
+    const { options, watches, access } = this.#config;
+    const invalid = checkWatch(request, options.maxKeyBytes);
+    if (invalid !== null) throw StoreError.of("invalid", invalid);
+    const rejection = access.authorizeWatch(request, controller);
+    if (rejection !== null) throw StoreError.from(rejection);
+    return watches.watch(request, controller, access);
+  }
+
+  keepAlive(
+    message: KeepAliveRequest,
+    controller: MprpcController,
+    options: RequestOptions,
+    done: StoreCallback<readonly number[]>,
+  ): void {
+    const invalid = checkKeepAlive(message);
+    if (invalid !== null) return done(StoreError.of("invalid", invalid));
+    this.#keepAlive(message, this.#config.requests.add(controller, done), options);
+  }
+
+  callLeader<Req, Res>(
+    method: MethodDescriptor<Req, Res>,
+    message: Req,
+    controller: MprpcController,
+    done: StoreCallback<Res>,
+  ): void {
+    const request = this.#config.requests.add(controller, done);
+    this.#callLeader(method, message, request, (reply) => request.finish(reply));
+  }
+
+  /** Opens a session on the leader. Idempotent. */
+  openSession(
+    clientId: Uint8Array,
+    controller: MprpcController,
+    done: StoreCallback<Outcome>,
+  ): void {
+    const { raft, requests, proposals } = this.#config;
+    if (!raft.getState().isLeader) return done(notLeaderError);
+    const request = requests.add(controller, done);
+    this.#whenCurrent(request, { redirects: true }, () => {
+      if (!this.#isAllowed("OpenSession", checkWriter, 0, request)) return;
+      const command = this.#encodeSessionOp("OpenSession", clientId, controller);
+      const applied = (packed: PackedOutcome): void => request.finish(unpackOutcome(packed));
+      proposals.propose({ request, command, leaderOnly: true, output: null, applied });
+    });
+  }
+
+  /** Best effort: if this node is not the leader, the session expires through its idle timeout. */
+  closeSession(clientId: Uint8Array, controller: MprpcController): void {
+    this.#config.raft.start(this.#encodeSessionOp("CloseSession", clientId, controller));
+  }
+
+  #encodeSessionOp(
+    operation: "OpenSession" | "CloseSession",
+    clientId: Uint8Array,
+    controller: MprpcController,
+  ): Uint8Array {
+    const { access, clock, options } = this.#config;
+    const { sessionOwner: owner } = access.getUser(controller);
+    const nothing = { key: noBytes, value: noBytes, requestId: 0, firstUnfinished: 0 };
+    const op: Op = { operation, clientId, owner, ...nothing, logTimeMs: clock.timeMs };
+    return encodeCompatibleOp(op, options.commandCodec);
+  }
+
+  // --- consistency
+
+  /** Calls `serve` with the state's staleness once it is as recent as the request demands. */
+  #whenReadable(
+    { stale, anyNode, maxAgeMs, revision }: Omit<ReadRequest, "reads">,
+    request: PendingRequest,
+    options: RequestOptions,
+    serve: (ageMs: number) => void,
+  ): void {
+    const { raft, state } = this.#config;
+    const isForAnyNode = anyNode || maxAgeMs > 0 || options.redirects !== true;
+    // Past revisions are immutable, so reading one needs no quorum.
+    const isPast = revision > 0 && revision <= state.machine.data.revision;
+    if (isPast && (isForAnyNode || raft.getState().isLeader)) return serve(0);
+    if (stale) return this.#whenLoaded(request, () => serve(0));
+    // Other nodes may already have the requested revision, so catch up before rejecting it as a future revision.
+    this.#barrier(isForAnyNode, revision > 0 ? 0 : maxAgeMs, request, options, serve);
+  }
+
+  /** The state is incomplete at startup and while a snapshot is being installed. */
+  #whenLoaded(request: PendingRequest, serve: () => void): void {
+    const { raft, state, requests } = this.#config;
+    if (state.lastApplied >= Math.max(1, raft.recoveredCommitIndex)) serve();
+    else requests.retry(request, () => this.#whenLoaded(request, serve));
+  }
+
+  #barrier(
+    isForAnyNode: boolean,
+    maxAgeMs: number,
+    request: PendingRequest,
+    options: RequestOptions,
+    serve: (ageMs: number) => void,
+  ): void {
+    const { reads, requests } = this.#config;
+    if (this.#barrierWaits === maxBarrierWaits)
+      return request.finish(
+        StoreError.of("overloaded", "too many requests are waiting for the log"),
+      );
+    this.#barrierWaits++;
+    const passed = (ageMs: number): void => {
+      this.#barrierWaits--;
+      if (request.isFinished) return;
+      if (ageMs >= 0) serve(ageMs);
+      else if (options.redirects === true) request.finish(notLeaderError);
+      else requests.retry(request, () => this.#barrier(true, maxAgeMs, request, options, serve));
+    };
+    if (isForAnyNode) reads.whenRecent(maxAgeMs, passed);
+    else reads.whenUpToDate((isLeader) => passed(isLeader ? 0 : -1));
+  }
+
+  /** Calls `serve` once this node has applied all acknowledged changes to users and leases. */
+  #whenCurrent(request: PendingRequest, options: RequestOptions, serve: () => void): void {
+    const { raft, state } = this.#config;
+    const { isLeader, term } = raft.getState();
+    if (isLeader && state.lastTerm === term) serve();
+    else this.#barrier(options.redirects !== true, 0, request, options, serve);
+  }
+
+  // --- permissions
+
+  /** A lagging node may not know yet that a request is allowed, so it catches up before it denies one. */
+  #authorize(
+    method: string,
+    check: AccessCheck,
+    bytes: number,
+    request: PendingRequest,
+    options: RequestOptions,
+    serve: () => void,
+  ): void {
+    const decide = (): void => {
+      if (this.#isAllowed(method, check, bytes, request)) serve();
+    };
+    if (this.#config.access.wouldAllow(check, request.controller)) decide();
+    else this.#whenCurrent(request, options, decide);
+  }
+
+  /** Charges the request to the user's rate limit. Finishes it and returns false if it is rejected. */
+  #isAllowed(method: string, check: AccessCheck, bytes: number, request: PendingRequest): boolean {
+    const rejection = this.#config.access.check(method, check, request.controller, bytes);
+    if (rejection !== null) request.finish(StoreError.from(rejection));
+    return rejection === null;
+  }
+
+  #mayRead(
+    check: AccessCheck,
+    ranges: readonly { readonly key: Uint8Array }[],
+    request: PendingRequest,
+  ): boolean {
+    const { access, busyKeys } = this.#config;
+    const rejection = access.authorizeRead(check, request.controller);
+    if (rejection !== null) request.finish(StoreError.from(rejection));
+    else busyKeys.add("reads", ranges);
+    return rejection === null;
+  }
+
+  // --- reads and writes
+
+  #read(
+    txn: LocalRead["txn"],
+    revision: number,
+    ageMs: number,
+    request: PendingRequest<StoreReply>,
+    options: ResultOptions,
+  ): void {
+    const done: LocalRead["done"] = (outcome, at, results) =>
+      request.finish({ outcome, revision: at, results, ageMs });
+    this.#localReads.run({ txn, revision, options, request, done });
+  }
+
+  #write(write: Write): void {
+    const { raft, state, access, busyKeys, proposals } = this.#config;
+    const { txn, request, options } = write;
+    const { controller } = request;
+    busyKeys.add("writes", txn.operations);
+    if (raft.clusterVersion < nativeVersion) return this.#writeOp(write);
+    const { sessionOwner } = access.getUser(controller);
+    const { clientId, requestId, firstUnfinished } = txn;
+    const known = state.machine.sessions.lookup(clientId, requestId, firstUnfinished, sessionOwner);
+    if (known !== null) return this.#reply(write, known, null);
+    const limits = this.#localReads.getLimits(options);
+    const command = encodeWrite(txn.encoded, access.getCredential(controller), limits);
+    const leaderOnly = options.redirects === true;
+    if (hasResults(txn)) return this.#writeWithResults(write, command, leaderOnly);
+    const applied = (packed: PackedOutcome): void => this.#reply(write, packed, null);
+    proposals.propose({ request, command, leaderOnly, output: null, applied });
+  }
+
+  #writeWithResults(write: Write, command: Uint8Array, leaderOnly: boolean): void {
+    const { state, access, proposals } = this.#config;
+    const { txn, request, options } = write;
+    const { data } = state.machine;
+    // Evictions from the history differ between replicas, so they can only fail a request before it is proposed.
+    const past = listOperations(txn)
+      .map(({ read }) => read?.revision ?? 0)
+      .filter((revision) => revision > 0 && revision >= data.compactedRevision);
+    const oldest = past.reduce((a, b) => Math.min(a, b), data.revision);
+    if (oldest < data.changesFloor)
+      return request.finish(createReply(packOutcome(Outcome.compacted, data.floor), none));
+    const reservation = this.#memory.open(access.getUser(request.controller).name);
+    const output = new Output(options.format, reservation.reserve);
+    if (past.length > 0) request.unpin = data.pin(oldest);
+    const applied = (packed: PackedOutcome): void => {
+      this.#reply(write, packed, output);
+      reservation.release(request.controller.origin);
+    };
+    proposals.propose({ request, command, leaderOnly, output, applied });
+  }
+
+  /** Logs the write as an `Op`, because the log has no transactions until the cluster version has been raised. */
+  #writeOp(write: Write): void {
+    const { raft, state, clock, options, proposals } = this.#config;
+    const { txn, request } = write;
+    // A follower that is catching up has not seen the version entry yet.
+    if (!raft.getState().isLeader) {
+      if (options.commandCodec === "boost") return request.finish(notLeaderError);
+      return this.#config.requests.retry(request, () => this.#write(write));
+    }
+    try {
+      const op = toOp(txn, clock.timeMs, options.commandCodec);
+      const { clientId, firstUnfinished } = op;
+      // Expire sessions that were opened before C++ nodes joined the cluster.
+      const known =
+        options.commandCodec === "boost" && firstUnfinished > 0
+          ? packOutcome(Outcome.sessionExpired, 0)
+          : state.machine.sessions.lookup(clientId, toSessionRequestId(op), firstUnfinished);
+      if (known !== null) return this.#reply(write, known, null);
+      const command = encodeCompatibleOp(op, options.commandCodec);
+      const applied = (packed: PackedOutcome): void => this.#reply(write, packed, null);
+      proposals.propose({ request, command, leaderOnly: true, output: null, applied });
+    } catch (error) {
+      if (!(error instanceof StoreError)) throw error;
+      request.finish(error);
+    }
+  }
+
+  /** @param output the results that were captured when the entry was applied, if any. */
+  #reply(write: Write, packed: PackedOutcome, output: Output | null): void {
+    const { txn, request, options } = write;
+    const outcome = unpackOutcome(packed);
+    if (outcome === Outcome.denied) return request.finish(this.#explainDenial(write));
+    if (outcome > Outcome.comparedFalse || !hasResults(txn))
+      return request.finish(createReply(packed, none));
+    if (output !== null && (output.results !== null || output.isDropped)) {
+      this.#config.access.chargeReply(output.bytes, request.controller);
+      return request.finish(createReply(packed, output.results));
+    }
+    // A retry. Its results follow from the state before the first attempt.
+    const revision = revisionBefore(packed);
+    if (revision < 1) return request.finish(createReply(packed, null));
+    const done: LocalRead["done"] = (again, _revision, results) =>
+      request.finish(createReply(packed, again === outcome ? results : null));
+    const succeeded = outcome === Outcome.ok;
+    this.#localReads.run({ txn, revision, succeeded, options, request, done });
+  }
+
+  #explainDenial({ txn, request }: Write): StoreError {
+    const { access, state } = this.#config;
+    const check: AccessCheck = (user) =>
+      checkTxn(txn, user, state.machine.leases) ?? {
+        permission: "write",
+        target: "a key that the request affects",
+      };
+    const rejection = access.check("Write", check, request.controller, 0);
+    return rejection === null || rejection.status === RpcStatus.RESOURCE_EXHAUSTED
+      ? StoreError.of("denied", "the user lacked a permission when the write was applied")
+      : StoreError.from(rejection);
+  }
+
+  // --- calls that only the leader can serve
+
+  #keepAlive(
+    message: KeepAliveRequest,
+    request: PendingRequest<readonly number[]>,
+    options: RequestOptions,
+  ): void {
+    const { raft, state, keepAlives, requests } = this.#config;
+    const received = ({ outcome, ttlMs }: KeepAliveReply): void => {
+      if (outcome === Outcome.ok) request.finish(ttlMs);
+      else if (options.redirects === true) request.finish(notLeaderError);
+      else requests.retry(request, () => this.#keepAlive(message, request, options));
+    };
+    if (raft.getState().isLeader) {
+      const check: AccessCheck = (user) => checkLeases(message.leases, user, state.machine.leases);
+      return this.#whenCurrent(request, options, () => {
+        if (this.#isAllowed("KeepAlive", check, 0, request)) keepAlives.call(message, received);
+      });
+    }
+    if (options.redirects === true) request.finish(notLeaderError);
+    else this.#callLeader(keepAliveMethod, message, request, received);
+  }
+
+  #callLeader<Req, Res>(
+    method: MethodDescriptor<Req, Res>,
+    message: Req,
+    request: PendingRequest,
+    received: (reply: Res) => void,
+  ): void {
+    const { access, forwarding, requests } = this.#config;
+    const { controller } = request;
+    // The leader cannot see how the client is connected.
+    const { rejection } = access.getUserForStatus(controller.origin);
+    if (rejection !== null && !access.users.isAuthEnabled)
+      return request.finish(StoreError.from(rejection));
+    const client = { credential: access.getCredential(controller), peer: controller.peer };
+    forwarding.callLeader(method, message, client, request.timeLeftMs).then(received, (error) => {
+      if (error instanceof RpcError && !retriedStatuses.has(error.status))
+        request.finish(StoreError.from({ status: error.status, text: error.message }));
+      else requests.retry(request, () => this.#callLeader(method, message, request, received));
+    });
+  }
+}
+
+function createReply(packed: PackedOutcome, results: StoreReply["results"]): StoreReply {
+  return { outcome: unpackOutcome(packed), revision: unpackRevision(packed), results, ageMs: 0 };
+}

@@ -1,0 +1,64 @@
+import { RpcError, RpcStatus, withoutStack } from "../../rpc/api/status.js";
+import type { RequestRejection } from "../access/users.js";
+
+const statuses = {
+  // --- the request had no effect
+  /** The request is malformed. */
+  invalid: RpcStatus.INVALID_ARGUMENT,
+  /** The write does not fit in a log entry. */
+  tooLarge: RpcStatus.INVALID_ARGUMENT,
+  unauthenticated: RpcStatus.UNAUTHENTICATED,
+  denied: RpcStatus.PERMISSION_DENIED,
+  /** A rate limit or a queue is exhausted. A later attempt may succeed. */
+  overloaded: RpcStatus.RESOURCE_EXHAUSTED,
+  /** The storage quota is exceeded, or the leader's disk is nearly full. */
+  storageFull: RpcStatus.RESOURCE_EXHAUSTED,
+  /** The cluster's current state or mode does not allow the request. */
+  unsupported: RpcStatus.FAILED_PRECONDITION,
+  /** This node cannot serve the request, and `RequestOptions.redirects` is set or the leader may be a C++ node. */
+  notLeader: RpcStatus.UNAVAILABLE,
+
+  // --- a write may have been applied, or may still be
+  /** `requestTimeoutMs` has elapsed. */
+  timeout: RpcStatus.UNAVAILABLE,
+  leaderChanged: RpcStatus.UNAVAILABLE,
+  /** The node is starting, stopping or cut off. */
+  unavailable: RpcStatus.UNAVAILABLE,
+  /** The client canceled the call, or its deadline has passed. */
+  canceled: RpcStatus.CANCELLED,
+  internal: RpcStatus.INTERNAL,
+} as const;
+
+export type StoreErrorReason = keyof typeof statuses;
+
+const reasonsByStatus = new Map<RpcStatus, StoreErrorReason>([
+  [RpcStatus.INVALID_ARGUMENT, "invalid"],
+  [RpcStatus.UNAUTHENTICATED, "unauthenticated"],
+  [RpcStatus.PERMISSION_DENIED, "denied"],
+  [RpcStatus.RESOURCE_EXHAUSTED, "overloaded"],
+  [RpcStatus.FAILED_PRECONDITION, "unsupported"],
+  [RpcStatus.UNAVAILABLE, "unavailable"],
+]);
+
+/** A failed `Store` call. Front ends map the `reason` to their own errors. */
+export class StoreError extends RpcError {
+  readonly reason: StoreErrorReason;
+
+  private constructor(reason: StoreErrorReason, message: string, options?: ErrorOptions) {
+    super(statuses[reason], message, options);
+    this.reason = reason;
+  }
+
+  static of(reason: StoreErrorReason, message: string, options?: ErrorOptions): StoreError {
+    return withoutStack(() => new StoreError(reason, message, options));
+  }
+
+  static from({ status, text }: RequestRejection): StoreError {
+    return StoreError.of(reasonsByStatus.get(status) ?? "internal", text);
+  }
+}
+
+export const notLeaderError = StoreError.of(
+  "notLeader",
+  "this node is not the leader: try another node",
+);

@@ -1,0 +1,86 @@
+/** Performs the writes of a transaction that `Evaluation` has accepted. None of them can fail. */
+import { toLatin1 } from "../../lib/bytes.js";
+import { keysPerStep, type Job } from "../../lib/scheduler.js";
+import { OperationKind, type KvOperation } from "../../proto/keyValue.js";
+import { replicated } from "../../proto/limits.js";
+import { copyBytes } from "../store/freshBytes.js";
+import { bytesPerKey } from "./cost.js";
+import type { KeyValueState } from "./results.js";
+
+const decimalInteger = /^(0|-?[1-9][0-9]{0,15})$/;
+/** Maximum length of a safe integer in decimal, including the sign. */
+const maxDigits = 17;
+
+/**
+ * The changes stay invisible until the caller commits them.
+ * @param timeMs the log time.
+ * @param user the name of the user, who owns the leases that are granted.
+ */
+export function* applyWrites(
+  writes: readonly KvOperation[],
+  state: KeyValueState,
+  timeMs: number,
+  user: string,
+): Job {
+  const { data, leases } = state;
+  let work = 0;
+  for (const write of writes) {
+    const { kind, key, value, lease } = write;
+    const { size } = data;
+    switch (kind) {
+      case OperationKind.put: {
+        // Copy a value that is kept, because `put` may move the memory that it points into.
+        const stored = write.keepValue ? copyBytes(data.peek(key)!) : value;
+        data.put(key, stored, getLease(write, state, timeMs));
+        work += stored.length / bytesPerKey;
+        break;
+      }
+      case OperationKind.append:
+        data.append(key, value, replicated.maxValueBytes);
+        work += data.peek(key)!.length / bytesPerKey;
+        break;
+      case OperationKind.add: {
+        const old = data.newest(key);
+        data.put(key, addInteger(old?.value, write.number)!, old?.lease ?? 0);
+        break;
+      }
+      case OperationKind.delete:
+        if (write.end.length === 0) data.delete(key);
+        else while (data.deleteSome(write, keysPerStep) === keysPerStep) yield;
+        break;
+      case OperationKind.grant:
+        leases.grant(lease, write.ttlMs, timeMs, data.revision, user);
+        break;
+      case OperationKind.revoke:
+        yield* leases.end(leases.find(lease), data);
+        break;
+      case OperationKind.compact:
+        data.compact(write.number);
+        break;
+      case OperationKind.read:
+      case OperationKind.txn:
+        break;
+      default:
+        kind satisfies never;
+    }
+    work += 1 + Math.abs(size - data.size);
+    if (work < keysPerStep) continue;
+    work = 0;
+    yield;
+  }
+}
+
+/** Returns the lease handle for a put, creating a private lease if it has a TTL. */
+function getLease(put: KvOperation, { data, leases }: KeyValueState, timeMs: number): number {
+  if (put.keepLease) return data.newest(put.key)?.lease ?? 0;
+  if (put.lease.length > 0) return leases.find(put.lease);
+  return put.ttlMs > 0 ? leases.createPrivate(put.ttlMs, timeMs) : 0;
+}
+
+/** Adds to a decimal integer, or to 0 if `value` is missing. Returns null unless both it and the sum are safe integers. */
+export function addInteger(value: Uint8Array | undefined, amount: number): Uint8Array | null {
+  const text = value === undefined ? "0" : value.length > maxDigits ? "" : toLatin1(value);
+  const stored = decimalInteger.test(text) ? Number(text) : Number.NaN;
+  if (!Number.isSafeInteger(stored) || !Number.isSafeInteger(stored + amount)) return null;
+  return Buffer.from(String(stored + amount), "latin1");
+}

@@ -1,0 +1,109 @@
+/**
+ * The one interface through which front ends reach the key-value store. They translate requests and errors; validation,
+ * permissions, limits, deadlines and forwarding happen behind it, in the same order for all of them.
+ */
+import type {
+  KeepAliveRequest,
+  Outcome,
+  ReadRequest,
+  WatchRequest,
+  WriteRequest,
+} from "../proto/keyValue.js";
+import type { Init } from "../proto/keyValueCodecs.js";
+import type { MethodDescriptor, StreamSource } from "../rpc/api/service.js";
+import type { MprpcController } from "../rpc/mprpcController.js";
+import type { StoreError } from "./service/storeError.js";
+import type { EncodedResult, EntryFormat } from "./state/results.js";
+
+export { StoreError, type StoreErrorReason } from "./service/storeError.js";
+export type { EncodedResult, EntryFormat };
+
+/** Called exactly once, possibly synchronously. Send large results before returning: their memory is accounted until then. */
+export type StoreCallback<Reply> = (reply: Reply | StoreError) => void;
+
+export interface RequestOptions {
+  /**
+   * For clients that find the leader themselves: fail with `notLeader` instead of forwarding the request or waiting for
+   * a leader, and with `leaderChanged` instead of proposing a write again.
+   */
+  readonly redirects?: boolean;
+}
+
+export interface ResultOptions extends RequestOptions {
+  readonly format: EntryFormat;
+  /** Lowers the setting `maxResultBytes`, for a front end whose replies are limited. */
+  readonly maxResultBytes?: number;
+  /** `range` only: truncate the results at this size and set `more`, instead of failing at `maxResultBytes`. */
+  readonly maxPageBytes?: number;
+  /** `txn` only: if the transaction cannot write, serve it from this node's state, however old. */
+  readonly stale?: boolean;
+}
+
+export interface StoreReply {
+  /** Unless it is `ok` or `comparedFalse`, nothing was changed. Never `wrongLeader` or `denied`, which are errors. */
+  readonly outcome: Outcome;
+  /** The revision after a write, or that was read. With `compacted`, the oldest readable one. */
+  readonly revision: number;
+  /**
+   * One result per executed operation. Empty if the request failed, or if none of its operations has a result. Null if
+   * a write was applied but this node lacks the memory or the history to report its results.
+   */
+  readonly results: readonly EncodedResult[] | null;
+  /** For a read with `maxAgeMs`: an upper bound on its staleness. Otherwise 0. */
+  readonly ageMs: number;
+}
+
+/**
+ * Every method works on any node. The controller supplies the principal, in its `origin`, and cancellation, which
+ * includes the client's deadline. It is never failed by the store, so it can be used for several calls. No call waits
+ * for the cluster for longer than `requestTimeoutMs`.
+ */
+export interface Store {
+  /**
+   * Executes a transaction atomically. One that can write becomes one log entry and is applied at most once, even
+   * without a session. The callback runs when this node has applied it.
+   */
+  txn(
+    request: Init<WriteRequest>,
+    controller: MprpcController,
+    options: ResultOptions,
+    done: StoreCallback<StoreReply>,
+  ): void;
+
+  /** Reads ranges at one revision. Without reads it is a read barrier, which any authenticated user may call. */
+  range(
+    request: ReadRequest,
+    controller: MprpcController,
+    options: ResultOptions,
+    done: StoreCallback<StoreReply>,
+  ): void;
+
+  /** @throws StoreError if the request is invalid or denied. */
+  watch(request: WatchRequest, controller: MprpcController): StreamSource;
+
+  /** Renews leases. The reply is `KeepAliveReply.ttlMs`. */
+  keepAlive(
+    request: KeepAliveRequest,
+    controller: MprpcController,
+    options: RequestOptions,
+    done: StoreCallback<readonly number[]>,
+  ): void;
+
+  /**
+   * Calls an idempotent unary method of the leader's other services, such as `Access` and `Cluster`, as the controller's
+   * principal. It is retried until a leader responds.
+   */
+  callLeader<Req, Res>(
+    method: MethodDescriptor<Req, Res>,
+    request: Req,
+    controller: MprpcController,
+    done: StoreCallback<Res>,
+  ): void;
+}
+
+/** Adapts a call to a promise: `await toPromise((done) => store.txn(..., done))`. Rejects with a `StoreError`. */
+export function toPromise<Reply>(call: (done: StoreCallback<Reply>) => void): Promise<Reply> {
+  return new Promise((resolve, reject) =>
+    call((reply) => (reply instanceof Error ? reject(reply) : resolve(reply))),
+  );
+}
