@@ -109,6 +109,14 @@ export class Scheduler {
     this.#schedule();
   }
 
+  /** Discards all accounting. A simulation calls this when it replaces the clock, so that its runs are independent. */
+  resetBudget(): void {
+    this.#requestsUntilCheck = requestsPerClockCheck;
+    this.#tickEndMs = null;
+    this.#chargedMs = 0;
+    this.#isSpent = this.#isUrgentTurn = this.#isScheduled = false;
+  }
+
   #enqueue(owner: unknown, step: Step): void {
     let queue = this.#queues.get(owner);
     if (queue === undefined) this.#queues.set(owner, (queue = new Fifo()));

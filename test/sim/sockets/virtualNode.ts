@@ -1,6 +1,7 @@
 import net from "node:net";
 import { syncBuiltinESMExports } from "node:module";
 import { EventEmitter } from "node:events";
+import { scheduler } from "../../../rpc/connection/threadScheduler.js";
 import type { Prng } from "../../support/prng.js";
 import type { VirtualClock } from "../../support/virtualClock.js";
 import { toEndpoint, port, type SimProcess, type SimSocket, type SimTcp } from "./simTcp.js";
@@ -65,6 +66,7 @@ export class VirtualNode {
   }
 
   install(): void {
+    scheduler.resetBudget();
     const setTimer = (task: (...args: unknown[]) => void, ms = 0, ...args: unknown[]) =>
       new VirtualTimer(this.#after(Math.max(1, ms), () => task(...args)));
     Object.assign(globalThis, {
@@ -87,6 +89,7 @@ export class VirtualNode {
   }
 
   uninstall(): void {
+    scheduler.resetBudget();
     const { setTimeout, clearTimeout, setImmediate, random, connect, createServer } = real;
     Object.assign(globalThis, { setTimeout, clearTimeout, setImmediate });
     process.nextTick = real.nextTick;
