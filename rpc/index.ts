@@ -48,6 +48,7 @@ export { RpcError, RpcStatus } from "./api/status.js";
 export type { ErrorDetail, RpcErrorOptions, RpcStatusName } from "./api/status.js";
 export { interceptChannel } from "./client/interceptChannel.js";
 export type { MessageStream } from "./client/messageStream.js";
+export type { Authenticator } from "./server/admission.js";
 export type { ServerErrorContext } from "./server/serverErrors.js";
 export { traceChannel, traceService } from "./tracing.js";
 export { TlsFiles } from "./tls/tlsFiles.js";

@@ -19,6 +19,11 @@ export const rpcTable = {
     4 * MiB + 64 * KiB,
     "Maximum size of a client request, including its keys and values.",
   ),
+  /** Bounds the memory and time that decoding takes. Peers are exempt. */
+  maxRequestFields: count(
+    131_072,
+    "Maximum number of protobuf fields in a client request, including those of nested messages.",
+  ),
   /** Maximum size of a request from an authenticated peer. Must fit the largest WAL record (32 MiB). */
   maxPeerRequestBytes: size(32 * MiB + 64 * KiB),
   maxReplyBytes: size(17 * MiB),
@@ -33,6 +38,11 @@ export const rpcTable = {
   maxTotalCallsInFlight: count(
     65_536,
     "Maximum number of in-flight requests across all clients. Additional requests are rejected.",
+  ),
+  /** Includes incomplete requests and those of open streams. Each connection may still hold 16 KiB at the limit. */
+  maxTotalRequestBytes: size(
+    256 * MiB,
+    "Maximum memory for in-flight requests across all clients. Additional requests are rejected.",
   ),
   /** Calls that a client queues once `maxCallsInFlight` is reached. Additional calls fail. */
   maxQueuedCalls: integer(65_536, 0, 1_000_000),

@@ -1,17 +1,16 @@
 import { checkOptionNames, toOptionNames, type OptionNames } from "../lib/optionNames.js";
 import type { Interceptor } from "./api/interceptor.js";
 import { rpcDefaults, rpcLimits, resolveRpcOptions, type RpcOptions } from "./options.js";
+import { SharedLimits, type Authenticator } from "./server/admission.js";
 import type { ProviderContext } from "./server/callRunner.js";
 import { interceptService } from "./server/interceptService.js";
 import {
   Listener,
   type Address,
-  type ConnectionCount,
   type ListenerOwner,
   type ListenerTraffic,
 } from "./server/listener.js";
 import { MethodTable } from "./server/methodTable.js";
-import { CallLoad } from "./server/serverCall.js";
 import { ServerConnection, type ServerConnectionOwner } from "./server/serverConnection.js";
 import type { ServerErrorContext } from "./server/serverErrors.js";
 import type { MethodDescriptor, RpcService, ServiceDescriptor } from "./api/service.js";
@@ -26,12 +25,21 @@ export interface RpcProviderOptions extends Partial<RpcOptions> {
   readonly tls?: ServerTlsOptions;
   /** Interceptors that wrap every call of every service, outermost first. */
   readonly interceptors?: readonly Interceptor[];
+  /** Classifies each caller before its request is read. Default: no caller needs to authenticate. */
+  readonly authenticate?: Authenticator;
+  /**
+   * Another provider whose `maxConnections`, `maxTotalCallsInFlight`, `maxTotalRequestBytes` and budget for
+   * unauthenticated callers also cover this provider's clients.
+   */
+  readonly sharesLimitsWith?: RpcProvider;
 }
 
 const optionNames: OptionNames<RpcProviderOptions> = {
   onError: true,
   tls: true,
   interceptors: true,
+  authenticate: true,
+  sharesLimitsWith: true,
   ...toOptionNames(rpcDefaults),
 };
 
@@ -48,8 +56,6 @@ export interface SharedProvider extends ProviderContext {
   readonly interceptors: readonly Interceptor[];
   /** One listener per port that serves the services. */
   readonly listeners: { readonly traffic: ListenerTraffic }[];
-  /** The listeners whose connections count toward `maxConnections`. */
-  readonly group: ConnectionCount[];
 }
 
 /** The RPC server: serves registered services on a port. */
@@ -62,17 +68,18 @@ export class RpcProvider {
   constructor(providerOptions: RpcProviderOptions = {}) {
     checkOptionNames("RpcProvider", providerOptions, optionNames);
     checkOptionNames("tls", providerOptions.tls ?? undefined, serverTlsOptionNames);
-    const { onError = () => {}, tls = null, interceptors = [], ...limits } = providerOptions;
-    const options = resolveRpcOptions(limits);
+    const { onError = () => {}, tls = null, interceptors = [] } = providerOptions;
+    const options = resolveRpcOptions(providerOptions);
     this.shared = {
       options,
       methods: new MethodTable(),
-      load: new CallLoad(options.maxTotalCallsInFlight),
+      limits: providerOptions.sharesLimitsWith?.shared.limits ?? new SharedLimits(options),
+      authenticate: providerOptions.authenticate ?? null,
+      load: { rejected: 0 },
       onError,
       tls,
       interceptors,
       listeners: [],
-      group: [],
     };
     this.#listener = new Listener(this.#listenerOwner, tls);
     this.shared.listeners.push(this.#listener);
@@ -85,11 +92,11 @@ export class RpcProvider {
 
   /** Number of clients counted toward `maxConnections`, including gRPC clients. */
   get clients(): number {
-    return this.shared.group.reduce((sum, { clients }) => sum + clients, 0);
+    return this.shared.limits.listeners.reduce((sum, { clients }) => sum + clients, 0);
   }
 
   get maxConnections(): number {
-    return this.shared.options.maxConnections;
+    return this.shared.limits.options.maxConnections;
   }
 
   /** Cumulative call and traffic statistics, including gRPC. */
@@ -146,7 +153,7 @@ export class RpcProvider {
   }
 
   get #listenerOwner(): ListenerOwner<ServerConnection> {
-    const { options, group, methods, onError } = this.shared;
+    const { options, limits, methods, onError } = this.shared;
     const owner: ServerConnectionOwner = {
       ...this.shared,
       onPrivileged: (connection) => this.#listener.onPrivileged(connection),
@@ -154,7 +161,7 @@ export class RpcProvider {
     };
     return {
       options,
-      group,
+      limits,
       get authenticates() {
         return methods.authenticates;
       },

@@ -14,6 +14,7 @@ import {
   type HttpAuthConfig,
   type HttpCaller,
 } from "./httpAuth.js";
+import { limitConnections } from "./limitConnections.js";
 
 /** Handles requests for one path. A string result is sent as plain text, anything else as JSON. */
 export type Handler = (query: URLSearchParams, visitor: HttpCaller) => unknown;
@@ -84,7 +85,7 @@ export class AdminServer {
       });
       this.#server = server;
     }
-    this.#server.maxConnections = maxConnections;
+    limitConnections(this.#server, maxConnections);
     this.#server.requestTimeout = maxRequestMs;
     this.#server.headersTimeout = maxRequestMs;
   }

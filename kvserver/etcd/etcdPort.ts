@@ -20,6 +20,7 @@ import { MprpcChannel, type MprpcChannelOptions } from "../../rpc/mprpcChannel.j
 import type { KvServer } from "../kvServer.js";
 import { nodeDefaults, type NodeOptions } from "../options.js";
 import type { NodeSecurity } from "../process/nodeSecurity.js";
+import { createEtcdAuthenticator } from "./authenticate.js";
 import { AuthService } from "./authService.js";
 import { ClusterService } from "./clusterService.js";
 import { ElectionService } from "./electionService.js";
@@ -36,9 +37,7 @@ import { WatchService } from "./watchService.js";
 export interface EtcdPortConfig {
   readonly options: Partial<NodeOptions>;
   readonly rpc: Partial<RpcOptions>;
-  /**
-   * The provider on the node's main port. Both ports share one connection limit, to leave file descriptors for the WAL.
-   */
+  /** The provider on the node's main port. Both ports share its limits on connections, calls and memory. */
   readonly nodeProvider: RpcProvider;
   readonly security: Pick<NodeSecurity, "serverTls" | "exposesDataAt">;
   readonly log: Logger;
@@ -70,7 +69,6 @@ export class EtcdPort {
       raft,
       kvServer,
       calls: this.#calls,
-      tokens,
       clientUrlOf,
       maxWatches,
     });
@@ -78,6 +76,8 @@ export class EtcdPort {
     const provider = new RpcProvider({
       ...rpc,
       ...(tls && { tls }),
+      authenticate: createEtcdAuthenticator(kvServer.access, tokens),
+      sharesLimitsWith: config.nodeProvider,
       onError: createCallErrorLogger(log, "etcd API call failed"),
     });
     const services = [
@@ -93,7 +93,7 @@ export class EtcdPort {
     for (const service of services)
       provider.notifyService(traceService(new LeaderCheck(service, raft)));
     this.#provider = provider;
-    this.#server = new GrpcServer(provider, { countsWith: config.nodeProvider });
+    this.#server = new GrpcServer(provider);
   }
 
   get load(): ProviderLoad {

@@ -20,7 +20,7 @@ import {
 } from "../../proto/keyValueCodecs.js";
 import type { Raft } from "../../raft/raft.js";
 import type { MethodDescriptor, StreamSource } from "../../rpc/api/service.js";
-import { RpcError } from "../../rpc/api/status.js";
+import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { MprpcController, type CallOrigin } from "../../rpc/mprpcController.js";
 import { ByteWriter, encodeMessage } from "../../rpc/protobuf/byteWriter.js";
 import type { KvServer } from "../kvServer.js";
@@ -34,10 +34,9 @@ import type { etcdserverpb } from "./gen/messages.js";
 import { bytesOf, LargeReads } from "./largeReads.js";
 import { LeaderPut, plainPut } from "./leaderPut.js";
 import { callLocally } from "./localCalls.js";
-import type { Tokens } from "./tokens.js";
+import { toAuthError } from "./authenticate.js";
 
 export interface StoreConfig {
-  readonly tokens: Tokens;
   /** Maps a node's peer address to its etcd client URL. */
   readonly clientUrlOf: (address: string) => string;
   readonly raft: Raft;
@@ -357,17 +356,11 @@ export class Store {
    * Returns the call's origin, with the principal identified by its token.
    * @throws RpcError if the token is invalid.
    */
-  #originOf(controller: MprpcController): CallOrigin {
-    const { origin } = controller;
-    const { users } = this.kvServer.access;
-    if (!users.isAuthEnabled) return origin;
-    const shown = controller.metadata.find(({ key }) => key === "token" || key === "authorization");
-    if (shown === undefined) return origin;
-    const principal = this.#config.tokens.principalOf(Buffer.from(shown.value).toString());
-    // Report an invalid token, the only error on which clients reauthenticate (for example, after a password reset).
-    if (principal === null || principal.resolve(users).rejection !== null)
-      throw etcdError("invalidToken");
-    return { ...origin, principal };
+  #originOf({ origin }: MprpcController): CallOrigin {
+    const { rejection } = this.kvServer.access.getUserForStatus(origin);
+    if (rejection?.status === RpcStatus.UNAUTHENTICATED && origin.principal !== undefined)
+      throw toAuthError(origin, rejection);
+    return origin;
   }
 
   #readOnce(request: Init<ReadRequest>, origin: CallOrigin): Promise<KvReply> {

@@ -1,12 +1,30 @@
 import { toHex } from "../../lib/bytes.js";
 import { computeMac, isSameMac } from "../../raft/transport/secrets.js";
+import { RpcStatus } from "../../rpc/api/status.js";
 import { unavailable } from "../access/accessControl.js";
 import { UserPrincipal } from "../access/clients.js";
+import { createDeniedUser, type User, type Users } from "../access/users.js";
 
 /** Token lifetime. etcd clients reauthenticate when their token expires. */
 const tokenMs = 3_600_000;
 /** Capacity of the token cache. The oldest token is evicted, and verified again on its next use. */
 const maxKnown = 10_000;
+
+const revokedToken = createDeniedUser(RpcStatus.UNAUTHENTICATED, "token is no longer valid");
+
+/** A stream keeps its principal after the token expires, but not after a member's removal has replaced the secret. */
+export class TokenPrincipal extends UserPrincipal {
+  readonly #isCurrent: () => boolean;
+
+  constructor(name: string, secretId: Uint8Array, isCurrent: () => boolean) {
+    super(name, secretId);
+    this.#isCurrent = isCurrent;
+  }
+
+  override resolve(users: Users): User {
+    return this.#isCurrent() ? super.resolve(users) : revokedToken;
+  }
+}
 
 /**
  * Issues and verifies auth tokens. A token identifies the user and the password used to log in, and is signed with the
@@ -39,21 +57,27 @@ export class Tokens {
     if (secret === undefined) return null;
     if (secret !== this.#checkedWith) this.#known.clear();
     this.#checkedWith = secret;
-    const known = this.#known.get(token) ?? readToken(token, secret);
+    const known = this.#known.get(token) ?? readToken(token, secret, this.#getSecret);
     if (known === null || known.untilMs < Date.now()) return null;
+    if (this.#known.has(token)) return known.principal;
     if (this.#known.size >= maxKnown) this.#known.delete(this.#known.keys().next().value!);
     this.#known.set(token, known);
     return known.principal;
   }
 }
 
-function readToken(token: string, secret: string): Known | null {
+function readToken(
+  token: string,
+  secret: string,
+  getSecret: () => string | undefined,
+): Known | null {
   const [, text, signature] = /^([\w-]+)\.([0-9a-f]{64})$/.exec(token) ?? [];
   if (text === undefined) return null;
   if (!isSameMac(computeMac(secret, "token", text), Buffer.from(signature!, "hex"))) return null;
   const content = Buffer.from(text, "base64url").toString();
   const [name, secretId, untilMs] = JSON.parse(content) as [string, string, number];
-  return { principal: new UserPrincipal(name, Buffer.from(secretId, "hex")), untilMs };
+  const isCurrent = (): boolean => getSecret() === secret;
+  return { principal: new TokenPrincipal(name, Buffer.from(secretId, "hex"), isCurrent), untilMs };
 }
 
 interface Known {

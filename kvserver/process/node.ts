@@ -15,6 +15,7 @@ import { rpcDefaults } from "../../rpc/options.js";
 import { RpcProvider, type ProviderLoad } from "../../rpc/rpcProvider.js";
 import { traceService } from "../../rpc/tracing.js";
 import { HealthService, ReflectionService } from "../../rpc/services/index.js";
+import { createAuthenticator } from "../access/authenticate.js";
 import { mixedNoop } from "../cpp/mixedCluster.js";
 import { KvServer } from "../kvServer.js";
 import { NodeAdmin } from "../admin/nodeAdmin.js";
@@ -53,6 +54,8 @@ const maxHandoverMs = 500;
 /** C++ nodes send all of a follower's missing entries in one request, so they need higher limits. */
 const cppConnections = {
   maxRequestBytes: maxCppRequestBytes,
+  maxRequestFields: 1_000_000,
+  maxTotalRequestBytes: 32 * maxCppRequestBytes,
   firstRequestTimeoutMs: cppFirstRequestTimeoutMs,
 };
 const drainPollMs = 50;
@@ -131,6 +134,7 @@ export class KvNode {
       ...(cppCluster === null ? {} : cppConnections),
       ...settings.rpc,
       maxConnections: getMaxConnections(settings, log),
+      authenticate: createAuthenticator(kvServer.access),
       onError: createCallErrorLogger(log, "RPC handler failed"),
     });
     const node = new KvNode(raft, kvServer, provider, persister);

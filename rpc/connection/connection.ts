@@ -46,8 +46,8 @@ type Slice = Uint8Array[];
 export class Connection {
   readonly socket: Socket;
   readonly #owner: ConnectionOwner;
-  readonly #maxOutputBytes: number;
-  readonly #slowReaderTimeoutMs: number;
+  /** Read on each use, because a server raises them when its client authenticates. */
+  readonly #limits: Pick<RpcOptions, "maxOutputBytes" | "slowReaderTimeoutMs">;
 
   #writer: ByteWriter | null = null;
   #flushPlanned = false;
@@ -83,8 +83,7 @@ export class Connection {
   ) {
     this.socket = socket;
     this.#owner = owner;
-    this.#maxOutputBytes = options.maxOutputBytes;
-    this.#slowReaderTimeoutMs = options.slowReaderTimeoutMs;
+    this.#limits = options;
     socket.setNoDelay(true);
     socket.setKeepAlive(true, tcpKeepAliveMs);
     socket.on("data", (chunk: Buffer) => owner.onData(chunk));
@@ -106,7 +105,7 @@ export class Connection {
 
   /** True if buffered output alone exceeds `maxOutputBytes`. */
   get outputOverLimit(): boolean {
-    return this.#full && this.outputBytes > this.#maxOutputBytes;
+    return this.#full && this.outputBytes > this.#limits.maxOutputBytes;
   }
 
   /** Bytes passed to the socket: an upper bound on what the peer has received. */
@@ -193,7 +192,7 @@ export class Connection {
     const writer = (this.#writer ??= borrowWriter());
     // Apply backpressure now, not at the flush: much more output may follow in this tick.
     const waiting = this.#busy ? this.outputBytes : writer.length;
-    if (!this.#full && waiting > this.#maxOutputBytes) this.updateFull();
+    if (!this.#full && waiting > this.#limits.maxOutputBytes) this.updateFull();
     return writer;
   }
 
@@ -343,7 +342,9 @@ export class Connection {
     const slow = this.socket.writableLength > 0;
     const bytes = slow ? waiting + (this.#owner.expectedBytes ?? 0) : waiting;
     // Hysteresis: stay full until half of the output has drained, to avoid flapping on every write.
-    const full = this.#full ? bytes > this.#maxOutputBytes / 2 : bytes > this.#maxOutputBytes;
+    const full = this.#full
+      ? bytes > this.#limits.maxOutputBytes / 2
+      : bytes > this.#limits.maxOutputBytes;
     if (full !== this.#full) {
       this.#full = full;
       if (!this.#closed) this.#owner.onOutputFull(full);
@@ -363,8 +364,8 @@ export class Connection {
     this.#slowTimer = null;
     if (!watch || this.#closed) return;
     this.#slowTimer = setTimeout(() => {
-      this.reset(new Error(`peer stopped reading for ${this.#slowReaderTimeoutMs} ms`));
-    }, this.#slowReaderTimeoutMs);
+      this.reset(new Error(`peer stopped reading for ${this.#limits.slowReaderTimeoutMs} ms`));
+    }, this.#limits.slowReaderTimeoutMs);
     this.#slowTimer.unref();
   }
 

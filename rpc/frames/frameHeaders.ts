@@ -230,6 +230,15 @@ class EntryFields {
     this.#tag = tag;
   }
 
+  get count(): number {
+    return this.#count;
+  }
+
+  /** The size of the copy that `keep` makes. */
+  get keptBytes(): number {
+    return this.#count === 0 ? 0 : this.#end - this.#start;
+  }
+
   clear(): void {
     if (this.#count === 0) return;
     this.#bytes = emptyBuffer;

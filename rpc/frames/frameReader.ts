@@ -11,6 +11,8 @@ export interface FrameSink<Header extends FrameHeader> {
   onFrame(header: Header, bytes: Buffer, start: number, end: number): void;
   /** Called when a frame's body exceeds the limit. The reader skips it without buffering. */
   onOversized(header: Header): void;
+  /** Called before a body that spans chunks is buffered. If it returns false, the reader skips the body. */
+  admitBody?(header: Header): boolean;
   /** Called on malformed input. The reader stops, because it cannot resynchronize. */
   onGarbage(reason: string): void;
 }
@@ -174,7 +176,8 @@ export class FrameReader<Header extends FrameHeader> {
       this.#sink.onFrame(this.#header, chunk, position, bodyEnd);
       return bodyEnd;
     }
-    this.#stage = "body";
+    this.#stage = this.#sink.admitBody?.(this.#header) === false ? "skip" : "body";
+    this.#skipBytes = bodySize;
     return position;
   }
 

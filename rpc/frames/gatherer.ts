@@ -57,3 +57,10 @@ export class Gatherer {
     this.#bytes = grown;
   }
 }
+
+/** Copies part of a received chunk into a buffer of its own, which pins neither the chunk nor Node's buffer pool. */
+export function copyOut(chunk: Buffer, start: number, end: number): Buffer {
+  const copy = Buffer.allocUnsafeSlow(end - start);
+  chunk.copy(copy, 0, start, end);
+  return copy;
+}

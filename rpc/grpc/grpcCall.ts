@@ -1,12 +1,14 @@
 import { streamsReplies, streamsRequests } from "../api/service.js";
 import { RpcError, RpcStatus } from "../api/status.js";
-import { streamMessageOverhead } from "../frames/framing.js";
+import { streamMessageOverhead, tooLarge } from "../frames/framing.js";
 import { noMetadata, type Metadata, type MprpcController } from "../mprpcController.js";
 import type { RpcOptions } from "../options.js";
-import { IncomingRequests, type RequestWindow } from "../server/incomingRequests.js";
+import { checkSize } from "../server/admission.js";
+import type { CallRunner } from "../server/callRunner.js";
+import type { RequestWindow } from "../server/incomingRequests.js";
 import type { RegisteredMethod } from "../server/methodTable.js";
 import { ServerCall, type ServerCallOwner } from "../server/serverCall.js";
-import { tooMuchMemory, unsendable } from "../server/serverErrors.js";
+import { unsendable } from "../server/serverErrors.js";
 import { StreamSender, type StreamSenderOwner } from "../streams/streamSender.js";
 import { okTrailers, replyHeaders, statusTrailers, withMetadata } from "./grpcHeaders.js";
 import {
@@ -21,6 +23,7 @@ import type { HeaderList, Http2Stream, Http2StreamOwner } from "./transport.js";
 
 export interface GrpcCallOwner extends ServerCallOwner {
   readonly options: RpcOptions;
+  readonly runner: CallRunner;
   /** Called when a call's single request, `bytes[start..end)`, has been received. */
   onRequested(call: GrpcCall, bytes: Buffer, start: number, end: number): void;
   /** Called when the client cancels the call. */
@@ -28,10 +31,10 @@ export interface GrpcCallOwner extends ServerCallOwner {
   /** Fails a call because of a client or handler error. The handler may still be running. */
   onBroken(call: GrpcCall, error: RpcError): void;
   /**
-   * Adjusts the count of buffered request bytes by `bytes`, which may be negative. Returns false if the limit is
-   * exceeded.
+   * Adjusts the count of buffered request bytes by `bytes`, which may be negative. Returns an error if a limit is
+   * exceeded, otherwise null.
    */
-  hold(bytes: number): boolean;
+  hold(bytes: number): RpcError | null;
   report(call: GrpcCall, error: unknown): void;
 }
 
@@ -73,7 +76,7 @@ export class GrpcCall
     if (!offered.streams) return;
     const { method } = offered;
     this.stream = {
-      requests: streamsRequests(method) ? new IncomingRequests(method.request, this) : null,
+      requests: streamsRequests(method) ? owner.runner.createRequests(this, this) : null,
       // HTTP/2 handles flow control, so the credit is unlimited.
       replies: streamsReplies(method) ? new StreamSender(this, this, Infinity) : null,
     };
@@ -81,19 +84,29 @@ export class GrpcCall
 
   onData(bytes: Buffer, start: number, end: number): void {
     if (this.replied) return;
-    const { maxRequestBytes } = this.#owner.options;
-    if (this.#frames === null && isOneMessage(bytes, start, end, maxRequestBytes)) {
-      this.onMessage(bytes, start + prefixBytes, end);
+    if (this.#frames === null && isOneMessage(bytes, start, end)) {
+      const error = this.checkSize(end - start - prefixBytes);
+      if (error === null) this.onMessage(bytes, start + prefixBytes, end);
+      else this.onBadFrame(error);
     } else {
-      this.#frames ??= new MessageFrames(this, maxRequestBytes);
+      this.#frames ??= new MessageFrames(this);
       this.#frames.push(bytes, start, end);
-      this.#hold();
     }
+    this.hold();
     this.#unacknowledgedBytes += end - start;
     this.#openWindow();
   }
 
+  checkSize(bytes: number): RpcError | null {
+    const { maxRequestBytes } = this.#owner.options;
+    return (
+      checkSize(this.offered, this.authError, bytes) ??
+      (bytes > maxRequestBytes ? tooLarge("request", bytes, maxRequestBytes) : null)
+    );
+  }
+
   onMessage(bytes: Buffer, start: number, end: number): void {
+    if (this.replied) return;
     const requests = this.stream?.requests;
     if (requests) {
       const error = requests.receive(bytes, start, end);
@@ -121,17 +134,19 @@ export class GrpcCall
   take(cost: number): void {
     this.#queued -= cost;
     if (this.replied) return;
-    this.#hold();
     this.#openWindow();
   }
 
-  /** Reports the current size of the buffered requests to the owner. */
-  #hold(): void {
+  /** Reports to the owner the memory that the `CallRunner` does not account for yet. */
+  hold(): void {
+    if (this.replied) return;
     const complete = this.#request === null ? 0 : this.#end - this.#start;
-    const bytes = this.#queued + complete + (this.#frames?.incompleteBytes ?? 0);
+    const bytes =
+      (this.begun ? 0 : this.overheadBytes) + complete + (this.#frames?.incompleteBytes ?? 0);
     const more = bytes - this.#held;
     this.#held = bytes;
-    if (more !== 0 && !this.#owner.hold(more)) this.onBadFrame(tooMuchMemory());
+    const error = more === 0 ? null : this.#owner.hold(more);
+    if (error !== null) this.onBadFrame(error);
   }
 
   /** Replenishes the client's window, unless the handler has a backlog of requests. */
@@ -167,6 +182,7 @@ export class GrpcCall
     if (this.#held > 0) this.#owner.hold(-this.#held);
     this.#held = 0;
     this.#request = null;
+    this.#frames = null;
   }
 
   sendReply(response: unknown): void {

@@ -1,6 +1,5 @@
 import type { Socket } from "node:net";
-import { decodePart } from "../api/service.js";
-import { RpcStatus, type RpcError } from "../api/status.js";
+import { RpcError, RpcStatus } from "../api/status.js";
 import { Fifo } from "../../lib/fifo.js";
 import { IdleTimer, type IdleTimerOwner } from "../connection/idleTimer.js";
 import { isSystemError } from "../connection/systemError.js";
@@ -8,6 +7,8 @@ import { acceptHttp2 } from "../http2/http2Connection.js";
 import { MprpcController, type CallOrigin } from "../mprpcController.js";
 import { rpcLimits, type RpcOptions } from "../options.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
+import { Account, unauthenticatedLimits } from "../server/admission.js";
+import { decoded } from "../server/decodeRequest.js";
 import {
   CallRunner,
   createOrigin,
@@ -16,7 +17,7 @@ import {
 } from "../server/callRunner.js";
 import type { AcceptedConnection, ClientLoad } from "../server/listener.js";
 import type { RegisteredMethod } from "../server/methodTable.js";
-import { shuttingDown, tooMuchMemory, undecodable } from "../server/serverErrors.js";
+import { shuttingDown, tooMuchMemory } from "../server/serverErrors.js";
 import { GrpcCall, type GrpcCallOwner } from "./grpcCall.js";
 import {
   readHead,
@@ -25,12 +26,13 @@ import {
   type HttpRejection,
   type RequestHead,
 } from "./grpcHeaders.js";
-import type {
-  HeaderList,
-  Http2Connection,
-  Http2ConnectionOwner,
-  Http2Stream,
-  Http2StreamOwner,
+import {
+  Http2Error,
+  type HeaderList,
+  type Http2Connection,
+  type Http2ConnectionOwner,
+  type Http2Stream,
+  type Http2StreamOwner,
 } from "./transport.js";
 
 export interface GrpcConnectionOwner extends ProviderContext {
@@ -44,6 +46,9 @@ interface WaitingRequest {
   readonly start: number;
   readonly end: number;
 }
+
+/** Includes the streams whose request is incomplete or whose response is unread, which are not calls in flight. */
+const maxUnauthenticatedStreams = unauthenticatedLimits.maxCalls + unauthenticatedLimits.maxStreams;
 
 const noHeaders: HeaderList = [];
 
@@ -88,7 +93,8 @@ export class GrpcConnection
   readonly #peer: string;
   readonly #origin: CallOrigin;
   readonly #http2: Http2Connection;
-  readonly #runner: CallRunner;
+  readonly #account: Account;
+  readonly runner: CallRunner;
   readonly #idle: IdleTimer;
   /** The last request's headers and their parsed form, cached because many clients resend the same ones. */
   #headers: HeaderList = noHeaders;
@@ -107,17 +113,26 @@ export class GrpcConnection
     this.#origin = {
       ...createOrigin(socket, this.#peer),
       isOutputFull: () => this.outputOverLimit,
-      whenFlushed: (callback) => this.#runner.afterReplies(() => this.#http2.whenFlushed(callback)),
+      whenFlushed: (callback) => this.runner.afterReplies(() => this.#http2.whenFlushed(callback)),
     };
-    this.#runner = new CallRunner(this.#peer, owner, this);
+    const account = new Account(owner.limits, owner.authenticate, () => {
+      this.#http2.destroy();
+      owner.onConnectionClosed(this);
+    });
+    this.#account = account;
+    this.runner = new CallRunner(this.#peer, owner, this, account);
     this.#idle = new IdleTimer(this);
     this.#idle.start(options.firstRequestTimeoutMs);
     const limits = {
       ...options,
+      get maxOutputBytes() {
+        return account.outputLimits.maxOutputBytes;
+      },
       maxStreams: options.maxCallsInFlight + options.maxStreams + rpcLimits.maxWaitingCalls,
       windowBytes: options.streamWindowBytes,
     };
     this.#http2 = acceptHttp2(socket, this, limits);
+    account.open(this.#origin);
   }
 
   end(): void {
@@ -129,7 +144,7 @@ export class GrpcConnection
    * INTERNAL.
    */
   reset(): void {
-    if (!this.#runner.endAll(shuttingDown())) {
+    if (!this.runner.endAll(shuttingDown())) {
       this.#http2.destroy();
       return;
     }
@@ -138,16 +153,16 @@ export class GrpcConnection
 
   get load(): ClientLoad {
     const { bytesRead, bytesWritten } = this.#socket;
-    const { begun: calls } = this.#runner;
+    const { begun: calls } = this.runner;
     return { origin: this.#origin, calls, receivedBytes: bytesRead, sentBytes: bytesWritten };
   }
 
   get callsRunning(): number {
-    return this.#runner.count;
+    return this.runner.count;
   }
 
   get callsBegun(): number {
-    return this.#runner.begun;
+    return this.runner.begun;
   }
 
   onIdle(): void {
@@ -160,20 +175,34 @@ export class GrpcConnection
       this.#headers = headers;
       this.#head = readHead(headers);
     }
-    const { path, timeoutMs, metadata, rejection } = this.#head;
-    if (rejection !== null) return rejectAfterBody(stream, rejection);
-    const offered = this.#find(path);
+    const { path, timeoutMs, metadata, bytes, rejection } = this.#head;
     const controller = new MprpcController();
-    if (offered === null) {
-      controller.setFailed(`unknown method ${path}`, RpcStatus.UNIMPLEMENTED);
-      stream.end([...replyHeaders, ...statusTrailers(controller, this.options.maxHeaderBytes)]);
-      return ignored;
-    }
     controller.metadata = metadata;
     controller.origin = this.#origin;
+    const authError = this.#account.authenticate(controller);
+    if (!this.#account.isAuthenticated && this.#http2.streams > maxUnauthenticatedStreams) {
+      if (rejection === null && authError !== null) this.#reject(stream, controller, authError);
+      else stream.reset(Http2Error.REFUSED_STREAM);
+      return ignored;
+    }
+    if (rejection !== null) return rejectAfterBody(stream, rejection);
+    const offered = this.#find(path);
+    if (offered === null) {
+      const error = new RpcError(RpcStatus.UNIMPLEMENTED, `unknown method ${path}`);
+      this.#reject(stream, controller, error);
+      return ignored;
+    }
     const call = new GrpcCall(this, stream, offered, controller, timeoutMs);
+    call.authError = authError;
+    call.overheadBytes = bytes;
     if (call.stream?.requests) this.#begin(call, null, 0);
+    else call.hold();
     return call;
+  }
+
+  #reject(stream: Http2Stream, controller: MprpcController, error: RpcError): void {
+    controller.setThrown(error);
+    stream.end([...replyHeaders, ...statusTrailers(controller, this.options.maxHeaderBytes)]);
   }
 
   #find(path: string): RegisteredMethod | null {
@@ -190,18 +219,25 @@ export class GrpcConnection
       this.#decode(call, bytes, start, end);
       return;
     }
-    this.#waiting.push({ call, bytes, start, end });
-    if (!this.hold(end - start)) this.onBroken(call, tooMuchMemory());
+    const heldBytes = end - start + call.overheadBytes;
+    const error = this.hold(heldBytes);
+    if (error === null) this.#waiting.push({ call, bytes, start, end });
+    else {
+      this.hold(-heldBytes);
+      this.onBroken(call, error);
+    }
   }
 
   #decode(call: GrpcCall, bytes: Buffer, start: number, end: number): void {
+    const { method, longLived } = call.offered;
     let request: unknown;
     try {
-      request = decodePart(call.offered.method.request, bytes, start, end);
+      request = this.runner.decode(method.request, bytes, start, end, longLived);
     } catch (error) {
-      this.onBroken(call, undecodable(error));
+      this.onBroken(call, error as RpcError);
       return;
     }
+    call.overheadBytes += decoded.bytes - (end - start);
     this.#begin(call, request, end - start);
   }
 
@@ -209,46 +245,50 @@ export class GrpcConnection
   #begin(call: GrpcCall, request: unknown, requestBytes: number): void {
     const { offered } = call;
     const rejection =
-      this.#runner.checkAdmission(offered) ??
-      (offered.streams ? this.#runner.checkStreamAdmission(offered, requestBytes) : null);
+      this.runner.checkAdmission(offered, call.authError) ??
+      (offered.streams ? this.runner.checkStreamAdmission(offered, requestBytes) : null) ??
+      this.#account.checkBytes(requestBytes + call.overheadBytes);
     if (rejection !== null) {
       this.onBroken(call, rejection);
       return;
     }
     call.begun = true;
     call.requestBytes = requestBytes;
-    this.#runner.add(call);
+    this.runner.add(call);
     if (call.timeoutMs < Infinity) {
-      this.#runner.chunkArrived();
-      this.#runner.setDeadline(call.controller, call.timeoutMs);
+      this.runner.chunkArrived();
+      this.runner.setDeadline(call.controller, call.timeoutMs);
     }
-    this.#runner.run(call, request);
+    this.runner.run(call, request);
   }
 
   onBroken(call: GrpcCall, error: RpcError): void {
     call.controller.setThrown(error);
     if (call.begun) {
-      this.#runner.endEarly(call);
+      this.runner.endEarly(call);
       return;
     }
     call.replied = true;
-    this.#runner.countRejected(call.offered, error);
+    this.runner.countRejected(call.offered, error);
     call.writeStatus();
     call.releaseBuffers();
   }
 
   onCanceled(call: GrpcCall): void {
-    if (call.begun) this.#runner.cancel(call);
+    if (call.begun) this.runner.cancel(call);
     else call.replied = true;
   }
 
-  hold(bytes: number): boolean {
+  hold(bytes: number): RpcError | null {
     this.#heldBytes += bytes;
-    return this.#heldBytes <= rpcLimits.maxWaitingRequestBytes;
+    this.#account.addBytes(bytes);
+    if (bytes < 0) return null;
+    const isFull = this.#heldBytes > rpcLimits.maxWaitingRequestBytes;
+    return isFull ? tooMuchMemory() : this.#account.checkBytes(0);
   }
 
   onDone(call: GrpcCall, response: unknown): void {
-    this.#runner.onDone(call, response);
+    this.runner.onDone(call, response);
   }
 
   get outputOverLimit(): boolean {
@@ -256,7 +296,7 @@ export class GrpcConnection
   }
 
   onDrain(): void {
-    this.#runner.sendReplies();
+    this.runner.sendReplies();
   }
 
   sendReply(call: GrpcCall, response: unknown): void {
@@ -270,11 +310,11 @@ export class GrpcConnection
   rejectStarted(call: GrpcCall, error: RpcError): void {
     call.controller.setThrown(error);
     call.writeStatus();
-    this.#runner.release(call);
+    this.runner.release(call);
   }
 
   report(call: GrpcCall, error: unknown): void {
-    this.#runner.report(call, error);
+    this.runner.report(call, error);
   }
 
   onCallsFull(full: boolean): void {
@@ -283,7 +323,7 @@ export class GrpcConnection
       const next = this.#waiting.shift();
       if (next === undefined) return;
       const { call, bytes, start, end } = next;
-      this.hold(start - end);
+      this.hold(start - end - call.overheadBytes);
       if (!call.replied) this.#decode(call, bytes, start, end);
     }
   }
@@ -294,11 +334,12 @@ export class GrpcConnection
 
   onClosed(error: Error | null): void {
     this.#idle.stop();
+    this.#account.onClosed();
     // Dropped connections are normal; report only client errors.
     if (error !== null && !isSystemError(error)) {
       this.#owner.onError(error, { peer: this.#peer, method: "" });
     }
-    this.#runner.onClosed();
+    this.runner.onClosed();
     this.#owner.onConnectionClosed(this);
   }
 }

@@ -9,6 +9,7 @@ import {
 import { rpcLimits } from "../options.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
 import { RpcError, RpcStatus, type ErrorDetail } from "../api/status.js";
+import { bytesPerField } from "../server/decodeRequest.js";
 import type { HeaderList } from "./transport.js";
 
 export const replyHeaders: HeaderList = [":status", "200", "content-type", "application/grpc"];
@@ -32,6 +33,8 @@ export interface RequestHead {
   /** `Infinity`: no deadline. */
   readonly timeoutMs: number;
   readonly metadata: Metadata | LazyMetadata;
+  /** Estimated memory of the headers. */
+  readonly bytes: number;
   /** Null for a valid gRPC request. */
   readonly rejection: HttpRejection | null;
 }
@@ -41,8 +44,10 @@ export function readHead(headers: HeaderList): RequestHead {
   let timeoutMs = Infinity;
   let rejection: HttpRejection | null = unsupportedMediaType;
   let hasMetadata = false;
+  let bytes = 0;
   for (let i = 0; i < headers.length; i += 2) {
     const value = headers[i + 1]!;
+    bytes += headers[i]!.length + value.length + bytesPerField;
     switch (headers[i]) {
       case ":path":
         path = value;
@@ -56,13 +61,16 @@ export function readHead(headers: HeaderList): RequestHead {
       case ":method":
         if (value === "POST") break;
         rejection = value === "HEAD" ? headNotAllowed : methodNotAllowed;
-        return { path, timeoutMs, metadata: noMetadata, rejection };
+        return { path, timeoutMs, metadata: noMetadata, bytes, rejection };
       default:
         hasMetadata ||= isMetadata(headers[i]!);
     }
   }
-  const metadata = hasMetadata ? new LazyMetadata(() => readMetadata(headers)) : noMetadata;
-  return { path, timeoutMs, metadata, rejection };
+  let entries: Metadata | undefined;
+  const metadata = hasMetadata
+    ? new LazyMetadata(() => (entries ??= readMetadata(headers)))
+    : noMetadata;
+  return { path, timeoutMs, metadata, bytes, rejection };
 }
 
 /** `application/grpc`, `application/grpc+proto`, or either with parameters. */

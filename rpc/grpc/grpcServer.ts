@@ -8,14 +8,9 @@ import { GrpcConnection, type GrpcConnectionOwner } from "./grpcConnection.js";
 export interface GrpcServerOptions {
   /** Default: the provider's TLS options. `null` selects cleartext HTTP/2 with prior knowledge (h2c). */
   readonly tls?: ServerTlsOptions | null;
-  /**
-   * The provider whose `maxConnections` limit this server's clients share. Default: the provider whose services are
-   * served.
-   */
-  readonly countsWith?: RpcProvider;
 }
 
-const optionNames: OptionNames<GrpcServerOptions> = { tls: true, countsWith: true };
+const optionNames: OptionNames<GrpcServerOptions> = { tls: true };
 
 /**
  * Serves an `RpcProvider`'s services to gRPC clients on a separate port. The provider's interceptors, limits and
@@ -27,7 +22,7 @@ export class GrpcServer {
   /** @throws Error for invalid TLS credentials. */
   constructor(provider: RpcProvider, options: GrpcServerOptions = {}) {
     checkOptionNames("GrpcServer", options, optionNames);
-    const { tls, countsWith = provider } = options;
+    const { tls } = options;
     checkOptionNames("tls", tls ?? undefined, serverTlsOptionNames);
     const { shared } = provider;
     const owner: GrpcConnectionOwner = {
@@ -36,8 +31,8 @@ export class GrpcServer {
     };
     this.#listener = new Listener(
       {
-        options: { ...shared.options, maxConnections: countsWith.maxConnections },
-        group: countsWith.shared.group,
+        options: shared.options,
+        limits: shared.limits,
         authenticates: false,
         serve: (socket) => new GrpcConnection(socket, owner),
         onError: shared.onError,

@@ -11,31 +11,29 @@ export const prefixBytes = 5;
 export interface MessageFramesOwner {
   /** Called for each complete message. `bytes` is immutable. */
   onMessage(bytes: Buffer, start: number, end: number): void;
+  /** Returns the error that prevents receiving a message of this size, or null. */
+  checkSize(bytes: number): RpcError | null;
   /** Called for a malformed or unacceptable frame. */
   onBadFrame(error: RpcError): void;
 }
 
-/** Returns true if `bytes[start..end)` is exactly one acceptable message, the common case. */
-export function isOneMessage(bytes: Buffer, start: number, end: number, maxBytes: number): boolean {
+/** Returns true if `bytes[start..end)` is exactly one uncompressed message, the common case. */
+export function isOneMessage(bytes: Buffer, start: number, end: number): boolean {
   const size = end - start - prefixBytes;
-  return (
-    size >= 0 && size <= maxBytes && bytes[start] === 0 && bytes.readUInt32BE(start + 1) === size
-  );
+  return size >= 0 && bytes[start] === 0 && bytes.readUInt32BE(start + 1) === size;
 }
 
 /** Splits the body of one request into messages. */
 export class MessageFrames {
   readonly #owner: MessageFramesOwner;
-  readonly #maxBytes: number;
   /** The partially received message, including its prefix. */
   readonly #part = new Gatherer();
   /** Expected size of `#part`; only the prefix size until the prefix is complete. */
   #expected = prefixBytes;
   #broken = false;
 
-  constructor(owner: MessageFramesOwner, maxBytes: number) {
+  constructor(owner: MessageFramesOwner) {
     this.#owner = owner;
-    this.#maxBytes = maxBytes;
   }
 
   /** Bytes received of the current incomplete message. */
@@ -79,8 +77,8 @@ export class MessageFrames {
   #sizeAt(bytes: Buffer, start: number): number {
     const size = bytes.readUInt32BE(start + 1);
     if (bytes[start] !== 0) return this.#break(compressed());
-    if (size > this.#maxBytes) return this.#break(tooLarge("request", size, this.#maxBytes));
-    return prefixBytes + size;
+    const error = this.#owner.checkSize(size);
+    return error === null ? prefixBytes + size : this.#break(error);
   }
 
   #break(error: RpcError): number {

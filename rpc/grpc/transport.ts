@@ -56,6 +56,8 @@ export interface Http2Connection {
    * replies until `Http2ConnectionOwner.onDrain`.
    */
   readonly outputFull: boolean;
+  /** Number of open streams, including those whose response is still buffered. */
+  readonly streams: number;
   /** See `CallOrigin.whenFlushed`. */
   whenFlushed(callback: () => void): void;
   /** Sends GOAWAY, rejects new requests, and closes once all streams have completed. */

@@ -1,4 +1,5 @@
 import type { Connection } from "../connection/connection.js";
+import { copyOut } from "../frames/gatherer.js";
 import {
   Http2Error,
   type HeaderList,
@@ -148,7 +149,12 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
     const endStream = (flags & Flag.END_STREAM) !== 0;
     if (from === to && !endStream) this.#flood.count();
     stream.contentLeft -= to - from;
-    if (from < to && !stream.ended) stream.owner?.onData(bytes, from, to);
+    if (from < to && !stream.ended) {
+      // An unfinished request may be retained indefinitely, so a few bytes of it must not pin a whole chunk.
+      const isCopied = !endStream && (to - from) * 8 < bytes.length;
+      if (isCopied) stream.owner?.onData(copyOut(bytes, from, to), 0, to - from);
+      else stream.owner?.onData(bytes, from, to);
+    }
     if (endStream) this.#endRequest(stream);
   }
 

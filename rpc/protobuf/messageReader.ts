@@ -36,6 +36,16 @@ interface PlainReader {
 const className: string = "Reader";
 const PlainReader: new (bytes: Uint8Array) => PlainReader = Reflect.get(protobuf, className);
 
+/** The number of fields that all readers may still read. A server sets it while it decodes a request. */
+export const fieldBudget = { left: Infinity };
+
+/** The elements of a packed field that count as one field, because they take less memory. */
+const elementsPerField = 8;
+
+function spendFields(count: number): void {
+  if ((fieldBudget.left -= count) < 0) throw new RangeError("too many fields");
+}
+
 /**
  * A protobufjs reader that returns 64-bit integers as plain numbers. Unlike protobufjs, which rounds, it throws
  * RangeError for values outside the safe integer range.
@@ -79,6 +89,7 @@ export class MessageReader extends PlainReader {
   }
 
   override tag(): number {
+    spendFields(1);
     this.lastTag = super.tag();
     return this.lastTag;
   }
@@ -167,7 +178,10 @@ export class MessageReader extends PlainReader {
     const size = this.uint32();
     const end = this.pos + size;
     if (end > this.len) throw new RangeError("truncated packed field");
-    while (this.pos < end) array.push(read());
+    while (this.pos < end) {
+      spendFields(1);
+      array.push(read());
+    }
     if (this.pos !== end) throw new RangeError("truncated value in a packed field");
     return array;
   }
@@ -201,6 +215,16 @@ export class MessageReader extends PlainReader {
     }
     throw new RangeError("varint exceeds 10 bytes");
   }
+}
+
+// Packed varints can decode to eight times their size. Fixed-width values grow to twice their size at most.
+for (const name of ["uint32s", "int32s", "sint32s", "bools", "uint64s", "int64s", "sint64s"]) {
+  const read: (array: unknown[]) => unknown[] = Reflect.get(PlainReader.prototype, name);
+  Reflect.set(MessageReader.prototype, name, function (this: MessageReader, array: unknown[] = []) {
+    const { length } = array;
+    spendFields((read.call(this, array).length - length) / elementsPerField);
+    return array;
+  });
 }
 
 function safe(value: number): number {

@@ -5,14 +5,16 @@ import { isLoopback } from "../../lib/loopback.js";
 import { DeadlineTimer } from "../connection/deadlineTimer.js";
 import { Fifo } from "../../lib/fifo.js";
 import { peerIdentity } from "../api/peerIdentity.js";
-import { streamsReplies } from "../api/service.js";
+import { streamsReplies, type Codec } from "../api/service.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 import type { CallOrigin, MprpcController } from "../mprpcController.js";
 import { rpcLimits, type RpcOptions } from "../options.js";
+import { checkSize, type Account, type Authenticator, type SharedLimits } from "./admission.js";
+import { decodeRequest } from "./decodeRequest.js";
+import { IncomingRequests, type RequestWindow } from "./incomingRequests.js";
 import type { MethodTable, RegisteredMethod } from "./methodTable.js";
 import { toStreamSource } from "../streams/streamSource.js";
 import {
-  CallLoad,
   ServerCalls,
   type CallStream,
   type ServerCall,
@@ -21,7 +23,6 @@ import {
 import {
   isFault,
   callsStalled,
-  overloaded,
   tooManyAbandoned,
   tooManyStreams,
   tooManyWaiting,
@@ -36,7 +37,10 @@ export const parkedTimeoutMs = 5_000;
 export interface ProviderContext {
   readonly options: RpcOptions;
   readonly methods: MethodTable;
-  readonly load: CallLoad;
+  readonly limits: SharedLimits;
+  readonly authenticate: Authenticator | null;
+  /** `rejected` counts the calls rejected by the provider's limits; it excludes rejections by services. */
+  readonly load: { rejected: number };
   readonly onError: (error: Error, context: ServerErrorContext) => void;
 }
 
@@ -75,8 +79,7 @@ export class CallRunner implements ServerCallOwner {
   readonly #context: ProviderContext;
   readonly #owner: CallRunnerOwner;
   readonly #peer: string;
-  /** Load counters shared by all unprivileged connections. */
-  #load: CallLoad;
+  readonly #account: Account;
   readonly #calls = new ServerCalls();
   /** Number of streaming calls in `#calls`. */
   #streams = 0;
@@ -100,11 +103,11 @@ export class CallRunner implements ServerCallOwner {
   #now = 0;
 
   /** `peer` is the client's address and port. */
-  constructor(peer: string, context: ProviderContext, owner: CallRunnerOwner) {
+  constructor(peer: string, context: ProviderContext, owner: CallRunnerOwner, account: Account) {
     this.#peer = peer;
     this.#context = context;
     this.#owner = owner;
-    this.#load = context.load;
+    this.#account = account;
   }
 
   get count(): number {
@@ -129,12 +132,11 @@ export class CallRunner implements ServerCallOwner {
     this.#now = 0;
   }
 
-  /** Returns the error that prevents another call of this method, or null. */
-  checkAdmission(offered: RegisteredMethod): RpcError | null {
+  /** Returns the error that prevents another call of this method, or null. See `Account.checkCall`. */
+  checkAdmission(offered: RegisteredMethod, authError: RpcError | null): RpcError | null {
     const { options } = this.#context;
-    if (this.#load.isFull(offered.longLived) && offered.service.authenticates !== true) {
-      return overloaded(options.maxTotalCallsInFlight);
-    }
+    const error = this.#account.checkCall(offered, authError);
+    if (error !== null) return error;
     if (offered.method.waits === true && this.#waiting >= rpcLimits.maxWaitingCalls)
       return tooManyWaiting(this.#waiting);
     return this.#abandoned < options.maxCallsInFlight ? null : tooManyAbandoned(this.#abandoned);
@@ -162,8 +164,34 @@ export class CallRunner implements ServerCallOwner {
   hold(call: ServerCall, bytes: number): RpcError | null {
     this.#calls.hold(call, bytes);
     this.#streamBytes += bytes;
-    const isFull = bytes > 0 && this.#streamBytes > rpcLimits.maxWaitingRequestBytes;
-    return isFull ? tooMuchMemory() : null;
+    this.#account.addBytes(bytes);
+    if (bytes <= 0) return null;
+    const isFull = this.#streamBytes > rpcLimits.maxWaitingRequestBytes;
+    return isFull ? tooMuchMemory() : this.#account.checkBytes(0);
+  }
+
+  /** See `decodeRequest`. */
+  decode(
+    codec: Codec<unknown>,
+    bytes: Buffer,
+    start: number,
+    end: number,
+    isRetained: boolean,
+  ): unknown {
+    const { maxRequestFields } = this.#context.options;
+    const maxFields = this.#account.isPrivileged ? Infinity : maxRequestFields;
+    return decodeRequest(codec, bytes, start, end, maxFields, isRetained);
+  }
+
+  /** Creates the receiving side of the call's request stream. */
+  createRequests(call: ServerCall, window: RequestWindow): IncomingRequests {
+    const { offered } = call;
+    const decode = (bytes: Buffer, start: number, end: number, isRetained: boolean): unknown => {
+      const error = checkSize(offered, call.authError, end - start);
+      if (error !== null) throw error;
+      return this.decode(offered.method.request, bytes, start, end, isRetained);
+    };
+    return new IncomingRequests({ decode, hold: (bytes) => this.hold(call, bytes) }, window);
   }
 
   /** Records a rejected call in the statistics. */
@@ -179,7 +207,8 @@ export class CallRunner implements ServerCallOwner {
       this.#streams++;
       this.#streamBytes += call.requestBytes;
     } else if (call.offered.longLived) this.#waiting++;
-    this.#load.add(call.offered.longLived, 1);
+    this.#account.addCalls(call.offered.longLived, 1);
+    this.#account.addBytes(call.requestBytes + call.overheadBytes);
   }
 
   setDeadline(controller: MprpcController, timeoutMs: number): void {
@@ -314,7 +343,8 @@ export class CallRunner implements ServerCallOwner {
       this.#streamBytes -= call.requestBytes;
     } else if (longLived) this.#waiting--;
     if (call.abandoned) this.#abandoned--;
-    this.#load.add(longLived, -1);
+    this.#account.addCalls(longLived, -1);
+    this.#account.addBytes(-call.requestBytes - call.overheadBytes);
     // The handler may have returned without reading all requests.
     void call.stream?.requests?.messages.return();
     if (!streams) this.#startParked();
@@ -406,20 +436,6 @@ export class CallRunner implements ServerCallOwner {
       this.#cancel(call);
     });
     if (this.#parked !== null) this.#startParked();
-  }
-
-  /** Stops counting this connection's calls toward the provider-wide limit. */
-  detachFromSharedLoad(): void {
-    const shared = this.#load;
-    this.#load = new CallLoad(Infinity);
-    const lasting = this.#streams + this.#waiting;
-    for (const [longLived, count] of [
-      [true, lasting],
-      [false, this.#calls.count - lasting],
-    ] as const) {
-      shared.add(longLived, -count);
-      this.#load.add(longLived, count);
-    }
   }
 
   reportFault(call: ServerCall): void {

@@ -1,7 +1,7 @@
-import { decodePart, type Codec } from "../api/service.js";
+import { Fifo } from "../../lib/fifo.js";
 import { RpcError } from "../api/status.js";
 import { MessageQueue } from "../streams/messageQueue.js";
-import { undecodable } from "./serverErrors.js";
+import { decoded } from "./decodeRequest.js";
 
 /** Flow control for a client's request stream. */
 export interface RequestWindow {
@@ -11,6 +11,14 @@ export interface RequestWindow {
   take(cost: number): void;
 }
 
+/** Applies the server's limits to the requests of one stream. */
+export interface RequestAdmission {
+  /** @throws RpcError if the message is not admitted; see also `decodeRequest`. */
+  decode(bytes: Buffer, start: number, end: number, isRetained: boolean): unknown;
+  /** See `CallRunner.hold`. */
+  hold(bytes: number): RpcError | null;
+}
+
 /** The receiving side of a client's request stream. */
 export class IncomingRequests {
   /**
@@ -18,34 +26,35 @@ export class IncomingRequests {
    * the client cancels or disconnects or the deadline expires.
    */
   readonly messages: MessageQueue;
-  readonly #codec: Codec<unknown>;
+  readonly #admission: RequestAdmission;
   readonly #window: RequestWindow;
+  /** The memory that is charged for each queued message. */
+  readonly #heldBytes = new Fifo<number>();
 
-  constructor(codec: Codec<unknown>, window: RequestWindow) {
-    this.#codec = codec;
+  constructor(admission: RequestAdmission, window: RequestWindow) {
+    this.#admission = admission;
     this.#window = window;
-    this.messages = new MessageQueue((cost) => window.take(cost));
+    this.messages = new MessageQueue((cost) => {
+      admission.hold(-this.#heldBytes.shift()!);
+      window.take(cost);
+    });
   }
 
-  /** Handles the message in `bytes[start..end)`. Returns an error if it is invalid, otherwise null. */
+  /** Handles the message in `bytes[start..end)`. Returns an error if it is invalid or not admitted, otherwise null. */
   receive(bytes: Buffer, start: number, end: number): RpcError | null {
     const cost = this.#window.receive(end - start);
     if (cost instanceof RpcError) return cost;
+    const { messages } = this;
+    let message: unknown;
     try {
-      this.messages.push(this.#decode(bytes, start, end), cost);
-      return null;
+      message = this.#admission.decode(bytes, start, end, !messages.isWaiting);
     } catch (error) {
-      return undecodable(error);
+      return error as RpcError;
     }
-  }
-
-  /**
-   * A decoded message may reference `bytes`, which can be far larger than the message. Queued messages are therefore
-   * copied, to avoid pinning the whole chunk.
-   */
-  #decode(bytes: Buffer, start: number, end: number): unknown {
-    const isMostOfIt = (end - start) * 2 > bytes.length;
-    if (isMostOfIt || this.messages.isWaiting) return decodePart(this.#codec, bytes, start, end);
-    return this.#codec.decode(new Uint8Array(bytes.subarray(start, end)));
+    const heldBytes = Math.max(cost, decoded.bytes);
+    this.#heldBytes.push(heldBytes);
+    const error = this.#admission.hold(heldBytes);
+    if (error === null) messages.push(message, cost);
+    return error;
   }
 }

@@ -4,6 +4,7 @@ import { unavailable } from "../connection/systemError.js";
 import type { RpcOptions } from "../options.js";
 import { TlsAcceptor } from "../tls/tlsAcceptor.js";
 import type { ServerTlsOptions } from "../tls/tlsOptions.js";
+import type { SharedLimits } from "./admission.js";
 import type { ServerErrorContext } from "./serverErrors.js";
 
 /** Listen backlog. The kernel may cap it (`net.core.somaxconn`). */
@@ -12,8 +13,12 @@ const maxBacklogConnections = 4_096;
 export const maxSurplusConnections = 64;
 /** Time that a surplus connection has to authenticate. */
 const surplusConnectionMs = 5_000;
-/** At the connection limit, a TLS handshake older than this is dropped in favor of a new client. */
-const tlsHandshakeMsWhenFull = 2_000;
+/**
+ * At the connection limit, a TLS handshake or unauthenticated connection is dropped in favor of a new client if it is
+ * older than this, or if there are too many to wait for.
+ */
+const graceMsWhenFull = 2_000;
+const maxInGrace = 2 * maxSurplusConnections;
 
 export interface Address {
   readonly host: string;
@@ -47,17 +52,10 @@ export interface ListenerTraffic {
   readonly sentBytes: number;
 }
 
-/** Connection counts of one port, excluding privileged connections. */
-export interface ConnectionCount {
-  readonly clients: number;
-  /** Connections whose TLS handshake is still pending. */
-  readonly handshakes: number;
-}
-
 export interface ListenerOwner<C extends AcceptedConnection> {
   readonly options: RpcOptions;
-  /** The listeners that share one `maxConnections` limit. A new listener adds itself. */
-  readonly group: ConnectionCount[];
+  /** A new listener adds itself to `limits.listeners`. */
+  readonly limits: SharedLimits;
   /** True if clients can become privileged by authenticating. */
   readonly authenticates: boolean;
   /** Creates the connection for a socket. The owner calls `Listener.remove` when it closes. */
@@ -93,7 +91,7 @@ export class Listener<C extends AcceptedConnection> {
   ) {
     this.#owner = owner;
     this.#tls = tls === null ? null : this.#tlsAcceptor(tls, protocols);
-    owner.group.push(this);
+    owner.limits.listeners.push(this);
   }
 
   get connections(): ReadonlySet<C> {
@@ -107,6 +105,10 @@ export class Listener<C extends AcceptedConnection> {
 
   get handshakes(): number {
     return this.#tls?.pending ?? 0;
+  }
+
+  evictHandshake(ms: number): boolean {
+    return this.#tls?.destroyOldest(ms) === true;
   }
 
   /** Total traffic of all clients, including disconnected ones. */
@@ -182,7 +184,7 @@ export class Listener<C extends AcceptedConnection> {
   }
 
   #accept(socket: Socket): void {
-    while (this.#isFull && this.#tls?.destroyOldest(tlsHandshakeMsWhenFull) === true) continue;
+    while (this.#isFull && this.#evictUnauthenticated()) continue;
     if (this.#closing !== null || (this.#isFull && !this.#admitSurplus())) {
       // An unhandled socket error would crash the process.
       socket.on("error", () => {});
@@ -194,16 +196,26 @@ export class Listener<C extends AcceptedConnection> {
     }
   }
 
+  /** Frees a connection slot, on any port. Returns false if there is nothing to evict. */
+  #evictUnauthenticated(): boolean {
+    const { limits } = this.#owner;
+    const { size } = limits.evictable;
+    return (
+      limits.listeners.some((port) => port.evictHandshake(getGraceMs(port.handshakes))) ||
+      limits.evictOldest(getGraceMs(size))
+    );
+  }
+
   /** Connections counted toward `maxConnections`, including pending TLS handshakes. */
   get #counted(): number {
-    return this.#owner.group.reduce(
+    return this.#owner.limits.listeners.reduce(
       (sum, { clients, handshakes }) => sum + clients + handshakes,
       0,
     );
   }
 
   get #isFull(): boolean {
-    return this.#counted >= this.#owner.options.maxConnections;
+    return this.#counted >= this.#owner.limits.options.maxConnections;
   }
 
   /**
@@ -213,10 +225,10 @@ export class Listener<C extends AcceptedConnection> {
    */
   #admitSurplus(): boolean {
     if (!this.#owner.authenticates) return false;
-    const { maxConnections } = this.#owner.options;
+    const { maxConnections } = this.#owner.limits.options;
     if (this.#counted < maxConnections + maxSurplusConnections) return true;
     const [oldest] = this.#surplus.keys();
-    if (oldest === undefined) return this.#tls?.destroyOldest(0) === true;
+    if (oldest === undefined) return this.evictHandshake(0);
     oldest.reset();
     this.remove(oldest);
     return true;
@@ -262,6 +274,10 @@ export class Listener<C extends AcceptedConnection> {
       onError: (error, peer) => this.#owner.onError(error, { peer, method: "" }),
     });
   }
+}
+
+function getGraceMs(count: number): number {
+  return count > maxInGrace ? 0 : graceMsWhenFull;
 }
 
 function listening(server: Server, host: string, port: number): Promise<void> {

@@ -1,3 +1,4 @@
+import type { RpcError } from "../api/status.js";
 import type { IncomingRequests } from "./incomingRequests.js";
 import type { RegisteredMethod } from "./methodTable.js";
 import type { MprpcController } from "../mprpcController.js";
@@ -27,6 +28,10 @@ export class ServerCall {
   readonly callId: number;
   readonly controller: MprpcController;
   requestBytes: number;
+  /** Memory that the call holds in addition to `requestBytes`: its metadata, and the growth from decoding. */
+  overheadBytes = 0;
+  /** Non-null if the caller is unauthenticated; see `Authenticator`. */
+  authError: RpcError | null = null;
   /** Links of the `ServerCalls` list. */
   previous: ServerCall | null = null;
   next: ServerCall | null = null;
@@ -68,31 +73,6 @@ export class ServerCall {
     this.#owner = null;
     owner?.onDone(this, response);
   };
-}
-
-/**
- * Counts in-flight calls across connections. Long-lived calls (streams, and calls that block on other clients) are
- * counted separately, so they cannot starve short ones.
- */
-export class CallLoad {
-  readonly maxCalls: number;
-  /** Number of calls rejected by the provider's limits; excludes rejections by services. */
-  rejected = 0;
-  #shortLived = 0;
-  #longLived = 0;
-
-  constructor(maxCalls: number) {
-    this.maxCalls = maxCalls;
-  }
-
-  isFull(longLived: boolean): boolean {
-    return (longLived ? this.#longLived : this.#shortLived) >= this.maxCalls;
-  }
-
-  add(longLived: boolean, count: number): void {
-    if (longLived) this.#longLived += count;
-    else this.#shortLived += count;
-  }
 }
 
 /** A connection's in-flight calls, in arrival order. */

@@ -21,6 +21,7 @@ import {
   writeReplyControl,
 } from "../frames/framing.js";
 import { rpcLimits } from "../options.js";
+import { Account } from "./admission.js";
 import type { ProviderContext } from "./callRunner.js";
 import type { ClientLoad } from "./listener.js";
 import { ServerDispatch, type ServerDispatchOwner } from "./serverDispatch.js";
@@ -62,6 +63,9 @@ export class ServerConnection
   readonly #owner: ServerConnectionOwner;
   readonly #connection: Connection;
   readonly #reader: FrameReader<RequestHeader>;
+  readonly #account: Account;
+  /** Bytes charged to the account for the body that is being received. */
+  #bodyBytes = 0;
   readonly #dispatch: ServerDispatch;
   readonly #frameWatch: FrameWatch;
   readonly #keepalive: Keepalive;
@@ -90,8 +94,11 @@ export class ServerConnection
     const { maxHeaderBytes, maxRequestBytes: maxBodyBytes } = options;
     this.#limits = { maxHeaderBytes, maxBodyBytes };
     this.#reader = new FrameReader(new RequestHeader(), false, this.#limits, this);
-    this.#connection = new Connection(socket, this, options);
-    this.#dispatch = new ServerDispatch(this.#connection, this.#peer, owner, this);
+    const account = new Account(owner.limits, owner.authenticate, () => this.#evict());
+    this.#account = account;
+    this.#connection = new Connection(socket, this, account.outputLimits);
+    this.#dispatch = new ServerDispatch(this.#connection, this.#peer, owner, this, account);
+    account.open(this.#dispatch.origin);
     this.#frameWatch = new FrameWatch(this.#reader, options.frameTimeoutMs, () => this.#onStuck());
     this.#keepalive = new Keepalive(this, options.keepaliveMs, options.keepaliveTimeoutMs);
     this.#idle = new IdleTimer(this);
@@ -109,6 +116,12 @@ export class ServerConnection
   /** Closes immediately, even with calls in flight. */
   reset(): void {
     this.#connection.reset();
+  }
+
+  #evict(): void {
+    this.#reader.stop();
+    this.#connection.reset();
+    this.#owner.onConnectionClosed(this);
   }
 
   get canPing(): boolean {
@@ -191,6 +204,8 @@ export class ServerConnection
 
   onClosed(error: Error | null): void {
     this.#reader.stop();
+    this.#holdBody(0);
+    this.#account.onClosed();
     this.#frameWatch.stop();
     this.#keepalive.stop();
     this.#idle.stop();
@@ -236,19 +251,33 @@ export class ServerConnection
   }
 
   onOversized(header: RequestHeader): void {
-    if (this.#protocolVersion !== 2) this.#detectProtocol(header.callId);
     const error = tooLarge("request", header.bodySize, this.#limits.maxBodyBytes);
-    if ((header.flags & messageFlag) !== 0) {
-      this.#dispatch.receiveOversized(header.callId, error);
-      return;
-    }
     // Protocol v1 has no error replies, and the client would match the next reply to this request.
     if (header.callId === 0) this.#fail(error);
-    else this.#dispatch.reject(header, error);
+    else this.#rejectBody(header, error, 0);
+  }
+
+  admitBody(header: RequestHeader): boolean {
+    const error = this.#dispatch.checkBody(header);
+    if (error === null) this.#holdBody(header.bodySize);
+    else this.#rejectBody(header, error, rejectedFlag);
+    return error === null;
+  }
+
+  #rejectBody(header: RequestHeader, error: RpcError, flags: number): void {
+    if (this.#protocolVersion !== 2) this.#detectProtocol(header.callId);
+    if ((header.flags & messageFlag) !== 0) this.#dispatch.rejectMessage(header.callId, error);
+    else this.#dispatch.reject(header, error, flags);
+  }
+
+  #holdBody(bytes: number): void {
+    this.#account.addBytes(bytes - this.#bodyBytes);
+    this.#bodyBytes = bytes;
   }
 
   onFrame(header: RequestHeader, bytes: Buffer, start: number, end: number): void {
     if (this.#protocolVersion !== 2) this.#detectProtocol(header.callId);
+    if (this.#bodyBytes > 0) this.#holdBody(0);
     this.#countRequest();
     if (header.flags !== 0 && this.#onControl(header, bytes, start, end)) return;
     if (this.#surplus && this.#owner.methods.find(header)?.service.authenticates !== true) {

@@ -17,10 +17,10 @@ import {
   type ProviderContext,
 } from "./callRunner.js";
 import { oneWayId, v1Id, ServerCall, type ServerCallOwner } from "./serverCall.js";
-import { undecodable } from "./serverErrors.js";
+import { checkSize, type Account } from "./admission.js";
+import { bytesPerField, decoded } from "./decodeRequest.js";
 import { ServerReplies } from "./serverReplies.js";
 import { creditOverflow, StreamingCalls } from "./streamingCalls.js";
-import { decodePart } from "../api/service.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 
 export interface ServerDispatchOwner {
@@ -41,6 +41,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
   readonly #connection: Connection;
   readonly #peer: string;
   readonly origin: CallOrigin;
+  readonly #account: Account;
   readonly #runner: CallRunner;
   readonly #streams: StreamingCalls;
   readonly #replies: ServerReplies;
@@ -53,7 +54,9 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     peer: string,
     context: ProviderContext,
     owner: ServerDispatchOwner,
+    account: Account,
   ) {
+    this.#account = account;
     this.#context = context;
     this.#owner = owner;
     this.#connection = connection;
@@ -63,7 +66,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
       authenticate: (principal) => this.#authenticated(principal),
       whenFlushed: (callback) => this.#runner.afterReplies(() => connection.whenFlushed(callback)),
     };
-    this.#runner = new CallRunner(peer, context, this);
+    this.#runner = new CallRunner(peer, context, this, account);
     const { options } = context;
     const replyLimits = {
       maxHeaderBytes: options.maxHeaderBytes,
@@ -75,7 +78,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     this.#streams = new StreamingCalls(connection, {
       options,
       replyLimits,
-      hold: (call, bytes) => this.#runner.hold(call, bytes),
+      runner: this.#runner,
       onBrokenMessage: (call, error) => {
         this.#replies.setBroken(call, error);
         this.#runner.endEarly(call);
@@ -123,6 +126,21 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     else this.#start(offered, callId, header, bytes, start, end);
   }
 
+  /** Returns the error that prevents buffering the body of this frame, or null. */
+  checkBody(header: RequestHeader): RpcError | null {
+    const { bodySize, callId, flags } = header;
+    const stream = (flags & messageFlag) === 0 ? null : this.#streams.find(callId);
+    const authError =
+      stream === null
+        ? this.#account.authenticate(this.#createController(header))
+        : stream.authError;
+    const offered = stream?.offered ?? this.#context.methods.find(header);
+    const error = checkSize(offered, authError, bodySize) ?? this.#account.checkBytes(bodySize);
+    if (error !== null && offered !== null && stream === null)
+      this.#runner.countRejected(offered, error);
+    return error;
+  }
+
   /** Rejects a request without invoking a handler. */
   reject(header: RequestHeader, error: RpcError, flags = 0): void {
     this.#reject(getCallId(header), error, flags);
@@ -159,8 +177,8 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     if ((flags & endFlag) !== 0) requests.messages.end();
   }
 
-  /** Fails a stream whose request exceeds the size limit. */
-  receiveOversized(callId: number, error: RpcError): void {
+  /** Fails a stream whose next request is not accepted. */
+  rejectMessage(callId: number, error: RpcError): void {
     const requests = this.#streams.find(callId)?.stream?.requests ?? null;
     if (requests !== null) this.#breakStream(callId, error);
   }
@@ -243,44 +261,57 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
       this.#rejectCall(offered, callId, streamRejection);
       return;
     }
-    const rejection = this.#runner.checkAdmission(offered);
+    const controller = this.#createController(header);
+    const authError = this.#account.authenticate(controller);
+    const { bodySize, metadata } = header;
+    const rejection =
+      checkSize(offered, authError, bodySize) ?? this.#runner.checkAdmission(offered, authError);
     if (rejection !== null) {
       this.#rejectCall(offered, callId, rejection, rejectedFlag);
       return;
     }
     let request: unknown;
     try {
-      request = decodePart(offered.request, bytes, start, end);
+      request = this.#runner.decode(offered.request, bytes, start, end, offered.longLived);
     } catch (error) {
-      this.#rejectCall(offered, callId, undecodable(error));
+      this.#rejectCall(offered, callId, error as RpcError);
       return;
     }
-    const call = this.#begin(offered, callId, header);
-    if (offered.streams) {
-      this.#streams.add(call, header.credit);
+    const call = new ServerCall(this, offered, callId, controller, bodySize);
+    call.authError = authError;
+    call.overheadBytes =
+      decoded.bytes - bodySize + metadata.keptBytes + metadata.count * bytesPerField;
+    const excess = this.#account.checkBytes(bodySize + call.overheadBytes);
+    if (excess !== null) {
+      this.#rejectCall(offered, callId, excess, rejectedFlag);
+      return;
     }
+    this.#begin(call, header);
     this.#runner.run(call, request);
   }
 
   #authenticated(principal: Principal): void {
     this.origin.principal = principal;
-    if (principal.privileged) this.#runner.detachFromSharedLoad();
+    this.#account.onAuthenticated(principal.privileged);
     this.#owner.onAuthenticated(principal);
   }
 
-  #begin(offered: RegisteredMethod, callId: number, header: RequestHeader): ServerCall {
+  #createController({ callId, metadata }: RequestHeader): MprpcController {
     const controller = new MprpcController();
-    controller.metadata = header.metadata.keep();
-    const call = new ServerCall(this, offered, callId, controller, header.bodySize);
+    controller.metadata = metadata.keep();
+    controller.origin = callId === 0 ? this.#v1Connection().origin : this.origin;
+    return controller;
+  }
+
+  #begin(call: ServerCall, { timeoutMs, credit }: RequestHeader): void {
     this.#runner.add(call);
-    if (callId === v1Id) {
+    if (call.callId === v1Id) {
       this.#v1Connection().begin(call);
-      return call;
+      return;
     }
-    controller.origin = this.origin;
-    if (header.timeoutMs > 0) this.#runner.setDeadline(controller, header.timeoutMs);
-    if (callId === oneWayId) call.replied = true;
-    return call;
+    if (timeoutMs > 0) this.#runner.setDeadline(call.controller, timeoutMs);
+    if (call.callId === oneWayId) call.replied = true;
+    if (call.offered.streams) this.#streams.add(call, credit);
   }
 
   #v1Connection(): V1Connection<ServerCall> {

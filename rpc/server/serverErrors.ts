@@ -20,6 +20,16 @@ export function overloaded(maxCalls: number): RpcError {
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }
 
+export function outOfRequestMemory(maxBytes: number): RpcError {
+  const text = `server overloaded: requests in flight exceed ${maxBytes} bytes (maxTotalRequestBytes)`;
+  return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
+}
+
+export function tooManyFields(maxFields: number): RpcError {
+  const text = `the request has more than ${maxFields} fields (maxRequestFields)`;
+  return new RpcError(RpcStatus.INVALID_ARGUMENT, text);
+}
+
 export function tooManyStreams(maxStreams: number): RpcError {
   const text = `too many streams on this connection (maxStreams is ${maxStreams})`;
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);

@@ -8,7 +8,8 @@ import {
   type FrameLimits,
 } from "../frames/framing.js";
 import type { RpcOptions } from "../options.js";
-import { IncomingRequests } from "./incomingRequests.js";
+import type { CallRunner } from "./callRunner.js";
+import type { IncomingRequests } from "./incomingRequests.js";
 import type { RegisteredMethod } from "./methodTable.js";
 import { noMetadata } from "../mprpcController.js";
 import { oneWayId, v1Id, type ServerCall } from "./serverCall.js";
@@ -21,8 +22,7 @@ import { StreamSender, type StreamSenderOwner } from "../streams/streamSender.js
 export interface StreamingCallsOwner {
   readonly options: RpcOptions;
   readonly replyLimits: FrameLimits;
-  /** See `CallRunner.hold`. */
-  hold(call: ServerCall, bytes: number): RpcError | null;
+  readonly runner: CallRunner;
   /** Called when a message can't be sent; fails its stream with `error`. */
   onBrokenMessage(call: ServerCall, error: unknown): void;
 }
@@ -75,18 +75,13 @@ export class StreamingCalls implements StreamSenderOwner<ServerCall> {
     const window = new ReceiveWindow(Math.max(streamWindowBytes, defaultStreamWindowBytes));
     const more = window.size - defaultStreamWindowBytes;
     if (more > 0) grant(more);
-    return new IncomingRequests(call.offered.method.request, {
+    return this.#owner.runner.createRequests(call, {
       receive: (bytes) => {
         const cost = window.receive(bytes);
-        if (cost < 0)
-          return new RpcError(
-            RpcStatus.INVALID_ARGUMENT,
-            "client exceeded its flow-control credit",
-          );
-        return this.#owner.hold(call, cost) ?? cost;
+        if (cost >= 0) return cost;
+        return new RpcError(RpcStatus.INVALID_ARGUMENT, "client exceeded its flow-control credit");
       },
       take: (cost) => {
-        this.#owner.hold(call, -cost);
         const due = window.take(cost);
         if (due > 0) grant(due);
       },

@@ -52,7 +52,7 @@ const noReply: Encode = () => null;
  */
 export class V1Connection<Call extends V1Call> {
   readonly #connection: Connection;
-  readonly #origin: CallOrigin;
+  readonly origin: CallOrigin;
   readonly #options: RpcOptions;
   readonly #owner: V1Owner<Call>;
   /** One entry per pending request, in arrival order. */
@@ -74,7 +74,7 @@ export class V1Connection<Call extends V1Call> {
     owner: V1Owner<Call>,
   ) {
     this.#connection = connection;
-    this.#origin = origin;
+    this.origin = origin;
     this.#options = options;
     this.#owner = owner;
   }
@@ -86,7 +86,6 @@ export class V1Connection<Call extends V1Call> {
 
   /** Reserves the next position in the reply order for `call`. */
   begin(call: Call): void {
-    call.controller.origin = this.#origin;
     this.#add({ call, encode: null });
   }
 
@@ -136,7 +135,7 @@ export class V1Connection<Call extends V1Call> {
     for (const { call, encode } of this.#outcomes.splice(0)) {
       if (call !== null && encode !== null) this.#owner.onReplied(call);
     }
-    this.#origin.onClosed?.(orderly && this.#finished);
+    this.origin.onClosed?.(orderly && this.#finished);
   }
 
   #add(outcome: PendingReply<Call>): void {

@@ -14,7 +14,7 @@ function exportedNames(file: string): string[] {
 it.each([
   [
     "index.ts",
-    "Address BalancePolicy BalancedChannel BalancedChannelOptions CallNext CallOptions CallOrigin " +
+    "Address Authenticator BalancePolicy BalancedChannel BalancedChannelOptions CallNext CallOptions CallOrigin " +
       "ChannelCredentials ChannelOptions ChannelState ClientTlsOptions Codec ErrorDetail InterceptedCall " +
       "InterceptedReply Interceptor MessageStream Metadata MetadataEntry MethodDescriptor MethodKind " +
       "MprpcChannel MprpcChannelOptions MprpcController NamedCodec PeerIdentity Principal RetryPolicy RpcChannel " +

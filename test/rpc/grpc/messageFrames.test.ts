@@ -1,5 +1,6 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
+import { tooLarge } from "../../../rpc/frames/framing.js";
 import { MessageFrames } from "../../../rpc/grpc/messageFrames.js";
 import { framed } from "./support.js";
 
@@ -12,9 +13,10 @@ function read(data: Buffer, cuts: readonly number[]) {
   const owner = {
     onMessage: (bytes: Buffer, start: number, end: number) =>
       messages.push(bytes.toString("hex", start, end)),
+    checkSize: (bytes: number) => (bytes > maxBytes ? tooLarge("request", bytes, maxBytes) : null),
     onBadFrame: (error: Error) => errors.push(error.message),
   };
-  const frames = new MessageFrames(owner, maxBytes);
+  const frames = new MessageFrames(owner);
   const ends = [...cuts.map((cut) => cut % (data.length + 1)), data.length];
   let start = 0;
   for (const end of ends.toSorted((a, b) => a - b)) {

@@ -80,8 +80,9 @@ async function manyClients(count: number) {
   };
   const { port } = await startProvider({ tls: { credentials: { load } }, maxConnections: count });
   const clients = await Promise.all(Array.from({ length: count }, () => rawClient(port)));
-  // Connections are accepted in order, so rejection of an extra client proves that the earlier ones were accepted.
-  await (await rawClient(port)).ended();
+  // Connections are accepted in order, so the eviction that an extra client causes proves that all were accepted.
+  clients.push(await rawClient(port));
+  await clients.shift()!.ended();
   handshakes.begun = 0;
   return { port, clients, handshakes };
 }

@@ -1,0 +1,17 @@
+import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
+import { RpcError, withoutStack } from "../../rpc/api/status.js";
+import type { Authenticator } from "../../rpc/server/admission.js";
+import type { AccessControl } from "./accessControl.js";
+
+/** Classifies the callers on the RPC port, whose credentials belong to the connection. */
+export function createAuthenticator(
+  access: Pick<AccessControl, "getUserForOrigin">,
+): Authenticator {
+  return ({ origin }) => {
+    const { principal } = origin;
+    // This node may not know yet that the peer is a member.
+    if (principal instanceof NodeIdentity && principal.isAdmitted) return null;
+    const { rejection } = access.getUserForOrigin(origin);
+    return rejection && withoutStack(() => new RpcError(rejection.status, rejection.text));
+  };
+}

@@ -1,0 +1,256 @@
+/**
+ * Decides, before a request is buffered or decoded, whether the server has the resources for it.
+ *
+ *     headers ─► authenticate ─► admit ─► buffer, decode ─► handler
+ *
+ * Each connection has an `Account`, which charges its calls and request bytes to one `Pool`:
+ *
+ * | connection                             | pool                            | when the pool is full      |
+ * | -------------------------------------- | ------------------------------- | -------------------------- |
+ * | has never made an authenticated call   | `SharedLimits.unauthenticated`  | the largest one is evicted |
+ * | any other client                       | `SharedLimits.clients`          | new calls are rejected     |
+ * | privileged; see `Principal.privileged` | its own, which has no limits    |                            |
+ */
+import { KiB, MiB } from "../../lib/bytes.js";
+import type { RpcError } from "../api/status.js";
+import { MprpcController, type CallOrigin } from "../mprpcController.js";
+import type { RpcOptions } from "../options.js";
+import type { RegisteredMethod } from "./methodTable.js";
+import { outOfRequestMemory, overloaded } from "./serverErrors.js";
+
+/**
+ * Classifies the caller from `controller.origin` and `controller.metadata`, before the request is read. Returns null if
+ * the caller is authenticated or need not be. Otherwise returns the error with which the call fails if it exceeds the
+ * small budget of unauthenticated callers; calls within that budget reach their handler, which must authorize them.
+ *
+ * May replace `controller.origin` with a copy that has the call's `principal`. Must be fast and must not throw. It may
+ * run twice for a call, and also runs without metadata when a connection opens.
+ */
+export type Authenticator = (controller: MprpcController) => RpcError | null;
+
+export const unauthenticatedLimits = {
+  maxRequestBytes: 4 * KiB,
+  /** For a service with `authenticates`. A node's handshake includes the member list. */
+  maxHandshakeBytes: 128 * KiB,
+  /** Per connection. Streams are counted separately, so that they can't block a login. */
+  maxCalls: 64,
+  maxStreams: 16,
+  maxOutputBytes: 64 * KiB,
+  maxConnections: 4096,
+  /**
+   * Limits the total of request bytes plus `callCostBytes` per call. It allows two calls for each of `maxConnections`,
+   * so a connection with one small call, such as a login, is never the largest.
+   */
+  maxTotalBytes: 32 * MiB,
+  callCostBytes: 4 * KiB,
+} as const;
+
+/** Request bytes that a connection may hold even when the pool is full, so that small requests are still served. */
+const reservedBytesPerConnection = 16 * KiB;
+
+/**
+ * Calls in flight and the request bytes that they hold. Long-lived calls (streams, and calls that block on other
+ * clients) are counted separately, so they cannot starve short ones.
+ */
+class Pool {
+  shortLived = 0;
+  longLived = 0;
+  bytes = 0;
+
+  get costBytes(): number {
+    return this.bytes + (this.shortLived + this.longLived) * unauthenticatedLimits.callCostBytes;
+  }
+}
+
+/** Connection counts of one port, excluding privileged connections. */
+export interface ConnectionCount {
+  readonly clients: number;
+  /** Connections whose TLS handshake is still pending. */
+  readonly handshakes: number;
+  /** Drops the oldest pending handshake. Returns false if none has been pending for at least `ms`. */
+  evictHandshake(ms: number): boolean;
+}
+
+/** The limits that all ports of a server share. */
+export class SharedLimits {
+  readonly options: RpcOptions;
+  /** The listeners whose connections count toward `maxConnections`. */
+  readonly listeners: ConnectionCount[] = [];
+  readonly clients = new Pool();
+  readonly unauthenticated = new Pool();
+  /** The open connections that use `unauthenticated`, oldest first, with the time at which each was opened. */
+  readonly evictable = new Map<Account, number>();
+
+  constructor(options: RpcOptions) {
+    this.options = options;
+  }
+
+  /** Closes the oldest unauthenticated connection. Returns false if none has been open for at least `ms`. */
+  evictOldest(ms: number): boolean {
+    const [oldest] = this.evictable;
+    if (oldest === undefined || performance.now() - oldest[1] < ms) return false;
+    oldest[0].evict();
+    return true;
+  }
+
+  /** Closes the largest unauthenticated connections until the rest fit in their pool. */
+  evictLargest(): void {
+    while (this.unauthenticated.costBytes > unauthenticatedLimits.maxTotalBytes) {
+      let largest: Account | undefined;
+      for (const account of this.evictable.keys())
+        if (largest === undefined || account.costBytes > largest.costBytes) largest = account;
+      largest!.evict();
+    }
+  }
+}
+
+/** The resources that one connection holds. */
+export class Account {
+  /** The connection's output limits, which are raised when it authenticates. */
+  readonly outputLimits: { maxOutputBytes: number; readonly slowReaderTimeoutMs: number };
+  readonly #shared: SharedLimits;
+  readonly #authenticate: Authenticator | null;
+  readonly #close: () => void;
+  readonly #own = new Pool();
+  #pool: Pool;
+  /** "dropped" is an unauthenticated connection that has been closed or evicted. */
+  #state: "unauthenticated" | "dropped" | "client" | "privileged" = "client";
+
+  /** `close` must close the connection immediately. */
+  constructor(shared: SharedLimits, authenticate: Authenticator | null, close: () => void) {
+    this.#shared = shared;
+    this.#authenticate = authenticate;
+    this.#close = close;
+    this.#pool = shared.clients;
+    const { maxOutputBytes, slowReaderTimeoutMs } = shared.options;
+    this.outputLimits = { maxOutputBytes, slowReaderTimeoutMs };
+  }
+
+  /** Classifies a new connection, which may already have a certificate. */
+  open(origin: CallOrigin): void {
+    const controller = new MprpcController();
+    controller.origin = origin;
+    if (this.authenticate(controller) === null) return;
+    const shared = this.#shared;
+    if (shared.evictable.size >= unauthenticatedLimits.maxConnections) shared.evictOldest(0);
+    this.#state = "unauthenticated";
+    this.#pool = shared.unauthenticated;
+    shared.evictable.set(this, performance.now());
+    const { outputLimits: output } = this;
+    output.maxOutputBytes = Math.min(output.maxOutputBytes, unauthenticatedLimits.maxOutputBytes);
+  }
+
+  get isAuthenticated(): boolean {
+    return this.#state === "client" || this.#state === "privileged";
+  }
+
+  get isPrivileged(): boolean {
+    return this.#state === "privileged";
+  }
+
+  get costBytes(): number {
+    return this.#own.costBytes;
+  }
+
+  /** See `Authenticator`. */
+  authenticate(controller: MprpcController): RpcError | null {
+    if (this.#authenticate === null || this.#state === "privileged") return null;
+    const error = this.#authenticate(controller);
+    if (error === null && this.#state === "unauthenticated") this.onAuthenticated(false);
+    return error;
+  }
+
+  onAuthenticated(privileged: boolean): void {
+    if (this.#state === "privileged" || this.#state === "dropped") return;
+    this.#state = privileged ? "privileged" : "client";
+    this.#moveTo(privileged ? new Pool() : this.#shared.clients);
+    this.outputLimits.maxOutputBytes = this.#shared.options.maxOutputBytes;
+  }
+
+  /**
+   * Returns the error that prevents another call of this method, or null.
+   * @param authError the result of `authenticate`.
+   */
+  checkCall({ longLived, service }: RegisteredMethod, authError: RpcError | null): RpcError | null {
+    if (this.#state === "privileged") return null;
+    const { maxTotalCallsInFlight } = this.#shared.options;
+    if (this.#state === "client") {
+      const calls = longLived ? this.#pool.longLived : this.#pool.shortLived;
+      const fits = calls < maxTotalCallsInFlight || service.authenticates === true;
+      return fits ? null : overloaded(maxTotalCallsInFlight);
+    }
+    const { maxCalls, maxStreams } = unauthenticatedLimits;
+    const fits = longLived ? this.#own.longLived < maxStreams : this.#own.shortLived < maxCalls;
+    if (fits && this.#state === "unauthenticated") return null;
+    return authError ?? overloaded(maxTotalCallsInFlight);
+  }
+
+  /** Adjusts the number of calls by `count`, which may be negative. */
+  addCalls(longLived: boolean, count: number): void {
+    if (longLived) {
+      this.#own.longLived += count;
+      this.#pool.longLived += count;
+    } else {
+      this.#own.shortLived += count;
+      this.#pool.shortLived += count;
+    }
+  }
+
+  /** Adjusts the request bytes by `bytes`, which may be negative. */
+  addBytes(bytes: number): void {
+    this.#own.bytes += bytes;
+    this.#pool.bytes += bytes;
+  }
+
+  /** Returns the error that prevents holding `bytes` more request bytes, or null. May evict any connection. */
+  checkBytes(bytes: number): RpcError | null {
+    const { maxTotalRequestBytes } = this.#shared.options;
+    if (this.#state === "unauthenticated") {
+      this.addBytes(bytes);
+      this.#shared.evictLargest();
+      this.addBytes(-bytes);
+    }
+    const fits =
+      this.#state === "client"
+        ? this.#pool.bytes + bytes <= maxTotalRequestBytes ||
+          this.#own.bytes + bytes <= reservedBytesPerConnection
+        : this.#state !== "dropped";
+    return fits ? null : outOfRequestMemory(maxTotalRequestBytes);
+  }
+
+  evict(): void {
+    this.onClosed();
+    this.#close();
+  }
+
+  /** The calls of an authenticated client stay charged until their handlers finish. */
+  onClosed(): void {
+    if (this.#state !== "unauthenticated") return;
+    this.#state = "dropped";
+    this.#moveTo(new Pool());
+  }
+
+  #moveTo(pool: Pool): void {
+    this.#shared.evictable.delete(this);
+    for (const key of ["shortLived", "longLived", "bytes"] as const) {
+      this.#pool[key] -= this.#own[key];
+      pool[key] += this.#own[key];
+    }
+    this.#pool = pool;
+  }
+}
+
+/**
+ * Returns `authError` if an unauthenticated caller may not send a message of this size, otherwise null.
+ * @param authError the result of `Account.authenticate`.
+ */
+export function checkSize(
+  offered: RegisteredMethod | null,
+  authError: RpcError | null,
+  bytes: number,
+): RpcError | null {
+  if (authError === null) return null;
+  const { maxHandshakeBytes, maxRequestBytes } = unauthenticatedLimits;
+  const maxBytes = offered?.service.authenticates === true ? maxHandshakeBytes : maxRequestBytes;
+  return bytes > maxBytes ? authError : null;
+}
