@@ -150,7 +150,7 @@ export class KvServer {
     state.onCheck = (...check) => this.#checks.applied(...check);
     const reads = new LinearizableReads(raft, state, () => environment.now());
     this.reads = reads;
-    this.watches = new WatchHub({ raft, environment, state, reads });
+    this.watches = new WatchHub({ raft, environment, options, state, reads });
     const audit = new Audit(config.audit ?? log, environment);
     this.#audit = audit;
     const passwords = new Passwords(environment);

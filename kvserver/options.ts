@@ -62,6 +62,18 @@ export const kvTable = {
     "Maximum size of a reply to a protocol v1 client. The C++ client reads at most 1024 bytes.",
   ),
   maxKeyBytes: 64 * KiB,
+  maxWatchBytes: integer(
+    64 * MiB,
+    0,
+    TiB,
+    "Limit on the watches of one node, across all ports. Each watched key or range is charged the size of its bounds plus 512 bytes.",
+  ),
+  maxWatchBytesPerUser: integer(
+    16 * MiB,
+    0,
+    TiB,
+    "Like maxWatchBytes, for the watches of one user on one node. Applies only if access control is enabled.",
+  ),
   /** Interval between incremental hash checks, which run until all data has been compared across nodes. */
   stateCheckMs: 1_000,
   /** Encoding of new log entries. Both encodings can always be read. */
@@ -147,15 +159,3 @@ export const nodeDefaults: NodeOptions = getDefaults(nodeTable);
 
 /** Default port of a node that joins without `--listen`. Matches node 0 in `config/nodes.conf`. */
 export const defaultNodePort = 29_016;
-
-/** Fixed limits that the watch modules share. */
-export const watchLimits = {
-  /** Maximum size of the events in a reply that spans several revisions. */
-  replyBytes: 256 * KiB,
-  /** Maximum size of one revision's events, which must fit in one reply. A larger revision resets its watchers. */
-  maxRevisionBytes: 16 * MiB + 512 * KiB,
-  /** Changes read from the history per tick, across all lagging watchers. */
-  changesPerTick: 4096,
-  /** How long a new watch waits for a leader and for its start revision. */
-  maxBeginMs: 2_000,
-} as const;

@@ -91,6 +91,10 @@ export class SkipList implements VersionedStore {
     return this.#history.pinnedFloor;
   }
 
+  get pinnedBytes(): number {
+    return this.#history.pinnedBytes;
+  }
+
   get historyBytes(): number {
     return this.#history.bytes;
   }
@@ -155,9 +159,9 @@ export class SkipList implements VersionedStore {
     return count;
   }
 
-  changes(revision: number): Cursor<Change> {
+  changes(revision: number, skipped = 0): Cursor<Change> {
     this.#checkRevision(revision);
-    return this.#history.changes(revision, this.#revision);
+    return this.#history.changes(revision, this.#revision, skipped);
   }
 
   pin(revision: number): () => void {

@@ -16,6 +16,7 @@ import type { StoreError } from "./service/storeError.js";
 import type { EncodedResult, EntryFormat } from "./state/results.js";
 
 export { StoreError, type StoreErrorReason } from "./service/storeError.js";
+import type { WatchOptions } from "./watch/events.js";
 export type { EncodedResult, EntryFormat };
 
 /** Called exactly once, possibly synchronously. Send large results before returning: their memory is accounted until then. */
@@ -78,8 +79,14 @@ export interface Store {
     done: StoreCallback<StoreReply>,
   ): void;
 
-  /** @throws StoreError if the request is invalid or denied. */
-  watch(request: WatchRequest, controller: MprpcController): StreamSource;
+  /**
+   * Opens a watch on this node. It sends `EncodedReply` messages; `readEvents` decodes those of a native watch.
+   * @throws StoreError if the request is invalid or denied.
+   */
+  watch(request: WatchRequest, controller: MprpcController, options?: WatchOptions): StreamSource;
+
+  /** Calls `report` once all `watches` have sent their events up to the same, recent revision. */
+  requestWatchProgress(watches: Iterable<StreamSource>, report: (revision: number) => void): void;
 
   /** Renews leases. The reply is `KeepAliveReply.ttlMs`. */
   keepAlive(

@@ -159,6 +159,7 @@ export interface WatchReply {
   readonly revision: number;
   readonly events: readonly WatchEvent[];
   readonly history: Uint8Array;
+  readonly fragment: boolean;
 }
 
 export interface KeepAliveRequest {

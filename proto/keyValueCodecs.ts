@@ -231,26 +231,29 @@ function readEvent(reader: MessageReader): WatchEvent {
 
 export const watchReplyCodec = handCodec<WatchReply, Init<WatchReply>>(
   "WatchReply",
-  ({ outcome, revision, events, history }, writer) => {
+  ({ outcome, revision, events, history, fragment }, writer) => {
     writeNumber(writer, tag.varint1, outcome);
     writeNumber(writer, tag.varint2, revision);
     writeParts(writer, tag.bytes3, events, writeEvent);
     writeBytes(writer, tag.bytes4, history);
+    writeFlag(writer, tag.varint5, fragment);
   },
   (reader) => {
     let outcome = 0;
     let revision = 0;
     const events: WatchEvent[] = [];
     let history = noBytes;
+    let fragment = false;
     while (reader.pos < reader.len) {
       const field = reader.tag();
       if (field === tag.varint1) outcome = reader.int32();
       else if (field === tag.varint2) revision = reader.int64();
       else if (field === tag.bytes3) events.push(readPart(reader, readEvent));
       else if (field === tag.bytes4) history = reader.plainBytes();
+      else if (field === tag.varint5) fragment = reader.bool();
       else reader.skipType(field & 7);
     }
-    return { outcome: outcome as Outcome, revision, events, history };
+    return { outcome: outcome as Outcome, revision, events, history, fragment };
   },
 );
 

@@ -65,14 +65,16 @@ export class Changes implements AbortListener {
   }
 
   /**
-   * Returns the next reply, or null if `from` has been compacted, or is in the future because an older backup was
+   * Returns the next reply, with its fragments reassembled. Returns null if `from` has been compacted, or is in the future because an older backup was
    * restored.
    */
   async next(): Promise<WatchReply | null> {
     for (;;) {
       this.#checkAborted();
       try {
-        return this.#read(await (this.#stream?.next() ?? this.#connect()));
+        let reply = await (this.#stream?.next() ?? this.#connect());
+        if (reply.fragment) reply = await this.#reassemble(reply);
+        return this.#read(reply);
       } catch (error) {
         this.#leave();
         this.#checkAborted();
@@ -135,6 +137,18 @@ export class Changes implements AbortListener {
       limitMs: () => watchSilenceMs * this.#timeoutFactor,
       onTimeout: () => (this.#timeoutFactor = Math.min(maxTimeoutFactor, this.#timeoutFactor * 2)),
     }));
+  }
+
+  /** Reads the rest of a revision. If that fails, `from` is unchanged, so the next stream repeats the fragments. */
+  async #reassemble(first: WatchReply): Promise<WatchReply> {
+    const stream = this.#stream;
+    const events = [...first.events];
+    for (let reply = first; ;) {
+      this.#checkAborted();
+      reply = await stream!.next();
+      for (const event of reply.events) events.push(event);
+      if (!reply.fragment) return { ...reply, events, history: first.history };
+    }
   }
 
   #read(reply: WatchReply): WatchReply | null {

@@ -64,13 +64,11 @@ export class EtcdPort {
     const tokens = new Tokens(getSecret);
     const clientUrlOf = (address: string): string => this.#clientUrlOf(address);
     const { rpc, security, log } = config;
-    const maxWatches = rpc.maxTotalCallsInFlight ?? rpcDefaults.maxTotalCallsInFlight;
     const store = new Store({
       raft,
       kvServer,
       calls: this.#calls,
       clientUrlOf,
-      maxWatches,
     });
     const tls = security.serverTls;
     const provider = new RpcProvider({

@@ -1,8 +1,8 @@
 import { noBytes } from "../../lib/bytes.js";
 import {
   OperationKind,
-  Outcome,
   prefixRange,
+  Outcome,
   Relation,
   Target,
   type Compare,
@@ -11,12 +11,10 @@ import {
   type KvReply,
   type Range,
 } from "../../proto/keyValue.js";
-import { watchReplyCodec, type Init } from "../../proto/keyValueCodecs.js";
-import { RpcError, RpcStatus } from "../../rpc/api/status.js";
+import type { Init } from "../../proto/keyValueCodecs.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
-import { toAsyncIterable } from "../../rpc/streams/streamSource.js";
 import type { Steps } from "../../clerk/calls/requests.js";
-import type { EncodedReply } from "../watch/events.js";
+import { readEvents } from "../watch/events.js";
 import { errorOfInnerClient } from "./errors.js";
 import { leaseIdOf, newLeaseNumber } from "./leaseIds.js";
 import type { Store } from "./store.js";
@@ -114,15 +112,9 @@ export class EtcdWaitQueue {
    */
   async *changes(range: Range, from: number): AsyncGenerator<KvEntry, void, undefined> {
     const controller = this.#controller;
-    const source = this.#store.watch({ ranges: [range], from }, controller);
-    for await (const reply of await toAsyncIterable(source, controller)) {
-      const { outcome, events } = reply as EncodedReply;
-      if (outcome !== Outcome.ok) return;
-      for (const encoded of events)
-        for (const { entry } of watchReplyCodec.decode(encoded).events) yield entry;
-    }
-    if (controller.failed()) throw controller.error();
-    throw new RpcError(RpcStatus.CANCELLED, "wait canceled by client");
+    const request = { ranges: [range], from, previous: false, history: noBytes };
+    const watch = this.#store.watch(request, controller);
+    for await (const { entry } of readEvents(watch, controller)) yield entry;
   }
 
   /** Applies `step` only if the client's key still has its original create revision. */

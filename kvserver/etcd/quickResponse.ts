@@ -42,13 +42,10 @@ export class QuickResponse {
 }
 
 /** Extends a codec to also encode the hand-encoded responses of this module. */
-export function quickly<T, Init>(
-  codec: Codec<T, Init>,
-): Codec<T, Init | QuickResponse | EventsResponse> {
+export function quickly<T, Init>(codec: Codec<T, Init>): Codec<T, Init | QuickResponse> {
   return {
     encode(response, writer) {
-      if (response instanceof QuickResponse || response instanceof EventsResponse)
-        response.write(writer);
+      if (response instanceof QuickResponse) response.write(writer);
       else codec.encode(response, writer);
     },
     decode: (bytes) => codec.decode(bytes),
@@ -71,34 +68,4 @@ export function isOneKey(request: etcdserverpb.RangeRequest): boolean {
     request.min_create_revision === 0n &&
     request.max_create_revision === 0n
   );
-}
-
-/** A `WatchResponse` with events. Encoded by hand because there can be a million per second. */
-export class EventsResponse {
-  readonly #store: Store;
-  readonly #watchId: bigint;
-  readonly #revision: number;
-  readonly #events: readonly Uint8Array[];
-  readonly #fragment: boolean;
-
-  constructor(
-    store: Store,
-    watchId: bigint,
-    revision: number,
-    events: readonly Uint8Array[],
-    fragment: boolean,
-  ) {
-    this.#store = store;
-    this.#watchId = watchId;
-    this.#revision = revision;
-    this.#events = events;
-    this.#fragment = fragment;
-  }
-
-  write(writer: ByteWriter): void {
-    this.#store.writeHeader(writer, this.#revision);
-    if (this.#watchId !== 0n) writer.uint32(16).bigInt64(this.#watchId);
-    if (this.#fragment) writer.uint32(56).bool(true);
-    for (const part of this.#events) writer.borrowRaw(part);
-  }
 }

@@ -11,13 +11,7 @@ import {
   type ReadRequest,
   type WatchRequest,
 } from "../../proto/keyValue.js";
-import {
-  readMethod,
-  watchMethod,
-  watchRequestCodec,
-  writeRequestCodec,
-  type Init,
-} from "../../proto/keyValueCodecs.js";
+import { readMethod, writeRequestCodec, type Init } from "../../proto/keyValueCodecs.js";
 import type { Raft } from "../../raft/raft.js";
 import type { MethodDescriptor, StreamSource } from "../../rpc/api/service.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
@@ -27,8 +21,8 @@ import type { KvServer } from "../kvServer.js";
 import type { Version } from "../store/versionedStore.js";
 import { checkLeases, checkReads, checkTxn } from "../access/permissions.js";
 import { unrestrictedUser } from "../access/users.js";
+import type { WatchOptions } from "../watch/events.js";
 import { EtcdWrite, type Permissions } from "./etcdWrite.js";
-import { Events } from "./events.js";
 import { etcdError, rejectionError, throwEtcdError, toEtcdError } from "./errors.js";
 import type { etcdserverpb } from "./gen/messages.js";
 import { bytesOf, LargeReads } from "./largeReads.js";
@@ -41,8 +35,6 @@ export interface StoreConfig {
   readonly clientUrlOf: (address: string) => string;
   readonly raft: Raft;
   readonly kvServer: KvServer;
-  /** New etcd watches are rejected once the node has this many watches, counting both ports. */
-  readonly maxWatches: number;
   /** Forwards calls to the leader. */
   readonly calls: Calls;
 }
@@ -58,7 +50,6 @@ const maxLeaderPutBytes = 1024 * 1024;
  * authenticated as this node. All other requests are served locally, with the client's identity.
  */
 export class Store {
-  readonly events = new Events();
   readonly largeReads = new LargeReads();
   readonly kvServer: KvServer;
   readonly raft: Raft;
@@ -90,10 +81,6 @@ export class Store {
         this.#checkPermissions(steps, controller.origin);
       },
     };
-  }
-
-  get hasWatchCapacity(): boolean {
-    return this.kvServer.watches.size < this.#config.maxWatches;
   }
 
   /** The latest revision applied on this node. */
@@ -321,14 +308,18 @@ export class Store {
   }
 
   /** Opens a watch on this node with the client's identity. @throws RpcError if permission is denied. */
-  watch(request: Init<WatchRequest>, controller: MprpcController): StreamSource {
+  watch(request: WatchRequest, controller: MprpcController, options?: WatchOptions): StreamSource {
     controller.origin = this.#originOf(controller);
-    const decoded = watchRequestCodec.decode(encodeMessage(watchRequestCodec, request));
     try {
-      return this.kvServer.services[1].callStream(watchMethod, controller, decoded);
+      return this.kvServer.store.watch(request, controller, options);
     } catch (error) {
       throw error instanceof RpcError ? rejectionError(error.status, error.message) : error;
     }
+  }
+
+  /** See the server's `Store`. */
+  requestWatchProgress(watches: Iterable<StreamSource>, report: (revision: number) => void): void {
+    this.kvServer.store.requestWatchProgress(watches, report);
   }
 
   /** Waits until this node's users and leases are up to date. Requires no permissions. */

@@ -1,23 +1,23 @@
 import { withMethods, type RpcService } from "../../rpc/api/service.js";
-import type { MethodDescriptor, StreamSource } from "../../rpc/api/service.js";
+import type { MethodDescriptor, ServiceDescriptor, StreamSource } from "../../rpc/api/service.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { rejectCall } from "../../rpc/server/rejectCall.js";
-import { quickly } from "./quickResponse.js";
 import type { etcdserverpb } from "./gen/messages.js";
-import { WatchDescriptor, WatchMethods, WatchResponseCodec } from "./gen/services.js";
+import { WatchDescriptor, WatchMethods } from "./gen/services.js";
 import type { Store } from "./store.js";
+import { createWatchResponseCodec } from "./watchResponse.js";
 import { WatchStream } from "./watchStream.js";
 
 /** Implements etcd's `Watch` service, which multiplexes watches over one stream. */
 export class WatchService implements RpcService {
-  readonly descriptor = withMethods(WatchDescriptor, [
-    { ...WatchMethods.Watch, response: quickly(WatchResponseCodec) },
-  ]);
+  readonly descriptor: ServiceDescriptor;
   readonly #store: Store;
 
   constructor(store: Store) {
     this.#store = store;
+    const response = createWatchResponseCodec(store);
+    this.descriptor = withMethods(WatchDescriptor, [{ ...WatchMethods.Watch, response }]);
   }
 
   callMethod(

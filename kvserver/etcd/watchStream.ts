@@ -1,49 +1,48 @@
-import { endOfKeys } from "../../proto/keyValue.js";
+import { equalBytes, noBytes } from "../../lib/bytes.js";
+import { Fifo } from "../../lib/fifo.js";
+import { endOfKeys, Outcome } from "../../proto/keyValue.js";
 import type { StreamOutput, StreamSource } from "../../rpc/api/service.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
-import type { MprpcController } from "../../rpc/mprpcController.js";
-import { equalBytes } from "../../lib/bytes.js";
-import { Fifo } from "../../lib/fifo.js";
-import { watchLimits } from "../options.js";
-import { hasLeader } from "../service/linearizableReads.js";
+import { MprpcController } from "../../rpc/mprpcController.js";
+import type { EncodedReply } from "../watch/events.js";
+import { noLeaderText } from "../watch/watchHub.js";
 import { cancelReasonOf, etcdError, rejectionError } from "./errors.js";
-import type { etcdserverpb } from "./gen/messages.js";
+import { etcdserverpb } from "./gen/messages.js";
 import { requiresLeader } from "./leaderCheck.js";
-import { rangeOf } from "./ranges.js";
+import { numberOf, rangeOf } from "./ranges.js";
 import type { Store } from "./store.js";
-import { Watch, type WatchOwner, type WatchResponse } from "./watch.js";
+import { etcdEventFormat, type WatchResponse } from "./watchResponse.js";
 
+const { NOPUT, NODELETE } = etcdserverpb.WatchCreateRequest.FilterType;
 /** The watch ID of a response that is not specific to one watch. */
 const noWatch = -1n;
-const firstKey = Uint8Array.of(0);
-/** Maximum number of watches per stream. */
-const maxWatches = 10_000;
 /** Backpressure: requests are not read while more than this many control responses are queued. */
 const maxQueuedResponses = 100;
 
-/**
- * One etcd Watch stream. Each of its watches is backed by a store watch, whose events are forwarded as fast as the
- * client reads them.
- */
-export class WatchStream implements StreamSource, WatchOwner {
-  readonly #store: Store;
+export type WatchStore = Pick<Store, "header" | "watch" | "requestWatchProgress">;
+
+/** One etcd Watch stream, which multiplexes store watches. */
+export class WatchStream implements StreamSource {
+  readonly #store: WatchStore;
   readonly #controller: MprpcController;
   readonly #requests: AsyncIterable<etcdserverpb.WatchRequest>;
-  readonly #watches = new Map<bigint, Watch>();
-  /** Watches with pending events that are blocked by backpressure, in FIFO order. */
-  readonly #waiting = new Set<Watch>();
+  readonly #watches = new Map<bigint, StreamSource>();
+  readonly #allWatches = { [Symbol.iterator]: () => this.#watches.values() };
+  /** Watches that are blocked by backpressure, in FIFO order. */
+  readonly #blocked = new Set<StreamSource>();
   /** Queued control responses, which take priority over events. */
   readonly #responses = new Fifo<WatchResponse>();
+  /** The watch that is within a fragmented revision. Clients expect no other response until its last fragment. */
+  #fragmenting: StreamSource | null = null;
+  /** The watch that has not been confirmed yet. Clients match confirmations to requests by their order. */
+  #creating: StreamSource | null = null;
   #output: StreamOutput | null = null;
-  /** Called when the queue of control responses has drained. */
-  #taken: () => void = () => {};
+  #resumeReading: () => void = () => {};
   #nextId = 0n;
   #hasEnded = false;
-  /** The revision that all watches must reach before the pending progress request completes; 0 if none is pending. */
-  #progressDue = 0;
 
   constructor(
-    store: Store,
+    store: WatchStore,
     controller: MprpcController,
     requests: AsyncIterable<etcdserverpb.WatchRequest>,
   ) {
@@ -52,191 +51,165 @@ export class WatchStream implements StreamSource, WatchOwner {
     this.#requests = requests;
   }
 
-  // --- called by the server
-
   start(output: StreamOutput): void {
     this.#output = output;
-    void this.#read();
+    this.#read().catch((error: unknown) => this.#fail(error));
   }
 
   onReady(): void {
-    this.#flush();
-    for (const watch of this.#waiting) {
-      if (!this.#isReady) return;
-      this.#waiting.delete(watch);
+    if (this.#fragmenting !== null) return this.#fragmenting.onReady();
+    while (this.#responses.length > 0 && this.#output!.ready)
+      this.#output!.send(this.#responses.shift());
+    this.#resumeReading();
+    for (const watch of this.#blocked) {
+      if (!this.#canSend(watch)) return;
+      this.#blocked.delete(watch);
       watch.onReady();
     }
-    // Backpressure may have prevented the watches from reporting their progress.
-    if (this.#progressDue > 0) this.#showProgress();
   }
 
   onStopped(): void {
-    this.#end();
+    this.#hasEnded = true;
+    const watches = [...this.#watches.values()];
+    this.#watches.clear();
+    for (const watch of watches) watch.onStopped();
+    this.#output!.end();
+    this.#resumeReading();
   }
 
-  // --- called by the watches
+  #fail(error: unknown): void {
+    this.#controller.setThrown(error);
+    this.onStopped();
+  }
 
-  hasCapacity(watch: Watch): boolean {
-    if (this.#isReady) return true;
-    this.#waiting.add(watch);
+  /** The stream stays open after a half-close: the client still receives events. */
+  async #read(): Promise<void> {
+    for await (const { create_request, cancel_request, progress_request } of this.#requests) {
+      if (this.#hasEnded) return;
+      if (create_request) this.#create(create_request as etcdserverpb.WatchCreateRequest);
+      else if (cancel_request) this.#cancel(cancel_request.watch_id ?? 0n);
+      else if (progress_request)
+        this.#store.requestWatchProgress(this.#allWatches, (revision) =>
+          this.#respond({ watch_id: noWatch }, revision),
+        );
+      while (this.#isBusy) await new Promise<void>((resolve) => (this.#resumeReading = resolve));
+    }
+  }
+
+  get #isBusy(): boolean {
+    const isFull = this.#responses.length > maxQueuedResponses;
+    return !this.#hasEnded && (this.#creating !== null || isFull);
+  }
+
+  #create(request: etcdserverpb.WatchCreateRequest): void {
+    // Copy the bounds, so that the watch does not retain the receive buffer.
+    const key = Uint8Array.from(request.key.length === 0 ? [0] : request.key);
+    const range = rangeOf(key, Uint8Array.from(request.range_end));
+    if (equalBytes(range.key, range.end) && !equalBytes(range.end, endOfKeys))
+      return this.#reject("mvcc: watcher range is empty");
+    if (request.watch_id !== 0n && this.#watches.has(request.watch_id))
+      return this.#reject("mvcc: duplicate watch ID provided on the WatchStream");
+    const controller = new MprpcController();
+    controller.origin = this.#controller.origin;
+    controller.metadata = this.#controller.metadata;
+    // Revision 1 is the empty store.
+    const from = request.start_revision === 1n ? 2 : numberOf(request.start_revision);
+    const translated = { ranges: [range], from, previous: request.prev_kv, history: noBytes };
+    let watch: StreamSource;
+    try {
+      watch = this.#store.watch(translated, controller, {
+        format: etcdEventFormat,
+        omitsPuts: request.filters.includes(NOPUT),
+        omitsDeletes: request.filters.includes(NODELETE),
+        allowsFragments: request.fragment,
+        reportsProgress: request.progress_notify,
+        requiresLeader: requiresLeader(controller),
+        waitsForStart: true,
+      });
+    } catch (error) {
+      // UNAVAILABLE fails the whole stream, so that the client fails over.
+      if (!(error instanceof RpcError) || error.status === RpcStatus.UNAVAILABLE) throw error;
+      return this.#reject(cancelReasonOf(error));
+    }
+    let id = request.watch_id;
+    if (id === 0n)
+      do id = this.#nextId++;
+      while (this.#watches.has(id));
+    this.#watches.set(id, watch);
+    this.#creating = watch;
+    const isReady = (): boolean => this.#isReady(watch);
+    watch.start({
+      get ready() {
+        return isReady();
+      },
+      send: (reply) => this.#send(id, watch, reply as EncodedReply, from === 0),
+      end: () => this.#ended(id, watch, controller),
+    });
+  }
+
+  #isReady(watch: StreamSource): boolean {
+    if (watch === this.#creating || this.#canSend(watch)) return true;
+    this.#blocked.add(watch);
     return false;
   }
 
-  get #isReady(): boolean {
-    return this.#output!.ready && this.#responses.length === 0;
+  #canSend(watch: StreamSource): boolean {
+    const isNext =
+      this.#fragmenting === null ? this.#responses.length === 0 : this.#fragmenting === watch;
+    return this.#output!.ready && isNext;
   }
 
-  send(response: WatchResponse): void {
-    this.#output!.send(response);
-  }
-
-  reached(): void {
-    if (this.#progressDue === 0) return;
-    const reached = Math.min(...Array.from(this.#watches.values(), (watch) => watch.reached));
-    if (reached < this.#progressDue) return;
-    const revision = reached === Infinity ? this.#progressDue : reached;
-    this.#progressDue = 0;
-    this.#respond({ header: this.#store.header(revision), watch_id: noWatch });
-  }
-
-  ended(id: bigint, { status, text }: { readonly status: RpcStatus; readonly text: string }): void {
-    this.#watches.delete(id);
-    if (status === RpcStatus.PERMISSION_DENIED || status === RpcStatus.UNAUTHENTICATED)
-      return this.#cancelled(id, cancelReasonOf(rejectionError(status, text)));
-    // The node is stopping or has no leader. Close the stream so that the client fails over.
-    if (requiresLeader(this.#controller) && !hasLeader(this.#store.raft))
-      this.#controller.setThrown(etcdError("noLeader"));
-    else this.#controller.setFailed(`etcdserver: ${text}`, status);
-    this.#end();
-  }
-
-  compacted(id: bigint, revision: number): void {
-    this.#watches.delete(id);
-    const header = this.#store.header(0);
-    this.#respond({
-      header,
-      watch_id: id,
-      canceled: true,
-      compact_revision: BigInt(revision),
-    });
-    this.reached();
-  }
-
-  // --- requests
-
-  async #read(): Promise<void> {
-    try {
-      for await (const request of this.#requests) {
-        const { create_request, cancel_request, progress_request } = request;
-        if (create_request) await this.#create(create_request as etcdserverpb.WatchCreateRequest);
-        else if (cancel_request) this.#cancel(cancel_request.watch_id ?? 0n);
-        else if (progress_request) this.#progress();
-        if (this.#responses.length > maxQueuedResponses)
-          await new Promise<void>((resolve) => (this.#taken = resolve));
-      }
-      // The stream stays open after a half-close: the client still receives events.
-    } catch (error) {
-      this.#controller.setThrown(error);
-      this.#end();
+  #send(id: bigint, watch: StreamSource, reply: EncodedReply, startsNow: boolean): void {
+    const { outcome, revision, fragment } = reply;
+    if (watch === this.#creating) {
+      this.#creating = null;
+      this.#respond({ watch_id: id, created: true }, startsNow ? revision : undefined);
+    } else if (outcome === Outcome.ok) {
+      const isLastFragment = this.#fragmenting !== null && !fragment;
+      this.#fragmenting = fragment ? watch : null;
+      this.#output!.send({ id, reply });
+      if (isLastFragment) this.onReady();
     }
+    if (outcome === Outcome.ok) return;
+    this.#remove(id, watch);
+    this.#respond({ watch_id: id, canceled: true, compact_revision: BigInt(revision) }, 0);
   }
 
-  async #create(request: etcdserverpb.WatchCreateRequest): Promise<void> {
-    const range = rangeOf(request.key.length === 0 ? firstKey : request.key, request.range_end);
-    const isEmpty =
-      range.end.length > 0 && !equalBytes(range.end, endOfKeys) && equalBytes(range.key, range.end);
-    if (isEmpty) return this.#rejectWatch("mvcc: watcher range is empty");
-    if (this.#watches.size === maxWatches || !this.#store.hasWatchCapacity)
-      return this.#rejectWatch("etcdserver: too many requests");
-    if (request.watch_id !== 0n && this.#watches.has(request.watch_id))
-      return this.#rejectWatch("mvcc: duplicate watch ID provided on the WatchStream");
-    const id = request.watch_id === 0n ? this.#newId() : request.watch_id;
-    let watch: Watch;
-    try {
-      // Revision 1 is the empty store.
-      if (request.start_revision === 1n) request.start_revision = 2n;
-      if (this.#isBehind(request))
-        await this.#store.catchUp(this.#controller, watchLimits.maxBeginMs);
-      if (this.#hasEnded) return;
-      watch = new Watch(this, this.#store, id, request);
-      watch.open(range, this.#controller);
-    } catch (error) {
-      // UNAVAILABLE (no leader) fails the whole stream, so that the client fails over.
-      if (!(error instanceof RpcError) || error.status === RpcStatus.UNAVAILABLE) throw error;
-      return this.#rejectWatch(cancelReasonOf(error));
-    }
-    this.#watches.set(id, watch);
-    this.#respond({ header: this.#store.header(), watch_id: id, created: true });
-    watch.start();
-  }
-
-  /** Returns true if this node must catch up before it can start the watch at the right revision. */
-  #isBehind({ start_revision }: etcdserverpb.WatchCreateRequest): boolean {
-    const { kvServer, revision } = this.#store;
-    return !kvServer.watches.canBegin || start_revision > revision + 1;
-  }
-
-  #newId(): bigint {
-    while (this.#watches.has(this.#nextId)) this.#nextId++;
-    return this.#nextId++;
+  /** Reports why the store has ended a watch, unless it has been removed already. */
+  #ended(id: bigint, watch: StreamSource, controller: MprpcController): void {
+    if (this.#watches.get(id) !== watch) return;
+    const isConfirmed = watch !== this.#creating;
+    this.#remove(id, watch);
+    const text = controller.errorText();
+    const error = rejectionError(controller.status, text);
+    if (error.status === RpcStatus.UNAVAILABLE)
+      this.#fail(text === noLeaderText ? etcdError("noLeader") : error);
+    else if (!isConfirmed) this.#reject(cancelReasonOf(error));
+    else this.#respond({ watch_id: id, canceled: true, cancel_reason: cancelReasonOf(error) });
   }
 
   #cancel(id: bigint): void {
     const watch = this.#watches.get(id);
     if (watch === undefined) return;
+    this.#remove(id, watch);
+    watch.onStopped();
+    this.#respond({ watch_id: id, canceled: true });
+  }
+
+  #remove(id: bigint, watch: StreamSource): void {
     this.#watches.delete(id);
-    this.#waiting.delete(watch);
-    watch.stop();
-    this.#respond({ header: this.#store.header(), watch_id: id, canceled: true });
-    this.reached();
+    this.#blocked.delete(watch);
+    if (watch === this.#creating) this.#creating = null;
+    if (watch === this.#fragmenting) this.#fragmenting = null;
   }
 
-  /** Handles a progress request. The response guarantees that all events up to its revision have been sent. */
-  #progress(): void {
-    this.#progressDue = this.#store.revision;
-    this.#showProgress();
-    this.reached();
+  #reject(cancel_reason: string): void {
+    this.#respond({ watch_id: noWatch, created: true, canceled: true, cancel_reason });
   }
 
-  #showProgress(): void {
-    for (const watch of this.#watches.values()) watch.showProgress();
-  }
-
-  #rejectWatch(reason: string): void {
-    const header = this.#store.header();
-    this.#respond({
-      header,
-      watch_id: noWatch,
-      created: true,
-      canceled: true,
-      cancel_reason: reason,
-    });
-  }
-
-  #cancelled(id: bigint, reason: string): void {
-    const header = this.#store.header();
-    this.#respond({ header, watch_id: id, canceled: true, cancel_reason: reason });
-  }
-
-  // --- sending
-
-  #respond(response: WatchResponse): void {
-    this.#responses.push(response);
-    this.#flush();
-  }
-
-  #flush(): void {
-    while (this.#responses.length > 0 && this.#output!.ready)
-      this.#output!.send(this.#responses.shift());
-    if (this.#responses.length === 0) this.#taken();
-  }
-
-  #end(): void {
-    this.#hasEnded = true;
-    for (const watch of this.#watches.values()) watch.stop();
-    this.#watches.clear();
-    this.#waiting.clear();
-    this.#output!.end();
-    this.#taken();
+  #respond(response: etcdserverpb.WatchResponse.$Properties, revision?: number): void {
+    if (this.#hasEnded) return;
+    this.#responses.push({ header: this.#store.header(revision), ...response });
+    this.onReady();
   }
 }

@@ -32,6 +32,7 @@ import {
 } from "../state/packedOutcome.js";
 import { Output } from "../state/results.js";
 import type { RequestOptions, ResultOptions, Store, StoreCallback, StoreReply } from "../store.js";
+import type { WatchOptions } from "../watch/events.js";
 import type { WatchHub } from "../watch/watchHub.js";
 import type { ForwardingService } from "./forwarding.js";
 import type { KeepAlives } from "./keepAlives.js";
@@ -142,13 +143,21 @@ export class ReplicatedStore implements Store {
     });
   }
 
-  watch(request: WatchRequest, controller: MprpcController): StreamSource {
+  watch(
+    request: WatchRequest,
+    controller: MprpcController,
+    watchOptions?: WatchOptions,
+  ): StreamSource {
     const { options, watches, access } = this.#config;
     const invalid = checkWatch(request, options.maxKeyBytes);
     if (invalid !== null) throw StoreError.of("invalid", invalid);
     const rejection = access.authorizeWatch(request, controller);
     if (rejection !== null) throw StoreError.from(rejection);
-    return watches.watch(request, controller, access);
+    return watches.watch(request, controller, access, watchOptions);
+  }
+
+  requestWatchProgress(watches: Iterable<StreamSource>, report: (revision: number) => void): void {
+    this.#config.watches.requestProgress(watches, report);
   }
 
   keepAlive(

@@ -76,6 +76,10 @@ export class History {
     return this.#events.costFrom(this.#first);
   }
 
+  get pinnedBytes(): number {
+    return this.#events.costFrom(this.after(this.pinnedFloor)) - this.bytes;
+  }
+
   get memoryBytes(): number {
     return this.#events.memoryBytes;
   }
@@ -200,10 +204,10 @@ export class History {
     return noBlock;
   }
 
-  /** Returns a cursor over the changes in the revision range (`from`, `to`]. */
-  changes(from: number, to: number): Cursor<Change> {
+  /** Returns a cursor over the changes in the revision range (`from`, `to`], without the first `skipped`. */
+  changes(from: number, to: number, skipped: number): Cursor<Change> {
     const end = this.after(to);
-    let event = this.after(from);
+    let event = this.after(from) + skipped;
     const next = (): Change | null => {
       if (event >= end) return null;
       if (event < this.#events.begin || this.#events.revision(event) <= this.pinnedFloor)

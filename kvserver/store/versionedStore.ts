@@ -79,6 +79,8 @@ export interface VersionedStore {
   readonly bytes: number;
   /** Size of the history, in bytes. */
   readonly historyBytes: number;
+  /** Size of the evicted changes that pins keep in memory, in bytes. */
+  readonly pinnedBytes: number;
 
   /** Returns the latest value, including uncommitted changes, or undefined if the key does not exist. */
   peek(key: Uint8Array): Uint8Array | undefined;
@@ -94,8 +96,11 @@ export interface VersionedStore {
   range(range: Range, revision: number, reverse?: boolean): Cursor<Version>;
   /** Counts the live keys in a range. Returns null if there are more than `maxKeys`, or if changes are uncommitted. */
   countNow(range: Range, maxKeys: number): number | null;
-  /** Reads the committed changes after `revision` in order. The cursor survives writes, down to `pinnedFloor`. */
-  changes(revision: number): Cursor<Change>;
+  /**
+   * Reads the committed changes after `revision` in order, except for the first `skipped`. The cursor survives writes,
+   * down to `pinnedFloor`.
+   */
+  changes(revision: number, skipped?: number): Cursor<Change>;
   /**
    * Keeps `revision` and all later revisions readable until the returned function is called, which is idempotent. A pin
    * holds every version that is replaced in the meantime in memory, and has no effect on replicated state.

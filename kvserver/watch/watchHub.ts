@@ -1,46 +1,62 @@
-import { equalBytes, noBytes } from "../../lib/bytes.js";
+import { equalBytes } from "../../lib/bytes.js";
 import type { RaftEnvironment, Timer } from "../../lib/environment.js";
+import { getScheduler, keysPerStep, type Job } from "../../lib/scheduler.js";
 import { Outcome, type WatchRequest } from "../../proto/keyValue.js";
 import type { ClusterVersion } from "../../raft/core/index.js";
 import type { Raft } from "../../raft/raft.js";
 import type { StreamSource } from "../../rpc/api/service.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { watchLimits } from "../options.js";
+import { unrestrictedUser, type RequestRejection } from "../access/users.js";
+import type { KvOptions } from "../options.js";
+import { hasLeader, type LinearizableReads } from "../service/linearizableReads.js";
 import { noAccessRecord, type AccessRecord } from "../state/accessRecord.js";
 import { oldestChange, type VersionedStore } from "../store/versionedStore.js";
-import type { RequestRejection } from "../access/users.js";
-import { hasLeader, type LinearizableReads } from "../service/linearizableReads.js";
-import { CatchUp } from "./catchUp.js";
-import { getSubscriptionKey, SharedEvent, type WatchedState } from "./events.js";
-import { RangeIndex } from "./rangeIndex.js";
-import { Watcher, type EventLimits, type WatcherOwner } from "./watcher.js";
-import { WatchGroup } from "./watchGroup.js";
+import { nativeWatchOptions } from "./events.js";
+import { HistoryPin, type PinnedStore } from "./historyPin.js";
+import { Scan, type ScannedState } from "./scan.js";
+import {
+  comparePositions,
+  endOf,
+  Watcher,
+  type WatchAccess,
+  type WatcherOwner,
+} from "./watcher.js";
 
 /**
- * Broadcasts to at least this many watchers are throttled: the next one is delayed by `throttleFactor` times the last
- * one's duration, up to `maxThrottleMs`. Smaller broadcasts are not throttled, to keep lock handoffs fast.
+ * A broadcast of at least this many replies delays the next one by `throttleFactor` times its own duration, up to
+ * `maxThrottleMs`, so that replies carry more events. Smaller broadcasts are not throttled, to keep lock handoffs fast.
  */
-const minThrottledWatchers = 32;
+const minThrottledReplies = 32;
 const throttleFactor = 4;
 const maxThrottleMs = 5;
-/** Minimum number of lagging groups for which a shared history scan is used. */
-const minCatchUpGroups = 16;
+/** Maximum number of lagging watchers that share a scan. */
+const maxCatchUpWatchers = 1024;
+/** What a watched range costs in addition to its bounds. */
+const rangeOverheadBytes = 512;
 /** A watcher is reported as stalled once its client has not read pending events for this long. */
 export const stalledAfterMs = 5_000;
-/** Interval between progress notifications on an idle watch. */
-const progressMs = 5_000;
-/** A node cancels its watches after this long without a leader. */
+/** A watcher that has been stalled for this long no longer pins the history. */
+export const maxPinnedStallMs = 30_000;
+/** How long a new watch waits for a leader and for its start revision. */
+const maxBeginMs = 2_000;
+/** Watches that require a leader are canceled after this long without one. */
 const maxLeaderlessMs = 3_000;
+const tickMs = 1_000;
+const ticksPerProgress = 5;
+
+export const noLeaderText = "the node has lost contact with the leader";
+const noWatchesText =
+  "watches are not supported in C++-compatible mode (see docs/guides/migrating-from-cpp.md)";
 
 export interface WatchHubConfig {
   readonly raft: Pick<Raft, "status">;
   readonly environment: RaftEnvironment;
+  readonly options: Pick<KvOptions, "maxWatchBytes" | "maxWatchBytesPerUser">;
   readonly reads: Pick<LinearizableReads, "hasCaughtUp" | "whenRecent">;
   readonly state: {
-    readonly machine: {
-      readonly data: Pick<VersionedStore, "revision" | "floor" | "changesFloor" | "changes">;
-      readonly leases: WatchedState["leases"];
+    readonly machine: ScannedState & {
+      readonly data: PinnedStore & Pick<VersionedStore, "floor">;
       readonly clusterVersion: ClusterVersion;
       readonly isNative: boolean;
       readonly access: AccessRecord;
@@ -50,386 +66,515 @@ export interface WatchHubConfig {
   };
 }
 
-const tickMs = 1_000;
-const ticksPerProgress = progressMs / tickMs;
+type Authorize = (request: WatchRequest, controller: MprpcController) => RequestRejection | null;
+
+/** One user's watches. Also the owner of the job that catches them up. */
+interface Account {
+  bytes: number;
+  /** Lagging watchers whose clients can receive events. */
+  readonly queue: Set<Watcher>;
+  isCatchingUp: boolean;
+}
 
 /**
- * Manages all watches on a node. Each store change is read once for all watchers, and its encoding is shared
- * among them.
+ * Manages all watches on a node. One `Scan` broadcasts new changes. Watchers that lag behind it share other scans,
+ * which run when their clients are ready.
  *
- *     waiting ──► up to date ────── client backpressure ──────► behind ──► COMPACTED, if the needed
- *                   ▲   each broadcast delivers new events        │        revisions are compacted
- *                   └──── buffered events, or the history ◄───────┘
+ *     waiting ──► up to date ──── client backpressure ────► behind ──► COMPACTED, if the needed
+ *                   ▲                                         │        revisions are gone
+ *                   └────────────── catch-up scan ◄───────────┘
  *
  * Snapshots include the history, so watches continue across a snapshot install.
  */
 export class WatchHub implements WatcherOwner {
-  /** Total number of events broadcast to watchers since startup. */
+  /** Total number of events delivered to watchers since startup. */
   eventCount = 0;
-  readonly #raft: WatchHubConfig["raft"];
-  readonly #environment: RaftEnvironment;
-  readonly #state: WatchHubConfig["state"];
-  readonly #reads: WatchHubConfig["reads"];
-  readonly #groups = new Map<string, WatchGroup<Watcher>>();
-  readonly #index = new RangeIndex<WatchGroup<Watcher>>();
+  readonly #config: WatchHubConfig;
   readonly #watchers = new Set<Watcher>();
   /** Watches that can't start yet, with the time at which they began waiting. */
   readonly #waiting = new Map<Watcher, number>();
-  /** Lagging watchers that must read from the history. */
+  /** Watches that have started but are not served by the broadcast. */
   readonly #behind = new Set<Watcher>();
-  /** Groups that were created for a watch on a past revision. Cleared when no watcher is lagging. */
-  readonly #begunInPast = new Set<WatchGroup<Watcher>>();
-  #catchUp: CatchUp<Watcher> | null = null;
-  /** All changes up to this revision have been broadcast. */
-  #revision = 0;
-  /** Whether a broadcast is scheduled for the end of this tick. */
-  #isBroadcastScheduled = false;
-  #isCatchingUp = false;
-  #cancelWork: Timer | null = null;
-  /** Earliest time of the next broadcast. Fan-out to many watchers is expensive, so the delay batches events. */
+  /** By user name. */
+  readonly #accounts = new Map<string, Account>();
+  #bytes = 0;
+  readonly #progressRequests = new Map<
+    Iterable<StreamSource>,
+    { readonly due: number; readonly report: (revision: number) => void }
+  >();
+
+  /** Indexes every watch that has started. */
+  readonly #broadcast = new Scan(endOf(0));
+  /** The revision of the last complete broadcast. */
+  #delivered = 0;
+  /** No scan reads past this revision: watches are not yet authorized for later ones. */
+  #target = 0;
+  /** Whether a broadcast is scheduled or running, and whether another must follow it. */
+  #isBroadcasting = false;
+  #isBroadcastDue = false;
   #throttledUntilMs = 0;
+  readonly #pin = new HistoryPin();
+  /** At most the oldest revision that a lagging watcher pins. Raised once per tick. */
+  #oldestBehind = Infinity;
+
+  /** The users and roles against which the watches were last authorized, and a check that is yet to run. */
+  #access = noAccessRecord;
+  #recheck: { readonly access: AccessRecord; readonly authorize: Authorize } | null = null;
+  #isAwaitingLog = false;
   #cancelTick: Timer | null = null;
   #ticks = 0;
   #leaderSeenMs = 0;
-  #stopped = false;
-  /** The users and roles against which the watches were last authorized. */
-  #access = noAccessRecord;
+  #isStopped = false;
 
-  constructor({ raft, environment, state, reads }: WatchHubConfig) {
-    this.#raft = raft;
-    this.#environment = environment;
-    this.#state = state;
-    this.#reads = reads;
+  constructor(config: WatchHubConfig) {
+    this.#config = config;
   }
 
   get watchers(): readonly Watcher[] {
-    return this.#all();
+    return [...this.#watchers];
   }
 
   /** Watchers whose clients have stopped reading, the longest stall first. */
   get stalledWatchers(): readonly Watcher[] {
-    return this.#all()
+    return this.watchers
       .filter(({ stalledMs }) => stalledMs >= stalledAfterMs)
       .sort((a, b) => b.stalledMs - a.stalledMs);
   }
 
-  /** Number of open watches. */
-  get size(): number {
-    return this.#watchers.size;
-  }
-
-  /** Whether a watch at the current revision can start immediately. A delayed start would miss intervening changes. */
-  get canBegin(): boolean {
-    return this.#canRead && hasLeader(this.#raft) && this.#reads.hasCaughtUp;
-  }
-
-  /** Handles a Watch call. */
-  watch(request: WatchRequest, controller: MprpcController, limits: EventLimits): StreamSource {
-    return new Watcher(this, request, controller, limits);
+  /** Returns the number of revisions by which the watcher's client is behind this node. */
+  getLag(watcher: Watcher): number {
+    if (!this.#behind.has(watcher) && !watcher.hasBuffered) return 0;
+    return Math.max(1, this.#data.revision - watcher.position.revision);
   }
 
   /**
-   * Sends a progress notification if the watcher is up to date. A lagging watcher needs none, because its next reply
-   * carries a revision.
-   * @param source the value returned by `watch`.
+   * Creates a watch that sends `EncodedReply` messages. The request must be valid and authorized, and is retained.
+   * The watch fails with RESOURCE_EXHAUSTED if it exceeds `maxWatchBytes` or `maxWatchBytesPerUser`.
    */
-  sendProgress(source: StreamSource): void {
-    const { group } = source as Watcher;
-    if (group === null || !this.#canRead) return;
-    this.#broadcast();
-    this.#sendProgress(source as Watcher, group);
+  watch(
+    request: WatchRequest,
+    controller: MprpcController,
+    access: WatchAccess,
+    options = nativeWatchOptions,
+  ): StreamSource {
+    return new Watcher(this, request, controller, access, options);
+  }
+
+  /**
+   * Calls `report` once all `watches` have sent their events up to the same revision, which is at least the current one,
+   * and none beyond it. The collection may change in the meantime. Requests for the same collection are merged.
+   */
+  requestProgress(watches: Iterable<StreamSource>, report: (revision: number) => void): void {
+    this.#progressRequests.set(watches, { due: this.#data.revision, report });
+    this.#scheduleBroadcast();
   }
 
   /** Called after log entries are applied or a snapshot is installed. */
   applied(): void {
-    if (this.#isBroadcastScheduled || (this.#groups.size === 0 && this.#waiting.size === 0)) return;
-    const delayMs = Math.floor(this.#throttledUntilMs - this.#environment.now());
-    if (delayMs > 0) return this.#workLater(delayMs);
-    this.#isBroadcastScheduled = true;
-    // Avoid a timer, which would add a millisecond to every lock handoff.
-    this.#environment.schedule(() => {
-      this.#isBroadcastScheduled = false;
-      if (!this.#stopped) this.#work();
-    });
+    if (this.#watchers.size === 0 && this.#progressRequests.size === 0) return;
+    if (this.#pin.isOverLimit(this.#data)) {
+      // Give up the lagging watchers first, and the broadcast only if that was not enough.
+      const isLagging = this.#oldestBehind < this.#delivered;
+      this.#oldestBehind = Infinity;
+      this.#pin.moveTo(this.#data, isLagging ? this.#delivered : this.#data.changesFloor);
+    }
+    this.#scheduleBroadcast();
   }
 
   /**
-   * Reauthorizes all watches and cancels those that are now denied. After a permission change, no events are delivered
-   * until this is called, so call it before `applied`.
+   * Reauthorizes all watches and cancels those that are now denied. After a permission change, no new events are
+   * delivered until this is called. Call it before `applied`.
    */
-  recheck(
-    access: AccessRecord,
-    authorize: (request: WatchRequest, controller: MprpcController) => RequestRejection | null,
-  ): void {
-    if (access === this.#access) return;
-    this.#access = access;
-    for (const watcher of this.#all()) {
-      const rejection = authorize(watcher.request, watcher.controller);
-      if (rejection !== null) watcher.fail(rejection.status, rejection.text);
-    }
+  recheck(access: AccessRecord, authorize: Authorize): void {
+    if (this.#watchers.size === 0) this.#access = access;
+    this.#recheck = access === this.#access ? null : { access, authorize };
   }
 
   /** Cancels all watches, so that their clients fail over to other nodes. */
   stop(): void {
-    this.#stopped = true;
-    this.#endAll("the node is stopping");
-    this.#cancelWork?.();
+    this.#isStopped = true;
+    for (const watcher of this.watchers)
+      watcher.fail(RpcStatus.UNAVAILABLE, "the node is stopping");
     this.#cancelTick?.();
+  }
+
+  get #data(): WatchHubConfig["state"]["machine"]["data"] {
+    return this.#config.state.machine.data;
+  }
+
+  get #isLoaded(): boolean {
+    return this.#config.state.lastApplied > 0;
+  }
+
+  /** Whether the latest revision may be delivered. */
+  get #isAuthorized(): boolean {
+    return this.#isLoaded && this.#config.state.machine.access === this.#access;
+  }
+
+  #canRead(scan: Scan): boolean {
+    return this.#isLoaded && scan.position.revision >= this.#pin.getFloor(this.#data);
+  }
+
+  #run(job: Job, owner: object, done = (): void => {}): void {
+    getScheduler(this.#config.environment).run(job, owner, done, (error) => {
+      throw error;
+    });
+  }
+
+  /** Visits those of `watchers` that are still open. */
+  *#forEach(watchers: readonly Watcher[], visit: (watcher: Watcher) => void): Job {
+    yield* inSteps(watchers, (watcher) => {
+      if (this.#watchers.has(watcher)) visit(watcher);
+    });
   }
 
   // --- watch lifecycle
 
   started(watcher: Watcher): void {
-    if (this.#stopped) return watcher.fail(RpcStatus.UNAVAILABLE, "the node is stopping");
+    if (this.#isStopped) return watcher.fail(RpcStatus.UNAVAILABLE, "the node is stopping");
+    const excess = this.#checkLimits(watcher);
+    if (excess !== null) return watcher.fail(RpcStatus.RESOURCE_EXHAUSTED, excess);
+    const nowMs = this.#config.environment.now();
     if (this.#cancelTick === null) {
-      this.#leaderSeenMs = this.#environment.now();
+      this.#leaderSeenMs = nowMs;
       this.#tickLater();
     }
     this.#watchers.add(watcher);
-    this.#waiting.set(watcher, this.#environment.now());
-    this.#begin(watcher);
+    this.#waiting.set(watcher, nowMs);
+    this.#charge(watcher, getCost(watcher));
+    const begin = this.#forEach([watcher], () => this.#begin(watcher));
+    this.#run(begin, this.#waiting);
   }
 
+  /** Continues a watcher whose client may be able to receive events. */
   ready(watcher: Watcher): void {
-    if (watcher.group !== null) this.#serve(watcher, watcher.group);
+    if (!this.#watchers.has(watcher)) return;
+    watcher.flush();
+    if (watcher.scan !== null || !this.#behind.has(watcher)) return;
+    if (!this.#isLoaded || !watcher.isReady) return;
+    if (watcher.position.revision < this.#pin.getFloor(this.#data))
+      return watcher.end(Outcome.compacted, oldestChange(this.#data));
+    const account = this.#accounts.get(watcher.user.name)!;
+    account.queue.add(watcher);
+    if (account.isCatchingUp) return;
+    account.isCatchingUp = true;
+    // Watchers that become ready in the same tick share a scan.
+    this.#config.environment.schedule(() => this.#run(this.#catchUpAll(account), account));
   }
 
   ended(watcher: Watcher): void {
-    this.#watchers.delete(watcher);
+    if (!this.#watchers.delete(watcher)) return;
+    watcher.scan = null;
     this.#waiting.delete(watcher);
     this.#behind.delete(watcher);
-    const { group } = watcher;
-    if (group === null || !group.watchers.delete(watcher) || group.watchers.size > 0) return;
-    this.#groups.delete(group.name);
-    this.#begunInPast.delete(group);
-    for (const range of group.subscription.ranges) this.#index.remove(range, group);
-  }
-
-  /** Starts a pending watch if the node is ready for it. */
-  #begin(watcher: Watcher): void {
-    if (!this.#canRead || !hasLeader(this.#raft)) return;
-    const { data, clusterVersion, isNative } = this.#state.machine;
-    const { from, history } = watcher.request;
-    if (from === 0 && !this.#reads.hasCaughtUp) return this.#awaitLog();
-    const isOtherHistory = history.length > 0 && !equalBytes(history, clusterVersion.id);
-    if (!isNative || (from > data.revision + 1 && !isOtherHistory)) return;
-    this.#waiting.delete(watcher);
-    this.#broadcast();
-    const reached = from === 0 ? this.#revision : from - 1;
-    const oldest = oldestChange(data);
-    if (isOtherHistory || reached + 1 < oldest) return watcher.end(Outcome.compacted, oldest);
-    const group = this.#groupFor(watcher.request);
-    if (group.watchers.size === 0 && reached < this.#revision) this.#begunInPast.add(group);
-    group.watchers.add(watcher);
-    watcher.begin(group, reached, clusterVersion.id);
-    this.#serve(watcher, group);
-  }
-
-  /** Defers watches at the current revision until log replay is complete, so that they don't report old changes. */
-  #awaitLog(): void {
-    if (this.#isCatchingUp) return;
-    this.#isCatchingUp = true;
-    this.#reads.whenRecent(0, () => {
-      this.#isCatchingUp = false;
-      if (this.#reads.hasCaughtUp) this.applied();
-    });
-  }
-
-  #groupFor({ ranges, previous }: WatchRequest): WatchGroup<Watcher> {
-    const subscription = { ranges, previous };
-    const name = getSubscriptionKey(subscription);
-    let group = this.#groups.get(name);
-    if (group === undefined) {
-      group = new WatchGroup(name, subscription, this.#revision);
-      this.#groups.set(name, group);
-      for (const range of ranges) this.#index.add(range, group);
-    }
-    return group;
-  }
-
-  #all(): Watcher[] {
-    return [...this.#watchers];
-  }
-
-  #endAll(why: string): void {
-    for (const watcher of this.#all()) watcher.fail(RpcStatus.UNAVAILABLE, why);
-  }
-
-  // --- events
-
-  #workLater(ms = 0): void {
-    this.#cancelWork ??= this.#environment.setTimer(ms, () => {
-      this.#cancelWork = null;
-      this.#work();
-    });
-  }
-
-  #work(): void {
-    if (!this.#canRead) return;
-    const startedMs = this.#environment.now();
-    const watcherCount = this.#broadcast();
-    if (watcherCount >= minThrottledWatchers) {
-      const endedMs = this.#environment.now();
-      this.#throttledUntilMs =
-        endedMs + Math.min(maxThrottleMs, (endedMs - startedMs) * throttleFactor);
-    }
-    for (const watcher of this.#waiting.keys()) this.#begin(watcher);
-    this.#readHistory();
-    if (this.#behind.size > 0) this.#workLater();
-  }
-
-  /**
-   * False while a snapshot is being installed or a permission change awaits `recheck`. Delivery resumes on `applied`.
-   */
-  get #canRead(): boolean {
-    return this.#state.lastApplied > 0 && this.#state.machine.access === this.#access;
-  }
-
-  /** Broadcasts new changes to the matching watchers, and returns the number of those watchers. */
-  #broadcast(): number {
-    const { data } = this.#state.machine;
-    const before = this.#revision;
-    if (data.revision === before) return 0;
-    this.#revision = data.revision;
-    if (this.#groups.size === 0) return 0;
-    let watcherCount = 0;
-    for (const group of this.#groupsChanged(before)) {
-      for (const watcher of group.watchers) this.#serve(watcher, group);
-      watcherCount += group.watchers.size;
-      group.dropSentBatches();
-    }
-    return watcherCount;
-  }
-
-  #groupsChanged(before: number): Iterable<WatchGroup<Watcher>> {
-    const { data } = this.#state.machine;
-    if (before < data.changesFloor) {
-      for (const group of this.#groups.values()) group.skipTo(this.#revision);
-      return this.#groups.values();
-    }
-    const groups: WatchGroup<Watcher>[] = [];
-    let event: SharedEvent;
-    const collect = (group: WatchGroup<Watcher>): void => {
-      if (group.collect(event)) groups.push(group);
-      this.eventCount += group.watchers.size;
+    this.#accounts.get(watcher.user.name)!.queue.delete(watcher);
+    const unindex = (): void => {
+      this.#broadcast.remove(watcher);
+      this.#charge(watcher, -getCost(watcher));
+      if (this.#broadcast.isEmpty) this.#pin.release();
     };
-    const { leases } = this.#state.machine;
-    const changes = data.changes(before);
-    for (let change = changes.next(); change !== null; change = changes.next()) {
-      if (change === undefined) continue;
-      event = new SharedEvent(change, leases);
-      this.#index.find(change.now.key, collect);
-    }
-    for (const group of groups) group.closeBatch(before);
-    return groups;
+    this.#run(inSteps([watcher], unindex), this);
   }
 
-  /** Sends a watcher its pending events, subject to backpressure. */
-  #serve(watcher: Watcher, group: WatchGroup<Watcher>): void {
-    if (group.isUpToDate(watcher.reached) || !watcher.isReady) return;
-    const reply = group.recent(watcher.reached, this.#revision);
-    if (reply !== null) return watcher.send(reply);
-    this.#behind.add(watcher);
-    this.#workLater();
+  #checkLimits(watcher: Watcher): string | null {
+    const { maxWatchBytes, maxWatchBytesPerUser } = this.#config.options;
+    const { name } = watcher.user;
+    const cost = getCost(watcher);
+    const remedy = "cancel watches or raise the setting";
+    if (name !== "" && (this.#accounts.get(name)?.bytes ?? 0) + cost > maxWatchBytesPerUser)
+      return `the watches of user "${name}" exceed maxWatchBytesPerUser (${maxWatchBytesPerUser}); ${remedy}`;
+    if (this.#bytes + cost <= maxWatchBytes) return null;
+    return `the watches on this node exceed maxWatchBytes (${maxWatchBytes}); ${remedy}`;
   }
 
-  /** Reads one batch of history for lagging watchers. */
-  #readHistory(): void {
-    if (!this.#readTogether()) return;
-    let changeCount = 0;
-    for (const watcher of this.#behind) {
-      if (changeCount > watchLimits.changesPerTick) return;
-      this.#behind.delete(watcher);
-      changeCount += this.#readSlice(watcher, watcher.group!);
-    }
-    this.#begunInPast.clear();
+  #charge({ user }: Watcher, bytes: number): void {
+    const account = this.#accounts.get(user.name) ?? {
+      bytes: 0,
+      queue: new Set(),
+      isCatchingUp: false,
+    };
+    this.#bytes += bytes;
+    account.bytes += bytes;
+    if (account.bytes === 0) this.#accounts.delete(user.name);
+    else this.#accounts.set(user.name, account);
   }
 
-  /** Advances the shared history scan. Returns true when it is complete. */
-  #readTogether(): boolean {
-    const { machine } = this.#state;
-    if (this.#catchUp === null && this.#begunInPast.size >= minCatchUpGroups) {
-      this.#catchUp = new CatchUp(this.#begunInPast, machine, this.#revision);
-      this.#begunInPast.clear();
+  /** Starts a waiting watch if the node is ready for it, or fails it if it has waited too long. */
+  #begin(watcher: Watcher): void {
+    const sinceMs = this.#waiting.get(watcher);
+    if (sinceMs === undefined) return;
+    const { raft, environment, reads, state } = this.#config;
+    const { data, clusterVersion, isNative } = state.machine;
+    const { from, history } = watcher.request;
+    const { requiresLeader, waitsForStart } = watcher.options;
+    const isOverdue = environment.now() - sinceMs >= maxBeginMs;
+    const reject = (text: string, status: RpcStatus = RpcStatus.UNAVAILABLE): void => {
+      if (isOverdue) watcher.fail(status, text);
+    };
+    // Without a leader, the local permissions may be arbitrarily stale.
+    if ((requiresLeader || watcher.user !== unrestrictedUser) && !hasLeader(raft))
+      return reject(noLeaderText);
+    if (!this.#isAuthorized)
+      return waitsForStart ? undefined : reject("the node is loading its state");
+    // A watch at the current revision should not report the changes that a restarted node replays.
+    if (from === 0 && !reads.hasCaughtUp && !(isOverdue && waitsForStart)) {
+      this.#awaitLog();
+      return reject("the node is catching up");
     }
-    if (this.#catchUp?.read(machine, this.#index) === false) return false;
-    this.#catchUp = null;
+    if (!isNative) {
+      // The cluster version may have been raised by entries that a follower has not received yet.
+      if (raft.status().role !== "leader" || history.length > 0)
+        return reject("the node is catching up");
+      return reject(noWatchesText, RpcStatus.FAILED_PRECONDITION);
+    }
+    const after = from === 0 ? data.revision : from - 1;
+    const isOtherHistory = history.length > 0 && !equalBytes(history, clusterVersion.id);
+    if (isOtherHistory || after + 1 < oldestChange(data))
+      return watcher.end(Outcome.compacted, oldestChange(data));
+    if (after <= data.revision || waitsForStart) this.#attach(watcher, after);
+    else if (isOverdue) watcher.end(Outcome.futureRevision, data.revision);
+  }
+
+  #awaitLog(): void {
+    if (this.#isAwaitingLog) return;
+    this.#isAwaitingLog = true;
+    this.#config.reads.whenRecent(0, () => {
+      this.#isAwaitingLog = false;
+      if (this.#config.reads.hasCaughtUp) this.applied();
+    });
+  }
+
+  #attach(watcher: Watcher, after: number): void {
+    if (this.#broadcast.isEmpty) {
+      this.#target = this.#delivered = this.#data.revision;
+      this.#broadcast.skipTo(endOf(this.#target));
+      this.#oldestBehind = Infinity;
+      this.#pin.moveTo(this.#data, this.#target);
+    }
+    if (this.#target < this.#data.revision) this.#scheduleBroadcast();
+    this.#waiting.delete(watcher);
+    this.#broadcast.add(watcher);
+    watcher.begin(after, this.#config.state.machine.clusterVersion.id);
+    if (this.#watchers.has(watcher) && !this.#join(watcher)) this.#fallBehind(watcher);
+  }
+
+  /** Hands a watcher to the broadcast. Returns false if it has missed events. */
+  #join(watcher: Watcher): boolean {
+    if (!this.#broadcast.isUpToDate(watcher)) return false;
+    watcher.scan = this.#broadcast;
+    this.#behind.delete(watcher);
     return true;
   }
 
-  /** Sends a lagging watcher its next events. Returns the number of changes scanned. */
-  #readSlice(watcher: Watcher, group: WatchGroup<Watcher>): number {
-    if (group.isUpToDate(watcher.reached) || !watcher.isReady) return 0;
-    const recent = group.recent(watcher.reached, this.#revision);
-    if (recent !== null) {
-      watcher.send(recent);
-      return 1;
+  #fallBehind(watcher: Watcher): void {
+    if (!this.#watchers.has(watcher)) return;
+    watcher.scan = null;
+    watcher.dropHeld();
+    this.#behind.add(watcher);
+    const { revision } = watcher.position;
+    if (revision < this.#oldestBehind && revision >= this.#pin.getFloor(this.#data)) {
+      this.#oldestBehind = revision;
+      this.#movePin();
     }
-    const { data } = this.#state.machine;
-    const isCompacted = watcher.reached < data.changesFloor;
-    const slice = isCompacted
-      ? null
-      : group.read(this.#state.machine, watcher.reached, this.#revision);
-    if (slice === null) {
-      watcher.end(Outcome.compacted, isCompacted ? data.changesFloor + 1 : this.#revision + 1);
-      return 0;
+    this.ready(watcher);
+  }
+
+  /** The broadcast's revision is always pinned, because one batch of entries can both write and evict a revision. */
+  #movePin(): void {
+    if (!this.#isLoaded || this.#broadcast.isEmpty) this.#pin.release();
+    else this.#pin.moveTo(this.#data, Math.min(this.#delivered, this.#oldestBehind));
+  }
+
+  // --- broadcasting
+
+  #scheduleBroadcast(): void {
+    this.#isBroadcastDue = true;
+    if (this.#isBroadcasting || this.#isStopped) return;
+    this.#isBroadcasting = true;
+    const start = (): void =>
+      this.#run(this.#broadcastChanges(), this.#broadcast, () => {
+        this.#isBroadcasting = false;
+        if (this.#isBroadcastDue) this.#scheduleBroadcast();
+      });
+    const { environment } = this.#config;
+    const delayMs = Math.floor(this.#throttledUntilMs - environment.now());
+    if (delayMs > 0) environment.setTimer(delayMs, start);
+    // Avoid a timer, which would add a millisecond to every lock handoff.
+    else environment.schedule(start);
+  }
+
+  *#broadcastChanges(): Job {
+    this.#isBroadcastDue = false;
+    if (this.#recheck !== null) {
+      const { access, authorize } = this.#recheck;
+      yield* this.#forEach(this.watchers, (watcher) => {
+        const rejection = authorize(watcher.request, watcher.controller);
+        if (rejection !== null) watcher.fail(rejection.status, rejection.text);
+      });
+      this.#access = access;
+      if (this.#recheck?.access === access) this.#recheck = null;
     }
-    const { revision, events, changeCount } = slice;
-    if (events.length === 0) watcher.reached = revision;
-    else watcher.send({ outcome: Outcome.ok, revision, events: [events], history: noBytes });
-    this.#serve(watcher, group);
-    return changeCount;
+    if (!this.#isAuthorized) return;
+    this.#target = this.#data.revision;
+    yield* this.#deliver();
+    yield* this.#forEach([...this.#waiting.keys()], (watcher) => this.#begin(watcher));
+    const requests = [...this.#progressRequests];
+    for (const [watches, { due, report }] of requests) {
+      const isSynced = due <= this.#delivered && this.#areSynced(watches as Iterable<Watcher>);
+      if (isSynced && this.#progressRequests.get(watches)?.due === due) {
+        this.#progressRequests.delete(watches);
+        report(this.#delivered);
+      }
+      yield;
+    }
+  }
+
+  /** Delivers the changes up to `#target` to the watchers that are up to date. */
+  *#deliver(): Job {
+    const { environment, state } = this.#config;
+    const scan = this.#broadcast;
+    const startMs = environment.now();
+    let replyCount = 0;
+    while (scan.position.revision < this.#target) {
+      if (!this.#isLoaded) return;
+      if (scan.isEmpty || !this.#canRead(scan)) {
+        scan.skipTo(endOf(this.#target));
+        yield* this.#forEach(this.watchers, (watcher) => {
+          if (watcher.scan === scan && !scan.isUpToDate(watcher)) this.#fallBehind(watcher);
+        });
+        break;
+      }
+      yield* scan.advance(state.machine, endOf(this.#target), (watcher, isTaken) => {
+        replyCount++;
+        if (!isTaken) this.#fallBehind(watcher);
+      });
+      if (scan.position.revision < this.#target) yield;
+    }
+    this.#delivered = scan.position.revision;
+    this.#movePin();
+    if (replyCount < minThrottledReplies) return;
+    const endMs = environment.now();
+    this.#throttledUntilMs = endMs + Math.min(maxThrottleMs, (endMs - startMs) * throttleFactor);
+  }
+
+  #areSynced(watchers: Iterable<Watcher>): boolean {
+    for (const { scan, hasBuffered, position } of watchers)
+      if (scan !== this.#broadcast || hasBuffered || position.revision > this.#delivered)
+        return false;
+    return true;
+  }
+
+  // --- catching up
+
+  *#catchUpAll(account: Account): Job {
+    while (account.queue.size > 0) {
+      const watchers: Watcher[] = [];
+      for (const watcher of account.queue) {
+        account.queue.delete(watcher);
+        if (watchers.push(watcher) === maxCatchUpWatchers) break;
+      }
+      yield* this.#catchUp(watchers.sort((a, b) => comparePositions(a.position, b.position)));
+      if (account.queue.size > 0) yield;
+    }
+    account.isCatchingUp = false;
+    if (this.#progressRequests.size > 0) this.#scheduleBroadcast();
+  }
+
+  /** Reads the history once for `watchers`, which are sorted by position. Each joins when the scan reaches it. */
+  *#catchUp(watchers: readonly Watcher[]): Job {
+    const scan = new Scan(watchers[0]!.position);
+    const goal = this.#target;
+    const isAttached = (watcher: Watcher): boolean => watcher.scan === scan;
+    const offered = (watcher: Watcher, isTaken: boolean): void => {
+      if (!isTaken) this.#fallBehind(watcher);
+      else if (isAttached(watcher)) this.#join(watcher);
+      if (!isAttached(watcher)) scan.remove(watcher);
+    };
+    for (const watcher of watchers) watcher.scan = scan;
+    for (let joined = 0; ; yield) {
+      if (!watchers.some((watcher, i) => i < joined && isAttached(watcher))) {
+        if (joined === watchers.length) return;
+        scan.skipTo(watchers[joined]!.position);
+      }
+      const { position } = scan;
+      const first = joined;
+      while (
+        joined < watchers.length &&
+        comparePositions(watchers[joined]!.position, position) <= 0
+      )
+        joined++;
+      yield* this.#forEach(watchers.slice(first, joined), (watcher) => scan.add(watcher));
+      if (!this.#canRead(scan)) break;
+      const limit = watchers[joined]?.position ?? endOf(this.#target);
+      yield* scan.advance(this.#config.state.machine, limit, offered);
+      if (joined < watchers.length || scan.position.revision < goal || scan.position.offset > 0)
+        continue;
+      // Advance the watchers that had no events in the last chunk.
+      const end = scan.position;
+      yield* this.#forEach(watchers, (watcher) => {
+        if (!isAttached(watcher)) return;
+        offered(watcher, watcher.take({ start: end, end, events: [], bytes: 0, eventCount: 0 }));
+      });
+      break;
+    }
+    yield* this.#forEach(watchers, (watcher) => {
+      if (isAttached(watcher)) this.#fallBehind(watcher);
+    });
   }
 
   // --- periodic work
 
   #tickLater(): void {
-    this.#cancelTick = this.#environment.setTimer(tickMs, () => this.#tick());
+    this.#cancelTick = this.#config.environment.setTimer(tickMs, () =>
+      this.#run(this.#tick(), this, () => {
+        this.#cancelTick = null;
+        if (this.#watchers.size > 0) this.#tickLater();
+      }),
+    );
   }
 
-  #tick(): void {
-    this.#cancelTick = null;
-    this.#ticks++;
-    const nowMs = this.#environment.now();
-    if (hasLeader(this.#raft)) this.#leaderSeenMs = nowMs;
-    else if (nowMs - this.#leaderSeenMs >= maxLeaderlessMs)
-      this.#endAll("the node has lost contact with the leader");
-    for (const [watcher, sinceMs] of this.#waiting)
-      if (nowMs - sinceMs >= watchLimits.maxBeginMs) this.#reject(watcher);
-      else this.#begin(watcher);
-    // Resume rate-limited watchers whose byte budget has refilled.
-    for (const group of this.#groups.values())
-      for (const watcher of group.watchers) this.#serve(watcher, group);
-    for (const watcher of this.#watchers) watcher.trackStall(tickMs);
-    if (this.#ticks % ticksPerProgress === 0) this.#sendAllProgress();
-    if (this.#groups.size > 0 || this.#waiting.size > 0) this.#tickLater();
-  }
-
-  /** Fails a watch that could not start in time, with the reason. */
-  #reject(watcher: Watcher): void {
-    const { data, isNative } = this.#state.machine;
-    if (!this.canBegin)
-      watcher.fail(RpcStatus.UNAVAILABLE, "the node has no leader, or is loading its state");
-    else if (isNative) watcher.end(Outcome.futureRevision, data.revision);
-    else if (this.#raft.status().role === "leader" && watcher.request.history.length === 0)
-      watcher.fail(RpcStatus.FAILED_PRECONDITION, noWatchesText);
-    // The cluster version may have been raised by entries that this node has not received yet.
-    else watcher.fail(RpcStatus.UNAVAILABLE, "the node is catching up");
-  }
-
-  #sendProgress(watcher: Watcher, group: WatchGroup<Watcher>): void {
-    if (group.isUpToDate(watcher.reached)) watcher.reached = this.#revision;
-    watcher.sendProgress();
-  }
-
-  #sendAllProgress(): void {
-    for (const group of this.#groups.values()) {
-      for (const watcher of group.watchers) this.#sendProgress(watcher, group);
-      // Drop the batches, which a stalled watcher could otherwise pin in memory indefinitely.
-      group.dropBatches();
-    }
+  *#tick(): Job {
+    const nowMs = this.#config.environment.now();
+    if (hasLeader(this.#config.raft)) this.#leaderSeenMs = nowMs;
+    const isLeaderless = nowMs - this.#leaderSeenMs >= maxLeaderlessMs;
+    const isProgressDue = ++this.#ticks % ticksPerProgress === 0;
+    yield* this.#forEach(this.watchers, (watcher) => {
+      const { options, position } = watcher;
+      if (isLeaderless && options.requiresLeader)
+        return watcher.fail(RpcStatus.UNAVAILABLE, noLeaderText);
+      if (this.#waiting.has(watcher)) return this.#begin(watcher);
+      watcher.trackStall(this.#behind.has(watcher), tickMs);
+      // A client resumes after the reported revision, so report none until the start revision has been reached.
+      if (isProgressDue && options.reportsProgress && position.revision <= this.#target)
+        watcher.sendProgress(watcher.scan === this.#broadcast ? this.#delivered : 0);
+      // The user's rate limit may allow more events now.
+      this.ready(watcher);
+    });
+    const floor = this.#pin.getFloor(this.#data);
+    this.#oldestBehind = Infinity;
+    for (const { position, stalledMs } of this.#behind)
+      if (position.revision >= floor && stalledMs < maxPinnedStallMs)
+        this.#oldestBehind = Math.min(this.#oldestBehind, position.revision);
+    this.#movePin();
+    if (this.#progressRequests.size > 0) this.#scheduleBroadcast();
   }
 }
 
-const noWatchesText =
-  "watches are not supported in C++-compatible mode (see docs/guides/migrating-from-cpp.md)";
+function getCost({ request }: Watcher): number {
+  let bytes = 0;
+  for (const { key, end } of request.ranges) bytes += rangeOverheadBytes + key.length + end.length;
+  return bytes;
+}
+
+/** Visits watchers in steps of about `keysPerStep` ranges. */
+function* inSteps(watchers: readonly Watcher[], visit: (watcher: Watcher) => void): Job {
+  let rangeCount = 0;
+  for (const watcher of watchers) {
+    if (rangeCount >= keysPerStep) {
+      rangeCount = 0;
+      yield;
+    }
+    rangeCount += watcher.request.ranges.length;
+    visit(watcher);
+  }
+}

@@ -1,105 +1,209 @@
-import { noBytes } from "../../lib/bytes.js";
+import { KiB, noBytes } from "../../lib/bytes.js";
 import { Outcome, type WatchRequest } from "../../proto/keyValue.js";
+import { watchRequestCodec } from "../../proto/keyValueCodecs.js";
 import type { StreamOutput, StreamSource } from "../../rpc/api/service.js";
 import type { RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import type { EncodedReply } from "./events.js";
-import type { WatchGroup } from "./watchGroup.js";
+import { encodeMessage } from "../../rpc/protobuf/byteWriter.js";
+import type { User } from "../access/users.js";
+import type { EncodedReply, WatchOptions } from "./events.js";
+
+/** Events buffered per watcher under backpressure, so that a short delay does not require reading them again. */
+const maxBufferedBytes = 4 * KiB;
+
+/** A point in the history: after all of `revision`, and after the first `offset` changes of the next revision. */
+export interface Position {
+  readonly revision: number;
+  readonly offset: number;
+}
+
+export function endOf(revision: number): Position {
+  return { revision, offset: 0 };
+}
+
+export function comparePositions(a: Position, b: Position): number {
+  return a.revision - b.revision || a.offset - b.offset;
+}
+
+/** All of a watcher's events between two positions. */
+export interface Batch {
+  readonly start: Position;
+  readonly end: Position;
+  readonly events: readonly Uint8Array[];
+  readonly bytes: number;
+  readonly eventCount: number;
+}
 
 export interface WatcherOwner {
+  eventCount: number;
   started(watcher: Watcher): void;
   /** Called when backpressure from the client is relieved. */
   ready(watcher: Watcher): void;
   ended(watcher: Watcher): void;
 }
 
-/** Per-user rate limits on event bytes. */
-export interface EventLimits {
+/** Identifies a client's user, and applies the user's rate limit to event bytes. */
+export interface WatchAccess {
+  getUser(controller: MprpcController): User;
   hasBytesLeft(controller: MprpcController): boolean;
-  /** Charges sent bytes to the user's limit. */
   chargeReply(bytes: number, controller: MprpcController): void;
 }
 
-/** The server side of one Watch call. It buffers no events and tracks only the client's position. */
+/** The server side of one watch: its position in the history, and its output. */
 export class Watcher implements StreamSource {
   readonly request: WatchRequest;
   readonly controller: MprpcController;
-  /** Null until the watch has started. */
-  group: WatchGroup<Watcher> | null = null;
-  /** All changes up to this revision were sent, or are not in the watched ranges. */
-  reached = 0;
+  readonly options: WatchOptions;
+  readonly user: User;
+  /** Equal for watchers whose events are encoded alike. */
+  readonly encoding: string;
+  /** Equal for watchers that receive the same bytes. */
+  readonly subscription: string;
+  /** The scan that delivers this watcher's events. Null while it waits to start, for its client or for a scan. */
+  scan: object | null = null;
+  /** All events up to here have been sent or buffered. */
+  position = endOf(0);
   /** How long events have been waiting for the client to read, as of the last `trackStall`. */
   stalledMs = 0;
   readonly #owner: WatcherOwner;
-  readonly #limits: EventLimits;
+  readonly #access: WatchAccess;
   #output: StreamOutput | null = null;
   /** The history ID; cleared after it is sent with the first reply. */
   #history = noBytes;
+  /** The events of a reply that awaits the end of backpressure, or null. They end with a complete revision. */
+  #buffered: Uint8Array | null = null;
+  /** Events after `position` that await the rest of their revision. */
+  #held: Uint8Array[] = [];
+  #heldBytes = 0;
+  #sentRevision = 0;
+  /** Whether the last reply was a fragment. */
+  #isWithinRevision = false;
 
   constructor(
     owner: WatcherOwner,
     request: WatchRequest,
     controller: MprpcController,
-    limits: EventLimits,
+    access: WatchAccess,
+    options: WatchOptions,
   ) {
     this.#owner = owner;
-    this.#limits = limits;
+    this.#access = access;
     this.request = request;
     this.controller = controller;
+    this.options = options;
+    this.user = access.getUser(controller);
+    this.encoding = `${options.format.name} ${request.previous}`;
+    const ranges = encodeMessage(watchRequestCodec, { ranges: request.ranges }).toString("latin1");
+    this.subscription = `${this.encoding} ${options.omitsPuts} ${options.omitsDeletes} ${ranges}`;
   }
 
-  /**
-   * True if events can be sent, i.e. there is no backpressure and the rate limit is not exceeded. `WatcherOwner.ready`
-   * signals the end of backpressure; the rate limit must be polled.
-   */
+  /** True if events can be sent. `WatcherOwner.ready` signals the end of backpressure; the rate limit must be polled. */
   get isReady(): boolean {
-    return this.#output!.ready && this.#limits.hasBytesLeft(this.controller);
+    return this.#output!.ready && this.#access.hasBytesLeft(this.controller);
   }
 
-  begin(group: WatchGroup<Watcher>, reached: number, history: Uint8Array): void {
-    this.group = group;
-    this.reached = reached;
+  get hasBuffered(): boolean {
+    return this.#buffered !== null;
+  }
+
+  get heldParts(): number {
+    return this.#held.length;
+  }
+
+  /** Confirms that the watch starts after `revision`. */
+  begin(revision: number, history: Uint8Array): void {
+    this.position = endOf(revision);
+    this.#sentRevision = revision;
     this.#history = history;
-    this.sendProgress();
+    if (this.#output!.ready) this.#send([], 0, endOf(revision));
+    else this.#buffered = noBytes;
   }
 
-  send(reply: EncodedReply): void {
-    this.reached = reply.revision;
+  /** Sends or keeps a batch. Returns false if the watcher must read from `position` later instead. */
+  take({ start, end, events, bytes, eventCount }: Batch): boolean {
+    if (comparePositions(this.position, start) > 0)
+      return comparePositions(this.position, end) >= 0;
+    if (this.#held.length === 0) this.position = start;
+    const all = this.#held.length === 0 ? events : this.#held;
+    const allBytes = this.#heldBytes + bytes;
+    if (all === this.#held || (end.offset > 0 && !this.options.allowsFragments)) {
+      for (const part of events) this.#held.push(part);
+      this.#heldBytes = allBytes;
+    }
+    if (end.offset === 0 || this.options.allowsFragments) {
+      this.dropHeld();
+      if (!this.#sendOrBuffer(all, allBytes, end)) return false;
+    }
+    this.#owner.eventCount += eventCount;
+    return true;
+  }
+
+  #sendOrBuffer(events: readonly Uint8Array[], bytes: number, end: Position): boolean {
+    if (bytes > 0 || this.#isWithinRevision) {
+      const buffered = this.#buffered ?? noBytes;
+      if (this.isReady) this.#send(events, bytes, end);
+      else if (end.offset > 0 || buffered.length + bytes > maxBufferedBytes) return false;
+      // Copy the events, because they are views of a much larger chunk.
+      else this.#buffered = Buffer.concat([buffered, ...events]);
+    }
+    if (comparePositions(end, this.position) > 0) this.position = end;
+    return true;
+  }
+
+  dropHeld(): void {
+    if (this.#held.length > 0) this.#held = [];
+    this.#heldBytes = 0;
+  }
+
+  /** Sends the buffered events if possible. */
+  flush(): void {
+    if (this.#buffered !== null && this.isReady) this.#send([], 0, endOf(this.position.revision));
+  }
+
+  /** Sends a progress notification, which is also a heartbeat. @param revision has been delivered to this watcher. */
+  sendProgress(revision: number): void {
+    if (!this.#output!.ready) return;
+    if (this.#buffered === null) this.#sentRevision = Math.max(revision, this.position.revision);
+    this.#reply(Outcome.ok, this.#sentRevision, [], this.#isWithinRevision);
+  }
+
+  #send(events: readonly Uint8Array[], bytes: number, end: Position): void {
+    const buffered = this.#buffered ?? noBytes;
+    this.#buffered = null;
+    this.#sentRevision = end.revision;
+    this.#isWithinRevision = end.offset > 0;
     this.stalledMs = 0;
-    let bytes = 0;
-    for (const events of reply.events) bytes += events.length;
-    if (bytes > 0) this.#limits.chargeReply(bytes, this.controller);
-    if (this.#history.length === 0) return this.#output!.send(reply);
-    this.#output!.send({ ...reply, history: this.#history });
+    this.#access.chargeReply(buffered.length + bytes, this.controller);
+    const all = buffered.length === 0 ? events : [buffered, ...events];
+    this.#reply(Outcome.ok, end.revision, all, this.#isWithinRevision);
+  }
+
+  #reply(
+    outcome: Outcome,
+    revision: number,
+    events: readonly Uint8Array[],
+    fragment = false,
+  ): void {
+    const reply: EncodedReply = { outcome, revision, events, history: this.#history, fragment };
     this.#history = noBytes;
+    this.#output!.send(reply);
   }
 
   /** Updates `stalledMs`; called periodically. Only client backpressure counts as a stall, not rate limiting. */
-  trackStall(elapsedMs: number): void {
-    const isStalled = this.group?.isUpToDate(this.reached) === false && !this.#output!.ready;
+  trackStall(isBehind: boolean, elapsedMs: number): void {
+    const isStalled = (isBehind || this.hasBuffered) && !this.#output!.ready;
     this.stalledMs = isStalled ? this.stalledMs + elapsedMs : 0;
-  }
-
-  /** Sends a progress notification, which also serves as a heartbeat. */
-  sendProgress(): void {
-    if (!this.#output!.ready) return;
-    this.send({ outcome: Outcome.ok, revision: this.reached, events: [], history: noBytes });
   }
 
   /** Closes the stream with this outcome. The final reply is omitted if the stream is under backpressure. */
   end(outcome: Outcome, revision: number): void {
-    if (this.#output!.ready) this.send({ outcome, revision, events: [], history: noBytes });
-    this.#finish();
+    if (this.#output!.ready) this.#reply(outcome, revision, []);
+    this.onStopped();
   }
 
   fail(status: RpcStatus, text: string): void {
     this.controller.setFailed(text, status);
-    this.#finish();
-  }
-
-  #finish(): void {
-    this.#owner.ended(this);
-    this.#output!.end();
+    this.onStopped();
   }
 
   // --- called by the server
@@ -114,6 +218,8 @@ export class Watcher implements StreamSource {
   }
 
   onStopped(): void {
-    this.#finish();
+    this.dropHeld();
+    this.#owner.ended(this);
+    this.#output!.end();
   }
 }

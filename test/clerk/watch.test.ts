@@ -3,9 +3,9 @@ import { minMemberRefreshMs } from "../../clerk/calls/membership.js";
 import { json, type Clerk, type WatchEvent } from "../../clerk/index.js";
 import type { WatchStream } from "../../clerk/calls/serverNode.js";
 import { watchSilenceMs } from "../../clerk/watch/changes.js";
-import type { WatchRequest } from "../../proto/keyValue.js";
+import type { WatchReply, WatchRequest } from "../../proto/keyValue.js";
 import type { Init } from "../../proto/keyValueCodecs.js";
-import { RpcStatus } from "../../rpc/api/status.js";
+import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { FakeCluster, withStore } from "./fakeCluster.js";
 import { getFailure } from "./harness.js";
 
@@ -48,6 +48,33 @@ describe("a watch", () => {
         "delete a1@5 was new",
         "put x=5@6 was 1",
       ]);
+    }));
+
+  it("never shows part of a revision, or resumes within one", () =>
+    withWatches(async ({ clerk, streams }) => {
+      const events = clerk.watch({ prefix: "" });
+      const first = take(events, 1);
+      await clerk.put("a", "1");
+      await first;
+      // The stream sends the next revision in two fragments, and then fails within the one after it.
+      const stream = streams[0]!;
+      const next = stream.next.bind(stream);
+      const fragments: WatchReply[] = [];
+      let count = 0;
+      stream.next = async () => {
+        if (++count === 4) throw new RpcError(RpcStatus.UNAVAILABLE, "connection lost");
+        if (fragments.length > 0) return { value: fragments.pop()! };
+        const reply = (await next()).value!;
+        const { revision, events: all } = reply;
+        fragments.push({ ...reply, events: all.slice(1) });
+        return { value: { ...reply, revision: revision - 1, events: [all[0]!], fragment: true } };
+      };
+      for (const revision of [3, 4]) {
+        const both = take(events, 2);
+        await clerk.transaction().put("a", "x").put("b", "y").commit();
+        expect(await both).toEqual([`put a=x@${revision}`, `put b=y@${revision}`]);
+      }
+      expect(streams.map(({ request }) => request.from)).toEqual([2, 4]);
     }));
 
   it("resumes on another node after a failure, without gaps or duplicates", () =>

@@ -124,6 +124,7 @@ const replies = {
       outcome: fc.nat(9),
       revision: int64,
       history: bytes,
+      fragment: fc.boolean(),
       events: listOf(fc.record({ entry, previous: fc.option(entry) })),
     }),
   },

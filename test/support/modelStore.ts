@@ -54,6 +54,13 @@ export class ModelStore implements VersionedStore {
     return Math.min(this.changesFloor, ...[...this.#pins].map(({ revision }) => revision));
   }
 
+  get pinnedBytes(): number {
+    return this.#changes
+      .slice(0, this.#evicted)
+      .filter(({ revision }) => revision > this.pinnedFloor)
+      .reduce((sum, { change }) => sum + getChangeBytes(change), 0);
+  }
+
   get size(): number {
     return this.#keys.size;
   }
@@ -85,10 +92,11 @@ export class ModelStore implements VersionedStore {
     return count > maxKeys ? null : count;
   }
 
-  changes(revision: number): Cursor<Change> {
+  changes(revision: number, skipped = 0): Cursor<Change> {
     return toCursor(
       this.#changes
         .filter(({ revision: changedAt }) => changedAt > revision && changedAt <= this.revision)
+        .slice(skipped)
         .map(({ change }) => change),
     );
   }

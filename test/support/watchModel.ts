@@ -54,9 +54,9 @@ export class WatchModel implements WatchStream {
     const history = this.#history;
     const wanted = this.request.history;
     if (this.#from <= floor || (wanted.length > 0 && !equalBytes(wanted, history)))
-      return { outcome: Outcome.compacted, revision: floor, events: [], history };
+      return { outcome: Outcome.compacted, revision: floor, events: [], history, fragment: false };
     if (this.#from > revision + 1)
-      return { outcome: Outcome.futureRevision, revision, events: [], history };
+      return { outcome: Outcome.futureRevision, revision, events: [], history, fragment: false };
     const events = drainCursor(this.#store.changes(this.#from - 1), ({ now, before }) => ({
       entry: toKvEntry(now),
       previous: before !== null && this.request.previous ? toKvEntry(before) : null,
@@ -64,7 +64,7 @@ export class WatchModel implements WatchStream {
     if (events.length === 0 && this.#hasStarted) return null;
     this.#hasStarted = true;
     this.#from = revision + 1;
-    return { outcome: Outcome.ok, revision, events, history };
+    return { outcome: Outcome.ok, revision, events, history, fragment: false };
   }
 }
 

@@ -72,7 +72,7 @@ function leaseViews(store: Store, user: User): LeaseView[] {
 }
 
 /** Administrators see all watchers, other users only their own, and anonymous users none. */
-function watcherViews({ watches, access, machine }: Store, user: User): WatcherView[] {
+function watcherViews({ watches, access }: Store, user: User): WatcherView[] {
   const watchers = watches.watchers.map((watcher) => ({
     watcher,
     name: access.getUser(watcher.controller).name,
@@ -84,10 +84,7 @@ function watcherViews({ watches, access, machine }: Store, user: User): WatcherV
       peer: watcher.controller.peer,
       user: name,
       ranges: watcher.request.ranges.map(formatRange),
-      lagRevisions:
-        watcher.group === null || watcher.group.isUpToDate(watcher.reached)
-          ? 0
-          : machine.data.revision - watcher.reached,
+      lagRevisions: watches.getLag(watcher),
     }));
 }
 

@@ -8,7 +8,7 @@ import { createEncoder, type Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 
 const maxWatches = 40;
-const ports = shareEtcdPorts(1, { maxTotalCallsInFlight: maxWatches });
+const ports = shareEtcdPorts(1, { maxWatchBytes: maxWatches * 520 });
 
 function call(name: string, request: object): Promise<Outcome> {
   return ports.callers[0]!.call(KVDescriptor, name, request);
@@ -21,7 +21,9 @@ test("the total number of watches across all streams is limited", async () => {
     return streams[n % 2]!.next();
   };
   for (let n = 0; n < maxWatches; n++) expect(await create(n)).not.toHaveProperty("canceled");
-  expect(await create(0)).toMatchObject({ cancel_reason: "etcdserver: too many requests" });
+  expect(await create(0)).toMatchObject({
+    cancel_reason: expect.stringContaining("maxWatchBytes") as string,
+  });
   streams[1]!.send({ cancel_request: { watch_id: 0n } });
   await streams[1]!.next();
   expect(await create(0)).not.toHaveProperty("canceled");

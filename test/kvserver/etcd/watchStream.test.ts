@@ -1,113 +1,141 @@
+import { PassThrough } from "node:stream";
 import { expect, test } from "vitest";
-import { WatchResponseCodec } from "../../../kvserver/etcd/gen/services.js";
-import { EventsResponse } from "../../../kvserver/etcd/quickResponse.js";
-import type { Store } from "../../../kvserver/etcd/store.js";
-import { WatchStream } from "../../../kvserver/etcd/watchStream.js";
-import { noBytes } from "../../../lib/bytes.js";
-import { Outcome } from "../../../proto/keyValue.js";
-import type { StreamOutput, StreamSource } from "../../../rpc/api/service.js";
+import type { etcdserverpb } from "../../../kvserver/etcd/gen/messages.js";
+import { WatchRequestCodec, WatchResponseCodec } from "../../../kvserver/etcd/gen/services.js";
+import { createWatchResponseCodec } from "../../../kvserver/etcd/watchResponse.js";
+import { WatchStream, type WatchStore } from "../../../kvserver/etcd/watchStream.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import { encode } from "../../support/encoding.js";
+import { WatchedNode } from "../watch/watchedNode.js";
 import { comparable } from "./caller.js";
 
-const revision = 5;
+const codec = createWatchResponseCodec({
+  writeHeader: (writer, at) =>
+    WatchResponseCodec.encode({ header: { revision: BigInt(at) } }, writer),
+});
 
-/** A store watch without events. Like the real one, it sends nothing under backpressure. */
-class SilentWatch implements StreamSource {
-  #output: StreamOutput | null = null;
+/** An etcd watch stream on a node without Raft. */
+class Client {
+  readonly node = new WatchedNode();
+  ready = true;
+  readonly #requests = new PassThrough({ objectMode: true });
+  readonly #received: unknown[] = [];
+  readonly #stream: WatchStream;
 
-  start(output: StreamOutput): void {
-    this.#output = output;
-    this.sendProgress();
+  constructor() {
+    const { node } = this;
+    const store: WatchStore = {
+      header: (at?: number) => ({ revision: BigInt(at ?? node.data.revision) }),
+      watch: (request, controller, options) => node.open(request, controller, options),
+      requestWatchProgress: (watches, report) => node.hub.requestProgress(watches, report),
+    };
+    this.#stream = new WatchStream(store, new MprpcController(), this.#requests);
+    this.#stream.start(this);
   }
 
-  sendProgress(reached = revision): void {
-    if (!this.#output!.ready) return;
-    this.#output!.send({ outcome: Outcome.ok, revision: reached, events: [], history: noBytes });
+  async request(request: etcdserverpb.WatchRequest.$Properties): Promise<void> {
+    this.#requests.write(WatchRequestCodec.decode(encode(WatchRequestCodec, request)));
+    await new Promise((resolve) => setImmediate(resolve));
   }
 
-  onReady(): void {}
-
-  onStopped(): void {}
-}
-
-/** A watch whose start revision is compacted. It cannot report that under backpressure. */
-class CompactedWatch extends SilentWatch {
-  override start(output: StreamOutput): void {
-    output.end();
+  /** Ends any backpressure, and returns the responses that arrive within `ms`. */
+  read(ms = 0): unknown[] {
+    this.ready = true;
+    this.#stream.onReady();
+    this.node.run(ms);
+    return this.#received.splice(0);
   }
-}
 
-function storeWith(watch: StreamSource): Store {
-  return {
-    revision,
-    header: (at = revision) => ({ revision: BigInt(at) }),
-    writeHeader: (writer: ByteWriter, at: number) =>
-      WatchResponseCodec.encode({ header: { revision: BigInt(at) } }, writer),
-    hasWatchCapacity: true,
-    watch: () => watch,
-    kvServer: {
-      machine: { data: { floor: 4, changesFloor: 3 } },
-      watches: { canBegin: true, sendProgress: (each: SilentWatch) => each.sendProgress() },
-    },
-  } as unknown as Store;
+  send(response: unknown): void {
+    if (!this.ready) throw new Error("response sent under backpressure");
+    this.#received.push(comparable(codec.decode(encode(codec, response as never))));
+  }
+
+  end(): void {}
 }
 
 const key = Buffer.from("key");
-const create = { key, range_end: noBytes, start_revision: 0n, watch_id: 0n, filters: [] };
-
-async function* streamOf(...requests: object[]): AsyncGenerator<never, void, undefined> {
-  yield* requests as never[];
-}
-
-/** Decodes a response as the client would. */
-function received(response: unknown): unknown {
-  if (!(response instanceof EventsResponse)) return comparable(response);
-  const writer = new ByteWriter();
-  response.write(writer);
-  return comparable(WatchResponseCodec.decode(writer.take()));
-}
-
-/** Returns the responses sent to a client that initially applies backpressure. */
-async function sentLater(watch: StreamSource): Promise<unknown[]> {
-  const requests = streamOf({ create_request: create }, { progress_request: {} });
-  const stream = new WatchStream(storeWith(watch), new MprpcController(), requests);
-  const sent: unknown[] = [];
-  const output = { ready: false, send: (each: unknown) => sent.push(received(each)), end() {} };
-  stream.start(output);
-  await new Promise((resolve) => setImmediate(resolve));
-  expect(sent).toEqual([]);
-  output.ready = true;
-  stream.onReady();
-  return sent;
-}
-
-const created = { header: { revision }, created: true };
-const progress = { header: { revision }, watch_id: -1 };
+const created = (revision: number) => ({ header: { revision }, created: true });
+const progress = (revision: number) => ({ header: { revision }, watch_id: -1 });
 
 test("a slow client gets its progress notification as soon as it resumes reading", async () => {
-  expect(await sentLater(new SilentWatch())).toEqual([created, progress]);
+  const client = new Client();
+  client.ready = false;
+  await client.request({ create_request: { key } });
+  await client.request({ progress_request: {} });
+  client.node.run();
+  expect(client.read()).toEqual([created(1), progress(1)]);
+});
+
+test("a progress response follows the events that it covers", async () => {
+  const client = new Client();
+  await client.request({ create_request: { key } });
+  client.ready = false;
+  client.node.write({ key: "v".repeat(10_000) });
+  await client.request({ progress_request: {} });
+  client.node.run(3_000);
+  expect(client.read()).toMatchObject([created(1), { events: [{}] }, progress(2)]);
 });
 
 test("a slow client is notified that its start revision is compacted", async () => {
+  const client = new Client();
+  for (const value of ["2", "3", "4"]) client.node.write({ key: value });
+  client.node.data.compact(4);
+  client.ready = false;
+  await client.request({ create_request: { key, start_revision: 2n } });
+  await client.request({ progress_request: {} });
   const canceled = { header: {}, canceled: true, compact_revision: 4 };
-  expect(await sentLater(new CompactedWatch())).toEqual([created, canceled, progress]);
+  expect(client.read()).toEqual([created(4), canceled, progress(4)]);
 });
 
 test.each([
-  { progress_notify: true, notices: [{ header: { revision: 9 }, watch_id: 7 }] },
+  { progress_notify: true, notices: [{ header: { revision: 2 }, watch_id: 7 }] },
   { progress_notify: false, notices: [] },
 ])(
   "an idle watch gets progress notifications only on request: progress_notify $progress_notify",
   async ({ progress_notify, notices }) => {
-    const watch = new SilentWatch();
-    const requests = streamOf({ create_request: { ...create, watch_id: 7n, progress_notify } });
-    const stream = new WatchStream(storeWith(watch), new MprpcController(), requests);
-    const sent: unknown[] = [];
-    stream.start({ ready: true, send: (each: unknown) => sent.push(received(each)), end() {} });
-    await new Promise((resolve) => setImmediate(resolve));
-    // The store reports progress every few seconds.
-    watch.sendProgress(9);
-    expect(sent).toEqual([{ ...created, watch_id: 7 }, ...notices]);
+    const client = new Client();
+    await client.request({ create_request: { key, watch_id: 7n, progress_notify } });
+    client.node.write({ other: "x" });
+    expect(client.read(6_000)).toEqual([{ ...created(1), watch_id: 7 }, ...notices]);
   },
 );
+
+test("a watch from a future revision gets no progress from which it would resume too early", async () => {
+  const client = new Client();
+  await client.request({ create_request: { key, start_revision: 4n, progress_notify: true } });
+  await client.request({ progress_request: {} });
+  client.node.write({ key: "2" });
+  expect(client.read(12_000)).toEqual([created(1)]);
+  client.node.write({ key: "3" });
+  expect(client.read()).toEqual([progress(3)]);
+});
+
+test("a watch that is created without a leader, while a snapshot is loading, misses no events", async () => {
+  const client = new Client();
+  const { node } = client;
+  node.hasLeader = false;
+  const finish = node.beginSnapshot();
+  await client.request({ create_request: { key, start_revision: 3n } });
+  expect(client.read(5_000)).toEqual([]);
+  finish(() => node.write({ key: "2" }));
+  expect(client.read(5_000)).toEqual([created(2)]);
+  node.write({ key: "3" });
+  expect(client.read()).toMatchObject([{ events: [{ kv: { value: "3" } }] }]);
+});
+
+test("the fragments of a revision are not interleaved with other responses", async () => {
+  const client = new Client();
+  const create_request = { key, range_end: Buffer.from("kez"), fragment: true };
+  for (let i = 0; i < 2; i++) await client.request({ create_request });
+  client.read();
+  const value = "v".repeat(1_000_000);
+  client.node.write({ key1: value, key2: value });
+  const responses = client.read() as { watch_id?: number; fragment?: boolean }[];
+  expect(responses.map(({ watch_id = 0, fragment = false }) => [watch_id, fragment])).toEqual([
+    [0, true],
+    [0, false],
+    [1, true],
+    [1, false],
+  ]);
+});

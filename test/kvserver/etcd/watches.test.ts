@@ -58,12 +58,16 @@ test("a watch that starts while its node has no leader misses no events", async 
   // This is how a client resumes after failing over from another node.
   const watch = alone.stream(WatchDescriptor, "Watch");
   watch.send({ create_request: { key, start_revision: BigInt(revision + 1) } });
-  await status();
+  expect(await watch.next()).toMatchObject({ created: true, header: { revision } });
+  const fromNow = alone.stream(WatchDescriptor, "Watch");
+  fromNow.send({ create_request: { key } });
+  expect(await fromNow.next()).toMatchObject({ created: true, header: { revision } });
   cluster.reconnect();
-  expect(await watch.next()).toMatchObject({ created: true });
   await put(alone, "last");
-  expect(await valuesUpTo("last", watch)).toEqual(["new", "last"]);
-  watch.end();
+  for (const each of [watch, fromNow]) {
+    expect(await valuesUpTo("last", each)).toEqual(["new", "last"]);
+    each.end();
+  }
 });
 
 test("the events of a large revision are split across responses only with `fragment`", async () => {
@@ -83,6 +87,23 @@ test("the events of a large revision are split across responses only with `fragm
   expect(await nextKeys(whole)).toEqual({ keys, fragment: false });
   expect(await nextKeys(divided)).toEqual({ keys: keys.slice(0, 2), fragment: true });
   expect(await nextKeys(divided)).toEqual({ keys: keys.slice(2), fragment: false });
+});
+
+test("a watch with `prev_kv` receives a deletion that is larger than the history", async () => {
+  const [caller] = ports.callers as [Caller];
+  const keys = Array.from({ length: 30 }, (_, n) => `huge/${10 + n}`);
+  const value = Buffer.alloc(1024 * 1024, "v");
+  for (const each of keys)
+    await caller.call(KVDescriptor, "Put", { key: Buffer.from(each), value });
+  const range = { key: Buffer.from("huge/"), range_end: Buffer.from("huge0") };
+  const watch = caller.stream(WatchDescriptor, "Watch");
+  watch.send({ create_request: { ...range, prev_kv: true, fragment: true } });
+  expect(await watch.next()).toMatchObject({ created: true });
+  await Promise.all([caller.call(KVDescriptor, "DeleteRange", range), put(caller, "next")]);
+  await put(caller, "later");
+  for (const each of keys)
+    expect(await nextKeys(watch)).toEqual({ keys: [each], fragment: each !== keys.at(-1) });
+  watch.end();
 });
 
 /** Returns the keys in the next watch response and its `fragment` flag. */

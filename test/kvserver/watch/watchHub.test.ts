@@ -1,14 +1,26 @@
 import { expect, test } from "vitest";
-import { recentBytesPerWatcher } from "../../../kvserver/watch/watchGroup.js";
-import { stalledAfterMs } from "../../../kvserver/watch/watchHub.js";
+import { unrestrictedUser } from "../../../kvserver/access/users.js";
+import {
+  nativeWatchOptions,
+  readEvents,
+  type WatchOptions,
+} from "../../../kvserver/watch/events.js";
+import { maxPinGrowthBytes } from "../../../kvserver/watch/historyPin.js";
+import { maxPinnedStallMs, stalledAfterMs } from "../../../kvserver/watch/watchHub.js";
+import { MiB, noBytes } from "../../../lib/bytes.js";
 import { Outcome, prefixRange } from "../../../proto/keyValue.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
+import { MprpcController } from "../../../rpc/mprpcController.js";
 import { countCompares } from "../../support/countCompares.js";
 import { bytes, historyId, keyRange, WatchClient, WatchedNode } from "./watchedNode.js";
 
-function watching(node: WatchedNode, request: Parameters<WatchedNode["watch"]>[1]): WatchClient {
+function watching(
+  node: WatchedNode,
+  request: Parameters<WatchedNode["watch"]>[1],
+  options: Partial<WatchOptions> = {},
+): WatchClient {
   const client = new WatchClient();
-  node.watch(client, request);
+  node.watch(client, request, options);
   return client;
 }
 
@@ -65,8 +77,8 @@ test("watches that fail over together don't each scan the whole history", () => 
   const { data } = node;
   const changes = data.changes.bind(data);
   let changeCount = 0;
-  data.changes = (revision) => {
-    const cursor = changes(revision);
+  data.changes = (...position) => {
+    const cursor = changes(...position);
     return { next: () => (changeCount++, cursor.next()) };
   };
   const clients = Array.from({ length: 50 }, (_, i) =>
@@ -90,16 +102,6 @@ test("a watch is notified when its start revision is compacted", () => {
   expect(client.ended).toBe(true);
 });
 
-/** Returns the size of the events that the hub buffers for the first watcher's ranges. */
-function keptBytes({ hub, data }: WatchedNode): number {
-  const group = hub.watchers[0]!.group!;
-  for (let reached = 0; reached < data.revision; reached++) {
-    const reply = group.recent(reached, data.revision);
-    if (reply !== null) return reply.events.reduce((sum, { length }) => sum + length, 0);
-  }
-  return 0;
-}
-
 test("a stalled watcher uses bounded memory and does not block other watchers", () => {
   const node = new WatchedNode({ maxHistoryBytes: 20_000 });
   const slow = watching(node, { ranges: everything });
@@ -112,14 +114,15 @@ test("a stalled watcher uses bounded memory and does not block other watchers", 
     node.run();
     written.push(`${revision} key=${value}`);
     expect(fast.replies.at(-1)!.revision).toBe(revision);
-    expect(keptBytes(node)).toBeGreaterThan(0);
-    expect(keptBytes(node)).toBeLessThanOrEqual(2 * recentBytesPerWatcher);
   }
   expect(fast.events).toEqual(written);
-  // The slow watcher did not block history compaction either.
+  // The slow watcher pins the history only for a while.
+  node.run(maxPinnedStallMs + 1_000);
+  expect(node.data.pinnedBytes).toBe(0);
   slow.open = true;
   node.run();
-  expect(slow.events).toEqual([]);
+  // It receives the few events that were buffered for it.
+  expect(slow.events).toEqual(written.slice(0, 4));
   expect(slow.isGone).toBe(true);
 });
 
@@ -198,6 +201,7 @@ test("a stopping node closes its watches and rejects new ones", () => {
   node.hub.stop();
   clients.push(watching(node, { ranges: everything }));
   for (const { controller } of clients) expect(controller.status).toBe(RpcStatus.UNAVAILABLE);
+  node.run();
   expect(node.clock.pending).toBe(0);
 });
 
@@ -248,4 +252,192 @@ test("a watcher counts as stalled only while events wait for its client", () => 
   stalled!.open = true;
   node.run();
   expect(node.hub.stalledWatchers).toEqual([]);
+});
+
+/** Puts `count` keys and returns the write that deletes them. */
+function fill(node: WatchedNode, count: number, value: string): Record<string, null> {
+  const keys = Array.from({ length: count }, (_, i) => `key${i}`);
+  node.write(Object.fromEntries(keys.map((key) => [key, value])));
+  return Object.fromEntries(keys.map((key) => [key, null]));
+}
+
+function countEvents({ replies }: WatchClient): number[] {
+  return replies.map(({ events }) => events.length).filter((count) => count > 0);
+}
+
+test("a revision larger than the history reaches slow and fast watchers, even if the next write evicts it", () => {
+  const node = new WatchedNode();
+  const deletion = fill(node, 30, "v".repeat(MiB));
+  const request = { ranges: everything, previous: true };
+  const [fast, slow] = [watching(node, request), watching(node, request)];
+  const whole = watching(node, request, { allowsFragments: false });
+  slow.onReply = () => (slow.open = false);
+  node.write(deletion);
+  node.write({ next: "x" });
+  expect(node.data.changesFloor).toBe(3);
+  node.run();
+  for (let i = 0; i < 31; i++) {
+    slow.open = true;
+    node.run(2_000);
+  }
+  for (const client of [fast, slow]) {
+    expect(countEvents(client)).toEqual(Array.from({ length: 31 }, () => 1));
+    expect(client.replies.filter(({ fragment }) => fragment).at(-1)!.revision).toBe(2);
+    expect(client.replies.at(-1)).toMatchObject({ revision: 4, fragment: false });
+  }
+  expect(countEvents(whole)).toEqual([30, 1]);
+  expect(node.data.pinnedBytes).toBe(0);
+});
+
+test("a watcher learns that a revision is complete even if its last event was in a fragment", () => {
+  const node = new WatchedNode();
+  const client = watching(node, { ranges: [keyRange("key0")] });
+  fill(node, 10_000, "");
+  node.run();
+  expect(client.replies.slice(1)).toMatchObject([
+    { revision: 1, fragment: true, events: [{}] },
+    { revision: 2, fragment: false, events: [] },
+  ]);
+});
+
+test("a watcher that keeps falling behind cannot pin the history without limit", () => {
+  const node = new WatchedNode({ maxHistoryBytes: 200 });
+  const slow = watching(node, { ranges: [keyRange("a")] });
+  const other = watching(node, { ranges: [keyRange("b")] });
+  slow.open = false;
+  node.write({ a: "v".repeat(10_000) });
+  const value = "v".repeat(8 * MiB);
+  for (let written = 0; written < maxPinGrowthBytes + 32 * MiB; written += value.length) {
+    node.write({ large: value });
+    node.run();
+    expect(node.data.pinnedBytes).toBeLessThan(maxPinGrowthBytes + 9 * MiB);
+  }
+  slow.open = true;
+  node.write({ b: "x" });
+  node.run();
+  expect(slow.isGone).toBe(true);
+  expect(other.events).toHaveLength(1);
+});
+
+test("each event is encoded once per format, and filters are applied", () => {
+  const node = new WatchedNode();
+  let count = 0;
+  const write: WatchOptions["format"]["write"] = (event, writer) => {
+    count++;
+    nativeWatchOptions.format.write(event, writer);
+  };
+  const format = { name: "counted", write };
+  const clients = [{}, { omitsPuts: true }, { omitsDeletes: true }].map((filter, i) =>
+    watching(node, { ranges: [keyRange("a"), keyRange(`own${i}`)] }, { format, ...filter }),
+  );
+  node.write({ a: "x" });
+  node.write({ a: null });
+  node.run();
+  expect(clients.map(({ events }) => events)).toEqual([["2 a=x", "3 a"], ["3 a"], ["2 a=x"]]);
+  expect(count).toBe(2);
+});
+
+test("a watch that waits for a future revision reports nothing below its start", () => {
+  const node = new WatchedNode();
+  const client = watching(node, { ranges: everything, from: 5 }, { waitsForStart: true });
+  node.write({ key: "2" });
+  node.run(12_000);
+  expect(client.replies.map(({ revision }) => revision)).toEqual([4]);
+  for (let i = 3; i < 7; i++) node.write({ key: `${i}` });
+  node.run();
+  expect(client.events).toEqual(["5 key=5", "6 key=6"]);
+});
+
+test("only an unrestricted user can start a watch without a leader", () => {
+  const node = new WatchedNode();
+  node.hasLeader = false;
+  const [anyone, ada] = [new WatchClient(), new WatchClient()];
+  ada.user = { ...unrestrictedUser, name: "ada" };
+  for (const client of [anyone, ada])
+    node.watch(client, { ranges: everything }, { requiresLeader: false });
+  node.write({ key: "2" });
+  node.run(10_000);
+  expect(anyone).toMatchObject({ ended: false, events: ["2 key=2"] });
+  expect(ada.controller.status).toBe(RpcStatus.UNAVAILABLE);
+});
+
+test("watched ranges are limited per user and per node", () => {
+  const node = new WatchedNode({ maxWatchBytes: 3_000, maxWatchBytesPerUser: 2_000 });
+  const watchAs = (name: string, ...keys: string[]): WatchClient => {
+    const client = new WatchClient();
+    client.user = { ...unrestrictedUser, name };
+    node.watch(client, { ranges: keys.map(keyRange) });
+    return client;
+  };
+  const first = watchAs("ada", "a", "b", "c");
+  expect(watchAs("ada", "d").controller.errorText()).toContain("maxWatchBytesPerUser (2000)");
+  expect(watchAs("bob", "e".repeat(1_000)).controller.errorText()).toContain(
+    "maxWatchBytes (3000)",
+  );
+  expect(watchAs("bob", "e").ended).toBe(false);
+  first.cancel();
+  expect(watchAs("ada", "d").ended).toBe(false);
+});
+
+test("many watches of many overlapping ranges are cheap to add and to remove", () => {
+  const node = new WatchedNode();
+  const clients = Array.from({ length: 64 }, (_, n) => {
+    const toRange = (_item: unknown, i: number) => ({ key: bytes(`a${n}/${i}`), end: bytes("b") });
+    return watching(node, { ranges: Array.from({ length: 1024 }, toRange) });
+  });
+  node.write({ az: "x" });
+  node.run();
+  for (const client of clients) {
+    expect(client.events).toEqual(["2 az=x"]);
+    client.cancel();
+  }
+  expect(node.hub.watchers).toEqual([]);
+});
+
+test("work for many watchers or many changes is spread over ticks", () => {
+  const node = new WatchedNode();
+  let count = 0;
+  const work = (): null => {
+    count++;
+    node.spend(0.01);
+    return null;
+  };
+  /** Runs the node, and checks that there were `total` units of work but only a few per tick. */
+  const expectSlices = (total: number, ms = 100): void => {
+    const end = node.clock.now + ms;
+    let sum = 0;
+    for (count = 0; node.clock.step(end); sum += count, count = 0)
+      expect(count).toBeLessThanOrEqual(2048);
+    expect(sum).toBe(total);
+  };
+  const clients = Array.from({ length: 5_000 }, () => watching(node, { ranges: [keyRange("a")] }));
+  for (const client of clients) client.onReply = work;
+  node.write({ a: "x" });
+  expectSlices(5_000);
+  node.changeAccess(work);
+  expectSlices(5_000);
+  // Progress notifications.
+  expectSlices(5_000, 6_000);
+
+  const format = { name: "costly", write: work };
+  const { revision } = node.data;
+  watching(node, { ranges: everything }, { format });
+  fill(node, 20_000, "");
+  expectSlices(20_000);
+  watching(node, { ranges: everything, from: revision + 1 }, { format });
+  expectSlices(20_000);
+});
+
+test("a consumer in the server can iterate over decoded events", async () => {
+  const node = new WatchedNode();
+  node.write({ a: "1" });
+  const controller = new MprpcController();
+  const request = { ranges: everything, from: 2, previous: false, history: noBytes };
+  const events = readEvents(node.open(request, controller), controller);
+  const first = events.next();
+  await new Promise((resolve) => setImmediate(resolve));
+  node.run();
+  expect((await first).value).toMatchObject({ entry: { modRevision: 2, version: 1 } });
+  node.hub.stop();
+  await expect(events.next()).rejects.toThrow("the node is stopping");
 });

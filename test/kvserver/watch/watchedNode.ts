@@ -1,7 +1,13 @@
 import { noAccessRecord, type AccessRecord } from "../../../kvserver/state/accessRecord.js";
 import { SkipList } from "../../../kvserver/skipList.js";
 import { LeaseTable } from "../../../kvserver/state/leases.js";
-import { encodedWatchMethod } from "../../../kvserver/watch/events.js";
+import { unrestrictedUser } from "../../../kvserver/access/users.js";
+import { kvDefaults, type KvOptions } from "../../../kvserver/options.js";
+import {
+  encodedWatchMethod,
+  nativeWatchOptions,
+  type WatchOptions,
+} from "../../../kvserver/watch/events.js";
 import { WatchHub } from "../../../kvserver/watch/watchHub.js";
 import {
   Outcome,
@@ -26,6 +32,7 @@ export class WatchedNode {
   hasLeader = true;
   role: RaftRole = "follower";
   hasCaughtUp = true;
+  #workMs = 0;
   /** Callback to run once the node has caught up. */
   #whenCaughtUp: () => void = () => {};
   readonly hub: WatchHub;
@@ -44,7 +51,8 @@ export class WatchedNode {
   constructor({
     version = 2,
     maxHistoryBytes,
-  }: { version?: number; maxHistoryBytes?: number } = {}) {
+    ...options
+  }: { version?: number; maxHistoryBytes?: number } & Partial<KvOptions> = {}) {
     this.#maxHistoryBytes = maxHistoryBytes;
     this.#state = {
       machine: {
@@ -60,11 +68,12 @@ export class WatchedNode {
     this.hub = new WatchHub({
       raft: { status: () => ({ role: this.role, leader: this.hasLeader ? 0 : -1 }) as never },
       environment: {
-        now: () => this.clock.now,
+        now: () => this.clock.now + this.#workMs,
         random: () => 0,
         setTimer: (ms, task) => this.clock.after(ms, task),
         schedule: (task) => void this.clock.after(0, task),
       },
+      options: { ...kvDefaults, ...options },
       reads: this,
       state: this.#state,
     });
@@ -94,6 +103,18 @@ export class WatchedNode {
     this.hub.applied();
   }
 
+  /** Lets time pass within a tick, as if the hub had been working. */
+  spend(ms: number): void {
+    this.#workMs += ms;
+  }
+
+  /** Changes the users and roles. */
+  changeAccess(authorize: Parameters<WatchHub["recheck"]>[1]): void {
+    this.#state.machine.access = { ...noAccessRecord };
+    this.hub.recheck(this.#state.machine.access, authorize);
+    this.hub.applied();
+  }
+
   raiseVersion(): void {
     this.#state.machine.clusterVersion.version = 2;
     this.#state.machine.isNative = true;
@@ -102,22 +123,45 @@ export class WatchedNode {
 
   /** Installs a snapshot from another node that has applied `writes` in the meantime. */
   installSnapshot(during: () => void, writes: () => void): void {
+    const finish = this.beginSnapshot();
+    during();
+    finish(writes);
+  }
+
+  /** Like `installSnapshot`, but returns the function that finishes the install. */
+  beginSnapshot(): (writes: () => void) => void {
     const { machine } = this.#state;
     const other = this.#copy(machine.data);
     machine.data = this.#newStore();
     this.#state.lastApplied = 0;
-    during();
-    machine.data = other;
-    writes();
-    machine.data = this.#copy(other);
-    this.#state.lastApplied = 1;
-    this.hub.applied();
+    return (writes) => {
+      machine.data = other;
+      writes();
+      machine.data = this.#copy(other);
+      this.#state.lastApplied = 1;
+      this.hub.applied();
+    };
   }
 
-  watch(client: WatchClient, request: Partial<WatchRequest>): void {
-    const all = { ranges: [], from: 0, previous: false, history: new Uint8Array(0) };
-    const noLimits = { hasBytesLeft: () => true, chargeReply: () => {} };
-    client.start(this.hub.watch({ ...all, ...request }, client.controller, noLimits));
+  watch(
+    client: WatchClient,
+    request: Partial<WatchRequest>,
+    options: Partial<WatchOptions> = {},
+  ): void {
+    const all = { ranges: [], from: 0, previous: false, history: new Uint8Array(0), ...request };
+    client.start(
+      this.open(all, client.controller, { ...nativeWatchOptions, ...options }, client.user),
+    );
+  }
+
+  open(
+    request: WatchRequest,
+    controller: MprpcController,
+    options?: WatchOptions,
+    user = unrestrictedUser,
+  ): StreamSource {
+    const access = { getUser: () => user, hasBytesLeft: () => true, chargeReply: () => {} };
+    return this.hub.watch(request, controller, access, options);
   }
 
   /** Advances the clock. */
@@ -147,6 +191,9 @@ export class WatchClient implements StreamOutput {
   readonly controller = new MprpcController();
   readonly replies: WatchReply[] = [];
   ended = false;
+  user = unrestrictedUser;
+  /** Called after each reply. */
+  onReply = (): void => {};
   #source: StreamSource | null = null;
   #open = true;
   #requested = false;
@@ -175,6 +222,7 @@ export class WatchClient implements StreamOutput {
         encode(encodedWatchMethod.response, message),
       ) as WatchReply,
     );
+    this.onReply();
   }
 
   end(): void {

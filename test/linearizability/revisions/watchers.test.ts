@@ -94,6 +94,7 @@ describe("checkWatchReplies", () => {
   const reply = (revision: number, from: number, to: number): WatchReply => ({
     outcome: Outcome.ok,
     revision,
+    fragment: false,
     events: events.slice(from, to).map((now) => ({ entry: now, previous: null })),
     history: bytes(""),
   });
