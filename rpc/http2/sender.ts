@@ -70,7 +70,10 @@ export class Sender {
   #yieldAtBytes = maxWriteBytesPerTick;
   #isYielding = false;
   #window = defaultWindowBytes;
+  /** Buffered bytes, except for those of `#oversized`. */
   #waitingBytes = 0;
+  /** One zero-copy message may exceed the output limit by itself without blocking the other streams, such as lease renewals. */
+  #oversized: OutgoingResponse | null = null;
   #sentBytes = 0;
   /** Number of responses whose trailers are queued behind buffered data. */
   #ending = 0;
@@ -138,10 +141,12 @@ export class Sender {
       this.#frame(response, length).append(body);
       return;
     }
+    const isOversized = length > this.#limits.maxOutputBytes && body.hasBorrowed;
+    if (isOversized && response.waiting.length === 0) this.#oversized ??= response;
     for (const part of body.finishParts()) response.waiting.push(part);
     const callbacks = this.#backlogs.get(response)?.callbacks ?? [];
     this.#backlogs.set(response, { tick: tick.count, callbacks });
-    this.#waitingBytes += length;
+    if (response !== this.#oversized) this.#waitingBytes += length;
     this.enqueue(response);
     this.run();
   }
@@ -165,6 +170,7 @@ export class Sender {
     const backlog = this.#backlogs.get(response);
     if (backlog === undefined) return;
     this.#backlogs.delete(response);
+    if (response === this.#oversized) this.#oversized = null;
     // Deferred, because a callback may send more.
     for (const callback of backlog.callbacks) queueMicrotask(callback);
   }
@@ -189,8 +195,8 @@ export class Sender {
     response.trailers = null;
     response.wantsDrain = false;
     this.#blockedOnBuffer.delete(response);
+    this.#releaseBuffered(response, bytes);
     this.#endBacklog(response);
-    this.#releaseBuffered(bytes);
   }
 
   /** Grows the connection's send window. Returns false on overflow. */
@@ -276,7 +282,7 @@ export class Sender {
     const first = waiting[0]!;
     const length = Math.min(first.length, maxFrameBytes, response.window, this.#window);
     this.#frame(response, length).raw(first.subarray(0, length));
-    this.#releaseBuffered(length);
+    this.#releaseBuffered(response, length);
     if (length < first.length) waiting[0] = first.subarray(length);
     else waiting.shift();
     if (waiting.length === 0) this.#endBacklog(response);
@@ -289,10 +295,11 @@ export class Sender {
     this.headers(response, trailers, true);
   }
 
-  #releaseBuffered(bytes: number): void {
+  #releaseBuffered(response: OutgoingResponse, bytes: number): void {
+    if (response === this.#oversized) return;
     this.#waitingBytes -= bytes;
     if (this.#blockedOnBuffer.size === 0 || this.#holdsTooMuch) return;
-    for (const response of this.#blockedOnBuffer) this.enqueue(response);
+    for (const blocked of this.#blockedOnBuffer) this.enqueue(blocked);
     this.#blockedOnBuffer.clear();
   }
 

@@ -345,6 +345,8 @@ export class CallRunner implements ServerCallOwner {
     if (call.abandoned) this.#abandoned--;
     this.#account.addCalls(longLived, -1);
     this.#account.addBytes(-call.requestBytes - call.overheadBytes);
+    // A handler that finishes as it is canceled releases its call before `#cancel` releases the queued requests.
+    call.requestBytes = 0;
     // The handler may have returned without reading all requests.
     void call.stream?.requests?.messages.return();
     if (!streams) this.#startParked();

@@ -62,6 +62,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
     scenarios: ["test/rpc/soak.test.ts"],
     rules: [
       "test/rpc/calls.test.ts",
+      "test/rpc/server/admission.test.ts",
       "test/rpc/server/drain.test.ts",
       "test/rpc/server/handlerFaults.test.ts",
       "test/rpc/lifecycle.test.ts",

@@ -8,6 +8,7 @@ import { AccessMethods } from "../../../proto/index.js";
 import { callUnary } from "../../../rpc/api/stub.js";
 import { MprpcChannel } from "../../../rpc/mprpcChannel.js";
 import { startTestCluster, type TestCluster } from "../../../testing/index.js";
+import { rawClient } from "../../rpc/support.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 
 let cluster: TestCluster;
@@ -41,6 +42,17 @@ it("reports liveness and readiness", async () => {
   // A double slash arises when a path is appended to a base URL with a trailing slash.
   expect(await get("//readyz")).toEqual({ status: 200, text: "ok\n" });
   expect((await get("//")).status).not.toBe(500);
+});
+
+it("serves new and active clients however many silent connections there are", async () => {
+  const events = await fetch(`http://127.0.0.1:${port}/api/events`);
+  const reader = events.body!.getReader();
+  const silent = [];
+  for (let i = 0; i < 300; i++) silent.push(await rawClient(port));
+  await silent[0]!.ended();
+  expect((await fetch(`http://127.0.0.1:${port}/livez`)).status).toBe(200);
+  for (let i = 0; i < 2; i++) expect((await reader.read()).done).toBe(false);
+  await reader.cancel();
 });
 
 it("serves a cluster overview and streams updates", async () => {

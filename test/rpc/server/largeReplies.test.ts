@@ -73,6 +73,13 @@ describe("a large gRPC reply", () => {
     expect(errors).toEqual([]);
   });
 
+  it("does not block the other calls on its connection", async () => {
+    const { calls, call } = await start();
+    call("Get", 64);
+    await until(() => calls.done === 1, "the reply");
+    expect(await countBytes(call("Get", 1))).toBe(MiB + 5);
+  });
+
   it("is flushed although another stream is not being read", async () => {
     const { calls, call } = await start();
     const unread = call("Follow", 1);
