@@ -1,5 +1,5 @@
 /** A longer gap between two readings is a pause of this process or a leap of its clock, and is not counted. */
-const maxGapMs = 500;
+export const maxGapMs = 500;
 /** The clock stops this long after the log last made progress. */
 export const maxStallMs = 1000;
 

@@ -13,7 +13,7 @@ export class LockReferee {
   readonly writes: FencedWrite[] = [];
   /** Number of lock acquisitions. */
   acquisitions = 0;
-  readonly clocksAreGood: boolean;
+  clocksAreGood: boolean;
   #holders: readonly Lock[] = [];
 
   /** @param clocksAreGood whether clock drift is within the Clerk's bound. If not, only fenced writes are checked. */

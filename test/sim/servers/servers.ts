@@ -1,6 +1,7 @@
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { maxClockDrift } from "../../../clerk/locks/leases.js";
+import { maxGapMs } from "../../../kvserver/service/logClock.js";
 import { formatAddress } from "../../../lib/address.js";
 import { replicated } from "../../../proto/limits.js";
 import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
@@ -159,7 +160,12 @@ export class Servers implements NodeKind<SimServer> {
       "break disk": () => disk.break(faults.duration()),
       "low disk": () =>
         disk.runLow(faults.prng.int(1, lowDiskDurations) * tuning.faults.maxDurationMs),
-      "clock leap": () => server.clock.leap(faults.prng.pick(leapsMs)),
+      "clock leap": () => {
+        const ms = faults.prng.pick(leapsMs);
+        // The log clock can't tell a short leap from elapsed time, so it counts as excessive drift.
+        if (ms <= maxGapMs) this.#context.referee.clocksAreGood = false;
+        server.clock.leap(ms);
+      },
     }[name];
     if (inject === undefined) throw new Error(`unknown fault: ${name}`);
     inject();
