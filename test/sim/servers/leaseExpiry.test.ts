@@ -213,7 +213,7 @@ test.each([30, 200, 1900])(
     await start(3);
     await write(putFor("a", 6000), ...grant("L", 6000, "b"));
     const grantedMs = cluster.clock.now;
-    for (let term = 1; has(leader(), "a") || has(leader(), "b"); term++) {
+    for (let term = 1; cluster.nodes.some(({ data }) => data.size > 0); term++) {
       expect(cluster.clock.now - grantedMs).toBeLessThan(12_000);
       await advance(termMs);
       await elect(term % 3);
@@ -269,11 +269,12 @@ test.each<[string, () => void, () => void]>([
   await expectWithin(3000, ended("a"));
 });
 
-test("the log clock runs in an idle cluster, so that sessions expire", async () => {
+test("the log clock ages the sessions of an idle cluster, but a clock leap does not", async () => {
   await start();
   await advance(60_000);
+  leader().clock.leap(2 * replicated.maxSessionIdleMs);
   await write(putFor("a", 1000));
-  expect(leader().logTimeMs).toBeGreaterThan(59_000);
+  expect(Math.round(leader().logTimeMs / 1000)).toBe(60);
 });
 
 test("a last-moment renewal counts even if it commits slowly", async () => {
