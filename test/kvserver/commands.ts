@@ -66,7 +66,8 @@ export function evaluate(
 ): { outcome: Outcome; results: readonly Result[] } {
   const output = new Output(writeResultEntry, () => true);
   const config = { state, revision, output, timeMs: 0, maxPageBytes: Infinity, writer: null };
-  const evaluation = new Evaluation({ ...config, limits: noLimits, floor: state.data.floor });
+  const floor = succeeded === undefined ? state.data.floor : state.data.changesFloor;
+  const evaluation = new Evaluation({ ...config, limits: noLimits, floor });
   const outcome = runToEnd(evaluation.run(txn, succeeded));
   return { outcome, results: decodedResults(output.results ?? []) };
 }

@@ -1,10 +1,10 @@
 import { expect, test } from "vitest";
 import { kvDefaults } from "../../../kvserver/options.js";
+import { realEnvironment } from "../../../lib/environment.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { AppliedState } from "../../../kvserver/service/appliedState.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
-import { WaitApplyCh } from "../../../kvserver/service/waitApplyCh.js";
 import type { ApplyMsg } from "../../../raft/applyMsg.js";
 import type { SnapshotReader } from "../../../raft/persister/persister.js";
 import { bytes, createCommand } from "../commands.js";
@@ -59,7 +59,9 @@ function appliedState(): AppliedState {
     raft: { condInstallSnapshot: () => true, snapshot: async () => true },
     options: kvDefaults,
     log: silentLogger,
-    waitApplyCh: new WaitApplyCh(),
+    environment: realEnvironment,
+    proposals: { take: () => undefined, applied() {}, installed() {} },
+    onProgress() {},
     space: () => hasCapacity,
     clock: { reached() {} },
   });

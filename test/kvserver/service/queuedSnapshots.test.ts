@@ -4,7 +4,6 @@ import { kvDefaults } from "../../../kvserver/options.js";
 import { realEnvironment } from "../../../lib/environment.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { AppliedState } from "../../../kvserver/service/appliedState.js";
-import { WaitApplyCh } from "../../../kvserver/service/waitApplyCh.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { ApplyChan } from "../../../raft/applyChan.js";
@@ -33,7 +32,9 @@ beforeEach(async () => {
     raft,
     options: kvDefaults,
     log: silentLogger,
-    waitApplyCh: new WaitApplyCh(),
+    environment: realEnvironment,
+    proposals: { take: () => undefined, applied() {}, installed() {} },
+    onProgress() {},
     space: () => persister.space,
     clock: { reached() {} },
   });

@@ -1,6 +1,6 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { runToEnd } from "../../../lib/scheduler.js";
+import { runToEnd, type Job } from "../../../lib/scheduler.js";
 import { noBytes } from "../../../lib/bytes.js";
 import {
   endOfKeys,
@@ -10,7 +10,6 @@ import {
   type KvOperation,
   type RangeRead,
   type Result,
-  type WriteRequest,
 } from "../../../proto/keyValue.js";
 import { LeaseTable } from "../../../kvserver/state/leases.js";
 import {
@@ -18,35 +17,36 @@ import {
   packOutcome,
   unpackRevision,
 } from "../../../kvserver/state/packedOutcome.js";
-import { readRanges, readResults, type IncrementalRead } from "../../../kvserver/state/results.js";
+import { Evaluation, type EvaluationConfig } from "../../../kvserver/state/evaluation.js";
+import { Output, type KeyValueState } from "../../../kvserver/state/results.js";
+import { writeResultEntry } from "../../../proto/keyValueCodecs.js";
+import { createRead } from "../../../proto/keyValueParts.js";
 import { SkipList } from "../../../kvserver/skipList.js";
 import { ModelStore } from "../../support/modelStore.js";
-import { bytes, decodedResults } from "../commands.js";
+import { bytes, decodedResults, noLimits } from "../commands.js";
 import { emptyPut } from "../../linearizability/revisions/handMade.js";
 
-const options = { maxBytes: 1 << 20, timeMs: 0 };
-const everything = { key: noBytes, end: endOfKeys };
-
-function readOf(fields: Partial<RangeRead>): RangeRead {
-  const flags = { limit: 0, reverse: false, keysOnly: false, countOnly: false };
-  return { ...everything, ...flags, ...fields };
-}
+const readOf = (fields: Partial<RangeRead>): RangeRead => ({
+  ...createRead(noBytes, endOfKeys),
+  ...fields,
+});
 
 function operationOf(kind: keyof typeof OperationKind, fields: Partial<KvOperation>): KvOperation {
   return { ...emptyPut, kind: OperationKind[kind], ...fields };
 }
 
-function requestOf(operations: KvOperation[], otherwise: KvOperation[] = []): WriteRequest {
-  const ids = { clientId: noBytes, requestId: 0, firstUnfinished: 0 };
-  return { ...ids, compares: [], operations, otherwise };
-}
-
-function whole(reading: IncrementalRead): readonly Result[] | null {
-  for (;;) {
-    const results = reading.next();
-    if (results === null) return null;
-    if (results !== undefined) return decodedResults(results);
-  }
+function* readRanges(
+  state: KeyValueState,
+  reads: readonly RangeRead[],
+  revision: number,
+  overrides: Partial<EvaluationConfig> = {},
+): Job<readonly Result[]> {
+  const output = new Output(writeResultEntry, () => true);
+  const defaults = { timeMs: 0, maxPageBytes: Infinity, limits: noLimits, floor: 1, writer: null };
+  const evaluation = new Evaluation({ state, revision, output, ...defaults, ...overrides });
+  const operations = reads.map((read) => operationOf("read", { read }));
+  expect(yield* evaluation.run({ compares: [], operations, otherwise: [] })).toBe(Outcome.ok);
+  return decodedResults(output.results!);
 }
 
 const text = (value: Uint8Array): string => Buffer.from(value).toString("latin1");
@@ -77,7 +77,7 @@ describe("reading ranges", () => {
       readOf({ key: bytes("x"), end: noBytes }),
     ];
     const at = (revision: number): unknown =>
-      whole(readRanges(state, reads, revision, options))?.map(pairs);
+      runToEnd(readRanges(state, reads, revision)).map(pairs);
     expect(at(4)).toEqual([["b=3"], ["b=3", "c=2"], ["c=2"], ["a=2", "b=3", "c=2", "d=4"], []]);
     expect(at(2)).toEqual([["b=2"], ["b=2", "c=2"], ["c=2"], ["a=2", "b=2", "c=2"], []]);
   });
@@ -90,7 +90,7 @@ describe("reading ranges", () => {
       readOf({ keysOnly: true }),
       readOf({ countOnly: true, limit: 1 }),
     ];
-    const results = whole(readRanges(state, reads, 4, options))!;
+    const results = runToEnd(readRanges(state, reads, 4));
     expect(results.map(pairs)).toEqual([
       ["a=2", "b=3"],
       ["a=2", "b=3", "c=2", "d=4"],
@@ -106,44 +106,41 @@ describe("reading ranges", () => {
     const { data, leases } = storeOf("");
     for (const key of "abc") data.put(bytes(key), new Uint8Array(1000));
     data.commit();
-    const sizes = (maxBytes: number): unknown =>
-      whole(
-        readRanges({ data, leases }, [readOf({}), readOf({})], data.revision, {
-          maxBytes,
-          timeMs: 0,
-        }),
-      )!.map(({ entries, more }) => [entries.length, more]);
+    const sizes = (maxPageBytes: number): unknown =>
+      runToEnd(
+        readRanges({ data, leases }, [readOf({}), readOf({})], data.revision, { maxPageBytes }),
+      ).map(({ entries, more }) => [entries.length, more]);
     expect(sizes(10)).toEqual([
       [1, true],
       [0, true],
     ]);
-    expect(sizes(2100)).toEqual([
+    expect(sizes(2200)).toEqual([
       [2, true],
       [0, true],
     ]);
-    expect(sizes(4200)).toEqual([
+    expect(sizes(4400)).toEqual([
       [3, false],
       [1, true],
     ]);
   });
 
-  test("yields when its time slice expires", () => {
+  test("yields after a bounded number of keys", () => {
     const { data, leases } = storeOf("");
     for (let i = 0; i < 1_000; i++) data.put(bytes(`key${i}`), bytes("value"));
-    const reading = readRanges({ data, leases }, [readOf({})], data.commit(), options);
-    for (let i = 0; i < 10; i++) expect(reading.next(() => true)).toBeUndefined();
-    expect(whole(reading)![0]!.entries.length).toBe(1_000);
+    const reading = readRanges({ data, leases }, [readOf({})], data.commit());
+    for (let i = 0; i < 3; i++) expect(reading.next().done).toBe(false);
+    expect(runToEnd(reading)[0]!.entries.length).toBe(1_000);
   });
 
   test("copies its results and resumes correctly while the store changes", () => {
     const { data, leases } = storeOf("");
     for (let i = 0; i < 10_000; i++) data.put(bytes(`key${i}`), bytes("old"));
     const revision = data.commit();
-    const reading = readRanges({ data, leases }, [readOf({})], revision, options);
-    expect(reading.next()).toBeUndefined();
+    const reading = readRanges({ data, leases }, [readOf({})], revision);
+    expect(reading.next().done).toBe(false);
     for (let i = 0; i < 10_000; i++) data.put(bytes(`key${i}`), bytes("new"));
     data.commit();
-    const [result] = whole(reading)!;
+    const [result] = runToEnd(reading);
     expect(result!.entries.length).toBe(10_000);
     expect(new Set(result!.entries.map(({ value }) => text(value)))).toEqual(new Set(["old"]));
   });
@@ -162,9 +159,9 @@ describe("reading ranges", () => {
       data.commit();
     }
     const reads = ["gone", "key7"].map((name) => readOf({ key: bytes(name), end: noBytes }));
-    const reading = readRanges({ data, leases }, reads, 2, options);
-    expect(reading.next()).toBeUndefined();
-    expect(whole(reading)!.map(pairs)).toEqual([["gone=old"], []]);
+    const reading = readRanges({ data, leases }, reads, 2);
+    expect(reading.next().done).toBe(false);
+    expect(runToEnd(reading).map(pairs)).toEqual([["gone=old"], []]);
   });
 
   test("counts many ranges in slices, and reads many old keys in slices", () => {
@@ -178,28 +175,14 @@ describe("reading ranges", () => {
     }
     const slicesOf = (fields: Partial<RangeRead>, at: number): number => {
       const reads = Array.from({ length: 1000 }, () => readOf(fields));
-      const reading = readRanges({ data, leases }, reads, at, options);
+      const reading = readRanges({ data, leases }, reads, at);
       let slices = 1;
-      while (reading.next() === undefined) slices++;
+      while (reading.next().done !== true) slices++;
       return slices;
     };
-    expect(slicesOf({ countOnly: true }, data.revision)).toBeGreaterThan(10);
+    expect(slicesOf({ countOnly: true }, data.revision)).toBeGreaterThan(100);
     expect(slicesOf({ key: bytes("key7"), end: noBytes }, revision)).toBeGreaterThan(10);
-    expect(slicesOf({ key: bytes("key700"), end: noBytes }, data.revision)).toBe(1);
-  });
-
-  test("fails when its revision is compacted", () => {
-    const data = new ModelStore(null, 1);
-    data.enableRevisions();
-    for (let i = 0; i < 5000; i++) data.put(bytes(`key${i}`), bytes("old"));
-    const revision = data.commit();
-    const reading = readRanges({ data, leases: new LeaseTable() }, [readOf({})], revision, options);
-    expect(reading.next()).toBeUndefined();
-    for (let i = 0; i < 2; i++) {
-      data.put(bytes("key1"), bytes("new"));
-      data.commit();
-    }
-    expect(reading.next()).toBeNull();
+    expect(slicesOf({ key: bytes("key700"), end: noBytes }, data.revision)).toBeLessThan(20);
   });
 
   test("reports the leases of all versions, and the TTLs of current versions", () => {
@@ -211,9 +194,9 @@ describe("reading ranges", () => {
     const revision = data.commit();
     data.put(bytes("was"), bytes("2"));
     data.commit();
-    const [result] = whole(
-      readRanges({ data, leases }, [readOf({})], revision, { ...options, timeMs: 1000 }),
-    )!;
+    const [result] = runToEnd(
+      readRanges({ data, leases }, [readOf({})], revision, { timeMs: 1000 }),
+    );
     expect(result!.entries.map(({ lease, ttlMs }) => [text(lease), ttlMs])).toEqual([
       ["", 2000],
       ["lease", 0],
@@ -229,7 +212,7 @@ describe("reading ranges", () => {
     runToEnd(leases.end(first, data));
     data.commit();
     const leaseNow = (): string => {
-      const [result] = whole(readRanges({ data, leases }, [readOf({})], revision, options))!;
+      const [result] = runToEnd(readRanges({ data, leases }, [readOf({})], revision));
       return text(result!.entries[0]!.lease);
     };
     expect(leaseNow()).toBe("first");
@@ -237,84 +220,6 @@ describe("reading ranges", () => {
     for (let i = 0; i < 5000; i++)
       runToEnd(leases.end(leases.grant(bytes(`${i}`), 5000, 0, data.revision), data));
     expect(leaseNow()).toBe("");
-  });
-});
-
-describe("the results of a write", () => {
-  const state = storeOf("abc");
-  state.data.put(bytes("a"), bytes("new"));
-  state.data.delete(bytes("b"));
-  state.data.delete(bytes("c"));
-  const revision = state.data.commit();
-  const done = packOutcome(Outcome.ok, revision);
-
-  const request = requestOf([
-    operationOf("put", { key: bytes("a"), value: bytes("new"), previous: true }),
-    operationOf("delete", { key: bytes("b"), end: bytes("x"), previous: true }),
-    operationOf("delete", { key: bytes("b") }),
-    operationOf("append", { key: bytes("z") }),
-    operationOf("read", { read: readOf({}) }),
-    operationOf("read", { read: readOf({}), previous: true }),
-  ]);
-
-  test("are the replaced, deleted and read entries", () => {
-    const results = whole(readResults(state, request, done, options))!;
-    expect(results.map(pairs)).toEqual([
-      ["a=2"],
-      ["b=2", "c=2"],
-      [],
-      [],
-      ["a=new"],
-      ["a=2", "b=2", "c=2"],
-    ]);
-    expect(results.map(({ count }) => count)).toEqual([0, 2, 1, 0, 0, 0]);
-  });
-
-  test("are unchanged by later writes", () => {
-    const first = whole(readResults(state, request, done, options));
-    state.data.put(bytes("a"), bytes("later"));
-    state.data.put(bytes("b"), bytes("later"));
-    state.data.commit();
-    expect(whole(readResults(state, request, done, options))).toEqual(first);
-  });
-
-  test("do not show an earlier write's changes when this one changed nothing", () => {
-    const nothing = packOutcome(Outcome.ok, revision, false);
-    const again = requestOf([operationOf("delete", { key: bytes("b") })]);
-    expect(whole(readResults(state, again, nothing, options))).toMatchObject([{ count: 0 }]);
-    expect(whole(readResults(state, again, done, options))).toMatchObject([{ count: 1 }]);
-  });
-
-  test("cover only the executed operations, and are empty if there were none", () => {
-    const read = operationOf("read", { read: readOf({}) });
-    const put = operationOf("put", { key: bytes("a") });
-    const results = (operations: KvOperation[], outcome: Outcome): unknown =>
-      whole(readResults(state, requestOf([put], operations), packOutcome(outcome, 2), options))!
-        .length;
-    expect(results([read, put], Outcome.ok)).toBe(0);
-    expect(results([read, put], Outcome.comparedFalse)).toBe(2);
-    expect(results([read, put], Outcome.valueTooLarge)).toBe(0);
-  });
-
-  test("are unavailable after compaction", () => {
-    const data = new ModelStore(null, 1);
-    data.enableRevisions();
-    for (const value of ["1", "2", "3"]) {
-      data.put(bytes("a"), bytes(value));
-      data.commit();
-    }
-    const put = requestOf([operationOf("put", { key: bytes("a"), previous: true })]);
-    const at = (when: number): unknown =>
-      whole(
-        readResults(
-          { data, leases: new LeaseTable() },
-          put,
-          packOutcome(Outcome.ok, when),
-          options,
-        ),
-      );
-    expect(at(3)).toBeNull();
-    expect(at(4)).toMatchObject([{ entries: [{ value: bytes("2") }] }]);
   });
 });
 

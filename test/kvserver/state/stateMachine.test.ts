@@ -7,7 +7,7 @@ import { OpCodecError } from "../../../kvserver/op/op.js";
 import { unpackOutcome } from "../../../kvserver/state/packedOutcome.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { replicated } from "../../../proto/limits.js";
-import { bytes, createCommand, stateDigest } from "../commands.js";
+import { bytes, createCommand, noLimits, stateDigest } from "../commands.js";
 
 const command: typeof createCommand = (fields, codec) =>
   createCommand({ clientId: bytes("client"), ...fields }, codec);
@@ -121,7 +121,7 @@ describe("KvStateMachine", () => {
   test("a command from a newer version stops the node, because its peers apply it", () => {
     const machine = new KvStateMachine();
     const unknownKind = Uint8Array.of(5, 0, 0, 0, 0, 0, 0);
-    const unknownField = encodeWrite(0, bytes(""), Uint8Array.of(0x78, 1));
+    const unknownField = encodeWrite(Uint8Array.of(0x78, 1), bytes(""), noLimits);
     for (const newer of [unknownKind, unknownField])
       expect(() => machine.apply(newer, 7)).toThrow(/entry 7: .* newer version/);
   });

@@ -1,19 +1,13 @@
 import { toLatin1, noBytes } from "../../../lib/bytes.js";
-import {
-  OperationKind,
-  Outcome,
-  type KvOperation,
-  type WriteRequest,
-} from "../../../proto/keyValue.js";
+import { OperationKind, Outcome, type KvOperation, type Txn } from "../../../proto/keyValue.js";
 import type { Item, State } from "../../linearizability/revisions/changeLog.js";
 import {
   applyTransaction,
   deleteLeased,
-  type RejectionCheck,
+  type Effect,
 } from "../../linearizability/revisions/transactionModel.js";
 
-const { put, append, add, grant, revoke } = OperationKind;
-const writesOfKey: readonly OperationKind[] = [put, append, add];
+const { put, grant, revoke, compact } = OperationKind;
 
 interface Pair {
   readonly value: string;
@@ -33,12 +27,21 @@ interface SharedLease {
 
 /** Reference model of the state machine, covering transactions, leases and TTLs. */
 export class StateModel {
-  revision = 1;
   timeMs = 0;
-  #state: State = new Map();
+  compactedRevision = 0;
+  /** The state at each revision, starting at 1. */
+  readonly #states: State[] = [new Map()];
   #leases: ReadonlyMap<string, SharedLease> = new Map();
   /** Expiry times for per-key TTLs. Entries for keys that no longer have a TTL are ignored. */
-  readonly #deadlines = new Map<string, number>();
+  #deadlines: ReadonlyMap<string, number> = new Map();
+
+  get revision(): number {
+    return this.#states.length;
+  }
+
+  get #state(): State {
+    return this.#states.at(-1)!;
+  }
 
   get pairs(): [string, Pair][] {
     const sorted = [...this.#state].toSorted(([a], [b]) => (a < b ? -1 : 1));
@@ -49,25 +52,29 @@ export class StateModel {
     return [...this.#leases.keys()];
   }
 
-  write(request: WriteRequest): Outcome {
+  write(txn: Txn): Effect {
     const leases = new Map(this.#leases);
-    const getRejection: RejectionCheck = (operation, state, operations) =>
-      checkLeases(operation, state, operations, leases, this.timeMs);
-    const { outcome, after } = applyTransaction(
-      request,
-      this.#state,
-      this.revision + 1,
-      getRejection,
-    );
-    if (outcome !== Outcome.ok && outcome !== Outcome.comparedFalse) return outcome;
-    const operations = outcome === Outcome.ok ? request.operations : request.otherwise;
-    for (const { kind, key, lease, ttlMs, keepLease } of operations) {
-      if (kind === revoke) leases.delete(toLatin1(lease));
-      if (kind === put && !keepLease) this.#deadlines.set(toLatin1(key), this.timeMs + ttlMs);
-    }
+    const deadlines = new Map(this.#deadlines);
+    let { compactedRevision } = this;
+    const findRejection = (operation: KvOperation): Outcome | null => {
+      const { kind, key, ttlMs, keepLease, number, read } = operation;
+      if (kind === put && !keepLease) deadlines.set(toLatin1(key), this.timeMs + ttlMs);
+      if (read !== null && read.revision > 0 && read.revision < this.compactedRevision)
+        return Outcome.compacted;
+      if (kind !== compact) return changeLeases(operation, leases, this.timeMs);
+      if (number > this.revision) return Outcome.futureRevision;
+      compactedRevision = Math.max(compactedRevision, number);
+      return number <= this.compactedRevision ? Outcome.compacted : null;
+    };
+    const stateAt = (revision: number): State => this.#states[revision - 1]!;
+    const context = { findRejection, stateAt };
+    const effect = applyTransaction(txn, this.#state, this.revision + 1, context);
+    if (effect.outcome > Outcome.comparedFalse) return effect;
     this.#leases = leases;
-    this.#become(after);
-    return outcome;
+    this.#deadlines = deadlines;
+    this.compactedRevision = compactedRevision;
+    this.#become(effect.after);
+    return effect;
   }
 
   renewAndExpire(ids: readonly string[], timeMs: number): void {
@@ -90,8 +97,7 @@ export class StateModel {
   }
 
   #become(state: State): void {
-    if (state !== this.#state) this.revision++;
-    this.#state = state;
+    if (state !== this.#state) this.#states.push(state);
   }
 
   #pairOf(name: string, item: Item): Pair {
@@ -107,24 +113,16 @@ export class StateModel {
   }
 }
 
-/** Validates the leases that the operations use, and grants new ones. */
-function checkLeases(
-  { kind, key, lease, keepLease, ttlMs }: KvOperation,
-  state: State,
-  operations: readonly KvOperation[],
+/** Grants or revokes the operation's lease, or returns why the operation is rejected. */
+function changeLeases(
+  { kind, lease, ttlMs, mustExist }: KvOperation,
   leases: Map<string, SharedLease>,
   timeMs: number,
 ): Outcome | null {
   const id = toLatin1(lease);
-  if (kind === grant) {
-    if (leases.has(id)) return Outcome.leaseExists;
-    leases.set(id, { ttlMs, renewedMs: timeMs });
-  }
-  if (!writesOfKey.includes(kind)) return null;
-  const isProvided = kind === put && !keepLease;
-  const next = isProvided ? id : toLatin1(state.get(toLatin1(key))?.lease ?? noBytes);
-  const isEnding = operations.some(
-    (other) => other.kind === revoke && toLatin1(other.lease) === next,
-  );
-  return isEnding || (isProvided && id !== "" && !leases.has(id)) ? Outcome.leaseNotFound : null;
+  if (kind === revoke) return leases.delete(id) || !mustExist ? null : Outcome.leaseNotFound;
+  if (kind !== grant) return id === "" || leases.has(id) ? null : Outcome.leaseNotFound;
+  if (leases.has(id)) return Outcome.leaseExists;
+  leases.set(id, { ttlMs, renewedMs: timeMs });
+  return null;
 }

@@ -1,9 +1,6 @@
-import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { decodeWrite } from "../../../kvserver/op/entries.js";
-import { encodeLeaseEntry } from "../../../kvserver/op/leaseEntry.js";
 import { unpackOutcome, unpackRevision } from "../../../kvserver/state/packedOutcome.js";
-import { readResults } from "../../../kvserver/state/results.js";
+import { Output } from "../../../kvserver/state/results.js";
 import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
@@ -14,17 +11,14 @@ import {
   Outcome,
   Relation,
   Target,
-  type Compare,
   type KvOperation,
   type WriteRequest,
 } from "../../../proto/keyValue.js";
-import type { Init } from "../../../proto/keyValueCodecs.js";
+import { writeResultEntry, type Init } from "../../../proto/keyValueCodecs.js";
 import { replicated } from "../../../proto/limits.js";
 import { bytes, createWrite, decodedResults, machineOfVersion2, stateDigest } from "../commands.js";
-import { isInRange, drainCursor } from "../../support/modelStore.js";
+import { drainCursor } from "../../support/modelStore.js";
 import { countCompares } from "../../support/countCompares.js";
-import { StateModel } from "./stateModel.js";
-import { getSampleSize } from "../../support/thorough.js";
 
 const { put, append, add, delete: remove, grant, revoke, compact: forget, read } = OperationKind;
 const everything = { key: noBytes, end: endOfKeys };
@@ -152,40 +146,41 @@ describe("a transaction", () => {
     expect(pairsOf(machine)).toEqual({ b: "" });
   });
 
-  test("may not write a key that it deletes with its lease", () => {
+  test("deletes the keys that it attached to a lease before revoking it", () => {
     const machine = machineOfVersion2();
-    const lease = bytes("lease");
-    const key = bytes("a");
-    write(machine, operations({ kind: grant, lease, ttlMs: 1000 }, { kind: put, key, lease }));
-    const before = stateDigest(machine);
+    const [lease, key] = [bytes("lease"), bytes("a")];
     const steps: Init<KvOperation>[] = [
-      { kind: put, key, lease },
+      { kind: put, key: bytes("b"), lease },
       { kind: put, key, keepLease: true },
       { kind: append, key, value: bytes("x") },
     ];
-    for (const step of steps)
-      expect(write(machine, operations(step, { kind: revoke, lease }))).toBe(Outcome.leaseNotFound);
-    expect(stateDigest(machine)).toBe(before);
+    for (const step of steps) {
+      write(machine, operations({ kind: grant, lease, ttlMs: 1000 }, { kind: put, key, lease }));
+      expect(write(machine, operations(step, { kind: revoke, lease }))).toBe(Outcome.ok);
+      expect(pairsOf(machine)).toEqual({});
+    }
   });
 
-  test("may not compare or delete more keys than the per-entry limit", () => {
-    const machine = machineOfVersion2();
+  test("may not visit more keys, or return more bytes, than the limits in its entry", () => {
     const lease = bytes("lease");
-    write(machine, operations({ kind: grant, lease, ttlMs: 1000 }));
-    for (let i = 0; i <= replicated.maxKeysPerWrite; i++)
-      machine.data.put(bytes(`k${i}`), noBytes, machine.leases.find(lease));
-    machine.data.commit();
     const version = { ...everything, target: Target.version, relation: Relation.greater };
-    const tooMany: Init<WriteRequest>[] = [
-      operations({ kind: remove, ...everything }),
-      operations({ kind: revoke, lease }),
-      { compares: [version], operations: [], otherwise: [] },
+    const requests: [Init<WriteRequest>, Outcome][] = [
+      [operations({ kind: remove, ...everything }), Outcome.tooManyKeys],
+      [operations({ kind: revoke, lease }), Outcome.tooManyKeys],
+      [{ compares: [version], operations: [{ key: bytes("a") }] }, Outcome.tooManyKeys],
+      [operations({ kind: remove, key: nameOf(0), previous: true }), Outcome.resultTooLarge],
     ];
-    for (const request of tooMany) expect(write(machine, request)).toBe(Outcome.tooManyKeys);
-    expect(machine.keyCount).toBe(replicated.maxKeysPerWrite + 1);
-    write(machine, operations({ kind: remove, key: bytes("k0") }));
-    expect(write(machine, tooMany[0]!)).toBe(Outcome.ok);
-    expect(machine.keyCount).toBe(0);
+    for (const [request, outcome] of requests) {
+      const machine = machineOfVersion2();
+      const puts = Array.from({ length: 100 }, (_, i) => ({ key: nameOf(i), lease }));
+      write(machine, operations({ kind: grant, lease, ttlMs: 1000 }, ...puts));
+      const before = stateDigest(machine);
+      const tight = createWrite(request, 0, { maxKeys: 99, maxBytes: 10 });
+      expect(unpackOutcome(machine.apply(tight, 1))).toBe(outcome);
+      expect(stateDigest(machine)).toBe(before);
+      const enough = createWrite(request, 0, { maxKeys: 110, maxBytes: 100 });
+      expect(unpackOutcome(machine.apply(enough, 1))).toBe(Outcome.ok);
+    }
   });
 });
 
@@ -201,155 +196,28 @@ test("deletes many ranges and counts the keys of each without rescanning all cha
     end: nameOf(5 * i + 4),
   }));
   const singles = Array.from({ length: 200 }, (_, i) => ({ kind: remove, key: nameOf(5 * i + 4) }));
-  const firstBefore = { ...everything, limit: 1 };
   const reads = Array.from({ length: 24 }, () => ({
     kind: read,
-    previous: true,
-    read: firstBefore,
+    read: { ...everything, limit: 1, revision: machine.data.revision },
   }));
-  const command = createWrite(operations(...ranges, ...singles, ...reads));
+  const output = new Output(writeResultEntry, () => true);
   const compares = countCompares();
-  const packed = machine.apply(command, 1);
-  const options = { maxBytes: 1 << 20, timeMs: 0 };
-  const reading = readResults(machine, decodeWrite(command), packed, options);
-  let results = reading.next();
-  while (results === undefined) results = reading.next();
+  machine.apply(createWrite(operations(...ranges, ...singles, ...reads)), 1, output);
   expect(compares()).toBeLessThan(60_000);
-  const counts = decodedResults(results!).map(({ count, entries }) => count + entries.length);
+  const counts = decodedResults(output.results!).map(({ count, entries }) => count + entries.length);
   expect(counts).toEqual([...ranges.map(() => 4), ...singles.map(() => 1), ...reads.map(() => 1)]);
   expect(machine.keyCount).toBe(600);
 });
 
-test("a lease is limited to the number of keys that one entry can expire", () => {
+test("a lease may have more keys than one entry expires, and is revoked in steps", () => {
   const machine = machineOfVersion2();
   const lease = bytes("lease");
   write(machine, operations({ kind: grant, lease, ttlMs: 1000 }));
-  const some = replicated.maxRequestItems;
-  let keys = 0;
-  let outcome: Outcome = Outcome.ok;
-  while (outcome === Outcome.ok) {
-    const puts = Array.from({ length: some }, () => ({ key: bytes(`k${keys++}`), lease }));
-    outcome = write(machine, { operations: puts });
+  for (let batch = 0; batch < 10; batch++) {
+    const puts = Array.from({ length: 1000 }, (_, i) => ({ key: nameOf(1000 * batch + i), lease }));
+    expect(write(machine, { operations: puts })).toBe(Outcome.ok);
   }
-  expect([outcome, machine.keyCount]).toEqual([Outcome.tooManyKeys, replicated.maxKeysPerLease]);
-  expect(write(machine, operations({ key: bytes("k0"), lease }))).toBe(Outcome.ok);
-  expect(write(machine, operations({ kind: revoke, lease }))).toBe(Outcome.ok);
+  const job = machine.begin(createWrite(operations({ kind: revoke, lease })), 1, null);
+  expect(Array.from(job as Iterable<void>).length).toBeGreaterThan(30);
   expect(machine.keyCount).toBe(0);
 });
-
-const anyKey = fc.constantFrom("a", "b", "c", "d", "").map(bytes);
-const anyEnd = fc.oneof(fc.constant(noBytes), fc.constantFrom("b", "d", "\0").map(bytes));
-const anyValue = fc.constantFrom("", "1", "-7", "07", "x", "9007199254740991").map(bytes);
-const anyLease = fc.constantFrom("", "L", "M").map(bytes);
-const leaseOfSome = fc.constantFrom("L", "M").map(bytes);
-const anyTtl = fc.constantFrom(0, 100, 200);
-
-const anyCompare: fc.Arbitrary<Compare> = fc.record({
-  key: anyKey,
-  end: anyEnd,
-  target: fc.constantFrom(...Object.values(Target)),
-  relation: fc.constantFrom(...Object.values(Relation)),
-  number: fc.nat(6),
-  value: fc.oneof(anyValue, anyLease),
-});
-
-const anyOperation = fc
-  .record({
-    kind: fc.constantFrom(
-      put,
-      put,
-      ...Object.values(OperationKind).filter((kind) => kind !== forget),
-    ),
-    key: anyKey,
-    end: anyEnd,
-    value: anyValue,
-    lease: anyLease,
-    ttlMs: anyTtl,
-    keepValue: fc.boolean(),
-    keepLease: fc.boolean(),
-    number: fc.constantFrom(1, -1, 5),
-    read: fc.constant(null),
-    previous: fc.boolean(),
-  })
-  .chain((operation) =>
-    operation.kind === grant || operation.kind === revoke
-      ? leaseOfSome.map((lease) => ({ ...operation, lease }))
-      : fc.constant(operation),
-  );
-
-/** Filters out steps that the service rejects: a second write to a key or a second change to a lease. */
-function withoutConflicts(steps: KvOperation[]): KvOperation[] {
-  const names = ["a", "b", "c", "d", ""];
-  const taken = new Set<string>();
-  return steps.filter(({ kind, key, end, lease }) => {
-    const isOfLease = kind === grant || kind === revoke;
-    const touched = isOfLease
-      ? [`lease ${textOf(lease)}`]
-      : names.filter((name) =>
-          isInRange(bytes(name), { key, end: kind === remove ? end : noBytes }),
-        );
-    if (touched.some((name) => taken.has(name))) return false;
-    for (const name of touched) taken.add(name);
-    return true;
-  });
-}
-
-const anySteps = fc.array(anyOperation, { maxLength: 4 }).map(withoutConflicts);
-const anyWrite = fc.record({
-  compares: fc.array(anyCompare, { maxLength: 2 }),
-  operations: anySteps,
-  otherwise: anySteps,
-});
-const anyEntry = fc.oneof(
-  { weight: 8, arbitrary: anyWrite.map((request) => ({ kind: "write" as const, request })) },
-  {
-    weight: 2,
-    arbitrary: fc
-      .record({ leases: fc.subarray(["L", "M"]), laterMs: fc.nat(150) })
-      .map((expire) => ({ kind: "expire" as const, ...expire })),
-  },
-  { weight: 1, arbitrary: fc.constant({ kind: "restore" as const }) },
-);
-
-test("transactions, leases and restored snapshots match the reference model", async () => {
-  const property = fc.asyncProperty(fc.array(anyEntry, { maxLength: 40 }), async (entries) => {
-    let machine = machineOfVersion2();
-    const model = new StateModel();
-    for (const entry of entries) {
-      let [found, expected]: [unknown, unknown] = [null, null];
-      if (entry.kind === "restore") {
-        const chunks = Array.from(snapshotState(machine), (chunk) => chunk.slice());
-        const restored = await restoreState(chunks);
-        [found, expected] = [stateDigest(restored), stateDigest(machine)];
-        machine = restored;
-      } else if (entry.kind === "expire") {
-        const timeMs = model.timeMs + entry.laterMs;
-        machine.apply(encodeLeaseEntry(timeMs, entry.leases.map(bytes)), 1);
-        model.renewAndExpire(entry.leases, timeMs);
-      } else {
-        const request = { clientId: noBytes, requestId: 0, firstUnfinished: 0, ...entry.request };
-        const packed = machine.apply(createWrite(request, model.timeMs), 1);
-        found = unpackOutcome(packed);
-        expected = model.write(request);
-      }
-      expect(found).toEqual(expected);
-      expect(stateOf(machine)).toEqual([model.revision, model.pairs, model.leases]);
-    }
-  });
-  await fc.assert(property, { numRuns: getSampleSize(300) });
-});
-
-function stateOf({ data, leases }: KvStateMachine): unknown {
-  const pairs = [...data.entries()].map((found) => {
-    const { createRevision: created, modRevision: modified, version, lease } = found;
-    const id = textOf(leases.getId(lease));
-    const deadlineMs = lease !== 0 && id === "" ? leases.deadlineMs(lease) : 0;
-    const value = textOf(found.value);
-    return [textOf(found.key), { value, created, modified, version, lease: id, deadlineMs }];
-  });
-  return [
-    data.revision,
-    pairs,
-    [...leases.allShared()].map((lease) => textOf(leases.getId(lease))),
-  ];
-}

@@ -11,6 +11,8 @@ import {
   type RangeRead,
   type Result,
 } from "../../../proto/keyValue.js";
+import { createRead } from "../../../proto/keyValueParts.js";
+import { createOperation } from "../../../proto/writeRequestCodec.js";
 import { SkipList } from "../../../kvserver/skipList.js";
 import { ChangeLog } from "./changeLog.js";
 import type { StoreResponse, ReadCall, WriteCall } from "./storeCall.js";
@@ -38,19 +40,7 @@ export function createLog(...revisions: readonly (readonly Write[])[]): ChangeLo
 }
 
 /** An operation with the default value in every field. */
-export const emptyPut: KvOperation = {
-  kind: OperationKind.put,
-  key: noBytes,
-  value: noBytes,
-  end: noBytes,
-  lease: noBytes,
-  ttlMs: 0,
-  keepValue: false,
-  keepLease: false,
-  number: 0,
-  read: null,
-  previous: false,
-};
+export const emptyPut: KvOperation = createOperation(OperationKind.put);
 
 export const put = (key: string, value: string, lease = ""): KvOperation => ({
   ...emptyPut,
@@ -77,14 +67,7 @@ export const revoke = (lease: string): KvOperation => ({
   kind: OperationKind.revoke,
 });
 
-export const rangeRead = (key: string, end = ""): RangeRead => ({
-  key: bytes(key),
-  end: bytes(end),
-  limit: 0,
-  reverse: false,
-  keysOnly: false,
-  countOnly: false,
-});
+export const rangeRead = (key: string, end = ""): RangeRead => createRead(bytes(key), bytes(end));
 export const read = (key: string, end = ""): KvOperation => ({
   ...emptyPut,
   kind: OperationKind.read,
@@ -123,12 +106,9 @@ export const entry = (
   ttlMs: 0,
 });
 
-export const found = (...entries: readonly KvEntry[]): Result => ({
-  entries,
-  count: 0,
-  more: false,
-});
-export const counted = (count: number): Result => ({ entries: [], count, more: false });
+const noResult: Result = { entries: [], count: 0, more: false, results: [], succeeded: false };
+export const found = (...entries: readonly KvEntry[]): Result => ({ ...noResult, entries });
+export const counted = (count: number): Result => ({ ...noResult, count });
 
 export const ok = (revision: number, ...results: readonly Result[]): StoreResponse => ({
   outcome: Outcome.ok,

@@ -7,17 +7,17 @@ import {
   OperationKind,
   Outcome,
   Relation,
+  SortBy,
   Target,
   type Compare,
   type KvOperation,
-  type Range,
   type RangeRead,
-  type WriteRequest,
+  type Txn,
 } from "../../../proto/keyValue.js";
 import { replicated } from "../../../proto/limits.js";
 import { findItems, type Item, type State } from "./changeLog.js";
 
-export type Steps = Pick<WriteRequest, "compares" | "operations" | "otherwise">;
+export type Steps = Txn;
 
 /** The expected result of an operation. */
 export interface ExpectedResult {
@@ -27,6 +27,9 @@ export interface ExpectedResult {
   readonly limit: number;
   /** 0 if the result has no count. */
   readonly count: number;
+  /** For a nested transaction. */
+  readonly succeeded: boolean;
+  readonly results: readonly ExpectedResult[];
 }
 
 export interface Effect {
@@ -36,51 +39,90 @@ export interface Effect {
   readonly results: readonly ExpectedResult[];
 }
 
-const noResult: ExpectedResult = { items: [], keysOnly: false, limit: 0, count: 0 };
+const noResult: ExpectedResult = {
+  items: [],
+  keysOnly: false,
+  limit: 0,
+  count: 0,
+  succeeded: false,
+  results: [],
+};
 
-/** Returns the rejection reason for an operation, or null. `state` includes the preceding operations. */
-export type RejectionCheck = (
-  operation: KvOperation,
-  state: State,
-  operations: readonly KvOperation[],
-) => Outcome | null;
+/** What the model cannot derive from the keys alone. */
+export interface ModelContext {
+  /** Returns the state at a past revision. */
+  stateAt(revision: number): State;
+  /** Called before each executed operation. Rejects it for a reason such as a missing lease. */
+  findRejection?(operation: KvOperation): Outcome | null;
+}
 
-/**
- * Applies the transaction to the state `before`, at the given revision.
- * @param findRejection rejects operations for reasons outside this model, such as a missing lease.
- */
+/** Applies the transaction to the state `before`, at the given revision. */
 export function applyTransaction(
   steps: Steps,
   before: State,
   revision: number,
-  findRejection: RejectionCheck = () => null,
+  context: ModelContext,
 ): Effect {
-  const holds = steps.compares.every((compare) => isTrue(compare, before));
-  const operations = holds ? steps.operations : steps.otherwise;
   const after = new Map(before);
-  const outcome: Outcome = holds ? Outcome.ok : Outcome.comparedFalse;
-  for (const operation of operations) {
-    const rejection =
-      findRejection(operation, after, operations) ?? write(operation, after, revision);
-    if (rejection !== null) return { outcome: rejection, after: before, results: [] };
-  }
-  for (const { kind, lease } of operations)
-    if (kind === OperationKind.revoke) deleteLeased(lease, after);
-  const isChanged = [...after.values()].some((item) => before.get(toLatin1(item.key)) !== item);
+  let isChanged = false;
+  const ran = runBranch(steps);
+  if (typeof ran === "number") return { outcome: ran, after: before, results: [] };
   return {
-    outcome,
-    after: isChanged || after.size !== before.size ? after : before,
-    results: operations.some(hasResult)
-      ? operations.map((operation) => resultOf(operation, before, after))
-      : [],
+    outcome: ran.succeeded ? Outcome.ok : Outcome.comparedFalse,
+    after: isChanged ? after : before,
+    results: [...steps.operations, ...steps.otherwise].some(hasResult) ? ran.results : [],
   };
+
+  function runBranch({ compares, operations, otherwise }: Steps): ExpectedResult | Outcome {
+    const succeeded = compares.every((compare) => isTrue(compare, before));
+    const results: ExpectedResult[] = [];
+    for (const operation of succeeded ? operations : otherwise) {
+      const result = context.findRejection?.(operation) ?? run(operation);
+      if (typeof result === "number") return result;
+      results.push(result);
+    }
+    return { ...noResult, succeeded, results };
+  }
+
+  function run(operation: KvOperation): ExpectedResult | Outcome {
+    const { kind, read, txn, previous } = operation;
+    if (txn !== null) return runBranch(txn);
+    if (read !== null && read.revision >= revision) return Outcome.futureRevision;
+    if (read !== null)
+      return resultOfRead(read, read.revision === 0 ? after : context.stateAt(read.revision));
+    const items = findItems(after, operation);
+    const { size } = after;
+    const rejection = write(operation, after, revision);
+    isChanged ||= size !== after.size || findItems(after, operation)[0] !== items[0];
+    const count = kind === OperationKind.delete ? items.length : 0;
+    return rejection ?? { ...noResult, items: previous ? items : [], count };
+  }
 }
 
 export function resultOfRead(read: RangeRead, state: State): ExpectedResult {
-  const items = findItems(state, read);
-  if (read.countOnly) return { ...noResult, count: items.length };
-  if (read.reverse) items.reverse();
-  return { ...noResult, items, keysOnly: read.keysOnly, limit: read.limit };
+  const all = findItems(state, read);
+  const count = read.countOnly || read.withCount ? all.length : 0;
+  if (read.countOnly) return { ...noResult, count };
+  const items = all
+    .filter(({ modRevision }) => isWithin(modRevision, read.minModRevision, read.maxModRevision))
+    .filter((item) => isWithin(item.createRevision, read.minCreateRevision, read.maxCreateRevision))
+    .sort((a, b) => (read.reverse ? -1 : 1) * orders[read.sortBy](a, b));
+  return { ...noResult, items, count, keysOnly: read.keysOnly, limit: read.limit };
+}
+
+const isWithin = (revision: number, min: number, max: number): boolean =>
+  revision >= min && revision <= (max || Infinity);
+
+const orders: Record<SortBy, (a: Item, b: Item) => number> = {
+  [SortBy.key]: (a, b) => Buffer.compare(a.key, b.key),
+  [SortBy.version]: (a, b) => a.version - b.version,
+  [SortBy.createRevision]: (a, b) => a.createRevision - b.createRevision,
+  [SortBy.modRevision]: (a, b) => a.modRevision - b.modRevision,
+  [SortBy.value]: (a, b) => Buffer.compare(a.value, b.value),
+};
+
+function hasResult({ read, txn, kind, previous }: KvOperation): boolean {
+  return read !== null || txn !== null || kind === OperationKind.delete || previous;
 }
 
 // --- comparing
@@ -120,6 +162,7 @@ function write(operation: KvOperation, state: Map<string, Item>, revision: numbe
   const old = state.get(toLatin1(key));
   switch (kind) {
     case OperationKind.put:
+      if (operation.mustExist && old === undefined) return Outcome.keyNotFound;
       if (keepValue && old === undefined) return null;
       put(keepValue ? old!.value : value, leaseOf(operation, old));
       return null;
@@ -138,6 +181,9 @@ function write(operation: KvOperation, state: Map<string, Item>, revision: numbe
     }
     case OperationKind.delete:
       for (const item of findItems(state, operation)) state.delete(toLatin1(item.key));
+      return null;
+    case OperationKind.revoke:
+      deleteLeased(operation.lease, state);
       return null;
     default:
       return null;
@@ -163,20 +209,4 @@ function leaseOf({ lease, ttlMs, keepLease }: KvOperation, old?: Item): Uint8Arr
 export function deleteLeased(lease: Uint8Array, state: Map<string, Item>): void {
   for (const [name, item] of state)
     if (item.lease !== null && Buffer.compare(item.lease, lease) === 0) state.delete(name);
-}
-
-// --- results
-
-function hasResult({ kind, previous }: KvOperation): boolean {
-  return kind === OperationKind.read || kind === OperationKind.delete || previous;
-}
-
-function resultOf(operation: KvOperation, before: State, after: State): ExpectedResult {
-  const { kind, key, end, previous, read } = operation;
-  if (kind === OperationKind.read && read !== null)
-    return resultOfRead(read, previous ? before : after);
-  const range: Range = { key, end: kind === OperationKind.delete ? end : noBytes };
-  const items = hasResult(operation) ? findItems(before, range) : [];
-  const count = kind === OperationKind.delete ? items.length : 0;
-  return { ...noResult, items: previous ? items : [], count };
 }

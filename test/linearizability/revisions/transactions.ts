@@ -3,6 +3,7 @@
  * search is needed: the checker replays the transactions against a reference model and compares every response and
  * every change.
  */
+import { listOperations } from "../../../kvserver/op/operationRules.js";
 import { equalBytes, noBytes } from "../../../lib/bytes.js";
 import { Outcome, type Result } from "../../../proto/keyValue.js";
 import { HistoryError } from "../operation.js";
@@ -109,9 +110,9 @@ class Replay {
     }
     if (revision < seen) failStale(call, seen);
     if (isRejectedForLease(call)) return "observer";
-    const found = applyTransaction(call.request, after, revision + 1);
+    const found = applyTransaction(call.request, after, revision + 1, this.#log);
     const isObserver = found.after === after && matchesResponse(call, found);
-    const made = applyTransaction(call.request, before, revision);
+    const made = applyTransaction(call.request, before, revision, this.#log);
     const isCause = revision > seen && isEqual(made.after, after) && matchesResponse(call, made);
     if (isCause) return isObserver ? "either" : "cause";
     if (isObserver) return "observer";
@@ -126,7 +127,7 @@ class Replay {
     const causes = this.#unknown.filter(
       (call) =>
         this.#seenBefore.get(call)! < revision &&
-        isEqual(applyTransaction(call.request, before, revision).after, after),
+        isEqual(applyTransaction(call.request, before, revision, this.#log).after, after),
     );
     if (causes.length > 0) return causes;
     return fail(`no client requested ${describe(this.#log.changesOf(revision))}`);
@@ -204,7 +205,7 @@ function isSameLease(a: Item, b: Item): boolean {
 function isRejectedForLease({ request, response }: WriteCall & CompletedCall): boolean {
   if (response.outcome !== Outcome.leaseNotFound && response.outcome !== Outcome.leaseExists)
     return false;
-  return [...request.operations, ...request.otherwise].some(({ lease }) => lease.length > 0);
+  return listOperations(request).some(({ lease }) => lease.length > 0);
 }
 
 function matchesResponse({ response }: CompletedCall, { outcome, results }: Effect): boolean {
@@ -222,7 +223,9 @@ function areResults(
   );
 }
 
-function isResult({ entries, count, more }: Result, expected: ExpectedResult): boolean {
+function isResult(result: Result, expected: ExpectedResult): boolean {
+  const { entries, count, more, succeeded, results } = result;
+  if (succeeded !== expected.succeeded || !areResults(results, expected.results)) return false;
   const { items, keysOnly, limit } = expected;
   const isComplete = entries.length === items.length;
   if (count !== expected.count || more === isComplete || entries.length > items.length)
