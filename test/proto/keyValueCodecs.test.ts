@@ -1,6 +1,7 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import * as generated from "../../proto/index.js";
+import { OperationKind, type KvOperation, type Txn } from "../../proto/keyValue.js";
 import {
   keepAliveReplyCodec,
   keepAliveRequestCodec,
@@ -10,6 +11,7 @@ import {
   watchRequestCodec,
   writeReplyCodec,
   writeRequestCodec,
+  type Init,
 } from "../../proto/keyValueCodecs.js";
 import { replicated } from "../../proto/limits.js";
 import type { Codec } from "../../rpc/index.js";
@@ -36,6 +38,13 @@ const rangeRead = fc.record({
   reverse: flag,
   keysOnly: flag,
   countOnly: flag,
+  withCount: flag,
+  revision: int64,
+  sortBy: fc.nat(4),
+  minModRevision: int64,
+  maxModRevision: int64,
+  minCreateRevision: int64,
+  maxCreateRevision: int64,
 });
 const compare = fc.record({
   key: bytes,
@@ -45,19 +54,30 @@ const compare = fc.record({
   number: int64,
   value: bytes,
 });
-const operation = fc.record({
-  kind: fc.nat(6),
-  key: bytes,
-  value: bytes,
-  end: bytes,
-  lease: bytes,
-  ttlMs: int64,
-  keepValue: flag,
-  keepLease: flag,
-  number: int64,
-  read: fc.option(rangeRead),
-  previous: flag,
+const txnFields = (depth: number) => ({
+  compares: listOf(compare),
+  operations: listOf(operationOfDepth(depth)),
+  otherwise: listOf(operationOfDepth(depth)),
 });
+const operationOfDepth = (depth: number): fc.Arbitrary<object> =>
+  fc.record({
+    kind: fc.nat(8),
+    key: bytes,
+    value: bytes,
+    end: bytes,
+    lease: bytes,
+    ttlMs: int64,
+    keepValue: flag,
+    keepLease: flag,
+    number: int64,
+    read: fc.option(rangeRead),
+    previous: flag,
+    txn: fc.oneof(
+      { weight: 5, arbitrary: fc.constant(null) },
+      depth === 0 ? fc.constant(null) : fc.record(txnFields(depth - 1)),
+    ),
+    mustExist: flag,
+  });
 const entry = fc.record({
   key: bytes,
   value: bytes,
@@ -67,9 +87,16 @@ const entry = fc.record({
   lease: bytes,
   ttlMs: int64,
 });
-const result = fc.record({ entries: listOf(entry), count: int64, more: flag });
-const reply = { outcome: fc.nat(9), leader: fc.integer() };
-const kvReply = { ...reply, revision: int64, results: listOf(result) };
+const resultOfDepth = (depth: number): fc.Arbitrary<object> =>
+  fc.record({
+    entries: listOf(entry),
+    count: int64,
+    more: flag,
+    results: depth === 0 ? fc.constant([]) : fc.array(resultOfDepth(depth - 1), { maxLength: 2 }),
+    succeeded: flag,
+  });
+const reply = { outcome: fc.nat(13), leader: fc.integer() };
+const kvReply = { ...reply, revision: int64, results: listOf(resultOfDepth(2)) };
 
 const requests = {
   WriteRequest: {
@@ -79,9 +106,7 @@ const requests = {
       clientId: bytes,
       requestId: int64,
       firstUnfinished: int64,
-      compares: listOf(compare),
-      operations: listOf(operation),
-      otherwise: listOf(operation),
+      ...txnFields(2),
     }),
   },
   ReadRequest: {
@@ -208,4 +233,33 @@ test.each([
   expect(getDecodeError(codec, most)).toBeNull();
   const tooMany = Buffer.concat([most, Buffer.from(item, "hex")]);
   expect(getDecodeError(codec, tooMany)).toContain(`more than 1024 ${items}`);
+});
+
+const decodeTxn = (txn: Init<Txn>): string | null =>
+  getDecodeError(writeRequestCodec, encode(writeRequestCodec, txn));
+const nest = (txn: Init<Txn>): Init<KvOperation> => ({ kind: OperationKind.txn, txn });
+
+test("rejects transactions that are nested too deeply, in either branch", () => {
+  let deepest: Init<Txn> = {};
+  for (let depth = 0; depth < replicated.maxTxnDepth; depth++)
+    deepest = { [depth % 2 === 0 ? "operations" : "otherwise"]: [nest(deepest)] };
+  expect(decodeTxn({ operations: [nest(deepest)] })).toContain("nested more than 32 deep");
+  // Neither the failed request nor a sibling counts towards the depth.
+  expect(decodeTxn({ ...deepest, operations: deepest.otherwise })).toBeNull();
+});
+
+test("counts nested comparisons and operations towards one limit", () => {
+  const half = Array.from({ length: 511 }, () => ({}));
+  const part = nest({ compares: half, otherwise: [{}, ...half] });
+  const operations = Array.from({ length: replicated.maxTxnItems / 1024 }, () => part);
+  expect(decodeTxn({ operations, compares: [{}] })).toContain("more than 8192 compares");
+  expect(decodeTxn({ operations })).toBeNull();
+});
+
+test.each([
+  ["a nested transaction", "2a0462020801"],
+  ["a nested operation", "2a0762052a03f80707"],
+  ["a read", "2a055203f80707"],
+])("rejects an unknown field in %s", (_where, hex) => {
+  expect(getDecodeError(writeRequestCodec, Buffer.from(hex, "hex"))).toContain("unknown field");
 });

@@ -4,6 +4,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import {
   AccessMethods,
   ClusterMethods,
+  ForwardingMethods,
   KeyValueMethods,
   kvServerRpcMethods,
   MaintenanceMethods,
@@ -36,6 +37,7 @@ const methods: ReadonlyMap<string, MethodDescriptor> = new Map(
   [
     AccessMethods,
     ClusterMethods,
+    ForwardingMethods,
     HealthMethods,
     KeyValueMethods,
     kvServerRpcMethods,

@@ -37,6 +37,8 @@ const grant = (prefix: string, permissions: { read?: true; write?: true }) => ({
 });
 
 const step = (operation: Init<KvOperation>): Init<WriteRequest> => ({ operations: [operation] });
+const nest = (txn: Init<WriteRequest>): Init<WriteRequest> =>
+  step({ kind: OperationKind.txn, txn });
 
 async function statusOf<Req>(
   method: MethodDescriptor<Req>,
@@ -108,9 +110,10 @@ describe("with users", () => {
     }
   });
 
-  test("a cluster peer is allowed everything, because it has already authorized its clients", async () => {
+  test("a cluster peer cannot write on its own behalf", async () => {
     const origin = connection({ principal: createNodeIdentity(1) });
-    expect(await store.put("a/1", origin)).toMatchObject({ status: "OK" });
+    expect(await store.put("a/1", origin)).toMatchObject({ status: "PERMISSION_DENIED" });
+    expect(store.server.kvServer.machine.get(bytes("a/1"))).toBeUndefined();
   });
 
   const { append, add, delete: remove, read, grant: lease, revoke } = OperationKind;
@@ -151,16 +154,26 @@ describe("with users", () => {
     ["a compare", { compares: [{ ...inSee, target: Target.version }] }, ""],
     ["a compare without read permission", { compares: [inSee, inLog] }, readLog],
     ["the branch that is not taken", { operations: [inA], otherwise: [inA, inSee] }, writeSee],
+    ["a put that requires the key", step({ ...inLog, mustExist: true }), readLog],
+    ["a nested transaction", nest({ compares: [inSee], operations: [inA] }), ""],
+    ["a nested compare", nest({ compares: [inLog], operations: [inA] }), readLog],
+    ["a nested read", nest(step({ kind: read, read: inLog })), readLog],
+    ["a deeply nested branch that is not taken", nest(nest({ otherwise: [inSee] })), writeSee],
+    [
+      "a nested compaction",
+      nest(step({ kind: OperationKind.compact, number: 1 })),
+      "admin permission for COMPACT",
+    ],
   ])("%s", async (_name, request, denied) => {
     const { text } = await store.write(request, app);
     expect(text).toBe(denied === "" ? "" : `user "app" has no ${denied}`);
   });
 
-  test("a user cannot use a lease that is attached to a key they cannot write", async () => {
+  test("a user cannot use another user's lease, even while it has no keys", async () => {
     const id = bytes("lease");
-    const grantIt = { kind: lease, lease: id, ttlMs: 60_000 };
-    await store.write({ operations: [grantIt, { key: bytes("b/2"), lease: id }] }, root);
-    const text = 'user "app" has no write permission for a key attached to lease 6c65617365';
+    await store.write(step({ kind: lease, lease: id, ttlMs: 60_000 }), root);
+    const text =
+      'user "app" has no write permission for lease 6c65617365, which belongs to another user';
     const denied = { status: "PERMISSION_DENIED", text };
     expect(await store.write(step({ ...inA, lease: id }), app)).toMatchObject(denied);
     expect(await store.write(step({ kind: revoke, lease: id }), app)).toMatchObject(denied);
@@ -168,6 +181,22 @@ describe("with users", () => {
     expect(await store.call(keepAliveMethod, { leases: [id] }, root)).toMatchObject({
       status: "OK",
     });
+  });
+
+  test("a lease belongs to the user whose grant is applied first", async () => {
+    const held = { lease: bytes("lease") };
+    const other = await store.user("other", { roles: ["a"] }, root);
+    // All are authorized and proposed before the lease exists.
+    const replies = await Promise.all([
+      store.write(step({ ...held, kind: lease, ttlMs: 60_000 }), app),
+      store.write(step({ ...inA, ...held }), app),
+      store.write(step({ key: bytes("a/2"), ...held }), other),
+      store.write(step({ kind: revoke, ...held }), other),
+    ]);
+    const denied = "PERMISSION_DENIED";
+    expect(replies.map(({ status }) => status)).toEqual(["OK", "OK", denied, denied]);
+    const { machine } = store.server.kvServer;
+    expect([machine.get(inA.key), machine.get(bytes("a/2"))]).toEqual([noBytes, undefined]);
   });
 
   test("a user can attach many keys to a lease and then renew it", async () => {
@@ -181,7 +210,7 @@ describe("with users", () => {
       expect(await putMany(`${part}`)).toMatchObject({ status: "OK" });
     const compares = countCompares();
     expect((await putMany("last")).reply).toMatchObject({ outcome: Outcome.ok });
-    // Each key attached to the lease is checked only once, not once per new key.
+    // The keys that the lease already has are not checked again.
     expect(compares()).toBeLessThan(200_000);
     expect(await store.call(keepAliveMethod, { leases: [id] }, app)).toMatchObject({
       status: "OK",
@@ -190,8 +219,8 @@ describe("with users", () => {
 
   test("revoking a lease requires read permission on its keys, because the revision reveals whether they existed", async () => {
     const held = { lease: bytes("lease") };
-    const grantIt = { ...held, kind: lease, ttlMs: 60_000 };
-    await store.write({ operations: [grantIt, { ...inLog, ...held }] }, root);
+    await store.write(step({ ...held, kind: lease, ttlMs: 60_000 }), app);
+    await store.write(step({ ...inLog, ...held }), root);
     expect(await store.call(keepAliveMethod, { leases: [held.lease] }, app)).toMatchObject({
       status: "OK",
     });

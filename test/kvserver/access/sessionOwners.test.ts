@@ -4,14 +4,12 @@ import { kvServerRpcMethods } from "../../../proto/index.js";
 import { OperationKind, Outcome } from "../../../proto/keyValue.js";
 import { keepAliveMethod } from "../../../proto/keyValueCodecs.js";
 import type { CallOrigin } from "../../../rpc/mprpcController.js";
-import { createNodeIdentity } from "../../support/nodeIdentity.js";
 import { bytes } from "../commands.js";
 import { connection, SecuredServer } from "./securedServer.js";
 
 const { OpenSession, PutAppend } = kvServerRpcMethods;
 const clientId = bytes("client");
 const key = bytes("log");
-const node = connection({ principal: createNodeIdentity(1) });
 
 let store: SecuredServer;
 let ada: CallOrigin;
@@ -98,14 +96,6 @@ test("a session from before access control belongs to the first user who writes 
   expect(stored()).toBe("ab");
 });
 
-test("a user cannot take over the session of a node", async () => {
-  await open(node);
-  await enableAuth();
-  expect((await append(eve, 1_000, "e")).reply?.outcome).toBe(Outcome.sessionExpired);
-  await append(node, 1, "n");
-  expect(stored()).toBe("n");
-});
-
 test("a C++ clerk's retry resumes its own session, not one that another user has prepared", async () => {
   await enableAuth();
   const decoy = { ClientId: bytes("client#00000000000.000000"), RequestId: 1 };
@@ -122,10 +112,11 @@ test("a user without write permission creates no session and no log entry", asyn
   const reader = await store.user("reader", { roles: ["see"] });
   await enableAuth();
   const lease = bytes("lease");
+  const { lastLogIndex } = store.server.raft.status();
+  const read = { kind: OperationKind.read, read: { key } };
+  for (const step of [{}, { compares: [{ key }] }, { operations: [read] }])
+    expect((await store.write({ clientId, requestId: 1, ...step }, reader)).status).toBe("OK");
   const steps = [
-    {},
-    { compares: [{ key }] },
-    { operations: [{ kind: OperationKind.read, read: { key } }] },
     { operations: [{ kind: OperationKind.grant, lease, ttlMs: 1_000 }] },
     { otherwise: [{ kind: OperationKind.revoke, lease }] },
   ];
@@ -137,4 +128,5 @@ test("a user without write permission creates no session and no log entry", asyn
   ]);
   expect(results.map(({ status }) => status)).toEqual(results.map(() => "PERMISSION_DENIED"));
   expect(store.server.kvServer.machine.sessionCount).toBe(0);
+  expect(store.server.raft.status().lastLogIndex).toBe(lastLogIndex);
 });

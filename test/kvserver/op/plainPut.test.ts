@@ -1,7 +1,6 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { noBytes } from "../../../lib/bytes.js";
-import { decodeWrite } from "../../../kvserver/op/entries.js";
+import { decodeWrite, getRequestOffset } from "../../../kvserver/op/entries.js";
 import { decodePlainPut } from "../../../kvserver/op/plainPut.js";
 import { OperationKind } from "../../../proto/keyValue.js";
 import { bytes, createWrite } from "../commands.js";
@@ -15,13 +14,17 @@ test("parses a put as encoded by a Clerk", () => {
   expect(decodePlainPut(command)).toEqual({ ...ids, ...pair });
 });
 
+test("parses a put without a session", () => {
+  expect(decodePlainPut(createWrite({ operations: [pair] }))).toMatchObject(pair);
+});
+
 test.each([
   { operations: [{ kind: OperationKind.append, ...pair }] },
   { operations: [{ ...pair, ttlMs: 1 }] },
   { operations: [{ ...pair }, { ...pair }] },
   { operations: [{ ...pair }], otherwise: [{ ...pair }] },
   { compares: [{ key: pair.key }], operations: [{ ...pair }] },
-  { operations: [{ ...pair }], requestId: -1 >>> 0, clientId: noBytes },
+  { operations: [{ ...pair, mustExist: true }] },
 ])("falls back to the general decoder for %j", (request) => {
   expect(decodePlainPut(createWrite({ ...ids, ...request }))).toBeNull();
 });
@@ -30,8 +33,9 @@ test.each([
 const corrupted = fc
   .array(fc.tuple(fc.nat(50), fc.nat(1), fc.array(fc.nat(255), { maxLength: 3 })), { maxLength: 3 })
   .map((changes) => {
-    const command = [...createWrite({ ...ids, operations: [{ ...pair, value: bytes("value") }] })];
-    for (const [at, removed, added] of changes) command.splice(8 + at, removed, ...added);
+    const valid = createWrite({ ...ids, operations: [{ ...pair, value: bytes("value") }] });
+    const [command, start] = [[...valid], getRequestOffset(valid)];
+    for (const [at, removed, added] of changes) command.splice(start + at, removed, ...added);
     return Uint8Array.from(command);
   });
 

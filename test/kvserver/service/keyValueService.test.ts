@@ -123,30 +123,33 @@ describe.each([1, 3])("a cluster of %i", (size) => {
     expect(await cluster.getString("a")).not.toBe("future");
   });
 
-  test("rejects compaction in a transaction, which a node might undo on restart", async () => {
+  test("compacts as part of a transaction, which fails as a whole if it is too late", async () => {
     const { revision } = await write({ operations: [put("a", "1")] });
     const compact = { kind: OperationKind.compact, number: revision };
-    const both = [put("a", "2"), compact];
-    await expect(write({ operations: both })).rejects.toMatchObject(invalid);
-    await expect(write({ operations: [], otherwise: both })).rejects.toMatchObject(invalid);
-    expect(await cluster.getString("a")).toBe("1");
-    expect(await write({ operations: [compact] })).toMatchObject({ outcome: Outcome.ok });
+    const first = await write({ operations: [put("a", "2"), compact] });
+    const second = await write({ operations: [put("a", "3"), compact] });
+    expect([first.outcome, second.outcome]).toEqual([Outcome.ok, Outcome.compacted]);
+    expect(await cluster.getString("a")).toBe("2");
   });
 
   const lease = bytes("lease");
-  const all = { kind: OperationKind.delete, key: bytes("\0"), end: endOfKeys };
-  test.each<[string, readonly Init<KvOperation>[]]>([
-    ["a key", [put("a", "1"), put("b", "2"), put("a", "3")]],
-    ["a key and its range", [put("b", "1"), { ...all, key: bytes("a"), end: bytes("c") }]],
-    ["a key and all keys", [all, put("b", "1")]],
-    [
-      "a lease",
-      [
-        { kind: OperationKind.grant, lease, ttlMs: 1 },
-        { kind: OperationKind.revoke, lease },
-      ],
-    ],
-  ])("rejects a transaction that writes twice to %s", async (_what, operations) => {
-    await expect(write({ operations })).rejects.toMatchObject(invalid);
+  const remove = { kind: OperationKind.delete, key: bytes("b"), end: endOfKeys };
+  const grant = { kind: OperationKind.grant, lease, ttlMs: 60_000 };
+  const revoke = { kind: OperationKind.revoke, lease };
+  test.each<[string, readonly Init<KvOperation>[], string | undefined]>([
+    ["a key", [put("b", "1"), put("a", "2"), put("b", "3")], "3"],
+    ["a key, then its range", [put("b", "1"), remove], undefined],
+    ["a range, then its key", [remove, put("b", "1")], "1"],
+    ["a lease", [grant, put("b", "2", { lease }), revoke], undefined],
+  ])("runs several writes to %s in order", async (_what, operations, value) => {
+    expect(await write({ operations })).toMatchObject({ outcome: Outcome.ok });
+    expect(await cluster.getString("b")).toBe(value);
+  });
+
+  test("validates nested operations, also in the branch that is not taken", async () => {
+    const txn = { otherwise: [{ kind: OperationKind.read }] };
+    await expect(write({ operations: [{ kind: OperationKind.txn, txn }] })).rejects.toThrow(
+      "operations[0]: otherwise[0]: READ requires read",
+    );
   });
 });

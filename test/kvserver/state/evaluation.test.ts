@@ -174,7 +174,9 @@ class Replicas {
     const maxBytes = Math.max(0, cost.maxBytes + spareBytes);
     const command = createWrite(request, this.model.timeMs, { maxKeys, maxBytes });
     const outputs = this.#all.map((each) =>
-      each === this.#withoutOutput ? null : new Output(writeResultEntry, () => each !== this.#dropping),
+      each === this.#withoutOutput
+        ? null
+        : new Output(writeResultEntry, () => each !== this.#dropping),
     );
     const [packed, ...others] = this.#all.map((each, i) => each.apply(command, 1, outputs[i]));
     expect(others).toEqual(others.map(() => packed));
@@ -267,7 +269,9 @@ function describeResult({ entries, results, ...rest }: Result): unknown {
 function describeExpected({ items, keysOnly, limit, results, ...rest }: ExpectedResult): unknown {
   const entries = items
     .slice(0, limit || Infinity)
-    .map((item) => describeEntry(keysOnly ? { ...item, value: noBytes } : item, item.lease ?? noBytes));
+    .map((item) =>
+      describeEntry(keysOnly ? { ...item, value: noBytes } : item, item.lease ?? noBytes),
+    );
   const more = entries.length < items.length;
   return { ...rest, entries, more, results: results.map(describeExpected) };
 }

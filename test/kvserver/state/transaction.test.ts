@@ -186,7 +186,7 @@ describe("a transaction", () => {
 
 const nameOf = (i: number): Uint8Array => bytes(`k${String(i).padStart(4, "0")}`);
 
-test("deletes many ranges and counts the keys of each without rescanning all changes", () => {
+test("deletes many ranges and counts the keys of each, in steps of bounded work", () => {
   const machine = machineOfVersion2();
   for (let i = 0; i < 4000; i++) machine.data.put(nameOf(i), noBytes);
   machine.data.commit();
@@ -202,9 +202,12 @@ test("deletes many ranges and counts the keys of each without rescanning all cha
   }));
   const output = new Output(writeResultEntry, () => true);
   const compares = countCompares();
-  machine.apply(createWrite(operations(...ranges, ...singles, ...reads)), 1, output);
-  expect(compares()).toBeLessThan(60_000);
-  const counts = decodedResults(output.results!).map(({ count, entries }) => count + entries.length);
+  const job = machine.begin(createWrite(operations(...ranges, ...singles, ...reads)), 1, output);
+  const totals = [0, ...Array.from(job as Iterable<void>, compares), compares()];
+  expect(Math.max(...totals.map((total, i) => total - (totals[i - 1] ?? 0)))).toBeLessThan(5_000);
+  const counts = decodedResults(output.results!).map(
+    ({ count, entries }) => count + entries.length,
+  );
   expect(counts).toEqual([...ranges.map(() => 4), ...singles.map(() => 1), ...reads.map(() => 1)]);
   expect(machine.keyCount).toBe(600);
 });

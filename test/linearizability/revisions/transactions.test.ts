@@ -53,7 +53,7 @@ const right: readonly Case[] = [
     log: createLog([["a", "old"]], [["a", "new"]]),
     calls: [
       write([0, 1], steps(put("a", "old")), ok(2)),
-      write([2, 5], swap, ok(3)),
+      write([2, 5], swap, ok(3, found())),
       write([2, 5], swap, comparedFalse(3, found(entry("a", "new", 2, 3, 2)))),
     ],
   },
@@ -108,8 +108,8 @@ const wrong: readonly Case[] = [
     log: createLog([["a", "old"]], [["a", "new"]], [["a", "new"]]),
     calls: [
       write([0, 1], steps(put("a", "old")), ok(2)),
-      write([2, 5], swap, ok(3)),
-      write([2, 5], swap, ok(4)),
+      write([2, 5], swap, ok(3, found())),
+      write([2, 5], swap, ok(4, found())),
     ],
   },
   {
