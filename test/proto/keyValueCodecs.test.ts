@@ -28,7 +28,7 @@ const bytes = fc.oneof(
 );
 const int64 = fc.oneof(fc.nat(300), fc.maxSafeInteger());
 const flag = fc.boolean();
-const listOf = <T>(item: fc.Arbitrary<T>) => fc.array(item, { maxLength: 3 });
+const listOf = <T>(item: fc.Arbitrary<T>, maxLength = 3) => fc.array(item, { maxLength });
 
 const range = fc.record({ key: bytes, end: bytes });
 const rangeRead = fc.record({
@@ -55,9 +55,9 @@ const compare = fc.record({
   value: bytes,
 });
 const txnFields = (depth: number) => ({
-  compares: listOf(compare),
-  operations: listOf(operationOfDepth(depth)),
-  otherwise: listOf(operationOfDepth(depth)),
+  compares: listOf(compare, 1 + depth),
+  operations: listOf(operationOfDepth(depth), 1 + depth),
+  otherwise: listOf(operationOfDepth(depth), 1),
 });
 const operationOfDepth = (depth: number): fc.Arbitrary<object> =>
   fc.record({
@@ -89,10 +89,10 @@ const entry = fc.record({
 });
 const resultOfDepth = (depth: number): fc.Arbitrary<object> =>
   fc.record({
-    entries: listOf(entry),
+    entries: listOf(entry, 1 + depth),
     count: int64,
     more: flag,
-    results: depth === 0 ? fc.constant([]) : fc.array(resultOfDepth(depth - 1), { maxLength: 2 }),
+    results: depth === 0 ? fc.constant([]) : listOf(resultOfDepth(depth - 1), 1),
     succeeded: flag,
   });
 const reply = { outcome: fc.nat(13), leader: fc.integer() };

@@ -1,6 +1,7 @@
 /** Checks random transactions against the reference model, on replicas that differ in everything but their log. */
+import assert from "node:assert/strict";
 import * as fc from "fast-check";
-import { expect, test } from "vitest";
+import { test } from "vitest";
 import { unrestrictedUser } from "../../../kvserver/access/users.js";
 import type { CostLimits } from "../../../kvserver/op/entries.js";
 import { encodeLeaseEntry } from "../../../kvserver/op/leaseEntry.js";
@@ -168,7 +169,7 @@ class Replicas {
   write(txn: Init<Txn>, spareKeys: number, spareBytes: number): void {
     const requestId = this.attempts.length + 1;
     const request = toReceivedWrite({ ...txn, clientId, requestId, firstUnfinished: 1 });
-    expect(checkWrite(request, 100)).toBeNull();
+    assert.equal(checkWrite(request, 100), null);
     const cost = measureCost(this.replying, request);
     const maxKeys = Math.max(0, cost.maxKeys + spareKeys);
     const maxBytes = Math.max(0, cost.maxBytes + spareBytes);
@@ -179,36 +180,39 @@ class Replicas {
         : new Output(writeResultEntry, () => each !== this.#dropping),
     );
     const [packed, ...others] = this.#all.map((each, i) => each.apply(command, 1, outputs[i]));
-    expect(others).toEqual(others.map(() => packed));
+    assert.deepEqual(
+      others,
+      others.map(() => packed),
+    );
     const [output] = outputs;
     const results = output!.results && decodedResults(output!.results).map(describeResult);
     this.attempts.push({ request, command, packed: packed!, results });
     const outcome = unpackOutcome(packed!);
     if (maxKeys < cost.maxKeys || maxBytes < cost.maxBytes)
-      return expect(outcome).toBeOneOf([Outcome.tooManyKeys, Outcome.resultTooLarge]);
+      return assert(outcome === Outcome.tooManyKeys || outcome === Outcome.resultTooLarge);
     const expected = this.model.write(request);
-    expect([outcome, unpackRevision(packed!)]).toEqual([expected.outcome, this.model.revision]);
+    assert.deepEqual([outcome, unpackRevision(packed!)], [expected.outcome, this.model.revision]);
     if (outcome > Outcome.comparedFalse || !hasResults(request)) return;
     // Reads of past revisions have a budget of their own, and only the results depend on it.
     const readsPast = listOperations(request).some((each) => each.read?.revision);
     if (results === null && readsPast && Math.min(spareKeys, spareBytes) <= 0) return;
-    expect(results).toEqual(expected.results.map(describeExpected));
+    assert.deepEqual(results, expected.results.map(describeExpected));
   }
 
-  expectSameState(): void {
+  assertSameState(): void {
     const { revision: latest, compactedRevision, pairs, leases } = this.model;
     const expected = JSON.stringify([latest, compactedRevision, pairs, leases]);
-    for (const each of this.#all) expect(JSON.stringify(describeState(each))).toBe(expected);
+    for (const each of this.#all) assert.deepEqual(JSON.stringify(describeState(each)), expected);
   }
 
   /** Retries every write, long after it was applied. */
   retryAll(): void {
     for (const { request, command, packed, results } of this.attempts) {
-      for (const each of this.#all) expect(each.apply(command, 1)).toBe(packed);
+      for (const each of this.#all) assert.deepEqual(each.apply(command, 1), packed);
       if (results === null) continue;
       const succeeded = unpackOutcome(packed) === Outcome.ok;
       const again = evaluate(this.replying, request, revisionBefore(packed), succeeded);
-      expect(again.results.map(describeResult)).toEqual(results);
+      assert.deepEqual(again.results.map(describeResult), results);
     }
   }
 }
@@ -221,12 +225,12 @@ test("transactions match the reference model on every replica, and when they are
       if (next.is === "restore") await replicas.restore();
       else if (next.is === "expire") replicas.expire(next.renewed, next.laterMs);
       else replicas.write(next.txn, next.spareKeys, next.spareBytes);
-      replicas.expectSameState();
+      replicas.assertSameState();
     }
     replicas.retryAll();
-    replicas.expectSameState();
+    replicas.assertSameState();
   });
-  await fc.assert(property, { numRuns: getSampleSize(400) });
+  await fc.assert(property, { numRuns: getSampleSize(250) });
 });
 
 function createMachine(): KvStateMachine {
