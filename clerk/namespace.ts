@@ -353,9 +353,10 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   ): Promise<Result> {
     return this.#calls.run(() => {
       checkOptions(name, options, readOptionNames);
-      return options === undefined || isPlain(options)
-        ? new GetCall(this.#view.key(key), toResult, options)
-        : this.#read(key, (entry) => toResult(entry ?? {}), options);
+      if (options !== undefined && !isPlain(options))
+        return this.#read(key, (entry) => toResult(entry ?? {}), options);
+      const read = ({ results }: KvReply): Result => toResult(results[0]?.entries[0] ?? {});
+      return new GetCall(this.#view.key(key), read, options);
     });
   }
 

@@ -1,4 +1,4 @@
-import { kvServerRpcMethods } from "../proto/index.js";
+import { MaintenanceMethods, KeyValueMethods, FailureCodec } from "../proto/index.js";
 import { toStatus, type ServerStatus } from "../proto/status.js";
 import type {
   KeepAliveReply,
@@ -19,8 +19,9 @@ import {
 import { getMethod, putAppendMethod } from "../proto/kvCodecs.js";
 import { MessageStream } from "../rpc/client/messageStream.js";
 import { MprpcController } from "../rpc/mprpcController.js";
-import { RpcStatus } from "../rpc/api/status.js";
+import { findDetail } from "../rpc/api/errorDetail.js";
 import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "../rpc/api/service.js";
+import type { NodeReply } from "./calls/call.js";
 import type {
   Attempt,
   AttemptDone,
@@ -41,7 +42,7 @@ export interface ServerChannel extends Pick<RpcChannel, "callMethod" | "callStre
   close(): void;
 }
 
-/** Client stub for one node's `KeyValue` and `kvServerRpc` services. */
+/** Client stub for one node. Only `putAppend` and `get` work with a C++ node. */
 export class RaftServerRpcUtil implements ServerNode {
   readonly #address: string | (() => string);
   readonly #channel: ServerChannel;
@@ -96,15 +97,16 @@ export class RaftServerRpcUtil implements ServerNode {
     return this.call(getMethod, request, timeoutMs, done);
   }
 
-  openSession(ClientId: Uint8Array, timeoutMs: number, done: AttemptDone<ServerReply>): Attempt {
-    return this.call(kvServerRpcMethods.OpenSession, { ClientId }, timeoutMs, (reply, failure) => {
-      this.rejectsSessions = failure?.status === RpcStatus.UNIMPLEMENTED;
-      done(reply, failure);
+  openSession(clientId: Uint8Array, timeoutMs: number, done: AttemptDone<NodeReply>): Attempt {
+    const request = { client_id: clientId };
+    return this.call(KeyValueMethods.OpenSession, request, timeoutMs, (reply, failure) => {
+      this.rejectsSessions = failure?.store?.reason === "unsupported";
+      done(reply as NodeReply | null, failure);
     });
   }
 
   status(timeoutMs: number, done: AttemptDone<ServerStatus>, ProbePeers = false): Attempt {
-    return this.call(kvServerRpcMethods.Status, { ProbePeers }, timeoutMs, (reply, failure) =>
+    return this.call(MaintenanceMethods.Status, { ProbePeers }, timeoutMs, (reply, failure) =>
       done(reply === null ? null : toStatus(reply), failure),
     );
   }
@@ -124,7 +126,9 @@ export class RaftServerRpcUtil implements ServerNode {
     this.#channel.callMethod(method, controller, request, (reply) => {
       if (reply !== null) return done(reply, null);
       const { status, sent } = controller;
-      return done(null, { status, text: controller.errorText(), sent });
+      const store =
+        controller.details.length > 0 ? findDetail(controller.error(), FailureCodec) : null;
+      return done(null, { status, text: controller.errorText(), sent, ...(store && { store }) });
     });
     return controller;
   }

@@ -192,11 +192,11 @@ export class KvServer {
     const store = new ReplicatedStore({ ...parts, keepAlives, watches, forwarding });
     this.store = store;
     this.services = [
-      new KvServerRpcService(parts, store, config.version ?? ""),
+      new KvServerRpcService(parts, store),
       new KeyValueService(parts, store),
       new AccessService({ ...parts, passwords, audit }),
       new ClusterService({ ...parts, audit }),
-      new MaintenanceService({ ...parts, audit }),
+      new MaintenanceService({ ...parts, audit, version: config.version ?? "" }),
       forwarding,
     ];
     raft.onSoftState = (soft) => this.#roleChanged(soft);
@@ -212,8 +212,8 @@ export class KvServer {
   }
 
   /** Builds this node's status report. */
-  get status(): KvServerRpcService["status"] {
-    return this.services[0].status;
+  get status(): MaintenanceService["status"] {
+    return this.services[4].status;
   }
 
   /** Returns a lease's remaining lifetime. On a follower, it is an estimate. */

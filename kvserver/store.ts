@@ -96,6 +96,13 @@ export interface Store {
     done: StoreCallback<readonly number[]>,
   ): void;
 
+  /** Opens a session, whose writes are deduplicated by request ID. Idempotent. Fails with `notLeader` on a follower. */
+  openSession(
+    clientId: Uint8Array,
+    controller: MprpcController,
+    done: StoreCallback<Outcome>,
+  ): void;
+
   /**
    * Calls an idempotent unary method of the leader's other services, such as `Access` and `Cluster`, as the controller's
    * principal. It is retried until a leader responds.

@@ -1,30 +1,30 @@
-/** Plain-object types for the status messages in kvServerRPC.proto. */
-import type { raftKVRpcProctoc } from "./index.js";
+/** Plain-object types for the status messages in maintenance.proto. */
+import type { mprpc } from "./index.js";
 
 type Fields<Message> = {
   readonly [Name in Exclude<keyof Message, "$unknowns">]-?: NonNullable<Message[Name]>;
 };
 
 /** A follower's replication progress, as tracked by the leader. */
-export type PeerStatus = Fields<raftKVRpcProctoc.PeerStatus.$Properties>;
+export type PeerStatus = Fields<mprpc.maintenance.v1.PeerStatus.$Properties>;
 
-type AllLoad = Fields<raftKVRpcProctoc.NodeLoad.$Properties>;
+type AllLoad = Fields<mprpc.maintenance.v1.NodeLoad.$Properties>;
 
 /** A node's load metrics over the last few seconds. */
 export type LoadStatus = Omit<AllLoad, "Stages" | "Clients"> & {
-  readonly Stages: readonly Fields<raftKVRpcProctoc.StageTimes.$Properties>[];
-  readonly Clients: readonly Fields<raftKVRpcProctoc.ClientLoad.$Properties>[];
+  readonly Stages: readonly Fields<mprpc.maintenance.v1.StageTimes.$Properties>[];
+  readonly Clients: readonly Fields<mprpc.maintenance.v1.ClientLoad.$Properties>[];
 };
 
-type AllStatus = Fields<raftKVRpcProctoc.StatusReply.$Properties>;
+type AllStatus = Fields<mprpc.maintenance.v1.StatusReply.$Properties>;
 
-/** A node's status: the fields of `StatusReply` in kvServerRPC.proto. Check `isBrief` before using them. */
+/** A node's status: the fields of `StatusReply` in maintenance.proto. Check `isBrief` before using them. */
 export type ServerStatus = Omit<
   AllStatus,
   "Peers" | "Links" | "Load" | "Voters" | "DifferingNodes"
 > & {
   readonly Peers: readonly PeerStatus[];
-  readonly Links: readonly Fields<raftKVRpcProctoc.LinkStatus.$Properties>[];
+  readonly Links: readonly Fields<mprpc.maintenance.v1.LinkStatus.$Properties>[];
   /** Null if the client lacks read permission on all keys. */
   readonly Load: LoadStatus | null;
   readonly Voters: readonly number[];
@@ -92,7 +92,7 @@ export function isBrief({ KnownVersion }: ServerStatus): boolean {
 }
 
 /** Converts the reply to a plain object. */
-export function toStatus(reply: raftKVRpcProctoc.StatusReply): ServerStatus {
+export function toStatus(reply: mprpc.maintenance.v1.StatusReply): ServerStatus {
   return plain(reply) as ServerStatus;
 }
 

@@ -215,9 +215,10 @@ export class Attempts {
     const attemptMs = this.#attemptTimeoutMs(node, call) + Math.floor(maxTransferMs(bytes));
     const timeoutMs = Math.min(attemptMs, call.deadline - now);
     const { stub } = node;
-    call.attempt = PlainCalls.areNeeded(stub, call)
-      ? this.#plainCalls.send(stub, call, timeoutMs)
-      : call.send(stub, timeoutMs);
+    call.attempt =
+      stub.protocolVersion === 2
+        ? call.send(stub, timeoutMs)
+        : this.#plainCalls.send(stub, call, timeoutMs);
   }
 
   /** Adapts write timeouts to twice the node's last write latency, because retrying does not help with a slow disk. */

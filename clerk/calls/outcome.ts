@@ -40,19 +40,19 @@ const permanentErrors: ReadonlyMap<RpcStatus, ClerkErrorCode> = new Map([
   [RpcStatus.FAILED_PRECONDITION, "NOT_SUPPORTED"],
 ]);
 
-/** Size limits that make RESOURCE_EXHAUSTED permanent, matched by message. Any other message indicates overload. */
-const limits: readonly (readonly [RegExp, ClerkErrorCode])[] = [
-  [/max(Request|Reply|Header)Bytes/, "TOO_LARGE"],
-  [/maxDataBytes/, "STORE_FULL"],
-];
+/** The RPC layer sends no error details, so its size limits are told from overload by the setting that they name. */
+const rpcSizeLimit = /max(Request|Reply|Header)Bytes/;
 
-export function mayHaveExecuted({ sent, status, text }: AttemptFailure): boolean {
+export function mayHaveExecuted({ sent, status, text, store }: AttemptFailure): boolean {
+  if (store !== undefined) return sent && store.may_have_happened;
   // An oversized reply implies that the request was executed.
   const isReplyTooLarge = status === RpcStatus.RESOURCE_EXHAUSTED && text.includes("maxReplyBytes");
   return sent && (!notExecuted.has(status) || isReplyTooLarge);
 }
 
-export function getRemedy({ status, text }: AttemptFailure): Remedy {
+export function getRemedy({ status, text, store }: AttemptFailure): Remedy {
+  if (store?.reason === "tooLarge") return "TOO_LARGE";
+  if (store?.reason === "storageFull") return "STORE_FULL";
   if (status !== RpcStatus.RESOURCE_EXHAUSTED) return permanentErrors.get(status) ?? "nextNode";
-  return limits.find(([name]) => name.test(text))?.[1] ?? "wait";
+  return store === undefined && rpcSizeLimit.test(text) ? "TOO_LARGE" : "wait";
 }

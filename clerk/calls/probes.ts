@@ -16,7 +16,7 @@ type Probed = (node: KnownNode, reply: NodeReply | null, failure: AttemptFailure
 
 const leaderReply: NodeReply = { outcome: Outcome.ok, leader: 0 };
 
-/** Detects a node's protocol version by reading the empty key. */
+/** Detects a node's protocol version, with the only call that a C++ node responds to without harm: a Get. */
 export class Probes {
   readonly #plainCalls: PlainCalls;
   readonly #attemptTimeoutMs: number;
@@ -49,11 +49,15 @@ export class Probes {
 
   /** Sends a probe. The reply reveals the node's protocol version and whether it is the leader. */
   send(node: KnownNode, done: AttemptDone<NodeReply>): void {
-    this.#plainCalls.get(node.stub, noBytes, this.#attemptTimeoutMs, (reply, failure) => {
+    const { stub } = node;
+    const ended: AttemptDone<NodeReply> = (reply, failure) => {
       // Only the leader checks permissions, so PERMISSION_DENIED also confirms leadership.
       if (failure?.status === RpcStatus.PERMISSION_DENIED) done(leaderReply, null);
       else done(reply, failure);
-    });
+    };
+    // A Read without ranges needs no permission.
+    if (stub.protocolVersion === 2) stub.read({}, this.#attemptTimeoutMs, ended);
+    else this.#plainCalls.get(stub, noBytes, this.#attemptTimeoutMs, ended);
   }
 
   #getProbe(node: KnownNode): Probe {

@@ -1,4 +1,3 @@
-import { noBytes } from "../../lib/bytes.js";
 import type {
   Compare,
   KeepAliveReply,
@@ -10,7 +9,6 @@ import type {
 import type { Init } from "../../proto/keyValueCodecs.js";
 import { Call, type CallOptions } from "./call.js";
 import type { Attempt, ServerNode } from "./serverNode.js";
-import { convertReplies, type PlainReply } from "./serverReplies.js";
 import { none } from "../../proto/keyValueParts.js";
 
 /** The conditions and operations of a Write request. */
@@ -79,22 +77,17 @@ export class ReadCall<Result = never> extends Call<Result> {
   }
 }
 
-/** Reads a key's latest value through `kvServerRpc`, which is cheaper than the `KeyValue` service. */
-export class GetCall<Result = never> extends Call<Result> {
+/** Reads a key's latest value from the leader: the only read that a C++ node can serve. */
+export class GetCall<Result = never> extends ReadCall<Result> {
   readonly key: Uint8Array;
 
   constructor(
     key: Uint8Array,
-    toResult: (reply: PlainReply) => Result,
+    toResult: (reply: KvReply) => Result,
     options: CallOptions | undefined,
   ) {
-    super("get", key.length, toResult, options);
+    super("get", { reads: [{ key }] }, toResult, options);
     this.key = key;
-  }
-
-  override send(node: ServerNode, timeoutMs: number): Attempt {
-    const request = { Key: this.key, ClientId: noBytes, RequestId: 0 };
-    return node.get(request, timeoutMs, convertReplies(this.done!));
   }
 }
 
@@ -132,7 +125,7 @@ export class OpenSessionCall extends Call<void> {
   }
 
   override send(node: ServerNode, timeoutMs: number): Attempt {
-    return node.openSession(this.clientId, timeoutMs, convertReplies(this.done!));
+    return node.openSession(this.clientId, timeoutMs, this.done!);
   }
 }
 

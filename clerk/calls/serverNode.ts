@@ -1,8 +1,4 @@
 import type {
-  GetArgs as GetRequest,
-  PutAppendArgs as PutAppendRequest,
-} from "../../proto/kvCodecs.js";
-import type {
   KeepAliveReply,
   KeepAliveRequest,
   KvReply,
@@ -15,14 +11,26 @@ import type { Init } from "../../proto/keyValueCodecs.js";
 import type { ServerStatus } from "../../proto/status.js";
 import type { MethodDescriptor } from "../../rpc/api/service.js";
 import type { RpcStatus } from "../../rpc/api/status.js";
+import type { NodeReply } from "./call.js";
 
 /** A node's protocol version; 0 until the first reply on each connection. */
 export type ProtocolVersion = 0 | 1 | 2;
 
-export type { GetRequest, PutAppendRequest };
 export type { PeerStatus, ServerStatus } from "../../proto/status.js";
 
-/** Fields common to the PutAppend, Get and OpenSession replies. */
+/** The requests of `kvServerRpc`. */
+export interface GetRequest {
+  readonly Key: Uint8Array;
+  readonly ClientId: Uint8Array;
+  readonly RequestId: number;
+}
+
+export interface PutAppendRequest extends GetRequest {
+  readonly Value: Uint8Array;
+  readonly Op: Uint8Array;
+}
+
+/** Fields common to the PutAppend and Get replies. */
 export interface ServerReply {
   readonly Err: Uint8Array;
   readonly LeaderHint: number;
@@ -37,6 +45,8 @@ export interface AttemptFailure {
   readonly text: string;
   /** False guarantees that the request never left this process. */
   readonly sent: boolean;
+  /** Set if the error comes from the store rather than the RPC layer. See `Failure` in keyValue.proto. */
+  readonly store?: { readonly reason: string; readonly may_have_happened: boolean };
 }
 
 /** Called exactly once, and never synchronously. */
@@ -83,7 +93,7 @@ export interface ServerNode {
     done: AttemptDone<KeepAliveReply>,
   ): Attempt;
   watch(request: Init<WatchRequest>): WatchStream;
-  openSession(clientId: Uint8Array, timeoutMs: number, done: AttemptDone<ServerReply>): Attempt;
+  openSession(clientId: Uint8Array, timeoutMs: number, done: AttemptDone<NodeReply>): Attempt;
   putAppend(request: PutAppendRequest, timeoutMs: number, done: AttemptDone<ServerReply>): Attempt;
   get(request: GetRequest, timeoutMs: number, done: AttemptDone<ServerReply>): Attempt;
   status(timeoutMs: number, done: AttemptDone<ServerStatus>, probePeers?: boolean): Attempt;

@@ -47,7 +47,7 @@ export class Session {
     return this.#nextId - this.#unfinished < this.#maxWindow;
   }
 
-  /** Lowest unfinished request ID, sent as `PutAppendArgs.FirstUnfinished`. */
+  /** Lowest unfinished request ID, sent as `WriteRequest.first_unfinished`. */
   get firstUnfinished(): number {
     return this.isV1 ? 0 : this.#unfinished;
   }

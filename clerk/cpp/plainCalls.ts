@@ -3,18 +3,18 @@ import { OperationKind, type KvReply } from "../../proto/keyValue.js";
 import { writes } from "../../proto/operations.js";
 import type { Call } from "../calls/call.js";
 import { GetCall, OpenSessionCall, WriteCall } from "../calls/requests.js";
-import type { Attempt, AttemptDone, GetRequest, ServerNode } from "../calls/serverNode.js";
-import { convertReplies } from "../calls/serverReplies.js";
+import type { Attempt, AttemptDone, ServerNode } from "../calls/serverNode.js";
+import { convertReplies } from "./serverReplies.js";
 import { V1Reads } from "./v1.js";
 
 /**
- * Sends calls to C++ nodes and to nodes in C++-compatible mode, which support only plain calls: a single put, append or
- * get.
+ * Sends calls through `kvServerRpc`, to nodes that are or may be C++ nodes. These, and nodes in C++-compatible mode,
+ * support only plain calls: a single put, append or get.
  */
 export class PlainCalls {
   readonly #v1Reads = new V1Reads();
 
-  /** Returns whether `call` must be sent to `node` as a plain call. Gets work with every protocol version. */
+  /** Returns whether `call` works at `node` only if it is a plain call. */
   static areNeeded(node: ServerNode, call: Call): boolean {
     if (call instanceof OpenSessionCall) return false;
     if (node.protocolVersion !== 2 || node.rejectsSessions) return true;
@@ -32,12 +32,7 @@ export class PlainCalls {
   }
 
   get(node: ServerNode, key: Uint8Array, timeoutMs: number, done: AttemptDone<KvReply>): Attempt {
-    return node.get(this.#getRequest(node, key), timeoutMs, convertReplies(done));
-  }
-
-  #getRequest(node: ServerNode, key: Uint8Array): GetRequest {
-    if (node.protocolVersion === 2) return { Key: key, ClientId: noBytes, RequestId: 0 };
-    return this.#v1Reads.next(key);
+    return node.get(this.#v1Reads.next(key), timeoutMs, convertReplies(done));
   }
 }
 
@@ -57,14 +52,13 @@ function isSet(field: unknown): boolean {
 
 function putAppend(node: ServerNode, call: WriteCall, timeoutMs: number): Attempt {
   const { key = noBytes, value = noBytes, kind } = call.operations[0]!;
-  const { clientId, firstUnfinished } = call.session!;
+  const { clientId } = call.session!;
   const request = {
     Key: key,
     Value: value,
     Op: kind === OperationKind.put ? writes.Put : writes.Append,
     ClientId: clientId,
     RequestId: call.requestId,
-    FirstUnfinished: firstUnfinished,
   };
   return node.putAppend(request, timeoutMs, convertReplies(call.done!));
 }

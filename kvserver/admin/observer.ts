@@ -1,6 +1,6 @@
 import { getErrorMessage } from "../../lib/errors.js";
 import { measureClock, toStatus, type NodeStatus } from "../../proto/status.js";
-import { raftKVRpcProctoc } from "../../proto/index.js";
+import { mprpc } from "../../proto/index.js";
 import type { Raft } from "../../raft/raft.js";
 import type { KvServer } from "../kvServer.js";
 import { probeLinks, requestStatus } from "../service/links.js";
@@ -65,8 +65,8 @@ async function fetchStatus(
 async function getOwnStatus({
   raft,
   kvServer,
-}: ObserverConfig): Promise<raftKVRpcProctoc.StatusReply> {
-  const { StatusReply } = raftKVRpcProctoc;
+}: ObserverConfig): Promise<mprpc.maintenance.v1.StatusReply> {
+  const { StatusReply } = mprpc.maintenance.v1;
   const Links = await probeLinks(raft);
   return StatusReply.decode(StatusReply.encode({ ...kvServer.status, Links }).finish());
 }

@@ -15,7 +15,7 @@ import {
 } from "../../lib/commandLine.js";
 import { ConfigError } from "../../lib/configError.js";
 import { packageVersion } from "../../lib/version.js";
-import { kvServerRpc_Stub } from "../../proto/index.js";
+import { Maintenance_Stub } from "../../proto/index.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
@@ -201,7 +201,7 @@ async function queryStatus(
   const tls = certs === undefined ? {} : { tls: createClientTlsOptions(certs) };
   const channel = new MprpcChannel({ host, port, ...tls });
   try {
-    const status = await new kvServerRpc_Stub(channel).Status({}, { timeoutMs: 1_000 });
+    const status = await new Maintenance_Stub(channel).Status({}, { timeoutMs: 1_000 });
     return {
       role: status.Role,
       term: status.Term,

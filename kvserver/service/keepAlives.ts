@@ -53,7 +53,7 @@ export class KeepAlives {
     const request = requests.add(new MprpcController(), (error: StoreError | null) => {
       if (error === null) this.#respond(calls, (lease) => state.machine.leases.ttlMs(lease));
       // Nothing can be logged, so the log clock stops and each lease keeps its remaining time.
-      else if (error.reason === "storageFull") this.#query(calls);
+      else if (error.reason === "diskFull") this.#query(calls);
       else if (error.reason === "overloaded")
         environment.setTimer(retryMs, () => this.#renew(calls));
       else this.#redirect(calls);

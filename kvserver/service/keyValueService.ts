@@ -1,5 +1,5 @@
 import { KiB, noBytes } from "../../lib/bytes.js";
-import { KeyValueDescriptor } from "../../proto/index.js";
+import { FailureCodec, KeyValueDescriptor, type OpenSessionRequest } from "../../proto/index.js";
 import {
   Outcome,
   type KeepAliveRequest,
@@ -15,6 +15,7 @@ import {
   type ReceivedWrite,
 } from "../../proto/keyValueCodecs.js";
 import { none } from "../../proto/keyValueParts.js";
+import { detail } from "../../rpc/api/errorDetail.js";
 import {
   withMethods,
   type MethodDescriptor,
@@ -70,6 +71,8 @@ export class KeyValueService implements RpcService {
         return this.#Read(request as ReadRequest, controller, done);
       case "KeepAlive":
         return this.#KeepAlive(request as KeepAliveRequest, controller, done);
+      case "OpenSession":
+        return this.#OpenSession(request as OpenSessionRequest, controller, done);
       default:
         return rejectCall(controller, done, RpcStatus.UNIMPLEMENTED, `unknown method ${name}`);
     }
@@ -110,12 +113,24 @@ export class KeyValueService implements RpcService {
     });
   }
 
+  #OpenSession(
+    request: OpenSessionRequest,
+    controller: MprpcController,
+    done: ReplyCallback,
+  ): void {
+    this.#store.openSession(request.client_id, controller, (outcome) => {
+      if (outcome instanceof StoreError) this.#fail(outcome, controller, done);
+      else done({ outcome, leader: 0 });
+    });
+  }
+
   #fail(error: StoreError, controller: MprpcController, done: ReplyCallback): void {
     if (error.reason === "notLeader")
       return this.#parts.redirects.redirect((leader) =>
         done({ outcome: Outcome.wrongLeader, leader, revision: 0, results: none, ttlMs: none }),
       );
-    controller.setFailed(error.message, error.status, error.cause);
+    const failure = { reason: error.reason, may_have_happened: error.mayHaveHappened };
+    controller.setFailed(error.message, error.status, error.cause, [detail(FailureCodec, failure)]);
     done(null);
   }
 }

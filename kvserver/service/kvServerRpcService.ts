@@ -1,6 +1,6 @@
 import { noBytes } from "../../lib/bytes.js";
 import { Err, errBytes, writeReply } from "../../proto/err.js";
-import { kvServerRpcDescriptor, type raftKVRpcProctoc } from "../../proto/index.js";
+import { kvServerRpcDescriptor } from "../../proto/index.js";
 import {
   getMethod,
   putAppendMethod,
@@ -16,23 +16,22 @@ import { withMethods, type MethodDescriptor, type RpcService } from "../../rpc/a
 import { RpcStatus } from "../../rpc/api/status.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { rejectCall } from "../../rpc/server/rejectCall.js";
+import { checkReads } from "../access/permissions.js";
 import { toSessionRequestId } from "../cpp/incarnations.js";
 import { V1Clients } from "../cpp/v1Clients.js";
 import type { Op } from "../op/op.js";
 import { StoreError, type ResultOptions } from "../store.js";
 import type { ReplicatedStore } from "./replicatedStore.js";
-import { checkClientId, checkPutAppend } from "./requestChecks.js";
+import { checkPutAppend } from "./requestChecks.js";
 import { maxRequestBytesInFlight, type ServiceParts } from "./serviceParts.js";
-import { statusReply, fullStatus } from "./statusReply.js";
 
 type ReplyCallback = (response: unknown) => void;
-type OpenSessionArgs = raftKVRpcProctoc.OpenSessionArgs;
 
 const storeOptions: ResultOptions = { redirects: true, format: writeResultEntry };
 const latest = { revision: 0, stale: false, anyNode: false, maxAgeMs: 0 };
 
 /**
- * Implements `kvServerRpc`: the C++ original's PutAppend and Get, plus sessions and status. See
+ * Implements `kvServerRpc`: the C++ original's PutAppend and Get. See
  * proto/kvServerRPC.proto.
  */
 export class KvServerRpcService implements RpcService {
@@ -40,14 +39,11 @@ export class KvServerRpcService implements RpcService {
   readonly maxRequestBytesInFlight = maxRequestBytesInFlight;
   readonly #parts: ServiceParts;
   readonly #store: ReplicatedStore;
-  readonly #version: string;
   /** Created on the first call from a protocol v1 client. */
   #v1Clients: V1Clients | null = null;
 
-  /** @param version the software version reported by Status. */
-  constructor(parts: ServiceParts, store: ReplicatedStore, version: string) {
+  constructor(parts: ServiceParts, store: ReplicatedStore) {
     this.#parts = parts;
-    this.#version = version;
     this.#store = store;
   }
 
@@ -62,12 +58,6 @@ export class KvServerRpcService implements RpcService {
         return this.#PutAppend(request as PutAppendArgs, controller, done);
       case "Get":
         return this.#Get(request as GetArgs, controller, done);
-      case "OpenSession":
-        return this.#OpenSession(request as OpenSessionArgs, controller, done);
-      case "Status":
-        return this.#Status(request as raftKVRpcProctoc.StatusArgs, controller, done);
-      case "RaiseVersion":
-        return this.#RaiseVersion(controller, done);
       default:
         return rejectCall(
           controller,
@@ -76,11 +66,6 @@ export class KvServerRpcService implements RpcService {
           `unknown method ${method.name}`,
         );
     }
-  }
-
-  /** This node's full status, without permission checks. */
-  get status(): raftKVRpcProctoc.StatusReply.$Properties {
-    return fullStatus(this.#parts, this.#version);
   }
 
   /** Called after a batch of log entries has been applied. */
@@ -128,26 +113,23 @@ export class KvServerRpcService implements RpcService {
     });
   }
 
-  #OpenSession(args: OpenSessionArgs, controller: MprpcController, done: ReplyCallback): void {
-    const invalid = args.ClientId.length === 0 ? "ClientId is empty" : checkClientId(args.ClientId);
-    if (invalid !== null) return rejectCall(controller, done, RpcStatus.INVALID_ARGUMENT, invalid);
-    // A session's writes may be logged out of order, and C++ nodes would skip some of them.
-    if (this.#parts.options.commandCodec === "boost") {
-      const text = "sessions are not supported in a cluster with C++ nodes (commandCodec=boost)";
-      return rejectCall(controller, done, RpcStatus.UNIMPLEMENTED, text);
-    }
-    const respond = controller.protocolVersion === 2 ? done : this.#v1.withDeadline(done);
-    this.#store.openSession(args.ClientId, controller, (outcome) => {
-      if (outcome instanceof StoreError) this.#fail(outcome, controller, respond);
-      else respond(writeReply(outcome));
-    });
-  }
-
   #Get(args: GetArgs, controller: MprpcController, done: ReplyCallback): void {
     const respond = controller.protocolVersion === 2 ? done : this.#v1.withSmallReply(done);
-    const request = { ...latest, reads: [createRead(args.Key)] };
+    const reads = [createRead(args.Key)];
+    // The Clerk detects the protocol version with a Get of the empty key, which is no attack worth auditing.
+    const isDeniedProbe =
+      args.Key.length === 0 &&
+      !this.#parts.access.wouldAllow((user) => checkReads(reads, user), controller);
+    const request = { ...latest, reads: isDeniedProbe ? [] : reads };
     this.#store.range(request, controller, storeOptions, (reply) => {
       if (reply instanceof StoreError) return this.#fail(reply, controller, done);
+      if (isDeniedProbe)
+        return rejectCall(
+          controller,
+          done,
+          RpcStatus.PERMISSION_DENIED,
+          "no read permission for the empty key",
+        );
       if (controller.protocolVersion === 1) this.#v1.readServed(controller.origin);
       const [entry] = decodeEntries(reply.results?.[0]?.chunks ?? []);
       const err = entry === undefined ? Err.noKey : Err.ok;
@@ -162,29 +144,6 @@ export class KvServerRpcService implements RpcService {
     if (reason === "notLeader" || (isRetryable && controller.protocolVersion === 1))
       this.#replyWrongLeader(done);
     else rejectCall(controller, done, status, message);
-  }
-
-  #Status(
-    request: raftKVRpcProctoc.StatusArgs,
-    controller: MprpcController,
-    done: ReplyCallback,
-  ): void {
-    statusReply(this.#parts, this.#version, controller, request).then(done, (error: unknown) => {
-      controller.setThrown(error);
-      done(null);
-    });
-  }
-
-  #RaiseVersion(controller: MprpcController, done: ReplyCallback): void {
-    const { access, raft, reads } = this.#parts;
-    reads.whenUpToDate(() => {
-      const denied = access.authorizeAdmin("RaiseVersion", controller);
-      if (denied !== null) return rejectCall(controller, done, denied.status, denied.text);
-      const rejection = raft.raiseClusterVersion();
-      if (rejection !== null)
-        rejectCall(controller, done, RpcStatus.FAILED_PRECONDITION, rejection);
-      else done({});
-    });
   }
 
   #replyWrongLeader(done: ReplyCallback): void {

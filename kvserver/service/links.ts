@@ -1,11 +1,13 @@
-import { kvServerRpcMethods, type raftKVRpcProctoc } from "../../proto/index.js";
+import { MaintenanceMethods, type mprpc } from "../../proto/index.js";
 import { probeTimeoutMs } from "../../proto/limits.js";
 import type { Raft } from "../../raft/raft.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { callUnary } from "../../rpc/api/stub.js";
 
 /** Probes all peers over the Raft connections. Takes up to `probeTimeoutMs` and never rejects. */
-export async function probeLinks(raft: Raft): Promise<raftKVRpcProctoc.LinkStatus.$Properties[]> {
+export async function probeLinks(
+  raft: Raft,
+): Promise<mprpc.maintenance.v1.LinkStatus.$Properties[]> {
   const links = raft.members.members.map(async ({ id }) => {
     const problem = await raft.probe(id);
     return problem === undefined ? [] : [{ NodeId: id, Problem: problem }];
@@ -22,7 +24,7 @@ export async function requestStatus(
   raft: Raft,
   member: number,
   via = member,
-): Promise<raftKVRpcProctoc.StatusReply> {
+): Promise<mprpc.maintenance.v1.StatusReply> {
   const channel = raft.channelTo(via);
   if (channel === undefined)
     throw new RpcError(RpcStatus.UNAVAILABLE, `no connection to node ${via}`);
@@ -30,5 +32,5 @@ export async function requestStatus(
   const request = { ProbePeers: true, ForwardTo: isDirect ? 0 : member + 1 };
   // Allow one probe timeout for the probes and one for each hop.
   const timeoutMs = probeTimeoutMs * (isDirect ? 2 : 3);
-  return callUnary(channel, kvServerRpcMethods.Status, request, { timeoutMs });
+  return callUnary(channel, MaintenanceMethods.Status, request, { timeoutMs });
 }

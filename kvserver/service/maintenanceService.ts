@@ -9,6 +9,7 @@ import type { Audit } from "../access/audit.js";
 import { snapshotBytes, type StateSnapshot } from "../state/stateSnapshot.js";
 import type { BackupSnapshot } from "./appliedState.js";
 import type { BackupReport, ServiceParts } from "./serviceParts.js";
+import { fullStatus, statusReply } from "./statusReply.js";
 import { delay } from "../../lib/environment.js";
 
 /** A point-in-time snapshot of the store, for a backup. */
@@ -31,10 +32,9 @@ const maxBeginMs = 60_000;
 /** A backup whose client has not read for this long is aborted if another backup is waiting. */
 const maxIdleMs = 30_000;
 
-export interface MaintenanceServiceConfig extends Pick<
-  ServiceParts,
-  "raft" | "environment" | "state" | "reads" | "access" | "busyKeys" | "checks"
-> {
+export interface MaintenanceServiceConfig extends ServiceParts {
+  /** The software version. */
+  readonly version: string;
   readonly audit: Audit;
 }
 
@@ -50,6 +50,27 @@ export class MaintenanceService extends Maintenance implements BackupReport {
   constructor(config: MaintenanceServiceConfig) {
     super();
     this.#config = config;
+  }
+
+  /** This node's full status, without permission checks. */
+  get status(): mprpc.maintenance.v1.StatusReply.$Properties {
+    return fullStatus(this.#config, this.#config.version);
+  }
+
+  override Status(
+    request: mprpc.maintenance.v1.StatusRequest,
+    controller: MprpcController,
+  ): Promise<mprpc.maintenance.v1.StatusReply.$Properties> {
+    return statusReply(this.#config, this.#config.version, controller, request);
+  }
+
+  override async RaiseVersion(_request: object, controller: MprpcController): Promise<object> {
+    const { raft, reads } = this.#config;
+    await new Promise((resolve) => reads.whenUpToDate(resolve));
+    this.#admit("RaiseVersion", controller);
+    const rejection = raft.raiseClusterVersion();
+    if (rejection !== null) throw new RpcError(RpcStatus.FAILED_PRECONDITION, rejection);
+    return {};
   }
 
   override async *Backup(

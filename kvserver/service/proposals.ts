@@ -192,7 +192,7 @@ export class Proposals {
       case "overloaded":
         return StoreError.of("overloaded", "the leader is overloaded: too much uncommitted data");
       default:
-        return StoreError.of("storageFull", noSpaceText(raft.id, persister.space));
+        return StoreError.of("diskFull", noSpaceText(raft.id, persister.space));
     }
   }
 

@@ -39,6 +39,7 @@ import type { KeepAlives } from "./keepAlives.js";
 import { checkKeepAlive, checkRead, checkWatch, checkWrite } from "./keyValueChecks.js";
 import { LocalReads, type LocalRead } from "./localReads.js";
 import type { PendingRequest } from "./pendingRequests.js";
+import { checkClientId } from "./requestChecks.js";
 import { ResultMemory } from "./resultMemory.js";
 import type { ServiceParts } from "./serviceParts.js";
 import { notLeaderError, StoreError } from "./storeError.js";
@@ -181,13 +182,19 @@ export class ReplicatedStore implements Store {
     this.#callLeader(method, message, request, (reply) => request.finish(reply));
   }
 
-  /** Opens a session on the leader. Idempotent. */
   openSession(
     clientId: Uint8Array,
     controller: MprpcController,
     done: StoreCallback<Outcome>,
   ): void {
-    const { raft, requests, proposals } = this.#config;
+    const { raft, options, requests, proposals } = this.#config;
+    const invalid = clientId.length === 0 ? "the client ID is empty" : checkClientId(clientId);
+    if (invalid !== null) return done(StoreError.of("invalid", invalid));
+    // A session's writes may be logged out of order, and C++ nodes would skip some of them.
+    if (options.commandCodec === "boost") {
+      const text = "sessions are not supported in a cluster with C++ nodes (commandCodec=boost)";
+      return done(StoreError.of("unsupported", text));
+    }
     if (!raft.getState().isLeader) return done(notLeaderError);
     const request = requests.add(controller, done);
     this.#whenCurrent(request, { redirects: true }, () => {

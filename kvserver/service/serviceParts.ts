@@ -1,4 +1,4 @@
-import type { raftKVRpcProctoc } from "../../proto/index.js";
+import type { mprpc } from "../../proto/index.js";
 import type { RaftEnvironment } from "../../lib/environment.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
@@ -14,7 +14,7 @@ import type { Proposals } from "./proposals.js";
 import type { Redirects } from "./redirects.js";
 import type { StateChecks } from "./stateChecks.js";
 
-export type LoadReport = raftKVRpcProctoc.NodeLoad.$Properties;
+export type LoadReport = mprpc.maintenance.v1.NodeLoad.$Properties;
 
 export interface PortSecurity {
   readonly certificateExpiresAtMs: number;

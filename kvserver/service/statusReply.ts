@@ -1,5 +1,5 @@
 import path from "node:path";
-import type { raftKVRpcProctoc } from "../../proto/index.js";
+import type { mprpc } from "../../proto/index.js";
 import { redactedClients } from "../../proto/status.js";
 import { getVoterIds } from "../../raft/core/members.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
@@ -7,7 +7,7 @@ import type { MprpcController } from "../../rpc/mprpcController.js";
 import { probeLinks, requestStatus } from "./links.js";
 import type { ServiceParts } from "./serviceParts.js";
 
-type Reply = raftKVRpcProctoc.StatusReply.$Properties;
+type Reply = mprpc.maintenance.v1.StatusReply.$Properties;
 
 /**
  * Builds the `Status` reply. Any client may see the node's ID and role. Sizes and counts leak information about all
@@ -17,7 +17,7 @@ export async function statusReply(
   parts: ServiceParts,
   version: string,
   controller: MprpcController,
-  { ProbePeers, ForwardTo }: raftKVRpcProctoc.StatusArgs,
+  { ProbePeers, ForwardTo }: mprpc.maintenance.v1.StatusRequest,
 ): Promise<Reply> {
   const { principal } = controller.origin;
   if (ForwardTo > 0) {

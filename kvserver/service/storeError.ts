@@ -1,8 +1,8 @@
 import { RpcError, RpcStatus, withoutStack } from "../../rpc/api/status.js";
 import type { RequestRejection } from "../access/users.js";
 
-const statuses = {
-  // --- the request had no effect
+/** The request had no effect. */
+const rejections = {
   /** The request is malformed. */
   invalid: RpcStatus.INVALID_ARGUMENT,
   /** The write does not fit in a log entry. */
@@ -11,14 +11,19 @@ const statuses = {
   denied: RpcStatus.PERMISSION_DENIED,
   /** A rate limit or a queue is exhausted. A later attempt may succeed. */
   overloaded: RpcStatus.RESOURCE_EXHAUSTED,
-  /** The storage quota is exceeded, or the leader's disk is nearly full. */
+  /** The storage quota is exceeded. */
   storageFull: RpcStatus.RESOURCE_EXHAUSTED,
+  /** The leader's disk is nearly full. A later attempt may succeed, with another leader. */
+  diskFull: RpcStatus.RESOURCE_EXHAUSTED,
   /** The cluster's current state or mode does not allow the request. */
   unsupported: RpcStatus.FAILED_PRECONDITION,
   /** This node cannot serve the request, and `RequestOptions.redirects` is set or the leader may be a C++ node. */
   notLeader: RpcStatus.UNAVAILABLE,
+} as const;
 
-  // --- a write may have been applied, or may still be
+/** Unless the reason is a rejection, a write may have been applied, or may still be. */
+const statuses = {
+  ...rejections,
   /** `requestTimeoutMs` has elapsed. */
   timeout: RpcStatus.UNAVAILABLE,
   leaderChanged: RpcStatus.UNAVAILABLE,
@@ -47,6 +52,10 @@ export class StoreError extends RpcError {
   private constructor(reason: StoreErrorReason, message: string, options?: ErrorOptions) {
     super(statuses[reason], message, options);
     this.reason = reason;
+  }
+
+  get mayHaveHappened(): boolean {
+    return !(this.reason in rejections);
   }
 
   static of(reason: StoreErrorReason, message: string, options?: ErrorOptions): StoreError {

@@ -1,6 +1,6 @@
 import { Clerk, type ClerkSettings } from "../../clerk/index.js";
 import type { Attempt, AttemptDone, AttemptFailure } from "../../clerk/calls/serverNode.js";
-import { raftKVRpcProctoc, type mprpc } from "../../proto/index.js";
+import { mprpc } from "../../proto/index.js";
 import { watchRequestCodec } from "../../proto/keyValueCodecs.js";
 import { toStatus, type ServerStatus } from "../../proto/status.js";
 import { RpcStatus } from "../../rpc/api/status.js";
@@ -207,7 +207,7 @@ export class FakeCluster {
       return { NodeId, Problem: isCut || this.#down.has(port) ? "timed out" : "" };
     });
     return toStatus(
-      raftKVRpcProctoc.StatusReply.fromObject({ NodeId: id, Links, CommitIndex: this.#index }),
+      mprpc.maintenance.v1.StatusReply.fromObject({ NodeId: id, Links, CommitIndex: this.#index }),
     );
   }
 

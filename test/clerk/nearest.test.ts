@@ -15,7 +15,10 @@ function farAndNear(): Harness {
       const isRead = request.reading?.anyNode === true || request.reading?.stale === true;
       fixture.clock.setTimer(ms, () => {
         if (isRead)
-          request.replyKv({ results: [{ entries: [], count: id, more: false }], ageMs: 7 });
+          request.replyKv({
+            results: [{ entries: [], count: id, more: false, results: [], succeeded: false }],
+            ageMs: 7,
+          });
         else if (id === 0) replyAsLeader(request);
         else request.reply("ErrWrongLeader", 1);
       });
@@ -81,7 +84,10 @@ describe("a read from the nearest node", () => {
     expect(request.reading).toMatchObject({ maxAgeMs: 50 });
     const numbers = { createRevision: 1, modRevision: 1, version: 1, ttlMs: 0 };
     const entry = { key: Buffer.from("k"), value: noBytes, lease: noBytes, ...numbers };
-    request.replyKv({ results: [{ entries: [entry], count: 1, more: false }], ageMs: 7 });
+    request.replyKv({
+      results: [{ entries: [entry], count: 1, more: false, results: [], succeeded: false }],
+      ageMs: 7,
+    });
     expect(await read).toMatchObject({ key: "k", ageMs: 7 });
     await expect(clerk.get("k", { maxAgeMs: -1 })).rejects.toMatchObject({
       code: "INVALID_ARGUMENT",

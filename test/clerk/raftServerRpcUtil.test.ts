@@ -1,13 +1,16 @@
 import { expect, test } from "vitest";
 import { RaftServerRpcUtil, type ServerChannel } from "../../clerk/raftServerRpcUtil.js";
+import { FailureCodec } from "../../proto/index.js";
+import { detail } from "../../rpc/api/errorDetail.js";
 import { RpcStatus } from "../../rpc/index.js";
 
-test("cached UNIMPLEMENTED results are cleared when a node restarts, since it may have been upgraded", () => {
+test("a rejection of sessions is forgotten when a node restarts, since it may have been upgraded", () => {
   const channel: ServerChannel = {
     protocolVersion: 2,
     onConnected: () => {},
     callMethod: (_method, controller, _request, done) => {
-      controller.setFailed("there is no such service", RpcStatus.UNIMPLEMENTED);
+      const details = [detail(FailureCodec, { reason: "unsupported" })];
+      controller.setFailed("no sessions", RpcStatus.FAILED_PRECONDITION, undefined, details);
       done(null);
     },
     callStream: () => ({ grant: () => {} }),

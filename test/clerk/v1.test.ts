@@ -143,7 +143,7 @@ describe("a Clerk with nodes in C++-compatible mode", () => {
     node!.only.reply("ErrNoKey");
     expect(node!.only.method).toBe("OpenSession");
     node!.rejectsSessions = true;
-    node!.only.fail(RpcStatus.UNIMPLEMENTED);
+    node!.only.fail(RpcStatus.FAILED_PRECONDITION);
     for (const [index, key] of ["a", "b"].entries()) {
       expect(node!.only.key).toBe(key);
       expect(node!.only.put).toMatchObject({ RequestId: index + 1, FirstUnfinished: 0 });
@@ -163,6 +163,6 @@ describe("a Clerk with nodes in C++-compatible mode", () => {
       await put;
     }
     const methods = node!.requests.map(({ method }) => method);
-    expect(methods).toEqual(["Get", "PutAppend", "OpenSession", "Write"]);
+    expect(methods).toEqual(["Get", "Write", "OpenSession", "Write"]);
   });
 });

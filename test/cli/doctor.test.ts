@@ -11,7 +11,7 @@ import { createBootstrap } from "../../kvserver/process/nodeBootstrap.js";
 import { KvNode } from "../../kvserver/process/node.js";
 import { diagnose, type Verdict } from "../../kvserver/admin/diagnosis.js";
 import { observe } from "../../kvserver/admin/observer.js";
-import { kvServerRpcMethods } from "../../proto/index.js";
+import { MaintenanceMethods } from "../../proto/index.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { closeLater } from "../support/cleanup.js";
 import { waitTimeoutMs } from "../support/eventually.js";
@@ -193,7 +193,7 @@ describe("a cluster without TLS", () => {
       [{ host, port: (await freePorts(1))[0]! }],
       ["Can't connect", "Check that the host and port are correct"],
     );
-    await expect(cluster.call(kvServerRpcMethods.Status, { ForwardTo: 1 }, 0)).rejects.toThrow(
+    await expect(cluster.call(MaintenanceMethods.Status, { ForwardTo: 1 }, 0)).rejects.toThrow(
       "only members",
     );
   });

@@ -139,7 +139,7 @@ describe("KvServer", () => {
     await startAsLeader();
     const request = { Key: "k", ClientId: alice, RequestId: 1, FirstUnfinished: 1 };
     expect(await getErr(server.putAppend(request))).toBe("ErrSessionExpired");
-    expect(await getErr(server.openSession(alice))).toBe("OK");
+    expect((await server.openSession(alice)).response).toMatchObject({ outcome: 0 });
     expect(await getErr(server.putAppend(request))).toBe("OK");
   });
 
@@ -163,7 +163,7 @@ describe("KvServer", () => {
     await start({}, [null, silentPeer(), silentPeer()]);
     expect(await getErr(server.putAppend({ Key: "k" }))).toBe("ErrWrongLeader");
     expect(await getErr(server.get("k"))).toBe("ErrWrongLeader");
-    expect(await getErr(server.openSession(alice))).toBe("ErrWrongLeader");
+    expect((await server.openSession(alice)).response).toMatchObject({ outcome: 2 });
   });
 
   it("takes snapshots, and recovers data and sessions from them", async () => {
@@ -217,7 +217,7 @@ describe("KvServer", () => {
   it("rejects sessions, and writes that C++ nodes would skip, in a cluster with C++ nodes", async () => {
     await startAsLeader({ commandCodec: "boost" });
     const opened = await server.openSession(alice);
-    expect(opened.controller.error()).toMatchObject({ code: "UNIMPLEMENTED" });
+    expect(opened.controller.error()).toMatchObject({ code: "FAILED_PRECONDITION" });
     const marked = await server.putAppend({ ClientId: alice, RequestId: 1, FirstUnfinished: 1 });
     expect(toText(marked.response["Err"])).toBe("ErrSessionExpired");
     for (const args of [{ RequestId: 1 }, { ClientId: alice }])

@@ -1,6 +1,11 @@
 import { mixedNoop } from "../../kvserver/cpp/mixedCluster.js";
 import { KvServer, type KvServerConfig } from "../../kvserver/kvServer.js";
-import { kvServerRpcMethods, type raftKVRpcProctoc } from "../../proto/index.js";
+import {
+  MaintenanceMethods,
+  KeyValueMethods,
+  kvServerRpcMethods,
+  type mprpc,
+} from "../../proto/index.js";
 import type { RaftOptions } from "../../raft/options.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import { Raft } from "../../raft/raft.js";
@@ -62,7 +67,9 @@ export class TestServer {
     method: MethodDescriptor,
     request: unknown,
     origin = v2,
-    service: RpcService = this.plain,
+    service: RpcService = this.kvServer.services.find(
+      ({ descriptor }) => descriptor.name === method.serviceName,
+    )!,
   ): Promise<Outcome> {
     const controller = new MprpcController();
     controller.origin = origin;
@@ -83,7 +90,7 @@ export class TestServer {
   }
 
   openSession(clientId: string): Promise<Outcome> {
-    return this.call(kvServerRpcMethods.OpenSession, { ClientId: Buffer.from(clientId) });
+    return this.call(KeyValueMethods.OpenSession, { client_id: Buffer.from(clientId) });
   }
 
   get(key: string, origin?: CallOrigin, service?: RpcService): Promise<Outcome> {
@@ -96,9 +103,9 @@ export class TestServer {
     return toText((await this.get(key)).response["Value"]);
   }
 
-  async status(): Promise<raftKVRpcProctoc.StatusReply> {
-    const { response } = await this.call(kvServerRpcMethods.Status, {});
-    return response as unknown as raftKVRpcProctoc.StatusReply;
+  async status(): Promise<mprpc.maintenance.v1.StatusReply> {
+    const { response } = await this.call(MaintenanceMethods.Status, {});
+    return response as unknown as mprpc.maintenance.v1.StatusReply;
   }
 
   async stop(): Promise<void> {

@@ -45,7 +45,7 @@ async function waitForVersion(version: number): Promise<void> {
 
 async function raiseVersion() {
   const { host, port } = cluster.nodes[await cluster.leader()]!;
-  return runInTerminal(call, [`${host}:${port}`, "kvServerRpc.RaiseVersion"]);
+  return runInTerminal(call, [`${host}:${port}`, "Maintenance.RaiseVersion"]);
 }
 
 it("upgrades under load, and allows a downgrade only until the cluster version is raised", async () => {

@@ -18,6 +18,7 @@ import {
   text,
   until,
   type Running,
+  throwSecret,
 } from "./support.js";
 
 /** Starts providers that reply to Get with their index. */
@@ -173,7 +174,8 @@ describe("a call", () => {
       { maxRequestBytes: 1024 },
     );
     await expect(strict.stub.Get(huge)).rejects.toMatchObject({ code: "RESOURCE_EXHAUSTED" });
-    await expect(stub.Status({})).rejects.toMatchObject({ code: "INTERNAL" });
+    all[0]!.service.put = throwSecret;
+    await expect(stub.PutAppend({})).rejects.toMatchObject({ code: "INTERNAL" });
     expect(all[1]!.provider.connections).toBe(0);
   });
 

@@ -18,6 +18,7 @@ import {
   type openChannel,
   type Deferred,
   type Running,
+  throwSecret,
 } from "./support.js";
 
 afterEach(() => void vi.restoreAllMocks());
@@ -127,8 +128,9 @@ describe("a call", () => {
   });
 
   test("may have an empty reply", async () => {
-    const { stub } = await pair();
-    expect((await stub.OpenSession({})).Err).toHaveLength(0);
+    const { stub, service } = await pair();
+    service.put = () => ({});
+    expect((await stub.PutAppend({})).Err).toHaveLength(0);
   });
 });
 
@@ -167,8 +169,9 @@ describe("a call fails", () => {
   });
 
   test("with INTERNAL when the handler throws; the cause is reported only on the server", async () => {
-    const { stub, errors } = await pair();
-    const failure = await stub.Status({}).catch((error: unknown) => error);
+    const { stub, service, errors } = await pair();
+    service.put = throwSecret;
+    const failure = await stub.PutAppend({}).catch((error: unknown) => error);
     expect(failure).toBeInstanceOf(RpcError);
     expect(failure).toMatchObject({ code: "INTERNAL", message: "the handler failed" });
     expect(String(errors[0]?.message)).toBe("a secret of this server");

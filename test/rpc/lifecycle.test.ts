@@ -88,7 +88,7 @@ describe("RpcProvider", () => {
   test("close sends a FIN to protocol v2 clients", async () => {
     const { port, provider } = await startProvider();
     const client = await rawClient(port);
-    client.send(kvFrame("OpenSession", 1));
+    client.send(kvFrame("PutAppend", 1));
     await client.receive(1);
     await provider.close();
     expect(await client.ended()).toBe("FIN");

@@ -4,10 +4,8 @@ import {
   kvServerRpc_Stub,
   type GetArgs,
   type GetReply,
-  type OpenSessionReply,
   type PutAppendArgs,
   type PutAppendReply,
-  type StatusReply,
 } from "../../proto/index.js";
 import {
   MprpcChannel,
@@ -77,15 +75,11 @@ export class TestService extends kvServerRpc {
   ): Promise<PutAppendReply.$Properties> {
     return (await this.put(request, controller)) as PutAppendReply.$Properties;
   }
-  override OpenSession(): OpenSessionReply.$Properties {
-    return {};
-  }
-  override RaiseVersion(): object {
-    return {};
-  }
-  override Status(): StatusReply.$Properties {
-    throw new Error("a secret of this server");
-  }
+}
+
+/** A handler whose error must not reach the client. */
+export function throwSecret(): never {
+  throw new Error("a secret of this server");
 }
 
 type Handler = (request: never, controller: MprpcController) => unknown;

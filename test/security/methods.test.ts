@@ -104,8 +104,8 @@ function createRequest(name: string, keyScope: "own" | "foreign"): object {
       return { Key: key, Op: Buffer.from("Put"), ClientId: randomBytes(16), RequestId: 1 };
     case "kvServerRpc.Get":
       return { Key: key };
-    case "kvServerRpc.OpenSession":
-      return { ClientId: randomBytes(16) };
+    case "KeyValue.OpenSession":
+      return { client_id: randomBytes(16) };
     case "Access.Login":
       return { user: "ada", password: token };
     case "Cluster.AddMember":

@@ -5,7 +5,7 @@ import { KVDescriptor } from "../../kvserver/etcd/gen/services.js";
 import { Tokens } from "../../kvserver/etcd/tokens.js";
 import { quarantine, readMemberState } from "../../kvserver/process/quarantine.js";
 import { silentLogger } from "../../lib/logger.js";
-import { Access_Stub, kvServerRpc_Stub, raftRpc_Stub } from "../../proto/index.js";
+import { Access_Stub, Maintenance_Stub, raftRpc_Stub } from "../../proto/index.js";
 import type { Members } from "../../raft/core/members.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
 import type { MemberState } from "../../raft/transport/memberFile.js";
@@ -77,7 +77,7 @@ describe.each([
       await expect(new raftRpc_Stub(channel).RequestVote(vote)).rejects.toMatchObject({
         code: "UNAUTHENTICATED",
       });
-      const status = await new kvServerRpc_Stub(channel).Status({});
+      const status = await new Maintenance_Stub(channel).Status({});
       expect(status).toMatchObject({ NodeId: 0, LastLogIndex: 0 });
     }
     expect(cluster.unexpectedExits).toEqual([]);

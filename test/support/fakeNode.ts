@@ -10,6 +10,8 @@ import type {
   ServerStatus,
   WatchStream,
 } from "../../clerk/calls/serverNode.js";
+import type { NodeReply } from "../../clerk/calls/call.js";
+import type { StoreError } from "../../kvserver/store.js";
 import { noBytes } from "../../lib/bytes.js";
 import {
   OperationKind,
@@ -28,6 +30,8 @@ import type { VirtualEnvironment } from "./virtualClock.js";
 import { roundTrip } from "./encoding.js";
 
 type FakeMethod = "Write" | "Read" | "KeepAlive" | "PutAppend" | "Get" | "OpenSession" | "Status";
+
+type Put = PutAppendRequest & { readonly FirstUnfinished: number };
 
 interface FakeDetails {
   readonly write?: WriteRequest;
@@ -58,7 +62,7 @@ export class FakeRequest implements Attempt {
   /** Lease IDs in a KeepAlive request. */
   readonly leases: readonly Uint8Array[];
   /** The PutAppend request, or the equivalent of a Write with a single put or append. */
-  readonly put: PutAppendRequest | null;
+  readonly put: Put | null;
   /** The Get request, or the equivalent of a single-key Read. */
   readonly read: GetRequest | null;
   readonly clientId: string;
@@ -82,7 +86,7 @@ export class FakeRequest implements Attempt {
     this.write = details.write ?? null;
     this.reading = details.reading ?? null;
     this.leases = details.leases ?? [];
-    this.put = details.put ?? toPutRequest(this.write);
+    this.put = details.put ? { ...details.put, FirstUnfinished: 0 } : toPutRequest(this.write);
     this.read = details.read ?? toGetRequest(this.reading);
     const clientId = details.clientId ?? this.write?.clientId ?? this.put?.ClientId ?? noBytes;
     this.clientId = Buffer.from(clientId).toString("hex");
@@ -103,7 +107,7 @@ export class FakeRequest implements Attempt {
   /** Replies with a `kvServerRpc` error string, regardless of the method. */
   reply(err: string, hint = 0, value?: string | Uint8Array): void {
     const bytes = typeof value === "string" ? Buffer.from(value) : value;
-    if (this.write !== null || this.reading !== null) {
+    if (this.method !== "Get" && this.method !== "PutAppend") {
       const entry = { ...noEntry, key: Buffer.from(this.key), value: bytes ?? noBytes };
       const entries = err === "OK" && this.reading !== null ? [entry] : [];
       const results = [
@@ -125,6 +129,16 @@ export class FakeRequest implements Attempt {
     this.#end(null, { status: code, text, sent });
   }
 
+  /** Fails like the store, with a `Failure` detail. */
+  failWith({ status, message: text, reason, mayHaveHappened }: StoreError): void {
+    this.#end(null, {
+      status,
+      text,
+      sent: true,
+      store: { reason, may_have_happened: mayHaveHappened },
+    });
+  }
+
   #succeed(reply: object): void {
     this.#node.protocolVersion = this.#node.speaks;
     this.#end(reply, null);
@@ -140,7 +154,7 @@ export class FakeRequest implements Attempt {
 
 const noEntry = { createRevision: 1, modRevision: 1, version: 1, lease: noBytes, ttlMs: 0 };
 
-function toPutRequest(write: WriteRequest | null): PutAppendRequest | null {
+function toPutRequest(write: WriteRequest | null): Put | null {
   const [operation] = write?.operations ?? [];
   if (write === null || operation === undefined || write.operations.length > 1) return null;
   const { key: Key, value: Value, kind } = operation;
@@ -221,7 +235,7 @@ export class FakeNode implements ServerNode {
     return this.#add(new FakeRequest(this, "Get", { read }, timeoutMs, done));
   }
 
-  openSession(clientId: Uint8Array, timeoutMs: number, done: AttemptDone<ServerReply>): Attempt {
+  openSession(clientId: Uint8Array, timeoutMs: number, done: AttemptDone<NodeReply>): Attempt {
     return this.#add(new FakeRequest(this, "OpenSession", { clientId }, timeoutMs, done));
   }
 

@@ -10,7 +10,7 @@ import type { KvNode, NodeConfig } from "../../kvserver/process/node.js";
 import { readSettings } from "../../kvserver/settings.js";
 import { freePorts as unreservedPorts } from "../../lib/freePorts.js";
 import { silentLogger, type Logger } from "../../lib/logger.js";
-import { kvServerRpcMethods, type raftKVRpcProctoc } from "../../proto/index.js";
+import { MaintenanceMethods, type mprpc } from "../../proto/index.js";
 import {
   Outcome,
   type KeepAliveReply,
@@ -248,8 +248,8 @@ export class InProcessCluster extends TestCluster {
     return this.call(keepAliveMethod, { leases: [lease] });
   }
 
-  status(node?: number): Promise<raftKVRpcProctoc.StatusReply> {
-    return this.call(kvServerRpcMethods.Status, {}, node);
+  status(node?: number): Promise<mprpc.maintenance.v1.StatusReply> {
+    return this.call(MaintenanceMethods.Status, {}, node);
   }
 
   /** Undefined when the key does not exist. */

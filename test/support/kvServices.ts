@@ -2,9 +2,12 @@ import { once } from "node:events";
 import { createServer, type AddressInfo, type Socket } from "node:net";
 import {
   KeyValueDescriptor,
+  MaintenanceDescriptor,
+  type OpenSessionRequest,
   kvServerRpcDescriptor,
   RPC,
   raftKVRpcProctoc as kv,
+  type mprpc,
 } from "../../proto/index.js";
 import { Outcome, type ReadRequest, type WriteRequest } from "../../proto/keyValue.js";
 import { readMethod, writeMethod } from "../../proto/keyValueCodecs.js";
@@ -18,7 +21,7 @@ interface Leadership {
   hints: boolean;
 }
 
-/** The `kvServerRpc` and `KeyValue` services of one node. */
+/** The services that a Clerk calls on one node. */
 function createServices(id: number, model: StoreModel, leadership: Leadership): RpcService[] {
   const respond = (method: string, request: unknown): object => {
     const { leader, hints } = leadership;
@@ -31,17 +34,21 @@ function createServices(id: number, model: StoreModel, leadership: Leadership): 
     if (method === "Read") return model.read(request as ReadRequest);
     if (method === "Get") return get(model, request as kv.GetArgs);
     if (method !== "OpenSession") throw new Error(`unexpected call to ${method}`);
-    model.sessions.open((request as kv.OpenSessionArgs).ClientId);
-    return { Err: Buffer.from("OK") };
+    model.sessions.open((request as OpenSessionRequest).client_id);
+    return {};
   };
   const keyValue = withMethods(KeyValueDescriptor, [writeMethod, readMethod]);
-  return [kvServerRpcDescriptor, keyValue].map((descriptor) => ({
+  return [kvServerRpcDescriptor, keyValue, MaintenanceDescriptor].map((descriptor) => ({
     descriptor,
     callMethod: ({ name }, _controller, request, done) => done(respond(name, request)),
   }));
 }
 
-function getStatus(id: number, model: StoreModel, leader: number): kv.StatusReply.$Properties {
+function getStatus(
+  id: number,
+  model: StoreModel,
+  leader: number,
+): mprpc.maintenance.v1.StatusReply.$Properties {
   return {
     NodeId: id,
     Role: id === leader ? "leader" : "follower",

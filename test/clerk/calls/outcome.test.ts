@@ -1,4 +1,5 @@
 import { describe, expect, it } from "vitest";
+import { StoreError } from "../../../kvserver/store.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
 import { tooLarge } from "../../../rpc/frames/framing.js";
 import { getFailure, knownHarness, openedHarness } from "../harness.js";
@@ -113,6 +114,23 @@ describe("mayHaveHappened", () => {
     expect((await failure).message).toContain("the key is too long");
   });
 
+  it.each([
+    ["notLeader", false],
+    ["diskFull", false],
+    ["overloaded", false],
+    ["leaderChanged", true],
+    ["timeout", true],
+  ] as const)(
+    "follows the store's reason %s, whatever its message says",
+    async (reason, mayHaveHappened) => {
+      const { clerk, nodes, clock } = await openedHarness(1);
+      nodes[0]!.onRequest = (request) => request.failWith(StoreError.of(reason, "maxReplyBytes"));
+      const failure = getFailure(clerk.put("x", "1", { timeoutMs: 300 }));
+      await clock.advance(300);
+      expect(await failure).toMatchObject({ code: "TIMEOUT", mayHaveHappened });
+    },
+  );
+
   it("is false for a read", async () => {
     const { clerk, clock } = await openedHarness(1);
     const failure = getFailure(clerk.get("x", { timeoutMs: 300 }));
@@ -160,8 +178,7 @@ describe("RESOURCE_EXHAUSTED", () => {
   it("from a cluster at its storage limit: the write fails immediately", async () => {
     const { clerk, nodes } = await openedHarness(2);
     const failure = getFailure(clerk.put("x", "1"));
-    const text = "the cluster takes no more than 1.0 GiB (maxDataBytes): delete keys";
-    nodes[0]!.only.fail(RpcStatus.RESOURCE_EXHAUSTED, text);
+    nodes[0]!.only.failWith(StoreError.of("storageFull", "delete keys"));
     expect(await failure).toMatchObject({ code: "STORE_FULL", mayHaveHappened: false });
   });
 

@@ -8,7 +8,12 @@ import {
   type KvOperation,
   type WriteRequest,
 } from "../../../proto/keyValue.js";
-import { AccessMethods, kvServerRpcMethods } from "../../../proto/index.js";
+import {
+  MaintenanceMethods,
+  KeyValueMethods,
+  AccessMethods,
+  kvServerRpcMethods,
+} from "../../../proto/index.js";
 import { keepAliveMethod, type Init } from "../../../proto/keyValueCodecs.js";
 import type { PeerIdentity } from "../../../rpc/api/peerIdentity.js";
 import type { MethodDescriptor } from "../../../rpc/api/service.js";
@@ -232,16 +237,17 @@ describe("with users", () => {
   test("the original RPC methods require the same permissions", async () => {
     const [key, nothing] = [bytes("log/1"), bytes("")];
     const write = { Key: key, Value: nothing, ClientId: nothing, RequestId: 0, FirstUnfinished: 0 };
-    const { PutAppend, Get, OpenSession, RaiseVersion } = kvServerRpcMethods;
+    const { PutAppend, Get } = kvServerRpcMethods;
+    const [{ OpenSession }, { RaiseVersion }] = [KeyValueMethods, MaintenanceMethods];
     expect(await statusOf(PutAppend, { ...write, Op: bytes("Put") }, app)).toBe("OK");
     expect(await statusOf(PutAppend, { ...write, Op: bytes("Append") }, app)).toBe(
       "PERMISSION_DENIED",
     );
     expect(await statusOf(Get, { Key: key }, app)).toBe("PERMISSION_DENIED");
     expect(await statusOf(Get, { Key: bytes("see/1") }, app)).toBe("OK");
-    expect(await statusOf(OpenSession, { ClientId: bytes("id") }, app)).toBe("OK");
+    expect(await statusOf(OpenSession, { client_id: bytes("id") }, app)).toBe("OK");
     expect(await statusOf(RaiseVersion, {}, app)).toBe("PERMISSION_DENIED");
-    expect(await statusOf(OpenSession, { ClientId: bytes("id") }, connection())).toBe(
+    expect(await statusOf(OpenSession, { client_id: bytes("id") }, connection())).toBe(
       "UNAUTHENTICATED",
     );
   });
@@ -292,7 +298,7 @@ describe("with users", () => {
   });
 
   test("node status beyond the role requires read permission on all keys", async () => {
-    const { Status } = kvServerRpcMethods;
+    const { Status } = MaintenanceMethods;
     for (const origin of [connection(), app]) {
       const { reply } = await store.call(Status, {}, origin);
       expect(reply).toMatchObject({ Role: "leader", Keys: 0, Revision: 0 });

@@ -1,13 +1,14 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
-import { kvServerRpcMethods } from "../../../proto/index.js";
+import { KeyValueMethods, kvServerRpcMethods } from "../../../proto/index.js";
 import { OperationKind, Outcome } from "../../../proto/keyValue.js";
 import { keepAliveMethod } from "../../../proto/keyValueCodecs.js";
 import type { CallOrigin } from "../../../rpc/mprpcController.js";
 import { bytes } from "../commands.js";
 import { connection, SecuredServer } from "./securedServer.js";
 
-const { OpenSession, PutAppend } = kvServerRpcMethods;
+const { PutAppend } = kvServerRpcMethods;
+const { OpenSession } = KeyValueMethods;
 const clientId = bytes("client");
 const key = bytes("log");
 
@@ -25,7 +26,7 @@ beforeEach(async () => {
 afterEach(() => store.stop());
 
 const enableAuth = (): Promise<CallOrigin> => store.user("root", { admin: true });
-const open = (origin: CallOrigin) => store.call(OpenSession, { ClientId: clientId }, origin);
+const open = (origin: CallOrigin) => store.call(OpenSession, { client_id: clientId }, origin);
 const stored = (): string => Buffer.from(store.server.kvServer.machine.get(key) ?? []).toString();
 
 /** Sends a request that also marks all earlier ones as finished. */

@@ -1,7 +1,7 @@
-import { raftKVRpcProctoc } from "../../../proto/index.js";
+import { mprpc } from "../../../proto/index.js";
 import { toStatus, type NodeStatus } from "../../../proto/status.js";
 
-type Status = raftKVRpcProctoc.StatusReply.$Properties;
+type Status = mprpc.maintenance.v1.StatusReply.$Properties;
 
 /** Creates the node statuses of a healthy cluster with node 0 as leader, applying per-node overrides. */
 export function createStatuses(
@@ -34,7 +34,7 @@ export function createStatuses(
       ...difference,
       Load: { MaxConnections: 100, SyncP50Ms: 1, ...difference.Load },
     };
-    const { StatusReply } = raftKVRpcProctoc;
+    const { StatusReply } = mprpc.maintenance.v1;
     const encoded = StatusReply.encode(status).finish();
     return { id, address, status: toStatus(StatusReply.decode(encoded)), problem: null };
   });

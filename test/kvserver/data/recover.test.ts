@@ -2,7 +2,7 @@
 import { cp, readdir, rename, truncate } from "node:fs/promises";
 import path from "node:path";
 import { beforeAll, describe, expect, test } from "vitest";
-import { kvServerRpcMethods } from "../../../proto/index.js";
+import { KeyValueMethods } from "../../../proto/index.js";
 import { OperationKind, Outcome, type KvEntry } from "../../../proto/keyValue.js";
 import { watchMethod } from "../../../proto/keyValueCodecs.js";
 import { EntryType } from "../../../raft/core/clusterVersions.js";
@@ -27,7 +27,7 @@ test("the new cluster has all data from the newest directory, and higher revisio
   const clientId = bytes("client");
   const hourMs = 3_600_000;
   const lease = bytes("lease");
-  await cluster.call(kvServerRpcMethods.OpenSession, { ClientId: clientId });
+  await cluster.call(KeyValueMethods.OpenSession, { client_id: clientId });
   await cluster.write({ operations: [{ kind: OperationKind.grant, lease, ttlMs: hourMs }] });
   const add = {
     clientId,

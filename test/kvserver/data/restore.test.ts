@@ -6,7 +6,7 @@ import { Clerk } from "../../../clerk/index.js";
 import { command as restore } from "../../../cli/restore.js";
 import { KVDescriptor, WatchDescriptor } from "../../../kvserver/etcd/gen/services.js";
 import { Caller } from "../etcd/caller.js";
-import { kvServerRpcMethods } from "../../../proto/index.js";
+import { KeyValueMethods } from "../../../proto/index.js";
 import { OperationKind, Outcome, type KvEntry } from "../../../proto/keyValue.js";
 import { keepAliveMethod, watchMethod } from "../../../proto/keyValueCodecs.js";
 import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
@@ -55,7 +55,7 @@ test("a restored cluster keeps its versions, leases and sessions, and gets a new
   for (const value of ["1", "2"])
     await old.write({ operations: [{ key: bytes("a"), value: bytes(value), ttlMs: hourMs }] });
   const clientId = bytes("client");
-  await old.call(kvServerRpcMethods.OpenSession, { ClientId: clientId });
+  await old.call(KeyValueMethods.OpenSession, { client_id: clientId });
   const count = { kind: OperationKind.add, key: bytes("count"), number: 1 };
   const add = { clientId, requestId: 1, firstUnfinished: 1, operations: [count] };
   const added = await old.write(add);
@@ -130,7 +130,7 @@ test("revisions are exact on both ports after a restore in 2097", async () => {
   const cluster = await startNodes(1, {}, { etcd: true, dataDir });
 
   const clientId = bytes("client");
-  await cluster.call(kvServerRpcMethods.OpenSession, { ClientId: clientId });
+  await cluster.call(KeyValueMethods.OpenSession, { client_id: clientId });
   const put = { clientId, requestId: 1, operations: [{ key: bytes("b") }] };
   expect(await cluster.write(put)).toMatchObject({ revision: first + 1 });
   expect(await cluster.write(put)).toMatchObject({ revision: first + 1 });

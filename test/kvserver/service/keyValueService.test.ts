@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { kvServerRpcMethods } from "../../../proto/index.js";
+import { KeyValueMethods } from "../../../proto/index.js";
 import {
   endOfKeys,
   OperationKind,
@@ -61,7 +61,7 @@ describe.each([1, 3])("a cluster of %i", (size) => {
 
   beforeAll(async () => {
     cluster = await InProcessCluster.start(size);
-    await cluster.call(kvServerRpcMethods.OpenSession, { ClientId: clientId });
+    await cluster.call(KeyValueMethods.OpenSession, { client_id: clientId });
   });
   afterAll(() => cluster.close());
 

@@ -1,6 +1,6 @@
 /** Tests that state survives leader changes, full restarts and snapshot installation on real nodes. */
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { kvServerRpcMethods } from "../../../proto/index.js";
+import { KeyValueMethods } from "../../../proto/index.js";
 import {
   OperationKind,
   Outcome,
@@ -20,7 +20,7 @@ let requests = 0;
 
 beforeAll(async () => {
   cluster = await InProcessCluster.start(3, settings);
-  await cluster.call(kvServerRpcMethods.OpenSession, { ClientId: clientId });
+  await cluster.call(KeyValueMethods.OpenSession, { client_id: clientId });
 });
 afterAll(() => cluster.close());
 

@@ -5,7 +5,7 @@ import { goAwayFlag } from "../../../rpc/frames/framing.js";
 import { hold, openChannel, rawClient, startProvider, until } from "../support.js";
 import { kvFrame, replyFrame } from "../wireFrames.js";
 
-const openSession = kvFrame("OpenSession", 1);
+const putAppend = kvFrame("PutAppend", 1);
 
 test("an idle channel closes its connection, and reconnects for the next call", async () => {
   const { port, provider } = await startProvider();
@@ -35,7 +35,7 @@ test("a connection with a running call is not idle", async () => {
 test("a provider sends a goaway to an idle client, and closes the connection", async () => {
   const { port } = await startProvider({ clientIdleTimeoutMs: 50 });
   const client = await rawClient(port);
-  client.send(openSession);
+  client.send(putAppend);
   expect(await client.ended()).toBe("FIN");
   expect(client.received.includes(replyFrame({ flags: goAwayFlag }))).toBe(true);
 });
@@ -50,9 +50,9 @@ test("a connection on which no request arrives is reset", async () => {
 test("a connection on which the first request is still arriving is not idle", async () => {
   const { port } = await startProvider({ firstRequestTimeoutMs: 50 });
   const client = await rawClient(port);
-  client.send(openSession.subarray(0, 20));
+  client.send(putAppend.subarray(0, 20));
   await new Promise((resolve) => setTimeout(resolve, 300));
-  client.send(openSession.subarray(20));
+  client.send(putAppend.subarray(20));
   await client.receive(1);
   expect(client.ending).toBe("open");
 });

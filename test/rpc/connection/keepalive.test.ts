@@ -5,7 +5,7 @@ import { connectKv, hold, openChannel, rawClient, startProvider, until } from ".
 import { frame, kvFrame, readRequests, replyFrame, scriptedServer } from "../wireFrames.js";
 
 const impatient = { keepaliveMs: 40, keepaliveTimeoutMs: 40 };
-const openSession = kvFrame("OpenSession", 1);
+const putAppend = kvFrame("PutAppend", 1);
 const serverPing = replyFrame({ flags: replyPingFlag });
 
 function countOf(haystack: Buffer, needle: Buffer): number {
@@ -75,7 +75,7 @@ describe("a provider", () => {
   test("disconnects a client that does not respond to its ping", async () => {
     const { port, provider } = await startProvider(impatient);
     const client = await rawClient(port);
-    client.send(openSession);
+    client.send(putAppend);
     await client.ended();
     await until(() => provider.connections === 0, "the connection is closed");
     expect(countOf(client.received, serverPing)).toBe(1);
@@ -89,7 +89,7 @@ describe("a provider", () => {
       for (const pings = countOf(client.received, serverPing); responded < pings; responded++)
         client.send(frame({ flags: pongFlag }));
     });
-    client.send(openSession);
+    client.send(putAppend);
     await until(() => responded >= 5, "five pings");
     expect(client.ending).toBe("open");
     expect(provider.connections).toBe(1);

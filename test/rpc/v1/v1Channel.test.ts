@@ -114,7 +114,7 @@ describe("a channel to a protocol v1 server", () => {
   test("can't detect an empty reply, so the call times out", async () => {
     const server = await v1Server((connection) => connection.send(Buffer.alloc(0)));
     const { stub } = connectKv(server.port);
-    await expect(stub.OpenSession({}, { timeoutMs: 50 })).rejects.toMatchObject({
+    await expect(stub.PutAppend({}, { timeoutMs: 50 })).rejects.toMatchObject({
       code: "DEADLINE_EXCEEDED",
     });
   });

@@ -21,6 +21,7 @@ import {
   startProvider,
   text,
   until,
+  throwSecret,
 } from "../support.js";
 import { getFrame, frame, kvFrame } from "../wireFrames.js";
 import { encode } from "../../support/encoding.js";
@@ -196,10 +197,12 @@ describe("a provider with a protocol v1 client", () => {
     ["an unknown method", kvFrame("Nothing", 0)],
     ["an unknown service", frame({ service_name: bytes("no"), method_name: bytes("Get") })],
     ["arguments that don't parse", kvFrame("Get", 0, hex("0a7f00"))],
-    ["an empty reply", kvFrame("OpenSession", 0)],
-    ["a handler that throws", kvFrame("Status", 0)],
+    ["an empty reply", kvFrame("PutAppend", 0)],
+    ["a handler that throws", kvFrame("Get", 0)],
   ])("resets the connection after %s", async (_name, request) => {
-    const { port } = await startProvider();
+    const { port, service } = await startProvider();
+    service.put = () => ({});
+    service.get = throwSecret;
     const client = await rawClient(port);
     client.send(request);
     expect(await client.ended()).toBe("RST");

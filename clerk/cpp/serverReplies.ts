@@ -1,14 +1,14 @@
 import { toLatin1, noBytes } from "../../lib/bytes.js";
 import { Err, readErr } from "../../proto/err.js";
 import { Outcome, type KvReply } from "../../proto/keyValue.js";
+import { noEntry, none } from "../../proto/keyValueParts.js";
 import { RpcStatus } from "../../rpc/api/status.js";
-import type { AttemptDone, AttemptFailure, ServerReply } from "./serverNode.js";
+import type { AttemptDone, AttemptFailure, ServerReply } from "../calls/serverNode.js";
 
 const maxErrBytes = 64;
 
 /** `kvServerRpc` has no MVCC revisions, so every write reports revision 1. */
 const firstRevision = 1;
-const results: KvReply["results"] = [];
 
 const outcomes: Readonly<Record<Err, Outcome>> = {
   [Err.ok]: Outcome.ok,
@@ -18,14 +18,8 @@ const outcomes: Readonly<Record<Err, Outcome>> = {
   [Err.valueTooLarge]: Outcome.valueTooLarge,
 };
 
-/** A `kvServerRpc` reply converted to the `KeyValue` reply format. */
-export interface PlainReply extends KvReply {
-  /** The value returned by a Get. May be a zero-copy view of the receive buffer. */
-  readonly value: Uint8Array | undefined;
-}
-
 /** Wraps `done` so that it receives `kvServerRpc` replies in the `KeyValue` format. */
-export function convertReplies(done: AttemptDone<PlainReply>): AttemptDone<ServerReply> {
+export function convertReplies(done: AttemptDone<KvReply>): AttemptDone<ServerReply> {
   return (reply, failure) => {
     const err = reply === null ? null : readErr(reply.Err);
     if (reply === null) done(null, failure);
@@ -34,9 +28,10 @@ export function convertReplies(done: AttemptDone<PlainReply>): AttemptDone<Serve
   };
 }
 
-function converted({ LeaderHint, Value = noBytes }: ServerReply, err: Err): PlainReply {
-  const value = err === Err.ok ? Value : undefined;
-  return { outcome: outcomes[err], leader: LeaderHint, revision: firstRevision, results, value };
+function converted({ LeaderHint, Value = noBytes }: ServerReply, err: Err): KvReply {
+  const entries = err === Err.ok ? [{ ...noEntry, value: Value }] : none;
+  const results = [{ entries, count: 0, more: false, results: none, succeeded: false }];
+  return { outcome: outcomes[err], leader: LeaderHint, revision: firstRevision, results };
 }
 
 function unknownErr(err: Uint8Array): AttemptFailure {
