@@ -1,6 +1,6 @@
 import { equalBytes } from "../../lib/bytes.js";
 import type { RaftEnvironment, Timer } from "../../lib/environment.js";
-import { getScheduler, keysPerStep, type Job } from "../../lib/scheduler.js";
+import { getScheduler, type Job } from "../../lib/scheduler.js";
 import { Outcome, type WatchRequest } from "../../proto/keyValue.js";
 import type { ClusterVersion } from "../../raft/core/index.js";
 import type { Raft } from "../../raft/raft.js";
@@ -12,16 +12,11 @@ import type { KvOptions } from "../options.js";
 import { hasLeader, type LinearizableReads } from "../service/linearizableReads.js";
 import { noAccessRecord, type AccessRecord } from "../state/accessRecord.js";
 import { oldestChange, type VersionedStore } from "../store/versionedStore.js";
+import { catchUp } from "./catchUp.js";
 import { nativeWatchOptions } from "./events.js";
 import { HistoryPin, type PinnedStore } from "./historyPin.js";
 import { Scan, type ScannedState } from "./scan.js";
-import {
-  comparePositions,
-  endOf,
-  Watcher,
-  type WatchAccess,
-  type WatcherOwner,
-} from "./watcher.js";
+import { endOf, inSteps, Watcher, type WatchAccess, type WatcherOwner } from "./watcher.js";
 
 /**
  * A broadcast of at least this many replies delays the next one by `throttleFactor` times its own duration, up to
@@ -473,53 +468,17 @@ export class WatchHub implements WatcherOwner {
         account.queue.delete(watcher);
         if (watchers.push(watcher) === maxCatchUpWatchers) break;
       }
-      yield* this.#catchUp(watchers.sort((a, b) => comparePositions(a.position, b.position)));
+      yield* catchUp(watchers, {
+        state: this.#config.state,
+        getTarget: () => this.#target,
+        canRead: (scan) => this.#canRead(scan),
+        join: (watcher) => this.#join(watcher),
+        fallBehind: (watcher) => this.#fallBehind(watcher),
+      });
       if (account.queue.size > 0) yield;
     }
     account.isCatchingUp = false;
     if (this.#progressRequests.size > 0) this.#scheduleBroadcast();
-  }
-
-  /** Reads the history once for `watchers`, which are sorted by position. Each joins when the scan reaches it. */
-  *#catchUp(watchers: readonly Watcher[]): Job {
-    const scan = new Scan(watchers[0]!.position);
-    const goal = this.#target;
-    const isAttached = (watcher: Watcher): boolean => watcher.scan === scan;
-    const offered = (watcher: Watcher, isTaken: boolean): void => {
-      if (!isTaken) this.#fallBehind(watcher);
-      else if (isAttached(watcher)) this.#join(watcher);
-      if (!isAttached(watcher)) scan.remove(watcher);
-    };
-    for (const watcher of watchers) watcher.scan = scan;
-    for (let joined = 0; ; yield) {
-      if (!watchers.some((watcher, i) => i < joined && isAttached(watcher))) {
-        if (joined === watchers.length) return;
-        scan.skipTo(watchers[joined]!.position);
-      }
-      const { position } = scan;
-      const first = joined;
-      while (
-        joined < watchers.length &&
-        comparePositions(watchers[joined]!.position, position) <= 0
-      )
-        joined++;
-      yield* this.#forEach(watchers.slice(first, joined), (watcher) => scan.add(watcher));
-      if (!this.#canRead(scan)) break;
-      const limit = watchers[joined]?.position ?? endOf(this.#target);
-      yield* scan.advance(this.#config.state.machine, limit, offered);
-      if (joined < watchers.length || scan.position.revision < goal || scan.position.offset > 0)
-        continue;
-      // Advance the watchers that had no events in the last chunk.
-      const end = scan.position;
-      yield* this.#forEach(watchers, (watcher) => {
-        if (!isAttached(watcher)) return;
-        offered(watcher, watcher.take({ start: end, end, events: [], bytes: 0, eventCount: 0 }));
-      });
-      break;
-    }
-    yield* this.#forEach(watchers, (watcher) => {
-      if (isAttached(watcher)) this.#fallBehind(watcher);
-    });
   }
 
   // --- periodic work
@@ -564,17 +523,4 @@ function getCost({ request }: Watcher): number {
   let bytes = 0;
   for (const { key, end } of request.ranges) bytes += rangeOverheadBytes + key.length + end.length;
   return bytes;
-}
-
-/** Visits watchers in steps of about `keysPerStep` ranges. */
-function* inSteps(watchers: readonly Watcher[], visit: (watcher: Watcher) => void): Job {
-  let rangeCount = 0;
-  for (const watcher of watchers) {
-    if (rangeCount >= keysPerStep) {
-      rangeCount = 0;
-      yield;
-    }
-    rangeCount += watcher.request.ranges.length;
-    visit(watcher);
-  }
 }

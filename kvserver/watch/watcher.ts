@@ -1,4 +1,5 @@
 import { KiB, noBytes } from "../../lib/bytes.js";
+import { keysPerStep, type Job } from "../../lib/scheduler.js";
 import { Outcome, type WatchRequest } from "../../proto/keyValue.js";
 import { watchRequestCodec } from "../../proto/keyValueCodecs.js";
 import type { StreamOutput, StreamSource } from "../../rpc/api/service.js";
@@ -221,5 +222,18 @@ export class Watcher implements StreamSource {
     this.dropHeld();
     this.#owner.ended(this);
     this.#output!.end();
+  }
+}
+
+/** Visits watchers in steps of about `keysPerStep` ranges. */
+export function* inSteps(watchers: readonly Watcher[], visit: (watcher: Watcher) => void): Job {
+  let rangeCount = 0;
+  for (const watcher of watchers) {
+    if (rangeCount >= keysPerStep) {
+      rangeCount = 0;
+      yield;
+    }
+    rangeCount += watcher.request.ranges.length;
+    visit(watcher);
   }
 }
