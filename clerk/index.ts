@@ -18,7 +18,7 @@ export { Election, Leadership } from "./locks/election.js";
 export type { Lease, LeaseOptions } from "./locks/lease.js";
 export type { ReadSettings } from "./list.js";
 export { Lock, type Held } from "./locks/lock.js";
-export type { LockOptions } from "./locks/waitQueue.js";
+export type { LockOptions } from "./locks/lock.js";
 export type { AddOptions, ClusterMembers, RemoveOptions } from "./members.js";
 export {
   Namespace,

@@ -11,7 +11,7 @@ import { callOptionNames, type CallOptions } from "./calls/call.js";
 import type { Calls } from "./calls/calls.js";
 import { ItemStream, type ItemSource } from "./calls/itemStream.js";
 import { GetCall, ReadCall, WriteCall } from "./calls/requests.js";
-import type { ValueCodec } from "./codecs.js";
+import { text, type ValueCodec } from "./codecs.js";
 import { checkOptions, checkInteger, ClerkError, invalidArgument } from "./errors.js";
 import {
   readSettingNames,
@@ -24,8 +24,8 @@ import {
 import { Election } from "./locks/election.js";
 import type { Lease, LeaseOptions } from "./locks/lease.js";
 import type { LeaseManager } from "./locks/leases.js";
-import { lock, tryLock, type Lock } from "./locks/lock.js";
-import { WaitQueue, type LockOptions } from "./locks/waitQueue.js";
+import { lock, tryLock, type Lock, type LockOptions } from "./locks/lock.js";
+import { QueueClient } from "./locks/queueClient.js";
 import {
   putSettingNames,
   addOperation,
@@ -323,26 +323,33 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
    * `lock.signal` can't protect a paused process, so also fence each write with `clerk.transaction().holding(lock)`.
    */
   lock(name: string, options?: LockOptions): Promise<Lock> {
-    return lock(this.#queue("locks", name), options);
+    return lock(this.#queues, this.#getQueueName("locks", name), options);
   }
 
   /** Like `lock`, but returns undefined instead of waiting. */
   tryLock(name: string, options?: LockOptions): Promise<Lock | undefined> {
-    return tryLock(this.#queue("locks", name), options);
+    return tryLock(this.#queues, this.#getQueueName("locks", name), options);
   }
 
   /** Returns a handle to the election `name`. Options such as `ttlMs` belong to `campaign`. */
   election(name: string, options?: never): Election {
     if (options !== undefined)
       throw invalidArgument("election takes no options: pass them to campaign");
-    const candidates = this.#view.below(queuePrefix("elections", name));
-    return new Election(this.#calls, this.#queue("elections", name), candidates);
+    const view = this.#view.withCodec(text);
+    return new Election(this.#queues, this.#getQueueName("elections", name), view);
   }
 
   // --- helpers
 
-  #queue(kind: string, name: string): WaitQueue {
-    return new WaitQueue(this.#calls, this.#leases, this.#view.key(queuePrefix(kind, name)));
+  get #queues(): QueueClient {
+    return new QueueClient(this.#calls, this.#leases);
+  }
+
+  /** Escapes slashes, so that the key range of lock "a" does not include that of lock "a/b". */
+  #getQueueName(kind: string, name: string): Uint8Array {
+    if (typeof name !== "string")
+      throw invalidArgument(`name must be a string, not ${formatValue(name)}`);
+    return this.#view.key(`${kind}/${name.replaceAll("%", "%25").replaceAll("/", "%2F")}`);
   }
 
   #getValue<Result>(
@@ -370,13 +377,6 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
     const read = ({ results, ageMs }: KvReply): Result => toResult(results[0]?.entries[0], ageMs);
     return new ReadCall("get", request, read, options);
   }
-}
-
-/** Escapes slashes, so that the key range of lock "a" does not include that of lock "a/b". */
-function queuePrefix(kind: string, name: string): string {
-  if (typeof name !== "string")
-    throw invalidArgument(`name must be a string, not ${formatValue(name)}`);
-  return `${kind}/${name.replaceAll("%", "%25").replaceAll("/", "%2F")}/`;
 }
 
 interface Found {

@@ -1,16 +1,13 @@
+import { anyAborted } from "../../lib/abortListeners.js";
 import { setAsyncDispose } from "../../lib/asyncDispose.js";
-import type { Range } from "../../proto/keyValue.js";
+import { WaitQueue, type QueueEntries } from "../../proto/waitQueue.js";
 import { callOptionNames, type CallOptions } from "../calls/call.js";
-import type { Calls } from "../calls/calls.js";
-import { ItemStream, type ItemSource } from "../calls/itemStream.js";
-import { text } from "../codecs.js";
+import { ItemStream } from "../calls/itemStream.js";
 import { checkOptions } from "../errors.js";
-import { readState } from "../list.js";
-import type { KeyValue, View } from "../view.js";
-import { WatchEvents, type WatchEvent } from "../watch/watchEvents.js";
+import type { View } from "../view.js";
 import { leaseOptionNames, type LeaseOptions } from "./lease.js";
 import { Held } from "./lock.js";
-import type { WaitQueue } from "./waitQueue.js";
+import type { QueueClient } from "./queueClient.js";
 
 /** Leadership held by this process after winning an election. */
 export class Leadership extends Held {
@@ -36,81 +33,51 @@ export class Leadership extends Held {
  *     await work(leadership.signal);
  */
 export class Election {
-  readonly #calls: Calls;
+  readonly #client: QueueClient;
   readonly #queue: WaitQueue;
-  readonly #candidates: View<string, string>;
+  readonly #view: View<string, string>;
 
   /** Internal; use `Clerk.election`. */
-  constructor(calls: Calls, queue: WaitQueue, candidates: View<unknown, unknown>) {
-    this.#calls = calls;
-    this.#queue = queue;
-    this.#candidates = candidates.withCodec(text);
+  constructor(client: QueueClient, name: Uint8Array, view: View<string, string>) {
+    this.#client = client;
+    this.#queue = new WaitQueue(name);
+    this.#view = view;
   }
 
   /** Resolves when this process is elected. `value` is published through `leader` and `observe`. */
   async campaign(value: string, options: LeaseOptions = {}): Promise<Leadership> {
     checkOptions("election.campaign", options, leaseOptionNames);
-    return new Leadership(await this.#queue.enter(this.#candidates.encode(value), options));
+    return new Leadership(await this.#client.enter(this.#queue, this.#view.encode(value), options));
   }
 
   /** Returns the current leader's value, or undefined if there is no leader. */
   async leader(options: CallOptions = {}): Promise<string | undefined> {
     checkOptions("election.leader", options, callOptionNames);
-    const { entries } = await readState(this.#calls, [this.#range], options);
-    return oldest(entries.map((entry) => this.#candidates.entry(entry)))?.value;
+    return this.#getValue(await this.#queue.readFirst(this.#client.open(options)));
   }
 
-  /** Yields the leader's value, initially and after each leader change; undefined while there is no leader. */
+  /** Yields the leader's value, initially and after each change; undefined while there is no leader. */
   observe(options: CallOptions = {}): ItemStream<string | undefined> {
     checkOptions("election.observe", options, callOptionNames);
-    const watched = { ...options, initial: true };
-    const events = new WatchEvents(this.#calls, this.#candidates, [this.#range], watched);
-    return new ItemStream(new Leaders(events));
+    const ended = new AbortController();
+    const signal = options.signal ? anyAborted(options.signal, ended.signal) : ended.signal;
+    const current = { ...options, signal };
+    const leaders = this.#queue.observe(this.#client.open(current));
+    return new ItemStream({
+      next: async () => {
+        const { value, done } = await leaders.next();
+        // Once started, the stream outlasts cluster outages.
+        current.timeoutMs = Infinity;
+        return done ? null : [this.#getValue(value)];
+      },
+      end: () => {
+        ended.abort();
+        void leaders.return();
+      },
+    });
   }
 
-  get #range(): Range {
-    return this.#candidates.range({ prefix: "" });
+  #getValue({ entries: [leader] }: QueueEntries): string | undefined {
+    return leader && this.#view.entry(leader).value;
   }
-}
-
-/** Tracks the set of candidates and reports leader changes. */
-class Leaders implements ItemSource<string | undefined> {
-  readonly #events: ItemSource<WatchEvent<string>>;
-  readonly #candidates = new Map<string, KeyValue<string>>();
-  /** Fencing token of the last reported leader; 0 for no leader. */
-  #token = -1;
-
-  constructor(events: ItemSource<WatchEvent<string>>) {
-    this.#events = events;
-  }
-
-  async next(): Promise<readonly (string | undefined)[] | null> {
-    for (;;) {
-      const events = await this.#events.next();
-      if (events === null) return null;
-      for (const event of events) this.#follow(event);
-      const leader = oldest([...this.#candidates.values()]);
-      const token = leader?.createRevision ?? 0;
-      if (token === this.#token) continue;
-      this.#token = token;
-      return [leader?.value];
-    }
-  }
-
-  end(): void {
-    this.#events.end();
-  }
-
-  #follow(event: WatchEvent<string>): void {
-    if (event.type === "put") this.#candidates.set(event.key, event);
-    else if (event.type === "delete") this.#candidates.delete(event.key);
-    else {
-      this.#candidates.clear();
-      for (const entry of event.entries) this.#candidates.set(entry.key, entry);
-    }
-  }
-}
-
-function oldest(entries: readonly KeyValue<string>[]): KeyValue<string> | undefined {
-  return entries.toSorted((a, b) => a.createRevision - b.createRevision)[0];
 }

@@ -5,6 +5,7 @@ import {
 } from "../../lib/abortListeners.js";
 import { setAsyncDispose } from "../../lib/asyncDispose.js";
 import type { OptionNames } from "../../lib/optionNames.js";
+import type { Waiter } from "../../proto/waitQueue.js";
 import { withoutStack } from "../../rpc/api/status.js";
 import { ClerkError } from "../errors.js";
 
@@ -23,7 +24,7 @@ export const leaseOptionNames: OptionNames<LeaseOptions> = { ttlMs: true, signal
 /** A lease that the Clerk renews automatically. Attached keys are deleted when it expires or is revoked. */
 export interface Lease {
   readonly [Symbol.asyncDispose]: () => Promise<void>;
-  /** Lease ID, for the `lease` option of `put`. */
+  /** Lease ID (8 bytes), for the `lease` option of `put`. */
   readonly id: Uint8Array;
   /**
    * Aborted when the lease is revoked or is about to expire (late, if this process is paused). The reason is a
@@ -35,12 +36,6 @@ export interface Lease {
    * case the keys are deleted when the TTL elapses. Idempotent.
    */
   revoke(): Promise<void>;
-}
-
-/** A lock's key and its create revision. */
-export interface LockKey {
-  readonly key: Uint8Array;
-  readonly token: number;
 }
 
 /** The subset of `Leases` that a lease depends on. */
@@ -59,7 +54,7 @@ export class ManagedLease implements Lease, AbortListener {
   expiresAt = Infinity;
   renewAt = Infinity;
   /** The lock key held under this lease. If it is deleted, the lease is revoked too. */
-  lockKey: LockKey | null = null;
+  lockKey: Waiter | null = null;
   readonly #keeper: LeaseKeeper;
   readonly #controller = new AbortController();
   #acquireSignal: AbortSignal | undefined;

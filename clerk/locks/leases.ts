@@ -20,7 +20,6 @@ export const maxClockDrift = 0.02;
 /** How long `close` waits for leases to be revoked. */
 const maxCloseMs = 1_000;
 
-const leaseIdBytes = 16;
 /** Leases due within this interval are renewed early, so that renewals can be batched. */
 const renewEarlyMs = 100;
 
@@ -73,6 +72,11 @@ export class LeaseManager implements LeaseKeeper {
         lease.signal.throwIfAborted();
         return { lease, reply };
       } catch (error) {
+        if (error instanceof ClerkError && error.code === "LEASE_EXISTS") {
+          // The ID belongs to another client's lease, which must not be revoked.
+          this.#untrack(lease);
+          continue;
+        }
         const failure = lease.abandon(error);
         if (!canTryAgain(failure)) throw failure;
       }
@@ -124,7 +128,9 @@ export class LeaseManager implements LeaseKeeper {
     if (this.#closed) throw new ClerkError("CLOSED", "failed to grant lease");
     if (signal?.aborted === true)
       throw new ClerkError("CANCELLED", "acquisition aborted", { cause: signal.reason });
-    const id = this.#calls.environment.randomBytes(leaseIdBytes);
+    // A positive int64 without leading zeros, so that etcd's tools print the same 16 hex digits as ours.
+    const id = this.#calls.environment.randomBytes(8);
+    id[0] = 0x40 | (id[0]! & 0x3f);
     const lease = new ManagedLease(this, id, ttlMs, signal);
     this.#kept.add(lease);
     return lease;

@@ -1,9 +1,18 @@
 import { hostname } from "node:os";
 import { setAsyncDispose } from "../../lib/asyncDispose.js";
 import type { OptionNames } from "../../lib/optionNames.js";
-import { checkOptions } from "../errors.js";
-import { leaseOptionNames, type ManagedLease } from "./lease.js";
-import type { LockOptions, Waiter, WaitQueue } from "./waitQueue.js";
+import { WaitQueue } from "../../proto/waitQueue.js";
+import { checkInteger, checkOptions } from "../errors.js";
+import { leaseOptionNames, type LeaseOptions, type ManagedLease } from "./lease.js";
+import type { Holder, QueueClient } from "./queueClient.js";
+
+export interface LockOptions extends LeaseOptions {
+  /**
+   * Maximum number of concurrent holders. Above 1, the lock acts as a semaphore. All clients must use the same value.
+   * Default: 1.
+   */
+  readonly permits?: number | undefined;
+}
 
 const lockOptionNames: OptionNames<LockOptions> = { ...leaseOptionNames, permits: true };
 
@@ -16,7 +25,7 @@ export class Held {
   readonly #lease: ManagedLease;
 
   /** Internal; use `lock`, `tryLock` or `campaign`. */
-  constructor({ lease, key, token }: Waiter) {
+  constructor({ lease, key, token }: Holder) {
     this.token = token;
     this.key = key;
     this.#lease = lease;
@@ -56,16 +65,26 @@ export class Lock extends Held {
 /** Stored as the value of lock keys, so that operators can identify holders and waiters. */
 const owner = Buffer.from(`${hostname()} ${process.pid}`);
 
-export async function lock(queue: WaitQueue, options: LockOptions = {}): Promise<Lock> {
-  checkOptions("lock", options, lockOptionNames);
-  return new Lock(await queue.enter(owner, options));
+export async function lock(
+  client: QueueClient,
+  name: Uint8Array,
+  options: LockOptions = {},
+): Promise<Lock> {
+  return new Lock(await client.enter(createQueue("lock", name, options), owner, options));
 }
 
 export async function tryLock(
-  queue: WaitQueue,
+  client: QueueClient,
+  name: Uint8Array,
   options: LockOptions = {},
 ): Promise<Lock | undefined> {
-  checkOptions("tryLock", options, lockOptionNames);
-  const member = await queue.tryEnter(owner, options);
-  return member === undefined ? undefined : new Lock(member);
+  const holder = await client.tryEnter(createQueue("tryLock", name, options), owner, options);
+  return holder && new Lock(holder);
+}
+
+function createQueue(method: string, name: Uint8Array, options: LockOptions): WaitQueue {
+  checkOptions(method, options, lockOptionNames);
+  const { permits = 1 } = options;
+  checkInteger(permits, 1, "permits");
+  return new WaitQueue(name, permits);
 }

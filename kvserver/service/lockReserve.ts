@@ -1,5 +1,6 @@
 import { equalBytes, toLatin1 } from "../../lib/bytes.js";
 import { OperationKind, type KvOperation, type WriteRequest } from "../../proto/keyValue.js";
+import { isQueueKey } from "../../proto/waitQueue.js";
 import type { AppliedState } from "./appliedState.js";
 
 /** Capacity of the reserve. Each lock uses two items: its lease and its key. */
@@ -72,14 +73,11 @@ function isGrant({ kind }: KvOperation): boolean {
 }
 
 /**
- * Recognizes a lock key: a small leased put accompanied by the grant of its lease (Clerk locks) or by a comparison on
- * its key (etcd locks). Other leased puts are ordinary data and must not consume the reserve.
+ * Recognizes a lock key: a small leased put that joins a `WaitQueue`, or that is guarded by a comparison on its key, as
+ * in the locks of many etcd client libraries. Other leased puts are ordinary data and must not consume the reserve.
  */
 function isLockKey({ kind, key, value, lease }: KvOperation, request: WriteRequest): boolean {
   if (kind !== OperationKind.put || lease.length === 0) return false;
   if (key.length + value.length > maxItemBytes) return false;
-  return (
-    request.operations.some(isGrant) ||
-    request.compares.some((compare) => equalBytes(compare.key, key))
-  );
+  return isQueueKey(key, lease) || request.compares.some((compare) => equalBytes(compare.key, key));
 }

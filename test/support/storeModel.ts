@@ -11,6 +11,7 @@ import {
   endOfKeys,
   OperationKind,
   Outcome,
+  SortBy,
   type KvReply,
   type ReadRequest,
   type Result,
@@ -105,7 +106,7 @@ export class StoreModel {
     const operations = reads.map((read) => ({ ...createOperation(OperationKind.read), read }));
     const txn = { compares: [], operations, otherwise: [] };
     const { results } = evaluate(this.#machine, txn, revision);
-    return { ...reply, outcome: Outcome.ok, results: this.#paginate(results) };
+    return { ...reply, outcome: Outcome.ok, results: this.#paginate(results, reads) };
   }
 
   /** Protocol v1 clients are unaffected, because a C++ node never forgets them. */
@@ -143,9 +144,10 @@ export class StoreModel {
     return ttlMs;
   }
 
-  #paginate(results: readonly Result[]): Result[] {
+  #paginate(results: readonly Result[], reads: ReadRequest["reads"]): Result[] {
     let remaining = this.maxPage;
-    return results.map((result) => {
+    return results.map((result, at) => {
+      if (reads[at]!.sortBy !== SortBy.key) return result;
       const { entries, more } = result;
       const page = entries.slice(0, remaining);
       remaining -= page.length;

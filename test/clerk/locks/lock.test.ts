@@ -1,4 +1,4 @@
-import { beforeEach, describe, expect, it } from "vitest";
+import { beforeEach, describe, expect, it, vi } from "vitest";
 import { createClusterId } from "../../../lib/clusterId.js";
 import type { Lock } from "../../../clerk/index.js";
 import { getFailure } from "../harness.js";
@@ -208,6 +208,20 @@ describe("a lock", () => {
     const since = cluster.clock.now();
     await cluster.wait(b.clerk.lock("x"));
     expect(cluster.clock.now() - since).toBeLessThanOrEqual(3_000);
+  });
+
+  it("chooses another lease ID if its first is taken, and leaves that lease alone", async () => {
+    const [a, b] = [cluster.client(), cluster.client()];
+    const taken = await cluster.wait(a.clerk.lease());
+    await cluster.wait(a.clerk.put("online", "yes", { lease: taken }));
+    await cluster.wait(b.clerk.put("warm", "up"));
+    const random = vi.spyOn(b.process, "randomBytes");
+    random.mockImplementationOnce(() => Buffer.from(taken.id));
+    await cluster.wait(b.clerk.lock("x"));
+    await cluster.clock.advance(100);
+    expect(random).toHaveBeenCalledTimes(2);
+    expect(lockKeys()).toEqual([expect.stringMatching(/^locks\/x\/[4-7][0-9a-f]{15}$/)]);
+    expect(cluster.model.data).toHaveProperty("online");
   });
 
   it("may have slashes in its name", async () => {
