@@ -44,20 +44,24 @@ export class LockReserve {
     if (growing.length > maxItemsPerRequest) return false;
     if (!growing.every((operation) => isGrant(operation) || isLockKey(operation, request)))
       return false;
-    if (this.#items.size + growing.length > maxItems) {
+    // A retry of a request that is still in flight needs no capacity.
+    const fits = (): boolean =>
+      this.#items.size + growing.filter((each) => !this.#items.has(toItemId(each))).length <=
+      maxItems;
+    if (!fits()) {
       const { leases, data } = state.machine;
       for (const [id, { isLease, name, index }] of this.#items) {
         const exists = isLease ? leases.find(name) !== 0 : data.has(name);
         if (!exists && index <= state.lastApplied) this.#items.delete(id);
       }
-      if (this.#items.size + growing.length > maxItems) return false;
+      if (!fits()) return false;
     }
     const index = this.#lastLogIndex() + 1;
     for (const operation of growing) {
       const isLease = isGrant(operation);
       // Copied, because the request is a view of the receive buffer.
       const name = Uint8Array.from(isLease ? operation.lease : operation.key);
-      this.#items.set(`${operation.kind} ${toLatin1(name)}`, { isLease, name, index });
+      this.#items.set(toItemId(operation), { isLease, name, index });
     }
     return true;
   }
@@ -66,6 +70,10 @@ export class LockReserve {
   reset(): void {
     if (this.#items.size > 0) this.#items.clear();
   }
+}
+
+function toItemId(operation: KvOperation): string {
+  return `${operation.kind} ${toLatin1(isGrant(operation) ? operation.lease : operation.key)}`;
 }
 
 function isGrant({ kind }: KvOperation): boolean {

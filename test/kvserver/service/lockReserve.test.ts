@@ -47,6 +47,9 @@ test("the reserve is bounded even for concurrent requests, and a release frees i
   const locks = results.flatMap((result) => (result.status === "fulfilled" ? [result.value] : []));
   expect(locks).toHaveLength(1_024);
   await expect(job.lock("more")).rejects.toMatchObject(full);
+  // Rewriting an admitted item, as a retry does, needs no capacity.
+  const { key, value, lease } = (await job.getEntry(locks[0]!.key))!;
+  await job.put(key, value, { lease });
   await locks[0]!.release();
   await job.lock("more");
 });
