@@ -72,6 +72,7 @@ const unprotected = { certificateExpiresAtMs: 0, caExpiresAtMs: 0, insecure: tru
  *     await server.stop();
  */
 export class KvServer {
+  readonly options: KvOptions;
   readonly applyChan: ApplyChan;
   /** `kvServerRpc`, `KeyValue`, `Access`, `Cluster`, `Maintenance` and `Forwarding`. Register them all with one provider. */
   readonly services: readonly [
@@ -111,6 +112,7 @@ export class KvServer {
   constructor(config: KvServerConfig) {
     const { raft, persister, environment = realEnvironment, log = silentLogger } = config;
     const options = resolveKvOptions(config.options ?? {});
+    this.options = options;
     this.#raft = raft;
     this.#environment = environment;
     const clock = new LogClock(() => environment.now());

@@ -54,6 +54,11 @@ export interface StoreReply {
   readonly ageMs: number;
 }
 
+export interface LeaseReply extends StoreReply {
+  /** The TTL that the lease was granted with, or 0 if it does not exist. */
+  readonly ttlMs: number;
+}
+
 /**
  * Every method works on any node. The controller supplies the principal, in its `origin`, and cancellation, which
  * includes the client's deadline. It is never failed by the store, so it can be used for several calls. No call waits
@@ -101,6 +106,25 @@ export interface Store {
     clientId: Uint8Array,
     controller: MprpcController,
     done: StoreCallback<Outcome>,
+  ): void;
+
+  /**
+   * Reads a lease, linearizably. With `withKeys`, the one result has an entry for each of its keys, unordered and with
+   * only `key` set. The user must be allowed to read all of them.
+   */
+  readLease(
+    id: Uint8Array,
+    withKeys: boolean,
+    controller: MprpcController,
+    options: ResultOptions,
+    done: StoreCallback<LeaseReply>,
+  ): void;
+
+  /** Lists all leases, linearizably. The one result has an entry for each, in grant order and with only `lease` set. */
+  listLeases(
+    controller: MprpcController,
+    options: ResultOptions,
+    done: StoreCallback<StoreReply>,
   ): void;
 
   /**

@@ -177,12 +177,6 @@ export class AccessControl {
     throw unavailable("the node has no leader, so its user list may be stale");
   }
 
-  /** Audits a change made through the etcd API. The leader sees only the forwarding node, not the client. */
-  changed(user: User, controller: MprpcController, method: string, names: object = {}): void {
-    const fields = { user: user.name, peer: controller.peer, method, ...names };
-    this.#config.audit.changed(fields, "change made through the etcd API");
-  }
-
   /**
    * Called after entries are applied. Cancels watches that have lost their permissions before they receive more events.
    */

@@ -14,7 +14,7 @@ type DecodedField<T> = T extends Uint8Array | string | number | boolean
     : Decoded<T> | null;
 
 /** See proto/access.proto. */
-export type AccessDocument = Decoded<mprpc.access.v1.Document.$Properties>;
+export type AccessDocument = Omit<Decoded<mprpc.access.v1.Document.$Properties>, "revision">;
 export type Role = AccessDocument["roles"][number];
 /** A role's permissions on a key range. */
 export type RangeGrant = Role["range_grants"][number];

@@ -80,8 +80,10 @@ export class AccessService extends Access {
     controller: MprpcController,
   ): Promise<mprpc.access.v1.Document.$Properties> {
     await requireAdmin(this.#config, "List", controller);
-    const { roles, users } = decodeDocument(this.#config.state.machine.access.document);
+    const { revision, document } = this.#config.state.machine.access;
+    const { roles, users } = decodeDocument(document);
     return {
+      revision,
       roles,
       users: users.map((user) => ({ ...user, secrets: user.secrets.map(withoutHash) })),
     };
@@ -139,7 +141,7 @@ export const notLeader: RequestRejection = {
 };
 
 /** Returns the names of the users and roles that a change affects, as audit log fields. */
-export function getAffectedNames(request: mprpc.access.v1.ChangeRequest.$Properties): object {
+function getAffectedNames(request: mprpc.access.v1.ChangeRequest.$Properties): object {
   const { set_role, remove_role, set_user, remove_user, add_secret, remove_secret } = request;
   const names = {
     setRole: set_role?.name,

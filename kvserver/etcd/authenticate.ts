@@ -1,13 +1,11 @@
 /** The one place where an etcd client's token becomes the principal of its call. */
 import { toLatin1 } from "../../lib/bytes.js";
 import type { Principal } from "../../rpc/api/peerIdentity.js";
-import { RpcStatus, type RpcError } from "../../rpc/api/status.js";
-import type { CallOrigin } from "../../rpc/mprpcController.js";
 import type { Authenticator } from "../../rpc/server/admission.js";
 import type { AccessControl } from "../access/accessControl.js";
-import type { RequestRejection } from "../access/users.js";
-import { etcdError, rejectionError } from "./errors.js";
-import { TokenPrincipal, type Tokens } from "./tokens.js";
+import { StoreError } from "../store.js";
+import { toEtcdError } from "./errors.js";
+import type { Tokens } from "./tokens.js";
 
 /** The principal of a call whose token is malformed, forged or expired. It maps to no user. */
 const invalidToken: Principal = { privileged: false };
@@ -31,20 +29,6 @@ export function createEtcdAuthenticator(
         controller.origin = { ...origin, principal: invalidToken, identity: undefined };
     }
     const { rejection } = access.getUserForOrigin(controller.origin);
-    return rejection && toAuthError(controller.origin, rejection);
+    return rejection && toEtcdError(StoreError.from(rejection), controller);
   };
-}
-
-/**
- * Returns the etcd error for a caller that is not a valid user. Clients reauthenticate on "invalid auth token", for
- * example after a password reset.
- */
-export function toAuthError(
-  { principal }: CallOrigin,
-  { status, text }: RequestRejection,
-): RpcError {
-  const hasToken = principal === invalidToken || principal instanceof TokenPrincipal;
-  return hasToken && status === RpcStatus.UNAUTHENTICATED
-    ? etcdError("invalidToken")
-    : rejectionError(status, text);
 }

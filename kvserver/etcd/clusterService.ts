@@ -1,110 +1,94 @@
-import type { ClusterMember, MemberList } from "../../clerk/calls/members.js";
-import { ClusterMembers } from "../../clerk/members.js";
 import { parseAddress } from "../../lib/address.js";
+import { ClusterMethods, mprpc } from "../../proto/index.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { etcdError, throwEtcdError, unsupported } from "./errors.js";
-import type { etcdserverpb } from "./gen/messages.js";
+import { hasLeader } from "../service/linearizableReads.js";
+import { etcdError, unsupported } from "./errors.js";
+import type { etcdserverpb as pb } from "./gen/messages.js";
 import { Cluster } from "./gen/services.js";
 import { memberIdOf, type Store } from "./store.js";
 
-type Header = { header: etcdserverpb.ResponseHeader.$Properties };
+type Members = Pick<mprpc.cluster.v1.MemberList.$Properties, "members">;
+const { AddMember, ListMembers, PromoteMember, RemoveMember } = ClusterMethods;
+const { Role } = mprpc.cluster.v1.Member;
 
-/** Implements etcd's `Cluster` service. */
+/** Implements etcd's `Cluster` service. The leader authorizes and audits the changes. */
 export class ClusterService extends Cluster {
-  readonly #store: Store;
-  readonly #members: ClusterMembers;
+  readonly #backend: Store;
+  readonly #getClientUrl: (address: string) => string;
 
-  constructor(store: Store) {
+  /** @param getClientUrl maps a node's peer address to the URL of its etcd port. */
+  constructor(backend: Store, getClientUrl: (address: string) => string) {
     super();
-    this.#store = store;
-    this.#members = new ClusterMembers(store.calls);
+    this.#backend = backend;
+    this.#getClientUrl = getClientUrl;
   }
 
-  override async MemberList(): Promise<etcdserverpb.MemberListResponse.$Properties> {
-    return this.#toResponse(await this.#members.list());
+  /** Only the leader knows which learners have started, but clients need the list most when there is none. */
+  override async MemberList(_request: object, controller: MprpcController) {
+    const { raft } = this.#backend;
+    const list = hasLeader(raft)
+      ? await this.#backend.callLeader(ListMembers, {}, controller).catch(() => null)
+      : null;
+    const members = raft.committedMembers.members.map(({ id, addresses, role }) => {
+      return {
+        id,
+        addresses: [...addresses],
+        role: role === "learner" ? Role.LEARNER : Role.VOTER,
+      };
+    });
+    return this.#toResponse(list ?? { members });
   }
 
   /** Registers a new member. The node itself then joins with `mprpc server --join`. */
   override async MemberAdd(
-    { peerURLs, isLearner }: etcdserverpb.MemberAddRequest,
+    { peerURLs, isLearner }: pb.MemberAddRequest,
     controller: MprpcController,
-  ): Promise<etcdserverpb.MemberAddResponse.$Properties> {
-    await this.#store.mustBeAdmin("MemberAdd", controller);
-    const addresses = peerURLs.map(addressIn);
-    if (addresses.length === 0) throw etcdError("badUrls");
-    const added = await this.#change("MemberAdd", controller, () =>
-      this.#members.add(addresses, { learner: isLearner }),
-    );
-    return { ...(await this.MemberList()), member: this.#describe(added) };
+  ) {
+    if (peerURLs.length === 0) throw etcdError("badUrls");
+    const request = { addresses: peerURLs.map(parsePeerUrl), stays_learner: isLearner };
+    const { id, members } = await this.#backend.callLeader(AddMember, request, controller);
+    const response = this.#toResponse(members!);
+    return { ...response, member: response.members.find(({ ID }) => ID === memberIdOf(id!))! };
   }
 
-  override async MemberRemove(
-    { ID }: etcdserverpb.MemberRemoveRequest,
-    controller: MprpcController,
-  ): Promise<etcdserverpb.MemberRemoveResponse.$Properties> {
-    await this.#store.mustBeAdmin("MemberRemove", controller);
-    const id = await this.#find(ID);
-    return this.#toResponse(
-      await this.#change("MemberRemove", controller, () => this.#members.remove(id)),
-    );
+  override async MemberRemove({ ID }: pb.MemberRemoveRequest, controller: MprpcController) {
+    const id = await this.#findNode(ID, controller);
+    return this.#toResponse(await this.#backend.callLeader(RemoveMember, { id }, controller));
   }
 
-  override async MemberPromote(
-    { ID }: etcdserverpb.MemberPromoteRequest,
-    controller: MprpcController,
-  ): Promise<etcdserverpb.MemberPromoteResponse.$Properties> {
-    await this.#store.mustBeAdmin("MemberPromote", controller);
-    const id = await this.#find(ID);
-    return this.#toResponse(
-      await this.#change("MemberPromote", controller, () => this.#members.promote(id)),
-    );
+  override async MemberPromote({ ID }: pb.MemberPromoteRequest, controller: MprpcController) {
+    const id = await this.#findNode(ID, controller);
+    return this.#toResponse(await this.#backend.callLeader(PromoteMember, { id }, controller));
   }
 
   override MemberUpdate(): never {
     throw unsupported("MemberUpdate; nodes announce their address changes automatically");
   }
 
-  async #change<T>(
-    method: string,
-    controller: MprpcController,
-    change: () => Promise<T>,
-  ): Promise<T> {
-    const { access } = this.#store.kvServer;
-    const user = access.getUser(controller);
-    const changed = await change().catch(throwEtcdError);
-    access.changed(user, controller, method);
-    return changed;
-  }
-
-  async #find(member: bigint): Promise<number> {
-    const { members } = await this.#members.list();
-    const found = members.find(({ id }) => memberIdOf(id) === member);
+  /** The leader accepts the removal of a former member, so that it can be retried. etcd reports an error. */
+  async #findNode(memberId: bigint, controller: MprpcController): Promise<number> {
+    const { members } = await this.#backend.callLeader(ListMembers, {}, controller);
+    const found = members!.find(({ id }) => memberIdOf(id!) === memberId);
     if (found === undefined) throw etcdError("memberNotFound");
-    return found.id;
+    return found.id!;
   }
 
-  #toResponse({ members }: MemberList): Header & { members: etcdserverpb.Member.$Properties[] } {
-    return {
-      header: this.#store.header(0),
-      members: members.map((member) => this.#describe(member)),
-    };
-  }
-
-  #describe({ id, role, addresses, reachable }: ClusterMember): etcdserverpb.Member.$Properties {
-    const member = {
-      ID: memberIdOf(id),
-      peerURLs: addresses.map((address) => `http://${address}`),
-      isLearner: role === "learner",
-    };
-    // As in etcd, omit the client URLs of a member that has not started, so that clients don't connect to it.
-    if (role === "learner" && reachable !== true) return member;
-    const clientURLs = addresses.map((address) => this.#store.clientUrlOf(address));
-    return { ...member, name: `node${id}`, clientURLs };
+  #toResponse({ members }: Members) {
+    const described = members!.map(({ id, role, addresses, reachable }): pb.Member.$Properties => {
+      const isLearner = role === Role.LEARNER;
+      const peerURLs = addresses!.map((address) => `http://${address}`);
+      const member = { ID: memberIdOf(id!), peerURLs, isLearner };
+      // As in etcd, omit the client URLs of a member that has not started, so that clients don't connect to it.
+      if (isLearner && reachable !== true) return member;
+      return { ...member, name: `node${id}`, clientURLs: addresses!.map(this.#getClientUrl) };
+    });
+    described.sort((a, b) => Number(a.ID! - b.ID!));
+    return { header: this.#backend.header(0), members: described };
   }
 }
 
 /** @throws RpcError unless the URL has the form `http(s)://host:port`. */
-function addressIn(url: string): string {
+function parsePeerUrl(url: string): string {
   const [, address = ""] = /^https?:\/\/([^/]+)$/.exec(url) ?? [];
   if (parseAddress(address) === null) throw etcdError("badUrls");
   return address;

@@ -1,7 +1,14 @@
 /** etcd's errors. Clients match on the message text, so it must be identical to etcd's. */
-import { ClerkError, type ClerkErrorCode } from "../../clerk/errors.js";
+import { Outcome } from "../../proto/keyValue.js";
 import { RpcError, RpcStatus, statusName, withoutStack } from "../../rpc/api/status.js";
+import type { MprpcController } from "../../rpc/mprpcController.js";
 import { noCertificateText } from "../access/clients.js";
+import {
+  StoreError,
+  type StoreCallback,
+  type StoreErrorReason,
+  type StoreReply,
+} from "../store.js";
 
 const errors = {
   emptyKey: [RpcStatus.INVALID_ARGUMENT, "key is not provided"],
@@ -20,6 +27,10 @@ const errors = {
   requestTooLarge: [RpcStatus.INVALID_ARGUMENT, "request is too large"],
   tooManyRequests: [RpcStatus.RESOURCE_EXHAUSTED, "too many requests"],
   timeout: [RpcStatus.UNAVAILABLE, "request timed out"],
+  leaderChanged: [
+    RpcStatus.UNAVAILABLE,
+    "request timed out, possibly due to previous leader failure",
+  ],
   noLeader: [RpcStatus.UNAVAILABLE, "no leader"],
   stopped: [RpcStatus.UNAVAILABLE, "server stopped"],
   permissionDenied: [RpcStatus.PERMISSION_DENIED, "permission denied"],
@@ -43,6 +54,21 @@ const errors = {
   badTransferee: [RpcStatus.FAILED_PRECONDITION, "bad leader transferee"],
   transferTimeout: [RpcStatus.UNKNOWN, "request timed out, leader transfer took too long"],
   invalidToken: [RpcStatus.UNAUTHENTICATED, "invalid auth token"],
+
+  // etcd has no such limits.
+  tooManyKeys: [
+    RpcStatus.RESOURCE_EXHAUSTED,
+    "request visits too many keys: use smaller ranges, or raise maxKeysPerRequest",
+  ],
+  resultTooLarge: [
+    RpcStatus.RESOURCE_EXHAUSTED,
+    "response is too large: paginate with a limit, or raise maxResultBytes",
+  ],
+  // Not a status that clients retry, or take to mean that nothing was written.
+  resultsLost: [
+    RpcStatus.UNKNOWN,
+    "the write was applied, but this node lacked the memory (maxResultBytes) or the history to return its results",
+  ],
 } as const;
 
 export type EtcdErrorName = keyof typeof errors;
@@ -52,21 +78,72 @@ export function etcdError(name: EtcdErrorName, cause?: unknown): RpcError {
   return withoutStack(() => new RpcError(status, `etcdserver: ${text}`, { cause }));
 }
 
-const ofClerk: Partial<Record<ClerkErrorCode, EtcdErrorName>> = {
-  TOO_LARGE: "requestTooLarge",
-  VALUE_TOO_LARGE: "requestTooLarge",
-  STORE_FULL: "noSpace",
-  LEASE_NOT_FOUND: "leaseNotFound",
-  LEASE_EXISTS: "leaseExists",
-  COMPACTED: "compacted",
-  FUTURE_REVISION: "futureRevision",
-  QUEUE_FULL: "tooManyRequests",
-  PERMISSION_DENIED: "permissionDenied",
-  UNREACHABLE: "timeout",
-  TIMEOUT: "timeout",
-  SESSION_EXPIRED: "timeout",
-  CLOSED: "stopped",
+/** Null keeps the store's status and message, which names the limit or the cause. */
+const errorsByReason: Readonly<Record<StoreErrorReason, EtcdErrorName | null>> = {
+  invalid: null,
+  tooLarge: "requestTooLarge",
+  unauthenticated: "userEmpty",
+  denied: "permissionDenied",
+  overloaded: null,
+  storageFull: "noSpace",
+  unsupported: null,
+  notLeader: "noLeader",
+  timeout: "timeout",
+  leaderChanged: "leaderChanged",
+  unavailable: null,
+  canceled: null,
+  internal: null,
 };
+
+const errorsByOutcome: Readonly<Record<Outcome, EtcdErrorName | null>> = {
+  [Outcome.ok]: null,
+  [Outcome.comparedFalse]: null,
+  [Outcome.valueTooLarge]: "requestTooLarge",
+  [Outcome.leaseNotFound]: "leaseNotFound",
+  [Outcome.leaseExists]: "leaseExists",
+  [Outcome.compacted]: "compacted",
+  [Outcome.futureRevision]: "futureRevision",
+  [Outcome.tooManyKeys]: "tooManyKeys",
+  [Outcome.keyNotFound]: "keyNotFound",
+  [Outcome.resultTooLarge]: "resultTooLarge",
+  // No etcd request has these outcomes.
+  [Outcome.denied]: "permissionDenied",
+  [Outcome.wrongLeader]: "noLeader",
+  [Outcome.sessionExpired]: "timeout",
+  [Outcome.notANumber]: "valueProvided",
+};
+
+export function toEtcdError(error: StoreError, controller?: MprpcController): RpcError {
+  const { reason, status, message, cause } = error;
+  // Clients reauthenticate only on this error, for example after a password reset.
+  if (reason === "unauthenticated" && controller?.origin.principal !== undefined)
+    return etcdError("invalidToken");
+  const name = message === noCertificateText ? null : errorsByReason[reason];
+  if (name !== null) return etcdError(name);
+  return withoutStack(() => new RpcError(status, `etcdserver: ${message}`, { cause }));
+}
+
+/** Returns the etcd error for a store reply, or null if the request succeeded and has its results. */
+export function findError(reply: object, controller: MprpcController): RpcError | null {
+  if (reply instanceof StoreError) return toEtcdError(reply, controller);
+  const { outcome = Outcome.ok, results } = reply as Partial<StoreReply>;
+  const name = results === null ? "resultsLost" : errorsByOutcome[outcome];
+  return name === null ? null : etcdError(name);
+}
+
+/** Adapts a store call to a promise that rejects with an etcd error. */
+export function callStore<Reply extends object>(
+  controller: MprpcController,
+  call: (done: StoreCallback<Reply>) => void,
+): Promise<Reply> {
+  return new Promise((resolve, reject) =>
+    call((reply) => {
+      const error = findError(reply, controller);
+      if (error === null) resolve(reply as Reply);
+      else reject(error);
+    }),
+  );
+}
 
 /** Creates the error for an etcd feature that this store does not implement. */
 export function unsupported(text: string): RpcError {
@@ -84,15 +161,6 @@ export function errorOfInnerClient(error: unknown): unknown {
 
 const passedOn = new Set<RpcStatus>([RpcStatus.UNAVAILABLE, RpcStatus.CANCELLED]);
 
-/** Converts a ClerkError to the corresponding etcd error. Other errors pass through. */
-export function toEtcdError(error: unknown): unknown {
-  if (!(error instanceof ClerkError)) return error;
-  const name = ofClerk[error.code];
-  if (name !== undefined) return etcdError(name, error);
-  const status = error.code === "CANCELLED" ? RpcStatus.CANCELLED : RpcStatus.FAILED_PRECONDITION;
-  return new RpcError(status, `etcdserver: ${error.message}`, { cause: error });
-}
-
 /**
  * Formats a watch's cancel reason the way grpc-go prints errors. Clients match on this text to detect an invalid token,
  * then reauthenticate and retry the watch.
@@ -105,13 +173,5 @@ export function cancelReasonOf({ status, message }: RpcError): string {
 
 /** Creates the etcd error for a request that the store rejected as unauthorized or invalid. */
 export function rejectionError(status: RpcStatus, text: string): RpcError {
-  if (status === RpcStatus.PERMISSION_DENIED) return etcdError("permissionDenied");
-  // etcd has no equivalent of the missing certificate error, so keep its explanation.
-  if (status === RpcStatus.UNAUTHENTICATED && text !== noCertificateText)
-    return etcdError("userEmpty");
-  return new RpcError(status, `etcdserver: ${text}`);
-}
-
-export function throwEtcdError(error: unknown): never {
-  throw toEtcdError(error);
+  return toEtcdError(StoreError.from({ status, text }));
 }

@@ -1,22 +1,14 @@
 import { lookup } from "node:dns/promises";
-import { Calls } from "../../clerk/calls/calls.js";
-import { NodeTable, type ClerkNode } from "../../clerk/calls/nodeTable.js";
-import { clerkDefaults } from "../../clerk/options.js";
-import { RaftServerRpcUtil } from "../../clerk/raftServerRpcUtil.js";
 import { formatAddress, parseAddress } from "../../lib/address.js";
+import { MiB } from "../../lib/bytes.js";
 import { ConfigError } from "../../lib/configError.js";
-import { realEnvironment } from "../../lib/environment.js";
 import type { Logger } from "../../lib/logger.js";
 import type { Raft } from "../../raft/raft.js";
 import { createCallErrorLogger } from "../../raft/transport/throttledLog.js";
-import type { MethodDescriptor } from "../../rpc/api/service.js";
-import { RpcStatus } from "../../rpc/api/status.js";
-import type { MprpcController } from "../../rpc/mprpcController.js";
 import { GrpcServer } from "../../rpc/grpc/index.js";
-import { rpcDefaults, type RpcOptions } from "../../rpc/options.js";
+import { type RpcOptions } from "../../rpc/options.js";
 import { traceService } from "../../rpc/tracing.js";
 import { RpcProvider, type ProviderLoad } from "../../rpc/rpcProvider.js";
-import { MprpcChannel, type MprpcChannelOptions } from "../../rpc/mprpcChannel.js";
 import type { KvServer } from "../kvServer.js";
 import { nodeDefaults, type NodeOptions } from "../options.js";
 import type { NodeSecurity } from "../process/nodeSecurity.js";
@@ -27,7 +19,6 @@ import { ElectionService } from "./electionService.js";
 import { KvService } from "./kvService.js";
 import { LeaderCheck } from "./leaderCheck.js";
 import { LeaseService } from "./leaseService.js";
-import { LocalNode, OwnCluster } from "./localCalls.js";
 import { LockService } from "./lockService.js";
 import { MaintenanceService } from "./maintenanceService.js";
 import { Store } from "./store.js";
@@ -44,35 +35,28 @@ export interface EtcdPortConfig {
   readonly raft: Raft;
   readonly kvServer: KvServer;
   readonly getSecret: () => string | undefined;
-  /** This node's peer address. */
-  readonly address: ClerkNode;
-  /** TLS settings and credentials for connections to peers. */
-  readonly channel: Pick<MprpcChannelOptions, "tls" | "credentials">;
+  /** The node's main port. */
+  readonly nodePort: number;
 }
 
 /** Serves the etcd API on a separate port, as an adapter over the key-value store. */
 export class EtcdPort {
   readonly #config: EtcdPortConfig;
-  readonly #calls: Calls;
   readonly #provider: RpcProvider;
   readonly #server: GrpcServer;
 
   private constructor(config: EtcdPortConfig) {
     this.#config = config;
-    this.#calls = callsOf(config);
     const { raft, kvServer, getSecret } = config;
     const tokens = new Tokens(getSecret);
     const clientUrlOf = (address: string): string => this.#clientUrlOf(address);
     const { rpc, security, log } = config;
-    const store = new Store({
-      raft,
-      kvServer,
-      calls: this.#calls,
-      clientUrlOf,
-    });
+    const store = new Store(raft, kvServer);
     const tls = security.serverTls;
     const provider = new RpcProvider({
       ...rpc,
+      // The store limits the results. A reply adds only their framing.
+      maxReplyBytes: kvServer.options.maxResultBytes + MiB,
       ...(tls && { tls }),
       authenticate: createEtcdAuthenticator(kvServer.access, tokens),
       sharesLimitsWith: config.nodeProvider,
@@ -82,7 +66,7 @@ export class EtcdPort {
       new KvService(store),
       new WatchService(store),
       new LeaseService(store),
-      new ClusterService(store),
+      new ClusterService(store, clientUrlOf),
       new MaintenanceService(store),
       new AuthService(store, tokens),
       new LockService(store),
@@ -104,8 +88,8 @@ export class EtcdPort {
    *   TLS.
    */
   static async open(config: EtcdPortConfig): Promise<EtcdPort> {
-    const { options, address, security, log, raft } = config;
-    const { host, port } = await resolveEtcdAddress(options, address.port, security);
+    const { options, nodePort, security, log, raft } = config;
+    const { host, port } = await resolveEtcdAddress(options, nodePort, security);
     const etcdPort = new EtcdPort(config);
     await etcdPort.#server.listen(host, port);
     const url = etcdPort.#clientUrl(host, port);
@@ -115,7 +99,6 @@ export class EtcdPort {
 
   async stop(graceMs: number): Promise<void> {
     await this.#server.close(graceMs);
-    this.#calls.close();
   }
 
   /** Derives a member's client URL, assuming that all nodes use the same `etcdPort` setting. */
@@ -152,38 +135,4 @@ export async function resolveEtcdAddress(
 function etcdPortOf(options: Partial<NodeOptions>, port: number): number {
   const { etcdPort } = { ...nodeDefaults, ...options };
   return etcdPort < 0 ? port + 2000 : etcdPort;
-}
-
-/**
- * Makes UNAUTHENTICATED retryable. After a cluster key rotation, the leader rejects and closes connections that were
- * authenticated with the old key, but a new connection will succeed.
- */
-class NodeChannel extends MprpcChannel {
-  override callMethod<Req, Res>(
-    method: MethodDescriptor<Req, Res>,
-    controller: MprpcController,
-    request: Req,
-    done: (response: Res | null) => void,
-  ): void {
-    super.callMethod(method, controller, request, (response) => {
-      if (controller.status === RpcStatus.UNAUTHENTICATED) {
-        const text = controller.errorText();
-        controller.clearFailure();
-        controller.setFailed(text, RpcStatus.UNAVAILABLE);
-      }
-      done(response);
-    });
-  }
-}
-
-/** Creates the client that forwards calls to the leader, in-process if this node is the leader. */
-function callsOf({ kvServer, address, channel }: EtcdPortConfig): Calls {
-  const ownAddress = formatAddress(address.host, address.port);
-  const connect = (addresses: () => readonly ClerkNode[]): RaftServerRpcUtil => {
-    if (addresses()[0] === address) return new LocalNode(ownAddress, kvServer.services);
-    const remote = new NodeChannel({ ...channel, addresses });
-    return new RaftServerRpcUtil(() => formatAddress(remote.host, remote.port), remote);
-  };
-  const table = new NodeTable([address], connect, undefined, new OwnCluster());
-  return new Calls(table, clerkDefaults, rpcDefaults, realEnvironment);
 }

@@ -1,171 +1,107 @@
-import { existence, OperationKind, Outcome } from "../../proto/keyValue.js";
-import { noBytes } from "../../lib/bytes.js";
-import {
-  withMethods,
-  type MethodDescriptor,
-  type ServiceDescriptor,
-} from "../../rpc/api/service.js";
-import type { MprpcController } from "../../rpc/mprpcController.js";
+import { OperationKind, Outcome, type KvOperation, type Txn } from "../../proto/keyValue.js";
+import { none } from "../../proto/keyValueParts.js";
+import { createOperation } from "../../proto/writeRequestCodec.js";
+import type { MethodDescriptor, RpcService } from "../../rpc/api/service.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
-import { etcdError } from "./errors.js";
+import type { MprpcController } from "../../rpc/mprpcController.js";
+import type { ResultOptions, StoreCallback, StoreReply } from "../store.js";
+import { etcdError, findError } from "./errors.js";
 import type { etcdserverpb } from "./gen/messages.js";
-import {
-  KV,
-  KVDescriptor,
-  KVMethods,
-  PutResponseCodec,
-  RangeResponseCodec,
-} from "./gen/services.js";
-import { isOneKey, quickly, QuickResponse } from "./quickResponse.js";
-import { keyValueOf } from "./keyValue.js";
-import { checkRange, numberOf, readRange } from "./ranges.js";
+import { KVDescriptor } from "./gen/services.js";
+import { numberOf } from "./ranges.js";
+import { toDelete, toPut, toRead, toTxn } from "./requests.js";
+import { keyValueFormat, withEncodedResponses, writeResult, writeTxnResult } from "./responses.js";
+import type { Response } from "./responses.js";
 import type { Store } from "./store.js";
-import { checkTransaction, runTransaction } from "./transactions.js";
-import {
-  checkDelete,
-  checkLease,
-  checkPut,
-  isPlain,
-  deleteOperation,
-  keepsSomething,
-  putOperation,
-  type TxnRequest,
-} from "./writes.js";
 
-const descriptor = withMethods(KVDescriptor, [
-  { ...KVMethods.Put, response: quickly(PutResponseCodec) },
-  { ...KVMethods.Range, response: quickly(RangeResponseCodec) },
-]);
+type Done = (response: Response | null) => void;
 
-type PutRequest = etcdserverpb.PutRequest;
+const linearizable: ResultOptions = { format: keyValueFormat };
+const serializable: ResultOptions = { format: keyValueFormat, stale: true };
 
-/** Implements etcd's `KV` service. */
-export class KvService extends KV {
-  /** Responses may reference values in the store without copying them. */
-  readonly borrowsBytes = true;
-  readonly #store: Store;
+/** Implements etcd's `KV` service. Each request is one call to the store, and allocates no promise. */
+export class KvService implements RpcService {
+  readonly descriptor = withEncodedResponses(KVDescriptor);
+  readonly #backend: Store;
 
-  constructor(store: Store) {
-    super();
-    this.#store = store;
+  constructor(backend: Store) {
+    this.#backend = backend;
   }
 
-  override get descriptor(): ServiceDescriptor {
-    return descriptor;
-  }
-
-  /** Fast path for single-key puts and gets, which avoids allocating promises and response objects. */
-  override callMethod(
-    method: MethodDescriptor,
+  callMethod(
+    { name }: MethodDescriptor,
     controller: MprpcController,
     request: unknown,
-    done: (response: unknown) => void,
+    done: Done,
   ): void {
-    if (method.name === "Put" && this.#putAtLeader(request as PutRequest, controller, done)) return;
-    const range = request as etcdserverpb.RangeRequest;
-    if (method.name !== "Range" || !isOneKey(range))
-      return super.callMethod(method, controller, request, (response) => {
-        this.#store.largeReads.end(controller);
-        done(response);
-      });
-    const read = { key: range.key, end: noBytes };
-    this.#store.readKey(read, controller, (found) => {
-      if (found === null) {
-        // The slow path waits for a leader, and reports a failure with etcd's error text.
-        controller.clearFailure();
-        return super.callMethod(method, controller, request, done);
+    switch (name) {
+      case "Range":
+        return this.#range(request as etcdserverpb.RangeRequest, controller, done);
+      case "Put":
+        return this.#write(toPut(request as etcdserverpb.PutRequest), controller, done);
+      case "DeleteRange":
+        return this.#write(toDelete(request as etcdserverpb.DeleteRangeRequest), controller, done);
+      case "Txn":
+        return this.#txn(request as etcdserverpb.TxnRequest, controller, done);
+      default:
+        return this.#compact(request as etcdserverpb.CompactionRequest, controller, done);
+    }
+  }
+
+  /** Only the latest etcd versions have `RangeStream`, and clients work without it. */
+  callStream({ name }: MethodDescriptor): never {
+    throw new RpcError(RpcStatus.UNIMPLEMENTED, `unknown method ${name}`);
+  }
+
+  #range(request: etcdserverpb.RangeRequest, controller: MprpcController, done: Done): void {
+    const stale = request.serializable;
+    // The header has the latest revision even if an older one is read, so only the read itself names that.
+    const read = { reads: [toRead(request)], revision: 0, stale, anyNode: true, maxAgeMs: 0 };
+    const respond = this.#respond(OperationKind.read, controller, done);
+    this.#backend.store.range(read, controller, linearizable, respond);
+  }
+
+  #write(operation: KvOperation, controller: MprpcController, done: Done): void {
+    const txn = { compares: none, operations: [operation], otherwise: none };
+    const respond = this.#respond(operation.kind, controller, done);
+    this.#backend.store.txn(txn, controller, linearizable, respond);
+  }
+
+  #txn(request: etcdserverpb.TxnRequest, controller: MprpcController, done: Done): void {
+    const { txn, stale } = toTxn(request);
+    const options = stale ? serializable : linearizable;
+    this.#backend.store.txn(txn, controller, options, this.#respond(txn, controller, done));
+  }
+
+  #compact(request: etcdserverpb.CompactionRequest, controller: MprpcController, done: Done): void {
+    const number = numberOf(request.revision);
+    if (number > 0)
+      return this.#write({ ...createOperation(OperationKind.compact), number }, controller, done);
+    // etcd accepts a revision of 0 or less until the first compaction.
+    const { compactedRevision, revision } = this.#backend.kvServer.machine.data;
+    if (compactedRevision > 0) throw etcdError("compacted");
+    done((writer) => this.#backend.writeHeader(writer, revision));
+  }
+
+  /** @param request the transaction, or the kind of a standalone operation. */
+  #respond(
+    request: Txn | OperationKind,
+    controller: MprpcController,
+    done: Done,
+  ): StoreCallback<StoreReply> {
+    return (reply) => {
+      const error = findError(reply, controller);
+      if (error !== null) {
+        controller.setThrown(error);
+        return done(null);
       }
-      done(new QuickResponse(this.#store, this.#store.revision, found));
-    });
-  }
-
-  /** Returns false, without side effects, if the put does not qualify for the fast path. */
-  #putAtLeader(
-    request: PutRequest,
-    controller: MprpcController,
-    done: (response: unknown) => void,
-  ): boolean {
-    if (!isPlain(request)) return false;
-    return this.#store.putAtLeader(request.key, request.value, controller, (revision) =>
-      done(revision > 0 ? new QuickResponse(this.#store, revision) : null),
-    );
-  }
-
-  override async Range(
-    request: etcdserverpb.RangeRequest,
-    controller: MprpcController,
-  ): Promise<etcdserverpb.RangeResponse.$Properties> {
-    checkRange(request);
-    return readRange(this.#store, request, controller);
-  }
-
-  /** Only the latest etcd versions have this method, and clients work without it. */
-  override RangeStream(): never {
-    throw new RpcError(RpcStatus.UNIMPLEMENTED, "unknown method RangeStream");
-  }
-
-  override async Put(
-    request: PutRequest,
-    controller: MprpcController,
-  ): Promise<etcdserverpb.PutResponse.$Properties> {
-    checkPut(request);
-    const operations = [putOperation(request)];
-    const compares = keepsSomething(request) ? [existence(request.key)] : [];
-    const reply = await this.#store.write({ compares, operations }, controller);
-    if (reply.outcome === Outcome.comparedFalse) {
-      // etcd reports a missing lease before a missing key.
-      await checkLease(this.#store, request, controller);
-      throw etcdError("keyNotFound");
-    }
-    const [previous] = reply.results[0]?.entries ?? [];
-    if (previous === undefined)
-      return new QuickResponse(this.#store, reply.revision) as Partial<etcdserverpb.PutResponse>;
-    return { header: this.#store.header(reply.revision), prev_kv: keyValueOf(previous) };
-  }
-
-  override async DeleteRange(
-    request: etcdserverpb.DeleteRangeRequest,
-    controller: MprpcController,
-  ): Promise<etcdserverpb.DeleteRangeResponse.$Properties> {
-    checkDelete(request);
-    const operation = deleteOperation(request);
-    const reply = await this.#store.write({ operations: [operation] }, controller);
-    const [result] = reply.results;
-    if (result === undefined) throw etcdError("timeout");
-    const entries = result.more
-      ? await this.#store.readRest(operation, result.entries, reply.revision - 1, controller)
-      : result.entries;
-    return {
-      header: this.#store.header(reply.revision),
-      deleted: BigInt(result.count),
-      prev_kvs: entries.map(keyValueOf),
+      const { outcome, revision, results } = reply as StoreReply;
+      done((writer) => {
+        this.#backend.writeHeader(writer, revision);
+        if (typeof request === "number") return writeResult(writer, request, results![0]);
+        const succeeded = outcome === Outcome.ok;
+        writeTxnResult(writer, request, { succeeded, results: results!, revision });
+      });
     };
-  }
-
-  override async Txn(
-    request: etcdserverpb.TxnRequest,
-    controller: MprpcController,
-  ): Promise<etcdserverpb.TxnResponse.$Properties> {
-    const decoded = request as TxnRequest;
-    checkTransaction(decoded);
-    return runTransaction(this.#store, decoded, controller);
-  }
-
-  override async Compact(
-    { revision }: etcdserverpb.CompactionRequest,
-    controller: MprpcController,
-  ): Promise<etcdserverpb.CompactionResponse.$Properties> {
-    const number = numberOf(revision);
-    if (number <= 0) {
-      // etcd accepts a revision of 0 or less until the first compaction.
-      const { floor, changesFloor } = this.#store.kvServer.machine.data;
-      if (floor > changesFloor) throw etcdError("compacted");
-      return { header: this.#store.header() };
-    }
-    const reply = await this.#store.write(
-      { operations: [{ kind: OperationKind.compact, number }] },
-      controller,
-    );
-    return { header: this.#store.header(reply.revision) };
   }
 }

@@ -1,100 +1,147 @@
-import { OperationKind } from "../../proto/keyValue.js";
+import { setImmediate as nextTick } from "node:timers/promises";
+import { OperationKind, type KvOperation } from "../../proto/keyValue.js";
+import type { Init } from "../../proto/keyValueCodecs.js";
+import { replicated } from "../../proto/limits.js";
+import { tag } from "../../rpc/api/handCodec.js";
+import type { ServiceDescriptor } from "../../rpc/api/service.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { etcdError } from "./errors.js";
-import type { etcdserverpb } from "./gen/messages.js";
-import { Lease } from "./gen/services.js";
+import type { EntryFormat, LeaseReply, StoreReply } from "../store.js";
+import { callStore, etcdError } from "./errors.js";
+import type { etcdserverpb as pb } from "./gen/messages.js";
+import { Lease, LeaseDescriptor } from "./gen/services.js";
 import { leaseIdBytes, leaseIdOf, leaseNumberOf, newLeaseNumber } from "./leaseIds.js";
 import { numberOf } from "./ranges.js";
+import { keyValueFormat, withEncodedResponses, type Response } from "./responses.js";
 import type { Store } from "./store.js";
 
 /** etcd's default TTL limits. */
 const minTtlSeconds = 2;
 const maxTtlSeconds = 9_000_000_000;
 
+const descriptor = withEncodedResponses(LeaseDescriptor);
+
+/** Writes `LeaseTimeToLiveResponse.keys`. */
+const keyFormat: EntryFormat = ({ key }, writer) => void writer.uint32(tag.bytes5).bytes(key);
+
+/** Writes `LeaseLeasesResponse.leases`. Omits Clerk leases, whose IDs are longer than etcd's. */
+const leaseFormat: EntryFormat = ({ lease }, writer) => {
+  if (lease.length !== leaseIdBytes) return;
+  writer.uint32(tag.bytes2).fork().uint32(tag.varint1).bigInt64(leaseNumberOf(lease)).ldelim();
+};
+
 /** Implements etcd's `Lease` service. */
 export class LeaseService extends Lease {
-  readonly #store: Store;
+  readonly #backend: Store;
 
-  constructor(store: Store) {
+  constructor(backend: Store) {
     super();
-    this.#store = store;
+    this.#backend = backend;
   }
 
-  override async LeaseGrant(
-    request: etcdserverpb.LeaseGrantRequest,
-    controller: MprpcController,
-  ): Promise<etcdserverpb.LeaseGrantResponse.$Properties> {
-    const requested = numberOf(request.TTL);
-    if (requested > maxTtlSeconds) throw etcdError("ttlTooLarge");
-    const seconds = Math.max(minTtlSeconds, requested);
-    const id = request.ID === 0n ? newLeaseNumber() : request.ID;
+  override get descriptor(): ServiceDescriptor {
+    return descriptor;
+  }
+
+  override async LeaseGrant({ ID, TTL }: pb.LeaseGrantRequest, controller: MprpcController) {
+    if (TTL > maxTtlSeconds) throw etcdError("ttlTooLarge");
+    const seconds = Math.max(minTtlSeconds, numberOf(TTL));
+    const id = ID === 0n ? newLeaseNumber() : ID;
     const grant = { kind: OperationKind.grant, lease: leaseIdOf(id), ttlMs: seconds * 1000 };
-    const { revision } = await this.#store.write({ operations: [grant] }, controller);
-    return { header: this.#store.header(revision), ID: id, TTL: BigInt(seconds) };
+    return { header: await this.#write(grant, controller), ID: id, TTL: BigInt(seconds) };
   }
 
-  override async LeaseRevoke(
-    { ID }: etcdserverpb.LeaseRevokeRequest,
-    controller: MprpcController,
-  ): Promise<etcdserverpb.LeaseRevokeResponse.$Properties> {
-    const lease = leaseIdOf(ID);
-    await this.#store.catchUp(controller);
-    if (ID === 0n || this.#leases.find(lease) === 0) throw etcdError("leaseNotFound");
-    const revoke = { kind: OperationKind.revoke, lease };
-    const { revision } = await this.#store.write({ operations: [revoke] }, controller);
-    return { header: this.#store.header(revision) };
+  override async LeaseRevoke({ ID }: pb.LeaseRevokeRequest, controller: MprpcController) {
+    if (ID === 0n) throw etcdError("leaseNotFound");
+    const revoke = { kind: OperationKind.revoke, lease: leaseIdOf(ID), mustExist: true };
+    return { header: await this.#write(revoke, controller) };
   }
 
-  /** An expired lease is reported with a TTL of 0, not as an error. */
+  /** A client renews all its leases over one stream, so the requests that are waiting share a log entry. */
   override async *LeaseKeepAlive(
-    requests: AsyncIterable<etcdserverpb.LeaseKeepAliveRequest>,
+    requests: AsyncIterable<pb.LeaseKeepAliveRequest>,
     controller: MprpcController,
-  ): AsyncGenerator<etcdserverpb.LeaseKeepAliveResponse.$Properties, void, undefined> {
-    for await (const { ID } of requests) {
-      const [ttlMs] = ID === 0n ? [0] : await this.#store.keepAlive([leaseIdOf(ID)], controller);
-      yield { header: this.#store.header(), ID, TTL: BigInt(Math.floor(ttlMs! / 1000)) };
+  ) {
+    for await (const batch of readBatches(requests, replicated.maxRequestItems)) {
+      const ids = batch.map(({ ID }) => ID);
+      const lifetimes = await this.#keepAlive(ids, false, controller);
+      for (const ID of ids)
+        yield { header: this.#backend.header(), ID, TTL: toSeconds(lifetimes.get(ID) ?? 0) };
     }
   }
 
   override async LeaseTimeToLive(
-    { ID, keys }: etcdserverpb.LeaseTimeToLiveRequest,
+    { ID, keys }: pb.LeaseTimeToLiveRequest,
     controller: MprpcController,
-  ): Promise<etcdserverpb.LeaseTimeToLiveResponse.$Properties> {
-    const id = leaseIdOf(ID);
-    const [leftMs] = ID === 0n ? [0] : await this.#store.keepAlive([id], controller, true);
-    await this.#store.catchUp(controller);
-    const lease = this.#leases.find(id);
-    const header = this.#store.header();
-    if (leftMs === 0 || lease === 0) return { header, ID, TTL: -1n };
-    const { data } = this.#store.kvServer.machine;
-    const found = keys
-      ? Array.from(this.#leases.getKeys(lease, data), (key) => Uint8Array.from(key))
-      : [];
-    // Renewing a lease requires write permission on its keys, but listing them requires read permission.
-    if (keys) this.#store.mustRead(found, controller);
-    return {
-      header,
-      ID,
-      TTL: BigInt(Math.floor(leftMs! / 1000)),
-      grantedTTL: BigInt(Math.round(this.#leases.ttlMs(lease) / 1000)),
-      keys: found,
+  ) {
+    const leftMs = (await this.#keepAlive([ID], true, controller)).get(ID) ?? 0;
+    if (leftMs === 0) return { header: this.#backend.header(), ID, TTL: -1n };
+    const reply = await callStore<LeaseReply>(controller, (done) =>
+      this.#backend.store.readLease(leaseIdOf(ID), keys, controller, { format: keyFormat }, done),
+    );
+    if (reply.ttlMs === 0) return { header: this.#backend.header(), ID, TTL: -1n };
+    return this.#toResponse(reply, (writer) => {
+      writer
+        .uint32(tag.varint2)
+        .bigInt64(ID)
+        .field(tag.varint3, Math.floor(leftMs / 1000));
+      writer.field(tag.varint4, Math.round(reply.ttlMs / 1000));
+    });
+  }
+
+  override async LeaseLeases(_request: pb.LeaseLeasesRequest, controller: MprpcController) {
+    const reply = await callStore<StoreReply>(controller, (done) =>
+      this.#backend.store.listLeases(controller, { format: leaseFormat }, done),
+    );
+    return this.#toResponse(reply);
+  }
+
+  async #write(operation: Init<KvOperation>, controller: MprpcController) {
+    const { revision } = await callStore<StoreReply>(controller, (done) =>
+      this.#backend.store.txn(
+        { operations: [operation] },
+        controller,
+        { format: keyValueFormat },
+        done,
+      ),
+    );
+    return this.#backend.header(revision);
+  }
+
+  /** Returns each lease's lifetime in ms, which is 0 or missing if it does not exist. */
+  async #keepAlive(all: readonly bigint[], queryOnly: boolean, controller: MprpcController) {
+    const ids = all.filter((id) => id !== 0n);
+    const request = { leases: ids.map(leaseIdOf), queryOnly };
+    const ttlMs = await callStore<readonly number[]>(controller, (done) =>
+      this.#backend.store.keepAlive(request, controller, {}, done),
+    );
+    return new Map(ids.map((id, at) => [id, ttlMs[at]!]));
+  }
+
+  #toResponse({ revision, results }: StoreReply, writeFields?: Response): object {
+    const response: Response = (writer) => {
+      this.#backend.writeHeader(writer, revision);
+      writeFields?.(writer);
+      for (const chunk of results![0]!.chunks) writer.borrowRaw(chunk);
     };
+    return response;
   }
+}
 
-  /** Omits Clerk leases, whose IDs are longer than 8 bytes. */
-  override async LeaseLeases(
-    _request: etcdserverpb.LeaseLeasesRequest,
-    controller: MprpcController,
-  ): Promise<etcdserverpb.LeaseLeasesResponse.$Properties> {
-    await this.#store.catchUp(controller);
-    const ids = Array.from(this.#leases.allShared(), (lease) => this.#leases.getId(lease));
-    const leases = ids
-      .filter((id) => id.length === leaseIdBytes)
-      .map((id) => ({ ID: leaseNumberOf(id) }));
-    return { header: this.#store.header(), leases };
-  }
+const toSeconds = (ms: number): bigint => BigInt(Math.floor(ms / 1000));
 
-  get #leases(): Store["kvServer"]["machine"]["leases"] {
-    return this.#store.kvServer.machine.leases;
+/** Groups the items that are available without waiting. */
+async function* readBatches<T>(items: AsyncIterable<T>, maxCount: number): AsyncGenerator<T[]> {
+  const iterator = items[Symbol.asyncIterator]();
+  let next = iterator.next();
+  while ((await next).done !== true) {
+    const batch: T[] = [];
+    const idle = nextTick();
+    let step: IteratorResult<T> | void = await next;
+    while (step !== undefined && step.done !== true && batch.length < maxCount) {
+      batch.push(step.value);
+      next = iterator.next();
+      step = await Promise.race([next, idle]);
+    }
+    yield batch;
   }
 }

@@ -1,10 +1,11 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { getRemainingRange, type RangeToRead } from "../../clerk/list.js";
-import { noBytes } from "../../lib/bytes.js";
+import { MiB, noBytes } from "../../lib/bytes.js";
 import { crc32c } from "../../lib/crc32c.js";
-import { endOfKeys, type KvEntry, type Result } from "../../proto/keyValue.js";
+import { endOfKeys, keyAfter } from "../../proto/keyValue.js";
+import { createRead } from "../../proto/keyValueParts.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { etcdError, unsupported } from "./errors.js";
+import { StoreError, type EntryFormat, type StoreReply } from "../store.js";
+import { callStore, etcdError, toEtcdError, unsupported } from "./errors.js";
 import { etcdserverpb } from "./gen/messages.js";
 import { Maintenance } from "./gen/services.js";
 import { numberOf } from "./ranges.js";
@@ -22,24 +23,21 @@ const pollMs = 5;
 
 /** Implements etcd's `Maintenance` service. */
 export class MaintenanceService extends Maintenance {
-  readonly #store: Store;
+  readonly #backend: Store;
 
-  constructor(store: Store) {
+  constructor(backend: Store) {
     super();
-    this.#store = store;
+    this.#backend = backend;
   }
 
   /** Database sizes leak information about all keys, so they require read permission on the whole keyspace. */
-  override Status(
-    _request: etcdserverpb.StatusRequest,
-    controller: MprpcController,
-  ): etcdserverpb.StatusResponse.$Properties {
-    const { raft, kvServer } = this.#store;
+  override Status(_request: object, controller: MprpcController) {
+    const { raft, kvServer } = this.#backend;
     const { commitIndex } = raft.status();
     const { dataBytes, data } = kvServer.machine;
-    const showsSizes = this.#store.readsAll(controller);
+    const showsSizes = kvServer.access.getUser(controller).read.isAll;
     return {
-      header: this.#store.header(),
+      header: this.#backend.header(),
       version: apiVersion,
       storageVersion: "3.5.0",
       dbSize: showsSizes ? BigInt(dataBytes + data.historyBytes) : 0n,
@@ -52,27 +50,21 @@ export class MaintenanceService extends Maintenance {
   }
 
   /** Only the NOSPACE alarm is supported. It clears automatically when space is freed. */
-  override Alarm({
-    action,
-    memberID,
-  }: etcdserverpb.AlarmRequest): etcdserverpb.AlarmResponse.$Properties {
-    const { machine, dataLimit } = this.#store.kvServer;
+  override Alarm({ action, memberID }: etcdserverpb.AlarmRequest) {
+    const { machine, dataLimit } = this.#backend.kvServer;
     if (action === AlarmAction.ACTIVATE) throw unsupported("activating an alarm manually");
-    const own = memberIdOf(this.#store.raft.id);
+    const own = memberIdOf(this.#backend.raft.id);
     const isFull = machine.dataBytes >= dataLimit.maxBytes && (memberID === 0n || memberID === own);
     const alarms = isFull ? [{ memberID: own, alarm: AlarmType.NOSPACE }] : [];
     return { alarms };
   }
 
   /** A no-op: the store has no database file to defragment. */
-  override Defragment(): etcdserverpb.DefragmentResponse.$Properties {
+  override Defragment() {
     return {};
   }
 
-  override Hash(
-    _request: etcdserverpb.HashRequest,
-    controller: MprpcController,
-  ): Promise<etcdserverpb.HashResponse.$Properties> {
+  override Hash(_request: object, controller: MprpcController) {
     return this.HashKV({ revision: 0n }, controller);
   }
 
@@ -80,20 +72,27 @@ export class MaintenanceService extends Maintenance {
   override async HashKV(
     { revision: requested }: etcdserverpb.HashKVRequest,
     controller: MprpcController,
-  ): Promise<etcdserverpb.HashKVResponse.$Properties> {
-    await this.#store.mustBeAdmin("HashKV", controller);
-    let revision = numberOf(requested);
-    let hash = hashOfNothing;
-    let range: RangeToRead | null = { key: noBytes, end: endOfKeys };
-    while (range !== null) {
-      const reply = await this.#store.read({ reads: [range], revision }, controller);
-      const [{ entries, more }] = reply.results as [Result];
+  ) {
+    await this.#requireAdmin("HashKV", controller);
+    let revision = Math.max(0, numberOf(requested));
+    let [hash, lastKey] = [hashOfNothing, noBytes];
+    // The store may restart a read, so the format only emits each entry's checksum.
+    const format: EntryFormat = ({ key, value, modRevision }, writer) => {
+      lastKey = Buffer.from(key);
+      writer.fixed32(crc32c(key)).fixed32(crc32c(value)).fixed64(modRevision);
+    };
+    for (let from = noBytes, more = true; more; from = keyAfter(lastKey)) {
+      const reads = [createRead(from, endOfKeys)];
+      const request = { reads, revision, stale: false, anyNode: true, maxAgeMs: 0 };
+      const reply = await callStore<StoreReply>(controller, (done) =>
+        this.#backend.store.range(request, controller, { format, maxPageBytes: 4 * MiB }, done),
+      );
+      for (const chunk of reply.results![0]!.chunks) hash = crc32c(chunk, 0, chunk.length, hash);
       ({ revision } = reply);
-      for (const entry of entries) hash = hashOf(entry, hash);
-      range = more ? getRemainingRange(range, entries) : null;
+      ({ more } = reply.results![0]!);
     }
-    const compact_revision = BigInt(this.#store.kvServer.machine.data.floor);
-    return { header: this.#store.header(), hash, compact_revision };
+    const compact_revision = BigInt(this.#backend.kvServer.machine.data.floor);
+    return { header: this.#backend.header(), hash, compact_revision };
   }
 
   override Snapshot(): never {
@@ -104,12 +103,12 @@ export class MaintenanceService extends Maintenance {
   override async MoveLeader(
     { targetID }: etcdserverpb.MoveLeaderRequest,
     controller: MprpcController,
-  ): Promise<etcdserverpb.MoveLeaderResponse.$Properties> {
-    await this.#store.mustBeAdmin("MoveLeader", controller);
-    const { raft } = this.#store;
+  ) {
+    await this.#requireAdmin("MoveLeader", controller);
+    const { raft } = this.#backend;
     if (!raft.getState().isLeader) throw etcdError("notLeader");
     const isTargetLeader = (): boolean => BigInt(raft.leaderHint) === targetID;
-    if (isTargetLeader()) return { header: this.#store.header() };
+    if (isTargetLeader()) return { header: this.#backend.header() };
     // ID 0 would map to node -1, which Raft interprets as any follower.
     if (targetID === 0n || !raft.transferLeadership(Number(targetID) - 1))
       throw etcdError("badTransferee");
@@ -120,16 +119,17 @@ export class MaintenanceService extends Maintenance {
       if (performance.now() > untilMs) throw etcdError("transferTimeout");
       await sleep(pollMs);
     }
-    return { header: this.#store.header() };
+    return { header: this.#backend.header() };
   }
 
   override Downgrade(): never {
     throw unsupported("Downgrade; see docs/upgrading.md");
   }
-}
 
-function hashOf({ key, value, modRevision }: KvEntry, seed: number): number {
-  const ofKey = crc32c(key, 0, key.length, seed);
-  const ofValue = crc32c(value, 0, value.length, ofKey);
-  return crc32c(Buffer.from(`${modRevision}`), 0, undefined, ofValue);
+  /** For the methods that act on this node itself. */
+  async #requireAdmin(method: string, controller: MprpcController): Promise<void> {
+    await this.#backend.catchUp();
+    const rejection = this.#backend.kvServer.access.authorizeAdmin(method, controller);
+    if (rejection !== null) throw toEtcdError(StoreError.from(rejection), controller);
+  }
 }

@@ -13,7 +13,6 @@ import {
 } from "../../proto/keyValue.js";
 import type { Init } from "../../proto/keyValueCodecs.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
-import type { Steps } from "../../clerk/calls/requests.js";
 import { readEvents } from "../watch/events.js";
 import { errorOfInnerClient } from "./errors.js";
 import { leaseIdOf, newLeaseNumber } from "./leaseIds.js";
@@ -89,13 +88,9 @@ export class EtcdWaitQueue {
   /** Returns the queue's entries, oldest first, and the revision `at` which they were read. */
   async entries(): Promise<{ at: number; entries: KvEntry[] }> {
     const range = prefixRange(this.#prefix);
-    const { results, revision } = await this.#store.read({ reads: [range] }, this.#controller);
-    const first = results[0]!.entries;
-    const all = results[0]!.more
-      ? await this.#store
-          .readRest(range, first, revision, this.#controller)
-          .finally(() => this.#store.largeReads.end(this.#controller))
-      : [...first];
+    const operations = [{ kind: OperationKind.read, read: range }];
+    const { results, revision } = await this.#store.write({ operations }, this.#controller);
+    const all = [...results[0]!.entries];
     return { at: revision, entries: all.sort((a, b) => a.createRevision - b.createRevision) };
   }
 
@@ -126,7 +121,7 @@ export class EtcdWaitQueue {
     return this.#write(steps);
   }
 
-  #write(steps: Steps): Promise<KvReply> {
+  #write(steps: Parameters<Store["write"]>[0]): Promise<KvReply> {
     return this.#store.write(steps, this.#controller).catch((error: unknown) => {
       throw errorOfInnerClient(error);
     });

@@ -276,7 +276,7 @@ export class KvNode {
   async #openEtcdPort(
     { bootstrap, settings, log }: NodeConfig,
     security: NodeSecurity,
-    { directory, handshake, tls }: Peers,
+    { directory }: Peers,
   ): Promise<void> {
     const { EtcdPort } = await import("../etcd/etcdPort.js");
     this.#etcdPort = await EtcdPort.open({
@@ -288,11 +288,7 @@ export class KvNode {
       raft: this.raft,
       kvServer: this.kvServer,
       getSecret: () => directory.secret,
-      address: { host: bootstrap.host, port: bootstrap.port },
-      channel: {
-        credentials: handshake.credentialsFor(null),
-        ...(tls && { tls }),
-      },
+      nodePort: bootstrap.port,
     });
   }
 

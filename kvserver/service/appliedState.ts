@@ -58,6 +58,8 @@ export class AppliedState {
   #lastTerm = 0;
   /** True while an entry is partly applied. */
   #isApplying = false;
+  /** Non-null while a job of `runBetweenEntries` is running. Call `resume` when it has finished. */
+  #pause: { resume: () => void } | null = null;
   #reads: PendingRead[] = [];
 
   constructor(config: AppliedStateConfig) {
@@ -99,9 +101,37 @@ export class AppliedState {
     else this.#reads.push({ index, serve });
   }
 
+  /**
+   * Runs a job that reads state without history, and applies no entries until it has finished. Returns false, without
+   * running it, while an entry, a snapshot or another such job is in progress.
+   */
+  runBetweenEntries<Result>(
+    job: Job<Result>,
+    done: (result: Result) => void,
+    fail: (error: unknown) => void,
+  ): boolean {
+    if (this.#isApplying || this.#pause !== null || this.#lastApplied === 0) return false;
+    const pause = { resume: (): void => {} };
+    this.#pause = pause;
+    const resumeAfter =
+      <T>(callback: (value: T) => void) =>
+      (value: T): void => {
+        this.#pause = null;
+        pause.resume();
+        callback(value);
+      };
+    this.#scheduler.run(job, urgent, resumeAfter(done), resumeAfter(fail));
+    return true;
+  }
+
   /** Applies messages in order. Returns a promise if it has to wait for a snapshot or a large transaction. */
   apply(batch: readonly ApplyMsg[], from = 0): void | Promise<void> {
     for (let i = from; i < batch.length; i++) {
+      const pause = this.#pause;
+      if (pause !== null)
+        return new Promise<void>((resolve) => (pause.resume = resolve)).then(() =>
+          this.apply(batch, i),
+        );
       const message = batch[i]!;
       const rest = message.commandValid
         ? this.#applyCommand(message)

@@ -6,7 +6,8 @@ import { listOperations } from "../op/operationRules.js";
 import { Evaluation } from "../state/evaluation.js";
 import { entryOverheadBytes } from "../state/rangeReader.js";
 import { Output, toEntry } from "../state/results.js";
-import type { ResultOptions, StoreReply } from "../store.js";
+import type { LeaseReply, ResultOptions, StoreReply } from "../store.js";
+import { readLeases, type LeaseQuery } from "./leaseReads.js";
 import type { PendingRequest } from "./pendingRequests.js";
 import type { Reservation, ResultMemory } from "./resultMemory.js";
 import type { ServiceParts } from "./serviceParts.js";
@@ -87,6 +88,35 @@ export class LocalReads {
         request.finish(StoreError.of("internal", "the read failed", { cause }));
       },
     );
+  }
+
+  readLeases(query: LeaseQuery, request: PendingRequest<LeaseReply>, options: ResultOptions): void {
+    const { state, access, memory, requests } = this.#config;
+    const { controller } = request;
+    const user = access.getUser(controller);
+    const reservation = memory.open(user.name);
+    const output = new Output(options.format, reservation.reserve);
+    const retry = (): void =>
+      requests.retry(request, () =>
+        output.isDropped && !memory.hasCapacity(user.name)
+          ? retry()
+          : this.readLeases(query, request, options),
+      );
+    const finish = (reply: LeaseReply | StoreError): void => {
+      access.chargeReply(output.bytes, controller);
+      if (output.isDropped) retry();
+      else if (reply instanceof StoreError || reply.outcome !== Outcome.denied)
+        request.finish(reply);
+      else
+        request.finish(
+          StoreError.of("denied", `user "${user.name}" may not read all keys of the lease`),
+        );
+      reservation.release(controller.origin);
+    };
+    const job = readLeases(state.machine, query, user, this.getLimits(options), output);
+    const fail = (cause: unknown): void =>
+      finish(StoreError.of("internal", "the read failed", { cause }));
+    if (!state.runBetweenEntries(job, finish, fail)) retry();
   }
 
   *#evaluate(read: LocalRead, user: string, reservation: Reservation): Job {

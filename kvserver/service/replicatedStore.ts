@@ -31,12 +31,20 @@ import {
   type PackedOutcome,
 } from "../state/packedOutcome.js";
 import { Output } from "../state/results.js";
-import type { RequestOptions, ResultOptions, Store, StoreCallback, StoreReply } from "../store.js";
+import type {
+  LeaseReply,
+  RequestOptions,
+  ResultOptions,
+  Store,
+  StoreCallback,
+  StoreReply,
+} from "../store.js";
 import type { WatchOptions } from "../watch/events.js";
 import type { WatchHub } from "../watch/watchHub.js";
 import type { ForwardingService } from "./forwarding.js";
 import type { KeepAlives } from "./keepAlives.js";
 import { checkKeepAlive, checkRead, checkWatch, checkWrite } from "./keyValueChecks.js";
+import type { LeaseQuery } from "./leaseReads.js";
 import { LocalReads, type LocalRead } from "./localReads.js";
 import type { PendingRequest } from "./pendingRequests.js";
 import { checkClientId } from "./requestChecks.js";
@@ -170,6 +178,25 @@ export class ReplicatedStore implements Store {
     const invalid = checkKeepAlive(message);
     if (invalid !== null) return done(StoreError.of("invalid", invalid));
     this.#keepAlive(message, this.#config.requests.add(controller, done), options);
+  }
+
+  readLease(
+    id: Uint8Array,
+    withKeys: boolean,
+    controller: MprpcController,
+    options: ResultOptions,
+    done: StoreCallback<LeaseReply>,
+  ): void {
+    this.#readLeases({ id, withKeys }, this.#config.requests.add(controller, done), options);
+  }
+
+  listLeases(
+    controller: MprpcController,
+    options: ResultOptions,
+    done: StoreCallback<StoreReply>,
+  ): void {
+    const request = this.#config.requests.add<LeaseReply>(controller, done);
+    this.#readLeases({ id: null, withKeys: false }, request, options);
   }
 
   callLeader<Req, Res>(
@@ -329,6 +356,17 @@ export class ReplicatedStore implements Store {
     const done: LocalRead["done"] = (outcome, at, results) =>
       request.finish({ outcome, revision: at, results, ageMs });
     this.#localReads.run({ txn, revision, options, request, done });
+  }
+
+  #readLeases(
+    query: LeaseQuery,
+    request: PendingRequest<LeaseReply>,
+    options: ResultOptions,
+  ): void {
+    this.#barrier(options.redirects !== true, 0, request, options, () => {
+      if (this.#mayRead(() => null, none, request))
+        this.#localReads.readLeases(query, request, options);
+    });
   }
 
   #write(write: Write): void {

@@ -298,7 +298,7 @@ function failIf(condition: boolean, outcome: Outcome): void {
 }
 
 /** Evaluates a comparison for one key. @param entry undefined if the key does not exist. */
-export function compareHolds(compare: Compare, entry: KvEntry | undefined): boolean {
+function compareHolds(compare: Compare, entry: KvEntry | undefined): boolean {
   if (entry === undefined && compare.target === Target.value) return false;
   const order = compareOperand(compare, entry);
   switch (compare.relation) {

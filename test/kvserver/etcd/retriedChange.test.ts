@@ -1,7 +1,6 @@
 import { expect, test } from "vitest";
 import { applyAccessChange, type ChangeRequest } from "../../../kvserver/access/accessChange.js";
 import { decodeDocument } from "../../../kvserver/access/accessDocument.js";
-import { unrestrictedUser } from "../../../kvserver/access/users.js";
 import { AuthService } from "../../../kvserver/etcd/authService.js";
 import type { etcdserverpb } from "../../../kvserver/etcd/gen/messages.js";
 import type { Store } from "../../../kvserver/etcd/store.js";
@@ -13,28 +12,23 @@ import { encode } from "../../support/encoding.js";
 
 /** Simulates leaders that fail right after applying a change, so that it is retried on the next leader. */
 class FailingLeaders {
-  readonly kvServer = {
-    machine: { access: { revision: 1, document: noBytes } },
-    access: { getUser: () => unrestrictedUser, changed: () => {} },
-  };
+  #access = { revision: 1, document: noBytes };
 
   header(): object {
     return {};
   }
 
-  mustBeAdmin(): void {}
+  async catchUp(): Promise<void> {}
 
-  async upToDate(): Promise<void> {}
-
-  async callLeader({ request: codec }: MethodDescriptor, sent: unknown): Promise<object> {
+  async callLeader({ name, request: codec }: MethodDescriptor, sent: unknown): Promise<object> {
+    const { revision, document } = this.#access;
+    if (name === "List") return { ...decodeDocument(document), revision };
     const request = codec.decode(encode(codec, sent)) as ChangeRequest;
-    const { machine } = this.kvServer;
-    const { revision, document } = machine.access;
     if (request.if_revision !== revision) throw new Error("unexpected stale change");
     const { add_secret: added } = request;
     const secret = added && { id: added.id, salt: noBytes, hash: noBytes, cost: 1 };
     const changed = applyAccessChange(decodeDocument(document), request, secret);
-    machine.access = { revision: revision + 1, document: changed };
+    this.#access = { revision: revision + 1, document: changed };
     return { is_outdated: true };
   }
 }
