@@ -34,9 +34,13 @@ export class KeepAlives {
 
   /** Calls `done` once, with `wrongLeader` unless this node is the leader. */
   call({ leases, queryOnly }: KeepAliveRequest, done: KeepAliveCall["done"]): void {
-    const { environment, state } = this.#config;
-    // A cluster that may contain C++ nodes has no leases, and can't apply a Lease entry.
-    if (queryOnly || !state.machine.isNative) return this.#query([{ leases, done }]);
+    const { environment, state, reads } = this.#config;
+    if (queryOnly) return this.#query([{ leases, done }]);
+    // C++ nodes can't apply a Lease entry. A new leader knows only after catching up whether there may be any.
+    if (!state.machine.isNative)
+      return reads.whenUpToDate(() =>
+        this.call({ leases, queryOnly: !state.machine.isNative }, done),
+      );
     if (this.#batch.push({ leases, done }) === 1) environment.schedule(() => this.#flush());
     this.#batchLeases += leases.length;
     if (this.#batchLeases >= maxBatchLeases) this.#flush();

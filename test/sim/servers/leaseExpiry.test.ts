@@ -8,6 +8,7 @@ import {
 } from "../../../proto/keyValue.js";
 import { keepAliveMethod, writeMethod } from "../../../proto/keyValueCodecs.js";
 import { replicated } from "../../../proto/limits.js";
+import { nativeVersion } from "../../../raft/core/clusterVersions.js";
 import { Raft } from "../../../raft/raft.js";
 import { bytes } from "../../kvserver/commands.js";
 import { encode } from "../../support/encoding.js";
@@ -45,6 +46,7 @@ async function start(nodes = 1, seed = 1): Promise<void> {
   await settled();
   await advance(100);
   if (nodes > 1) await elect(0);
+  await expectWithin(1000, () => leader().core!.clusterVersion >= nativeVersion);
 }
 
 async function elect(id: number): Promise<void> {
