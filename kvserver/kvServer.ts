@@ -218,11 +218,6 @@ export class KvServer {
     return this.services[4].status;
   }
 
-  /** Returns a lease's remaining lifetime. On a follower, it is an estimate. */
-  leaseLeftMs(lease: number): number {
-    return this.machine.leases.leftMs(lease, this.#clock.estimateMs);
-  }
-
   get machine(): KvStateMachine {
     return this.#state.machine;
   }

@@ -59,6 +59,31 @@ export interface LeaseReply extends StoreReply {
   readonly ttlMs: number;
 }
 
+export interface LeaseListingRequest {
+  readonly maxLeases: number;
+  readonly maxKeysPerLease: number;
+  /** As in `ReadRequest`. */
+  readonly stale: boolean;
+}
+
+export interface LeaseInfo {
+  readonly id: Uint8Array;
+  /** Empty if the lease was granted without authentication. */
+  readonly owner: string;
+  readonly ttlMs: number;
+  /** The remaining lifetime. On a follower, it is an estimate. */
+  readonly leftMs: number;
+  /** Unordered, and only those that the caller may read. */
+  readonly keys: readonly Uint8Array[];
+}
+
+export interface LeaseListing {
+  /** Oldest first. */
+  readonly leases: readonly LeaseInfo[];
+  /** A lower bound on the caller's leases that exceeded a limit; exact for an administrator. */
+  readonly omittedCount: number;
+}
+
 /**
  * Every method works on any node. The controller supplies the principal, in its `origin`, and cancellation, which
  * includes the client's deadline. It is never failed by the store, so it can be used for several calls. No call waits
@@ -125,6 +150,13 @@ export interface Store {
     controller: MprpcController,
     options: ResultOptions,
     done: StoreCallback<StoreReply>,
+  ): void;
+
+  /** Describes the caller's oldest leases, in bounded time. An administrator gets those of all users. */
+  describeLeases(
+    query: LeaseListingRequest,
+    controller: MprpcController,
+    done: StoreCallback<LeaseListing>,
   ): void;
 
   /**

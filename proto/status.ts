@@ -60,9 +60,6 @@ export function measureClock(
   return { clockOffset: { minMs: status.ClockMs - Date.now(), maxMs: status.ClockMs - sentMs } };
 }
 
-/** Redacts the `NodeLoad` fields that identify clients, which only admins may see. */
-export const redactedClients = { Clients: [], StalledWatcherPeer: "" };
-
 /** A node that responded to a Status request. */
 export interface NodeStatusReply {
   readonly id: number;

@@ -50,6 +50,7 @@ function App() {
 }
 
 function hasTrouble({ overview, isLive }: Live): boolean {
+  if (isLive && overview?.isBrief) return overview.leader === null;
   return !isLive || overview?.verdict === "warning" || overview?.verdict === "critical";
 }
 

@@ -37,12 +37,14 @@ export class KeyRanges {
     return compareEnds(range.end, around.end) <= 0;
   }
 
-  /** Whether `range` intersects the set. `range` must have an explicit end. */
-  overlaps({ key, end }: Range): boolean {
-    return this.#ranges.some(
-      (range) =>
-        isBeforeEnd(key, range) && (isEndOfKeys(end) || Buffer.compare(range.key, end) < 0),
-    );
+  /** Returns the parts of `range` that are in the set, in key order. `range` must have an explicit end. */
+  intersect({ key, end }: Range): Range[] {
+    return this.#ranges
+      .map((own) => ({
+        key: Buffer.compare(own.key, key) > 0 ? own.key : key,
+        end: compareEnds(own.end, end) < 0 ? own.end : end,
+      }))
+      .filter((part) => isBeforeEnd(part.key, part));
   }
 
   /** Finds the last range that starts at or before `key`, by binary search. */

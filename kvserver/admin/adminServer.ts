@@ -24,8 +24,6 @@ export interface AdminServerConfig extends HttpAuthConfig {
   readonly health: Readonly<Record<string, () => string>>;
   /** Request handlers by path. */
   readonly routes: Readonly<Record<string, Handler>>;
-  /** Paths that loopback clients may request without authentication, even if access control is enabled. */
-  readonly localPaths: readonly string[];
   /** Calls `send` for each new event. Returns a function that unsubscribes. */
   readonly subscribe: (visitor: HttpCaller, send: (event: unknown) => void) => () => void;
   /** Null for plain HTTP. */
@@ -52,6 +50,16 @@ const headers = {
   "Referrer-Policy": "no-referrer",
   "X-Content-Type-Options": "nosniff",
 };
+
+const httpStatuses = new Map<RpcStatus, number>([
+  [RpcStatus.INVALID_ARGUMENT, 400],
+  // The caller has passed HTTP authentication, so asking for a password would not help.
+  [RpcStatus.UNAUTHENTICATED, 403],
+  [RpcStatus.PERMISSION_DENIED, 403],
+  [RpcStatus.RESOURCE_EXHAUSTED, 429],
+  [RpcStatus.CANCELLED, 499],
+  [RpcStatus.UNAVAILABLE, 503],
+]);
 
 /** Read-only HTTP server for the admin UI, the JSON API and Prometheus. */
 export class AdminServer {
@@ -130,12 +138,11 @@ export class AdminServer {
       throw new HttpError(405, "the admin API is read-only: use GET");
     const path = (request.url ?? "").replace(/^\/+/, "");
     const { pathname, searchParams } = new URL(`http://localhost/${path}`);
-    const { health, routes, localPaths, hostNames } = this.#config;
+    const { health, routes, hostNames } = this.#config;
     if (Object.hasOwn(health, pathname)) return send(response, 200, `${health[pathname]!()}\n`);
     rejectCrossSite(request, hostNames());
-    const visitor = await identifyCaller(request, this.#config);
-    const isOpen = visitor.isLocal && localPaths.includes(pathname);
-    if (!visitor.canViewStatus && !isOpen)
+    const visitor = await identifyCaller(request, response, this.#config);
+    if (visitor.statusDetail === null)
       throw new HttpError(401, visitor.user.rejection?.text ?? "authentication required");
     if (pathname === "/api/events") return this.#stream(visitor, response);
     if (Object.hasOwn(routes, pathname))
@@ -150,7 +157,7 @@ export class AdminServer {
     if (response.destroyed) return;
     response.writeHead(200, { ...headers, "Content-Type": "text/event-stream" });
     const stop = this.#config.subscribe(visitor, (event) => {
-      if (!visitor.canViewStatus) response.end();
+      if (visitor.statusDetail === null) response.end();
       // Drop the event under backpressure; the next one supersedes it.
       else if (!response.writableNeedDrain) response.write(`data: ${JSON.stringify(event)}\n\n`);
     });
@@ -167,8 +174,8 @@ function send(response: ServerResponse, status: number, body: unknown): void {
 
 function toHttpError(error: unknown): { status: number; text: string } {
   if (error instanceof HttpError) return { status: error.status, text: error.message };
-  if (error instanceof RpcError && error.status === RpcStatus.UNAVAILABLE)
-    return { status: 503, text: error.message };
+  const status = error instanceof RpcError ? httpStatuses.get(error.status) : undefined;
+  if (status !== undefined) return { status, text: getErrorMessage(error) };
   return { status: 500, text: `internal error: ${getErrorMessage(error)}` };
 }
 

@@ -1,8 +1,15 @@
-import { redactedClients, type LoadStatus, type NodeStatus } from "../../proto/status.js";
+import type { LoadStatus, NodeStatus } from "../../proto/status.js";
+import { redactStatus, type StatusDetail } from "../service/statusReply.js";
 import type { Latency, Point, Stage, StageName } from "./api/types.js";
 import { diagnose, type Verdict } from "./diagnosis.js";
 import type { LoadMeter } from "./loadMeter.js";
-import { findLeader, observe, type Observation, type ObserverConfig } from "./observer.js";
+import {
+  findLeader,
+  observe,
+  withDefaults,
+  type Observation,
+  type ObserverConfig,
+} from "./observer.js";
 import { Timeline } from "./timeline.js";
 import { Trends } from "./trends.js";
 
@@ -36,14 +43,18 @@ export class ClusterView {
     void this.#poll();
   }
 
-  get latest(): Observation {
-    return this.#latest;
+  /** Returns the last poll, as a client with this level of detail would have seen it. */
+  getLatest(detail: StatusDetail): Observation {
+    const nodes = this.#latest.nodes.map((node) => ({
+      ...node,
+      status: node.status && withDefaults(redactStatus(node.status as never, detail)),
+    }));
+    return { ...this.#latest, nodes };
   }
 
-  /** @param includeClients whether the findings may identify clients. */
-  verdict(includeClients: boolean): Verdict {
-    const { nodes, atMs } = this.#latest;
-    return diagnose(includeClients ? nodes : nodes.map(redactClients), atMs);
+  verdict(detail: StatusDetail): Verdict {
+    const { nodes, atMs } = this.getLatest(detail);
+    return diagnose(nodes, atMs);
   }
 
   /** Calls `listener` after each poll. Returns a function that unsubscribes. */
@@ -76,7 +87,7 @@ export class ClusterView {
     this.#isPolling = false;
     if (this.#isStopped) return;
     this.#latest = latest;
-    const verdict = this.verdict(false);
+    const verdict = this.verdict("full");
     this.timeline.compare(latest, this.config.raft.committedMembers, verdict);
     this.trends.record(latest);
     if (isPeriodOver) this.#addPoint();
@@ -114,10 +125,4 @@ export function sumLoad(
   rate: "ReadsPerS" | "WatchEventsPerS" | "Watchers",
 ): number {
   return nodes.reduce((sum, { status }) => sum + (status?.Load?.[rate] ?? 0), 0);
-}
-
-function redactClients(node: NodeStatus): NodeStatus {
-  const { status } = node;
-  if (!status?.Load) return node;
-  return { ...node, status: { ...status, Load: { ...status.Load, ...redactedClients } } };
 }

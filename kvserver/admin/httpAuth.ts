@@ -1,11 +1,12 @@
-import type { IncomingMessage } from "node:http";
+import type { IncomingMessage, ServerResponse } from "node:http";
 import { isIP } from "node:net";
 import { TLSSocket } from "node:tls";
 import { isLoopback } from "../../lib/loopback.js";
 import { peerIdentity, type Principal } from "../../rpc/api/peerIdentity.js";
-import type { CallOrigin } from "../../rpc/mprpcController.js";
+import { MprpcController, type CallOrigin } from "../../rpc/mprpcController.js";
 import { wrongLoginText, type AccessControl } from "../access/accessControl.js";
 import type { User } from "../access/users.js";
+import { getStatusDetail, type StatusDetail } from "../service/statusReply.js";
 
 /** An error that is returned to the client with the given HTTP status. */
 export class HttpError extends Error {
@@ -28,9 +29,10 @@ export interface HttpAuthConfig {
 /** The sender of an HTTP request. Permissions are evaluated on every access, so changes apply to open streams. */
 export interface HttpCaller {
   readonly user: User;
-  /** Whether the client may view the cluster status. This does not imply access to any key. */
-  readonly canViewStatus: boolean;
-  readonly isLocal: boolean;
+  /** For calls to the store. Canceled when the response is complete or the client disconnects. */
+  readonly controller: MprpcController;
+  /** Null if the client must authenticate first. */
+  readonly statusDetail: StatusDetail | null;
 }
 
 /**
@@ -60,6 +62,7 @@ export function rejectCrossSite(request: IncomingMessage, hostNames: ReadonlySet
 /** Authenticates a request by client certificate or HTTP Basic credentials. */
 export async function identifyCaller(
   request: IncomingMessage,
+  response: ServerResponse,
   config: HttpAuthConfig,
 ): Promise<HttpCaller> {
   const { socket, headers } = request;
@@ -67,6 +70,8 @@ export async function identifyCaller(
   const peer = `${socket.remoteAddress ?? "?"}:${socket.remotePort ?? 0}`;
   const isEncrypted = socket instanceof TLSSocket;
   const isLocal = isLoopback(socket.remoteAddress ?? "");
+  const controller = new MprpcController();
+  response.on("close", () => controller.startCancel());
   const origin: CallOrigin = {
     protocolVersion: 2,
     peer,
@@ -75,16 +80,17 @@ export async function identifyCaller(
     identity: isEncrypted ? peerIdentity(socket) : undefined,
     principal: await authenticateBasic(headers.authorization, access, peer),
   };
+  controller.origin = origin;
   return {
-    isLocal,
+    controller,
     get user() {
       return access.getUserForOrigin(origin);
     },
-    get canViewStatus() {
-      return (
-        access.getUserForStatus(origin).rejection === null ||
-        (isLocal && !access.users.isAuthEnabled)
-      );
+    get statusDetail() {
+      const user = access.getUserForStatus(origin);
+      if (user.rejection === null) return getStatusDetail(user);
+      // Until users exist, a local browser has no way to authenticate: loopback is served without TLS.
+      return isLocal && !access.users.isAuthEnabled ? "full" : null;
     },
   };
 }

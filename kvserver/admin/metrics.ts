@@ -8,6 +8,7 @@ import { statusFromNumber, statusName } from "../../rpc/api/status.js";
 import type { ProviderLoad, RpcProvider } from "../../rpc/rpcProvider.js";
 import type { KvServer } from "../kvServer.js";
 import type { ClusterView } from "./clusterView.js";
+import { withDefaults } from "./observer.js";
 
 export interface MetricsConfig {
   readonly raft: Raft;
@@ -155,34 +156,34 @@ export class Metrics {
 
   #storeMetrics(): Family[] {
     const { kvServer, persister } = this.#config;
-    const { machine, dataLimit } = kvServer;
-    const { CertificateExpiresAtMs, CaExpiresAtMs } = kvServer.status;
+    const status = withDefaults(kvServer.status);
+    const { CertificateExpiresAtMs, CaExpiresAtMs } = status;
     const expiries = [
       [CertificateExpiresAtMs, "own"],
       [CaExpiresAtMs, "ca"],
     ] as const;
     const { freeBytes, isLow } = persister.space;
     return [
-      gauge("mprpc_keys", "Number of keys in the store.", [machine.keyCount]),
-      gauge("mprpc_data_bytes", "Memory used by the stored data.", [machine.dataBytes]),
+      gauge("mprpc_keys", "Number of keys in the store.", [status.Keys]),
+      gauge("mprpc_data_bytes", "Memory used by the stored data.", [status.DataBytes]),
       gauge("mprpc_data_limit_bytes", "Storage quota, above which writes are rejected.", [
-        dataLimit.maxBytes,
+        status.MaxDataBytes,
       ]),
       gauge("mprpc_history_bytes", "Memory used by previous versions of keys.", [
-        machine.data.historyBytes,
+        status.HistoryBytes,
       ]),
       gauge(
         "mprpc_history_limit_bytes",
         "History size above which the oldest revisions are compacted.",
         [replicated.maxHistoryBytes],
       ),
-      gauge("mprpc_sessions", "Number of client sessions.", [machine.sessionCount]),
+      gauge("mprpc_sessions", "Number of client sessions.", [status.Sessions]),
       gauge(
         "mprpc_sessions_limit",
         "Session count above which the least recently used session is evicted.",
         [replicated.maxSessions],
       ),
-      gauge("mprpc_leases", "Number of leases held by clients.", [machine.leases.sharedCount]),
+      gauge("mprpc_leases", "Number of leases held by clients.", [status.Leases]),
       gauge("mprpc_log_bytes", "Size of the WAL on disk.", [persister.logBytes]),
       gauge(
         "mprpc_disk_free_bytes",
@@ -206,7 +207,7 @@ export class Metrics {
 
   /** Metrics derived from the diagnosis, which the admin UI and `mprpc doctor` also show. */
   #clusterMetrics(): Family[] {
-    const { findings, faultTolerance } = this.#config.view.verdict(true);
+    const { findings, faultTolerance } = this.#config.view.verdict("full");
     return [
       gauge("mprpc_voters", "Number of voting members.", [
         getVoterIds(this.#config.raft.members).length,

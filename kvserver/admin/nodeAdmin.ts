@@ -1,8 +1,6 @@
 import { lookup } from "node:dns/promises";
 import { hostname } from "node:os";
 import { formatAddress, parseAddress } from "../../lib/address.js";
-import { checkRangeAccess, formatDenial } from "../access/permissions.js";
-import { noBytes } from "../../lib/bytes.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
 import { isLoopback } from "../../lib/loopback.js";
@@ -83,10 +81,10 @@ export class NodeAdmin {
             "/livez": () => this.#live(),
             "/readyz": () => this.#ready(),
           },
-          routes: { "/metrics": () => this.#metrics.text(), ...this.#api() },
-          localPaths: ["/metrics"],
+          routes: this.#routes(),
           subscribe: (visitor, send) => {
-            const sendNow = (): void => send(buildOverview(this.view, visitor.user.isAdmin));
+            const sendNow = (): void =>
+              send(buildOverview(this.view, visitor.statusDetail ?? "brief"));
             sendNow();
             return this.view.subscribe(sendNow);
           },
@@ -110,36 +108,24 @@ export class NodeAdmin {
     await this.#server?.stop();
   }
 
-  #api(): Record<string, Handler> {
+  #routes(): Record<string, Handler> {
     const { view } = this;
     const { kvServer } = this.#config;
+    const { store } = kvServer;
     return {
-      "/api/overview": (_, { user }) => buildOverview(view, user.isAdmin),
-      "/api/series": (): Series => ({ points: view.points }),
-      "/api/timeline": (): TimelineResponse => ({ events: view.timeline.events }),
-      "/api/forecast": (): Forecasts => ({
-        forecasts: view.trends.forecasts(view.latest, view.verdict(false).findings),
-      }),
-      "/api/leases": (_, { user }) => listLeases(kvServer, user),
-      "/api/keys": (query, { user }) => {
-        if (user.read.isEmpty)
-          throw new HttpError(403, user.rejection?.text ?? "no read permission for any key");
-        return listKeys(
-          kvServer,
-          user,
-          getBytesParam(query, "prefix"),
-          getBytesParam(query, "after"),
-        );
-      },
-      "/api/key": async (query, { user }) => {
-        const key = getBytesParam(query, "key");
-        const denial = checkRangeAccess("read", { key, end: noBytes }, user);
-        if (denial !== null)
-          throw new HttpError(403, user.rejection?.text ?? formatDenial(user, denial));
-        const found = await getKeyView(kvServer, key);
-        if (found === null) throw new HttpError(404, "key not found");
-        return found;
-      },
+      "/metrics": requireFullStatus(() => this.#metrics.text()),
+      "/api/overview": (_, { statusDetail }) => buildOverview(view, statusDetail ?? "brief"),
+      "/api/series": requireFullStatus((): Series => ({ points: view.points })),
+      "/api/timeline": requireFullStatus((): TimelineResponse => ({
+        events: view.timeline.events,
+      })),
+      "/api/forecast": requireFullStatus((): Forecasts => ({
+        forecasts: view.trends.forecasts(view.getLatest("full"), view.verdict("full").findings),
+      })),
+      "/api/leases": (_, caller) => listLeases(kvServer, caller),
+      "/api/keys": (query, caller) =>
+        listKeys(store, caller, getBytesParam(query, "prefix"), getBytesParam(query, "after")),
+      "/api/key": (query, caller) => getKeyView(store, caller, getBytesParam(query, "key")),
     };
   }
 
@@ -168,6 +154,14 @@ export class NodeAdmin {
     const names = addresses.map((address) => parseAddress(address)?.host ?? "");
     return new Set([hostname(), ...names].map((name) => name.toLowerCase()));
   }
+}
+
+/** Guards a response that is derived from the full status of the nodes. */
+function requireFullStatus(respond: () => unknown): Handler {
+  return (_, { statusDetail }) => {
+    if (statusDetail === "full" || statusDetail === "admin") return respond();
+    throw new HttpError(403, "the detailed status requires read permission for all keys");
+  };
 }
 
 function getBytesParam(query: URLSearchParams, name: string): Buffer {

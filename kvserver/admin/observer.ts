@@ -1,5 +1,5 @@
 import { getErrorMessage } from "../../lib/errors.js";
-import { measureClock, toStatus, type NodeStatus } from "../../proto/status.js";
+import { measureClock, toStatus, type NodeStatus, type ServerStatus } from "../../proto/status.js";
 import { mprpc } from "../../proto/index.js";
 import type { Raft } from "../../raft/raft.js";
 import type { KvServer } from "../kvServer.js";
@@ -52,21 +52,18 @@ async function fetchStatus(
   const { raft } = config;
   const sentMs = Date.now();
   try {
-    const status = toStatus(
-      await (id === raft.id ? getOwnStatus(config) : requestStatus(raft, id, via)),
-    );
+    const status =
+      id === raft.id
+        ? withDefaults({ Links: await probeLinks(raft), ...config.kvServer.status })
+        : toStatus(await requestStatus(raft, id, via));
     return { id, address, status, problem: null, ...measureClock(status, sentMs) };
   } catch (error) {
     return { id, address, status: null, problem: getErrorMessage(error) };
   }
 }
 
-/** Round-trips the local status through protobuf to fill in default values, as for remote nodes. */
-async function getOwnStatus({
-  raft,
-  kvServer,
-}: ObserverConfig): Promise<mprpc.maintenance.v1.StatusReply> {
+/** Round-trips a status through protobuf to fill in default values, as for remote nodes. */
+export function withDefaults(status: mprpc.maintenance.v1.StatusReply.$Properties): ServerStatus {
   const { StatusReply } = mprpc.maintenance.v1;
-  const Links = await probeLinks(raft);
-  return StatusReply.decode(StatusReply.encode({ ...kvServer.status, Links }).finish());
+  return toStatus(StatusReply.decode(StatusReply.encode(status).finish()));
 }

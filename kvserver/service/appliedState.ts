@@ -82,6 +82,11 @@ export class AppliedState {
     return this.#lastApplied;
   }
 
+  /** True while an entry is partly applied. Only `machine.data` can be read consistently then. */
+  get isApplying(): boolean {
+    return this.#isApplying;
+  }
+
   /** The term of the entry at `lastApplied`. */
   get lastTerm(): number {
     return this.#lastTerm;

@@ -1,4 +1,4 @@
-import { noBytes } from "../../lib/bytes.js";
+import { KiB, noBytes } from "../../lib/bytes.js";
 import type { Job } from "../../lib/scheduler.js";
 import { OperationKind, Outcome, type KvEntry } from "../../proto/keyValue.js";
 import { noEntry, none } from "../../proto/keyValueParts.js";
@@ -8,7 +8,8 @@ import { Cost, TxnFailure } from "../state/cost.js";
 import { entryOverheadBytes } from "../state/rangeReader.js";
 import type { Output } from "../state/results.js";
 import type { KvStateMachine } from "../state/stateMachine.js";
-import type { LeaseReply } from "../store.js";
+import type { LeaseInfo, LeaseListing, LeaseListingRequest, LeaseReply } from "../store.js";
+import { copyBytes } from "../store/freshBytes.js";
 
 /** Selects all leases if `id` is null, and otherwise one lease and optionally its keys. */
 export interface LeaseQuery {
@@ -54,4 +55,37 @@ export function* readLeases(
   }
   const result = { chunks: output.take(), count: cost.keys, more: false, succeeded: false };
   return { ...reply, outcome: Outcome.ok, results: [{ ...result, results: none, revision }] };
+}
+
+/** A description is polled, so it must not delay writes: it is built in one step. These limits keep that step short. */
+const maxScannedLeases = 65_536;
+const maxListingBytes = 512 * KiB;
+
+/** Implements `Store.describeLeases`. `bytes` is the approximate size of the result. */
+export function describeLeases(
+  { leases: table, data }: KvStateMachine,
+  { maxLeases, maxKeysPerLease }: LeaseListingRequest,
+  user: User,
+  timeMs: number,
+): LeaseListing & { readonly bytes: number } {
+  const leases: LeaseInfo[] = [];
+  let [scanned, owned, bytes] = [0, 0, 0];
+  for (const lease of table.allShared()) {
+    if (scanned++ === maxScannedLeases) break;
+    const owner = table.getOwner(lease);
+    if (!user.isAdmin && owner !== user.name) continue;
+    if (owned++ >= maxLeases || bytes >= maxListingBytes) continue;
+    const keys: Uint8Array[] = [];
+    let visited = 0;
+    for (const key of table.getKeys(lease, data)) {
+      if (visited++ === maxKeysPerLease) break;
+      bytes += entryOverheadBytes + key.length;
+      if (user.read.includes({ key, end: noBytes })) keys.push(copyBytes(key));
+    }
+    bytes += entryOverheadBytes;
+    const [ttlMs, leftMs] = [table.ttlMs(lease), table.leftMs(lease, timeMs)];
+    leases.push({ id: copyBytes(table.getId(lease)), owner, ttlMs, leftMs, keys });
+  }
+  const omittedCount = (user.isAdmin ? table.sharedCount : owned) - leases.length;
+  return { leases, omittedCount, bytes };
 }

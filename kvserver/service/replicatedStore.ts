@@ -32,6 +32,8 @@ import {
 } from "../state/packedOutcome.js";
 import { Output } from "../state/results.js";
 import type {
+  LeaseListing,
+  LeaseListingRequest,
   LeaseReply,
   RequestOptions,
   ResultOptions,
@@ -44,7 +46,7 @@ import type { WatchHub } from "../watch/watchHub.js";
 import type { ForwardingService } from "./forwarding.js";
 import type { KeepAlives } from "./keepAlives.js";
 import { checkKeepAlive, checkRead, checkWatch, checkWrite } from "./keyValueChecks.js";
-import type { LeaseQuery } from "./leaseReads.js";
+import { describeLeases, type LeaseQuery } from "./leaseReads.js";
 import { LocalReads, type LocalRead } from "./localReads.js";
 import type { PendingRequest } from "./pendingRequests.js";
 import { checkClientId } from "./requestChecks.js";
@@ -197,6 +199,24 @@ export class ReplicatedStore implements Store {
   ): void {
     const request = this.#config.requests.add<LeaseReply>(controller, done);
     this.#readLeases({ id: null, withKeys: false }, request, options);
+  }
+
+  describeLeases(
+    query: LeaseListingRequest,
+    controller: MprpcController,
+    done: StoreCallback<LeaseListing>,
+  ): void {
+    const { state, clock, access, requests } = this.#config;
+    const request = requests.add(controller, done);
+    const serve = (): void => {
+      if (state.isApplying || state.lastApplied === 0) return requests.retry(request, serve);
+      if (!this.#mayRead(() => null, none, request)) return;
+      const user = access.getUser(controller);
+      const { bytes, ...listing } = describeLeases(state.machine, query, user, clock.estimateMs);
+      access.chargeReply(bytes, controller);
+      request.finish(listing);
+    };
+    this.#whenReadable({ ...query, anyNode: true, maxAgeMs: 0, revision: 0 }, request, {}, serve);
   }
 
   callLeader<Req, Res>(

@@ -1,18 +1,36 @@
 import path from "node:path";
 import type { mprpc } from "../../proto/index.js";
-import { redactedClients } from "../../proto/status.js";
+import { briefFields } from "../../proto/status.js";
 import { getVoterIds } from "../../raft/core/members.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
+import type { User } from "../access/users.js";
 import { probeLinks, requestStatus } from "./links.js";
 import type { ServiceParts } from "./serviceParts.js";
 
 type Reply = mprpc.maintenance.v1.StatusReply.$Properties;
 
 /**
- * Builds the `Status` reply. Any client may see the node's ID and role. Sizes and counts leak information about all
- * keys, so they are limited to other nodes and to clients with read permission on the whole keyspace.
+ * How much of a node's status a client may see, on any port:
+ *
+ * - `brief`: the node's ID and role.
+ * - `full`: also sizes and counts, which leak information about all keys.
+ * - `admin`: also the addresses and names of clients.
  */
+export type StatusDetail = "brief" | "full" | "admin";
+
+export function getStatusDetail({ isAdmin, read }: User): StatusDetail {
+  return isAdmin ? "admin" : read.isAll ? "full" : "brief";
+}
+
+export function redactStatus(status: Reply, detail: StatusDetail): Reply {
+  if (detail === "brief")
+    return Object.fromEntries(briefFields.map((name) => [name, status[name]]));
+  if (detail === "admin" || !status.Load) return status;
+  return { ...status, Load: { ...status.Load, Clients: [], StalledWatcherPeer: "" } };
+}
+
+/** Builds the `Status` reply. */
 export async function statusReply(
   parts: ServiceParts,
   version: string,
@@ -24,13 +42,10 @@ export async function statusReply(
     if (principal?.privileged === true) return requestStatus(parts.raft, ForwardTo - 1);
     throw new RpcError(RpcStatus.PERMISSION_DENIED, "only members may set ForwardTo");
   }
-  const { isAdmin, read } = parts.access.getUserForStatus(controller.origin);
-  if (!read.isAll) return briefStatus(parts, version);
+  const detail = getStatusDetail(parts.access.getUserForStatus(controller.origin));
+  if (detail === "brief") return briefStatus(parts, version);
   const Links = ProbePeers ? await probeLinks(parts.raft) : [];
-  const status = { ...fullStatus(parts, version), Links };
-  return isAdmin || !status.Load
-    ? status
-    : { ...status, Load: { ...status.Load, ...redactedClients } };
+  return redactStatus({ ...fullStatus(parts, version), Links }, detail);
 }
 
 function briefStatus({ raft }: ServiceParts, version: string): Reply {

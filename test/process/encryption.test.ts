@@ -2,7 +2,7 @@ import { readFile, writeFile } from "node:fs/promises";
 import { expect, test } from "vitest";
 import { command as call } from "../../cli/call.js";
 import type { Clerk } from "../../clerk/index.js";
-import type { LeaseList } from "../../kvserver/admin/api/types.js";
+
 import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
 import { atLeader, membersAt } from "../support/clusterCalls.js";
 import { callPauseMs, eventually } from "../support/eventually.js";
@@ -119,14 +119,7 @@ test("watched keys are hidden from a client without a certificate, even on the n
     }
     return undefined;
   });
-  const leases = (await (await fetch(`${watchedPage}api/leases`)).json()) as LeaseList;
-  expect(leases).toEqual({
-    leases: [],
-    omittedCount: 0,
-    watchers: [],
-    showsAllLeases: false,
-    showsAllWatchers: false,
-  });
+  expect((await fetch(`${watchedPage}api/leases`)).status).toBe(403);
   stopped.abort();
   await watching;
 });

@@ -193,6 +193,7 @@ export function recordedState(name: string, nowMs = Date.now()): RecordedState {
       clusterId: "5f0c2a9e41d7b3686ab1c04e9d27f853",
       leader: 0,
       term: 8,
+      isBrief: false,
       verdict: "ok",
       sentence: "Healthy. Tolerates 1 node failure.",
       faultTolerance: 1,

@@ -21,7 +21,7 @@ const textOf = (encoded: string | null): string =>
 export function keyPage(parameters: URLSearchParams): KeyPage {
   const prefix = textOf(parameters.get("prefix"));
   const entries = new Map<string, KeyEntry>();
-  for (const [key, value] of Object.entries(values).filter(([name]) => name.startsWith(prefix))) {
+  for (const key of Object.keys(values).filter((name) => name.startsWith(prefix))) {
     const slash = key.indexOf("/", prefix.length);
     const name = slash < 0 ? key : key.slice(0, slash + 1);
     const seen = entries.get(name);
@@ -30,7 +30,6 @@ export function keyPage(parameters: URLSearchParams): KeyPage {
         kind: "key",
         name,
         keyBase64: base64(key),
-        valueBytes: value.length,
         revision: 18_204_001,
       });
     else
@@ -39,9 +38,10 @@ export function keyPage(parameters: URLSearchParams): KeyPage {
         name,
         prefixBase64: base64(name),
         keys: (seen?.kind === "prefix" ? seen.keys : 0) + 1,
+        hasMore: false,
       });
   }
-  return { prefix, entries: [...entries.values()], afterBase64: null };
+  return { prefix, entries: [...entries.values()], afterBase64: null, readableRanges: null };
 }
 
 export function keyView(parameters: URLSearchParams): KeyView | null {
@@ -73,25 +73,31 @@ export function leases(nowMs: number): LeaseList {
     leases: [
       {
         id: "5f3a91",
+        owner: "reports",
         ttlMs: 10_000,
         leftMs,
-        keys: ["locks/nightly-report"],
-        isLock: true,
-        waiting: 0,
+        keys: [],
+        locks: [{ name: "locks/nightly-report", isHeld: true, waiting: 0 }],
       },
-      { id: "0b77e2", ttlMs: 10_000, leftMs, keys: ["locks/import"], isLock: true, waiting: 3 },
+      {
+        id: "0b77e2",
+        owner: "import",
+        ttlMs: 10_000,
+        leftMs,
+        keys: [],
+        locks: [{ name: "locks/import", isHeld: true, waiting: 3 }],
+      },
       {
         id: "c41d08",
+        owner: "search",
         ttlMs: 30_000,
         leftMs: leftMs * 3,
         keys: ["services/search/10.0.7.4", "services/search/10.0.7.4/load"],
-        isLock: false,
-        waiting: 0,
+        locks: [],
       },
     ],
     omittedCount: 0,
-    showsAllLeases: true,
-    showsAllWatchers: true,
+    showsAll: true,
     watchers: [
       { peer: "10.0.7.4:40112", user: "search", ranges: ["config/*"], lagRevisions: 0 },
       {

@@ -51,22 +51,22 @@ describe.skipIf(chromiumPath === null)("with access control enabled, the admin U
     const root = await keysOf("root", "root's password");
     await root.getByRole("link", { name: "staff/" }).waitFor();
     const ada = await keysOf("ada", "ada's password");
-    await ada.getByRole("link", { name: "shop/" }).waitFor();
+    await ada.getByRole("link", { name: "shop/ 1 key" }).waitFor();
     expect(await ada.getByRole("link", { name: "staff/" }).count()).toBe(0);
   });
 
   test("does not claim that there are no locks or watchers to a user who can't see them", async () => {
     const page = await keysOf("ada", "ada's password");
     await page.getByRole("link", { name: "Locks" }).click();
-    await page.getByText("Leases are shown only for keys you have permission to read.").waitFor();
+    await page.getByText("Only your own leases and watchers are shown.").waitFor();
     expect(await page.getByText(/No (locks are held|watchers)/).count()).toBe(0);
   });
 
-  test("explains why a user sees no keys, and still shows cluster health", async () => {
+  test("explains why a user sees no keys, and still shows the nodes", async () => {
     const page = await keysOf("newcomer", "new password");
     await page.getByText(/no read permission for any key/).waitFor();
     await page.getByRole("link", { name: "Health" }).click();
-    await page.getByRole("heading", { name: "Healthy" }).waitFor();
+    await page.getByRole("heading", { name: "Node 0 is the leader" }).waitFor();
     expect(await page.getByRole("row", { name: "this node" }).count()).toBe(1);
   });
 });

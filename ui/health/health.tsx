@@ -17,21 +17,29 @@ const nowWithinMs = 60_000;
 /** The health view: summary and findings first, then supporting details in troubleshooting order. */
 export function Health({ live }: { readonly live: Live }) {
   const { overview } = live;
-  const timeline = usePolled<TimelineResponse>("api/timeline", slowPollMs).value;
   return (
     <>
       <Verdict live={live} />
       {overview !== null && (
         <div class={live.isLive ? "" : "stale"}>
           <Nodes overview={overview} />
-          <Load overview={overview} events={timeline?.events ?? []} />
-          <div class="columns">
-            <Usage store={overview.store} />
-            <ForecastList overview={overview} />
-            <RecentEvents overview={overview} timeline={timeline} />
-          </div>
+          {!overview.isBrief && <Details overview={overview} />}
         </div>
       )}
+    </>
+  );
+}
+
+function Details({ overview }: { readonly overview: Overview }) {
+  const timeline = usePolled<TimelineResponse>("api/timeline", slowPollMs).value;
+  return (
+    <>
+      <Load overview={overview} events={timeline?.events ?? []} />
+      <div class="columns">
+        <Usage store={overview.store} />
+        <ForecastList overview={overview} />
+        <RecentEvents overview={overview} timeline={timeline} />
+      </div>
     </>
   );
 }

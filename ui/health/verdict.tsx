@@ -8,6 +8,13 @@ export function Verdict({ live }: { readonly live: Live }) {
   const { overview, isLive } = live;
   if (!isLive) return <Disconnected live={live} />;
   if (overview === null) return <h1>Connecting…</h1>;
+  if (overview.isBrief && overview.leader !== null)
+    return (
+      <div role="status">
+        <h1>Node {overview.leader} is the leader.</h1>
+        <p class="quiet">Health, load and usage require read permission for all keys.</p>
+      </div>
+    );
   return (
     <div role="status">
       <Headline severity={overview.verdict}>{overview.sentence}</Headline>

@@ -24,7 +24,7 @@ export function KeyDetails({ keyBase64, backLink }: KeyDetailsProps) {
 
 function Details({ view }: { readonly view: KeyView }) {
   const { revision, createRevision, version, valueBytes, ttlMs, lease, history } = view;
-  const older = history.filter((one) => one.revision < revision);
+  const older = history?.filter((one) => one.revision < revision);
   return (
     <>
       <h2>
@@ -38,11 +38,12 @@ function Details({ view }: { readonly view: KeyView }) {
       </p>
       <Value text={view.value} isTruncated={view.isTruncated} />
       <h3>Previous values</h3>
-      {older.map((one) => (
+      {older?.map((one) => (
         <Version key={one.revision} version={one} />
       ))}
       <p class="quiet">
-        {older.length === 0 && "None. "}
+        {older === undefined && "Unavailable: the node is busy, or you have reached a rate limit."}
+        {older?.length === 0 && "None. "}
         {view.historyFloor > 1 &&
           `Revisions before ${count(view.historyFloor)} have been compacted.`}
       </p>

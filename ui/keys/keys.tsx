@@ -1,5 +1,5 @@
 import type { KeyEntry, KeyPage } from "../../kvserver/admin/api/types.js";
-import { bytes, count, counted } from "../format.js";
+import { count, counted } from "../format.js";
 import { usePolled } from "../api.js";
 import { linkTo } from "../route.js";
 import { getParentPrefix } from "./base64.js";
@@ -7,8 +7,6 @@ import { KeyDetails } from "./keyDetails.js";
 import { Search } from "./search.js";
 
 const pollMs = 5000;
-/** The server stops counting the keys under a prefix at this limit. */
-const maxCounted = 1000;
 
 /** The key browser. The prefix and the selected key are stored in the URL, so the back button works. */
 export function Keys({ parameters }: { readonly parameters: URLSearchParams }) {
@@ -24,6 +22,7 @@ export function Keys({ parameters }: { readonly parameters: URLSearchParams }) {
       <section class="tree">
         <Search shown={page?.prefix ?? ""} />
         {error !== null && <p class="trouble">{error}</p>}
+        {page?.readableRanges && <ReadableRanges ranges={page.readableRanges} />}
         {page?.entries.length === 0 && <p class="quiet">No readable keys with this prefix.</p>}
         <ul onKeyDown={moveFocus}>
           {prefix && (
@@ -38,9 +37,7 @@ export function Keys({ parameters }: { readonly parameters: URLSearchParams }) {
                 aria-current={entry.kind === "key" && entry.keyBase64 === key ? "true" : undefined}
               >
                 <code>{entry.name}</code>
-                <span class="quiet">
-                  {entry.kind === "prefix" ? keyCount(entry.keys) : bytes(entry.valueBytes)}
-                </span>
+                <span class="quiet">{describeEntry(entry)}</span>
               </a>
             </li>
           ))}
@@ -56,9 +53,25 @@ export function Keys({ parameters }: { readonly parameters: URLSearchParams }) {
   );
 }
 
-function keyCount(keys: number): string {
-  if (keys === 0) return "";
-  return keys < maxCounted ? counted(keys, "key") : `${count(maxCounted)} keys or more`;
+function describeEntry(entry: KeyEntry): string {
+  if (entry.kind === "key") return `revision ${count(entry.revision)}`;
+  return `${counted(entry.keys, "key")}${entry.hasMore ? " or more" : ""}`;
+}
+
+function ReadableRanges({ ranges }: { readonly ranges: NonNullable<KeyPage["readableRanges"]> }) {
+  return (
+    <p class="quiet">
+      {ranges.length === 0 ? "You have no read permission for any key." : "You may read "}
+      {ranges.map(({ name, prefixBase64 }, at) => (
+        <>
+          {at > 0 && ", "}
+          <a href={linkTo("keys", { prefix: prefixBase64 })}>
+            <code>{name}</code>
+          </a>
+        </>
+      ))}
+    </p>
+  );
 }
 
 /** Moves the focus through the list with the up and down arrow keys. */

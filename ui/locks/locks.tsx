@@ -1,4 +1,4 @@
-import type { LeaseList } from "../../kvserver/admin/api/types.js";
+import type { LeaseList, LeaseView } from "../../kvserver/admin/api/types.js";
 import { count, span } from "../format.js";
 import { usePolled } from "../api.js";
 import { Table } from "../table.js";
@@ -9,17 +9,23 @@ export function Locks() {
   const { value, error } = usePolled<LeaseList>("api/leases", pollMs);
   if (value === null)
     return <p class={error === null ? "quiet" : "trouble"}>{error ?? "Loading…"}</p>;
-  const locks = value.leases.filter(({ isLock }) => isLock);
-  // Exclude the leases of lock waiters, which are counted in the lock's row.
-  const others = value.leases.filter(
-    ({ isLock, id, keys }) => !isLock && keys.every((key) => getLockName(key, id) === key),
+  const { leases, showsAll } = value;
+  const held = leases.flatMap((lease) =>
+    lease.locks.filter(({ isHeld }) => isHeld).map((lock) => ({ lease, ...lock })),
   );
-  const isComplete = value.omittedCount === 0 && value.showsAllLeases;
+  // Exclude the leases that only serve a lock. Waiters are counted in the lock's row.
+  const others = leases.filter(({ keys, locks }) => keys.length > 0 || locks.length === 0);
+  const isComplete = value.omittedCount === 0 && showsAll;
+  const hasOwners = showsAll && leases.some(({ owner }) => owner !== "");
+  const leaseColumns = ["Expires", ...(hasOwners ? ["Owner"] : []), "Lease"];
+  const getLeaseCells = ({ id, owner, leftMs }: LeaseView) => [
+    `in ${span(leftMs)}`,
+    ...(hasOwners ? [owner || "–"] : []),
+    <code>{id}</code>,
+  ];
   return (
     <>
-      {!value.showsAllLeases && (
-        <p class="quiet">Leases are shown only for keys you have permission to read.</p>
-      )}
+      {!showsAll && <section class="quiet">Only your own leases and watchers are shown.</section>}
       {value.omittedCount > 0 && (
         <p class="trouble">
           {`Only the oldest leases are shown: ${count(value.omittedCount)} are omitted and may hold locks.`}
@@ -28,40 +34,32 @@ export function Locks() {
       <section class="leases">
         <h2>Locks</h2>
         <Table
-          columns={["Lock", "Waiters", "Expires", "Lease"]}
+          columns={["Lock", "Waiters", ...leaseColumns]}
           ifEmpty={isComplete ? "No locks are held." : "None of the leases shown holds a lock."}
-          rows={locks
-            .toSorted((a, b) => b.waiting - a.waiting)
-            .map(({ id, keys, waiting, leftMs }) => ({
-              key: id,
-              cells: [
-                <Codes texts={keys.map((key) => getLockName(key, id))} />,
-                count(waiting),
-                formatExpiry(leftMs),
-                <code>{id}</code>,
-              ],
+          rows={held
+            .sort((a, b) => b.waiting - a.waiting)
+            .map(({ lease, name, waiting }) => ({
+              key: name,
+              cells: [<code>{name}</code>, count(waiting), ...getLeaseCells(lease)],
             }))}
         />
       </section>
       <section class="leases">
         <h2>Other leases</h2>
         <Table
-          columns={["Attached keys", "Expires", "Lease"]}
+          columns={["Attached keys", ...leaseColumns]}
           ifEmpty={isComplete ? "No other leases." : "None to show."}
-          rows={others.map(({ id, keys, leftMs }) => ({
-            key: id,
-            cells: [<Codes texts={keys} />, formatExpiry(leftMs), <code>{id}</code>],
+          rows={others.map((lease) => ({
+            key: lease.id,
+            cells: [<Codes texts={lease.keys} />, ...getLeaseCells(lease)],
           }))}
         />
       </section>
       <section>
         <h2>Watchers on this node</h2>
-        {!value.showsAllWatchers && (
-          <p class="quiet">Only administrators see the watchers of other users.</p>
-        )}
         <Table
           columns={["Client", "User", "Key ranges", "Lag (revisions)"]}
-          ifEmpty={value.showsAllWatchers ? "No watchers." : "None to show."}
+          ifEmpty={showsAll ? "No watchers." : "None to show."}
           rows={value.watchers.map(({ peer, user, ranges, lagRevisions }, at) => ({
             key: `${peer} ${at}`,
             cells: [peer, user || "–", <Codes texts={ranges} />, count(lagRevisions)],
@@ -70,15 +68,6 @@ export function Locks() {
       </section>
     </>
   );
-}
-
-/** Returns the lock name. The Clerk appends the lease ID to it to form each contender's key. */
-function getLockName(key: string, lease: string): string {
-  return key.endsWith(`/${lease}`) ? key.slice(0, -lease.length - 1) : key;
-}
-
-function formatExpiry(leftMs: number | null): string {
-  return leftMs === null ? "known only to the leader" : `in ${span(leftMs)}`;
 }
 
 /** Renders each string as code on its own line. */

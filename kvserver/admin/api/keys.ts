@@ -1,144 +1,222 @@
 import { setImmediate as nextTick } from "node:timers/promises";
-import { equalBytes, noBytes } from "../../../lib/bytes.js";
+import { equalBytes, KiB, noBytes, toHex } from "../../../lib/bytes.js";
 import { escapeBytes, escapeControls } from "../../../lib/escape.js";
-import { keyAfter, prefixRange } from "../../../proto/keyValue.js";
-import type { User } from "../../access/users.js";
-import type { KvServer } from "../../kvServer.js";
-import type { Version, VersionedStore } from "../../store/versionedStore.js";
+import {
+  isPrefixRange,
+  keyAfter,
+  Outcome,
+  prefixRange,
+  type KvEntry,
+  type Range,
+  type RangeRead,
+} from "../../../proto/keyValue.js";
+import { decodeEntries, watchReplyCodec, writeResultEntry } from "../../../proto/keyValueCodecs.js";
+import { createRead } from "../../../proto/keyValueParts.js";
+import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
+import type { MprpcController } from "../../../rpc/mprpcController.js";
+import { toAsyncIterable } from "../../../rpc/streams/streamSource.js";
+import { toPromise, type EncodedResult, type Store, type StoreReply } from "../../store.js";
+import { nativeWatchOptions, type EncodedReply } from "../../watch/events.js";
+import { HttpError, type HttpCaller } from "../httpAuth.js";
 import type { KeyEntry, KeyPage, KeyVersion, KeyView } from "./types.js";
 
-type Store = Pick<KvServer, "machine" | "leaseLeftMs">;
-
 const maxEntries = 200;
-/** Maximum number of keys and prefixes scanned per page, including those that the user may not read. */
-const maxSteps = 1_000;
-/** Upper bound on the key count reported for a prefix. */
-const maxCountedKeys = 1_000;
-const valueBytesShown = 64 * 1024;
+/** Each read counts against the user's rate limit, and a large prefix takes up to two. */
+const maxReadsPerPage = 32;
+const maxKeysPerRead = 1_000;
+const maxReadBytes = 256 * KiB;
+const valueBytesShown = 64 * KiB;
 const versionsShown = 50;
 /** Display limit for a key's previous values, in bytes. */
-const oldValueBytesShown = 16 * 1024;
-/** Changes scanned per event-loop iteration (about 1 ms of work). */
-const changesPerTick = 4_096;
+const oldValueBytesShown = 16 * KiB;
+const maxHistoryMs = 5_000;
+const maxHistoryAttempts = 8;
 const separator = "/".charCodeAt(0);
 
-/** Lists one level of the key hierarchy under `prefix`, with "/" as the delimiter. */
-export function listKeys(
-  { machine }: Store,
-  user: User,
+/**
+ * Lists one level of the key hierarchy under `prefix`, with "/" as the delimiter. The store denies a range unless all
+ * of it is permitted, so only the user's own ranges are read, and the page cannot depend on any other key.
+ */
+export async function listKeys(
+  store: Store,
+  { user, controller }: HttpCaller,
   prefix: Uint8Array,
   after: Uint8Array,
-): KeyPage {
-  const { data } = machine;
-  const entries: KeyEntry[] = [];
+): Promise<KeyPage> {
   const { end } = prefixRange(prefix);
-  let from = Buffer.compare(after, prefix) > 0 ? after : prefix;
-  for (let steps = 0; steps < maxSteps && entries.length < maxEntries; steps++) {
-    const cursor = data.range({ key: from, end }, data.revision);
-    let found = cursor.next();
-    while (found === undefined) found = cursor.next();
-    if (found === null) return { prefix: toDisplayText(prefix), entries, afterBase64: null };
-    const key = Uint8Array.from(found.key);
-    const slash = key.indexOf(separator, prefix.length);
-    if (slash < 0) {
-      if (user.read.includes({ key, end: noBytes })) entries.push(toKeyEntry(key, found));
-      from = keyAfter(key);
+  const entries: KeyEntry[] = [];
+  let from: Uint8Array | null = Buffer.compare(after, prefix) > 0 ? after : prefix;
+  for (let count = 0; from !== null && count < maxReadsPerPage; count++) {
+    const reads = user.read
+      .intersect({ key: from, end })
+      .map((range) => ({ ...createRead(), ...range, keysOnly: true, limit: maxKeysPerRead }));
+    try {
+      const results = await readRanges(store, controller, reads);
+      const truncated = results.findIndex(({ more }) => more);
+      const contiguous = truncated < 0 ? results : results.slice(0, truncated + 1);
+      const found = decodeEntries(contiguous.flatMap(({ chunks }) => chunks));
+      from = addEntries(entries, found, truncated >= 0, prefix.length);
+    } catch (error) {
+      // Let a user with a low rate limit advance by shorter pages.
+      if (entries.length > 0) break;
+      throw error;
+    }
+    if (entries.length === maxEntries) break;
+  }
+  const permitted = user.read.isAll ? null : user.read.intersect(prefixRange(noBytes));
+  return {
+    prefix: toDisplayText(prefix),
+    entries,
+    afterBase64: from && toBase64(from),
+    readableRanges:
+      permitted?.map((range) => ({
+        name: formatRange(range),
+        prefixBase64: toBase64(getCommonPrefix(range)),
+      })) ?? null,
+  };
+}
+
+/** Groups keys by their next path segment. Returns the key to continue from, or null at the end. */
+function addEntries(
+  entries: KeyEntry[],
+  found: readonly KvEntry[],
+  more: boolean,
+  prefixBytes: number,
+): Uint8Array | null {
+  for (let at = 0; at < found.length;) {
+    const { key, modRevision: revision } = found[at]!;
+    if (entries.length === maxEntries) return key;
+    const path = Buffer.from(key.subarray(0, key.indexOf(separator, prefixBytes) + 1));
+    const first = at++;
+    if (path.length === 0) {
+      entries.push({ kind: "key", name: toDisplayText(key), keyBase64: toBase64(key), revision });
       continue;
     }
-    const below = prefixRange(key.subarray(0, slash + 1));
-    if (user.read.overlaps(below)) {
-      const mayCount = user.read.includes(below);
-      entries.push({
-        kind: "prefix",
-        name: toDisplayText(below.key),
-        prefixBase64: base64(below.key),
-        keys: mayCount ? (data.countNow(below, maxCountedKeys) ?? maxCountedKeys) : 0,
-      });
-    }
-    from = below.end;
+    while (at < found.length && path.equals(found[at]!.key.subarray(0, path.length))) at++;
+    const hasMore = more && at === found.length;
+    // Give the prefix a read of its own, so that its count is exact unless it is large.
+    if (hasMore && first > 0) return key;
+    const [name, prefixBase64] = [toDisplayText(path), toBase64(path)];
+    entries.push({ kind: "prefix", name, prefixBase64, keys: at - first, hasMore });
+    if (hasMore) return prefixRange(path).end;
   }
-  return { prefix: toDisplayText(prefix), entries, afterBase64: base64(from) };
+  return more ? keyAfter(found.at(-1)!.key) : null;
 }
 
-function toKeyEntry(key: Uint8Array, { value, modRevision }: Version): KeyEntry {
-  const [name, valueBytes] = [toDisplayText(key), value.length];
-  return { kind: "key", name, keyBase64: base64(key), valueBytes, revision: modRevision };
+/** Reads this node's state, which needs no quorum. Use `decodeEntries` on the results. */
+export async function readRanges(
+  store: Store,
+  controller: MprpcController,
+  reads: readonly RangeRead[],
+): Promise<readonly EncodedResult[]> {
+  const request = { reads, revision: 0, stale: true, anyNode: true, maxAgeMs: 0 };
+  const options = { format: writeResultEntry, maxPageBytes: maxReadBytes };
+  const { outcome, results } = await toPromise<StoreReply>((done) =>
+    store.range(request, controller, options, done),
+  );
+  if (outcome === Outcome.ok) return results!;
+  throw new HttpError(422, "the read exceeds the node's maxKeysPerRequest or maxResultBytes");
 }
 
-/** Returns a key's current value and its history, or null if the key does not exist. */
-export async function getKeyView(store: Store, key: Uint8Array): Promise<KeyView | null> {
-  const { data, leases, logTimeMs } = store.machine;
-  const newest = data.newest(key);
-  if (newest === undefined) return null;
-  const { createRevision, modRevision, version, lease } = newest;
-  const shown = formatValue(newest, valueBytesShown);
-  const leaseId = lease === 0 ? noBytes : leases.getId(lease);
-  const ttlMs =
-    leaseId.length > 0 ? store.leaseLeftMs(lease) : leases.deadlineMs(lease) - logTimeMs;
-  const view = {
+/** Returns a key's current value and its history. @throws HttpError if the key does not exist. */
+export async function getKeyView(
+  store: Store,
+  { controller }: HttpCaller,
+  key: Uint8Array,
+): Promise<KeyView> {
+  const [result] = await readRanges(store, controller, [createRead(key)]);
+  const [entry] = decodeEntries(result!.chunks);
+  if (entry === undefined) throw new HttpError(404, "key not found");
+  const { value, modRevision, createRevision, version, lease, ttlMs } = entry;
+  // A watch waits for as long as the user has exhausted a rate limit.
+  const timer = setTimeout(() => controller.startCancel(), maxHistoryMs);
+  const history = await readHistory(store, controller, entry).catch((error: unknown) => {
+    if (error instanceof RpcError) return { history: null, historyFloor: 0 };
+    throw error;
+  });
+  clearTimeout(timer);
+  return {
     key: toDisplayText(key),
-    value: shown.value,
-    isTruncated: shown.isTruncated,
-    valueBytes: newest.value.length,
+    ...formatValue(value, valueBytesShown),
+    valueBytes: value.length,
     revision: modRevision,
     createRevision,
     version,
-    ttlMs: lease === 0 || ttlMs === null ? null : Math.max(0, ttlMs),
-    lease: leaseId.length > 0 ? escapeBytes(leaseId) : null,
-    historyFloor: data.floor,
+    ttlMs: ttlMs === 0 ? null : ttlMs,
+    lease: lease.length > 0 ? toHex(lease) : null,
+    ...history,
   };
-  return { ...view, history: await readHistory(data, key) };
 }
 
-/** Returns a key's versions, newest first. Deletions are not indexed, so this scans the whole history in batches. */
+/** Replays a key's changes up to `newest`. It takes a watch, because reads of past revisions cannot find deletions. */
 async function readHistory(
-  data: Pick<VersionedStore, "changes" | "floor">,
-  key: Uint8Array,
-): Promise<KeyVersion[]> {
-  const versions: Version[] = [];
-  const keep = (version: Version): void => {
-    // Copy the value, because the store may reuse its buffer. One extra byte is kept to detect truncation.
-    const value = Uint8Array.from(version.value.subarray(0, oldValueBytesShown + 1));
-    if (versions.push({ ...version, value }) > versionsShown) versions.shift();
+  store: Store,
+  controller: MprpcController,
+  newest: KvEntry,
+): Promise<Pick<KeyView, "history" | "historyFloor">> {
+  const ranges = [{ key: newest.key, end: noBytes }];
+  const versions: KvEntry[] = [];
+  const keep = (entry: KvEntry): void => {
+    // Copy the value, so that it does not retain its reply. One extra byte is kept to detect truncation.
+    const value = Uint8Array.from(entry.value.subarray(0, oldValueBytesShown + 1));
+    if (versions.push({ ...entry, key: noBytes, value }) > versionsShown) versions.shift();
   };
-  try {
-    const changes = data.changes(data.floor);
-    for (let read = 1; ; read++) {
-      const change = changes.next();
-      if (change === null) break;
-      if (read % changesPerTick === 0) await nextTick();
-      if (change === undefined || !equalBytes(change.now.key, key)) continue;
-      if (versions.length === 0 && change.before !== null) keep(change.before);
-      keep(change.now);
+  /** Returns the oldest available revision if `from` has been compacted, and otherwise null. */
+  const replay = async (from: number): Promise<number | null> => {
+    versions.length = 0;
+    const request = { ranges, from, previous: true, history: noBytes };
+    const watch = store.watch(request, controller, {
+      ...nativeWatchOptions,
+      requiresLeader: false,
+    });
+    for await (const message of await toAsyncIterable(watch, controller)) {
+      const { outcome, revision, events } = message as EncodedReply;
+      if (outcome === Outcome.compacted) return revision;
+      for (const { entry, previous } of events.flatMap((e) => watchReplyCodec.decode(e).events)) {
+        if (versions.length === 0 && previous !== null) keep(previous);
+        keep(entry);
+        if (entry.modRevision >= newest.modRevision) return null;
+      }
     }
-  } catch (error) {
-    // A RangeError means that the revisions being scanned have been compacted.
-    if (!(error instanceof RangeError)) throw error;
+    throw new RpcError(RpcStatus.UNAVAILABLE, "the watch has ended");
+  };
+  let from = 1;
+  for (let attempt = 0; from <= newest.modRevision; attempt++) {
+    const oldest = await replay(from);
+    if (oldest === null) break;
+    // On a busy node the oldest revision keeps advancing, so each retry leaves a wider margin.
+    const available = Math.max(0, newest.modRevision + 1 - oldest);
+    from = oldest + Math.floor((available * attempt) / maxHistoryAttempts);
   }
-  const shown: KeyVersion[] = [];
-  for (const version of versions.toReversed()) {
+  const history: KeyVersion[] = [];
+  for (const { modRevision: revision, version, value } of versions.toReversed()) {
     // Escaping a binary value can take milliseconds, so yield to avoid delaying heartbeats.
     await nextTick();
-    shown.push(toKeyVersion(version));
+    const shown = formatValue(value, oldValueBytesShown);
+    history.push({ revision, ...shown, ...(version === 0 && { value: null }) });
   }
-  return shown;
+  return { history, historyFloor: from - 1 };
 }
 
-function toKeyVersion(version: Version): KeyVersion {
-  const isDeletion = version.version === 0;
-  const { value, isTruncated } = formatValue(version, oldValueBytesShown);
-  return { revision: version.modRevision, value: isDeletion ? null : value, isTruncated };
+function formatValue(value: Uint8Array, maxBytes: number): { value: string; isTruncated: boolean } {
+  const isTruncated = value.length > maxBytes;
+  return { value: toDisplayText(value.subarray(0, maxBytes), "\n\t"), isTruncated };
 }
 
-function formatValue(
-  { value }: Version,
-  bytesShown: number,
-): { value: string; isTruncated: boolean } {
-  const isTruncated = value.length > bytesShown;
-  return { value: toDisplayText(value.subarray(0, bytesShown), "\n\t"), isTruncated };
+/** Formats a range as "key", "prefix*" or "start … end". */
+export function formatRange({ key, end }: Range): string {
+  if (end.length === 0 || equalBytes(end, keyAfter(key))) return toDisplayText(key);
+  if (isPrefixRange({ key, end })) return `${toDisplayText(key)}*`;
+  return `${toDisplayText(key)} … ${toDisplayText(end)}`;
 }
 
-function base64(bytes: Uint8Array): string {
+/** Returns a prefix that all keys of the range have. */
+function getCommonPrefix({ key, end }: Range): Uint8Array {
+  const length = key.findIndex((byte, at) => byte !== end[at]);
+  return length < 0 || isPrefixRange({ key, end }) ? key : key.subarray(0, length);
+}
+
+function toBase64(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString("base64url");
 }
 

@@ -1,84 +1,83 @@
-import { toHex, toLatin1, noBytes } from "../../../lib/bytes.js";
-import { isPrefixRange, type Range } from "../../../proto/keyValue.js";
-import type { AccessControl } from "../../access/accessControl.js";
+import { equalBytes, toHex, toLatin1 } from "../../../lib/bytes.js";
+import { prefixRange, SortBy, type Range } from "../../../proto/keyValue.js";
+import { decodeEntries } from "../../../proto/keyValueCodecs.js";
+import { createRead } from "../../../proto/keyValueParts.js";
+import { isQueueKey } from "../../../proto/waitQueue.js";
 import type { User } from "../../access/users.js";
 import type { KvServer } from "../../kvServer.js";
-import { toDisplayText } from "./keys.js";
+import { toPromise, type LeaseInfo, type LeaseListing, type Store } from "../../store.js";
+import type { HttpCaller } from "../httpAuth.js";
+import { formatRange, readRanges, toDisplayText } from "./keys.js";
 import type { LeaseList, LeaseView, WatcherView } from "./types.js";
 
-type Store = Pick<KvServer, "machine" | "leaseLeftMs" | "watches"> & {
-  readonly access: Pick<AccessControl, "getUser">;
-};
+type Server = Pick<KvServer, "store" | "watches" | "access">;
 
-const maxLeases = 1_000;
-const maxKeysPerLease = 20;
+const query = { maxLeases: 1_000, maxKeysPerLease: 20, stale: true };
 const maxWatchers = 1_000;
 
-/** The holder and waiters of one lock. See clerk/locks/. */
-interface LockQueue {
-  first: number;
-  members: number;
-}
-
 /** Lists locks, other leases, and this node's watchers. */
-export function listLeases(store: Store, user: User): LeaseList {
-  const omittedCount = Math.max(0, store.machine.leases.sharedCount - maxLeases);
+export async function listLeases(server: Server, caller: HttpCaller): Promise<LeaseList> {
+  const { store } = server;
+  const { leases, omittedCount } = await toPromise<LeaseListing>((done) =>
+    store.describeLeases(query, caller.controller, done),
+  );
   return {
-    leases: leaseViews(store, user),
+    leases: await toLeaseViews(store, caller, leases),
     omittedCount,
-    watchers: watcherViews(store, user),
-    showsAllLeases: user.read.isAll,
-    showsAllWatchers: user.isAdmin,
+    watchers: watcherViews(server, caller.user),
+    showsAll: caller.user.isAdmin,
   };
 }
 
-function leaseViews(store: Store, user: User): LeaseView[] {
-  const { leases, data } = store.machine;
-  const queues = new Map<string, LockQueue>();
-  const shown: number[] = [];
-  for (const lease of leases.allShared()) if (shown.push(lease) === maxLeases) break;
-  const found = shown.map((lease) => {
-    const id = toHex(leases.getId(lease));
-    const keys: string[] = [];
-    let position: { readonly queue: LockQueue; readonly revision: number } | null = null;
-    for (const key of leases.getKeys(lease, data)) {
-      if (keys.length === maxKeysPerLease) break;
-      if (!user.read.includes({ key, end: noBytes })) continue;
-      keys.push(toDisplayText(key));
-      const text = toLatin1(key);
-      if (!text.endsWith(id)) continue;
-      const revision = data.newest(key)!.createRevision;
-      const queue = queues.get(text.slice(0, -id.length)) ?? { first: Infinity, members: 0 };
-      queues.set(text.slice(0, -id.length), queue);
-      queue.first = Math.min(queue.first, revision);
-      queue.members++;
-      position = { queue, revision };
-    }
-    return { lease, id, keys, position };
-  });
-  return found
-    .filter(({ lease, keys }) => keys.length > 0 || leases.keyCount(lease) === 0)
-    .map(({ lease, id, keys, position }) => {
-      const isLock = position !== null && position.revision === position.queue.first;
-      return {
-        id,
-        ttlMs: leases.ttlMs(lease),
-        leftMs: store.leaseLeftMs(lease),
-        keys,
-        isLock,
-        waiting: isLock ? position.queue.members - 1 : 0,
-      };
-    });
+/** Reads the queue of each lock that a lease has joined, because the other contenders' leases may not be listed. */
+async function toLeaseViews(
+  store: Store,
+  { user, controller }: HttpCaller,
+  leases: readonly LeaseInfo[],
+): Promise<LeaseView[]> {
+  const isLockKey = (key: Uint8Array, id: Uint8Array): boolean =>
+    isQueueKey(key, id) && user.read.includes(getQueue(key));
+  const lockKeys = leases.flatMap(({ id, keys }) => keys.filter((key) => isLockKey(key, id)));
+  const queues = new Map(lockKeys.map((key) => [getQueueId(key), getQueue(key)]));
+  const oldest = { sortBy: SortBy.createRevision, limit: 1, keysOnly: true, withCount: true };
+  const reads = [...queues.values()].map((range) => ({ ...createRead(), ...range, ...oldest }));
+  const results = reads.length === 0 ? [] : await readRanges(store, controller, reads);
+  const heads = new Map([...queues.keys()].map((queue, at) => [queue, results[at]!]));
+  return leases.map(({ id, owner, ttlMs, leftMs, keys }) => ({
+    id: toHex(id),
+    owner,
+    ttlMs,
+    leftMs,
+    keys: keys.filter((key) => !isLockKey(key, id)).map((key) => toDisplayText(key)),
+    locks: keys
+      .filter((key) => isLockKey(key, id))
+      .map((key) => {
+        const { chunks, count } = heads.get(getQueueId(key))!;
+        return {
+          name: toDisplayText(getQueue(key).key.subarray(0, -1)),
+          isHeld: decodeEntries(chunks).some((first) => equalBytes(first.key, key)),
+          waiting: Math.max(0, count - 1),
+        };
+      }),
+  }));
 }
 
-/** Administrators see all watchers, other users only their own, and anonymous users none. */
-function watcherViews({ watches, access }: Store, user: User): WatcherView[] {
+function getQueue(lockKey: Uint8Array): Range {
+  return prefixRange(lockKey.subarray(0, lockKey.lastIndexOf("/".charCodeAt(0)) + 1));
+}
+
+function getQueueId(lockKey: Uint8Array): string {
+  return toLatin1(getQueue(lockKey).key);
+}
+
+/** Administrators see all watchers, and other users only their own. */
+function watcherViews({ watches, access }: Server, user: User): WatcherView[] {
   const watchers = watches.watchers.map((watcher) => ({
     watcher,
     name: access.getUser(watcher.controller).name,
   }));
   return watchers
-    .filter(({ name }) => user.isAdmin || (name !== "" && name === user.name))
+    .filter(({ name }) => user.isAdmin || name === user.name)
     .slice(0, maxWatchers)
     .map(({ watcher, name }) => ({
       peer: watcher.controller.peer,
@@ -86,11 +85,4 @@ function watcherViews({ watches, access }: Store, user: User): WatcherView[] {
       ranges: watcher.request.ranges.map(formatRange),
       lagRevisions: watches.getLag(watcher),
     }));
-}
-
-/** Formats a range as "key", "prefix*" or "start … end". */
-function formatRange({ key, end }: Range): string {
-  if (end.length === 0) return toDisplayText(key);
-  if (isPrefixRange({ key, end })) return `${toDisplayText(key)}*`;
-  return `${toDisplayText(key)} … ${toDisplayText(end)}`;
 }

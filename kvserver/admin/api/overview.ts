@@ -1,17 +1,20 @@
 import type { NodeStatus } from "../../../proto/status.js";
 import type { Member } from "../../../raft/core/members.js";
+import type { StatusDetail } from "../../service/statusReply.js";
 import { getLatency, getStages, sumLoad, type ClusterView } from "../clusterView.js";
+import { diagnose } from "../diagnosis.js";
 import { findLeader, type Observation } from "../observer.js";
 import type { NodeView, Overview } from "./types.js";
 
-/** @param includeClients whether the response may include client addresses and user names. */
-export function buildOverview(view: ClusterView, includeClients: boolean): Overview {
+export function buildOverview(view: ClusterView, detail: StatusDetail): Overview {
   const { raft } = view.config;
-  const { nodes, atMs } = view.latest;
-  const { severity, sentence, faultTolerance, findings } = view.verdict(includeClients);
+  const latest = view.getLatest(detail);
+  const { nodes, atMs } = latest;
+  const { severity, sentence, faultTolerance, findings } = diagnose(nodes, atMs);
   const leader = findLeader(nodes);
   const own = nodes.find(({ id }) => id === raft.id)?.status ?? null;
-  const status = leader?.status ?? own;
+  const isBrief = detail === "brief";
+  const status = isBrief ? null : (leader?.status ?? own);
   const load = leader?.status?.Load ?? null;
   return {
     nowMs: atMs,
@@ -19,15 +22,16 @@ export function buildOverview(view: ClusterView, includeClients: boolean): Overv
     clusterId: raft.committedMembers.clusterId ?? "",
     leader: leader?.id ?? null,
     term: raft.term,
+    isBrief,
     verdict: severity,
     sentence,
     faultTolerance,
     findings: [...findings],
-    nodes: raft.members.members.map((member) => toNodeView(member, view.latest, leader, raft.id)),
+    nodes: raft.members.members.map((member) => toNodeView(member, latest, leader, raft.id)),
     rates: {
-      readsPerS: sumLoad(nodes, "ReadsPerS"),
+      readsPerS: isBrief ? -1 : sumLoad(nodes, "ReadsPerS"),
       writesPerS: load?.WritesPerS ?? -1,
-      watchEventsPerS: sumLoad(nodes, "WatchEventsPerS"),
+      watchEventsPerS: isBrief ? -1 : sumLoad(nodes, "WatchEventsPerS"),
     },
     stages: getStages(load),
     put: getLatency(load, "total"),
@@ -38,7 +42,7 @@ export function buildOverview(view: ClusterView, includeClients: boolean): Overv
       maxDataBytes: status?.MaxDataBytes ?? -1,
       historyBytes: status?.HistoryBytes ?? -1,
       leases: status?.Leases ?? -1,
-      watchers: sumLoad(nodes, "Watchers"),
+      watchers: isBrief ? -1 : sumLoad(nodes, "Watchers"),
       sessions: status?.Sessions ?? -1,
       connections: own?.Load?.Connections ?? -1,
       maxConnections: own?.Load?.MaxConnections ?? -1,

@@ -15,6 +15,7 @@
  * | `/api/forecast`                   | `Forecasts`                                 |
  * | `/api/events`                     | server-sent events, each with an `Overview` |
  *
+ * The series, the timeline and the forecasts require read permission for all keys.
  * A failed request returns an HTTP status of 400 or higher and an `ApiError`.
  */
 
@@ -67,6 +68,8 @@ export interface Overview {
   clusterId: string;
   leader: number | null;
   term: number;
+  /** True if the user may not read all keys. Sizes, counts and latencies are then unknown. */
+  isBrief: boolean;
   verdict: Severity;
   /** One-line health summary, such as "Healthy. Tolerates 1 node failure." */
   sentence: string;
@@ -106,9 +109,9 @@ export interface Series {
 }
 
 export type KeyEntry =
-  /** `keys` is capped at 1000, and is 0 if the user may not read the entire prefix. */
-  | { kind: "prefix"; name: string; prefixBase64: string; keys: number }
-  | { kind: "key"; name: string; keyBase64: string; valueBytes: number; revision: number };
+  /** `keys` counts the keys that the user may read. With `hasMore`, counting stopped there. */
+  | { kind: "prefix"; name: string; prefixBase64: string; keys: number; hasMore: boolean }
+  | { kind: "key"; name: string; keyBase64: string; revision: number };
 
 /** One level of the key hierarchy, with `/` as the delimiter. */
 export interface KeyPage {
@@ -116,6 +119,8 @@ export interface KeyPage {
   entries: KeyEntry[];
   /** Pagination cursor to pass as `after`; null on the last page. */
   afterBase64: string | null;
+  /** The ranges that the user may read, each with a prefix that contains it. Null if the user may read all keys. */
+  readableRanges: { name: string; prefixBase64: string }[] | null;
 }
 
 export interface KeyVersion {
@@ -134,24 +139,27 @@ export interface KeyView {
   revision: number;
   createRevision: number;
   version: number;
+  /** Null unless the key has its own TTL. */
   ttlMs: number | null;
+  /** The lease ID in hexadecimal. */
   lease: string | null;
-  /** The versions of this key that have not been compacted, newest first. */
-  history: KeyVersion[];
+  /** The versions of this key that have not been compacted, newest first. Null if the node cannot serve them now. */
+  history: KeyVersion[] | null;
   /** Revisions below this one have been compacted. */
   historyFloor: number;
 }
 
 export interface LeaseView {
   id: string;
+  /** Empty if the lease was granted without authentication. */
+  owner: string;
   ttlMs: number;
-  /** Remaining TTL. Null on followers, because only the leader tracks lease renewals. */
-  leftMs: number | null;
+  /** Remaining TTL. On a follower, it is an estimate. */
+  leftMs: number;
+  /** Up to 20 attached keys, excluding those of `locks`. */
   keys: string[];
-  /** True if the lease's owner holds a lock or a semaphore permit; false if it is only waiting for one. */
-  isLock: boolean;
-  /** Number of clients waiting for this lock. */
-  waiting: number;
+  /** The locks that the lease holds or waits for. `waiting` counts all contenders but the first. */
+  locks: { name: string; isHeld: boolean; waiting: number }[];
 }
 
 export interface WatcherView {
@@ -168,9 +176,8 @@ export interface LeaseList {
   omittedCount: number;
   /** Watchers on the node that served this response. */
   watchers: WatcherView[];
-  /** False if the list may be filtered by the user's permissions. */
-  showsAllLeases: boolean;
-  showsAllWatchers: boolean;
+  /** True for an administrator. Other users see only their own leases and watchers. */
+  showsAll: boolean;
 }
 
 export interface TimelineEvent {

@@ -60,6 +60,7 @@ it("serves a cluster overview and streams updates", async () => {
     const found = await json<Overview>("/api/overview");
     return found.leader !== null && found;
   });
+  expect(overview.findings).toEqual([]);
   expect(overview).toMatchObject({ node: 0, leader: 0, verdict: "ok", faultTolerance: 0 });
   expect(overview.nodes).toMatchObject([{ id: 0, role: "leader", isSelf: true, reachable: true }]);
 
@@ -80,14 +81,14 @@ it("shows the key tree, a value and its history", async () => {
   const root = await json<KeyPage>("/api/keys");
   expect(root.entries).toMatchObject([
     { kind: "prefix", name: "jobs/", keys: 3 },
-    { kind: "key", name: "x", valueBytes: 3 },
+    { kind: "key", name: "x" },
   ]);
   expect(root.afterBase64).toBeNull();
   const jobs = await json<KeyPage>(`/api/keys?prefix=${base64("jobs/")}`);
   expect(jobs.entries.map(({ name }) => name)).toEqual(["jobs/1", "jobs/2", "jobs/done/"]);
   const view = await json<KeyView>(`/api/key?key=${base64("x")}`);
-  expect(view).toMatchObject({ key: "x", value: "new", version: 1 });
-  expect(view.history.map(({ value }) => value)).toEqual(["new", null, "old"]);
+  expect(view).toMatchObject({ key: "x", value: "new", valueBytes: 3, version: 1 });
+  expect(view.history!.map(({ value }) => value)).toEqual(["new", null, "old"]);
   expect((await get(`/api/key?key=${base64("y")}`)).status).toBe(404);
 });
 
@@ -114,9 +115,16 @@ it("shows locks, their waiters, and watchers", async () => {
   const waiting = second.lock("door", { signal: stopped.signal }).catch(() => {});
   const { leases, watchers } = await eventually("the second client to wait", async () => {
     const found = await json<LeaseList>("/api/leases");
-    return found.leases.some((lease) => lease.waiting === 1) && found.watchers.length > 0 && found;
+    return (
+      found.leases.some(({ locks }) => locks[0]?.waiting === 1) &&
+      found.watchers.length > 0 &&
+      found
+    );
   });
-  expect(leases.filter(({ isLock }) => isLock)).toHaveLength(1);
+  expect(leases.flatMap(({ locks }) => locks)).toEqual([
+    { name: "locks/door", isHeld: true, waiting: 1 },
+    { name: "locks/door", isHeld: false, waiting: 1 },
+  ]);
   expect(leases[0]!.leftMs).toBeGreaterThan(0);
   expect(watchers[0]!.ranges[0]).toContain("door");
   stopped.abort();
@@ -129,7 +137,7 @@ it("reports how many leases it omits, since one of them may hold a lock", async 
   await Promise.all(Array.from({ length: 1_000 }, () => clerk.lease({ ttlMs: waitTimeoutMs })));
   const lock = await clerk.lock("late");
   const { leases, omittedCount } = await json<LeaseList>("/api/leases");
-  expect(leases.some(({ isLock }) => isLock)).toBe(false);
+  expect(leases.some(({ locks }) => locks.length > 0)).toBe(false);
   expect(omittedCount).toBeGreaterThan(0);
   await lock.release();
   await clerk.close();

@@ -10,14 +10,13 @@ it("sends no events to a browser that disconnected during password verification"
     new Promise((resolve) => logins.push(() => resolve({ privileged: false })));
   const config = {
     health: { "/livez": () => "ok" },
-    access: { login, users: { isAuthEnabled: true }, getUserForOrigin: () => unrestrictedUser },
+    access: { login, users: { isAuthEnabled: true }, getUserForStatus: () => unrestrictedUser },
     hostNames: () => new Set(),
-    follow: () => {
+    subscribe: () => {
       following++;
       return () => following--;
     },
     routes: {},
-    localPaths: [],
     tls: null,
     onError: () => {},
   };

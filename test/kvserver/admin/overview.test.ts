@@ -1,7 +1,6 @@
 import { expect, test } from "vitest";
 import { buildOverview } from "../../../kvserver/admin/api/overview.js";
 import type { ClusterView } from "../../../kvserver/admin/clusterView.js";
-import { diagnose } from "../../../kvserver/admin/diagnosis.js";
 import type { NodeStatus } from "../../../proto/status.js";
 import { createStatuses } from "./status.js";
 
@@ -10,10 +9,9 @@ function createOverview(nodes: readonly NodeStatus[]) {
   const members = nodes.map(({ id, address }) => ({ id, addresses: [address], role: "voter" }));
   const view = {
     config: { raft: { id: 1, term: 1, members: { members }, committedMembers: {} } },
-    latest: { atMs: 100_000, nodes },
-    verdict: () => diagnose(nodes, 0),
+    getLatest: () => ({ atMs: 100_000, nodes }),
   };
-  return buildOverview(view as unknown as ClusterView, true);
+  return buildOverview(view as unknown as ClusterView, "admin");
 }
 
 test("leader-only metrics are unknown while the leader is unreachable", () => {
