@@ -16,6 +16,7 @@ import {
   type KvOperation,
   type Range,
   type RangeRead,
+  type WatchEvent,
 } from "./keyValue.js";
 import type { Init } from "./keyValueCodecs.js";
 import { replicated } from "./limits.js";
@@ -29,9 +30,9 @@ export interface QueueEntries {
 /** What a queue needs from the store. Both methods fail when the caller cancels. */
 export interface QueueStore {
   /** Reads at `revision`, or 0 for the latest. Resolves to null if a past revision is no longer available. */
-  read(read: Init<RangeRead>, revision: number): Promise<QueueEntries | null>;
-  /** Yields the changed entries, in batches of whole revisions. Returns if `from` is no longer available. */
-  watch(ranges: readonly Range[], from: number): AsyncIterable<readonly KvEntry[]>;
+  read(read: Partial<RangeRead>, revision: number): Promise<QueueEntries | null>;
+  /** Yields events in batches of whole revisions. Returns if `from` is no longer available. */
+  watch(ranges: readonly Range[], from: number): AsyncIterable<readonly WatchEvent[]>;
 }
 
 /** A client's position in the queue. */
@@ -80,7 +81,7 @@ export class WaitQueue {
     const own = toLatin1(waiter.key);
     const read = this.#getNearestRead(waiter.token);
     let nearest = joined ?? (await readAt(store, read, 0));
-    let watch: { keys: Set<string>; changes: AsyncIterator<readonly KvEntry[]> } | undefined;
+    let watch: { keys: Set<string>; changes: AsyncIterator<readonly WatchEvent[]> } | undefined;
     try {
       for (;;) {
         const { revision, entries } = nearest;
@@ -120,7 +121,7 @@ export class WaitQueue {
       changedAt = 0;
       const ranges = leader === undefined ? [this.range] : this.#toRanges([leader]);
       watching: for await (const changes of store.watch(ranges, first.revision + 1))
-        for (const entry of changes) {
+        for (const { entry } of changes) {
           if (leader === undefined || entry.version === 0) {
             changedAt = entry.modRevision;
             break watching;
@@ -135,7 +136,7 @@ export class WaitQueue {
    * Reads the waiter with `token` (0 for the newest) and its nearest predecessors. Watching only those avoids a
    * thundering herd. One more than `permits` reveals when the waiter is next in line, so the handoff needs no read.
    */
-  #getNearestRead(token: number): Init<RangeRead> {
+  #getNearestRead(token: number): Partial<RangeRead> {
     const newestFirst = { sortBy: SortBy.createRevision, reverse: true, keysOnly: true };
     return { ...this.range, ...newestFirst, maxCreateRevision: token, limit: this.permits + 2 };
   }
@@ -157,19 +158,23 @@ function formatLeaseId(lease: Uint8Array): string {
 }
 
 /** Falls back to the latest revision. */
-async function readAt(store: QueueStore, read: Init<RangeRead>, at: number): Promise<QueueEntries> {
+async function readAt(
+  store: QueueStore,
+  read: Partial<RangeRead>,
+  at: number,
+): Promise<QueueEntries> {
   return (await store.read(read, at)) ?? (await store.read(read, 0))!;
 }
 
 /** Returns the deletions of `keys` in the next batch that has any, or none if the watch has missed changes. */
 async function nextDeletions(
-  changes: AsyncIterator<readonly KvEntry[]>,
+  changes: AsyncIterator<readonly WatchEvent[]>,
   keys: ReadonlySet<string>,
 ): Promise<KvEntry[]> {
   for (let next = await changes.next(); next.done !== true; next = await changes.next()) {
-    const deleted = next.value.filter(
-      ({ key, version }) => version === 0 && keys.has(toLatin1(key)),
-    );
+    const deleted = next.value
+      .map(({ entry }) => entry)
+      .filter(({ key, version }) => version === 0 && keys.has(toLatin1(key)));
     if (deleted.length > 0) return deleted;
   }
   return [];

@@ -99,7 +99,7 @@ export class QueueClient {
         const changes = new Changes(calls, ranges, from, false, options.signal, calls.leader);
         try {
           for (let reply = await changes.next(); reply !== null; reply = await changes.next())
-            yield reply.events.map(({ entry }) => entry);
+            yield reply.events;
         } finally {
           changes.stop();
         }

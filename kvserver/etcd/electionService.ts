@@ -1,17 +1,23 @@
-import { noBytes } from "../../lib/bytes.js";
-import { OperationKind, Outcome, type KvEntry } from "../../proto/keyValue.js";
+import {
+  OperationKind,
+  Outcome,
+  Target,
+  type KvOperation,
+  type KvReply,
+} from "../../proto/keyValue.js";
+import type { Init } from "../../proto/keyValueCodecs.js";
+import { WaitQueue, type QueueEntries } from "../../proto/waitQueue.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { withMethods, type ServiceDescriptor } from "../../rpc/api/service.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
+import { errorOfInnerClient } from "./errors.js";
 import type { v3electionpb } from "./gen/messages.js";
 import { Election, ElectionDescriptor, ElectionMethods } from "./gen/services.js";
 import { leaseIdOf } from "./leaseIds.js";
-import { deletion, EtcdWaitQueue } from "./queue.js";
+import { acquire, hasRevision, openStore } from "./queue.js";
 import { keyValueOf } from "./keyValue.js";
 import { numberOf } from "./ranges.js";
 import type { Store } from "./store.js";
-
-type LeaderKey = v3electionpb.LeaderKey;
 
 const descriptor = withMethods(ElectionDescriptor, [{ ...ElectionMethods.Campaign, waits: true }]);
 
@@ -29,28 +35,24 @@ export class ElectionService extends Election {
   }
 
   override async Campaign(
-    { name, lease: requestedLease, value }: v3electionpb.CampaignRequest,
+    request: v3electionpb.CampaignRequest,
     controller: MprpcController,
   ): Promise<v3electionpb.CampaignResponse.$Properties> {
-    const queue = new EtcdWaitQueue(this.#store, name, controller);
-    const position = await queue.join(requestedLease, value);
-    const { key, lease, revision, found } = position;
-    const rev = BigInt(revision);
-    const leader = { name, key, rev, lease };
-    if (found !== undefined && Buffer.compare(found.value, value) !== 0)
-      await this.#proclaim(leader, value, controller);
+    const won = await acquire(this.#store, request, controller);
     // The candidate's key may have been deleted during the wait. etcd omits this check, so two of its clients can both
     // consider themselves the leader.
-    if ((await queue.waitUntilFirst(position)) === undefined)
-      throw new RpcError(RpcStatus.UNKNOWN, "election: not leader");
-    return { header: this.#store.header(position.joinedAt), leader };
+    if (won === undefined) throw new RpcError(RpcStatus.UNKNOWN, "election: not leader");
+    const leader = { name: request.name, key: won.key, rev: BigInt(won.token), lease: won.lease };
+    return { header: this.#store.header(won.joinedAt), leader };
   }
 
   override async Proclaim(
     { leader, value }: v3electionpb.ProclaimRequest,
     controller: MprpcController,
   ): Promise<v3electionpb.ProclaimResponse.$Properties> {
-    const revision = await this.#proclaim(requireLeaderKey(leader), value, controller);
+    const put = { kind: OperationKind.put, value, lease: leaseIdOf(leader?.lease ?? 0n) };
+    const { outcome, revision } = await this.#writeLeaderKey(leader, put, controller);
+    if (outcome !== Outcome.ok) throw new RpcError(RpcStatus.UNKNOWN, "election: not leader");
     return { header: this.#store.header(revision) };
   }
 
@@ -58,10 +60,9 @@ export class ElectionService extends Election {
     { name }: v3electionpb.LeaderRequest,
     controller: MprpcController,
   ): Promise<v3electionpb.LeaderResponse.$Properties> {
-    const { at, entries } = await new EtcdWaitQueue(this.#store, name, controller).entries();
-    const [leader] = entries;
-    if (leader === undefined) throw new RpcError(RpcStatus.UNKNOWN, "election: no leader");
-    return this.#response(at, leader);
+    const first = await new WaitQueue(name).readFirst(openStore(this.#store, controller));
+    if (first.entries.length === 0) throw new RpcError(RpcStatus.UNKNOWN, "election: no leader");
+    return this.#toResponse(first);
   }
 
   /** Streams every leader change and every proclaimed value. */
@@ -69,54 +70,34 @@ export class ElectionService extends Election {
     { name }: v3electionpb.LeaderRequest,
     controller: MprpcController,
   ): AsyncGenerator<v3electionpb.LeaderResponse.$Properties, void, undefined> {
-    const queue = new EtcdWaitQueue(this.#store, name, controller);
-    let lastSent = 0;
-    for (;;) {
-      const { at, entries } = await queue.entries();
-      const leader = entries[0] ?? (await queue.firstToJoin(at + 1));
-      if (leader === undefined) continue;
-      const { key, modRevision } = leader;
-      const revision = Math.max(at, modRevision);
-      if (modRevision !== lastSent) yield this.#response(revision, leader);
-      lastSent = modRevision;
-      for await (const entry of queue.changes({ key, end: noBytes }, revision + 1)) {
-        if (entry.version === 0) break;
-        lastSent = entry.modRevision;
-        yield this.#response(lastSent, entry);
-      }
-    }
+    for await (const first of new WaitQueue(name).observe(openStore(this.#store, controller)))
+      if (first.entries.length > 0) yield this.#toResponse(first);
   }
 
   override async Resign(
     { leader }: v3electionpb.ResignRequest,
     controller: MprpcController,
   ): Promise<v3electionpb.ResignResponse.$Properties> {
-    const { name, key, rev } = requireLeaderKey(leader);
-    const queue = new EtcdWaitQueue(this.#store, name, controller);
-    const reply = await queue.replace({ key, revision: numberOf(rev) }, deletion(key));
+    const reply = await this.#writeLeaderKey(leader, { kind: OperationKind.delete }, controller);
     return { header: this.#store.header(reply.revision) };
   }
 
-  async #proclaim(
-    { name, key, rev, lease }: LeaderKey,
-    value: Uint8Array,
+  /** Applies `operation` to the leader's key, if it still has its original create revision. */
+  #writeLeaderKey(
+    leader: v3electionpb.LeaderKey.$Properties | null | undefined,
+    operation: Init<KvOperation>,
     controller: MprpcController,
-  ): Promise<number> {
-    const put = { kind: OperationKind.put, key, value, lease: leaseIdOf(lease) };
-    const queue = new EtcdWaitQueue(this.#store, name, controller);
-    const reply = await queue.replace({ key, revision: numberOf(rev) }, put);
-    if (reply.outcome === Outcome.ok) return reply.revision;
-    throw new RpcError(RpcStatus.UNKNOWN, "election: not leader");
+  ): Promise<KvReply> {
+    if (!leader) throw new RpcError(RpcStatus.UNKNOWN, '"leader" field must be provided');
+    const { key, rev } = leader as v3electionpb.LeaderKey;
+    const compares = [hasRevision(key, Target.createRevision, numberOf(rev))];
+    const txn = { compares, operations: [{ ...operation, key }] };
+    return this.#store.write(txn, controller).catch((error: unknown) => {
+      throw errorOfInnerClient(error);
+    });
   }
 
-  #response(revision: number, leader: KvEntry): v3electionpb.LeaderResponse.$Properties {
-    return { header: this.#store.header(revision), kv: keyValueOf(leader) };
+  #toResponse({ revision, entries }: QueueEntries): v3electionpb.LeaderResponse.$Properties {
+    return { header: this.#store.header(revision), kv: keyValueOf(entries[0]!) };
   }
-}
-
-function requireLeaderKey(
-  leader: v3electionpb.LeaderKey.$Properties | null | undefined,
-): LeaderKey {
-  if (leader) return leader as LeaderKey;
-  throw new RpcError(RpcStatus.UNKNOWN, '"leader" field must be provided');
 }

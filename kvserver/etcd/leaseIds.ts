@@ -11,16 +11,9 @@ export function leaseIdOf(number: bigint): Uint8Array {
   return id;
 }
 
-/**
- * Converts a store lease ID to an etcd lease ID. Clerk leases have longer IDs, which are truncated so that etcd clients
- * can at least see that a key has a lease.
- */
+/** The inverse of `leaseIdOf`. Returns 0 for an ID of another length, which only a custom client can grant. */
 export function leaseNumberOf(id: Uint8Array): bigint {
-  if (id.length === 0) return 0n;
-  const bytes = Buffer.alloc(8);
-  bytes.set(id.subarray(0, 8), Math.max(0, 8 - id.length));
-  const number = bytes.readBigInt64BE();
-  return id.length > 8 ? BigInt.asUintN(63, number) : number;
+  return id.length === leaseIdBytes ? Buffer.from(id).readBigInt64BE() : 0n;
 }
 
 export function newLeaseNumber(): bigint {

@@ -23,7 +23,7 @@ const descriptor = withEncodedResponses(LeaseDescriptor);
 /** Writes `LeaseTimeToLiveResponse.keys`. */
 const keyFormat: EntryFormat = ({ key }, writer) => void writer.uint32(tag.bytes5).bytes(key);
 
-/** Writes `LeaseLeasesResponse.leases`. Omits Clerk leases, whose IDs are longer than etcd's. */
+/** Writes `LeaseLeasesResponse.leases`. Omits leases whose IDs etcd cannot represent. */
 const leaseFormat: EntryFormat = ({ lease }, writer) => {
   if (lease.length !== leaseIdBytes) return;
   writer.uint32(tag.bytes2).fork().uint32(tag.varint1).bigInt64(leaseNumberOf(lease)).ldelim();

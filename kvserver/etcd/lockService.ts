@@ -1,11 +1,11 @@
-import { noBytes } from "../../lib/bytes.js";
+import { OperationKind } from "../../proto/keyValue.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { withMethods, type ServiceDescriptor } from "../../rpc/api/service.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { v3lockpb } from "./gen/messages.js";
 import { errorOfInnerClient, etcdError } from "./errors.js";
 import { Lock, LockDescriptor, LockMethods } from "./gen/services.js";
-import { deletion, EtcdWaitQueue } from "./queue.js";
+import { acquire } from "./queue.js";
 import type { Store } from "./store.js";
 
 const descriptor = withMethods(LockDescriptor, [{ ...LockMethods.Lock, waits: true }]);
@@ -24,14 +24,12 @@ export class LockService extends Lock {
   }
 
   override async Lock(
-    { name, lease }: v3lockpb.LockRequest,
+    request: v3lockpb.LockRequest,
     controller: MprpcController,
   ): Promise<v3lockpb.LockResponse.$Properties> {
-    const queue = new EtcdWaitQueue(this.#store, name, controller);
-    const place = await queue.join(lease, noBytes);
-    const at = await queue.waitUntilFirst(place);
-    if (at === undefined) throw new RpcError(RpcStatus.UNKNOWN, "mutex: session is expired");
-    return { header: this.#store.header(at), key: place.key };
+    const held = await acquire(this.#store, request, controller);
+    if (held === undefined) throw new RpcError(RpcStatus.UNKNOWN, "mutex: session is expired");
+    return { header: this.#store.header(held.acquiredAt), key: held.key };
   }
 
   override async Unlock(
@@ -39,7 +37,8 @@ export class LockService extends Lock {
     controller: MprpcController,
   ): Promise<v3lockpb.UnlockResponse.$Properties> {
     if (key.length === 0) throw errorOfInnerClient(etcdError("emptyKey"));
-    const { revision } = await this.#store.write({ operations: [deletion(key)] }, controller);
+    const operations = [{ kind: OperationKind.delete, key }];
+    const { revision } = await this.#store.write({ operations }, controller);
     return { header: this.#store.header(revision) };
   }
 }

@@ -1,145 +1,99 @@
+/** Runs a `WaitQueue` over this node's store, for the Lock and Election services. */
 import { noBytes } from "../../lib/bytes.js";
-import {
-  OperationKind,
-  prefixRange,
-  Outcome,
-  Relation,
-  Target,
-  type Compare,
-  type KvEntry,
-  type KvOperation,
-  type KvReply,
-  type Range,
-} from "../../proto/keyValue.js";
-import type { Init } from "../../proto/keyValueCodecs.js";
+import { OperationKind, Outcome, Relation, Target, type Compare } from "../../proto/keyValue.js";
+import { decodeEntries, writeResultEntry, type Init } from "../../proto/keyValueCodecs.js";
+import { createRead } from "../../proto/keyValueParts.js";
+import { WaitQueue, type QueueStore, type Waiter } from "../../proto/waitQueue.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
-import { readEvents } from "../watch/events.js";
-import { errorOfInnerClient } from "./errors.js";
+import type { StoreReply } from "../store.js";
+import { nativeWatchOptions, readEvents } from "../watch/events.js";
+import { errorOfInnerClient, findError } from "./errors.js";
 import { leaseIdOf, newLeaseNumber } from "./leaseIds.js";
 import type { Store } from "./store.js";
 
 /** TTL of the lease that is granted when the client supplies none. */
-const leaseMs = 60_000;
+const defaultTtlMs = 60_000;
 
-/** A client's position in the wait queue of a lock or election. */
-export interface QueuePosition {
-  readonly key: Uint8Array;
+const watchOptions = { ...nativeWatchOptions, allowsFragments: false, reportsProgress: false };
+
+export interface Acquired extends Waiter {
   readonly lease: bigint;
-  /** The key's create revision. The client with the oldest key is the holder. */
-  readonly revision: number;
-  /** The store's revision when the client joined. */
   readonly joinedAt: number;
-  /** The key's existing entry, or undefined if the client was not already in the queue. */
-  readonly found: KvEntry | undefined;
+  readonly acquiredAt: number;
 }
 
 /**
- * The wait queue of the lock or election `name`. Uses the same layout as etcd's clients: one key per client, named
- * `<name>/<lease ID in hex>`.
+ * Joins a queue and waits until the key is the oldest. Resolves to undefined if the key was deleted first.
+ *
+ * A client that times out retries with the same lease, and so with the same key, while its first call may be delayed
+ * arbitrarily on another node. A failed call must therefore never delete a key that another call holds:
+ *
+ * - Every join rewrites the key, and a call deletes it only if no join has followed its own.
+ * - A call that found the key may itself be the delayed one. It deletes the key only while an older one exists, and
+ *   not at all if it was canceled before its join completed.
  */
-export class EtcdWaitQueue {
-  readonly #store: Store;
-  readonly #controller: MprpcController;
-  readonly #prefix: Buffer;
-
-  constructor(store: Store, name: Uint8Array, controller: MprpcController) {
-    this.#store = store;
-    this.#controller = controller;
-    this.#prefix = Buffer.concat([name, Buffer.from("/")]);
-  }
-
-  /** Joins the queue. A client that has already joined with this lease keeps its position. */
-  async join(requestedLease: bigint, value: Uint8Array): Promise<QueuePosition> {
-    const lease = requestedLease === 0n ? await this.#newLease() : requestedLease;
-    const key = Buffer.concat([this.#prefix, Buffer.from(lease.toString(16))]);
-    const put = { kind: OperationKind.put, key, value, lease: leaseIdOf(lease) };
-    const read = { kind: OperationKind.read, read: { key } };
-    const steps = { compares: [isOf(key, 0)], operations: [put], otherwise: [read] };
-    const reply = await this.#write(steps);
-    const found = reply.outcome === Outcome.ok ? undefined : reply.results[0]?.entries[0];
-    const { revision: joinedAt } = reply;
-    return { key, lease, revision: found?.createRevision ?? joinedAt, joinedAt, found };
-  }
-
-  /**
-   * Waits until no older key remains, and returns the revision at which this was observed. Returns undefined if the
-   * client's own key was deleted, for example because its lease expired. Deletes the key if the client cancels.
-   */
-  async waitUntilFirst({ key, revision }: QueuePosition): Promise<number | undefined> {
-    try {
-      for (;;) {
-        const { at, entries } = await this.entries();
-        if (!entries.some(({ createRevision }) => createRevision === revision)) return undefined;
-        const ahead = entries.findLast(({ createRevision }) => createRevision < revision);
-        if (ahead === undefined) return at;
-        for await (const { version } of this.changes({ key: ahead.key, end: noBytes }, at + 1))
-          if (version === 0) break;
-      }
-    } catch (error) {
-      // The client's call is already canceled, so the deletion needs its own controller.
-      const controller = new MprpcController();
-      controller.origin = this.#controller.origin;
-      const steps = { compares: [isOf(key, revision)], operations: [deletion(key)] };
-      await this.#store.write(steps, controller).catch(() => {});
-      throw error;
-    }
-  }
-
-  /** Returns the queue's entries, oldest first, and the revision `at` which they were read. */
-  async entries(): Promise<{ at: number; entries: KvEntry[] }> {
-    const range = prefixRange(this.#prefix);
-    const operations = [{ kind: OperationKind.read, read: range }];
-    const { results, revision } = await this.#store.write({ operations }, this.#controller);
-    const all = [...results[0]!.entries];
-    return { at: revision, entries: all.sort((a, b) => a.createRevision - b.createRevision) };
-  }
-
-  /** Waits for the first put into the queue at or after revision `from`. Returns undefined if `from` was compacted. */
-  async firstToJoin(from: number): Promise<KvEntry | undefined> {
-    for await (const entry of this.changes(prefixRange(this.#prefix), from))
-      if (entry.version > 0) return entry;
-    return undefined;
-  }
-
-  /**
-   * Yields the changes to `range`, starting at revision `from`. A deleted key has version 0. Returns if the required
-   * history has been compacted, in which case the caller must reread the keys.
-   */
-  async *changes(range: Range, from: number): AsyncGenerator<KvEntry, void, undefined> {
-    const controller = this.#controller;
-    const request = { ranges: [range], from, previous: false, history: noBytes };
-    const watch = this.#store.watch(request, controller);
-    for await (const { entry } of readEvents(watch, controller)) yield entry;
-  }
-
-  /** Applies `step` only if the client's key still has its original create revision. */
-  async replace(
-    position: Pick<QueuePosition, "key" | "revision">,
-    step: Init<KvOperation>,
-  ): Promise<KvReply> {
-    const steps = { compares: [isOf(position.key, position.revision)], operations: [step] };
-    return this.#write(steps);
-  }
-
-  #write(steps: Parameters<Store["write"]>[0]): Promise<KvReply> {
-    return this.#store.write(steps, this.#controller).catch((error: unknown) => {
-      throw errorOfInnerClient(error);
-    });
-  }
-
-  async #newLease(): Promise<bigint> {
-    const number = newLeaseNumber();
-    const grant = { kind: OperationKind.grant, lease: leaseIdOf(number), ttlMs: leaseMs };
-    await this.#write({ operations: [grant] });
-    return number;
+export async function acquire(
+  backend: Store,
+  request: { readonly name: Uint8Array; readonly lease: bigint; readonly value?: Uint8Array },
+  controller: MprpcController,
+): Promise<Acquired | undefined> {
+  const queue = new WaitQueue(request.name);
+  const lease = request.lease === 0n ? newLeaseNumber() : request.lease;
+  const id = leaseIdOf(lease);
+  const operations = queue.join(id, request.value ?? noBytes);
+  if (request.lease === 0n)
+    operations.unshift({ kind: OperationKind.grant, lease: id, ttlMs: defaultTtlMs });
+  // Cancellation must neither hide the outcome of the join nor prevent the cleanup. `requestTimeoutMs` bounds both.
+  const detached = new MprpcController();
+  detached.origin = controller.origin;
+  const reply = await backend.write({ operations }, detached).catch((error: unknown) => {
+    throw errorOfInnerClient(error);
+  });
+  const { revision: joinedAt, results } = reply;
+  const [found] = results.at(-2)!.entries;
+  if (found !== undefined) controller.abortSignal.throwIfAborted();
+  const waiter = { key: queue.getKey(id), token: found?.createRevision ?? joinedAt };
+  try {
+    controller.abortSignal.throwIfAborted();
+    const joined = found ? undefined : { revision: joinedAt, entries: results.at(-1)!.entries };
+    const acquiredAt = await queue.wait(openStore(backend, controller), waiter, joined);
+    return acquiredAt === undefined ? undefined : { ...waiter, lease, joinedAt, acquiredAt };
+  } catch (error) {
+    const { key, token } = waiter;
+    const deletion = { kind: OperationKind.delete, key };
+    const isOldest = { ...queue.range, target: Target.createRevision, relation: Relation.greater };
+    const txn = { compares: [{ ...isOldest, number: token - 1 }], otherwise: [deletion] };
+    const cleanup = {
+      compares: [hasRevision(key, Target.modRevision, joinedAt)],
+      operations: [found ? { kind: OperationKind.txn, txn } : deletion],
+    };
+    // If this fails too, the key remains until the client deletes it or its lease expires.
+    await backend.write(cleanup, detached).catch(() => {});
+    throw error;
   }
 }
 
-export function deletion(key: Uint8Array): Init<KvOperation> {
-  return { kind: OperationKind.delete, key };
+export function hasRevision(key: Uint8Array, target: Target, revision: number): Init<Compare> {
+  return { key, target, relation: Relation.equal, number: revision };
 }
 
-/** Builds the comparison "the key was created at `revision`". With 0, it tests that the key does not exist. */
-function isOf(key: Uint8Array, revision: number): Init<Compare> {
-  return { key, target: Target.createRevision, relation: Relation.equal, number: revision };
+/** Returns a store whose calls have the identity and the cancellation of `controller`. */
+export function openStore(backend: Store, controller: MprpcController): QueueStore {
+  return {
+    async read(read, revision) {
+      const reads = [{ ...createRead(noBytes), ...read }];
+      const request = { reads, revision, stale: false, anyNode: true, maxAgeMs: 0 };
+      const reply = (await new Promise((done) =>
+        backend.store.range(request, controller, { format: writeResultEntry }, done),
+      )) as StoreReply;
+      if (reply.outcome === Outcome.compacted) return null;
+      const error = findError(reply, controller);
+      if (error !== null) throw error;
+      return { revision: reply.revision, entries: decodeEntries(reply.results![0]!.chunks) };
+    },
+    watch(ranges, from) {
+      const request = { ranges, from, previous: false, history: noBytes };
+      return readEvents(backend.watch(request, controller, watchOptions), controller);
+    },
+  };
 }

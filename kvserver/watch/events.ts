@@ -61,18 +61,19 @@ const encodedReplyCodec: Codec<WatchReply, EncodedReply> = {
 export const encodedWatchMethod: MethodDescriptor = { ...watchMethod, response: encodedReplyCodec };
 
 /**
- * Yields the events of a watch that was opened with `controller` and the native options. Returns if the watch's revision
+ * Yields the events of each reply of a watch that was opened with `controller` and the native format. Returns if the watch's revision
  * is compacted or in the future; the caller must then read the keys again.
  * @throws RpcError if the watch fails or `controller` is canceled.
  */
 export async function* readEvents(
   watch: StreamSource,
   controller: MprpcController,
-): AsyncGenerator<WatchEvent, void, undefined> {
+): AsyncGenerator<WatchEvent[], void, undefined> {
   for await (const reply of await toAsyncIterable(watch, controller)) {
     const { outcome, events } = reply as EncodedReply;
     if (outcome !== Outcome.ok) return;
-    for (const encoded of events) yield* watchReplyCodec.decode(encoded).events;
+    if (events.length > 0)
+      yield events.flatMap((encoded) => watchReplyCodec.decode(encoded).events);
   }
   if (controller.failed()) throw controller.error();
   throw new RpcError(RpcStatus.CANCELLED, "wait canceled by client");

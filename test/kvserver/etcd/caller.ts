@@ -29,7 +29,12 @@ export class Caller {
     });
   }
 
-  call(service: ServiceDescriptor, name: string, request: unknown): Promise<Outcome> {
+  call(
+    service: ServiceDescriptor,
+    name: string,
+    request: unknown,
+    signal?: AbortSignal,
+  ): Promise<Outcome> {
     const method = service.methods.find((each) => each.name === name)!;
     return new Promise((resolve) => {
       const done = (error: ServiceError | null, reply: unknown): void => {
@@ -38,7 +43,7 @@ export class Caller {
       };
       const path = `/${service.fullName}/${name}`;
       const options = { deadline: Date.now() + 60_000 };
-      this.#client.makeUnaryRequest(
+      const call = this.#client.makeUnaryRequest(
         path,
         createEncoder(method),
         (bytes) => method.response.decode(bytes),
@@ -47,6 +52,7 @@ export class Caller {
         options,
         done,
       );
+      signal?.addEventListener("abort", () => call.cancel());
     });
   }
 

@@ -1,13 +1,22 @@
 import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { ElectionDescriptor, LockDescriptor } from "../../../kvserver/etcd/gen/services.js";
+import { toHex } from "../../../lib/bytes.js";
 import { eventually } from "../../support/eventually.js";
 import { freePorts } from "../../support/freePorts.js";
+import { Caller } from "./caller.js";
 import { RealEtcd } from "./realEtcd.js";
 import { InProcessCluster } from "../../support/inProcessCluster.js";
 import { addUser, changeAccess, startSecured } from "../../support/access.js";
 import { hasTool } from "../../support/tools.js";
 import { execute } from "../../support/subprocess.js";
+
+/** A `LockResponse` or a `CampaignResponse`. */
+interface Won {
+  readonly key: string;
+  readonly leader?: Won;
+}
 
 function environment(endpoints: string): NodeJS.ProcessEnv {
   return {
@@ -115,6 +124,60 @@ describe.skipIf(!hasTool("etcdctl", "version") || !hasTool("etcd"))("etcdctl", (
 
   test("holds a lock while a command runs", async () => {
     expect(await etcdctl(cluster.etcdAddresses[1]!, "lock door echo held")).toContain("held");
+  });
+
+  test.each([
+    { command: "lock locks/x", service: LockDescriptor, method: "Lock" },
+    { command: "elect elections/x etcdctl", service: ElectionDescriptor, method: "Campaign" },
+  ])("$command, $method and Clerks share one FIFO queue", async ({ command, service, method }) => {
+    const args = command.split(" ");
+    const [clerk, caller] = [cluster.clerk(), new Caller(cluster.etcdAddresses[0]!)];
+    onTestFinished(() => caller.close());
+    const acquired: string[] = [];
+    // Each client starts to acquire, and returns the function that releases.
+    const clients = {
+      clerk() {
+        const held = method === "Lock" ? clerk.lock("x") : clerk.election("x").campaign("clerk");
+        void held.then(() => acquired.push("clerk"));
+        return async () => (await held)[Symbol.asyncDispose]();
+      },
+      etcdctl() {
+        const child = spawn("etcdctl", args, { env: environment(cluster.etcdAddresses[1]!) });
+        onTestFinished(() => void child.kill("SIGKILL"));
+        child.stdout.once("data", () => acquired.push("etcdctl"));
+        return () => child.kill("SIGINT");
+      },
+      rpc() {
+        const request = { name: Buffer.from(args[1]!), lease: 0n };
+        const held = caller.call(service, method, request) as Promise<{ reply: Won }>;
+        void held.then(() => acquired.push("rpc"));
+        return async () => {
+          const { reply } = await held;
+          return clerk.delete((reply.leader ?? reply).key);
+        };
+      },
+    };
+    // Each kind of client hands over to each other kind.
+    const order = ["clerk", "etcdctl", "rpc", "clerk", "rpc", "etcdctl", "clerk"] as const;
+    const releases: (() => unknown)[] = [];
+    const queue = { prefix: `${args[1]}/` };
+    for (const kind of order) {
+      const length = releases.push(clients[kind]());
+      await eventually(`${kind} to join`, async () => (await clerk.count(queue)) === length);
+    }
+    for (const [at, release] of releases.entries()) {
+      await eventually(`${order[at]} to acquire`, async () => acquired.length > at);
+      expect(await clerk.count(queue)).toBe(order.length - at);
+      expect(acquired).toEqual(order.slice(0, at + 1));
+      await release();
+    }
+  });
+
+  test("sees a Clerk's lease under the same ID", async () => {
+    const { id } = await cluster.clerk().lease({ ttlMs: 600_000 });
+    expect(await etcdctl(cluster.etcdAddresses[0]!, `lease timetolive ${toHex(id)}`)).toContain(
+      `lease ${toHex(id)} granted with TTL(600s)`,
+    );
   });
 });
 

@@ -437,7 +437,7 @@ test("a consumer in the server can iterate over decoded events", async () => {
   const first = events.next();
   await new Promise((resolve) => setImmediate(resolve));
   node.run();
-  expect((await first).value).toMatchObject({ entry: { modRevision: 2, version: 1 } });
+  expect((await first).value).toMatchObject([{ entry: { modRevision: 2, version: 1 } }]);
   node.hub.stop();
   await expect(events.next()).rejects.toThrow("the node is stopping");
 });
