@@ -86,6 +86,7 @@ const errorsByReason: Readonly<Record<StoreErrorReason, EtcdErrorName | null>> =
   denied: "permissionDenied",
   overloaded: null,
   storageFull: "noSpace",
+  diskFull: "noSpace",
   unsupported: null,
   notLeader: "noLeader",
   timeout: "timeout",

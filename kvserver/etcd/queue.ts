@@ -83,7 +83,7 @@ export function openStore(backend: Store, controller: MprpcController): QueueSto
     async read(read, revision) {
       const reads = [{ ...createRead(noBytes), ...read }];
       const request = { reads, revision, stale: false, anyNode: true, maxAgeMs: 0 };
-      const reply = (await new Promise((done) =>
+      const reply = (await new Promise<object>((done) =>
         backend.store.range(request, controller, { format: writeResultEntry }, done),
       )) as StoreReply;
       if (reply.outcome === Outcome.compacted) return null;
