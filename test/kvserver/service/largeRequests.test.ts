@@ -1,0 +1,312 @@
+/** Requests that run in several steps, or reach a limit, through the `Store` of a single node. */
+import { afterEach, describe, expect, test, vi } from "vitest";
+import type { KvOptions } from "../../../kvserver/options.js";
+import { restoreState } from "../../../kvserver/state/stateRestore.js";
+import { MiB, noBytes } from "../../../lib/bytes.js";
+import { Scheduler, urgent, type Job } from "../../../lib/scheduler.js";
+import { OperationKind, Outcome, prefixRange } from "../../../proto/keyValue.js";
+import type { CallOrigin } from "../../../rpc/mprpcController.js";
+import { eventually, waitTimeoutMs } from "../../support/eventually.js";
+import { SecuredServer } from "../access/securedServer.js";
+import { bytes } from "../commands.js";
+import { StoreClient } from "./storeClient.js";
+
+const { read, delete: remove, grant, revoke } = OperationKind;
+const keyCount = 1000;
+const all = prefixRange(bytes("k"));
+const lease = bytes("lease");
+const marker = { key: bytes("marker"), value: bytes("x") };
+
+let node: SecuredServer;
+let client: StoreClient;
+/** The revision that created the keys. */
+let created: number;
+
+const connect = (user = "", origin: Partial<CallOrigin> = {}): StoreClient =>
+  new StoreClient(node.server.kvServer.store, user, origin);
+const getData = () => node.server.kvServer.machine.data;
+
+async function start(options: Partial<KvOptions> = {}): Promise<void> {
+  node = await SecuredServer.start({ requestTimeoutMs: waitTimeoutMs, ...options });
+  client = connect();
+  await client.txn({ operations: [{ kind: grant, lease, ttlMs: 600_000 }] });
+  const puts = Array.from({ length: keyCount }, (_, i) => ({ key: bytes(`k${i}`), lease }));
+  created = (await client.txn({ operations: puts })).revision;
+}
+
+afterEach(async () => {
+  resume();
+  vi.restoreAllMocks();
+  await node.stop();
+});
+
+let isPaused = false;
+const resume = (): void => void (isPaused = false);
+
+/** Resolves once a job of the given kind has paused, after the first step at which `isDue` returns true. */
+function pauseJob(kind: "apply" | "read", isDue: (steps: number) => boolean): Promise<void> {
+  const { run } = Scheduler.prototype;
+  const spy = vi.spyOn(Scheduler.prototype, "run");
+  return new Promise((paused) => {
+    function* pausing<Result>(job: Job<Result>): Job<Result> {
+      for (let steps = 1; ; steps++) {
+        const step = job.next();
+        if (step.done === true) return step.value;
+        if (isDue(steps)) break;
+        yield;
+      }
+      spy.mockRestore();
+      isPaused = true;
+      paused();
+      for (;;) {
+        if (!isPaused) return yield* job;
+        yield;
+      }
+    }
+    spy.mockImplementation(function (this: Scheduler, job, owner, ...callbacks) {
+      const isOfKind = (owner === urgent) === (kind === "apply");
+      run.call(this, isOfKind ? pausing(job) : job, owner, ...callbacks);
+    });
+  });
+}
+
+/** Proposes writes that evict all earlier revisions from the history. */
+async function evictHistory(): Promise<void> {
+  const key = bytes("filler");
+  const rewrites = Array.from({ length: 25 }, () => ({ key, keepValue: true }));
+  await Promise.all([
+    client.txn({ operations: [{ key, value: new Uint8Array(MiB) }, ...rewrites] }),
+    client.txn({ operations: [{ kind: remove, key }] }),
+  ]);
+}
+
+function expectNoPins(): void {
+  expect(getData().changesFloor).toBeGreaterThan(created);
+  expect(getData().pinnedFloor).toBe(getData().changesFloor);
+}
+
+describe("a write that takes several steps", () => {
+  test.each([
+    ["a range delete", { kind: remove, ...all }],
+    ["a revocation", { kind: revoke, lease }],
+  ])("is invisible until it commits: %s", async (_name, operation) => {
+    await start();
+    const paused = pauseJob("apply", () => getData().size < keyCount);
+    const write = client.txn({ operations: [marker, operation] });
+    await paused;
+    const { services, store } = node.server.kvServer;
+    const linearizable = client.range({ ...all, countOnly: true });
+    const backup = services[4].stateForBackup({ allowStale: true, shouldContinue: () => true });
+    const stale = { stale: true };
+    expect([await client.get("k0", stale), await client.get("marker", stale)]).toEqual(["", undefined]);
+    const { revision, results } = await client.range({ ...all, withCount: true }, stale);
+    expect([revision, results![0]!.count]).toEqual([created, keyCount]);
+    expect(results![0]!.entries.filter((entry) => entry.lease.length > 0)).toHaveLength(keyCount);
+    const count = { operations: [{ kind: read, read: { ...all, countOnly: true } }] };
+    expect((await new StoreClient(store).txn(count, stale)).results![0]!.count).toBe(keyCount);
+    resume();
+    expect(await write).toMatchObject({ outcome: Outcome.ok, revision: created + 1 });
+    expect((await linearizable).results![0]!.count).toBeOneOf([0, keyCount]);
+    const { chunks, close } = await backup;
+    expect((await restoreState(chunks)).keyCount).toBe(1);
+    close();
+  });
+
+  test("is not seen by a backup that was opened before it", async () => {
+    await start();
+    const options = { allowStale: false, shouldContinue: () => true };
+    const { chunks, close } = await node.server.kvServer.services[4].stateForBackup(options);
+    const paused = pauseJob("apply", () => getData().size < keyCount);
+    const write = client.txn({ operations: [marker, { kind: remove, ...all }] });
+    await paused;
+    const restored = await restoreState(chunks);
+    close();
+    resume();
+    await write;
+    expect([restored.keyCount, restored.get(marker.key)]).toEqual([keyCount, undefined]);
+  });
+
+  test("delays the next entry", async () => {
+    await start();
+    const paused = pauseJob("apply", () => getData().size < keyCount);
+    const first = client.txn({ operations: [{ kind: remove, ...all }] });
+    const second = client.txn({ operations: [{ key: bytes("k999") }] });
+    await paused;
+    resume();
+    expect([(await first).revision, (await second).revision]).toEqual([created + 1, created + 2]);
+    expect(await client.get("k999")).toBe("");
+  });
+});
+
+describe("history is pinned", () => {
+  const readPast = () => ({ operations: [marker, { kind: read, read: { ...all, revision: created } }] });
+  const removeAll = () => client.txn({ operations: [{ kind: remove, ...all }] });
+
+  test("while a read is in progress", async () => {
+    await start();
+    const paused = pauseJob("read", (steps) => steps === 2);
+    const reading = connect().range(all);
+    await paused;
+    await Promise.all([removeAll(), evictHistory()]);
+    resume();
+    const { revision, results } = await reading;
+    expect([revision, results![0]!.entries.length]).toEqual([created, keyCount]);
+    expectNoPins();
+  });
+
+  test("only until a read is canceled", async () => {
+    await start();
+    const paused = pauseJob("read", (steps) => steps === 2);
+    const reader = connect();
+    const reading = reader.range(all);
+    await paused;
+    reader.controller.startCancel();
+    await expect(reading).rejects.toMatchObject({ reason: "canceled" });
+    resume();
+    await evictHistory();
+    await eventually("the release", async () => getData().pinnedFloor > created);
+  });
+
+  test("from the proposal of a write that reads a past revision", async () => {
+    await start();
+    const [, , { results }] = await Promise.all([removeAll(), evictHistory(), client.txn(readPast())]);
+    expect(results![1]!.entries).toHaveLength(keyCount);
+    expectNoPins();
+    expect(await client.txn(readPast())).toMatchObject({ outcome: Outcome.compacted });
+  });
+
+  test("while a write is applied, even if its client cancels it", async () => {
+    await start();
+    const writer = connect();
+    const paused = pauseJob("apply", () => getData().changesFloor > created);
+    const earlier = Promise.all([removeAll(), evictHistory()]);
+    const write = writer.txn(readPast());
+    await Promise.all([paused, earlier]);
+    writer.controller.startCancel();
+    await expect(write).rejects.toMatchObject({ reason: "canceled" });
+    const failure = new Promise((resolve) => (node.server.kvServer.onFailure = resolve));
+    resume();
+    expect(await Promise.race([failure, client.get("marker")])).toBe("x");
+    expectNoPins();
+  });
+});
+
+describe("a request beyond a limit", () => {
+  test.each([
+    [{ maxKeysPerRequest: keyCount - 1 }, Outcome.tooManyKeys],
+    [{ maxResultBytes: 64 * keyCount }, Outcome.resultTooLarge],
+  ])("changes nothing, also on a node with other settings: %j", async (options, outcome) => {
+    await start(options);
+    const txn = { operations: [{ kind: remove, ...all, previous: true }] };
+    const write = { operations: [marker, { kind: OperationKind.txn, txn }] };
+    expect(await client.txn(write)).toEqual({ outcome, revision: created, results: [] });
+    expect(await client.range(all)).toMatchObject({ outcome, results: [] });
+    await node.stop();
+    node = await SecuredServer.open(node.disk);
+    expect(await connect().range({ ...all, countOnly: true })).toMatchObject({
+      revision: created,
+      results: [{ count: keyCount }],
+    });
+  });
+});
+
+test("a write times out while the disk hangs, and may still take effect", async () => {
+  node = await SecuredServer.start({ requestTimeoutMs: 1 });
+  node.disk.stall();
+  const write = connect().txn({ operations: [marker] });
+  const error = await write.catch((reason: unknown) => reason);
+  node.disk.resume();
+  expect(error).toMatchObject({ reason: "timeout", message: /requestTimeoutMs/ });
+  await eventually("the write", async () => getData().get(marker.key) !== undefined);
+});
+
+describe("the memory of large results", () => {
+  const large = { key: bytes("large"), end: noBytes };
+  const readLarge = { kind: read, read: large };
+  /** Callbacks that wait for replies to be sent. */
+  let unsent: (() => void)[];
+  const slowly = (user: string): StoreClient =>
+    connect(user, { whenFlushed: (callback) => void unsent.push(callback) });
+  const flush = (): void => unsent.splice(0).forEach((callback) => callback());
+
+  /** Returns whether the node has memory for one more result. Either way, the write is applied. */
+  async function hasMemory(user: string): Promise<boolean> {
+    const { revision } = getData();
+    const reply = await connect(user).txn({ operations: [marker, readLarge] });
+    expect([reply.outcome, reply.revision]).toEqual([Outcome.ok, revision + 1]);
+    return reply.results !== null;
+  }
+
+  /** A user has memory for one result, and the node for two. */
+  async function startWithUsers(): Promise<void> {
+    unsent = [];
+    await start({ maxResultBytes: 1.4 * MiB });
+    await client.txn({ operations: [{ ...large, value: new Uint8Array(MiB) }] });
+    await node.change({ set_role: { name: "all", grants: [{ read: true, write: true }] } });
+    for (const name of ["ada", "bob", "eve"]) await node.user(name, { roles: ["all"] });
+    await node.user("root", { admin: true });
+  }
+
+  test("is limited per user and per node until the replies have been sent", async () => {
+    await startWithUsers();
+    await slowly("ada").range(large);
+    expect([await hasMemory("ada"), await hasMemory("bob")]).toEqual([false, true]);
+    await slowly("bob").txn({ operations: [marker, readLarge] });
+    expect(await hasMemory("eve")).toBe(false);
+    const waiting = connect("eve").range(large);
+    const { revision } = await connect("eve").txn({ operations: [marker] });
+    await connect("eve").range({ key: marker.key });
+    flush();
+    expect(await waiting).toMatchObject({ revision, results: [{ entries: { length: 1 } }] });
+    expect([await hasMemory("ada"), await hasMemory("bob")]).toEqual([true, true]);
+  });
+
+  test("is released when a request fails", async () => {
+    await startWithUsers();
+    const missing = { key: bytes("missing"), mustExist: true };
+    const future = { kind: read, read: { ...large, revision: 1_000 } };
+    const failures = [
+      [[readLarge, missing], Outcome.keyNotFound],
+      [[marker, readLarge, readLarge], Outcome.resultTooLarge],
+      [[readLarge, readLarge], Outcome.resultTooLarge],
+      [[readLarge, future], Outcome.futureRevision],
+    ] as const;
+    for (const [operations, outcome] of failures) {
+      expect(await connect("ada").txn({ operations })).toMatchObject({ outcome });
+      expect(await hasMemory("ada")).toBe(true);
+    }
+    const format = (entry: { key: Uint8Array }): void => {
+      if (entry.key[0] === all.key[0]) throw new Error("a bug in the front end");
+    };
+    const reads = { operations: [readLarge, { kind: read, read: all }] };
+    await expect(connect("ada").txn(reads, { format })).rejects.toMatchObject({ reason: "internal" });
+    expect(await hasMemory("ada")).toBe(true);
+  });
+
+  test.each([
+    ["read", []],
+    ["apply", [marker]],
+  ] as const)("is released when a request is canceled during its %s", async (kind, writes) => {
+    await startWithUsers();
+    const ada = connect("ada");
+    const paused = pauseJob(kind, (steps) => steps === 3);
+    const request = ada.txn({ operations: [...writes, readLarge, { kind: read, read: all }] });
+    await paused;
+    ada.controller.startCancel();
+    await expect(request).rejects.toMatchObject({ reason: "canceled" });
+    resume();
+    await connect("ada").range(large);
+    expect(await hasMemory("ada")).toBe(true);
+  });
+
+  test("that a read waits for does not let it see writes made after its permission was revoked", async () => {
+    await startWithUsers();
+    await slowly("ada").range(large);
+    const waiting = connect("ada").range(large, { stale: true });
+    const outcome = waiting.catch((error: unknown) => error);
+    await node.change({ set_user: { name: "ada", roles: [] } }, connect("root").controller.origin);
+    await connect("root").txn({ operations: [{ ...large, value: bytes("secret") }] });
+    flush();
+    expect(await outcome).toMatchObject({ reason: "denied" });
+  });
+});
