@@ -187,12 +187,16 @@ export class Evaluation {
     // Replicas differ in the history that they hold, for example during log replay, so it must not affect the outcome.
     if (revision < state.data.pinnedFloor) output?.drop();
     if (output?.isDropped !== false) return noEntries;
+    // The request's own pin ends if its client cancels it, but the entry must still be applied.
+    const unpin = state.data.pin(revision);
     try {
       return yield* readAtCost((this.#localCost ??= new Cost(limits)));
     } catch (error) {
       if (!(error instanceof TxnFailure)) throw error;
       output.drop();
       return noEntries;
+    } finally {
+      unpin();
     }
   }
 
