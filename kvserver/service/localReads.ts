@@ -1,6 +1,7 @@
 import { getScheduler, type Job, type Scheduler } from "../../lib/scheduler.js";
 import { OperationKind, Outcome, type RangeRead, type Txn } from "../../proto/keyValue.js";
 import { none } from "../../proto/keyValueParts.js";
+import type { AccessCheck } from "../access/accessControl.js";
 import type { CostLimits } from "../op/entries.js";
 import { listOperations } from "../op/operationRules.js";
 import { Evaluation } from "../state/evaluation.js";
@@ -25,6 +26,8 @@ export interface LocalRead {
   readonly txn: Txn;
   /** The revision to read; 0 for the latest. */
   readonly revision: number;
+  /** The permissions that the request has passed. They are checked again when the revision is chosen. */
+  readonly check?: AccessCheck;
   /** For the results of a write that was applied earlier: whether its comparisons were true. */
   readonly succeeded?: boolean;
   readonly options: ResultOptions;
@@ -121,10 +124,13 @@ export class LocalReads {
 
   *#evaluate(read: LocalRead, user: string, reservation: Reservation): Job {
     const { state, clock, access } = this.#config;
-    const { txn, options, request, done } = read;
+    const { txn, check, options, request, done } = read;
     if (request.isFinished) return;
     // The state is empty while a snapshot is being installed.
     if (state.lastApplied === 0) return this.#runLater(read, user);
+    // A read that has waited must not see writes that follow the revocation of its permission.
+    if (check !== undefined && !access.wouldAllow(check, request.controller))
+      return request.finish(StoreError.from(access.authorizeRead(check, request.controller)!));
     const { machine } = state;
     const { data } = machine;
     const revision = read.revision === 0 ? data.revision : read.revision;

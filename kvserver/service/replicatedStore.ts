@@ -116,7 +116,8 @@ export class ReplicatedStore implements Store {
     if (!canWrite(txn)) {
       const consistency = { stale: options.stale === true, anyNode: false, maxAgeMs: 0 };
       return this.#whenReadable({ ...consistency, revision: 0 }, request, options, () => {
-        if (this.#mayRead(check, txn.compares, request)) this.#read(txn, 0, 0, request, options);
+        if (this.#mayRead(check, txn.compares, request))
+          this.#read(txn, check, 0, 0, request, options);
       });
     }
     if (options.redirects === true && !raft.getState().isLeader)
@@ -138,7 +139,8 @@ export class ReplicatedStore implements Store {
     const request = this.#config.requests.add(controller, done);
     const { reads, revision } = message;
     this.#whenReadable(message, request, options, (ageMs) => {
-      if (!this.#mayRead((user) => checkReads(reads, user), reads, request)) return;
+      const check: AccessCheck = (user) => checkReads(reads, user);
+      if (!this.#mayRead(check, reads, request)) return;
       const isOneRead = reads.length === 1 && revision === 0;
       const results = isOneRead ? this.#localReads.readKey(reads[0]!, request, options) : null;
       if (results !== null)
@@ -150,7 +152,7 @@ export class ReplicatedStore implements Store {
         });
       const operations = reads.map((read) => ({ ...createOperation(OperationKind.read), read }));
       const txn = { compares: none, operations, otherwise: none };
-      this.#read(txn, revision, ageMs, request, options);
+      this.#read(txn, check, revision, ageMs, request, options);
     });
   }
 
@@ -368,6 +370,7 @@ export class ReplicatedStore implements Store {
 
   #read(
     txn: LocalRead["txn"],
+    check: AccessCheck,
     revision: number,
     ageMs: number,
     request: PendingRequest<StoreReply>,
@@ -375,7 +378,7 @@ export class ReplicatedStore implements Store {
   ): void {
     const done: LocalRead["done"] = (outcome, at, results) =>
       request.finish({ outcome, revision: at, results, ageMs });
-    this.#localReads.run({ txn, revision, options, request, done });
+    this.#localReads.run({ txn, check, revision, options, request, done });
   }
 
   #readLeases(
