@@ -176,6 +176,10 @@ export class MemoryDisk {
     this.#stalled = null;
   }
 
+  get isStalled(): boolean {
+    return this.#stalled !== null;
+  }
+
   /** Number of syncs waiting for `resume`. */
   get stalledSyncs(): number {
     return this.#stalled?.length ?? 0;

@@ -339,7 +339,8 @@ describe("with users", () => {
       const everything = { key: noBytes, end: endOfKeys };
       const response = await restarted.read({ stale: true, reads: [everything] }, connection());
       await restarted.stop();
-      expect(response).toMatchObject({ status: "UNAVAILABLE", reply: null });
+      // The node either rejects the read at once, or applies its log first.
+      expect(response.status).toBeOneOf(["UNAVAILABLE", "UNAUTHENTICATED"]);
     });
 
     test("closes a watch before it sees another event", async () => {

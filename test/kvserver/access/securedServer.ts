@@ -68,6 +68,8 @@ export class SecuredServer {
       newNodeVotes: true,
       segmentBytes: 65_536,
       fs: disk.mount(),
+      // Only asynchronous syncs wait for a stalled disk.
+      syncPolicy: { shouldSyncInline: () => !disk.isStalled, observe: () => {} },
     });
     const audited: object[] = [];
     const write = (fields: object): void => void audited.push(fields);

@@ -273,7 +273,7 @@ describe("verify", () => {
     const options = { nodeId: 1, segmentBytes: 4096, fs: store.disk.mount() };
     const persister = await WalPersister.open(directory, options);
     const writer = await persister.createSnapshot(snapshot, "local");
-    await writer.write(new Uint8Array(100));
+    await writer.write(new Uint8Array(1000));
     await writer.commit();
     await persister.close();
     const { code, out } = await run(store.disk, ["verify", directory]);

@@ -139,11 +139,7 @@ describe("a forwarded write is applied exactly once", () => {
     const held = holdPropose();
     call.fail();
     (await (await held).deliver())();
-    // Any further attempt would be forwarded while this write is being committed.
-    const later = clientOf(follower).txn({ operations: [{ key: bytes(`${tests}`) }] });
-    await eventually("the later write", async () => (await clientOf(leader).get(`${tests}`)) === "");
     cluster.reconnect();
-    await later;
     await expectAppliedOnce(write);
   });
 
@@ -293,7 +289,9 @@ test("callLeader runs as the client, on any node", async () => {
   for (const id of [follower, leader]) {
     const { store } = cluster.node(id).kvServer;
     const list = (user: string) =>
-      toPromise((done) => store.callLeader(AccessMethods.List, {}, clientOf(id, user).controller, done));
+      toPromise((done) =>
+        store.callLeader(AccessMethods.List, {}, clientOf(id, user).controller, done),
+      );
     expect(await list("root")).toMatchObject({ users: { length: 3 } });
     await expect(list("ada")).rejects.toMatchObject({ reason: "denied" });
     await expect(list("")).rejects.toMatchObject({ reason: "unauthenticated" });

@@ -98,7 +98,10 @@ describe("a write that takes several steps", () => {
     const linearizable = client.range({ ...all, countOnly: true });
     const backup = services[4].stateForBackup({ allowStale: true, shouldContinue: () => true });
     const stale = { stale: true };
-    expect([await client.get("k0", stale), await client.get("marker", stale)]).toEqual(["", undefined]);
+    expect([await client.get("k0", stale), await client.get("marker", stale)]).toEqual([
+      "",
+      undefined,
+    ]);
     const { revision, results } = await client.range({ ...all, withCount: true }, stale);
     expect([revision, results![0]!.count]).toEqual([created, keyCount]);
     expect(results![0]!.entries.filter((entry) => entry.lease.length > 0)).toHaveLength(keyCount);
@@ -139,7 +142,9 @@ describe("a write that takes several steps", () => {
 });
 
 describe("history is pinned", () => {
-  const readPast = () => ({ operations: [marker, { kind: read, read: { ...all, revision: created } }] });
+  const readPast = () => ({
+    operations: [marker, { kind: read, read: { ...all, revision: created } }],
+  });
   const removeAll = () => client.txn({ operations: [{ kind: remove, ...all }] });
 
   test("while a read is in progress", async () => {
@@ -169,7 +174,11 @@ describe("history is pinned", () => {
 
   test("from the proposal of a write that reads a past revision", async () => {
     await start();
-    const [, , { results }] = await Promise.all([removeAll(), evictHistory(), client.txn(readPast())]);
+    const [, , { results }] = await Promise.all([
+      removeAll(),
+      evictHistory(),
+      client.txn(readPast()),
+    ]);
     expect(results![1]!.entries).toHaveLength(keyCount);
     expectNoPins();
     expect(await client.txn(readPast())).toMatchObject({ outcome: Outcome.compacted });
@@ -216,7 +225,10 @@ test("a write times out while the disk hangs, and may still take effect", async 
   const write = connect().txn({ operations: [marker] });
   const error = await write.catch((reason: unknown) => reason);
   node.disk.resume();
-  expect(error).toMatchObject({ reason: "timeout", message: /requestTimeoutMs/ });
+  expect(error).toMatchObject({
+    reason: "timeout",
+    message: expect.stringContaining("requestTimeoutMs"),
+  });
   await eventually("the write", async () => getData().get(marker.key) !== undefined);
 });
 
@@ -279,7 +291,9 @@ describe("the memory of large results", () => {
       if (entry.key[0] === all.key[0]) throw new Error("a bug in the front end");
     };
     const reads = { operations: [readLarge, { kind: read, read: all }] };
-    await expect(connect("ada").txn(reads, { format })).rejects.toMatchObject({ reason: "internal" });
+    await expect(connect("ada").txn(reads, { format })).rejects.toMatchObject({
+      reason: "internal",
+    });
     expect(await hasMemory("ada")).toBe(true);
   });
 
@@ -299,7 +313,7 @@ describe("the memory of large results", () => {
     expect(await hasMemory("ada")).toBe(true);
   });
 
-  test("that a read waits for does not let it see writes made after its permission was revoked", async () => {
+  test("delays a read, which is denied if its permission is revoked meanwhile", async () => {
     await startWithUsers();
     await slowly("ada").range(large);
     const waiting = connect("ada").range(large, { stale: true });

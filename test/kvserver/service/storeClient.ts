@@ -1,5 +1,10 @@
 import { UserPrincipal } from "../../../kvserver/access/clients.js";
-import { toPromise, type ResultOptions, type Store, type StoreReply } from "../../../kvserver/store.js";
+import {
+  toPromise,
+  type ResultOptions,
+  type Store,
+  type StoreReply,
+} from "../../../kvserver/store.js";
 import { toLatin1 } from "../../../lib/bytes.js";
 import type { RangeRead, ReadRequest, WriteRequest } from "../../../proto/keyValue.js";
 import { writeResultEntry, type Init } from "../../../proto/keyValueCodecs.js";
