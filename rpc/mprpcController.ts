@@ -97,8 +97,6 @@ export interface CallOrigin {
   readonly isPrivate?: boolean | undefined;
   /** Undefined without TLS, or when the client has sent no certificate. */
   readonly identity?: PeerIdentity | undefined;
-  /** gRPC clients only: returns true if more than `maxOutputBytes` of replies are buffered. */
-  readonly isOutputFull?: () => boolean;
   /**
    * Calls `callback` once the output queued on the connection so far, such as the reply just passed to `done`, has been
    * handed to the kernel or dropped. Later output does not delay it, nor does an open gRPC stream that the client has

@@ -112,7 +112,6 @@ export class GrpcConnection
     this.#peer = `${socket.remoteAddress ?? "?"}:${socket.remotePort ?? 0}`;
     this.#origin = {
       ...createOrigin(socket, this.#peer),
-      isOutputFull: () => this.outputOverLimit,
       whenFlushed: (callback) => this.runner.afterReplies(() => this.#http2.whenFlushed(callback)),
     };
     const account = new Account(owner.limits, owner.authenticate, () => {
