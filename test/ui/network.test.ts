@@ -36,7 +36,7 @@ describe.skipIf(chromiumPath === null)("on a non-loopback address, the admin UI"
     // The browser does not trust the cluster's CA.
     const context = { ignoreHTTPSErrors: true, ...options };
     const { page, warnings } = await openPage(browser, `${address}#keys`, context);
-    await page.getByRole("link", { name: "shop/" }).waitFor();
+    await page.getByRole("link", { name: "shop/ 1 key" }).waitFor();
     expect(warnings).toEqual([]);
     return page;
   }
