@@ -1,4 +1,9 @@
-import { MaintenanceMethods, KeyValueMethods, FailureCodec } from "../proto/index.js";
+import {
+  MaintenanceMethods,
+  KeyValueMethods,
+  kvServerRpcMethods,
+  FailureCodec,
+} from "../proto/index.js";
 import { toStatus, type ServerStatus } from "../proto/status.js";
 import type {
   KeepAliveReply,
@@ -16,7 +21,6 @@ import {
   writeMethod,
   type Init,
 } from "../proto/keyValueCodecs.js";
-import { getMethod, putAppendMethod } from "../proto/kvCodecs.js";
 import { MessageStream } from "../rpc/client/messageStream.js";
 import { MprpcController } from "../rpc/mprpcController.js";
 import { findDetail } from "../rpc/api/errorDetail.js";
@@ -90,11 +94,11 @@ export class RaftServerRpcUtil implements ServerNode {
   }
 
   putAppend(request: PutAppendRequest, timeoutMs: number, done: AttemptDone<ServerReply>): Attempt {
-    return this.call(putAppendMethod, request, timeoutMs, done);
+    return this.call(kvServerRpcMethods.PutAppend, request, timeoutMs, done);
   }
 
   get(request: GetRequest, timeoutMs: number, done: AttemptDone<ServerReply>): Attempt {
-    return this.call(getMethod, request, timeoutMs, done);
+    return this.call(kvServerRpcMethods.Get, request, timeoutMs, done);
   }
 
   openSession(clientId: Uint8Array, timeoutMs: number, done: AttemptDone<NodeReply>): Attempt {

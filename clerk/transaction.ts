@@ -212,7 +212,11 @@ export class Transaction<
       : this.#otherwise;
     const hasReads = steps !== null && steps.#operations.some(isRead);
     const reads = hasReads
-      ? await steps.#collectReads(reply, this.#calls.withDeadline(call!.deadline, options))
+      ? await steps
+          .#collectReads(reply, this.#calls.withDeadline(call!.deadline, options))
+          .catch((error: unknown) => {
+            throw steps.#operations.every(isRead) ? error : toAppliedError(error);
+          })
       : [];
     const result = { ok, revision: reply.revision, reads };
     return result as unknown as TransactionResult<Reads, OtherwiseReads>;
@@ -322,6 +326,11 @@ export function deleteOperation(view: View<never, unknown>, target: Key | KeyRan
 
 function isRead({ read }: Operation): boolean {
   return read !== undefined;
+}
+
+/** Marks an error that occurred after the transaction was applied, such as an undecodable value. */
+function toAppliedError(error: unknown): unknown {
+  return error instanceof ClerkError ? Object.assign(error, { mayHaveHappened: true }) : error;
 }
 
 /** Error for a transaction whose reply was lost and whose revision was compacted before the retry. */

@@ -11,9 +11,10 @@ import { Audit } from "./access/audit.js";
 import { resolveCredential } from "./access/clients.js";
 import { Passwords } from "./access/passwords.js";
 import { unrestrictedUser } from "./access/users.js";
+import { decodeBoostOp, isBoostOp } from "./cpp/boostOp.js";
+import { toTxn } from "./cpp/mixedCluster.js";
 import { ClusterService } from "./members/clusterService.js";
 import { accessKind, decodeWrite, getWriteCredential, writeKind } from "./op/entries.js";
-import { decodeOp, isOpCommand } from "./op/opCodec.js";
 import { resolveKvOptions, type KvOptions } from "./options.js";
 import { AppliedState } from "./service/appliedState.js";
 import { BusyKeys } from "./service/busyKeys.js";
@@ -189,7 +190,12 @@ export class KvServer {
       load: () => this.load(),
       backups: () => this.services[4],
     };
-    const forwarding = new ForwardingService({ raft, proposals, getServices: () => this.services });
+    const forwarding = new ForwardingService({
+      raft,
+      proposals,
+      getServices: () => this.services,
+      holdsSession: (name) => this.services[0].sessions.holds(name),
+    });
     const keepAlives = new KeepAlives(parts);
     const store = new ReplicatedStore({ ...parts, keepAlives, watches, forwarding });
     this.store = store;
@@ -229,16 +235,13 @@ export class KvServer {
 
   /** Fails in-flight requests. Stop Raft first. */
   async stop(): Promise<void> {
-    const [plain] = this.services;
     this.applyChan.close();
     await this.#applying;
     this.#expiry.stop();
     this.#checks.stop();
     this.watches.stop();
     this.#requests.stop();
-    plain.leadershipLost();
     this.#redirects.release();
-    plain.stop();
     this.#audit.flush();
   }
 
@@ -249,16 +252,14 @@ export class KvServer {
       const { read } = resolveCredential(getWriteCredential(command), state.machine.users);
       return this.dataLimit.checkWrite(state, decodeWrite(command), read);
     }
-    const op = isOpCommand(command) ? decodeOp(command) : null;
-    if (op === null || op.operation === "OpenSession") return null;
-    return this.dataLimit.checkWrite(state, op, unrestrictedUser.read);
+    if (!isBoostOp(command)) return null;
+    return this.dataLimit.checkWrite(state, toTxn(decodeBoostOp(command)), unrestrictedUser.read);
   }
 
   #roleChanged({ role }: SoftState): void {
     const isLeader = role === "leader";
     this.#redirects.roleChanged(isLeader);
     this.#clock.roleChanged(isLeader);
-    if (!isLeader) this.services[0].leadershipLost();
     this.#expiry.roleChanged(isLeader);
     this.#checks.roleChanged(isLeader);
     this.#proposals.roleChanged();
@@ -273,7 +274,6 @@ export class KvServer {
     // Update permissions first, because revoking one may cancel watches.
     this.access.applied();
     this.watches.applied();
-    this.services[0].applied();
   }
 }
 

@@ -53,7 +53,7 @@ export const kvTable = {
     7_000,
     "How long a request may wait for a leader, a quorum or the disk. A client's deadline can only shorten this.",
   ),
-  /** A protocol v1 put that is not applied within this time fails with ErrWrongLeader. */
+  /** A protocol v1 call that takes longer fails with ErrWrongLeader. Doubled for a retry on the same connection. */
   consensusTimeoutMs: 500,
   maxV1ReplyBytes: integer(
     1024,
@@ -76,7 +76,6 @@ export const kvTable = {
   ),
   /** Interval between incremental hash checks, which run until all data has been compared across nodes. */
   stateCheckMs: 1_000,
-  /** Encoding of new log entries. Both encodings can always be read. */
   commandCodec: choice(
     ["compact", "boost"],
     "Encoding of log entries. Use boost if the cluster includes C++ nodes.",

@@ -12,23 +12,11 @@ export const writes = { Put: encoder.encode("Put"), Append: encoder.encode("Appe
 export type Write = keyof typeof writes;
 const allWrites = Object.keys(writes) as Write[];
 
-/** The operations that a client can request. */
-export type ClientOperation = Write | "Get" | "OpenSession";
-
-/** The array index is the operation's code in the log. C++ nodes may log unknown operations. */
-export const operations = [
-  "Unknown",
-  "Put",
-  "Append",
-  "Get",
-  "OpenSession",
-  "CloseSession",
-] as const satisfies readonly (ClientOperation | "CloseSession" | "Unknown")[];
-export type OpName = (typeof operations)[number];
+/** The operations in the log of a C++-compatible cluster. C++ nodes may log unknown ones. */
+export type OpName = Write | "Get" | "OpenSession" | "CloseSession" | "Unknown";
 
 /** The subset of the store that `applyWrite` uses. */
 export interface KeyValueData {
-  peek(key: Uint8Array): Uint8Array | undefined;
   put(key: Uint8Array, value: Uint8Array): void;
   /** Returns false, leaving the value unchanged, if the result would exceed `maxValueBytes`. */
   append(key: Uint8Array, value: Uint8Array, maxValueBytes: number): boolean;
@@ -59,16 +47,4 @@ export function applyWrite(
     default:
       return write satisfies never;
   }
-}
-
-/** Returns true if the write grows the data, and must therefore be rejected when storage is full. */
-export function growsData(
-  data: KeyValueData,
-  operation: OpName,
-  key: Uint8Array,
-  value: Uint8Array,
-): boolean {
-  if (operation !== "Put") return true;
-  const old = data.peek(key);
-  return old === undefined || value.length > old.length;
 }

@@ -1,7 +1,8 @@
 import { randomBytes } from "node:crypto";
 import { noBytes } from "../../lib/bytes.js";
-import { encodeOp } from "../../kvserver/op/opCodec.js";
+import { encodeWrite, setLogTime } from "../../kvserver/op/entries.js";
 import { KvStateMachine } from "../../kvserver/state/stateMachine.js";
+import { toReceivedWrite } from "../../proto/writeRequestCodec.js";
 import { formatKey, findStride } from "./keys.js";
 
 /** State machine time per operation, in us. */
@@ -12,6 +13,7 @@ export interface StepTimes {
 }
 
 const clientId = randomBytes(16);
+const limits = { maxKeys: 1, maxBytes: 0xffff_ffff };
 /** Commands are built in batches beforehand, outside the timed section. */
 const batch = 10_000;
 /** Enough iterations for JIT warm-up and a stable mean. */
@@ -25,8 +27,8 @@ class Steps {
 
   constructor(value: Uint8Array) {
     this.#value = value;
-    const open = { operation: "OpenSession", key: noBytes, value: noBytes, clientId } as const;
-    this.#machine.apply(encodeOp({ ...open, requestId: 0, ...this.#marks() }, "compact"), 1);
+    this.#machine.sessions.advanceClock(Date.now());
+    this.#machine.sessions.open(clientId);
   }
 
   /** Applies a put for each key and returns the elapsed ms. */
@@ -45,13 +47,11 @@ class Steps {
 
   #command(key: Uint8Array): Uint8Array {
     const requestId = ++this.#requestId;
-    const value = this.#value;
-    const op = { operation: "Put", key, value, clientId, requestId, ...this.#marks() } as const;
-    return encodeOp(op, "compact");
-  }
-
-  #marks(): { owner: Uint8Array; firstUnfinished: number; logTimeMs: number } {
-    return { owner: noBytes, firstUnfinished: Math.max(1, this.#requestId), logTimeMs: Date.now() };
+    const operations = [{ key, value: this.#value }];
+    const request = { clientId, requestId, firstUnfinished: requestId, operations };
+    const command = encodeWrite(toReceivedWrite(request).encoded, noBytes, limits);
+    setLogTime(command, Date.now());
+    return command;
   }
 }
 

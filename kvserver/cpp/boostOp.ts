@@ -4,10 +4,28 @@
  * TypeScript leaders append ` session <first unfinished> <log time>`, which C++ nodes ignore. An op without a log time
  * was therefore written by a C++ leader.
  */
-import { noBytes, toLatin1 } from "../../lib/bytes.js";
+import { toLatin1 } from "../../lib/bytes.js";
 import type { OpName } from "../../proto/operations.js";
-import { OpCodecError, type Op } from "../op/op.js";
 import { archiveFirstByte, ArchiveError, ArchiveReader, ArchiveWriter } from "./boostArchive.js";
+
+/** A log command in C++-compatible mode. */
+export interface Op {
+  readonly operation: OpName;
+  readonly key: Uint8Array;
+  readonly value: Uint8Array;
+  readonly clientId: Uint8Array;
+  readonly requestId: number;
+  /** 0 if the client has opened no session (see `WriteRequest`). */
+  readonly firstUnfinished: number;
+  /** Log time in ms (see `LogClock`), or 0 if the entry has no timestamp. */
+  readonly logTimeMs: number;
+}
+
+/** A command could not be decoded as an `Op`, or an `Op` could not be encoded. */
+export class OpCodecError extends Error {
+  override readonly name = "OpCodecError";
+  readonly code = "ERR_OP_CODEC";
+}
 
 /** Keeps an AppendEntries request to a C++ node below 60,000 bytes. */
 export const maxCommandBytes = 59_500;
@@ -32,18 +50,18 @@ export function isBoostOp(command: Uint8Array): boolean {
  * @throws OpCodecError if RequestId is not an int32, another numeric field is not a safe integer, or the command is too
  *   large for C++ nodes.
  */
-export function encodeBoostOp(op: Op, version = opArchiveVersion): Uint8Array {
+export function encodeBoostOp(op: Op, maxBytes = maxCommandBytes): Uint8Array {
   const name = operations.find(([operation]) => operation === op.operation)?.[1];
   if (name === undefined) throw new OpCodecError(`cannot encode operation ${op.operation}`);
   if (!Number.isInteger(op.requestId) || op.requestId > maxInt32 || op.requestId < -maxInt32 - 1) {
     throw new OpCodecError(`RequestId ${op.requestId} is not an int32, which C++ nodes require`);
   }
-  const archive = startOpArchive(name, op, version);
+  const archive = startOpArchive(name, op, opArchiveVersion);
   if (op.firstUnfinished !== 0 || op.logTimeMs !== 0) archive.trailer(sessionPart(op));
   const command = archive.finish();
-  if (command.length <= maxCommandBytes) return command;
+  if (command.length <= maxBytes) return command;
   const size = `command too large: ${command.length} bytes`;
-  throw new OpCodecError(`${size}, but C++ nodes accept at most ${maxCommandBytes}`);
+  throw new OpCodecError(`${size}, but C++ nodes accept at most ${maxBytes}`);
 }
 
 /** Writes the fields that C++ nodes read. `operation` is raw bytes so that tests can pass invalid names. */
@@ -83,7 +101,7 @@ function readOp(archive: ArchiveReader): Op {
   const [firstUnfinished, logTimeMs] = readSessionPart(archive.rest());
   const operation =
     operations.find(([, bytes]) => Buffer.compare(bytes, name) === 0)?.[0] ?? "Unknown";
-  return { operation, key, value, clientId, owner: noBytes, requestId, firstUnfinished, logTimeMs };
+  return { operation, key, value, clientId, requestId, firstUnfinished, logTimeMs };
 }
 
 const maxSessionPartChars = 64;

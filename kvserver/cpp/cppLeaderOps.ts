@@ -1,17 +1,16 @@
 import { toLatin1 } from "../../lib/bytes.js";
 import { Outcome } from "../../proto/keyValue.js";
-import type { Op } from "../op/op.js";
 import { packOutcome } from "../state/packedOutcome.js";
 import type { Sessions } from "../state/sessions.js";
-import { isBoostOp } from "./boostOp.js";
+import type { Op } from "./boostOp.js";
 import { stampedId } from "./incarnations.js";
 
 /** The outcome recorded for a Get. Its revision is a placeholder. */
 const executed = packOutcome(Outcome.ok, 1);
 
 /** Returns true if a C++ leader wrote the op. Also matches `mixedNoop`, which has no effect. */
-export function isFromCppLeader(command: Uint8Array, op: Op): boolean {
-  return isBoostOp(command) && op.logTimeMs === 0 && op.firstUnfinished === 0;
+export function isFromCppLeader(op: Op): boolean {
+  return op.logTimeMs === 0 && op.firstUnfinished === 0;
 }
 
 /**

@@ -1,40 +1,94 @@
 /**
- * Restrictions in a cluster with C++ nodes (`commandCodec=boost`). The log may contain only commands that C++ nodes
- * apply with the same result. They track only the last RequestId per ClientId, and skip any write whose RequestId is
- * not greater.
+ * The log until the cluster version is raised, which `commandCodec=boost` prevents. It may contain only commands that
+ * C++ nodes apply with the same result. They track only the last RequestId per ClientId, and skip any write whose
+ * RequestId is not greater.
  */
 import { noBytes } from "../../lib/bytes.js";
-import { OperationKind, type WriteRequest } from "../../proto/keyValue.js";
-import { OpCodecError, type Op } from "../op/op.js";
-import { encodeOp } from "../op/opCodec.js";
+import { OperationKind, type Txn, type WriteRequest } from "../../proto/keyValue.js";
+import { createOperation } from "../../proto/writeRequestCodec.js";
+import { SessionAction } from "../op/entries.js";
 import type { KvOptions } from "../options.js";
 import { StoreError } from "../service/storeError.js";
-import { encodeBoostOp } from "./boostOp.js";
+import { encodeBoostOp, maxCommandBytes, OpCodecError, type Op } from "./boostOp.js";
+import { toPlainRequestId } from "./incarnations.js";
 
 type CommandCodec = KvOptions["commandCodec"];
 
-const nothing = { key: noBytes, value: noBytes, clientId: noBytes, owner: noBytes };
-const numbers = { requestId: 0, firstUnfinished: 0, logTimeMs: 0 };
+const nothing = {
+  key: noBytes,
+  value: noBytes,
+  clientId: noBytes,
+  requestId: 0,
+  firstUnfinished: 0,
+};
 
 /** Used as `RaftConfig.noop`. C++ nodes can't apply an empty command, so a new leader appends a Get instead. */
-export const mixedNoop = encodeBoostOp({ operation: "Get", ...nothing, ...numbers });
+export const mixedNoop = encodeBoostOp({ operation: "Get", ...nothing, logTimeMs: 0 });
 
-/** Converts a write to an `Op`. @throws StoreError unless it is a plain put or append that C++ replicas would apply. */
-export function toOp(request: WriteRequest, logTimeMs: number, codec: CommandCodec): Op {
+const sessionOperations = {
+  [SessionAction.open]: "OpenSession",
+  [SessionAction.close]: "CloseSession",
+  [SessionAction.fence]: "Get",
+} as const;
+
+/** The equivalent of a Session entry. */
+export function encodeSessionOp(
+  action: SessionAction,
+  clientId: Uint8Array,
+  logTimeMs: number,
+): Uint8Array {
+  const operation = sessionOperations[action];
+  return encodeBoostOp({ operation, ...nothing, clientId, logTimeMs: toOpTime(logTimeMs) });
+}
+
+/** The equivalent of a Write entry. Fails unless the write is a plain put or append that all replicas would apply. */
+export function encodeWriteOp(
+  request: WriteRequest,
+  logTimeMs: number,
+  codec: CommandCodec,
+): Uint8Array | StoreError {
   const { clientId, requestId, firstUnfinished } = request;
   if (!isPlainWrite(request)) {
     const text =
       "a cluster in C++-compatible mode (a node has commandCodec=boost) accepts only single puts and appends, without leases or TTLs";
-    throw StoreError.of("unsupported", text);
-  }
-  if (codec === "boost" && (clientId.length === 0 || requestId <= 0)) {
-    const text =
-      "in a cluster with C++ nodes, a write requires a ClientId and a RequestId of at least 1";
-    throw StoreError.of("invalid", text);
+    return StoreError.of("unsupported", text);
   }
   const { kind, key, value } = request.operations[0]!;
   const operation = kind === OperationKind.put ? "Put" : "Append";
-  return { operation, key, value, clientId, owner: noBytes, requestId, firstUnfinished, logTimeMs };
+  const stamped: Op = {
+    operation,
+    key,
+    value,
+    clientId,
+    requestId,
+    firstUnfinished,
+    logTimeMs: toOpTime(logTimeMs),
+  };
+  const op = { ...stamped, requestId: toPlainRequestId(stamped) };
+  if (codec === "boost" && (clientId.length === 0 || op.requestId <= 0)) {
+    const text =
+      "in a cluster with C++ nodes, a write requires a ClientId and a RequestId of at least 1";
+    return StoreError.of("invalid", text);
+  }
+  try {
+    return encodeBoostOp(op, codec === "boost" ? maxCommandBytes : Infinity);
+  } catch (error) {
+    if (!(error instanceof OpCodecError)) throw error;
+    return StoreError.of("invalid", error.message);
+  }
+}
+
+/** Returns the transaction that is equivalent to a Put or an Append. For any other op, it is empty. */
+export function toTxn({ operation, key, value }: Op): Txn {
+  const kind = operation === "Put" ? OperationKind.put : OperationKind.append;
+  const isWrite = operation === "Put" || operation === "Append";
+  const operations = isWrite ? [{ ...createOperation(kind), key, value }] : [];
+  return { compares: [], operations, otherwise: [] };
+}
+
+/** A log time of 0 would mark the op as one from a C++ leader. */
+function toOpTime(logTimeMs: number): number {
+  return Math.max(1, logTimeMs);
 }
 
 function isPlainWrite({ compares, operations, otherwise }: WriteRequest): boolean {
@@ -42,15 +96,4 @@ function isPlainWrite({ compares, operations, otherwise }: WriteRequest): boolea
   const { kind, lease, ttlMs, keepValue, keepLease, previous, mustExist } = operations[0]!;
   if (kind !== OperationKind.put && kind !== OperationKind.append) return false;
   return !(lease.length > 0 || ttlMs > 0 || keepValue || keepLease || previous || mustExist);
-}
-
-/** @throws StoreError if the codec can't represent the op. */
-export function encodeCompatibleOp(op: Op, codec: CommandCodec): Uint8Array {
-  try {
-    // A log time of 0 would mark the op as one from a C++ leader.
-    const logTimeMs = codec === "boost" ? Math.max(1, op.logTimeMs) : op.logTimeMs;
-    return encodeOp({ ...op, logTimeMs }, codec);
-  } catch (error) {
-    throw error instanceof OpCodecError ? StoreError.of("invalid", error.message) : error;
-  }
 }

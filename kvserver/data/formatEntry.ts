@@ -1,12 +1,12 @@
 /** Formats log entries for `mprpc data dump`, one per line. */
-import { toHex } from "../../lib/bytes.js";
+import { noBytes, toHex } from "../../lib/bytes.js";
 import { escapeBytes } from "../../lib/escape.js";
 import { OperationKind, type KvOperation, type WriteRequest } from "../../proto/keyValue.js";
 import { parseClusterVersion, EntryType } from "../../raft/core/clusterVersions.js";
 import { decodeMembers, withoutSecrets, type Members } from "../../raft/core/members.js";
 import type { ClusterVersion, LogEntry } from "../../raft/core/types.js";
 import { decodeCredential } from "../access/clients.js";
-import { isBoostOp } from "../cpp/boostOp.js";
+import { decodeBoostOp, type Op } from "../cpp/boostOp.js";
 import {
   accessKind,
   decodeAccess,
@@ -15,13 +15,15 @@ import {
   leaseKind,
   getLogTime,
   getWriteCredential,
+  decodeSession,
   decodeWrite,
+  SessionAction,
+  sessionKind,
+  type SessionEntry,
   writeKind,
   type StateCheck,
 } from "../op/entries.js";
 import { getRenewedLeases } from "../op/leaseEntry.js";
-import type { Op } from "../op/op.js";
-import { decodeOp } from "../op/opCodec.js";
 
 type EntryContent =
   | { readonly kind: "noop" }
@@ -36,7 +38,8 @@ type EntryContent =
   | { readonly kind: "lease"; readonly timeMs: number; readonly leases: readonly Uint8Array[] }
   | { readonly kind: "access"; readonly timeMs: number; readonly expected: number }
   | { readonly kind: "check"; readonly timeMs: number; readonly check: StateCheck }
-  | { readonly kind: "boost" | "compact"; readonly op: Op };
+  | { readonly kind: "session"; readonly timeMs: number; readonly session: SessionEntry }
+  | { readonly kind: "boost"; readonly op: Op };
 
 const kindNames = Object.keys(OperationKind);
 
@@ -63,7 +66,9 @@ export function readEntry(entry: LogEntry): EntryContent | null {
     if (command[0] === accessKind)
       return { kind: "access", timeMs, expected: decodeAccess(command).expected };
     if (command[0] === checkKind) return { kind: "check", timeMs, check: decodeCheck(command) };
-    return { kind: isBoostOp(command) ? "boost" : "compact", op: decodeOp(command) };
+    if (command[0] === sessionKind)
+      return { kind: "session", timeMs, session: decodeSession(command) };
+    return { kind: "boost", op: decodeBoostOp(command) };
   } catch {
     return null;
   }
@@ -100,6 +105,11 @@ function formatFields(content: EntryContent, keysOnly: boolean): string {
       const head = `time=${content.timeMs} from=${escapeBytes(from!)} compared=${compared_index}`;
       return [head, ...found].join(" ");
     }
+    case "session": {
+      const { action, credential, clientId } = content.session;
+      const owner = escapeBytes(Buffer.from(decodeCredential(credential)?.name ?? ""));
+      return `action=${Object.keys(SessionAction)[action]} client=${escapeBytes(clientId)} owner=${owner} time=${content.timeMs}`;
+    }
     case "write": {
       const { compares, operations, otherwise } = content.request;
       const steps = [...operations, ...otherwise].map((step) => operationFields(step, keysOnly));
@@ -110,7 +120,7 @@ function formatFields(content: EntryContent, keysOnly: boolean): string {
     }
     default: {
       const { operation, key, value } = content.op;
-      const session = sessionFields(content.op, content.op.owner, content.op.logTimeMs);
+      const session = sessionFields(content.op, noBytes, content.op.logTimeMs);
       return `op=${operation} ${session} key=${escapeBytes(key)} ${valueField(value, keysOnly)}`;
     }
   }

@@ -1,5 +1,5 @@
 /**
- * Log commands of the `KeyValue` service. The first byte distinguishes them from an `Op`, which starts with 0x08 or
+ * Log commands of the `KeyValue` service. The first byte distinguishes them from an `Op`, which starts with
  * "2". All have the same head:
  *
  *     u8 kind | u48 log time in ms | u48 proposer | u48 sequence number
@@ -11,6 +11,7 @@
  *     Lease    2   see leaseEntry.ts
  *     Access   3   u48 expected revision | all users and roles, see AccessRecord
  *     Check    4   StateCheck in proto/maintenance.proto
+ *     Session  5   u8 action | u8 length | credential | client ID
  *
  * Numbers are little-endian.
  */
@@ -23,6 +24,7 @@ export const writeKind = 1;
 export const leaseKind = 2;
 export const accessKind = 3;
 export const checkKind = 4;
+export const sessionKind = 5;
 export type StateCheck = mprpc.maintenance.v1.StateCheck.$Properties;
 export const headBytes = 19;
 const proposerAt = 7;
@@ -89,6 +91,43 @@ export function encodeCheck(logTimeMs: number, check: StateCheck): Uint8Array {
   const command = withHead(checkKind, logTimeMs, body.length);
   command.set(body, headBytes);
   return command;
+}
+
+export const SessionAction = {
+  open: 0,
+  close: 1,
+  /** Changes nothing. Once it is applied, no write of a protocol v1 client that has been given up can still take effect. */
+  fence: 2,
+} as const;
+export type SessionAction = (typeof SessionAction)[keyof typeof SessionAction];
+
+export interface SessionEntry {
+  readonly action: SessionAction;
+  /** Identifies the owner of the session; see `getCredential`. */
+  readonly credential: Uint8Array;
+  readonly clientId: Uint8Array;
+}
+
+export function encodeSession({ action, credential, clientId }: SessionEntry): Uint8Array {
+  const body = Buffer.concat([Uint8Array.of(action, credential.length), credential, clientId]);
+  const command = withHead(sessionKind, 0, body.length);
+  command.set(body, headBytes);
+  return command;
+}
+
+/** Decodes a Session command without copying its byte fields. */
+export function decodeSession(command: Uint8Array): SessionEntry {
+  const clientIdAt = headBytes + 2 + command[headBytes + 1]!;
+  const credential = command.subarray(headBytes + 2, clientIdAt);
+  return {
+    action: command[headBytes] as SessionAction,
+    credential,
+    clientId: command.subarray(clientIdAt),
+  };
+}
+
+export function isFence(command: Uint8Array): boolean {
+  return command[0] === sessionKind && command[headBytes] === SessionAction.fence;
 }
 
 /** Returns a command's log time in ms. Not valid for an `Op`. */

@@ -3,7 +3,6 @@
  * case in both `Evaluation`, which counts its cost, and `applyWrites`.
  */
 import { OperationKind, type KvOperation, type Range, type Txn } from "../../proto/keyValue.js";
-import { growsData } from "../../proto/operations.js";
 import type { KeyRanges } from "../access/keyRanges.js";
 import type { VersionedStore } from "../store/versionedStore.js";
 
@@ -77,7 +76,7 @@ export const operationRules: Readonly<Record<OperationKind, OperationRules>> = {
     canWrite: always,
     hasResult: ({ previous }) => previous,
     addsData: (put, data, readable) =>
-      !readable.includes(put) || growsData(data, "Put", put.key, put.value),
+      !readable.includes(put) || put.value.length > (data.peek(put.key)?.length ?? -1),
   },
   [OperationKind.append]: {
     name: "APPEND",

@@ -1,9 +1,7 @@
-import { formatBytes, noBytes } from "../../lib/bytes.js";
+import { formatBytes } from "../../lib/bytes.js";
 import { platform } from "../../lib/platform.js";
-import type { WriteRequest } from "../../proto/keyValue.js";
-import { growsData } from "../../proto/operations.js";
+import type { Txn } from "../../proto/keyValue.js";
 import type { KeyRanges } from "../access/keyRanges.js";
-import type { Op } from "../op/op.js";
 import { listOperations, operationRules } from "../op/operationRules.js";
 import type { AppliedState } from "./appliedState.js";
 import { LockReserve } from "./lockReserve.js";
@@ -64,19 +62,13 @@ export class DataLimit {
    * except on keys that the client may not read, where success would leak the value's length. Locks and leases draw on
    * a reserve.
    */
-  checkWrite(state: AppliedState, write: Op | WriteRequest, readable: KeyRanges): string | null {
+  checkWrite(state: AppliedState, write: Txn, readable: KeyRanges): string | null {
     if (this.hasCapacity(state)) return null;
     const { data, dataBytes } = state.machine;
-    if ("operations" in write) {
-      const growing = listOperations(write).filter((operation) =>
-        operationRules[operation.kind].addsData(operation, data, readable),
-      );
-      if (growing.length === 0 || this.#reserve.admit(write, growing, state)) return null;
-    } else if (
-      readable.includes({ key: write.key, end: noBytes }) &&
-      !growsData(data, write.operation, write.key, write.value)
-    )
-      return null;
+    const growing = listOperations(write).filter((operation) =>
+      operationRules[operation.kind].addsData(operation, data, readable),
+    );
+    if (growing.length === 0 || this.#reserve.admit(write, growing, state)) return null;
     return dataBytes >= this.#maxBytes ? dataFullText(dataBytes, this.#maxBytes) : memoryFullText;
   }
 }

@@ -8,7 +8,7 @@ import { MprpcController } from "../../rpc/mprpcController.js";
 import { encodeMessage } from "../../rpc/protobuf/byteWriter.js";
 import type { Decoded } from "../access/accessDocument.js";
 import { decodeCredential } from "../access/clients.js";
-import { writeKind } from "../op/entries.js";
+import { sessionKind, writeKind } from "../op/entries.js";
 import type { Proposals } from "./proposals.js";
 import { notLeaderError } from "./storeError.js";
 
@@ -19,6 +19,7 @@ export interface ForwardingConfig {
   readonly proposals: Pick<Proposals, "receive">;
   /** Returns the services that clients may call. */
   readonly getServices: () => readonly RpcService[];
+  readonly holdsSession: (name: Uint8Array) => boolean;
 }
 
 /** Both ends of the `Forwarding` service: see proto/forwarding.proto. */
@@ -67,12 +68,17 @@ export class ForwardingService extends Forwarding {
   }
 
   override Propose(
-    { term, command }: mprpc.forwarding.v1.ProposeRequest,
+    request: mprpc.forwarding.v1.ProposeRequest,
     controller: MprpcController,
   ): mprpc.forwarding.v1.ProposeReply.$Properties {
     const member = requireMember(controller);
-    if (command[0] === writeKind) return this.#config.proposals.receive(member, term, command);
-    throw new RpcError(RpcStatus.INVALID_ARGUMENT, "only writes can be forwarded");
+    const { term, command, unless_fenced_from } = request;
+    if (command[0] === writeKind || command[0] === sessionKind)
+      return this.#config.proposals.receive(member, term, command, unless_fenced_from);
+    throw new RpcError(
+      RpcStatus.INVALID_ARGUMENT,
+      "only Write and Session entries can be forwarded",
+    );
   }
 
   override async Call(
@@ -81,6 +87,14 @@ export class ForwardingService extends Forwarding {
   ): Promise<mprpc.forwarding.v1.ForwardedReply.$Properties> {
     requireMember(controller);
     return { reply: await this.#execute(call, controller) };
+  }
+
+  override FindHeldSessions(
+    { names }: mprpc.forwarding.v1.SessionNames,
+    controller: MprpcController,
+  ): mprpc.forwarding.v1.SessionNames.$Properties {
+    requireMember(controller);
+    return { names: names.filter(this.#config.holdsSession) };
   }
 
   #execute(call: ForwardedCall, parent?: MprpcController): Promise<Uint8Array> {

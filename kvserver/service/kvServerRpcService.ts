@@ -1,169 +1,215 @@
 import { noBytes } from "../../lib/bytes.js";
+import { varintBytes } from "../../lib/varint.js";
 import { Err, errBytes, writeReply } from "../../proto/err.js";
-import { kvServerRpcDescriptor } from "../../proto/index.js";
-import {
-  getMethod,
-  putAppendMethod,
-  type GetArgs,
-  type PutAppendArgs,
-} from "../../proto/kvCodecs.js";
-import { OperationKind } from "../../proto/keyValue.js";
+import { kvServerRpcDescriptor, type GetArgs, type PutAppendArgs } from "../../proto/index.js";
+import { Outcome } from "../../proto/keyValue.js";
 import { decodeEntries, writeResultEntry } from "../../proto/keyValueCodecs.js";
 import { createRead } from "../../proto/keyValueParts.js";
+import { probeTimeoutMs } from "../../proto/limits.js";
 import { parseWriteOp } from "../../proto/operations.js";
-import { nativeVersion } from "../../raft/core/clusterVersions.js";
-import { withMethods, type MethodDescriptor, type RpcService } from "../../rpc/api/service.js";
+import type { MethodDescriptor, RpcService } from "../../rpc/api/service.js";
 import { RpcStatus } from "../../rpc/api/status.js";
-import { MprpcController } from "../../rpc/mprpcController.js";
+import { MprpcController, type CallOrigin } from "../../rpc/mprpcController.js";
 import { rejectCall } from "../../rpc/server/rejectCall.js";
 import { checkReads } from "../access/permissions.js";
-import { toSessionRequestId } from "../cpp/incarnations.js";
-import { V1Clients } from "../cpp/v1Clients.js";
-import type { Op } from "../op/op.js";
-import { StoreError, type ResultOptions } from "../store.js";
+import type { Op } from "../cpp/boostOp.js";
+import { maxStampableId, toSessionRequestId } from "../cpp/incarnations.js";
+import { toTxn } from "../cpp/mixedCluster.js";
+import { V1Sessions } from "../cpp/v1Sessions.js";
+import { StoreError, type ResultOptions, type StoreCallback } from "../store.js";
+import { copyBytes } from "../store/freshBytes.js";
+import { hasLeader } from "./linearizableReads.js";
+import type { PendingRequest } from "./pendingRequests.js";
 import type { ReplicatedStore } from "./replicatedStore.js";
-import { checkPutAppend } from "./requestChecks.js";
+import { checkClientId, checkRequestId } from "./requestChecks.js";
 import { maxRequestBytesInFlight, type ServiceParts } from "./serviceParts.js";
+import { notLeaderError } from "./storeError.js";
 
 type ReplyCallback = (response: unknown) => void;
 
-const storeOptions: ResultOptions = { redirects: true, format: writeResultEntry };
+const leaderOnly: ResultOptions = { redirects: true, format: writeResultEntry };
+const anyNode: ResultOptions = { format: writeResultEntry };
 const latest = { revision: 0, stale: false, anyNode: false, maxAgeMs: 0 };
+const deniedProbe = StoreError.of("denied", "no read permission for the empty key");
+
+/** Size of a GetReply's Err field ("OK") plus the tag of its Value field. */
+const okReplyBytes = 5;
 
 /**
- * Implements `kvServerRpc`: the C++ original's PutAppend and Get. See
- * proto/kvServerRPC.proto.
+ * The adapter for C++ clerks: see proto/kvServerRPC.proto. In a native cluster, any node serves a protocol v1 client.
+ * A protocol v2 client is redirected to the leader.
  */
 export class KvServerRpcService implements RpcService {
-  readonly descriptor = withMethods(kvServerRpcDescriptor, [putAppendMethod, getMethod]);
+  readonly descriptor = kvServerRpcDescriptor;
   readonly maxRequestBytesInFlight = maxRequestBytesInFlight;
+  readonly sessions: V1Sessions;
   readonly #parts: ServiceParts;
   readonly #store: ReplicatedStore;
-  /** Created on the first call from a protocol v1 client. */
-  #v1Clients: V1Clients | null = null;
+  /** The timeout of each protocol v1 connection whose last call has timed out. */
+  readonly #raisedTimeoutsMs = new WeakMap<CallOrigin, number>();
 
   constructor(parts: ServiceParts, store: ReplicatedStore) {
     this.#parts = parts;
     this.#store = store;
+    this.sessions = new V1Sessions({ ...parts, store });
   }
 
   callMethod(
-    method: MethodDescriptor,
+    { name }: MethodDescriptor,
     controller: MprpcController,
     request: unknown,
     done: ReplyCallback,
   ): void {
-    switch (method.name) {
-      case "PutAppend":
-        return this.#PutAppend(request as PutAppendArgs, controller, done);
-      case "Get":
-        return this.#Get(request as GetArgs, controller, done);
-      default:
-        return rejectCall(
-          controller,
-          done,
-          RpcStatus.UNIMPLEMENTED,
-          `unknown method ${method.name}`,
+    const respond: StoreCallback<object> = (reply) =>
+      reply instanceof StoreError ? this.#fail(reply, controller, done) : done(reply);
+    if (name === "Get") this.#Get(request as GetArgs, controller, respond);
+    else this.#PutAppend(request as PutAppendArgs, controller, respond);
+  }
+
+  #PutAppend(args: PutAppendArgs, client: MprpcController, done: StoreCallback<object>): void {
+    const { Key: key, Value: value, ClientId: clientId, RequestId: requestId } = args;
+    const operation = parseWriteOp(args.Op);
+    if (operation === null) return done(StoreError.of("invalid", "Op must be Put or Append"));
+    const invalid = checkRequestId(requestId, 0) ?? checkClientId(clientId);
+    if (invalid !== null) return done(StoreError.of("invalid", invalid));
+    const op: Op = { operation, key, value, clientId, requestId, firstUnfinished: 0, logTimeMs: 0 };
+    if (client.protocolVersion === 2) return this.#write(op, client, done);
+    this.#serveV1(client, true, done, (controller, request) => {
+      const write = (assigned: Op): void =>
+        this.#write(assigned, controller, (reply) => request.finish(reply));
+      if (clientId.length === 0 || requestId > maxStampableId) return write(op);
+      const session = this.sessions.assign(op, client.origin);
+      if (session !== null) return write({ ...op, clientId: session });
+      // Copy the bytes: the connection may reuse its buffer while the write is deferred.
+      const kept = {
+        ...op,
+        key: copyBytes(key),
+        value: copyBytes(value),
+        clientId: copyBytes(clientId),
+      };
+      this.sessions
+        .identify(kept, controller, () => void (request.timeLeftMs += probeTimeoutMs))
+        .then(
+          (name) =>
+            name === null
+              ? request.finish(writeReply(Outcome.ok))
+              : write({ ...kept, clientId: name }),
+          (cause: unknown) =>
+            request.finish(
+              cause instanceof StoreError
+                ? cause
+                : StoreError.of("internal", "the write failed", { cause }),
+            ),
         );
-    }
-  }
-
-  /** Called after a batch of log entries has been applied. */
-  applied(): void {
-    this.#v1Clients?.applied(this.#parts.state.lastApplied);
-  }
-
-  leadershipLost(): void {
-    this.#v1Clients?.leadershipLost();
-  }
-
-  stop(): void {
-    this.#v1Clients?.stop();
-  }
-
-  #PutAppend(args: PutAppendArgs, controller: MprpcController, done: ReplyCallback): void {
-    const invalid = checkPutAppend(args, this.#parts.options.maxKeyBytes);
-    if (invalid !== null) return rejectCall(controller, done, RpcStatus.INVALID_ARGUMENT, invalid);
-    const { raft, access } = this.#parts;
-    if (!raft.getState().isLeader) return this.#replyWrongLeader(done);
-    const op: Op = {
-      operation: parseWriteOp(args.Op)!,
-      key: args.Key,
-      value: args.Value,
-      clientId: args.ClientId,
-      owner: access.getUser(controller).sessionOwner,
-      requestId: args.RequestId,
-      firstUnfinished: args.FirstUnfinished,
-      logTimeMs: 0,
-    };
-    if (controller.protocolVersion === 2) this.#write(op, controller, done);
-    else this.#v1.write(op, controller, done);
-  }
-
-  #write(op: Op, controller: MprpcController, done: ReplyCallback): void {
-    const { operation, key, value, clientId, firstUnfinished } = op;
-    // The state machine derives the same ID from an `Op`.
-    const isNative = this.#parts.raft.clusterVersion >= nativeVersion;
-    const requestId = isNative ? toSessionRequestId(op) : op.requestId;
-    const kind = operation === "Put" ? OperationKind.put : OperationKind.append;
-    const request = { clientId, requestId, firstUnfinished, operations: [{ kind, key, value }] };
-    this.#store.txn(request, controller, storeOptions, (reply) => {
-      if (reply instanceof StoreError) this.#fail(reply, controller, done);
-      else done(writeReply(reply.outcome));
     });
   }
 
-  #Get(args: GetArgs, controller: MprpcController, done: ReplyCallback): void {
-    const respond = controller.protocolVersion === 2 ? done : this.#v1.withSmallReply(done);
-    const reads = [createRead(args.Key)];
-    // The Clerk detects the protocol version with a Get of the empty key, which is no attack worth auditing.
+  #write(op: Op, controller: MprpcController, done: StoreCallback<object>): void {
+    const request = { ...toTxn(op), clientId: op.clientId, requestId: toSessionRequestId(op) };
+    this.#store.txn(request, controller, this.#getOptions(controller), (reply) =>
+      done(reply instanceof StoreError ? reply : writeReply(reply.outcome)),
+    );
+  }
+
+  #Get({ Key }: GetArgs, client: MprpcController, done: StoreCallback<object>): void {
+    if (client.protocolVersion === 2)
+      return this.#read(Key, client, (value) =>
+        done(value instanceof StoreError ? value : toGetReply(value)),
+      );
+    this.#serveV1(client, false, done, (controller, request) =>
+      this.#read(Key, controller, (value) => {
+        if (value instanceof StoreError) return request.finish(value);
+        const { length } = value ?? noBytes;
+        if (okReplyBytes + varintBytes(length) + length <= this.#parts.options.maxV1ReplyBytes)
+          return request.finish(toGetReply(value));
+        // A C++ client would misread the excess bytes as its next reply.
+        request.timeLeftMs = Infinity;
+        this.#throttle(() => request.finish({ Err: errBytes(Err.valueTooLarge) }));
+      }),
+    );
+  }
+
+  #read(
+    key: Uint8Array,
+    controller: MprpcController,
+    done: StoreCallback<Uint8Array | undefined>,
+  ): void {
+    const reads = [createRead(key)];
+    // The Clerk detects the protocol version with a Get of the empty key, which is not worth auditing.
     const isDeniedProbe =
-      args.Key.length === 0 &&
+      key.length === 0 &&
       !this.#parts.access.wouldAllow((user) => checkReads(reads, user), controller);
     const request = { ...latest, reads: isDeniedProbe ? [] : reads };
-    this.#store.range(request, controller, storeOptions, (reply) => {
-      if (reply instanceof StoreError) return this.#fail(reply, controller, done);
-      if (isDeniedProbe)
-        return rejectCall(
-          controller,
-          done,
-          RpcStatus.PERMISSION_DENIED,
-          "no read permission for the empty key",
+    this.#store.range(request, controller, this.#getOptions(controller), (reply) => {
+      if (reply instanceof StoreError) done(reply);
+      else
+        done(
+          isDeniedProbe ? deniedProbe : decodeEntries(reply.results?.[0]?.chunks ?? [])[0]?.value,
         );
-      if (controller.protocolVersion === 1) this.#v1.readServed(controller.origin);
-      const [entry] = decodeEntries(reply.results?.[0]?.chunks ?? []);
-      const err = entry === undefined ? Err.noKey : Err.ok;
-      respond({ Err: errBytes(err), Value: entry?.value ?? noBytes, LeaderHint: 0 });
     });
+  }
+
+  /**
+   * Adds a deadline, because a protocol v1 client blocks until it gets a reply. The deadline doubles after a timeout, so
+   * that a slow cluster makes progress. `serve` gets a controller that is canceled before the client is answered.
+   */
+  #serveV1(
+    client: MprpcController,
+    isWrite: boolean,
+    done: StoreCallback<object>,
+    serve: (controller: MprpcController, request: PendingRequest<object>) => void,
+  ): void {
+    const { raft, options, requests } = this.#parts;
+    const { origin } = client;
+    const timeoutMs = this.#raisedTimeoutsMs.get(origin) ?? options.consensusTimeoutMs;
+    const controller = Object.assign(new MprpcController(), { origin });
+    client.notifyOnCancel(() => controller.startCancel());
+    const request = requests.add<object>(client, (reply) => {
+      if (!(reply instanceof StoreError)) {
+        this.#raisedTimeoutsMs.delete(origin);
+        // After ErrNoKey a C++ clerk returns to its previous node, which matters only if followers serve it.
+        if (reply !== noKeyReply || !this.sessions.isNative) this.sessions.succeeded(origin);
+        return done(reply);
+      }
+      controller.startCancel();
+      this.sessions.failed(origin, isWrite);
+      if (reply.reason === "timeout")
+        this.#raisedTimeoutsMs.set(origin, Math.min(2 * timeoutMs, options.requestTimeoutMs));
+      if (reply.status === RpcStatus.RESOURCE_EXHAUSTED) this.#throttle(() => done(reply));
+      else done(reply);
+    });
+    request.timeLeftMs = timeoutMs;
+    if (this.sessions.isNative ? hasLeader(raft) : raft.getState().isLeader)
+      serve(controller, request);
+    else request.finish(notLeaderError);
+  }
+
+  /** Delays a rejection, because a C++ clerk retries at once and forever, and each retry of a write logs a fence. */
+  #throttle(respond: () => void): void {
+    this.#parts.environment.setTimer(this.#parts.options.consensusTimeoutMs, respond);
+  }
+
+  #getOptions({ protocolVersion }: MprpcController): ResultOptions {
+    return protocolVersion === 1 && this.sessions.isNative ? anyNode : leaderOnly;
   }
 
   /** Protocol v1 has no status codes, so its clients are redirected if a retry may succeed. */
-  #fail(error: StoreError, controller: MprpcController, done: ReplyCallback): void {
-    const { status, reason, message } = error;
-    const isRetryable = status === RpcStatus.UNAVAILABLE || status === RpcStatus.RESOURCE_EXHAUSTED;
-    if (reason === "notLeader" || (isRetryable && controller.protocolVersion === 1))
-      this.#replyWrongLeader(done);
-    else rejectCall(controller, done, status, message);
-  }
-
-  #replyWrongLeader(done: ReplyCallback): void {
-    this.#parts.redirects.redirect((leader) => done(wrongLeaderReply(leader)));
-  }
-
-  get #v1(): V1Clients {
-    return (this.#v1Clients ??= new V1Clients(this.#parts.environment, this.#parts.options, {
-      leadership: () => this.#parts.raft.getState(),
-      lastLogIndex: () => this.#parts.raft.status().lastLogIndex,
-      lastApplied: () => this.#parts.state.lastApplied,
-      machine: () => this.#parts.state.machine,
-      write: (op, controller, done) => this.#write(op, controller, done),
-      replyWrongLeader: (done) => this.#replyWrongLeader(done),
-      closeSession: (name, origin) =>
-        this.#store.closeSession(name, Object.assign(new MprpcController(), { origin })),
-    }));
+  #fail(
+    { status, reason, message }: StoreError,
+    controller: MprpcController,
+    done: ReplyCallback,
+  ): void {
+    const isPermanent = status !== RpcStatus.UNAVAILABLE && status !== RpcStatus.RESOURCE_EXHAUSTED;
+    if (reason !== "notLeader" && (isPermanent || controller.protocolVersion === 2))
+      return rejectCall(controller, done, status, message);
+    this.#parts.redirects.redirect((LeaderHint) =>
+      done({ Err: errBytes(Err.wrongLeader), LeaderHint }),
+    );
   }
 }
 
-function wrongLeaderReply(leader: number): object {
-  return { Err: errBytes(Err.wrongLeader), LeaderHint: leader };
+const noKeyReply = Object.freeze({ Err: errBytes(Err.noKey), Value: noBytes });
+
+function toGetReply(value: Uint8Array | undefined): object {
+  return value === undefined ? noKeyReply : { Err: errBytes(Err.ok), Value: value };
 }

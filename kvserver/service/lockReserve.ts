@@ -1,5 +1,5 @@
 import { equalBytes, toLatin1 } from "../../lib/bytes.js";
-import { OperationKind, type KvOperation, type WriteRequest } from "../../proto/keyValue.js";
+import { OperationKind, type KvOperation, type Txn } from "../../proto/keyValue.js";
 import { isQueueKey } from "../../proto/waitQueue.js";
 import type { AppliedState } from "./appliedState.js";
 
@@ -37,7 +37,7 @@ export class LockReserve {
    * data.
    */
   admit(
-    request: WriteRequest,
+    request: Txn,
     growing: readonly KvOperation[],
     state: Pick<AppliedState, "machine" | "lastApplied">,
   ): boolean {
@@ -84,7 +84,7 @@ function isGrant({ kind }: KvOperation): boolean {
  * Recognizes a lock key: a small leased put that joins a `WaitQueue`, or that is guarded by a comparison on its key, as
  * in the locks of many etcd client libraries. Other leased puts are ordinary data and must not consume the reserve.
  */
-function isLockKey({ kind, key, value, lease }: KvOperation, request: WriteRequest): boolean {
+function isLockKey({ kind, key, value, lease }: KvOperation, request: Txn): boolean {
   if (kind !== OperationKind.put || lease.length === 0) return false;
   if (key.length + value.length > maxItemBytes) return false;
   return isQueueKey(key, lease) || request.compares.some((compare) => equalBytes(compare.key, key));

@@ -1,7 +1,7 @@
 import type { Environment, Timer } from "../../lib/environment.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { StoreCallback } from "../store.js";
-import { StoreError } from "./storeError.js";
+import { canceledError, StoreError } from "./storeError.js";
 
 /** Interval at which requests are checked for timeouts and cancellation. */
 const sweepMs = 100;
@@ -101,8 +101,7 @@ export class PendingRequests {
     this.#cancelSweep =
       requests.length > 0 ? this.#environment.setTimer(sweepMs, this.#sweep) : null;
     for (const request of requests) {
-      if (request.controller.isCanceled())
-        request.finish(StoreError.of("canceled", "the client canceled the request"));
+      if (request.controller.isCanceled()) request.finish(canceledError);
       else if ((request.timeLeftMs -= sweepMs) < 0) {
         const text = `the request timed out after ${this.#timeoutMs} ms (requestTimeoutMs); a write may still take effect`;
         request.finish(StoreError.of("timeout", text));

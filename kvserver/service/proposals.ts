@@ -4,8 +4,15 @@ import type { CommandMsg } from "../../raft/applyMsg.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
-import { getProposer, getSequence, setLogTime, setProposalId } from "../op/entries.js";
-import { isOpCommand } from "../op/opCodec.js";
+import { isBoostOp } from "../cpp/boostOp.js";
+import {
+  getProposer,
+  getSequence,
+  isFence,
+  setLogTime,
+  setProposalId,
+  writeKind,
+} from "../op/entries.js";
 import type { PackedOutcome } from "../state/packedOutcome.js";
 import type { Output } from "../state/results.js";
 import { copyBytes } from "../store/freshBytes.js";
@@ -13,7 +20,7 @@ import type { LogClock } from "./logClock.js";
 import type { PendingRequest, PendingRequests } from "./pendingRequests.js";
 import type { Redirects } from "./redirects.js";
 import { noSpaceText } from "./requestChecks.js";
-import { notLeaderError, StoreError, type StoreErrorReason } from "./storeError.js";
+import { canceledError, notLeaderError, StoreError, type StoreErrorReason } from "./storeError.js";
 
 type ProposeReply = mprpc.forwarding.v1.ProposeReply.$Properties;
 
@@ -64,6 +71,9 @@ const leaderChanged = StoreError.of(
  *   that the leader had appended by then.
  *
  * Forwarded writes therefore need no session, and no replicated state.
+ *
+ * A protocol v1 client retries at another node under another session, so its abandoned attempt must not arrive late. The
+ * leader rejects such a client's write if the follower sent it before it had applied the latest fence.
  */
 export class Proposals {
   readonly #config: ProposalsConfig;
@@ -78,6 +88,8 @@ export class Proposals {
   /** On the leader: the highest sequence number that each proposer has forwarded in `#forwardedTerm`. */
   readonly #forwarded = new Map<number, number>();
   #forwardedTerm = 0;
+  /** The latest fence that this node has appended. */
+  #fence = { term: 0, index: 0 };
 
   constructor(config: ProposalsConfig) {
     this.#config = config;
@@ -89,10 +101,11 @@ export class Proposals {
     const { raft } = this.#config;
     const { request, leaderOnly } = proposal;
     const { isLeader, term } = raft.getState();
+    if (request.controller.isCanceled()) return request.finish(canceledError);
     if (!isLeader && leaderOnly) return request.finish(notLeaderError);
     const channel = isLeader ? undefined : raft.channelTo(raft.leaderHint - 1);
     if (!isLeader && channel === undefined) return this.#proposeLater(proposal);
-    const isOp = isOpCommand(command);
+    const isOp = isBoostOp(command);
     const sequence = ++this.#sequence;
     if (!isOp) setProposalId(command, this.#proposer, sequence);
     const index = isLeader ? this.#append(command) : 0;
@@ -108,7 +121,7 @@ export class Proposals {
   /** Returns the proposal of an entry that is about to be applied, if this node is waiting for it. */
   take({ command, commandIndex, commandTerm }: CommandMsg): Proposal | undefined {
     if (this.#waitApplyCh.size === 0 || command.length === 0) return undefined;
-    const isOp = isOpCommand(command);
+    const isOp = isBoostOp(command);
     if (!isOp && getProposer(command) !== this.#proposer) return undefined;
     const id = isOp ? -commandIndex : getSequence(command);
     const attempt = this.#waitApplyCh.get(id);
@@ -149,7 +162,7 @@ export class Proposals {
   }
 
   /** Handles `Forwarding.Propose`. */
-  receive(from: number, term: number, command: Uint8Array): ProposeReply {
+  receive(from: number, term: number, command: Uint8Array, unlessFencedFrom = 0): ProposeReply {
     const { raft } = this.#config;
     if (!raft.getState().isLeader || raft.term !== term) return {};
     if (term !== this.#forwardedTerm) this.#forwarded.clear();
@@ -157,7 +170,9 @@ export class Proposals {
     const [proposer, sequence] = [getProposer(command), getSequence(command)];
     const isNew = sequence > (this.#forwarded.get(proposer) ?? 0);
     if (isNew) this.#forwarded.set(proposer, sequence);
-    const index = isNew ? this.#append(copyBytes(command)) : notLeaderError;
+    const isFenced =
+      unlessFencedFrom > 0 && this.#fence.term === term && this.#fence.index >= unlessFencedFrom;
+    const index = isNew && !isFenced ? this.#append(copyBytes(command)) : notLeaderError;
     if (index instanceof StoreError && index !== notLeaderError)
       return { reason: index.reason, message: index.message };
     const lastIndex = index instanceof StoreError ? raft.status().lastLogIndex : index;
@@ -177,10 +192,11 @@ export class Proposals {
     const { raft, persister, clock, redirects, checkQuota } = this.#config;
     const full = checkQuota(command);
     if (full !== null) return StoreError.of("storageFull", full);
-    if (!isOpCommand(command)) setLogTime(command, clock.timeMs);
+    if (!isBoostOp(command)) setLogTime(command, clock.timeMs);
     const { index, rejection } = raft.start(command);
     switch (rejection) {
       case null:
+        if (index > 0 && isFence(command)) this.#fence = { term: raft.term, index };
         return index < 0 ? notLeaderError : index;
       case "handingOver":
         redirects.transferStarted();
@@ -200,6 +216,9 @@ export class Proposals {
   #forward(id: number, attempt: Attempt, command: Uint8Array): void {
     const { raft, requests, getLastApplied } = this.#config;
     const { proposal, term } = attempt;
+    const { controller } = proposal.request;
+    if (controller.isCanceled()) return proposal.request.finish(canceledError);
+    const isV1Write = controller.protocolVersion === 1 && command[0] === writeKind;
     const isWaiting = (): boolean => this.#waitApplyCh.get(id) === attempt;
     const resend = (): void =>
       requests.retry(proposal.request, () => {
@@ -221,7 +240,7 @@ export class Proposals {
     channel.callMethod(
       ForwardingMethods.Propose,
       new MprpcController(),
-      { term, command },
+      { term, command, unless_fenced_from: isV1Write ? getLastApplied() + 1 : 0 },
       received,
     );
   }

@@ -1,4 +1,3 @@
-import { noBytes } from "../../lib/bytes.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import {
   OperationKind,
@@ -18,10 +17,8 @@ import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { AccessCheck } from "../access/accessControl.js";
 import { checkLeases, checkReads, checkTxn, checkWriter } from "../access/permissions.js";
-import { toSessionRequestId } from "../cpp/incarnations.js";
-import { encodeCompatibleOp, toOp } from "../cpp/mixedCluster.js";
-import { encodeWrite } from "../op/entries.js";
-import type { Op } from "../op/op.js";
+import { encodeSessionOp, encodeWriteOp } from "../cpp/mixedCluster.js";
+import { encodeSession, encodeWrite, SessionAction } from "../op/entries.js";
 import { canWrite, hasResults, listOperations } from "../op/operationRules.js";
 import {
   packOutcome,
@@ -72,6 +69,11 @@ const retriedStatuses = new Set<RpcStatus>([
   RpcStatus.DEADLINE_EXCEEDED,
   RpcStatus.CANCELLED,
 ]);
+
+const deniedAtApply = StoreError.of(
+  "denied",
+  "the user lacked a permission when the write was applied",
+);
 
 /** Bounds the waits that outlive their requests on a node that has stopped applying the log. */
 const maxBarrierWaits = 262_144;
@@ -236,7 +238,7 @@ export class ReplicatedStore implements Store {
     controller: MprpcController,
     done: StoreCallback<Outcome>,
   ): void {
-    const { raft, options, requests, proposals } = this.#config;
+    const { raft, options } = this.#config;
     const invalid = clientId.length === 0 ? "the client ID is empty" : checkClientId(clientId);
     if (invalid !== null) return done(StoreError.of("invalid", invalid));
     // A session's writes may be logged out of order, and C++ nodes would skip some of them.
@@ -245,30 +247,32 @@ export class ReplicatedStore implements Store {
       return done(StoreError.of("unsupported", text));
     }
     if (!raft.getState().isLeader) return done(notLeaderError);
-    const request = requests.add(controller, done);
-    this.#whenCurrent(request, { redirects: true }, () => {
-      if (!this.#isAllowed("OpenSession", checkWriter, 0, request)) return;
-      const command = this.#encodeSessionOp("OpenSession", clientId, controller);
-      const applied = (packed: PackedOutcome): void => request.finish(unpackOutcome(packed));
-      proposals.propose({ request, command, leaderOnly: true, output: null, applied });
-    });
+    this.changeSession(SessionAction.open, clientId, controller, { redirects: true }, done);
   }
 
-  /** Best effort: if this node is not the leader, the session expires through its idle timeout. */
-  closeSession(clientId: Uint8Array, controller: MprpcController): void {
-    this.#config.raft.start(this.#encodeSessionOp("CloseSession", clientId, controller));
-  }
-
-  #encodeSessionOp(
-    operation: "OpenSession" | "CloseSession",
+  /** Logs a Session entry, and calls `done` when this node has applied it. */
+  changeSession(
+    action: SessionAction,
     clientId: Uint8Array,
     controller: MprpcController,
-  ): Uint8Array {
-    const { access, clock, options } = this.#config;
-    const { sessionOwner: owner } = access.getUser(controller);
-    const nothing = { key: noBytes, value: noBytes, requestId: 0, firstUnfinished: 0 };
-    const op: Op = { operation, clientId, owner, ...nothing, logTimeMs: clock.timeMs };
-    return encodeCompatibleOp(op, options.commandCodec);
+    options: RequestOptions,
+    done: StoreCallback<Outcome>,
+  ): void {
+    const { raft, access, clock, requests, proposals } = this.#config;
+    const request = requests.add(controller, done);
+    this.#whenCurrent(request, options, () => {
+      if (!this.#isAllowed("OpenSession", checkWriter, 0, request)) return;
+      const isNative = raft.clusterVersion >= nativeVersion;
+      const command = isNative
+        ? encodeSession({ action, credential: access.getCredential(controller), clientId })
+        : encodeSessionOp(action, clientId, clock.timeMs);
+      const applied = (packed: PackedOutcome): void => {
+        const outcome = unpackOutcome(packed);
+        request.finish(outcome === Outcome.denied ? deniedAtApply : outcome);
+      };
+      const leaderOnly = options.redirects === true || !isNative;
+      proposals.propose({ request, command, leaderOnly, output: null, applied });
+    });
   }
 
   // --- consistency
@@ -397,11 +401,11 @@ export class ReplicatedStore implements Store {
     const { txn, request, options } = write;
     const { controller } = request;
     busyKeys.add("writes", txn.operations);
-    if (raft.clusterVersion < nativeVersion) return this.#writeOp(write);
     const { sessionOwner } = access.getUser(controller);
     const { clientId, requestId, firstUnfinished } = txn;
     const known = state.machine.sessions.lookup(clientId, requestId, firstUnfinished, sessionOwner);
     if (known !== null) return this.#reply(write, known, null);
+    if (raft.clusterVersion < nativeVersion) return this.#writeOp(write);
     const limits = this.#localReads.getLimits(options);
     const command = encodeWrite(txn.encoded, access.getCredential(controller), limits);
     const leaderOnly = options.redirects === true;
@@ -433,29 +437,24 @@ export class ReplicatedStore implements Store {
 
   /** Logs the write as an `Op`, because the log has no transactions until the cluster version has been raised. */
   #writeOp(write: Write): void {
-    const { raft, state, clock, options, proposals } = this.#config;
+    const {
+      raft,
+      clock,
+      options: { commandCodec },
+      requests,
+      proposals,
+    } = this.#config;
     const { txn, request } = write;
     // A follower that is catching up has not seen the version entry yet.
-    if (!raft.getState().isLeader) {
-      if (options.commandCodec === "boost") return request.finish(notLeaderError);
-      return this.#config.requests.retry(request, () => this.#write(write));
-    }
-    try {
-      const op = toOp(txn, clock.timeMs, options.commandCodec);
-      const { clientId, firstUnfinished } = op;
-      // Expire sessions that were opened before C++ nodes joined the cluster.
-      const known =
-        options.commandCodec === "boost" && firstUnfinished > 0
-          ? packOutcome(Outcome.sessionExpired, 0)
-          : state.machine.sessions.lookup(clientId, toSessionRequestId(op), firstUnfinished);
-      if (known !== null) return this.#reply(write, known, null);
-      const command = encodeCompatibleOp(op, options.commandCodec);
-      const applied = (packed: PackedOutcome): void => this.#reply(write, packed, null);
-      proposals.propose({ request, command, leaderOnly: true, output: null, applied });
-    } catch (error) {
-      if (!(error instanceof StoreError)) throw error;
-      request.finish(error);
-    }
+    if (!raft.getState().isLeader && commandCodec !== "boost")
+      return requests.retry(request, () => this.#write(write));
+    const applied = (packed: PackedOutcome): void => this.#reply(write, packed, null);
+    const command = encodeWriteOp(txn, clock.timeMs, commandCodec);
+    if (command instanceof StoreError) return request.finish(command);
+    // Expire sessions that were opened before C++ nodes joined the cluster.
+    if (commandCodec === "boost" && txn.firstUnfinished > 0)
+      return applied(packOutcome(Outcome.sessionExpired, 0));
+    proposals.propose({ request, command, leaderOnly: true, output: null, applied });
   }
 
   /** @param output the results that were captured when the entry was applied, if any. */
@@ -487,7 +486,7 @@ export class ReplicatedStore implements Store {
       };
     const rejection = access.check("Write", check, request.controller, 0);
     return rejection === null || rejection.status === RpcStatus.RESOURCE_EXHAUSTED
-      ? StoreError.of("denied", "the user lacked a permission when the write was applied")
+      ? deniedAtApply
       : StoreError.from(rejection);
   }
 

@@ -1,7 +1,5 @@
 /** Stateless request validation. Each check returns an error message, or null if the request is valid. */
-import type { PutAppendArgs } from "../../proto/kvCodecs.js";
 import { replicated } from "../../proto/limits.js";
-import { parseWriteOp, writes } from "../../proto/operations.js";
 import type { DiskSpace } from "../../raft/persister/persister.js";
 import { MiB } from "../../lib/bytes.js";
 
@@ -28,16 +26,6 @@ export function checkRequestId(id: number, firstUnfinished: number): string | nu
   if (id < 0 || firstUnfinished < 0) return "RequestId or FirstUnfinished is negative";
   if (firstUnfinished === 0 || id < firstUnfinished + maxSessionWindow) return null;
   return `RequestId ${id} is ${maxSessionWindow} or more past FirstUnfinished ${firstUnfinished}`;
-}
-
-export function checkPutAppend(args: PutAppendArgs, maxKeyBytes: number): string | null {
-  if (parseWriteOp(args.Op) === null) return `Op must be one of ${Object.keys(writes).join(", ")}`;
-  return (
-    checkValue(args.Value) ??
-    checkRequestId(args.RequestId, args.FirstUnfinished) ??
-    checkKey(args.Key, maxKeyBytes) ??
-    checkClientId(args.ClientId)
-  );
 }
 
 export function noSpaceText(node: number, space: DiskSpace): string {

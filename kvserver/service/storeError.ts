@@ -71,3 +71,5 @@ export const notLeaderError = StoreError.of(
   "notLeader",
   "this node is not the leader: try another node",
 );
+
+export const canceledError = StoreError.of("canceled", "the client canceled the request");

@@ -36,7 +36,7 @@ const sessionExpired: PackedOutcome = packOutcome(Outcome.sessionExpired, 0);
  * A client that opens no session, such as a C++ clerk, gets an implicit one. It has one request in flight, and
  * its `floor` is its last request ID. Requests without a client ID are not deduplicated.
  *
- * Client IDs are scoped by `owner`, which the leader logs with each request, so the same ID from another user names
+ * Client IDs are scoped by `owner`, which follows from the credential in each entry, so the same ID from another user names
  * another session. The owner is empty while access control is disabled. So that retries are still deduplicated when it
  * is switched on or off, the first user to use an ownerless session takes it over, and an ownerless request may use any
  * session.

@@ -6,8 +6,9 @@ import { firstVersion, nativeVersion } from "../../raft/core/clusterVersions.js"
 import type { ClusterVersion } from "../../raft/core/index.js";
 import { decodeDocument } from "../access/accessDocument.js";
 import { decodeCredential, resolveCredential } from "../access/clients.js";
-import { checkTxn } from "../access/permissions.js";
+import { checkTxn, checkWriter } from "../access/permissions.js";
 import { Users, type User } from "../access/users.js";
+import { decodeBoostOp, isBoostOp, OpCodecError, type Op } from "../cpp/boostOp.js";
 import { CppLeaderOps, isFromCppLeader } from "../cpp/cppLeaderOps.js";
 import { toSessionRequestId } from "../cpp/incarnations.js";
 import {
@@ -18,13 +19,14 @@ import {
   getLogTime,
   getWriteCredential,
   getWriteLimits,
+  decodeSession,
   decodeWrite,
+  SessionAction,
+  sessionKind,
   UnknownCommandError,
   writeKind,
 } from "../op/entries.js";
 import { getRenewedLeases } from "../op/leaseEntry.js";
-import { OpCodecError, type Op } from "../op/op.js";
-import { isOpCommand, decodeOp } from "../op/opCodec.js";
 import { decodePlainPut, type PlainPut } from "../op/plainPut.js";
 import { SkipList } from "../skipList.js";
 import { copyBytes } from "../store/freshBytes.js";
@@ -49,7 +51,7 @@ export class KvStateMachine {
   readonly leases = new LeaseTable();
   readonly data = new SkipList(this.leases);
   readonly sessions = new Sessions();
-  readonly cppLeaderOps = new CppLeaderOps(this.sessions, (op) => this.#write("Put", op, op.owner));
+  readonly cppLeaderOps = new CppLeaderOps(this.sessions, (op) => this.#write("Put", op, noBytes));
   /** Called for the first `Op` that can't be decoded. All replicas skip such commands. */
   onUndecodable: (index: number, error: OpCodecError) => void = () => {};
   #access = noAccessRecord;
@@ -132,10 +134,11 @@ export class KvStateMachine {
     if (command[0] === leaseKind) return this.#renewAndExpire(command);
     if (command[0] === accessKind) return this.#replaceAccess(command);
     if (command[0] === checkKind) return this.#check(command);
-    if (!isOpCommand(command)) throw new UnknownCommandError(index);
+    if (command[0] === sessionKind) return this.#applySession(command);
+    if (!isBoostOp(command)) throw new UnknownCommandError(index);
     const op = this.#decode(command, index);
     if (op === null) return this.#done(Outcome.ok);
-    if (isFromCppLeader(command, op)) {
+    if (isFromCppLeader(op)) {
       this.cppLeaderOps.apply(op);
       return this.#done(Outcome.ok);
     }
@@ -214,17 +217,29 @@ export class KvStateMachine {
     return this.#done(Outcome.ok);
   }
 
+  #applySession(command: Uint8Array): PackedOutcome {
+    this.sessions.advanceClock(getLogTime(command));
+    const { action, credential, clientId } = decodeSession(command);
+    const user = resolveCredential(credential, this.users);
+    if (user.rejection !== null || (!user.isAdmin && checkWriter(user) !== null))
+      return this.#done(Outcome.denied);
+    if (action === SessionAction.open)
+      return this.#done(this.sessions.open(clientId, user.sessionOwner));
+    if (action === SessionAction.close) this.sessions.close(clientId, user.sessionOwner);
+    return this.#done(Outcome.ok);
+  }
+
   #execute(op: Op): PackedOutcome {
     switch (op.operation) {
       case "OpenSession":
-        return this.#done(this.sessions.open(op.clientId, op.owner));
+        return this.#done(this.sessions.open(op.clientId));
       case "CloseSession":
-        return this.#done(this.sessions.close(op.clientId, op.owner));
+        return this.#done(this.sessions.close(op.clientId));
       case "Get":
       case "Unknown":
         return this.#done(Outcome.ok);
       default:
-        return this.#write(op.operation, { ...op, requestId: toSessionRequestId(op) }, op.owner);
+        return this.#write(op.operation, { ...op, requestId: toSessionRequestId(op) }, noBytes);
     }
   }
 
@@ -260,7 +275,7 @@ export class KvStateMachine {
 
   #decode(command: Uint8Array, index: number): Op | null {
     try {
-      return decodeOp(command);
+      return decodeBoostOp(command);
     } catch (error) {
       if (!(error instanceof OpCodecError)) throw error;
       if (!this.#hasSkipped) this.onUndecodable(index, error);

@@ -72,26 +72,29 @@ describe("a transaction", () => {
       expect(model.data).toEqual({ a: "1", b: "3" });
     }));
 
-  it("reads the rest of a range that is too large for one reply, at the same revision", () =>
+  it("may write a key twice, and read a range before a write", () =>
+    withStore(async ({ clerk, model }) => {
+      await clerk.put("a", "1");
+      const steps = clerk.transaction().read({ prefix: "a" }).put("ab", "1").append("ab", "2");
+      const { reads } = await steps.read({ prefix: "a" }).commit();
+      expect(reads.map((entries) => entries.map(({ key }) => key))).toEqual([["a"], ["a", "ab"]]);
+      expect(model.data).toEqual({ a: "1", ab: "12" });
+    }));
+
+  it("that only reads fetches the rest of a large range at the same revision", () =>
     withStore(async ({ clerk, model, nodes }) => {
       for (const key of ["a", "b", "c", "d", "e"]) await clerk.put(key, "1");
       model.maxPage = 2;
-      const node = nodes[0]!;
-      node.onRequest = (request) => {
+      nodes[0]!.onRequest = (request) => {
         model.respond(request);
         // Another client modifies the keys between pages.
-        if (request.write === null) return;
         model.store.put(Buffer.from("d"), Buffer.from("2"));
         model.store.commit();
       };
-      const { reads } = await clerk.transaction().put("x", "").read({ to: "x" }).commit();
-      expect(reads[0]?.map(({ key, value }) => key + value.toString())).toEqual([
-        "a1",
-        "b1",
-        "c1",
-        "d1",
-        "e1",
-      ]);
+      const { reads } = await clerk.transaction().read({ to: "x" }).commit();
+      expect(reads[0]?.map(({ key, value }) => key + value.toString()).join()).toBe(
+        "a1,b1,c1,d1,e1",
+      );
     }));
 
   it("has one deadline for all of its pages", () =>
@@ -102,13 +105,17 @@ describe("a transaction", () => {
       nodes[0]!.onRequest = (request) => {
         clock.setTimer(600, () => model.respond(request));
       };
-      const reading = clerk
-        .transaction()
-        .put("x", "")
-        .read({ to: "x" })
-        .commit({ timeoutMs: 1_000 });
-      expect(await getFailure(reading)).toMatchObject({ code: "TIMEOUT", mayHaveHappened: true });
+      const reading = clerk.transaction().read({ to: "x" }).commit({ timeoutMs: 1_000 });
+      expect(await getFailure(reading)).toMatchObject({ code: "TIMEOUT", mayHaveHappened: false });
       expect(clock.now() - startMs).toBeLessThan(1_100);
+    }));
+
+  it("that writes fails without effect if its results are too large", () =>
+    withStore(async ({ clerk, nodes }) => {
+      await clerk.put("a", "1");
+      nodes[0]!.onRequest = (request) => request.replyKv({ outcome: Outcome.resultTooLarge });
+      const failure = await getFailure(clerk.transaction().put("a", "2").read("a").commit());
+      expect(failure).toMatchObject({ code: "RESULT_TOO_LARGE", mayHaveHappened: false });
     }));
 
   it("without writes and checks needs no session", () =>
@@ -142,27 +149,20 @@ describe("a transaction", () => {
       expect(failure).toMatchObject({ code: "COMPACTED", mayHaveHappened: true });
     }));
 
-  it.each([
-    ["the rest of a range can't be read", "PERMISSION_DENIED", "1", 2],
-    ["a value can't be decoded", "UNDECODABLE", "no JSON", 3],
-  ])("reports that it was applied even if %s", (_why, code, value, maxPage) =>
-    withStore(async ({ clerk, model, nodes }) => {
-      for (const key of ["a", "b", "c"]) await clerk.put(key, value);
-      model.maxPage = maxPage;
-      nodes[0]!.onRequest = (request) => {
-        if (request.reading === null) model.respond(request);
-        else request.fail(RpcStatus.PERMISSION_DENIED, "permission was revoked");
-      };
+  it("reports whether it was applied if a value can't be decoded", () =>
+    withStore(async ({ clerk, model }) => {
+      await clerk.put("a", "no JSON");
       const data = clerk.withCodec(json<number>());
-      const add = (): ReturnType<typeof data.transaction> => data.transaction().add("n", 1);
-      const failure = await getFailure(add().read({ to: "d" }).commit());
-      expect(failure).toMatchObject({ code, mayHaveHappened: true });
+      const failure = await getFailure(data.transaction().add("n", 1).read({ to: "d" }).commit());
+      expect(failure).toMatchObject({ code: "UNDECODABLE", mayHaveHappened: true });
       const changesNothing = data.transaction().check("n", null).put("n", 5);
       const reads = changesNothing.otherwise((steps) => steps.read({ to: "d" })).commit();
-      expect(await getFailure(reads)).toMatchObject({ code, mayHaveHappened: false });
+      expect(await getFailure(reads)).toMatchObject({
+        code: "UNDECODABLE",
+        mayHaveHappened: false,
+      });
       expect(model.data).toMatchObject({ n: "1" });
-    }),
-  );
+    }));
 
   it("that is invalid is rejected", () =>
     withStore(async ({ clerk, nodes }) => {
@@ -176,8 +176,6 @@ describe("a transaction", () => {
         () => steps.put("a", "1", { ttlMs: 1, keepTtl: true }),
       ];
       for (const call of wrong) expect(call).toThrow("invalid argument");
-      const early = clerk.transaction().read({ prefix: "a" }).put("ab", "1").commit();
-      expect((await getFailure(early)).message).toContain("after all writes");
       expect(nodes[0]!.requests).toEqual([]);
     }));
 

@@ -1,9 +1,7 @@
 import { execFileSync } from "node:child_process";
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { encodeBoostOp } from "../../kvserver/cpp/boostOp.js";
-import type { Op } from "../../kvserver/op/op.js";
-import { decodeOp, encodeOp } from "../../kvserver/op/opCodec.js";
+import { encodeBoostOp, type Op, decodeBoostOp } from "../../kvserver/cpp/boostOp.js";
 import { cppBinary } from "./cppProcesses.js";
 import { fromHex, toHex } from "./vectorFiles.js";
 
@@ -45,12 +43,12 @@ const fieldsOf = ({ operation, key, value, clientId, requestId }: Op): string =>
 
 test(`Boost and the codec interoperate and write identical bytes: ${runs} random ops`, () => {
   const ops = fc.sample(anyOp, { numRuns: runs, seed: 7 });
-  const lines = cppReads(ops.map((op) => encodeOp(op, "boost")));
+  const lines = cppReads(ops.map((op) => encodeBoostOp(op)));
   expect(lines).toHaveLength(runs);
   for (const [i, op] of ops.entries()) {
     const written = lines[i]!.slice(lines[i]!.lastIndexOf(",") + 1);
     expect(lines[i]).toBe(`${fieldsOf(op)},${written}`);
     expect(toHex(encodeBoostOp(op, libraryVersion))).toBe(written);
-    expect(fieldsOf(decodeOp(fromHex(written)))).toBe(fieldsOf(op));
+    expect(fieldsOf(decodeBoostOp(fromHex(written)))).toBe(fieldsOf(op));
   }
 });

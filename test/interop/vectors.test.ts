@@ -1,9 +1,7 @@
 import { readdirSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import { ArchiveError } from "../../kvserver/cpp/boostArchive.js";
-import { startOpArchive } from "../../kvserver/cpp/boostOp.js";
-import { OpCodecError } from "../../kvserver/op/op.js";
-import { decodeOp } from "../../kvserver/op/opCodec.js";
+import { startOpArchive, OpCodecError, decodeBoostOp } from "../../kvserver/cpp/boostOp.js";
 import { rpcDefaults } from "../../rpc/options.js";
 import {
   readOriginalRaftState,
@@ -118,8 +116,12 @@ function frames(): Counts {
 function ops(): Counts {
   const all = vectors<{ operationHex: string; hex: string }>("ops");
   for (const { operationHex, hex } of all) {
-    // `decodeOp` doesn't keep the name of an unknown operation, so take it from the vector.
-    const archive = startOpArchive(fromHex(operationHex), decodeOp(fromHex(hex)), recordedVersion);
+    // `decodeBoostOp` doesn't keep the name of an unknown operation, so take it from the vector.
+    const archive = startOpArchive(
+      fromHex(operationHex),
+      decodeBoostOp(fromHex(hex)),
+      recordedVersion,
+    );
     expect(toHex(archive.finish())).toBe(hex);
   }
   return { written: all.length, read: all.length, rejected: 0 };
@@ -147,7 +149,11 @@ function snapshots(): Counts {
   return { written: all.length, read: all.length, rejected: 0 };
 }
 
-const readers = { op: decodeOp, raftnode: readOriginalRaftState, snapshot: readOriginalSnapshot };
+const readers = {
+  op: decodeBoostOp,
+  raftnode: readOriginalRaftState,
+  snapshot: readOriginalSnapshot,
+};
 
 function readerOutcomes(): Counts {
   let read = 0;

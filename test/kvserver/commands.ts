@@ -1,8 +1,15 @@
 import { createHash } from "node:crypto";
 import { noBytes } from "../../lib/bytes.js";
-import { encodeWrite, setLogTime, type CostLimits } from "../../kvserver/op/entries.js";
-import type { Op } from "../../kvserver/op/op.js";
-import { encodeOp } from "../../kvserver/op/opCodec.js";
+import { encodeBoostOp, type Op } from "../../kvserver/cpp/boostOp.js";
+import { toSessionRequestId } from "../../kvserver/cpp/incarnations.js";
+import { toTxn } from "../../kvserver/cpp/mixedCluster.js";
+import {
+  encodeSession,
+  encodeWrite,
+  SessionAction,
+  setLogTime,
+  type CostLimits,
+} from "../../kvserver/op/entries.js";
 import { Evaluation } from "../../kvserver/state/evaluation.js";
 import { Output, type EncodedResult, type KeyValueState } from "../../kvserver/state/results.js";
 import { KvStateMachine } from "../../kvserver/state/stateMachine.js";
@@ -22,15 +29,27 @@ export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text
 /** Creates a Put without a session, with `fields` overriding the defaults. */
 export function createOp(fields: Partial<Op>): Op {
   const numbers = { requestId: 0, firstUnfinished: 0, logTimeMs: 0 };
-  const defaults = { key: noBytes, value: noBytes, clientId: noBytes, owner: noBytes, ...numbers };
+  const defaults = { key: noBytes, value: noBytes, clientId: noBytes, ...numbers };
   return { operation: "Put", ...defaults, ...fields };
 }
 
+/** Encodes an op as a native cluster logs it, or with "boost" as a C++-compatible one does. */
 export function createCommand(
   fields: Partial<Op>,
   codec: "compact" | "boost" = "compact",
 ): Uint8Array {
-  return encodeOp(createOp(fields), codec);
+  const op = createOp(fields);
+  const { operation, clientId, firstUnfinished, logTimeMs } = op;
+  if (codec === "boost") return encodeBoostOp(op);
+  if (operation === "Put" || operation === "Append") {
+    const ids = { clientId, requestId: toSessionRequestId(op), firstUnfinished };
+    return createWrite({ ...toTxn(op), ...ids }, logTimeMs);
+  }
+  const { open, close, fence } = SessionAction;
+  const action = { OpenSession: open, CloseSession: close, Get: fence, Unknown: fence }[operation];
+  const command = encodeSession({ action, credential: noBytes, clientId });
+  setLogTime(command, logTimeMs);
+  return command;
 }
 
 export const noLimits: CostLimits = { maxKeys: 0xffff_ffff, maxBytes: 0xffff_ffff };

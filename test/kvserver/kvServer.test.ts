@@ -4,7 +4,8 @@ import { encodeAccess } from "../../kvserver/op/entries.js";
 import { kvDefaults, resolveKvOptions, type KvOptions } from "../../kvserver/options.js";
 import { replicated } from "../../proto/limits.js";
 import { ByteArena } from "../../kvserver/store/byteArena.js";
-import { readMethod } from "../../proto/keyValueCodecs.js";
+import { OperationKind, Outcome as Outcomes } from "../../proto/keyValue.js";
+import { readMethod, readRequestCodec, writeMethod } from "../../proto/keyValueCodecs.js";
 import type { AppendEntries } from "../../raft/core/index.js";
 import type { RaftOptions } from "../../raft/options.js";
 import type { StorageOptions } from "../../raft/persister/options.js";
@@ -13,6 +14,7 @@ import { realEnvironment } from "../../lib/environment.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
 import { interceptService } from "../../rpc/server/interceptService.js";
 import { RpcStatus } from "../../rpc/api/status.js";
+import { roundTrip } from "../support/encoding.js";
 import { eventually } from "../support/eventually.js";
 import { getErr, v1, v2, TestServer, toText, type Outcome, type Write } from "./testServer.js";
 import { tempDir } from "../support/tempDir.js";
@@ -62,13 +64,25 @@ afterEach(async () => {
 
 const alice = "alice";
 
+function appendInSession(): Promise<Outcome> {
+  const operations = [
+    { kind: OperationKind.append, key: Buffer.from("k"), value: Buffer.from("v") },
+  ];
+  return server.call(writeMethod, {
+    clientId: Buffer.from(alice),
+    requestId: 1,
+    firstUnfinished: 1,
+    operations,
+  });
+}
+
 function putLetters(letter: string): Promise<Outcome> {
   return server.putAppend({ Key: "x", Value: letter.repeat(64) });
 }
 
 describe("KvServer", () => {
   it.each([v1, v2])(
-    "rejects a command that is too large for the log, protocol v$revision",
+    "rejects a command that is too large for the log, protocol v$protocolVersion",
     async (origin) => {
       await startAsLeader({}, [null], { maxRecordBytes: 1_000 });
       const Key = "x";
@@ -111,14 +125,9 @@ describe("KvServer", () => {
     expect(await getErr(server.get("f"))).toBe("ErrNoKey");
   });
 
-  it.each([
-    ["a Clerk's", { FirstUnfinished: 1 }],
-    ["a client that opens no session", {}],
-  ])("applies a retried request once, even after a restart: %s", async (_, session) => {
+  it("applies a retried request once, even after a restart", async () => {
     await startAsLeader();
-    if ("FirstUnfinished" in session) await server.openSession(alice);
-    const append = { Key: "k", Value: "v", Op: "Append" };
-    const request = { ...append, ClientId: alice, RequestId: 1, ...session };
+    const request = { Key: "k", Value: "v", Op: "Append", ClientId: alice, RequestId: 1 };
     await Promise.all([server.putAppend(request), server.putAppend(request)]);
     await server.putAppend(request);
     await server.stop();
@@ -137,10 +146,11 @@ describe("KvServer", () => {
 
   it("rejects a write in a session that was never opened", async () => {
     await startAsLeader();
-    const request = { Key: "k", ClientId: alice, RequestId: 1, FirstUnfinished: 1 };
-    expect(await getErr(server.putAppend(request))).toBe("ErrSessionExpired");
-    expect((await server.openSession(alice)).response).toMatchObject({ outcome: 0 });
-    expect(await getErr(server.putAppend(request))).toBe("OK");
+    expect((await appendInSession()).response).toMatchObject({ outcome: Outcomes.sessionExpired });
+    expect((await server.openSession(alice)).response).toMatchObject({ outcome: Outcomes.ok });
+    for (let attempt = 0; attempt < 2; attempt++)
+      expect((await appendInSession()).response).toMatchObject({ outcome: Outcomes.ok });
+    expect(await server.read("k")).toBe("v");
   });
 
   it("explains why a request is invalid", async () => {
@@ -150,7 +160,6 @@ describe("KvServer", () => {
       [{ Key: "k".repeat(65_537) }, "maxKeyBytes"],
       [{ ClientId: "c".repeat(257) }, "ClientId"],
       [{ RequestId: -1 }, "RequestId"],
-      [{ RequestId: 9000, FirstUnfinished: 1 }, "FirstUnfinished"],
     ];
     for (const [args, what] of wrong) {
       const { controller } = await server.putAppend(args);
@@ -163,7 +172,9 @@ describe("KvServer", () => {
     await start({}, [null, silentPeer(), silentPeer()]);
     expect(await getErr(server.putAppend({ Key: "k" }))).toBe("ErrWrongLeader");
     expect(await getErr(server.get("k"))).toBe("ErrWrongLeader");
-    expect((await server.openSession(alice)).response).toMatchObject({ outcome: 2 });
+    expect((await server.openSession(alice)).response).toMatchObject({
+      outcome: Outcomes.wrongLeader,
+    });
   });
 
   it("takes snapshots, and recovers data and sessions from them", async () => {
@@ -218,8 +229,7 @@ describe("KvServer", () => {
     await startAsLeader({ commandCodec: "boost" });
     const opened = await server.openSession(alice);
     expect(opened.controller.error()).toMatchObject({ code: "FAILED_PRECONDITION" });
-    const marked = await server.putAppend({ ClientId: alice, RequestId: 1, FirstUnfinished: 1 });
-    expect(toText(marked.response["Err"])).toBe("ErrSessionExpired");
+    expect((await appendInSession()).response).toMatchObject({ outcome: Outcomes.sessionExpired });
     for (const args of [{ RequestId: 1 }, { ClientId: alice }])
       expect((await server.putAppend(args)).controller.error()).toMatchObject({
         code: "INVALID_ARGUMENT",
@@ -337,7 +347,7 @@ it("serves unauthenticated clients after a restart if the users in its log were 
   const other = [{ ...empty, index: 1, term: 2 }];
   await appended({ ...fromStart, term: 2, from: 2, entries: other, leaderCommit: 1 });
   const read = { stale: true, reads: [{ key: Buffer.from("x"), end: new Uint8Array(0) }] };
-  const { controller } = await server.call(readMethod, read, v2, server.kvServer.services[1]);
+  const { controller } = await server.call(readMethod, roundTrip(readRequestCodec, read));
   expect(controller.errorText()).toBe("");
 });
 

@@ -28,7 +28,6 @@ export interface Write {
   readonly Op?: string;
   readonly ClientId?: string;
   readonly RequestId?: number;
-  readonly FirstUnfinished?: number;
 }
 
 export interface Outcome {
@@ -84,8 +83,7 @@ export class TestServer {
     const { Key = "", Value = "", Op = "Put", ClientId = "" } = args;
     const fields = { Key, Value, Op, ClientId };
     const bytes = Object.entries(fields).map(([name, field]) => [name, Buffer.from(field)]);
-    const { RequestId = 0, FirstUnfinished = 0 } = args;
-    const request = { ...Object.fromEntries(bytes), RequestId, FirstUnfinished };
+    const request = { ...Object.fromEntries(bytes), RequestId: args.RequestId ?? 0 };
     return this.call(kvServerRpcMethods.PutAppend, request, origin);
   }
 

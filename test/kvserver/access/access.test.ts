@@ -236,7 +236,7 @@ describe("with users", () => {
 
   test("the original RPC methods require the same permissions", async () => {
     const [key, nothing] = [bytes("log/1"), bytes("")];
-    const write = { Key: key, Value: nothing, ClientId: nothing, RequestId: 0, FirstUnfinished: 0 };
+    const write = { Key: key, Value: nothing, ClientId: nothing, RequestId: 0 };
     const { PutAppend, Get } = kvServerRpcMethods;
     const [{ OpenSession }, { RaiseVersion }] = [KeyValueMethods, MaintenanceMethods];
     expect(await statusOf(PutAppend, { ...write, Op: bytes("Put") }, app)).toBe("OK");

@@ -38,9 +38,9 @@ function write(kind: OperationKind, origin: CallOrigin, id: number, value: strin
 const put = write.bind(null, OperationKind.put);
 const append = write.bind(null, OperationKind.append);
 
-function putAppend(origin: CallOrigin, id: number, value: string, FirstUnfinished = id) {
+function putAppend(origin: CallOrigin, id: number, value: string) {
   const request = { Op: bytes("Append"), Key: key, Value: bytes(value), ClientId: clientId };
-  return store.call(PutAppend, { ...request, RequestId: id, FirstUnfinished }, origin);
+  return store.call(PutAppend, { ...request, RequestId: id }, origin);
 }
 
 async function restartFromSnapshot(): Promise<void> {
@@ -101,10 +101,10 @@ test("a C++ clerk's retry resumes its own session, not one that another user has
   await enableAuth();
   const decoy = { ClientId: bytes("client#00000000000.000000"), RequestId: 1 };
   await store.call(PutAppend, { ...decoy, Op: bytes("Append"), Key: key, Value: bytes("a") }, eve);
-  await putAppend(connection({ protocolVersion: 1 }), 1, "a", 0);
+  await putAppend(connection({ protocolVersion: 1 }), 1, "a");
   expect(stored()).toBe("aa");
   await restartFromSnapshot();
-  await putAppend(connection({ protocolVersion: 1 }), 1, "a", 0);
+  await putAppend(connection({ protocolVersion: 1 }), 1, "a");
   expect(stored()).toBe("aa");
 });
 
@@ -125,7 +125,7 @@ test("a user without write permission creates no session and no log entry", asyn
     ...steps.map((step) => store.write({ clientId, requestId: 1, ...step }, reader)),
     ...[[], [lease]].map((leases) => store.call(keepAliveMethod, { leases }, reader)),
     open(reader),
-    putAppend(reader, 1, "r", 0),
+    putAppend(reader, 1, "r"),
   ]);
   expect(results.map(({ status }) => status)).toEqual(results.map(() => "PERMISSION_DENIED"));
   expect(store.server.kvServer.machine.sessionCount).toBe(0);

@@ -1,8 +1,12 @@
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { ArchiveError } from "../../../kvserver/cpp/boostArchive.js";
-import { startOpArchive } from "../../../kvserver/cpp/boostOp.js";
-import { OpCodecError } from "../../../kvserver/op/op.js";
-import { decodeOp, encodeOp } from "../../../kvserver/op/opCodec.js";
+import {
+  startOpArchive,
+  OpCodecError,
+  decodeBoostOp,
+  encodeBoostOp,
+} from "../../../kvserver/cpp/boostOp.js";
 import { readOriginalRaftState, readOriginalSnapshot } from "../../support/cpp/originalFiles.js";
 import { fromHex, toHex, vectors } from "../../interop/vectorFiles.js";
 import { bytes, createOp } from "../commands.js";
@@ -32,7 +36,7 @@ describe("an operation in a Boost archive", () => {
     const written = startOpArchive(fromHex(vector.operationHex), fields, 18).finish();
     expect(toHex(written)).toBe(vector.hex);
 
-    const op = decodeOp(fromHex(vector.hex));
+    const op = decodeBoostOp(fromHex(vector.hex));
     const name = latin1(fromHex(vector.operationHex));
     expect(op.operation).toBe(known.has(name) ? name : "Unknown");
     expect(toHex(op.key)).toBe(vector.keyHex);
@@ -45,29 +49,33 @@ describe("an operation in a Boost archive", () => {
   const put = createOp({ ...fields, requestId: 1 });
 
   test("is written in the lowest version", () => {
-    expect(latin1(encodeOp(put, "boost"))).toBe(
+    expect(latin1(encodeBoostOp(put))).toBe(
       "22 serialization::archive 0 0 0 3 Put 1 x 3 499 1 c 1",
     );
   });
 
   test("has its session numbers and log time after the part that C++ nodes read", () => {
-    const command = encodeOp({ ...put, firstUnfinished: 4, logTimeMs: 1234 }, "boost");
+    const command = encodeBoostOp({ ...put, firstUnfinished: 4, logTimeMs: 1234 });
     expect(latin1(command)).toBe(
       "22 serialization::archive 0 0 0 3 Put 1 x 3 499 1 c 1 session 4 1234",
     );
-    expect(decodeOp(command)).toMatchObject({ firstUnfinished: 4, logTimeMs: 1234, requestId: 1 });
+    expect(decodeBoostOp(command)).toMatchObject({
+      firstUnfinished: 4,
+      logTimeMs: 1234,
+      requestId: 1,
+    });
   });
 
   test.each([" session 4", " session 4 x", " session 99999999999999999 1", " sessions 4 1"])(
     "ignores%s after it, as C++ nodes do",
     (rubbish) => {
-      const command = Buffer.concat([encodeOp(put, "boost"), bytes(rubbish)]);
-      expect(decodeOp(command)).toMatchObject({ firstUnfinished: 0, logTimeMs: 0 });
+      const command = Buffer.concat([encodeBoostOp(put), bytes(rubbish)]);
+      expect(decodeBoostOp(command)).toMatchObject({ firstUnfinished: 0, logTimeMs: 0 });
     },
   );
 
   test.each([2 ** 31, -(2 ** 31) - 1])("can't have the RequestId %d", (requestId) => {
-    expect(() => encodeOp({ ...put, requestId }, "boost")).toThrow(OpCodecError);
+    expect(() => encodeBoostOp({ ...put, requestId })).toThrow(OpCodecError);
   });
 });
 
@@ -82,7 +90,7 @@ interface ReaderVector {
 function read({ kind, hex }: ReaderVector): string {
   const archive = fromHex(hex);
   if (kind === "op") {
-    const op = decodeOp(archive);
+    const op = decodeBoostOp(archive);
     const id = `client=${latin1(op.clientId)} rid=${op.requestId}`;
     return `ok: op=${op.operation} key=${latin1(op.key)} value=${latin1(op.value)} ${id}`;
   }
@@ -127,4 +135,25 @@ describe("the archive reader", () => {
     const text = "22 serialization::archive 18 0 0 1 2 0 0 0 0 2147483647 0 1 x";
     expect(() => readOriginalRaftState(bytes(text))).toThrow(ArchiveError);
   });
+});
+
+test("a command that is too long for C++ nodes is rejected, unless the limit is lifted", () => {
+  const create = (length: number) => createOp({ value: new Uint8Array(length) });
+  const largest = 59_500 - (encodeBoostOp(create(10_000)).length - 10_000);
+  expect(encodeBoostOp(create(largest))).toHaveLength(59_500);
+  expect(() => encodeBoostOp(create(largest + 1))).toThrow(/59501 bytes, but C\+\+ nodes accept/);
+  expect(encodeBoostOp(create(largest + 1), Infinity)).toHaveLength(59_501);
+});
+
+test("arbitrary bytes decode to an op or throw the typed error", () => {
+  const start = fc.constantFrom("", "2", "22 ", "22 serialization::archive 18 0 0 ");
+  fc.assert(
+    fc.property(start, fc.uint8Array({ maxLength: 60 }), (head, tail) => {
+      try {
+        decodeBoostOp(Buffer.concat([bytes(head), tail]));
+      } catch (error) {
+        if (!(error instanceof OpCodecError)) throw error;
+      }
+    }),
+  );
 });

@@ -9,7 +9,7 @@ import {
   stampedId,
 } from "../../../kvserver/cpp/incarnations.js";
 import { Outcome } from "../../../proto/keyValue.js";
-import type { Op } from "../../../kvserver/op/op.js";
+import type { Op } from "../../../kvserver/cpp/boostOp.js";
 import { packOutcome } from "../../../kvserver/state/packedOutcome.js";
 import { Sessions } from "../../../kvserver/state/sessions.js";
 import { replicated } from "../../../proto/limits.js";
@@ -18,7 +18,7 @@ import { bytes, createOp } from "../commands.js";
 const text = (value: Uint8Array): string => Buffer.from(value).toString("latin1");
 
 describe("an incarnation name", () => {
-  test("consists of the ClientId, the term and a counter", () => {
+  test("consists of the ClientId, the server and a counter", () => {
     expect(text(incarnationName(bytes("clerk"), 35, 36))).toBe("clerk#0000000000z.000010");
   });
 

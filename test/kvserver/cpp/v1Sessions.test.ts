@@ -2,20 +2,20 @@ import path from "node:path";
 import * as fc from "fast-check";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { KvOptions } from "../../../kvserver/options.js";
-import { kvServerRpcMethods } from "../../../proto/index.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
-import { MprpcController, type CallOrigin } from "../../../rpc/mprpcController.js";
 import { eventually } from "../../support/eventually.js";
 import { createCommand } from "../commands.js";
 import { TestServer } from "../testServer.js";
 import { getSampleSize } from "../../support/thorough.js";
 import { tempDir } from "../../support/tempDir.js";
+import { sharedId, V1Process } from "./v1Process.js";
 
 /** Tests C++ clerks that share one ClientId against a single node that is occasionally restarted. */
 
 let dir: string;
 let server: TestServer;
 let commandCodec: KvOptions["commandCodec"];
+let knownVersion: number;
 
 async function start(options: Partial<KvOptions> = {}): Promise<void> {
   const persister = await WalPersister.open(path.join(dir, "node0"), {
@@ -23,8 +23,13 @@ async function start(options: Partial<KvOptions> = {}): Promise<void> {
     segmentBytes: 65_536,
   });
   const raftOptions = { heartbeatMs: 20, minElectionTimeoutMs: 100, maxElectionTimeoutMs: 200 };
-  server = new TestServer(persister, { options: { commandCodec, ...options }, raftOptions });
+  server = new TestServer(persister, {
+    options: { commandCodec, ...options },
+    raftOptions,
+    knownVersion,
+  });
   await server.waitForLeadership();
+  await eventually("the cluster version", async () => server.raft.clusterVersion === knownVersion);
 }
 
 async function restart(): Promise<void> {
@@ -36,66 +41,9 @@ beforeEach(() => void (dir = tempDir()));
 
 afterEach(() => server.stop());
 
-const sharedId = Buffer.from("171463691516816927778469308861804289383");
-
-function connect(): CallOrigin {
-  return { protocolVersion: 1, peer: "test" };
-}
-
-/** Simulates a process that runs a C++ clerk. */
-class Process {
-  connection = connect();
-  readonly birth: number;
-  requestId = 0;
-  readonly #running = new Set<MprpcController>();
-
-  constructor(birth = 0) {
-    this.birth = birth;
-  }
-
-  append(value: string, key = "log"): Promise<string> {
-    this.requestId++;
-    return this.retry(value, key);
-  }
-
-  async get(): Promise<void> {
-    this.requestId++;
-    await server.get("log", this.connection);
-  }
-
-  /** Retries the last request. */
-  retry(value: string, key = "log"): Promise<string> {
-    const request = {
-      Key: Buffer.from(key),
-      Value: Buffer.from(value),
-      Op: Buffer.from("Append"),
-      ClientId: sharedId,
-      RequestId: this.requestId,
-      FirstUnfinished: 0,
-    };
-    const controller = new MprpcController();
-    controller.origin = this.connection;
-    this.#running.add(controller);
-    return new Promise((resolve) =>
-      server.plain.callMethod(kvServerRpcMethods.PutAppend, controller, request, (response) => {
-        this.#running.delete(controller);
-        resolve(Buffer.from((response as { Err: Uint8Array }).Err).toString());
-      }),
-    );
-  }
-
-  /** Drops the connection and opens a new one. */
-  reconnect(): void {
-    // The server cancels in-flight calls when a connection closes.
-    for (const controller of this.#running) controller.startCancel();
-    this.#running.clear();
-    this.connection.onClosed?.(false);
-    this.connection = connect();
-  }
-
-  exit(): void {
-    this.connection.onClosed?.(true);
-  }
+/** A C++ clerk process that is connected to whichever server is running. */
+function createProcess(birth = 0): V1Process {
+  return new V1Process(() => server.kvServer, birth);
 }
 
 async function sessions(): Promise<number> {
@@ -115,14 +63,17 @@ const step = fc.record({
   ),
 });
 
-describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
-  beforeEach(() => void (commandCodec = codec));
+describe.each([
+  ["compact", 2],
+  ["boost", 1],
+] as const)("commandCodec=%s", (...mode) => {
+  beforeEach(() => void ([commandCodec, knownVersion] = mode));
 
   describe("a second process with the same ClientId, whose first writes the C++ server drops", () => {
     it("is served after the first has exited, although it sends the same requests", async () => {
       await start();
       for (let process = 0; process < 3; process++) {
-        const clerk = new Process();
+        const clerk = createProcess();
         for (let i = 0; i < 3; i++) expect(await clerk.append(`${i};`)).toBe("OK");
         clerk.exit();
       }
@@ -132,7 +83,7 @@ describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
 
     it("is served concurrently with the first, although it sends the same requests", async () => {
       await start();
-      const clerks = [new Process(), new Process(), new Process()];
+      const clerks = [createProcess(), createProcess(), createProcess()];
       for (let i = 0; i < 3; i++)
         expect(await Promise.all(clerks.map((clerk) => clerk.append(`${i};`)))).toEqual(
           clerks.map(() => "OK"),
@@ -142,7 +93,7 @@ describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
 
     it("is served when the node restarts while both are writing", async () => {
       await start();
-      const [one, other] = [new Process(), new Process()];
+      const [one, other] = [createProcess(), createProcess()];
       await one.append("a1;");
       await one.append("a2;");
       await other.append("b1;");
@@ -155,10 +106,10 @@ describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
 
     it("is not mistaken for a retry if it writes different data", async () => {
       await start();
-      const vanished = new Process();
+      const vanished = createProcess();
       await vanished.append("a;");
       vanished.reconnect();
-      const next = new Process();
+      const next = createProcess();
       await next.append("b;");
       expect(await server.read("log")).toBe("a;b;");
     });
@@ -166,7 +117,7 @@ describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
     it("is not mistaken for a retry after a read on the same connection", async () => {
       await start();
       for (let process = 0; process < 2; process++) {
-        const clerk = new Process();
+        const clerk = createProcess();
         await clerk.get();
         await clerk.append("a;");
         clerk.reconnect();
@@ -178,7 +129,7 @@ describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
   describe("a retried request", () => {
     it("is applied once on the same connection", async () => {
       await start();
-      const clerk = new Process();
+      const clerk = createProcess();
       await Promise.all([clerk.append("a;"), clerk.retry("a;")]);
       await clerk.retry("a;");
       expect(await server.read("log")).toBe("a;");
@@ -186,7 +137,7 @@ describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
 
     it("is applied once on another connection, before or after it was applied", async () => {
       await start();
-      const clerk = new Process();
+      const clerk = createProcess();
       const first = clerk.append("a;");
       clerk.reconnect();
       await Promise.all([first, clerk.retry("a;")]);
@@ -199,10 +150,10 @@ describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
 
     it("is applied once on a later leader, after writes from another process", async () => {
       await start();
-      const clerk = new Process();
+      const clerk = createProcess();
       await clerk.append("a;");
       await restart();
-      const other = new Process();
+      const other = createProcess();
       await other.append("b;");
       await other.append("c;");
       clerk.reconnect();
@@ -212,9 +163,9 @@ describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
 
     it("is applied once after a snapshot has replaced the log", async () => {
       await start({ snapshotLogBytes: 5_000, trailingEntries: 0 });
-      const clerk = new Process();
+      const clerk = createProcess();
       await clerk.append("a;");
-      const other = new Process();
+      const other = createProcess();
       for (let i = 0; i < 30; i++) await other.append("x".repeat(300), `other${i}`);
       await eventually("a snapshot", async () => server.raft.status().snapshotIndex > 5);
       await restart();
@@ -231,7 +182,7 @@ describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
     await fc.assert(
       fc.asyncProperty(fc.array(step, { minLength: 5, maxLength: 30 }), async (steps) => {
         const key = `log ${run++}`;
-        const clerks = [0, 1, 2, 3].map(() => new Process(++births));
+        const clerks = [0, 1, 2, 3].map(() => createProcess(++births));
         const expected: string[] = [];
         for (const { clerk: at, event } of steps) {
           const clerk = clerks[at]!;
@@ -243,7 +194,7 @@ describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
             for (const each of clerks) each.reconnect();
           } else if (event === "exit") {
             clerk.exit();
-            clerks[at] = new Process(++births);
+            clerks[at] = createProcess(++births);
           } else if (event === "reconnect") clerk.reconnect();
           else {
             const first = clerk.append(mark, key);
@@ -265,9 +216,24 @@ describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
   });
 });
 
+it("a retry is deduplicated across the cluster version upgrade", async () => {
+  [commandCodec, knownVersion] = ["boost", 1];
+  await start();
+  const clerk = createProcess();
+  await clerk.append("a;");
+  await clerk.append("b;");
+  [commandCodec, knownVersion] = ["compact", 2];
+  await restart();
+  clerk.reconnect();
+  expect(await clerk.retry("b;")).toBe("OK");
+  await clerk.append("c;");
+  expect(await server.read("log")).toBe("a;b;c;");
+  expect(await sessions()).toBe(1);
+});
+
 /** Starts the node with a log that holds a C++ leader's entry followed by another client's write. */
 async function startAfterCppLeader(requestId: number): Promise<void> {
-  commandCodec = "boost";
+  [commandCodec, knownVersion] = ["boost", 1];
   await start();
   const write = { key: Buffer.from("log"), value: Buffer.from("a;"), clientId: sharedId };
   server.raft.start(createCommand({ operation: "Append", ...write, requestId }, "boost"));
@@ -277,7 +243,7 @@ async function startAfterCppLeader(requestId: number): Promise<void> {
 describe("a write that is identical to the last one under a C++ leader", () => {
   it("is a retry, and is not applied again", async () => {
     await startAfterCppLeader(7);
-    const clerk = new Process();
+    const clerk = createProcess();
     clerk.requestId = 7;
     expect(await clerk.retry("a;")).toBe("OK");
     await clerk.append("c;");
@@ -286,13 +252,13 @@ describe("a write that is identical to the last one under a C++ leader", () => {
 
   it("is applied if it is the first request of a process", async () => {
     await startAfterCppLeader(1);
-    await new Process().append("a;");
+    await createProcess().append("a;");
     expect(await server.read("log")).toBe("b;a;");
   });
 
   it("is applied if its process has read on the same connection", async () => {
     await startAfterCppLeader(2);
-    const clerk = new Process();
+    const clerk = createProcess();
     await clerk.get();
     await clerk.append("a;");
     expect(await server.read("log")).toBe("b;a;");

@@ -104,7 +104,7 @@ describe("dump", () => {
     expect(lines[1]).toBe(
       "index=2 term=3 kind=boost op=Put client=client request=1 unfinished=0 time=0 key=a value=1",
     );
-    expect(lines[2]).toContain("kind=compact op=Put");
+    expect(lines[2]).toMatch(/kind=write .* op=put/);
   });
 
   test("--from and --to select a range, and --keys prints lengths instead of values", async () => {

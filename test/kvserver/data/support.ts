@@ -1,10 +1,10 @@
 import { dataCommand } from "../../../cli/data.js";
 import type { StorageFs } from "../../../raft/persister/disk/storageFs.js";
-import type { Op } from "../../../kvserver/op/op.js";
-import { encodeOp } from "../../../kvserver/op/opCodec.js";
+import type { Op } from "../../../kvserver/cpp/boostOp.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import type { WalPersister } from "../../../raft/persister/walPersister.js";
+import { createCommand } from "../commands.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { runInTerminal, type CommandResult, type TestTerminal } from "../../support/terminal.js";
 import { open, save } from "../../raft/persister/support.js";
@@ -20,7 +20,6 @@ export function put(key: Uint8Array, value: Uint8Array, fields: Partial<Op> = {}
     requestId: 1,
     firstUnfinished: 0,
     logTimeMs: 0,
-    owner: new Uint8Array(0),
     ...fields,
   };
 }
@@ -53,7 +52,7 @@ export class Store {
 
   putBytes(key: Uint8Array, value: Uint8Array): Promise<void> {
     const op = put(key, value, { requestId: ++this.#requests });
-    return this.command(encodeOp(op, this.#last % 2 === 0 ? "compact" : "boost"));
+    return this.command(createCommand(op, this.#last % 2 === 0 ? "compact" : "boost"));
   }
 
   async command(command: Uint8Array): Promise<void> {

@@ -47,7 +47,7 @@ afterEach(() => server.stop());
 
 function put(Key: string, Value: string | Uint8Array, RequestId = 0): Promise<Outcome> {
   const ClientId = RequestId === 0 ? "" : "client";
-  return server.putAppend({ Key, Value, ClientId, RequestId, FirstUnfinished: RequestId });
+  return server.putAppend({ Key, Value, ClientId, RequestId });
 }
 
 async function diskHas(bytes: number): Promise<void> {
@@ -78,7 +78,6 @@ it("rejects writes but serves reads while the disk is nearly full, and resumes a
 });
 
 it("still returns OK for a retry of an applied write", async () => {
-  await server.openSession("client");
   expect(await getErr(put("x", "1", 1))).toBe("OK");
   await diskHas(0);
   expect(await getErr(put("x", "1", 1))).toBe("OK");

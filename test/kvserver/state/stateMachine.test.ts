@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { Outcome } from "../../../proto/keyValue.js";
 import { mixedNoop } from "../../../kvserver/cpp/mixedCluster.js";
 import { encodeWrite } from "../../../kvserver/op/entries.js";
-import { OpCodecError } from "../../../kvserver/op/op.js";
+import { OpCodecError } from "../../../kvserver/cpp/boostOp.js";
 import { unpackOutcome } from "../../../kvserver/state/packedOutcome.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { replicated } from "../../../proto/limits.js";

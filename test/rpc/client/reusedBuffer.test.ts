@@ -1,6 +1,7 @@
 import { connect, createServer, type Socket } from "node:net";
 import { describe, expect, test } from "vitest";
-import { getMethod, putAppendMethod } from "../../../proto/kvCodecs.js";
+import { kvServerRpcMethods } from "../../../proto/index.js";
+import { handCodec, tag, writeBorrowedBytes } from "../../../rpc/api/handCodec.js";
 import { MprpcController, type CallOptions, type MprpcChannel } from "../../../rpc/index.js";
 import { callUnary } from "../../../rpc/api/stub.js";
 import { closeLater, openChannel, startProvider, until } from "../support.js";
@@ -10,6 +11,17 @@ import { listenOnLoopback } from "../../support/listen.js";
 
 const valueBytes = 4 << 20;
 const reused = 0xff;
+
+/** PutAppend with a codec that borrows the value. It is used only for encoding. */
+const putAppendMethod = {
+  ...kvServerRpcMethods.PutAppend,
+  request: handCodec<{ Value: Uint8Array }, { Value: Uint8Array }>(
+    "PutAppendArgs",
+    ({ Value }, writer) => writeBorrowedBytes(writer, tag.bytes2, Value),
+    () => ({ Value: new Uint8Array(0) }),
+    { borrowsFields: true },
+  ),
+};
 
 /** Starts a provider behind a pausable link, and records the fill byte of each received value. */
 async function startBehindLink() {
@@ -34,7 +46,7 @@ async function startBehindLink() {
   });
   closeLater(() => server.close());
   const channel = openChannel(await listenOnLoopback(server));
-  await callUnary(channel, getMethod, {});
+  await callUnary(channel, kvServerRpcMethods.Get, {});
   return {
     channel,
     values,

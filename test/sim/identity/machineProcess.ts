@@ -1,8 +1,8 @@
 import { KvServer } from "../../../kvserver/kvServer.js";
-import { encodeOp } from "../../../kvserver/op/opCodec.js";
+import { createCommand } from "../../kvserver/commands.js";
 import { openNodeStorage } from "../../../kvserver/process/nodeStorage.js";
 import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
-import { KiB, noBytes } from "../../../lib/bytes.js";
+import { KiB } from "../../../lib/bytes.js";
 import { delay, type RaftEnvironment } from "../../../lib/environment.js";
 import { silentLogger, type Logger } from "../../../lib/logger.js";
 import { Cluster_Stub } from "../../../proto/index.js";
@@ -144,9 +144,8 @@ export class MachineProcess implements SimProcess {
   /** Proposes a put. It counts as acknowledged once this process has applied it. */
   put(name: string): void {
     const key = Buffer.from(name);
-    const session = { clientId: key, owner: noBytes, requestId: 1, firstUnfinished: 0 };
-    const op = { operation: "Put", key, value: key, ...session, logTimeMs: 0 } as const;
-    this.run(() => this.#proposed.set(this.node!.raft.start(encodeOp(op, "compact")).index, key));
+    const command = createCommand({ key, value: key, clientId: key, requestId: 1 });
+    this.run(() => this.#proposed.set(this.node!.raft.start(command).index, key));
   }
 
   /** Checks the invariants after an event in this process. */
