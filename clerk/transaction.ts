@@ -199,8 +199,8 @@ export class Transaction<
 
   /**
    * Executes the transaction at most once, regardless of retries. A failed check is not an error.
-   * @throws ClerkError if the transaction could not be executed, or if its reply was lost and its results were
-   *   compacted before the retry. In the latter case `mayHaveHappened` is true.
+   * @throws ClerkError if the transaction could not be executed, or if it was applied but its results can't be
+   *   decoded or were compacted before a retry. In the latter case `mayHaveHappened` is true.
    */
   async commit(options?: CallOptions): Promise<TransactionResult<Reads, OtherwiseReads>> {
     checkOptions("transaction.commit", options, callOptionNames);
@@ -330,7 +330,13 @@ function isRead({ read }: Operation): boolean {
 
 /** Marks an error that occurred after the transaction was applied, such as an undecodable value. */
 function toAppliedError(error: unknown): unknown {
-  return error instanceof ClerkError ? Object.assign(error, { mayHaveHappened: true }) : error;
+  if (!(error instanceof ClerkError) || error.mayHaveHappened) return error;
+  const explanation = `the transaction was applied, but one of its reads failed: ${error.message}`;
+  return new ClerkError(error.code, explanation, {
+    mayHaveHappened: true,
+    cause: error,
+    key: error.key,
+  });
 }
 
 /** Error for a transaction whose reply was lost and whose revision was compacted before the retry. */

@@ -23,9 +23,9 @@ export function checkValue(value: Uint8Array): string | null {
 
 export function checkRequestId(id: number, firstUnfinished: number): string | null {
   const { maxSessionWindow } = replicated;
-  if (id < 0 || firstUnfinished < 0) return "RequestId or FirstUnfinished is negative";
+  if (id < 0 || firstUnfinished < 0) return "RequestId or first_unfinished is negative";
   if (firstUnfinished === 0 || id < firstUnfinished + maxSessionWindow) return null;
-  return `RequestId ${id} is ${maxSessionWindow} or more past FirstUnfinished ${firstUnfinished}`;
+  return `RequestId ${id} is ${maxSessionWindow} or more past first_unfinished ${firstUnfinished}`;
 }
 
 export function noSpaceText(node: number, space: DiskSpace): string {

@@ -1,3 +1,5 @@
+import { writeFileSync } from "node:fs";
+import path from "node:path";
 import { afterAll, afterEach, describe, expect, it } from "vitest";
 import type { Clerk } from "../../clerk/index.js";
 import { eventually } from "../support/eventually.js";
@@ -5,6 +7,7 @@ import type { ProcessCluster } from "../support/processCluster.js";
 import { cppHost, CppClerk } from "./cppProcesses.js";
 import { startProcesses } from "../support/fixtures.js";
 import { BackgroundLoad } from "../support/backgroundLoad.js";
+import { tempDir } from "../support/tempDir.js";
 import { cppStartSettings } from "./mixedCluster.js";
 
 /** C++ clerks against a cluster of JS nodes. */
@@ -21,8 +24,8 @@ async function start(options: readonly string[] = []): Promise<CppClerk> {
   return newCppClerk();
 }
 
-function newCppClerk(): CppClerk {
-  const cppClerk = new CppClerk(cluster.nodesFile);
+function newCppClerk(nodesFile = cluster.nodesFile): CppClerk {
+  const cppClerk = new CppClerk(nodesFile);
   cppClerks.push(cppClerk);
   return cppClerk;
 }
@@ -54,6 +57,19 @@ function appendMarks(cppClerk: CppClerk): BackgroundLoad {
 }
 
 describe("a C++ clerk", () => {
+  it("works with a config file that lists a single follower, also while the leader restarts", async () => {
+    await start();
+    const follower = ((await cluster.leader()) + 1) % 3;
+    const nodesFile = path.join(tempDir(), "follower.conf");
+    writeFileSync(nodesFile, `node0ip=${cppHost}\nnode0port=${cluster.ports[follower]}\n`);
+    const cppClerk = newCppClerk(nodesFile);
+    const marks = Array.from({ length: 100 }, (_, i) => `${i};`);
+    await append(cppClerk, ...marks.slice(0, 10));
+    expect((await cppClerk.get("log")).value).toBe(marks.slice(0, 10).join(""));
+    await Promise.all([append(cppClerk, ...marks.slice(10)), restart(await cluster.leader())]);
+    expect((await cppClerk.get("log")).value).toBe(marks.join(""));
+  });
+
   it("puts, appends and gets", async () => {
     const cppClerk = await start();
     for (let i = 0; i < 100; i++) {
