@@ -143,9 +143,10 @@ function sessionFields(
 function operationFields(operation: KvOperation, keysOnly: boolean): string {
   const { kind, key, end, value, lease, ttlMs, number, txn } = operation;
   const fields = [`op=${kindNames[kind]}`];
-  if (key.length > 0) fields.push(`key=${escapeBytes(key)}`);
+  const isPut = kind === OperationKind.put;
+  if (isPut || key.length > 0) fields.push(`key=${escapeBytes(key)}`);
   if (end.length > 0) fields.push(`end=${escapeBytes(end)}`);
-  if (value.length > 0) fields.push(valueField(value, keysOnly));
+  if (isPut || value.length > 0) fields.push(valueField(value, keysOnly));
   if (lease.length > 0) fields.push(leaseField(lease));
   if (ttlMs > 0) fields.push(`ttl=${ttlMs}`);
   if (number !== 0) fields.push(`number=${number}`);

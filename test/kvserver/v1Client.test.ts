@@ -7,7 +7,6 @@ import {
   GetReplyCodec,
   kvServerRpcMethods,
   PutAppendArgsCodec,
-  PutAppendReplyCodec,
 } from "../../proto/index.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { startTestCluster, type TestCluster } from "../../testing/index.js";
@@ -50,7 +49,6 @@ class V1Client extends RawSocket {
 }
 
 const okReply = Buffer.from("0a024f4b", "hex");
-const wrongLeader = "ErrWrongLeader";
 
 let cluster: TestCluster;
 let clerk: Clerk;
@@ -101,12 +99,12 @@ function getReply(value: Buffer): Buffer {
 }
 
 /**
- * Returns the leader's OK reply. Like the C++ client, retries on the new leader if leadership changes, which can happen
+ * Returns the OK reply of `node` or the leader. Like the C++ client, retries on the new leader if leadership changes, which can happen
  * on a busy machine while a large value is stored.
  */
-async function sendRequest(request: Buffer, length: number): Promise<Buffer> {
+async function sendRequest(request: Buffer, length: number, node?: number): Promise<Buffer> {
   for (;;) {
-    const client = new V1Client(portOf(await cluster.leader()));
+    const client = new V1Client(portOf(node ?? (await cluster.leader())));
     client.send(request);
     const begin = await client.take(okReply.length);
     if (begin.equals(okReply))
@@ -148,15 +146,11 @@ describe("a protocol v1 client", () => {
     expect(Buffer.from(GetReplyCodec.decode(reply).Value).toString()).toBe("abcd");
   });
 
-  it("gets ErrWrongLeader from a follower", async () => {
-    const client = new V1Client(portOf((leader + 1) % 3));
-    client.send(putAppend("Put", "x", Buffer.from("v")));
-    const expected = encode(PutAppendReplyCodec, {
-      Err: Buffer.from(wrongLeader),
-      LeaderHint: leader + 1,
-    });
-    const reply = PutAppendReplyCodec.decode(await client.take(expected.length));
-    expect(Buffer.from(reply.Err).toString()).toBe(wrongLeader);
+  it("is served by a follower", async () => {
+    const follower = (leader + 1) % 3;
+    await sendRequest(putAppend("Put", "x", Buffer.from("v")), okReply.length, follower);
+    const expected = Buffer.from(getReply(Buffer.from("v")));
+    expect(await sendRequest(getFrame("x"), expected.length, follower)).toEqual(expected);
   });
 });
 

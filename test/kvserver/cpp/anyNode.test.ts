@@ -5,9 +5,8 @@ import { startNodes } from "../../support/fixtures.js";
 import type { InProcessCluster } from "../../support/inProcessCluster.js";
 import { V1Process } from "./v1Process.js";
 
-/** Long enough for a busy machine. */
+/** Avoids elections on a busy machine. */
 const patient = {
-  consensusTimeoutMs: 5_000,
   minElectionTimeoutMs: 1_000,
   maxElectionTimeoutMs: 3_000,
 };
@@ -22,8 +21,8 @@ async function start(settings: Parameters<typeof startNodes>[1] = patient): Prom
   follower = (leader + 1) % 3;
 }
 
-async function startNative(settings?: Parameters<typeof start>[0]): Promise<void> {
-  await start(settings);
+async function startNative(): Promise<void> {
+  await start();
   await eventually("native mode", async () =>
     cluster.nodes.every((_, id) => cluster.node(id).kvServer.machine.isNative),
   );
@@ -41,15 +40,21 @@ function retry(clerk: V1Process, value: string): Promise<unknown> {
   return eventually("OK", async () => (await clerk.retry(value)) === "OK");
 }
 
+async function get(clerk: V1Process): Promise<string> {
+  let reply = "";
+  await eventually("a reply", async () => (reply = await clerk.get()) !== "ErrWrongLeader");
+  return reply;
+}
+
 afterEach(() => void vi.restoreAllMocks());
 
 test("a follower serves puts and gets, also across a leader change", async () => {
   await startNative();
   const clerk = new V1Process(at(follower));
-  expect(await clerk.get()).toBe("ErrNoKey");
-  expect(await clerk.append("a;")).toBe("OK");
+  expect(await get(clerk)).toBe("ErrNoKey");
+  await append(clerk, "a;");
   await append(new V1Process(at(leader)), "b;");
-  expect(await clerk.get()).toBe("a;b;");
+  expect(await get(clerk)).toBe("a;b;");
   await Promise.all([cluster.changeLeader(), append(clerk, "c;")]);
   await append(clerk, "d;");
   expect(await cluster.getString("log")).toBe("a;b;c;d;");
@@ -86,7 +91,7 @@ test("a retry at another node is deduplicated, although the process has a sessio
 });
 
 test("a forwarded write that reaches the leader after the client's retry is not applied", async () => {
-  await startNative({ ...patient, consensusTimeoutMs: 300 });
+  await startNative();
   const clerk = new V1Process(at(follower));
   await append(clerk, "a;");
   const forwarding = cluster.node(leader).kvServer.services[5];
@@ -103,7 +108,7 @@ test("a forwarded write that reaches the leader after the client's retry is not 
 });
 
 test("followers return ErrWrongLeader with commandCodec=boost", async () => {
-  await start({ commandCodec: "boost", consensusTimeoutMs: 5_000 });
+  await start({ commandCodec: "boost" });
   const clerk = new V1Process(at(follower));
   expect([await clerk.append("a;"), await clerk.get()]).toEqual([
     "ErrWrongLeader",

@@ -152,10 +152,10 @@ describe("dump", () => {
 
   test("prints a command that can't be decoded", async () => {
     const store = await Store.create();
-    await store.command(Uint8Array.of(0x08, 0xff));
+    await store.command(Uint8Array.of(0x32, 0xff));
     await store.close();
     const { out } = await run(store.disk, ["dump", directory, "--from", "2"]);
-    expect(out).toBe("index=2 term=3 kind=unreadable value=\\x08\\xff\n");
+    expect(out).toBe("index=2 term=3 kind=unreadable value=2\\xff\n");
   });
 
   test("prints the entries before the corruption and in later segments, then reports it", async () => {
@@ -175,13 +175,13 @@ describe("dump", () => {
 
   test("never prints users and roles", async () => {
     const store = await Store.create();
-    await store.command(encodeAccess(5, 0, bytes("secret")));
     await store.put("a", "1");
+    await store.command(encodeAccess(5, 0, bytes("secret")));
     await store.snapshot();
     await store.close();
     const log = await run(store.disk, ["dump", directory]);
     const state = await run(store.disk, ["dump", directory, "--state"]);
-    expect(splitLines(log.out)[1]).toBe("index=2 term=3 kind=access time=5 replaces=0");
+    expect(splitLines(log.out)[2]).toBe("index=3 term=3 kind=access time=5 replaces=0");
     expect(splitLines(state.out)).toEqual(["access revision=1", "key=a value=1"]);
   });
 

@@ -113,14 +113,14 @@ describe("KvStateMachine", () => {
     machine.onUndecodable = (index, error) => reports.push([index, error]);
     const before = stateDigest(machine);
     machine.apply(bytes("22 rubbish"), 7);
-    machine.apply(Uint8Array.of(0x08), 8);
+    machine.apply(bytes("2"), 8);
     expect(stateDigest(machine)).toBe(before);
     expect(reports).toEqual([[7, expect.any(OpCodecError)]]);
   });
 
   test("a command from a newer version stops the node, because its peers apply it", () => {
     const machine = new KvStateMachine();
-    const unknownKind = Uint8Array.of(5, 0, 0, 0, 0, 0, 0);
+    const unknownKind = Uint8Array.of(6, 0, 0, 0, 0, 0, 0);
     const unknownField = encodeWrite(Uint8Array.of(0x78, 1), bytes(""), noLimits);
     for (const newer of [unknownKind, unknownField])
       expect(() => machine.apply(newer, 7)).toThrow(/entry 7: .* newer version/);
@@ -176,7 +176,7 @@ describe("KvStateMachine", () => {
 
   test("the same commands produce the same state, regardless of interleaved reads", () => {
     const anyCommand = fc.oneof(
-      fc.uint8Array({ maxLength: 12 }).map((rest) => Uint8Array.of(0x08, ...rest)),
+      fc.uint8Array({ maxLength: 12 }).map((rest) => Uint8Array.of(0x32, ...rest)),
       fc
         .record({
           operation: fc.constantFrom("Put" as const, "Append" as const, "OpenSession", "Get"),
