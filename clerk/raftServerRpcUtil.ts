@@ -25,7 +25,6 @@ import { MessageStream } from "../rpc/client/messageStream.js";
 import { MprpcController } from "../rpc/mprpcController.js";
 import { findDetail } from "../rpc/api/errorDetail.js";
 import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "../rpc/api/service.js";
-import type { NodeReply } from "./calls/call.js";
 import type {
   Attempt,
   AttemptDone,
@@ -35,6 +34,7 @@ import type {
   ServerNode,
   ServerReply,
   WatchStream,
+  NodeReply,
 } from "./calls/serverNode.js";
 
 /** The subset of `MprpcChannel` that `RaftServerRpcUtil` depends on. */
@@ -105,7 +105,7 @@ export class RaftServerRpcUtil implements ServerNode {
     const request = { client_id: clientId };
     return this.call(KeyValueMethods.OpenSession, request, timeoutMs, (reply, failure) => {
       this.rejectsSessions = failure?.store?.reason === "unsupported";
-      done(reply as NodeReply | null, failure);
+      done(reply, failure);
     });
   }
 

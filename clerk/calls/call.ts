@@ -1,18 +1,10 @@
 import type { AbortListener } from "../../lib/abortListeners.js";
 import type { OptionNames } from "../../lib/optionNames.js";
-import type { Outcome } from "../../proto/keyValue.js";
 import type { KnownNode } from "./nodeTable.js";
-import type { Attempt, AttemptDone, AttemptFailure, ServerNode } from "./serverNode.js";
+import type { Attempt, AttemptDone, AttemptFailure, NodeReply, ServerNode } from "./serverNode.js";
 import type { Session } from "./session.js";
 
 function ignore(): void {}
-
-/** Fields common to all replies. */
-export interface NodeReply {
-  readonly outcome: Outcome;
-  /** The leader's ID plus 1; 0 if unknown. */
-  readonly leader: number;
-}
 
 export interface CallOptions {
   /**

@@ -3,12 +3,13 @@ import { listenToAbort, stopListeningToAbort } from "../../lib/abortListeners.js
 import type { ClerkOptions } from "../options.js";
 import { Attempts } from "./attempts.js";
 import { backoffMs } from "../../lib/backoff.js";
-import { CallQueue, type Call, type NodeReply } from "./call.js";
+import { CallQueue, type Call } from "./call.js";
 import type { ClerkEnvironment } from "../../lib/environment.js";
 import { ClerkError, isTemporary, type ClerkErrorCode } from "../errors.js";
 import type { MemberList } from "./members.js";
 import type { KnownNode, NodeTable } from "./nodeTable.js";
 import { OpenSessionCall } from "./requests.js";
+import type { NodeReply } from "./serverNode.js";
 import { Schedule } from "./schedule.js";
 import type { Session } from "./session.js";
 import { WriteSessions } from "./writeSessions.js";

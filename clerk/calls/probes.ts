@@ -2,9 +2,9 @@ import { noBytes } from "../../lib/bytes.js";
 import { Outcome } from "../../proto/keyValue.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import type { PlainCalls } from "../cpp/plainCalls.js";
-import { CallList, type Call, type NodeReply } from "./call.js";
+import { CallList, type Call } from "./call.js";
 import type { KnownNode } from "./nodeTable.js";
-import type { AttemptDone, AttemptFailure } from "./serverNode.js";
+import type { AttemptDone, AttemptFailure, NodeReply } from "./serverNode.js";
 
 /** Calls waiting for their node's protocol version to be detected. */
 interface Probe {

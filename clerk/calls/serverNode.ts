@@ -2,6 +2,7 @@ import type {
   KeepAliveReply,
   KeepAliveRequest,
   KvReply,
+  Outcome,
   ReadRequest,
   WatchReply,
   WatchRequest,
@@ -11,12 +12,18 @@ import type { Init } from "../../proto/keyValueCodecs.js";
 import type { ServerStatus } from "../../proto/status.js";
 import type { MethodDescriptor } from "../../rpc/api/service.js";
 import type { RpcStatus } from "../../rpc/api/status.js";
-import type { NodeReply } from "./call.js";
 
 /** A node's protocol version; 0 until the first reply on each connection. */
 export type ProtocolVersion = 0 | 1 | 2;
 
 export type { PeerStatus, ServerStatus } from "../../proto/status.js";
+
+/** Fields common to all replies. */
+export interface NodeReply {
+  readonly outcome: Outcome;
+  /** The leader's ID plus 1; 0 if unknown. */
+  readonly leader: number;
+}
 
 /** The requests of `kvServerRpc`. */
 export interface GetRequest {

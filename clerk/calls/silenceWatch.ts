@@ -1,6 +1,5 @@
 import type { ClerkEnvironment } from "../../lib/environment.js";
 import { Outcome } from "../../proto/keyValue.js";
-import type { NodeReply } from "./call.js";
 import type { KnownNode, NodeTable } from "./nodeTable.js";
 
 /** The subset of `Attempts` that `SilenceWatch` depends on. */

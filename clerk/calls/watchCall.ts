@@ -1,8 +1,8 @@
 import { Outcome, type WatchReply } from "../../proto/keyValue.js";
 import type { RpcError } from "../../rpc/api/status.js";
-import { Call, type NodeReply } from "./call.js";
+import { Call } from "./call.js";
 import type { KnownNode } from "./nodeTable.js";
-import type { Attempt, AttemptFailure, ServerNode } from "./serverNode.js";
+import type { Attempt, AttemptFailure, ServerNode, NodeReply } from "./serverNode.js";
 
 /** A watch's stream to one node. */
 export interface ReplyStream {

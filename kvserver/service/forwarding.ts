@@ -54,7 +54,7 @@ export class ForwardingService extends Forwarding {
     this.#calls.set(controller, raft.leaderHint);
     try {
       const { reply } = await callUnary(channel, ForwardingMethods.Call, call, controller);
-      return method.response.decode(reply!);
+      return method.response.decode(reply);
     } finally {
       this.#calls.delete(controller);
     }

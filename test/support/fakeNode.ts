@@ -9,8 +9,8 @@ import type {
   ServerReply,
   ServerStatus,
   WatchStream,
+  NodeReply,
 } from "../../clerk/calls/serverNode.js";
-import type { NodeReply } from "../../clerk/calls/call.js";
 import type { StoreError } from "../../kvserver/store.js";
 import { noBytes } from "../../lib/bytes.js";
 import {
