@@ -5,13 +5,13 @@ import { ClusterMethods, type mprpc } from "../proto/index.js";
 import { Outcome } from "../proto/keyValue.js";
 import type { MethodDescriptor } from "../rpc/api/service.js";
 import { RpcStatus } from "../rpc/api/status.js";
-import { callOptionNames, Call, type CallOptions, type NodeReply } from "./calls/call.js";
+import { callOptionNames, Call, type CallOptions } from "./calls/call.js";
 import { checkTimeout, type Calls } from "./calls/calls.js";
 import { readMembers, type ClusterMember, type MemberList } from "./calls/members.js";
 import { isWrongCluster } from "./calls/knownCluster.js";
 import type { KnownNode } from "./calls/nodeTable.js";
 import { getRemedy } from "./calls/outcome.js";
-import type { Attempt, AttemptFailure, ServerNode } from "./calls/serverNode.js";
+import type { Attempt, AttemptFailure, ServerNode, NodeReply } from "./calls/serverNode.js";
 import {
   checkInteger,
   checkOptions,

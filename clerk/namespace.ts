@@ -362,8 +362,11 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
       checkOptions(name, options, readOptionNames);
       if (options !== undefined && !isPlain(options))
         return this.#read(key, (entry) => toResult(entry ?? {}), options);
-      const read = ({ results }: KvReply): Result => toResult(results[0]?.entries[0] ?? {});
-      return new GetCall(this.#view.key(key), read, options);
+      return new GetCall(
+        this.#view.key(key),
+        ({ results }) => toResult(results[0]?.entries[0] ?? {}),
+        options,
+      );
     });
   }
 

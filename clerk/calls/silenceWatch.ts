@@ -1,6 +1,7 @@
 import type { ClerkEnvironment } from "../../lib/environment.js";
 import { Outcome } from "../../proto/keyValue.js";
 import type { KnownNode, NodeTable } from "./nodeTable.js";
+import type { NodeReply } from "./serverNode.js";
 
 /** The subset of `Attempts` that `SilenceWatch` depends on. */
 export interface WatchedAttempts {

@@ -64,9 +64,9 @@ export const dataMutants: readonly Mutant[] = [
     name: "TTL dropped before the upgrade",
     breaks: "a C++-compatible cluster accepts a put with a TTL and never expires the key",
     layer,
-    file: "kvserver/service/keyValueService.ts",
-    from: "if (lease.length > 0 || ttlMs > 0 || keepValue || keepLease || previous) return null;",
-    to: "if (keepValue || keepLease || previous) return null;",
+    file: "kvserver/cpp/mixedCluster.ts",
+    from: "return !(lease.length > 0 || ttlMs > 0 || keepValue",
+    to: "return !(keepValue",
   },
   {
     name: "limits of other nodes ignored",

@@ -137,12 +137,15 @@ describe("the archive reader", () => {
   });
 });
 
+const createPut = (length: number) => createOp({ value: new Uint8Array(length) });
+
 test("a command that is too long for C++ nodes is rejected, unless the limit is lifted", () => {
-  const create = (length: number) => createOp({ value: new Uint8Array(length) });
-  const largest = 59_500 - (encodeBoostOp(create(10_000)).length - 10_000);
-  expect(encodeBoostOp(create(largest))).toHaveLength(59_500);
-  expect(() => encodeBoostOp(create(largest + 1))).toThrow(/59501 bytes, but C\+\+ nodes accept/);
-  expect(encodeBoostOp(create(largest + 1), Infinity)).toHaveLength(59_501);
+  const largest = 59_500 - (encodeBoostOp(createPut(10_000)).length - 10_000);
+  expect(encodeBoostOp(createPut(largest))).toHaveLength(59_500);
+  expect(() => encodeBoostOp(createPut(largest + 1))).toThrow(
+    /59501 bytes, but C\+\+ nodes accept/,
+  );
+  expect(encodeBoostOp(createPut(largest + 1), Infinity)).toHaveLength(59_501);
 });
 
 test("arbitrary bytes decode to an op or throw the typed error", () => {
