@@ -21,6 +21,7 @@ export interface Mutant extends Edit {
     | "members"
     | "backup"
     | "store"
+    | "requests"
     | "watch"
     | "storage"
     | "rpc"

@@ -12,6 +12,7 @@ import type { Mutant } from "./mutant.js";
 import { operatorMutants } from "./operatorMutants.js";
 import { peerMutants } from "./peerMutants.js";
 import { readMutants } from "./readMutants.js";
+import { requestMutants } from "./requestMutants.js";
 import { restoreMutants } from "./restoreMutants.js";
 import { rpcMutants } from "./rpcMutants.js";
 import { serverMutants } from "./serverMutants.js";
@@ -33,6 +34,7 @@ export const mutants: readonly Mutant[] = [
   ...readMutants,
   ...serverMutants,
   ...storeMutants,
+  ...requestMutants,
   ...watchMutants,
   ...dataMutants,
   ...operatorMutants,

@@ -51,7 +51,7 @@ export const restoreMutants: readonly Mutant[] = [
     breaks: "a watch resumes at a lost revision and silently misses events",
     layer,
     file: newCluster,
-    from: "revision, floor: revision }",
+    from: "revision, changesFloor: revision }",
     to: "revision }",
   },
   {

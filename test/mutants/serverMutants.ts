@@ -9,8 +9,8 @@ export const serverMutants: readonly Mutant[] = [
     breaks: "a request that is in the log twice is applied twice",
     layer,
     file: "kvserver/state/stateMachine.ts",
-    from: "if (known !== null) return known;",
-    to: "if (known === undefined) return known;",
+    from: "if (known !== null) return known; const fits",
+    to: "if (known === undefined) return known; const fits",
   },
   {
     name: "snapshot without the sessions",
@@ -35,14 +35,6 @@ export const serverMutants: readonly Mutant[] = [
     file: "kvserver/service/appliedState.ts",
     from: "if (index <= this.#lastApplied) serve();",
     to: "if (index >= 0) serve();",
-  },
-  {
-    name: "waiter accepts any entry at its index",
-    breaks: "a write is acknowledged when another leader's entry is applied at its index",
-    layer,
-    file: "kvserver/service/waitApplyCh.ts",
-    from: "if (waiter?.term === term) waiter.applied(result);",
-    to: "if (waiter !== undefined) waiter.applied(result);",
   },
   {
     name: "driver replies before persisting",

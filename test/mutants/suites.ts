@@ -51,6 +51,13 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
     scenarios: ["test/kvserver/state/"],
     rules: ["test/kvserver/store/versionedStore.test.ts"],
   },
+  requests: {
+    ...servers,
+    rules: [
+      "test/kvserver/service/forwarding.test.ts",
+      "test/kvserver/service/largeRequests.test.ts",
+    ],
+  },
   watch: {
     seeds: ["test/kvserver/watch/seeds.test.ts"],
     scenarios: ["test/kvserver/watch/watch.test.ts"],
