@@ -5,15 +5,15 @@ import { silentLogger } from "../../../lib/logger.js";
 import { AppliedState } from "../../../kvserver/service/appliedState.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
-import type { ApplyMsg } from "../../../raft/applyMsg.js";
+import type { ApplyMsg, CommandMsg } from "../../../raft/applyMsg.js";
 import type { SnapshotReader } from "../../../raft/persister/persister.js";
-import { bytes, createCommand } from "../commands.js";
+import { bytes, createCommand, createWrite } from "../commands.js";
 
 function put(key: string): Uint8Array {
   return createCommand({ key: bytes(key), value: bytes("1") });
 }
 
-function command(index: number, key: string): ApplyMsg {
+function command(index: number, key: string): CommandMsg {
   return {
     commandValid: true,
     snapshotValid: false,
@@ -94,4 +94,13 @@ test("the old state is freed before the new one is read, because memory may not 
   expect(new Set(seen)).toEqual(new Set([0]));
   expect(state.lastApplied).toBe(10);
   expect(served).toEqual(["4 keys"]);
+});
+
+test("no backup is opened while an entry is partly applied", async () => {
+  const state = appliedState();
+  const operations = Array.from({ length: 1000 }, (_, i) => ({ key: bytes(`${i}`) }));
+  const applying = state.apply([{ ...command(1, ""), command: createWrite({ operations }) }]);
+  expect(state.snapshotForBackup()).toBeNull();
+  await applying;
+  expect(state.snapshotForBackup()).toMatchObject({ meta: { index: 1 } });
 });

@@ -32,7 +32,7 @@ import {
 import { writeResultEntry, type Init } from "../../../proto/keyValueCodecs.js";
 import { toReceivedWrite } from "../../../proto/writeRequestCodec.js";
 import type { ExpectedResult } from "../../linearizability/revisions/transactionModel.js";
-import { getSampleSize } from "../../support/thorough.js";
+import { getSampleSize, isThorough } from "../../support/thorough.js";
 import { bytes, createWrite, decodedResults, evaluate, machineOfVersion2 } from "../commands.js";
 import { StateModel } from "./stateModel.js";
 
@@ -230,7 +230,8 @@ test("transactions match the reference model on every replica, and when they are
     replicas.retryAll();
     replicas.assertSameState();
   });
-  await fc.assert(property, { numRuns: getSampleSize(250) });
+  // Shrinking a failure can take minutes, which a mutation run cannot afford.
+  await fc.assert(property, { numRuns: getSampleSize(250), endOnFailure: isThorough });
 });
 
 function createMachine(): KvStateMachine {
