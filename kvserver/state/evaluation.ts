@@ -53,6 +53,7 @@ export class Evaluation {
   /** The cost of the reads of past revisions, which only the node with the output performs when an entry is applied. */
   #localCost: Cost | null = null;
   #hasChanged = false;
+  #isRetry = false;
 
   constructor(config: EvaluationConfig) {
     const { state, revision, timeMs, output, maxPageBytes } = config;
@@ -68,6 +69,7 @@ export class Evaluation {
    */
   *run(txn: Txn, succeeded?: boolean): Job<Outcome> {
     const { output } = this.#config;
+    this.#isRetry = succeeded !== undefined;
     try {
       const holds = succeeded ?? (yield* this.#allHold(txn.compares));
       const results = yield* this.#runAll(holds ? txn.operations : txn.otherwise);
@@ -81,6 +83,7 @@ export class Evaluation {
 
   *#allHold(compares: readonly Compare[]): Job<boolean> {
     for (const compare of compares) {
+      if (compare.target === Target.lease) this.#requireLeasesOfKeys();
       let holds: boolean | undefined;
       yield* this.#reader.scan(compare, null, (entry) => {
         const comparedBytes = Math.min(compare.value.length, entry.value.length);
@@ -235,6 +238,11 @@ export class Evaluation {
     return this.#leases?.get(toLatin1(id)) ?? state.leases.find(id) !== 0;
   }
 
+  /** The history does not reliably keep the leases of old versions, so a retry could report wrong results. */
+  #requireLeasesOfKeys(): void {
+    failIf(this.#isRetry, Outcome.compacted);
+  }
+
   // --- seeing earlier writes
 
   *#find(key: Uint8Array): Job<KvEntry | undefined> {
@@ -258,6 +266,7 @@ export class Evaluation {
           staged.delete(write);
           break;
         case OperationKind.revoke:
+          this.#requireLeasesOfKeys();
           this.cost.addKeys(staged.size);
           staged.revoke(write.lease);
           break;

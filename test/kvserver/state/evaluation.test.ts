@@ -134,7 +134,7 @@ interface Attempt {
   readonly request: WriteRequest;
   readonly command: Uint8Array;
   readonly packed: number;
-  readonly results: unknown;
+  readonly results: readonly Result[] | null;
 }
 
 const clientId = bytes("client");
@@ -185,7 +185,7 @@ class Replicas {
       others.map(() => packed),
     );
     const [output] = outputs;
-    const results = output!.results && decodedResults(output!.results).map(describeResult);
+    const results = output!.results && decodedResults(output!.results);
     this.attempts.push({ request, command, packed: packed!, results });
     const outcome = unpackOutcome(packed!);
     if (maxKeys < cost.maxKeys || maxBytes < cost.maxBytes)
@@ -196,7 +196,7 @@ class Replicas {
     // Reads of past revisions have a budget of their own, and only the results depend on it.
     const readsPast = listOperations(request).some((each) => each.read?.revision);
     if (results === null && readsPast && Math.min(spareKeys, spareBytes) <= 0) return;
-    assert.deepEqual(results, expected.results.map(describeExpected));
+    assert.deepEqual(results?.map(describeResult), expected.results.map(describeExpected));
   }
 
   assertSameState(): void {
@@ -211,8 +211,13 @@ class Replicas {
       for (const each of this.#all) assert.deepEqual(each.apply(command, 1), packed);
       if (results === null) continue;
       const succeeded = unpackOutcome(packed) === Outcome.ok;
-      const again = evaluate(this.replying, request, revisionBefore(packed), succeeded);
-      assert.deepEqual(again.results.map(describeResult), results);
+      const [here, restored] = [this.replying, this.#restored].map((each) =>
+        evaluate(each, request, revisionBefore(packed), succeeded),
+      );
+      if (here!.outcome === Outcome.compacted && dependsOnLeases(request)) continue;
+      assert.deepEqual(here!.results.map(describeResult), results.map(describeResult));
+      // A snapshot omits the leases of old versions.
+      assert.deepEqual(restored!.results.map(describeBare), results.map(describeBare));
     }
   }
 }
@@ -233,6 +238,14 @@ test("transactions match the reference model on every replica, and when they are
   // Shrinking a failure can take minutes, which a mutation run cannot afford.
   await fc.assert(property, { numRuns: getSampleSize(250), endOnFailure: isThorough });
 });
+
+function dependsOnLeases(request: Txn): boolean {
+  return listOperations(request).some(
+    (each) =>
+      each.kind === OperationKind.revoke ||
+      each.txn?.compares.some(({ target }) => target === Target.lease),
+  );
+}
 
 function createMachine(): KvStateMachine {
   const machine = machineOfVersion2();
@@ -269,6 +282,11 @@ function describeEntry(entry: Omit<ExpectedResult["items"][number], "lease">, id
 function describeResult({ entries, results, ...rest }: Result): unknown {
   const described = entries.map((entry) => describeEntry(entry, entry.lease));
   return { ...rest, entries: described, results: results.map(describeResult) };
+}
+
+function describeBare({ entries, results, ...rest }: Result): unknown {
+  const described = entries.map((entry) => describeEntry(entry, noBytes));
+  return { ...rest, entries: described, results: results.map(describeBare) };
 }
 
 function describeExpected({ items, keysOnly, limit, results, ...rest }: ExpectedResult): unknown {

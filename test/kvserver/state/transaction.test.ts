@@ -15,8 +15,16 @@ import {
   type WriteRequest,
 } from "../../../proto/keyValue.js";
 import { writeResultEntry, type Init } from "../../../proto/keyValueCodecs.js";
+import { toReceivedWrite } from "../../../proto/writeRequestCodec.js";
 import { replicated } from "../../../proto/limits.js";
-import { bytes, createWrite, decodedResults, machineOfVersion2, stateDigest } from "../commands.js";
+import {
+  bytes,
+  createWrite,
+  decodedResults,
+  evaluate,
+  machineOfVersion2,
+  stateDigest,
+} from "../commands.js";
 import { drainCursor } from "../../support/modelStore.js";
 import { countCompares } from "../../support/countCompares.js";
 
@@ -111,6 +119,23 @@ describe("a transaction", () => {
     );
     expect(again).toEqual(first);
     expect(stateDigest(machine)).toBe(before);
+  });
+
+  test("has no results when retried, rather than wrong ones, if they depend on past leases", async () => {
+    const [key, lease] = [bytes("a"), bytes("lease")];
+    const txn = { compares: [{ key, target: Target.lease, value: lease }], operations: [{ key }] };
+    const requests = [
+      operations({ kind: revoke, lease }, { kind: read, read: { key } }),
+      operations({ kind: OperationKind.txn, txn }),
+    ];
+    for (const request of requests) {
+      const machine = machineOfVersion2();
+      write(machine, operations({ kind: grant, lease, ttlMs: 1000 }, { key, lease }));
+      write(machine, request);
+      const restored = await restoreState(snapshotState(machine));
+      const again = evaluate(restored, toReceivedWrite(request), 2, true);
+      expect(again).toEqual({ outcome: Outcome.compacted, results: [] });
+    }
   });
 
   test("compacts the history up to a revision, but not twice", async () => {
