@@ -125,7 +125,7 @@ export class LocalReads {
   *#evaluate(read: LocalRead, user: string, reservation: Reservation): Job {
     const { state, clock, access } = this.#config;
     const { txn, check, options, request, done } = read;
-    if (request.isFinished) return;
+    if (request.isFinished) return undefined;
     // The state is empty while a snapshot is being installed.
     if (state.lastApplied === 0) return this.#runLater(read, user);
     // A read that has waited must not see writes that follow the revocation of its permission.
@@ -173,7 +173,7 @@ export class LocalReads {
       return done(step.value, isCompacted ? floor : revision, output.results ?? none);
     }
     reservation.release();
-    this.#runLater(read, user);
+    return this.#runLater(read, user);
   }
 
   /** Starts over, once other large results have been sent. */

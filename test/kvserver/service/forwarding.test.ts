@@ -228,17 +228,22 @@ test("a canceled write is not proposed again", async () => {
 });
 
 test("a client that follows redirects is told when the node is not, or no longer, the leader", async () => {
-  const write = (id: number) => clientOf(id).txn(appendAndRead(), { redirects: true });
-  await expect(write(follower)).rejects.toMatchObject({ reason: "notLeader" });
+  const [request, options] = [appendAndRead(), { redirects: true }];
+  await expect(clientOf(follower).txn(request, options)).rejects.toMatchObject({
+    reason: "notLeader",
+  });
   cluster.cutOff(leader);
-  const lost = write(leader).catch((error: unknown) => error);
+  const lost = clientOf(leader)
+    .txn(request, options)
+    .catch((error: unknown) => error);
   await elect(third);
   cluster.reconnect();
   expect(await lost).toMatchObject({ reason: "leaderChanged" });
 });
 
+const setRoles = (roles: string[]) => changeAccess(cluster, { set_user: { name: "ada", roles } });
+
 describe("at a follower that lags", () => {
-  const setRoles = (roles: string[]) => changeAccess(cluster, { set_user: { name: "ada", roles } });
   afterEach(() => setRoles(["ada"]));
 
   test.each([

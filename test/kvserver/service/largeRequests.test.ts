@@ -141,12 +141,12 @@ describe("a write that takes several steps", () => {
   });
 });
 
-describe("history is pinned", () => {
-  const readPast = () => ({
-    operations: [marker, { kind: read, read: { ...all, revision: created } }],
-  });
-  const removeAll = () => client.txn({ operations: [{ kind: remove, ...all }] });
+const readPast = () => ({
+  operations: [marker, { kind: read, read: { ...all, revision: created } }],
+});
+const removeAll = () => client.txn({ operations: [{ kind: remove, ...all }] });
 
+describe("history is pinned", () => {
   test("while a read is in progress", async () => {
     await start();
     const paused = pauseJob("read", (steps) => steps === 2);
