@@ -12,12 +12,12 @@ import type {
 import type { Init } from "../proto/keyValueCodecs.js";
 import type { MethodDescriptor, StreamSource } from "../rpc/api/service.js";
 import type { MprpcController } from "../rpc/mprpcController.js";
-import type { StoreError } from "./service/storeError.js";
+import { StoreError } from "./service/storeError.js";
 import type { EncodedResult, EntryFormat } from "./state/results.js";
 
-export { StoreError, type StoreErrorReason } from "./service/storeError.js";
+export type { StoreErrorReason } from "./service/storeError.js";
 import type { WatchOptions } from "./watch/events.js";
-export type { EncodedResult, EntryFormat };
+export { StoreError, type EncodedResult, type EntryFormat };
 
 /** Called exactly once, possibly synchronously. Send large results before returning: their memory is accounted until then. */
 export type StoreCallback<Reply> = (reply: Reply | StoreError) => void;
@@ -52,6 +52,13 @@ export interface StoreReply {
   readonly results: readonly EncodedResult[] | null;
   /** For a read with `maxAgeMs`: an upper bound on its staleness. Otherwise 0. */
   readonly ageMs: number;
+}
+
+export interface LeaseQuery {
+  /** Null for an entry per lease that the user may use, in grant order and with only `lease` set. */
+  readonly id: Uint8Array | null;
+  /** Adds an entry per key of lease `id`, unordered and with only `key` set. The user must be allowed to read all. */
+  readonly withKeys: boolean;
 }
 
 export interface LeaseReply extends StoreReply {
@@ -133,26 +140,15 @@ export interface Store {
     done: StoreCallback<Outcome>,
   ): void;
 
-  /**
-   * Reads a lease, linearizably. With `withKeys`, the one result has an entry for each of its keys, unordered and with
-   * only `key` set. The user must be allowed to read all of them.
-   */
-  readLease(
-    id: Uint8Array,
-    withKeys: boolean,
+  /** Reads one lease or lists them all, linearizably. The reply has one result. */
+  readLeases(
+    query: LeaseQuery,
     controller: MprpcController,
     options: ResultOptions,
     done: StoreCallback<LeaseReply>,
   ): void;
 
-  /** Lists all leases, linearizably. The one result has an entry for each, in grant order and with only `lease` set. */
-  listLeases(
-    controller: MprpcController,
-    options: ResultOptions,
-    done: StoreCallback<StoreReply>,
-  ): void;
-
-  /** Describes the caller's oldest leases, in bounded time. An administrator gets those of all users. */
+  /** Describes the caller's oldest leases in one short step, for polling. An administrator gets those of all users. */
   describeLeases(
     query: LeaseListingRequest,
     controller: MprpcController,
@@ -174,6 +170,6 @@ export interface Store {
 /** Adapts a call to a promise: `await toPromise((done) => store.txn(..., done))`. Rejects with a `StoreError`. */
 export function toPromise<Reply>(call: (done: StoreCallback<Reply>) => void): Promise<Reply> {
   return new Promise((resolve, reject) =>
-    call((reply) => (reply instanceof Error ? reject(reply) : resolve(reply))),
+    call((reply) => (reply instanceof StoreError ? reject(reply) : resolve(reply))),
   );
 }

@@ -5,7 +5,7 @@ import { replicated } from "../../proto/limits.js";
 import { tag } from "../../rpc/api/handCodec.js";
 import type { ServiceDescriptor } from "../../rpc/api/service.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import type { EntryFormat, LeaseReply, StoreReply } from "../store.js";
+import type { EntryFormat, LeaseQuery, LeaseReply, StoreReply } from "../store.js";
 import { callStore, etcdError } from "./errors.js";
 import type { etcdserverpb as pb } from "./gen/messages.js";
 import { Lease, LeaseDescriptor } from "./gen/services.js";
@@ -75,9 +75,7 @@ export class LeaseService extends Lease {
   ) {
     const leftMs = (await this.#keepAlive([ID], true, controller)).get(ID) ?? 0;
     if (leftMs === 0) return { header: this.#backend.header(), ID, TTL: -1n };
-    const reply = await callStore<LeaseReply>(controller, (done) =>
-      this.#backend.store.readLease(leaseIdOf(ID), keys, controller, { format: keyFormat }, done),
-    );
+    const reply = await this.#read({ id: leaseIdOf(ID), withKeys: keys }, keyFormat, controller);
     if (reply.ttlMs === 0) return { header: this.#backend.header(), ID, TTL: -1n };
     return this.#toResponse(reply, (writer) => {
       writer
@@ -89,10 +87,15 @@ export class LeaseService extends Lease {
   }
 
   override async LeaseLeases(_request: pb.LeaseLeasesRequest, controller: MprpcController) {
-    const reply = await callStore<StoreReply>(controller, (done) =>
-      this.#backend.store.listLeases(controller, { format: leaseFormat }, done),
+    return this.#toResponse(
+      await this.#read({ id: null, withKeys: false }, leaseFormat, controller),
     );
-    return this.#toResponse(reply);
+  }
+
+  #read(query: LeaseQuery, format: EntryFormat, controller: MprpcController) {
+    return callStore<LeaseReply>(controller, (done) =>
+      this.#backend.store.readLeases(query, controller, { format }, done),
+    );
   }
 
   async #write(operation: Init<KvOperation>, controller: MprpcController) {

@@ -8,14 +8,14 @@ import { Cost, TxnFailure } from "../state/cost.js";
 import { entryOverheadBytes } from "../state/rangeReader.js";
 import type { Output } from "../state/results.js";
 import type { KvStateMachine } from "../state/stateMachine.js";
-import type { LeaseInfo, LeaseListing, LeaseListingRequest, LeaseReply } from "../store.js";
+import type {
+  LeaseInfo,
+  LeaseListing,
+  LeaseListingRequest,
+  LeaseQuery,
+  LeaseReply,
+} from "../store.js";
 import { copyBytes } from "../store/freshBytes.js";
-
-/** Selects all leases if `id` is null, and otherwise one lease and optionally its keys. */
-export interface LeaseQuery {
-  readonly id: Uint8Array | null;
-  readonly withKeys: boolean;
-}
 
 /**
  * Lists leases, or the keys of one lease. Leases have no history, so the state must not change until the job has
@@ -32,22 +32,25 @@ export function* readLeases(
   const lease = id === null ? 0 : leases.find(id);
   const reply = { revision, ageMs: 0, ttlMs: lease === 0 ? 0 : leases.ttlMs(lease) };
   const cost = new Cost(limits);
-  /** Returns true if the job should yield. */
-  const add = (entry: KvEntry): boolean => {
+  const add = (entry: KvEntry): void => {
     cost.addKeys(1);
     cost.addBytes(entryOverheadBytes + entry.key.length);
     output.add(entry, OperationKind.read);
     output.reserve(cost.bytes);
-    return cost.endsStep();
   };
   try {
     if (id === null)
-      for (const each of leases.allShared())
-        if (add({ ...noEntry, lease: leases.getId(each) })) yield;
+      for (const each of leases.allShared()) {
+        const owner = leases.getOwner(each);
+        if (!user.isAdmin && owner !== "" && owner !== user.name) cost.addKeys(1);
+        else add({ ...noEntry, lease: leases.getId(each) });
+        if (cost.endsStep()) yield;
+      }
     if (lease !== 0 && withKeys)
       for (const key of leases.getKeys(lease, data)) {
         if (!user.read.includes({ key, end: noBytes })) throw TxnFailure.of(Outcome.denied);
-        if (add({ ...noEntry, key })) yield;
+        add({ ...noEntry, key });
+        if (cost.endsStep()) yield;
       }
   } catch (error) {
     if (!(error instanceof TxnFailure)) throw error;

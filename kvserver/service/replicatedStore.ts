@@ -31,6 +31,7 @@ import { Output } from "../state/results.js";
 import type {
   LeaseListing,
   LeaseListingRequest,
+  LeaseQuery,
   LeaseReply,
   RequestOptions,
   ResultOptions,
@@ -43,7 +44,7 @@ import type { WatchHub } from "../watch/watchHub.js";
 import type { ForwardingService } from "./forwarding.js";
 import type { KeepAlives } from "./keepAlives.js";
 import { checkKeepAlive, checkRead, checkWatch, checkWrite } from "./keyValueChecks.js";
-import { describeLeases, type LeaseQuery } from "./leaseReads.js";
+import { describeLeases } from "./leaseReads.js";
 import { LocalReads, type LocalRead } from "./localReads.js";
 import type { PendingRequest } from "./pendingRequests.js";
 import { checkClientId } from "./requestChecks.js";
@@ -186,23 +187,17 @@ export class ReplicatedStore implements Store {
     this.#keepAlive(message, this.#config.requests.add(controller, done), options);
   }
 
-  readLease(
-    id: Uint8Array,
-    withKeys: boolean,
+  readLeases(
+    query: LeaseQuery,
     controller: MprpcController,
     options: ResultOptions,
     done: StoreCallback<LeaseReply>,
   ): void {
-    this.#readLeases({ id, withKeys }, this.#config.requests.add(controller, done), options);
-  }
-
-  listLeases(
-    controller: MprpcController,
-    options: ResultOptions,
-    done: StoreCallback<StoreReply>,
-  ): void {
-    const request = this.#config.requests.add<LeaseReply>(controller, done);
-    this.#readLeases({ id: null, withKeys: false }, request, options);
+    const request = this.#config.requests.add(controller, done);
+    this.#barrier(options.redirects !== true, 0, request, options, () => {
+      if (this.#mayRead(() => null, none, request))
+        this.#localReads.readLeases(query, request, options);
+    });
   }
 
   describeLeases(
@@ -385,17 +380,6 @@ export class ReplicatedStore implements Store {
     this.#localReads.run({ txn, check, revision, options, request, done });
   }
 
-  #readLeases(
-    query: LeaseQuery,
-    request: PendingRequest<LeaseReply>,
-    options: ResultOptions,
-  ): void {
-    this.#barrier(options.redirects !== true, 0, request, options, () => {
-      if (this.#mayRead(() => null, none, request))
-        this.#localReads.readLeases(query, request, options);
-    });
-  }
-
   #write(write: Write): void {
     const { raft, state, access, busyKeys, proposals } = this.#config;
     const { txn, request, options } = write;
@@ -445,8 +429,9 @@ export class ReplicatedStore implements Store {
       proposals,
     } = this.#config;
     const { txn, request } = write;
-    // A follower that is catching up has not seen the version entry yet.
-    if (!raft.getState().isLeader && commandCodec !== "boost")
+    // A follower that is catching up has not seen the version entry yet, and a new leader has not committed it.
+    const isRaised = raft.consensus.log.versions.newest.version >= nativeVersion;
+    if (isRaised || (!raft.getState().isLeader && commandCodec !== "boost"))
       return requests.retry(request, () => this.#write(write));
     const applied = (packed: PackedOutcome): void => this.#reply(write, packed, null);
     const command = encodeWriteOp(txn, clock.timeMs, commandCodec);

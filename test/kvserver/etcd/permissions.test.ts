@@ -1,4 +1,5 @@
 import { Readable } from "node:stream";
+import { inspect } from "node:util";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { command as user } from "../../../cli/user.js";
 import {
@@ -168,4 +169,13 @@ test("the audit log records failed logins and the author of each change", async 
   await must(AuthDescriptor, "RoleAdd", { name: "reader" });
   const change = { audit: "change", user: "root", setRole: "reader" };
   expect(logged).toContainEqual(expect.objectContaining(change));
+});
+
+test("a user does not see the leases of other users", async () => {
+  await must(LeaseDescriptor, "LeaseGrant", { ID: 771n, TTL: 600n });
+  await ada.call(LeaseDescriptor, "LeaseGrant", { ID: 772n, TTL: 600n });
+  const list = async (caller: Caller): Promise<string> =>
+    inspect(await caller.call(LeaseDescriptor, "LeaseLeases", {}), { depth: null });
+  expect((await list(root)).match(/\b77[12]/g)).toEqual(["771", "772"]);
+  expect((await list(ada)).match(/\b77[12]/g)).toEqual(["772"]);
 });

@@ -325,3 +325,11 @@ describe("the Forwarding service", () => {
     await expect(new Forwarding_Stub(channel).Propose(propose)).rejects.toThrow("only writes");
   });
 });
+
+test("a new cluster's leader defers a transaction until it has committed the cluster version", async () => {
+  const version = vi.spyOn(raftOf(leader), "clusterVersion", "get").mockReturnValue(1);
+  const write = clientOf(leader).txn(appendAndRead());
+  expect(version).toHaveBeenCalled();
+  version.mockRestore();
+  await expectAppliedOnce(write);
+});
