@@ -187,10 +187,7 @@ export class Pages implements ItemSource<KvEntry> {
 }
 
 /** Returns the range that remains after `entries`, or null if the limit has been reached. */
-export function getRemainingRange(
-  read: RangeToRead,
-  entries: readonly KvEntry[],
-): RangeToRead | null {
+function getRemainingRange(read: RangeToRead, entries: readonly KvEntry[]): RangeToRead | null {
   const last = entries.at(-1);
   // Earlier reads in the transaction filled the reply, so the whole range remains.
   if (last === undefined) return read;

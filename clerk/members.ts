@@ -183,13 +183,13 @@ export class ClusterMembers {
 }
 
 /** `reply` is null if the node rejected the change. */
-export interface ChangeReply<Reply> extends NodeReply {
+interface ChangeReply<Reply> extends NodeReply {
   readonly reply: Reply | null;
   readonly rejection: ClerkError | null;
 }
 
 /** An idempotent change request, retried across nodes until it reaches the leader. */
-export class ChangeCall<Request, Reply, Result> extends Call<Result> {
+class ChangeCall<Request, Reply, Result> extends Call<Result> {
   readonly #method: MethodDescriptor<Request, Reply>;
   readonly #request: Request;
 

@@ -7,7 +7,6 @@ import type { Call, CallOptions } from "./call.js";
 import { Dispatcher } from "./dispatcher.js";
 import type { MemberList } from "./members.js";
 import type { KnownNode, NodeTable } from "./nodeTable.js";
-import type { Session } from "./session.js";
 
 /** State shared by all parts of a Clerk: the node table, and the entry point for submitting calls. */
 export class Calls {
@@ -52,28 +51,11 @@ export class Calls {
       const call = createCall();
       call.resolve = resolve;
       call.reject = reject;
-      this.submit(call);
+      if (call.bytes > this.#maxBytes) throw this.#tooLarge(call.bytes);
+      const timeoutMs = checkTimeout(call.timeoutMs ?? this.options.timeoutMs);
+      call.deadline = this.environment.now() + timeoutMs;
+      this.#dispatcher.submit(call);
     });
-  }
-
-  /** Like `run`, for a call whose `resolve` and `reject` are set. @throws ClerkError for invalid arguments. */
-  submit(call: Call): void {
-    if (call.bytes > this.#maxBytes) throw this.#tooLarge(call.bytes);
-    const timeoutMs = checkTimeout(call.timeoutMs ?? this.options.timeoutMs);
-    call.deadline = this.environment.now() + timeoutMs;
-    this.#dispatcher.submit(call);
-  }
-
-  /**
-   * Fast path for callers that send a write's first attempt directly. Returns null if the write must be queued. After
-   * allocating an ID with `begin`, the caller must call `succeeded` or submit a call with that session and ID.
-   */
-  getAvailableSession(): Session | null {
-    return this.#dispatcher.getAvailableSession();
-  }
-
-  succeeded(session: Session, requestId: number): void {
-    this.#dispatcher.succeeded(session, requestId);
   }
 
   /** Returns options that give several calls one shared deadline: `timeoutMs` always yields the remaining time. */

@@ -11,7 +11,6 @@ import type { KnownNode, NodeTable } from "./nodeTable.js";
 import { OpenSessionCall } from "./requests.js";
 import type { NodeReply } from "./serverNode.js";
 import { Schedule } from "./schedule.js";
-import type { Session } from "./session.js";
 import { WriteSessions } from "./writeSessions.js";
 
 /**
@@ -69,27 +68,13 @@ export class Dispatcher {
     // Register the abort listener first, because this throws for an invalid `signal`.
     this.#listen(call);
     this.#schedule.add(call);
-    // Writes that already hold a request ID bypass the queue; waiting for session capacity could deadlock.
-    if (call.isUrgent || call.session !== null) return this.#start(call);
+    if (call.isUrgent) return this.#start(call);
     if (call.isWrite) this.#sessions.discardIfIdle();
     this.#queue.add(call);
     this.#pump();
     if (this.#queue.size > this.#options.maxQueuedCalls && !call.settled && !call.inFlight) {
       this.#fail(call, "QUEUE_FULL");
     }
-  }
-
-  /** See `Calls.getAvailableSession`. */
-  getAvailableSession(): Session | null {
-    if (this.#closed || this.#queue.size > 0) return null;
-    this.#sessions.discardIfIdle();
-    return this.#sessions.getAvailable();
-  }
-
-  succeeded(session: Session, requestId: number): void {
-    this.#sessions.succeeded();
-    this.#sessions.finished(session, requestId);
-    if (this.#queue.size > 0) this.#pump();
   }
 
   /** Rejects all pending and future calls. */

@@ -94,13 +94,10 @@ export class GetCall<Result = never> extends ReadCall<Result> {
 /** Renews leases on the leader. Resolves to each lease's guaranteed remaining TTL, or 0 if it has expired. */
 export class KeepAliveCall extends Call<readonly number[]> {
   readonly leases: readonly Uint8Array[];
-  readonly #queryOnly: boolean;
 
-  /** @param queryOnly only query the remaining TTLs, without renewing. */
-  constructor(leases: readonly Uint8Array[], options: CallOptions | undefined, queryOnly = false) {
+  constructor(leases: readonly Uint8Array[], options: CallOptions | undefined) {
     super("keep-alive", 0, (reply: KeepAliveReply) => reply.ttlMs, options);
     this.leases = leases;
-    this.#queryOnly = queryOnly;
   }
 
   override get isUrgent(): boolean {
@@ -108,11 +105,7 @@ export class KeepAliveCall extends Call<readonly number[]> {
   }
 
   override send(node: ServerNode, timeoutMs: number): Attempt {
-    return node.keepAlive(
-      { leases: this.leases, queryOnly: this.#queryOnly },
-      timeoutMs,
-      this.done!,
-    );
+    return node.keepAlive({ leases: this.leases }, timeoutMs, this.done!);
   }
 }
 

@@ -16,10 +16,10 @@ import {
 } from "../access/accessDocument.js";
 import type { UserPrincipal } from "../access/clients.js";
 import { Users } from "../access/users.js";
+import type { Backend } from "./backend.js";
 import { etcdError, unsupported } from "./errors.js";
 import { authpb, type etcdserverpb as pb } from "./gen/messages.js";
 import { Auth } from "./gen/services.js";
-import type { Store } from "./store.js";
 import type { Tokens } from "./tokens.js";
 
 type Change = mprpc.access.v1.ChangeRequest.$Properties;
@@ -37,10 +37,10 @@ const firstKey = Uint8Array.of(0);
  * an admin exists, so the "root" role has the admin flag only between `AuthEnable` and `AuthDisable`.
  */
 export class AuthService extends Auth {
-  readonly #backend: Store;
+  readonly #backend: Backend;
   readonly #tokens: Tokens;
 
-  constructor(backend: Store, tokens: Tokens) {
+  constructor(backend: Backend, tokens: Tokens) {
     super();
     this.#backend = backend;
     this.#tokens = tokens;
@@ -214,7 +214,7 @@ export class AuthService extends Auth {
     for (let planned = plan(document); planned !== null; planned = plan(document)) {
       const change = { ...planned, if_revision: document.revision };
       const reply = await this.#backend.callLeader(AccessMethods.Change, change, controller);
-      if (reply.is_outdated !== true) break;
+      if (!reply.is_outdated) break;
       const before = document;
       document = await this.#read(controller);
       if (isResultOf(change, before, document)) break;

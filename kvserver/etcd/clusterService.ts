@@ -2,10 +2,11 @@ import { parseAddress } from "../../lib/address.js";
 import { ClusterMethods, mprpc } from "../../proto/index.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { hasLeader } from "../service/linearizableReads.js";
+import type { Backend } from "./backend.js";
+import { toMemberId } from "./convert.js";
 import { etcdError, unsupported } from "./errors.js";
 import type { etcdserverpb as pb } from "./gen/messages.js";
 import { Cluster } from "./gen/services.js";
-import { memberIdOf, type Store } from "./store.js";
 
 type Members = Pick<mprpc.cluster.v1.MemberList.$Properties, "members">;
 const { AddMember, ListMembers, PromoteMember, RemoveMember } = ClusterMethods;
@@ -13,11 +14,11 @@ const { Role } = mprpc.cluster.v1.Member;
 
 /** Implements etcd's `Cluster` service. The leader authorizes and audits the changes. */
 export class ClusterService extends Cluster {
-  readonly #backend: Store;
+  readonly #backend: Backend;
   readonly #getClientUrl: (address: string) => string;
 
   /** @param getClientUrl maps a node's peer address to the URL of its etcd port. */
-  constructor(backend: Store, getClientUrl: (address: string) => string) {
+  constructor(backend: Backend, getClientUrl: (address: string) => string) {
     super();
     this.#backend = backend;
     this.#getClientUrl = getClientUrl;
@@ -48,7 +49,7 @@ export class ClusterService extends Cluster {
     const request = { addresses: peerURLs.map(parsePeerUrl), stays_learner: isLearner };
     const { id, members } = await this.#backend.callLeader(AddMember, request, controller);
     const response = this.#toResponse(members!);
-    return { ...response, member: response.members.find(({ ID }) => ID === memberIdOf(id!))! };
+    return { ...response, member: response.members.find(({ ID }) => ID === toMemberId(id))! };
   }
 
   override async MemberRemove({ ID }: pb.MemberRemoveRequest, controller: MprpcController) {
@@ -68,7 +69,7 @@ export class ClusterService extends Cluster {
   /** The leader accepts the removal of a former member, so that it can be retried. etcd reports an error. */
   async #findNode(memberId: bigint, controller: MprpcController): Promise<number> {
     const { members } = await this.#backend.callLeader(ListMembers, {}, controller);
-    const found = members!.find(({ id }) => memberIdOf(id!) === memberId);
+    const found = members.find(({ id }) => toMemberId(id!) === memberId);
     if (found === undefined) throw etcdError("memberNotFound");
     return found.id!;
   }
@@ -77,7 +78,7 @@ export class ClusterService extends Cluster {
     const described = members!.map(({ id, role, addresses, reachable }): pb.Member.$Properties => {
       const isLearner = role === Role.LEARNER;
       const peerURLs = addresses!.map((address) => `http://${address}`);
-      const member = { ID: memberIdOf(id!), peerURLs, isLearner };
+      const member = { ID: toMemberId(id!), peerURLs, isLearner };
       // As in etcd, omit the client URLs of a member that has not started, so that clients don't connect to it.
       if (isLearner && reachable !== true) return member;
       return { ...member, name: `node${id}`, clientURLs: addresses!.map(this.#getClientUrl) };

@@ -10,76 +10,62 @@ import { WaitQueue, type QueueEntries } from "../../proto/waitQueue.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { withMethods, type ServiceDescriptor } from "../../rpc/api/service.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { errorOfInnerClient } from "./errors.js";
+import type { Backend } from "./backend.js";
+import { toKeyValue, toLeaseId, toNumber } from "./convert.js";
+import { toInnerClientError } from "./errors.js";
 import type { v3electionpb } from "./gen/messages.js";
 import { Election, ElectionDescriptor, ElectionMethods } from "./gen/services.js";
-import { leaseIdOf } from "./leaseIds.js";
 import { acquire, hasRevision, openStore } from "./queue.js";
-import { keyValueOf } from "./keyValue.js";
-import { numberOf } from "./ranges.js";
-import type { Store } from "./store.js";
 
 const descriptor = withMethods(ElectionDescriptor, [{ ...ElectionMethods.Campaign, waits: true }]);
 
 /** Implements etcd's `Election` service, compatible with `etcdctl elect`. */
 export class ElectionService extends Election {
-  readonly #store: Store;
+  readonly #backend: Backend;
 
-  constructor(store: Store) {
+  constructor(backend: Backend) {
     super();
-    this.#store = store;
+    this.#backend = backend;
   }
 
   override get descriptor(): ServiceDescriptor {
     return descriptor;
   }
 
-  override async Campaign(
-    request: v3electionpb.CampaignRequest,
-    controller: MprpcController,
-  ): Promise<v3electionpb.CampaignResponse.$Properties> {
-    const won = await acquire(this.#store, request, controller);
+  override async Campaign(request: v3electionpb.CampaignRequest, controller: MprpcController) {
+    const won = await acquire(this.#backend, request, controller);
     // The candidate's key may have been deleted during the wait. etcd omits this check, so two of its clients can both
     // consider themselves the leader.
     if (won === undefined) throw new RpcError(RpcStatus.UNKNOWN, "election: not leader");
     const leader = { name: request.name, key: won.key, rev: BigInt(won.token), lease: won.lease };
-    return { header: this.#store.header(won.joinedAt), leader };
+    return { header: this.#backend.header(won.joinedAt), leader };
   }
 
   override async Proclaim(
     { leader, value }: v3electionpb.ProclaimRequest,
     controller: MprpcController,
-  ): Promise<v3electionpb.ProclaimResponse.$Properties> {
-    const put = { kind: OperationKind.put, value, lease: leaseIdOf(leader?.lease ?? 0n) };
+  ) {
+    const put = { kind: OperationKind.put, value, lease: toLeaseId(leader?.lease ?? 0n) };
     const { outcome, revision } = await this.#writeLeaderKey(leader, put, controller);
     if (outcome !== Outcome.ok) throw new RpcError(RpcStatus.UNKNOWN, "election: not leader");
-    return { header: this.#store.header(revision) };
+    return { header: this.#backend.header(revision) };
   }
 
-  override async Leader(
-    { name }: v3electionpb.LeaderRequest,
-    controller: MprpcController,
-  ): Promise<v3electionpb.LeaderResponse.$Properties> {
-    const first = await new WaitQueue(name).readFirst(openStore(this.#store, controller));
+  override async Leader({ name }: v3electionpb.LeaderRequest, controller: MprpcController) {
+    const first = await new WaitQueue(name).readFirst(openStore(this.#backend, controller));
     if (first.entries.length === 0) throw new RpcError(RpcStatus.UNKNOWN, "election: no leader");
     return this.#toResponse(first);
   }
 
   /** Streams every leader change and every proclaimed value. */
-  override async *Observe(
-    { name }: v3electionpb.LeaderRequest,
-    controller: MprpcController,
-  ): AsyncGenerator<v3electionpb.LeaderResponse.$Properties, void, undefined> {
-    for await (const first of new WaitQueue(name).observe(openStore(this.#store, controller)))
+  override async *Observe({ name }: v3electionpb.LeaderRequest, controller: MprpcController) {
+    for await (const first of new WaitQueue(name).observe(openStore(this.#backend, controller)))
       if (first.entries.length > 0) yield this.#toResponse(first);
   }
 
-  override async Resign(
-    { leader }: v3electionpb.ResignRequest,
-    controller: MprpcController,
-  ): Promise<v3electionpb.ResignResponse.$Properties> {
+  override async Resign({ leader }: v3electionpb.ResignRequest, controller: MprpcController) {
     const reply = await this.#writeLeaderKey(leader, { kind: OperationKind.delete }, controller);
-    return { header: this.#store.header(reply.revision) };
+    return { header: this.#backend.header(reply.revision) };
   }
 
   /** Applies `operation` to the leader's key, if it still has its original create revision. */
@@ -90,14 +76,14 @@ export class ElectionService extends Election {
   ): Promise<KvReply> {
     if (!leader) throw new RpcError(RpcStatus.UNKNOWN, '"leader" field must be provided');
     const { key, rev } = leader as v3electionpb.LeaderKey;
-    const compares = [hasRevision(key, Target.createRevision, numberOf(rev))];
+    const compares = [hasRevision(key, Target.createRevision, toNumber(rev))];
     const txn = { compares, operations: [{ ...operation, key }] };
-    return this.#store.write(txn, controller).catch((error: unknown) => {
-      throw errorOfInnerClient(error);
+    return this.#backend.write(txn, controller).catch((error: unknown) => {
+      throw toInnerClientError(error);
     });
   }
 
   #toResponse({ revision, entries }: QueueEntries): v3electionpb.LeaderResponse.$Properties {
-    return { header: this.#store.header(revision), kv: keyValueOf(entries[0]!) };
+    return { header: this.#backend.header(revision), kv: toKeyValue(entries[0]!) };
   }
 }

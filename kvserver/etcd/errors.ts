@@ -155,7 +155,7 @@ export function unsupported(text: string): RpcError {
  * etcd implements locks and elections with an embedded client, which forwards an error's message but drops its status.
  * This does the same, but keeps the statuses that clients need for retry decisions.
  */
-export function errorOfInnerClient(error: unknown): unknown {
+export function toInnerClientError(error: unknown): unknown {
   if (!(error instanceof RpcError) || passedOn.has(error.status)) return error;
   return new RpcError(RpcStatus.UNKNOWN, error.message, { cause: error });
 }
@@ -166,13 +166,8 @@ const passedOn = new Set<RpcStatus>([RpcStatus.UNAVAILABLE, RpcStatus.CANCELLED]
  * Formats a watch's cancel reason the way grpc-go prints errors. Clients match on this text to detect an invalid token,
  * then reauthenticate and retry the watch.
  */
-export function cancelReasonOf({ status, message }: RpcError): string {
+export function toCancelReason({ status, message }: RpcError): string {
   const words = statusName(status).split("_");
   const code = words.map((word) => `${word[0]}${word.slice(1).toLowerCase()}`).join("");
   return `rpc error: code = ${code} desc = ${message}`;
-}
-
-/** Creates the etcd error for a request that the store rejected as unauthorized or invalid. */
-export function rejectionError(status: RpcStatus, text: string): RpcError {
-  return toEtcdError(StoreError.from({ status, text }));
 }

@@ -6,7 +6,7 @@ import type { Logger } from "../../lib/logger.js";
 import type { Raft } from "../../raft/raft.js";
 import { createCallErrorLogger } from "../../raft/transport/throttledLog.js";
 import { GrpcServer } from "../../rpc/grpc/index.js";
-import { type RpcOptions } from "../../rpc/options.js";
+import type { RpcOptions } from "../../rpc/options.js";
 import { traceService } from "../../rpc/tracing.js";
 import { RpcProvider, type ProviderLoad } from "../../rpc/rpcProvider.js";
 import type { KvServer } from "../kvServer.js";
@@ -17,11 +17,11 @@ import { AuthService } from "./authService.js";
 import { ClusterService } from "./clusterService.js";
 import { ElectionService } from "./electionService.js";
 import { KvService } from "./kvService.js";
-import { LeaderCheck } from "./leaderCheck.js";
+import { withLeaderCheck } from "./leaderCheck.js";
 import { LeaseService } from "./leaseService.js";
 import { LockService } from "./lockService.js";
 import { MaintenanceService } from "./maintenanceService.js";
-import { Store } from "./store.js";
+import { Backend } from "./backend.js";
 import { Tokens } from "./tokens.js";
 import { WatchService } from "./watchService.js";
 
@@ -39,7 +39,7 @@ export interface EtcdPortConfig {
   readonly nodePort: number;
 }
 
-/** Serves the etcd API on a separate port, as an adapter over the key-value store. */
+/** Serves the etcd API on a separate port, as a front end that translates onto `Store`. */
 export class EtcdPort {
   readonly #config: EtcdPortConfig;
   readonly #provider: RpcProvider;
@@ -47,11 +47,9 @@ export class EtcdPort {
 
   private constructor(config: EtcdPortConfig) {
     this.#config = config;
-    const { raft, kvServer, getSecret } = config;
+    const { raft, kvServer, getSecret, rpc, security, log } = config;
     const tokens = new Tokens(getSecret);
-    const clientUrlOf = (address: string): string => this.#clientUrlOf(address);
-    const { rpc, security, log } = config;
-    const store = new Store(raft, kvServer);
+    const backend = new Backend(raft, kvServer);
     const tls = security.serverTls;
     const provider = new RpcProvider({
       ...rpc,
@@ -63,17 +61,17 @@ export class EtcdPort {
       onError: createCallErrorLogger(log, "etcd API call failed"),
     });
     const services = [
-      new KvService(store),
-      new WatchService(store),
-      new LeaseService(store),
-      new ClusterService(store, clientUrlOf),
-      new MaintenanceService(store),
-      new AuthService(store, tokens),
-      new LockService(store),
-      new ElectionService(store),
+      new KvService(backend),
+      new WatchService(backend),
+      new LeaseService(backend),
+      new ClusterService(backend, (address) => this.#getMemberUrl(address)),
+      new MaintenanceService(backend),
+      new AuthService(backend, tokens),
+      new LockService(backend),
+      new ElectionService(backend),
     ];
     for (const service of services)
-      provider.notifyService(traceService(new LeaderCheck(service, raft)));
+      provider.notifyService(traceService(withLeaderCheck(service, raft)));
     this.#provider = provider;
     this.#server = new GrpcServer(provider);
   }
@@ -92,7 +90,7 @@ export class EtcdPort {
     const { host, port } = await resolveEtcdAddress(options, nodePort, security);
     const etcdPort = new EtcdPort(config);
     await etcdPort.#server.listen(host, port);
-    const url = etcdPort.#clientUrl(host, port);
+    const url = etcdPort.#formatUrl(host, port);
     log.info({ node: raft.id, url }, "serving etcd API");
     return etcdPort;
   }
@@ -102,12 +100,12 @@ export class EtcdPort {
   }
 
   /** Derives a member's client URL, assuming that all nodes use the same `etcdPort` setting. */
-  #clientUrlOf(address: string): string {
+  #getMemberUrl(address: string): string {
     const { host, port } = parseAddress(address)!;
-    return this.#clientUrl(host, etcdPortOf(this.#config.options, port));
+    return this.#formatUrl(host, getEtcdPort(this.#config.options, port));
   }
 
-  #clientUrl(host: string, port: number): string {
+  #formatUrl(host: string, port: number): string {
     const scheme = this.#config.security.serverTls === undefined ? "http" : "https";
     return `${scheme}://${formatAddress(host, port)}`;
   }
@@ -128,11 +126,11 @@ export async function resolveEtcdAddress(
     const problem = "anyone on that network could read and modify the data";
     throw new ConfigError("etcdHost", 0, `${problem}; configure a certificate for the node`);
   }
-  return { host, port: etcdPortOf(options, nodePort) };
+  return { host, port: getEtcdPort(options, nodePort) };
 }
 
 /** Returns the etcd API port of a node whose main port is `port`. */
-function etcdPortOf(options: Partial<NodeOptions>, port: number): number {
+function getEtcdPort(options: Partial<NodeOptions>, port: number): number {
   const { etcdPort } = { ...nodeDefaults, ...options };
   return etcdPort < 0 ? port + 2000 : etcdPort;
 }

@@ -5,14 +5,14 @@ import type { MethodDescriptor, RpcService } from "../../rpc/api/service.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { ResultOptions, StoreCallback, StoreReply } from "../store.js";
+import type { Backend } from "./backend.js";
+import { toNumber } from "./convert.js";
 import { etcdError, findError } from "./errors.js";
 import type { etcdserverpb } from "./gen/messages.js";
 import { KVDescriptor } from "./gen/services.js";
-import { numberOf } from "./ranges.js";
 import { toDelete, toPut, toRead, toTxn } from "./requests.js";
 import { keyValueFormat, withEncodedResponses, writeResult, writeTxnResult } from "./responses.js";
 import type { Response } from "./responses.js";
-import type { Store } from "./store.js";
 
 type Done = (response: Response | null) => void;
 
@@ -22,10 +22,13 @@ const serializable: ResultOptions = { format: keyValueFormat, stale: true };
 /** Implements etcd's `KV` service. Each request is one call to the store, and allocates no promise. */
 export class KvService implements RpcService {
   readonly descriptor = withEncodedResponses(KVDescriptor);
-  readonly #backend: Store;
+  readonly #backend: Backend;
+  /** A client that sets a limit expects pages, so its range is truncated instead of failing at `maxResultBytes`. */
+  readonly #paginated: ResultOptions;
 
-  constructor(backend: Store) {
+  constructor(backend: Backend) {
     this.#backend = backend;
+    this.#paginated = { ...linearizable, maxPageBytes: backend.kvServer.options.maxResultBytes };
   }
 
   callMethod(
@@ -58,7 +61,12 @@ export class KvService implements RpcService {
     // The header has the latest revision even if an older one is read, so only the read itself names that.
     const read = { reads: [toRead(request)], revision: 0, stale, anyNode: true, maxAgeMs: 0 };
     const respond = this.#respond(OperationKind.read, controller, done);
-    this.#backend.store.range(read, controller, linearizable, respond);
+    this.#backend.store.range(
+      read,
+      controller,
+      request.limit > 0n ? this.#paginated : linearizable,
+      respond,
+    );
   }
 
   #write(operation: KvOperation, controller: MprpcController, done: Done): void {
@@ -74,7 +82,7 @@ export class KvService implements RpcService {
   }
 
   #compact(request: etcdserverpb.CompactionRequest, controller: MprpcController, done: Done): void {
-    const number = numberOf(request.revision);
+    const number = toNumber(request.revision);
     if (number > 0)
       return this.#write({ ...createOperation(OperationKind.compact), number }, controller, done);
     // etcd accepts a revision of 0 or less until the first compaction.

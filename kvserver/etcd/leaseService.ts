@@ -1,18 +1,16 @@
 import { setImmediate as nextTick } from "node:timers/promises";
-import { OperationKind, type KvOperation } from "../../proto/keyValue.js";
-import type { Init } from "../../proto/keyValueCodecs.js";
+import { OperationKind } from "../../proto/keyValue.js";
 import { replicated } from "../../proto/limits.js";
 import { tag } from "../../rpc/api/handCodec.js";
 import type { ServiceDescriptor } from "../../rpc/api/service.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { EntryFormat, LeaseQuery, LeaseReply, StoreReply } from "../store.js";
+import type { Backend } from "./backend.js";
+import { createLeaseNumber, leaseIdBytes, toLeaseId, toLeaseNumber, toNumber } from "./convert.js";
 import { callStore, etcdError } from "./errors.js";
 import type { etcdserverpb as pb } from "./gen/messages.js";
 import { Lease, LeaseDescriptor } from "./gen/services.js";
-import { leaseIdBytes, leaseIdOf, leaseNumberOf, newLeaseNumber } from "./leaseIds.js";
-import { numberOf } from "./ranges.js";
-import { keyValueFormat, withEncodedResponses, type Response } from "./responses.js";
-import type { Store } from "./store.js";
+import { withEncodedResponses, type Response } from "./responses.js";
 
 /** etcd's default TTL limits. */
 const minTtlSeconds = 2;
@@ -26,14 +24,14 @@ const keyFormat: EntryFormat = ({ key }, writer) => void writer.uint32(tag.bytes
 /** Writes `LeaseLeasesResponse.leases`. Omits leases whose IDs etcd cannot represent. */
 const leaseFormat: EntryFormat = ({ lease }, writer) => {
   if (lease.length !== leaseIdBytes) return;
-  writer.uint32(tag.bytes2).fork().uint32(tag.varint1).bigInt64(leaseNumberOf(lease)).ldelim();
+  writer.uint32(tag.bytes2).fork().uint32(tag.varint1).bigInt64(toLeaseNumber(lease)).ldelim();
 };
 
 /** Implements etcd's `Lease` service. */
 export class LeaseService extends Lease {
-  readonly #backend: Store;
+  readonly #backend: Backend;
 
-  constructor(backend: Store) {
+  constructor(backend: Backend) {
     super();
     this.#backend = backend;
   }
@@ -44,16 +42,18 @@ export class LeaseService extends Lease {
 
   override async LeaseGrant({ ID, TTL }: pb.LeaseGrantRequest, controller: MprpcController) {
     if (TTL > maxTtlSeconds) throw etcdError("ttlTooLarge");
-    const seconds = Math.max(minTtlSeconds, numberOf(TTL));
-    const id = ID === 0n ? newLeaseNumber() : ID;
-    const grant = { kind: OperationKind.grant, lease: leaseIdOf(id), ttlMs: seconds * 1000 };
-    return { header: await this.#write(grant, controller), ID: id, TTL: BigInt(seconds) };
+    const seconds = Math.max(minTtlSeconds, toNumber(TTL));
+    const id = ID === 0n ? createLeaseNumber() : ID;
+    const grant = { kind: OperationKind.grant, lease: toLeaseId(id), ttlMs: seconds * 1000 };
+    const { revision } = await this.#backend.write({ operations: [grant] }, controller);
+    return { header: this.#backend.header(revision), ID: id, TTL: BigInt(seconds) };
   }
 
   override async LeaseRevoke({ ID }: pb.LeaseRevokeRequest, controller: MprpcController) {
     if (ID === 0n) throw etcdError("leaseNotFound");
-    const revoke = { kind: OperationKind.revoke, lease: leaseIdOf(ID), mustExist: true };
-    return { header: await this.#write(revoke, controller) };
+    const revoke = { kind: OperationKind.revoke, lease: toLeaseId(ID), mustExist: true };
+    const { revision } = await this.#backend.write({ operations: [revoke] }, controller);
+    return { header: this.#backend.header(revision) };
   }
 
   /** A client renews all its leases over one stream, so the requests that are waiting share a log entry. */
@@ -75,7 +75,7 @@ export class LeaseService extends Lease {
   ) {
     const leftMs = (await this.#keepAlive([ID], true, controller)).get(ID) ?? 0;
     if (leftMs === 0) return { header: this.#backend.header(), ID, TTL: -1n };
-    const reply = await this.#read({ id: leaseIdOf(ID), withKeys: keys }, keyFormat, controller);
+    const reply = await this.#read({ id: toLeaseId(ID), withKeys: keys }, keyFormat, controller);
     if (reply.ttlMs === 0) return { header: this.#backend.header(), ID, TTL: -1n };
     return this.#toResponse(reply, (writer) => {
       writer
@@ -98,22 +98,10 @@ export class LeaseService extends Lease {
     );
   }
 
-  async #write(operation: Init<KvOperation>, controller: MprpcController) {
-    const { revision } = await callStore<StoreReply>(controller, (done) =>
-      this.#backend.store.txn(
-        { operations: [operation] },
-        controller,
-        { format: keyValueFormat },
-        done,
-      ),
-    );
-    return this.#backend.header(revision);
-  }
-
   /** Returns each lease's lifetime in ms, which is 0 or missing if it does not exist. */
   async #keepAlive(all: readonly bigint[], queryOnly: boolean, controller: MprpcController) {
     const ids = all.filter((id) => id !== 0n);
-    const request = { leases: ids.map(leaseIdOf), queryOnly };
+    const request = { leases: ids.map(toLeaseId), queryOnly };
     const ttlMs = await callStore<readonly number[]>(controller, (done) =>
       this.#backend.store.keepAlive(request, controller, {}, done),
     );

@@ -5,11 +5,11 @@ import { endOfKeys, keyAfter } from "../../proto/keyValue.js";
 import { createRead } from "../../proto/keyValueParts.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { StoreError, type EntryFormat, type StoreReply } from "../store.js";
+import type { Backend } from "./backend.js";
+import { toMemberId, toNumber } from "./convert.js";
 import { callStore, etcdError, toEtcdError, unsupported } from "./errors.js";
 import { etcdserverpb } from "./gen/messages.js";
 import { Maintenance } from "./gen/services.js";
-import { numberOf } from "./ranges.js";
-import { memberIdOf, type Store } from "./store.js";
 
 const { AlarmType, AlarmRequest } = etcdserverpb;
 const { AlarmAction } = AlarmRequest;
@@ -23,9 +23,9 @@ const pollMs = 5;
 
 /** Implements etcd's `Maintenance` service. */
 export class MaintenanceService extends Maintenance {
-  readonly #backend: Store;
+  readonly #backend: Backend;
 
-  constructor(backend: Store) {
+  constructor(backend: Backend) {
     super();
     this.#backend = backend;
   }
@@ -53,7 +53,7 @@ export class MaintenanceService extends Maintenance {
   override Alarm({ action, memberID }: etcdserverpb.AlarmRequest) {
     const { machine, dataLimit } = this.#backend.kvServer;
     if (action === AlarmAction.ACTIVATE) throw unsupported("activating an alarm manually");
-    const own = memberIdOf(this.#backend.raft.id);
+    const own = toMemberId(this.#backend.raft.id);
     const isFull = machine.dataBytes >= dataLimit.maxBytes && (memberID === 0n || memberID === own);
     const alarms = isFull ? [{ memberID: own, alarm: AlarmType.NOSPACE }] : [];
     return { alarms };
@@ -74,7 +74,7 @@ export class MaintenanceService extends Maintenance {
     controller: MprpcController,
   ) {
     await this.#requireAdmin("HashKV", controller);
-    let revision = Math.max(0, numberOf(requested));
+    let revision = Math.max(0, toNumber(requested));
     let [hash, lastKey] = [hashOfNothing, noBytes];
     // The store may restart a read, so the format only emits each entry's checksum.
     const format: EntryFormat = ({ key, value, modRevision }, writer) => {

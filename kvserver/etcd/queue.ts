@@ -7,9 +7,9 @@ import { WaitQueue, type QueueStore, type Waiter } from "../../proto/waitQueue.j
 import { MprpcController } from "../../rpc/mprpcController.js";
 import type { StoreReply } from "../store.js";
 import { nativeWatchOptions, readEvents } from "../watch/events.js";
-import { errorOfInnerClient, findError } from "./errors.js";
-import { leaseIdOf, newLeaseNumber } from "./leaseIds.js";
-import type { Store } from "./store.js";
+import type { Backend } from "./backend.js";
+import { createLeaseNumber, toLeaseId } from "./convert.js";
+import { toInnerClientError, findError } from "./errors.js";
 
 /** TTL of the lease that is granted when the client supplies none. */
 const defaultTtlMs = 60_000;
@@ -33,13 +33,13 @@ export interface Acquired extends Waiter {
  *   not at all if it was canceled before its join completed.
  */
 export async function acquire(
-  backend: Store,
+  backend: Backend,
   request: { readonly name: Uint8Array; readonly lease: bigint; readonly value?: Uint8Array },
   controller: MprpcController,
 ): Promise<Acquired | undefined> {
   const queue = new WaitQueue(request.name);
-  const lease = request.lease === 0n ? newLeaseNumber() : request.lease;
-  const id = leaseIdOf(lease);
+  const lease = request.lease === 0n ? createLeaseNumber() : request.lease;
+  const id = toLeaseId(lease);
   const operations = queue.join(id, request.value ?? noBytes);
   if (request.lease === 0n)
     operations.unshift({ kind: OperationKind.grant, lease: id, ttlMs: defaultTtlMs });
@@ -47,7 +47,7 @@ export async function acquire(
   const detached = new MprpcController();
   detached.origin = controller.origin;
   const reply = await backend.write({ operations }, detached).catch((error: unknown) => {
-    throw errorOfInnerClient(error);
+    throw toInnerClientError(error);
   });
   const { revision: joinedAt, results } = reply;
   const [found] = results.at(-2)!.entries;
@@ -78,7 +78,7 @@ export function hasRevision(key: Uint8Array, target: Target, revision: number): 
 }
 
 /** Returns a store whose calls have the identity and the cancellation of `controller`. */
-export function openStore(backend: Store, controller: MprpcController): QueueStore {
+export function openStore(backend: Backend, controller: MprpcController): QueueStore {
   return {
     async read(read, revision) {
       const reads = [{ ...createRead(noBytes), ...read }];

@@ -13,10 +13,9 @@ import {
 import { replicated } from "../../proto/limits.js";
 import { createOperation } from "../../proto/writeRequestCodec.js";
 import { kvDefaults } from "../options.js";
+import { toLeaseId, toNumber, toRange } from "./convert.js";
 import { etcdError } from "./errors.js";
 import { etcdserverpb } from "./gen/messages.js";
-import { leaseIdOf } from "./leaseIds.js";
-import { numberOf, rangeOf } from "./ranges.js";
 
 const { SortOrder, SortTarget } = etcdserverpb.RangeRequest;
 const { CompareResult, CompareTarget } = etcdserverpb.Compare;
@@ -40,23 +39,23 @@ const relations: Readonly<Record<number, Relation>> = {
 };
 
 export function toRead(request: etcdserverpb.RangeRequest): RangeRead {
-  const { key, end } = rangeOf(requireKey(request.key), request.range_end);
+  const { key, end } = toRange(requireKey(request.key), request.range_end);
   const sortBy = sortOrders[request.sort_target];
   if (sortBy === undefined || !(request.sort_order in SortOrder)) throw etcdError("invalidSort");
   return {
     key,
     end,
-    limit: Math.max(0, numberOf(request.limit)),
+    limit: Math.max(0, toNumber(request.limit)),
     reverse: request.sort_order === SortOrder.DESCEND,
     keysOnly: request.keys_only,
     countOnly: request.count_only,
     withCount: true,
-    revision: Math.max(0, numberOf(request.revision)),
+    revision: Math.max(0, toNumber(request.revision)),
     sortBy,
-    minModRevision: numberOf(request.min_mod_revision),
-    maxModRevision: numberOf(request.max_mod_revision),
-    minCreateRevision: numberOf(request.min_create_revision),
-    maxCreateRevision: numberOf(request.max_create_revision),
+    minModRevision: toNumber(request.min_mod_revision),
+    maxModRevision: toNumber(request.max_mod_revision),
+    minCreateRevision: toNumber(request.min_create_revision),
+    maxCreateRevision: toNumber(request.max_create_revision),
   };
 }
 
@@ -69,7 +68,7 @@ export function toPut(request: etcdserverpb.PutRequest): KvOperation {
   if (ignore_value && value.length > 0) throw etcdError("valueProvided");
   if (ignore_lease && lease !== 0n) throw etcdError("leaseProvided");
   put.value = value;
-  put.lease = leaseIdOf(lease);
+  put.lease = toLeaseId(lease);
   put.previous = request.prev_kv;
   put.keepValue = ignore_value;
   put.keepLease = ignore_lease;
@@ -78,14 +77,14 @@ export function toPut(request: etcdserverpb.PutRequest): KvOperation {
 }
 
 export function toDelete(request: etcdserverpb.DeleteRangeRequest): KvOperation {
-  const range = rangeOf(requireKey(request.key), request.range_end);
+  const range = toRange(requireKey(request.key), request.range_end);
   return { ...createOperation(OperationKind.delete), ...range, previous: request.prev_kv };
 }
 
-/** `stale` is true if all ranges in the transaction are serializable. */
+/** `stale` is true if the transaction has operations, and all of them are serializable ranges. */
 export function toTxn(request: etcdserverpb.TxnRequest): { txn: Txn; stale: boolean } {
   const putKeys = new Set<string>();
-  let [items, stale] = [0, true];
+  let items = 0;
 
   function translate({ compare, success, failure }: typeof request, maxCount: number): Txn {
     const count = Math.max(compare.length, success.length, failure.length);
@@ -107,13 +106,10 @@ export function toTxn(request: etcdserverpb.TxnRequest): { txn: Txn; stale: bool
     if (op.request_delete_range)
       return toDelete(op.request_delete_range as etcdserverpb.DeleteRangeRequest);
     if (op.request_range) {
-      stale &&= op.request_range.serializable === true;
       const read = toRead(op.request_range as etcdserverpb.RangeRequest);
       return { ...createOperation(OperationKind.read), read };
     }
     if (!op.request_txn) throw etcdError("keyNotFound");
-    // etcd never treats a nested transaction as serializable.
-    stale = false;
     const txn = translate(op.request_txn as typeof request, maxCount);
     return { ...createOperation(OperationKind.txn), txn };
   }
@@ -122,15 +118,16 @@ export function toTxn(request: etcdserverpb.TxnRequest): { txn: Txn; stale: bool
   const sortedKeys = [...putKeys].sort();
   checkOverlaps(txn.operations, sortedKeys);
   checkOverlaps(txn.otherwise, sortedKeys);
-  return { txn, stale };
+  const all = [...request.success, ...request.failure];
+  return { txn, stale: all.length > 0 && all.every((op) => op.request_range?.serializable) };
 }
 
 function toCompare(compare: etcdserverpb.Compare): Compare {
-  const { key, end } = rangeOf(requireKey(compare.key), compare.range_end);
+  const { key, end } = toRange(requireKey(compare.key), compare.range_end);
   // The store rejects an unknown relation or target.
-  const relation = relations[compare.result] ?? (compare.result as Relation);
+  const relation = relations[compare.result] ?? compare.result;
   const create = (target: Target, number?: bigint | null, value = noBytes): Compare => {
-    return { key, end, target, relation, number: numberOf(number ?? 0n), value };
+    return { key, end, target, relation, number: toNumber(number ?? 0n), value };
   };
   switch (compare.target) {
     case CompareTarget.VERSION:
@@ -142,7 +139,7 @@ function toCompare(compare: etcdserverpb.Compare): Compare {
     case CompareTarget.VALUE:
       return create(Target.value, 0n, compare.value ?? noBytes);
     case CompareTarget.LEASE:
-      return create(Target.lease, 0n, leaseIdOf(compare.lease ?? 0n));
+      return create(Target.lease, 0n, toLeaseId(compare.lease ?? 0n));
     default:
       return create(compare.target);
   }

@@ -6,7 +6,7 @@ import { tag } from "../../rpc/api/handCodec.js";
 import { withMethods, type ServiceDescriptor } from "../../rpc/api/service.js";
 import type { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import type { EncodedResult, EntryFormat } from "../store.js";
-import { leaseNumberOf } from "./leaseIds.js";
+import { toLeaseNumber } from "./convert.js";
 
 /** A response that encodes itself. */
 export type Response = (writer: ByteWriter) => void;
@@ -32,7 +32,7 @@ export function writeKeyValue(writer: ByteWriter, field: number, entry: KvEntry)
   writer.field(tag.bytes1, key.length).raw(key);
   writer.field(tag.varint2, createRevision).field(tag.varint3, modRevision);
   writer.field(tag.varint4, version).field(tag.bytes5, value.length).borrowRaw(value);
-  if (lease.length > 0) writer.uint32(tag.varint6).bigInt64(leaseNumberOf(lease));
+  if (lease.length > 0) writer.uint32(tag.varint6).bigInt64(toLeaseNumber(lease));
   writer.ldelim();
 }
 

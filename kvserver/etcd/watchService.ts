@@ -3,20 +3,20 @@ import type { MethodDescriptor, ServiceDescriptor, StreamSource } from "../../rp
 import { RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { rejectCall } from "../../rpc/server/rejectCall.js";
+import type { Backend } from "./backend.js";
 import type { etcdserverpb } from "./gen/messages.js";
 import { WatchDescriptor, WatchMethods } from "./gen/services.js";
-import type { Store } from "./store.js";
 import { createWatchResponseCodec } from "./watchResponse.js";
 import { WatchStream } from "./watchStream.js";
 
 /** Implements etcd's `Watch` service, which multiplexes watches over one stream. */
 export class WatchService implements RpcService {
   readonly descriptor: ServiceDescriptor;
-  readonly #store: Store;
+  readonly #backend: Backend;
 
-  constructor(store: Store) {
-    this.#store = store;
-    const response = createWatchResponseCodec(store);
+  constructor(backend: Backend) {
+    this.#backend = backend;
+    const response = createWatchResponseCodec(backend);
     this.descriptor = withMethods(WatchDescriptor, [{ ...WatchMethods.Watch, response }]);
   }
 
@@ -35,7 +35,7 @@ export class WatchService implements RpcService {
     requests: unknown,
   ): StreamSource {
     return new WatchStream(
-      this.#store,
+      this.#backend,
       controller,
       requests as AsyncIterable<etcdserverpb.WatchRequest>,
     );

@@ -4,13 +4,14 @@ import { endOfKeys, Outcome } from "../../proto/keyValue.js";
 import type { StreamOutput, StreamSource } from "../../rpc/api/service.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
+import { StoreError } from "../store.js";
 import type { EncodedReply } from "../watch/events.js";
 import { noLeaderText } from "../watch/watchHub.js";
-import { cancelReasonOf, etcdError, rejectionError } from "./errors.js";
+import type { Backend } from "./backend.js";
+import { toNumber, toRange } from "./convert.js";
+import { toCancelReason, etcdError, toEtcdError } from "./errors.js";
 import { etcdserverpb } from "./gen/messages.js";
 import { requiresLeader } from "./leaderCheck.js";
-import { numberOf, rangeOf } from "./ranges.js";
-import type { Store } from "./store.js";
 import { etcdEventFormat, type WatchResponse } from "./watchResponse.js";
 
 const { NOPUT, NODELETE } = etcdserverpb.WatchCreateRequest.FilterType;
@@ -19,11 +20,11 @@ const noWatch = -1n;
 /** Backpressure: requests are not read while more than this many control responses are queued. */
 const maxQueuedResponses = 100;
 
-export type WatchStore = Pick<Store, "header" | "watch" | "requestWatchProgress">;
+export type WatchBackend = Pick<Backend, "header" | "watch" | "requestWatchProgress">;
 
 /** One etcd Watch stream, which multiplexes store watches. */
 export class WatchStream implements StreamSource {
-  readonly #store: WatchStore;
+  readonly #backend: WatchBackend;
   readonly #controller: MprpcController;
   readonly #requests: AsyncIterable<etcdserverpb.WatchRequest>;
   readonly #watches = new Map<bigint, StreamSource>();
@@ -42,11 +43,11 @@ export class WatchStream implements StreamSource {
   #hasEnded = false;
 
   constructor(
-    store: WatchStore,
+    backend: WatchBackend,
     controller: MprpcController,
     requests: AsyncIterable<etcdserverpb.WatchRequest>,
   ) {
-    this.#store = store;
+    this.#backend = backend;
     this.#controller = controller;
     this.#requests = requests;
   }
@@ -89,7 +90,7 @@ export class WatchStream implements StreamSource {
       if (create_request) this.#create(create_request as etcdserverpb.WatchCreateRequest);
       else if (cancel_request) this.#cancel(cancel_request.watch_id ?? 0n);
       else if (progress_request)
-        this.#store.requestWatchProgress(this.#allWatches, (revision) =>
+        this.#backend.requestWatchProgress(this.#allWatches, (revision) =>
           this.#respond({ watch_id: noWatch }, revision),
         );
       while (this.#isBusy) await new Promise<void>((resolve) => (this.#resumeReading = resolve));
@@ -104,7 +105,7 @@ export class WatchStream implements StreamSource {
   #create(request: etcdserverpb.WatchCreateRequest): void {
     // Copy the bounds, so that the watch does not retain the receive buffer.
     const key = Uint8Array.from(request.key.length === 0 ? [0] : request.key);
-    const range = rangeOf(key, Uint8Array.from(request.range_end));
+    const range = toRange(key, Uint8Array.from(request.range_end));
     if (equalBytes(range.key, range.end) && !equalBytes(range.end, endOfKeys))
       return this.#reject("mvcc: watcher range is empty");
     if (request.watch_id !== 0n && this.#watches.has(request.watch_id))
@@ -113,11 +114,11 @@ export class WatchStream implements StreamSource {
     controller.origin = this.#controller.origin;
     controller.metadata = this.#controller.metadata;
     // Revision 1 is the empty store.
-    const from = request.start_revision === 1n ? 2 : numberOf(request.start_revision);
+    const from = request.start_revision === 1n ? 2 : toNumber(request.start_revision);
     const translated = { ranges: [range], from, previous: request.prev_kv, history: noBytes };
     let watch: StreamSource;
     try {
-      watch = this.#store.watch(translated, controller, {
+      watch = this.#backend.watch(translated, controller, {
         format: etcdEventFormat,
         omitsPuts: request.filters.includes(NOPUT),
         omitsDeletes: request.filters.includes(NODELETE),
@@ -129,7 +130,7 @@ export class WatchStream implements StreamSource {
     } catch (error) {
       // UNAVAILABLE fails the whole stream, so that the client fails over.
       if (!(error instanceof RpcError) || error.status === RpcStatus.UNAVAILABLE) throw error;
-      return this.#reject(cancelReasonOf(error));
+      return this.#reject(toCancelReason(error));
     }
     let id = request.watch_id;
     if (id === 0n)
@@ -181,11 +182,11 @@ export class WatchStream implements StreamSource {
     const isConfirmed = watch !== this.#creating;
     this.#remove(id, watch);
     const text = controller.errorText();
-    const error = rejectionError(controller.status, text);
+    const error = toEtcdError(StoreError.from({ status: controller.status, text }), controller);
     if (error.status === RpcStatus.UNAVAILABLE)
       this.#fail(text === noLeaderText ? etcdError("noLeader") : error);
-    else if (!isConfirmed) this.#reject(cancelReasonOf(error));
-    else this.#respond({ watch_id: id, canceled: true, cancel_reason: cancelReasonOf(error) });
+    else if (!isConfirmed) this.#reject(toCancelReason(error));
+    else this.#respond({ watch_id: id, canceled: true, cancel_reason: toCancelReason(error) });
   }
 
   #cancel(id: bigint): void {
@@ -209,7 +210,7 @@ export class WatchStream implements StreamSource {
 
   #respond(response: etcdserverpb.WatchResponse.$Properties, revision?: number): void {
     if (this.#hasEnded) return;
-    this.#responses.push({ header: this.#store.header(revision), ...response });
+    this.#responses.push({ header: this.#backend.header(revision), ...response });
     this.onReady();
   }
 }

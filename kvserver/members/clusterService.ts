@@ -73,7 +73,7 @@ export class ClusterService extends Cluster {
   ): Promise<mprpc.cluster.v1.AddMemberReply.$Properties> {
     const { addresses, stays_learner, replaces } = request;
     const { principal } = controller.origin;
-    // A node that claims no ID adds itself. A member forwards the request of an etcd client.
+    // A node that claims no ID adds itself.
     const node = principal instanceof NodeIdentity && principal.member < 0 ? principal : undefined;
     if (node === undefined) await requireAdmin(this.#config, "AddMember", controller);
     const wanted: NewMember = {

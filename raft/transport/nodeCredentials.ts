@@ -1,9 +1,5 @@
 import { nodeHandshakeMethods } from "../../proto/index.js";
-import type {
-  ChannelCredentials,
-  ManagedConnection,
-  NewConnection,
-} from "../../rpc/api/authentication.js";
+import type { ChannelCredentials, NewConnection } from "../../rpc/api/authentication.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { callUnary } from "../../rpc/api/stub.js";
 import type { CallOptions } from "../../rpc/mprpcController.js";
@@ -29,30 +25,23 @@ export interface CredentialsOptions {
   readonly onProbed?: (peer: Peer) => void;
 }
 
-/** What the credentials of one node have in common. */
-export interface CredentialsOwner {
-  readonly warnings: ThrottledLog;
-  /** Receives each connection that was opened to "any member", and that Raft therefore does not close on a removal. */
-  track(connection: ManagedConnection, peer: Peer): void;
-}
-
 /** The client side of the handshake with one peer. See `NodeHandshake`. */
 export class NodeCredentials implements ChannelCredentials {
   readonly #node: LocalNode;
   readonly #member: number | null;
   readonly #options: CredentialsOptions;
-  readonly #owner: CredentialsOwner;
+  readonly #warnings: ThrottledLog;
 
   constructor(
     node: LocalNode,
     member: number | null,
     options: CredentialsOptions,
-    owner: CredentialsOwner,
+    warnings: ThrottledLog,
   ) {
     this.#node = node;
     this.#member = member;
     this.#options = options;
-    this.#owner = owner;
+    this.#warnings = warnings;
   }
 
   /** @param options applied to each of the two handshake calls. */
@@ -88,8 +77,6 @@ export class NodeCredentials implements ChannelCredentials {
     // A joining node is not a member yet, and needs the connection to become one.
     if (node.me < 0) return;
     if (problem !== "") reject(problem);
-    if (this.#member === null && "isClosed" in connection)
-      this.#owner.track(connection as ManagedConnection, peer);
     this.#recordLimits(peer, hello);
   }
 
@@ -113,7 +100,7 @@ export class NodeCredentials implements ChannelCredentials {
     const hint = timedOut ? "; if the peer is a C++ node, set commandCodec=boost" : "";
     const node = this.#member;
     const who = node === null ? "a node" : `node ${node}`;
-    this.#owner.warnings.add({ node }, `authentication with ${who} failed: ${message}${hint}`);
+    this.#warnings.add({ node }, `authentication with ${who} failed: ${message}${hint}`);
   }
 }
 

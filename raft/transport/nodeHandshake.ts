@@ -1,7 +1,6 @@
 import { getErrorMessage } from "../../lib/errors.js";
 import { silentLogger, type Logger } from "../../lib/logger.js";
 import { nodeHandshake, type raftRpcProctoc } from "../../proto/index.js";
-import type { ManagedConnection } from "../../rpc/api/authentication.js";
 import type { Principal } from "../../rpc/api/peerIdentity.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
 import { MemberKey } from "./memberKey.js";
@@ -90,7 +89,6 @@ export class NodeHandshake extends nodeHandshake {
   readonly #probeWarnings = this.#createThrottledLog();
   /** Per connection; null once consumed, because each connection gets only one handshake. */
   readonly #challenges = new WeakMap<CallOrigin, Challenge | null>();
-  readonly #outbound = new Map<ManagedConnection, Peer>();
 
   constructor(options: NodeHandshakeOptions) {
     super();
@@ -98,23 +96,10 @@ export class NodeHandshake extends nodeHandshake {
     this.#log = options.log ?? silentLogger;
   }
 
-  /** Returns credentials for a channel that accepts only node `member`, or any member if it is null. */
+  /** Returns credentials for a channel that accepts only node `member`. Null accepts any, for probes and joins. */
   credentialsFor(member: number | null, options: CredentialsOptions = {}): NodeCredentials {
     const warnings = options.onProbed ? this.#probeWarnings : this.#createThrottledLog();
-    const track = (connection: ManagedConnection, peer: Peer): void => {
-      this.closeRevoked();
-      this.#outbound.set(connection, peer);
-    };
-    return new NodeCredentials(this.#node, member, options, { warnings, track });
-  }
-
-  /** Closes the connections of `credentialsFor(null)` whose servers are no longer members. */
-  closeRevoked(): void {
-    for (const [connection, peer] of this.#outbound) {
-      const problem = this.#check(peer);
-      if (problem !== null) connection.close(problem);
-      if (problem !== null || connection.isClosed()) this.#outbound.delete(connection);
-    }
+    return new NodeCredentials(this.#node, member, options, warnings);
   }
 
   override Hello(

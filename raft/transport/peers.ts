@@ -153,7 +153,6 @@ export class Peers {
     for (const known of [this.#stubs, this.#certificates])
       for (const id of known.keys())
         if (!members.members.some((it) => it.id === id)) known.delete(id);
-    this.handshake.closeRevoked();
     // An open connection may lead to the key that was just replaced.
     for (const old of before)
       if (old?.publicKey !== undefined && old.publicKey !== this.directory.find(old.id)?.publicKey)

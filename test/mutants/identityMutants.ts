@@ -154,9 +154,9 @@ export const identityMutants: readonly Mutant[] = (
     [
       "identity: forwarding outlives a removal",
       "a node forwards etcd writes and passwords to a removed leader",
-      peers,
-      "this.handshake.closeRevoked();",
-      "",
+      "raft/raft.ts",
+      "if (!ids.has(id)) this.#removePeer(id, peer);",
+      "if (!ids.has(id)) peer.onDown = () => {};",
     ],
   ] satisfies Row[]
 ).map(([name, breaks, file, from, to]) => ({ name, breaks, file, from, to, layer: "peer" }));

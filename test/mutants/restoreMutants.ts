@@ -90,7 +90,7 @@ export const restoreMutants: readonly Mutant[] = [
     name: "etcd cluster ID is the lineage",
     breaks: "etcd clients see the same cluster ID after a restore",
     layer,
-    file: "kvserver/etcd/store.ts",
+    file: "kvserver/etcd/backend.ts",
     from: "readBigUInt64BE(8)",
     to: "readBigUInt64BE(0)",
   },

@@ -26,6 +26,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
       "test/raft/driver/",
       "test/raft/raftRpcUtil.test.ts",
       "test/raft/raftService.test.ts",
+      "test/security/catchingUp.test.ts",
     ],
   },
   // No other suites, so that these mutants test the simulation itself.

@@ -3,15 +3,14 @@ import { rm } from "node:fs/promises";
 import path from "node:path";
 import { expect, test } from "vitest";
 import { readMembers } from "../../clerk/calls/members.js";
-import { KnownNode } from "../../clerk/calls/nodeTable.js";
 import { finishRemoval } from "../../cli/member/removal.js";
-import { LocalNode, OwnCluster } from "../../kvserver/etcd/localCalls.js";
-import { Cluster_Stub } from "../../proto/index.js";
+import { Cluster_Stub, ClusterMethods, ForwardingMethods } from "../../proto/index.js";
 import { readMethod } from "../../proto/keyValueCodecs.js";
 import { callUnary } from "../../rpc/api/stub.js";
 import { changeAccess } from "../support/access.js";
 import { eventually } from "../support/eventually.js";
 import { startNodes } from "../support/fixtures.js";
+import { steadyLeader } from "../support/inProcessCluster.js";
 
 test("a node that has lost its data serves no reads until it knows the users", async () => {
   const cluster = await startNodes(
@@ -67,10 +66,20 @@ test("member remove does not take the removed leader's word for its removal", as
   expect(await finishRemoval(removal)).toContain("it never connected with a certificate");
 });
 
-test("the etcd port's client takes no member list from another node", async () => {
-  const cluster = await startNodes(1);
-  const list = await cluster.clerk().members.list();
-  const local = new KnownNode(0, [], () => new LocalNode("", cluster.node(0).kvServer.services));
-  const remote = new KnownNode(1, [], () => ({}) as never);
-  expect([remote, local].map((node) => new OwnCluster().learn(list, node))).toEqual([false, true]);
+test("nothing is forwarded to or from a removed node that has not heard of its removal", async () => {
+  const cluster = await startNodes(3, steadyLeader);
+  const { serviceName: service, name: method } = ClusterMethods.ListMembers;
+  const forward = (from: number, to: number): Promise<unknown> =>
+    callUnary(cluster.node(from).raft.channelTo(to)!, ForwardingMethods.Call, { service, method });
+  await eventually("node 2 to forward a call", () => forward(2, 0).catch(() => false));
+  cluster.cutOff(2);
+  await cluster.clerk().members.remove(2);
+  await eventually(
+    "the removal",
+    async () => cluster.node(0).raft.committedMembers.members.length === 2,
+  );
+  expect(cluster.node(0).raft.channelTo(2)).toBeUndefined();
+  await expect(forward(2, 0)).rejects.toMatchObject({
+    code: expect.stringMatching(/UNAUTHENTICATED|PERMISSION_DENIED/),
+  });
 });

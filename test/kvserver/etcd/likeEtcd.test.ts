@@ -10,7 +10,7 @@ import {
 import { Prng } from "../../support/prng.js";
 import { hasTool } from "../../support/tools.js";
 import { Caller, type Outcome, type Stream } from "./caller.js";
-import { RandomRequests } from "./randomRequests.js";
+import { leases, RandomRequests, type RandomRequest } from "./randomRequests.js";
 import { RealEtcd } from "./realEtcd.js";
 import { InProcessCluster } from "../../support/inProcessCluster.js";
 
@@ -20,33 +20,66 @@ const requestCount = Number(process.env.ETCD_REQUESTS ?? 300);
 describe.skipIf(!hasTool("etcd"))("etcd clients", () => {
   let etcd: RealEtcd;
   let cluster: InProcessCluster;
+  /** For etcd and for a follower. */
   let callers: Caller[];
+  /** For each of the three nodes. */
+  let nodes: Caller[];
+  const random = new RandomRequests(new Prng(seed));
 
   beforeAll(async () => {
     [etcd, cluster] = await Promise.all([
       RealEtcd.start(),
       InProcessCluster.start(3, {}, { etcd: true }),
     ]);
-    // Use a follower, so that forwarding to the leader is covered too.
-    const follower = await cluster.follower();
-    callers = [etcd.address, cluster.etcdAddresses[follower]!].map(
-      (address) => new Caller(address),
-    );
+    nodes = cluster.etcdAddresses.map((address) => new Caller(address));
+    callers = [new Caller(etcd.address), nodes[await cluster.follower()]!];
   });
 
   afterAll(async () => {
-    for (const caller of callers) caller.close();
+    for (const caller of [callers[0]!, ...nodes]) caller.close();
     await Promise.all([etcd.stop(), cluster.close()]);
   });
 
   test(`get the same responses to random requests (ETCD_SEED=${seed})`, async () => {
-    const random = new RandomRequests(new Prng(seed));
     for (let i = 0; i < requestCount; i++) {
       const { service, method, request } = random.next();
-      const responses = callers.map((caller) => caller.call(service, method, request));
+      const responses = [callers[0]!, nodes[i % 3]!].map((caller) =>
+        caller.call(service, method, request),
+      );
       const [ofEtcd, own] = await Promise.all(responses);
-      expect({ i, method, response: own }).toEqual({ i, method, response: ofEtcd });
+      expectSame(i, { method, request }, own!, ofEtcd!);
       random.revision = Math.max(random.revision, revisionOf(ofEtcd!));
+    }
+  });
+
+  test("get responses to concurrent requests that etcd gives to the same requests in revision order", async () => {
+    for (const ID of leases)
+      await inBoth((caller) => caller.call(LeaseDescriptor, "LeaseGrant", { ID, TTL: 1000n }));
+    const history: (RandomRequest & { readonly response: Outcome })[] = [];
+    const runClient = async (caller: Caller): Promise<void> => {
+      while (history.length < requestCount / 2) {
+        const sent = random.nextWithinHistory();
+        const minRevision = random.revision;
+        const response = await caller.call(sent.service, sent.method, sent.request);
+        // An error has no revision. If its request had an effect, the replay diverges.
+        if (!("reply" in response)) continue;
+        expect(revisionOf(response)).toBeGreaterThanOrEqual(minRevision);
+        random.revision = Math.max(random.revision, revisionOf(response));
+        history.push({ ...sent, response });
+      }
+    };
+    await Promise.all([...nodes, ...nodes, ...nodes].map(runClient));
+    // At each revision, the write that created it comes first.
+    const getPosition = ({ method, response }: (typeof history)[number]): number => {
+      const hasWritten =
+        method === "Put" || /"response_put"|"deleted"/.test(JSON.stringify(response));
+      return revisionOf(response) + (hasWritten ? 0 : 0.5);
+    };
+    const positions = new Map(history.map((call) => [call, getPosition(call)]));
+    history.sort((a, b) => positions.get(a)! - positions.get(b)!);
+    for (const [i, { service, method, request, response }] of history.entries()) {
+      const ofEtcd = await callers[0]!.call(service, method, request);
+      expectSame(i, { method, request }, response, ofEtcd);
     }
   });
 
@@ -174,6 +207,43 @@ describe.skipIf(!hasTool("etcd"))("etcd clients", () => {
     expect(reported).toEqual([all, all]);
   });
 });
+
+function expectSame(
+  i: number,
+  { method, request }: Omit<RandomRequest, "service">,
+  own: Outcome,
+  ofEtcd: Outcome,
+): void {
+  for (const outcome of [own, ofEtcd])
+    if ("reply" in outcome) normalize(request, outcome.reply as Reply);
+  expect({ i, method, response: own }).toEqual({ i, method, response: ofEtcd });
+}
+
+interface Request {
+  readonly keys_only?: boolean;
+  readonly success?: readonly Record<string, Request>[];
+  readonly failure?: readonly Record<string, Request>[];
+}
+
+interface Reply {
+  TTL?: number;
+  readonly grantedTTL?: number;
+  readonly keys?: string[];
+  readonly kvs?: { lease?: number }[];
+  readonly succeeded?: boolean;
+  readonly responses?: readonly Record<string, Reply>[];
+}
+
+/** Removes from a reply what depends on timing, on the order of a Go map, or on etcd's version. */
+function normalize(request: Request, reply: Reply): void {
+  if (reply.grantedTTL !== undefined) reply.TTL = Math.ceil(reply.TTL! / 500) * 500;
+  reply.keys?.sort();
+  // With `keys_only`, etcd 3.4 reports the lease, as we do, and etcd 3.7 does not.
+  if (request.keys_only === true) for (const kv of reply.kvs ?? []) delete kv.lease;
+  const operations = reply.succeeded === true ? request.success : request.failure;
+  for (const [at, response] of (reply.responses ?? []).entries())
+    normalize(Object.values(operations![at]!)[0]!, Object.values(response)[0]!);
+}
 
 interface Won {
   readonly reply: { readonly leader: { readonly key: string; readonly rev: number } };

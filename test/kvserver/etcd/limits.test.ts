@@ -8,7 +8,10 @@ import { createEncoder, type Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 
 const maxWatches = 40;
-const ports = shareEtcdPorts(1, { maxWatchBytes: maxWatches * 520 });
+const ports = shareEtcdPorts(1, {
+  maxResultBytes: 64 * 1024 * 1024,
+  maxWatchBytes: maxWatches * 520,
+});
 
 function call(name: string, request: object): Promise<Outcome> {
   return ports.callers[0]!.call(KVDescriptor, name, request);
@@ -30,10 +33,13 @@ test("the total number of watches across all streams is limited", async () => {
   for (const stream of streams) stream.end();
 });
 
-describe("a range that exceeds the reply size limit", () => {
+describe("a range that exceeds maxResultBytes", () => {
   const keys = Array.from({ length: 72 }, (_, n) => `large/${String(n).padStart(2, "0")}`);
   const range = { key: Buffer.from("large/"), range_end: Buffer.from("large0") };
-  const tooLarge = { status: 8, text: expect.stringContaining("paginate with a limit") as string };
+  const tooLarge = {
+    status: 8,
+    text: expect.stringContaining("paginate with a limit, or raise maxResultBytes") as string,
+  };
 
   beforeAll(async () => {
     const value = Buffer.alloc(1024 * 1024, "v");

@@ -17,12 +17,12 @@ const ports = shareEtcdPorts(1, { maxDataBytes });
 
 const call: Caller["call"] = (...request) => ports.callers[0]!.call(...request);
 
-test("LeaseLeases lists the leases that exist, but not those of Clerks", async () => {
+test("LeaseLeases lists the leases that exist, including those of Clerks", async () => {
   await ports.cluster.clerk().lease();
   for (const ID of [1n, 2n]) await call(LeaseDescriptor, "LeaseGrant", { ID, TTL: 1000n });
   await call(LeaseDescriptor, "LeaseRevoke", { ID: 1n });
   const response = await call(LeaseDescriptor, "LeaseLeases", {});
-  expect(response).toHaveProperty("reply.leases", [{ ID: 2 }]);
+  expect(response).toHaveProperty("reply.leases", [{ ID: expect.any(Number) }, { ID: 2 }]);
 });
 
 test("Defragment succeeds as a no-op", async () => {

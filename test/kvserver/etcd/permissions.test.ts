@@ -106,8 +106,41 @@ test("a deposed leader forwards no write that the current permissions deny", asy
   expect(found).toMatchObject({ reply: { count: 1 } });
 });
 
-test("a write-only user cannot list the keys of a lease", async () => {
-  await must(LeaseDescriptor, "LeaseGrant", { ID: 7n, TTL: 60n });
+test("a user cannot revoke, renew or use another user's lease, even while it has no keys", async () => {
+  await must(LeaseDescriptor, "LeaseGrant", { ID: 6n, TTL: 600n });
+  expect(await ada.call(LeaseDescriptor, "LeaseRevoke", { ID: 6n })).toEqual(denied);
+  expect(await ada.call(KVDescriptor, "Put", { key: letter, lease: 6n })).toEqual(denied);
+  const renewals = ada.stream(LeaseDescriptor, "LeaseKeepAlive");
+  renewals.send({ ID: 6n });
+  await expect(renewals.next()).rejects.toThrow(denied.text);
+  await must(LeaseDescriptor, "LeaseRevoke", { ID: 6n });
+});
+
+test("a read-only user's transaction cannot multiply a large value beyond maxResultBytes", async () => {
+  const key = Buffer.from("large");
+  await must(AuthDescriptor, "RoleAdd", { name: "viewer" });
+  await must(AuthDescriptor, "RoleGrantPermission", { name: "viewer", perm: { key } });
+  await must(AuthDescriptor, "UserAdd", { name: "vera", password: "secret" });
+  await must(AuthDescriptor, "UserGrantRole", { user: "vera", role: "viewer" });
+  const put = await root.call(KVDescriptor, "Put", { key, value: Buffer.alloc(4_000_000) });
+  const revision = BigInt(
+    (put as { reply: { header: { revision: number } } }).reply.header.revision,
+  );
+  await must(KVDescriptor, "Put", { key });
+  const vera = closeAfterTest(new Caller(cluster.etcdAddresses[lagging]!));
+  await vera.login("vera", "secret");
+  const reads = Array.from({ length: 64 }, () => ({ request_range: { key, revision } }));
+  const success = Array.from({ length: 5 }, () => ({ request_txn: { success: reads } }));
+  expect(await vera.call(KVDescriptor, "Txn", { success })).toEqual({
+    status: 8,
+    text: expect.stringContaining("maxResultBytes"),
+  });
+});
+
+test("a write-only user cannot list the keys of its own lease", async () => {
+  expect(await ada.call(LeaseDescriptor, "LeaseGrant", { ID: 7n, TTL: 60n })).toHaveProperty(
+    "reply",
+  );
   await must(KVDescriptor, "Put", { key: letter, lease: 7n });
   const [lease, keys] = await Promise.all(
     [false, true].map((each) =>
@@ -116,6 +149,16 @@ test("a write-only user cannot list the keys of a lease", async () => {
   );
   expect(lease).toMatchObject({ reply: { grantedTTL: 60 } });
   expect(keys).toEqual(denied);
+});
+
+const listLeases = async (caller: Caller): Promise<string> =>
+  inspect(await caller.call(LeaseDescriptor, "LeaseLeases", {}), { depth: null });
+
+test("a user does not see the leases of other users", async () => {
+  await must(LeaseDescriptor, "LeaseGrant", { ID: 771n, TTL: 600n });
+  await ada.call(LeaseDescriptor, "LeaseGrant", { ID: 772n, TTL: 600n });
+  expect((await listLeases(root)).match(/\b77[12]/g)).toEqual(["771", "772"]);
+  expect((await listLeases(ada)).match(/\b77[12]/g)).toEqual(["772"]);
 });
 
 async function whyNoWatch(): Promise<unknown> {
@@ -169,13 +212,4 @@ test("the audit log records failed logins and the author of each change", async 
   await must(AuthDescriptor, "RoleAdd", { name: "reader" });
   const change = { audit: "change", user: "root", setRole: "reader" };
   expect(logged).toContainEqual(expect.objectContaining(change));
-});
-
-test("a user does not see the leases of other users", async () => {
-  await must(LeaseDescriptor, "LeaseGrant", { ID: 771n, TTL: 600n });
-  await ada.call(LeaseDescriptor, "LeaseGrant", { ID: 772n, TTL: 600n });
-  const list = async (caller: Caller): Promise<string> =>
-    inspect(await caller.call(LeaseDescriptor, "LeaseLeases", {}), { depth: null });
-  expect((await list(root)).match(/\b77[12]/g)).toEqual(["771", "772"]);
-  expect((await list(ada)).match(/\b77[12]/g)).toEqual(["772"]);
 });

@@ -7,8 +7,10 @@ const { SortOrder, SortTarget } = etcdserverpb.RangeRequest;
 const { CompareResult, CompareTarget } = etcdserverpb.Compare;
 
 /** A small key set makes requests collide. The keys share prefixes, and one ends with the highest byte value. */
-const keys = ["a", "a/1", "a/2", "b", "b\u00ff", "c", "d"];
-const leases = [7n, 8n];
+const keys = ["a", "a/1", "a/2", "b", "b\u00ff", "b1", "c", "c1", "d", "d1"];
+/** Large values are sent zero-copy, and their lengths take three bytes. */
+const largeValues = [20_000, 70_000].map((length) => "v".repeat(length));
+export const leases = [7n, 8n];
 
 export interface RandomRequest {
   readonly service: ServiceDescriptor;
@@ -21,6 +23,10 @@ export class RandomRequests {
   readonly #random: Prng;
   /** The latest known revision. */
   revision = 1;
+  /** etcd versions differ in whether a transaction reports a failing put or a failing range first. */
+  #mayFail: "puts" | "ranges" | "both" = "both";
+  /** The keys that the transaction has not written yet. Most would be rejected if they chose keys at random. */
+  #unwritten: string[] = [];
 
   constructor(random: Prng) {
     this.#random = random;
@@ -30,10 +36,18 @@ export class RandomRequests {
     const random = this.#random;
     if (random.chance(0.1)) return this.#ofLeases();
     if (random.chance(0.02)) return this.#toKv("Compact", this.compact());
-    const kind = random.int(0, 5);
-    if (kind < 2) return this.#toKv("Txn", this.transaction(0));
-    if (kind < 4) return this.#toKv("Range", this.range());
-    return kind === 4 ? this.#toKv("Put", this.put()) : this.#toKv("DeleteRange", this.delete());
+    return this.nextWithinHistory();
+  }
+
+  /** Returns a request whose effect, if it has one, is a new revision. */
+  nextWithinHistory(): RandomRequest {
+    const random = this.#random;
+    const kind = random.int(0, 6);
+    this.#mayFail = kind < 3 ? random.pick(["puts", "ranges"] as const) : "both";
+    this.#unwritten = kind < 2 ? [...keys] : [];
+    if (kind < 3) return this.#toKv("Txn", this.transaction(0));
+    if (kind < 5) return this.#toKv("Range", this.range());
+    return kind === 5 ? this.#toKv("Put", this.put()) : this.#toKv("DeleteRange", this.delete());
   }
 
   #toKv(method: string, request: object): RandomRequest {
@@ -54,11 +68,12 @@ export class RandomRequests {
 
   put(): etcdserverpb.PutRequest.$Properties {
     const random = this.#random;
-    const ignore_value = random.chance(0.1);
-    const ignore_lease = random.chance(0.1);
-    const isLeased = !ignore_value && random.chance(0.15);
+    const mayFail = this.#mayFail !== "ranges";
+    const ignore_value = mayFail && random.chance(0.1);
+    const ignore_lease = mayFail && random.chance(0.1);
+    const isLeased = mayFail && !ignore_value && random.chance(0.15);
     return {
-      key: this.#key(),
+      key: this.#keyToWrite(),
       value: ignore_value && random.chance(0.8) ? this.#bytes("") : this.#value(),
       prev_kv: random.chance(0.3),
       // etcd versions differ in whether they report a missing key or a missing lease first.
@@ -71,12 +86,16 @@ export class RandomRequests {
   range(): etcdserverpb.RangeRequest.$Properties {
     const random = this.#random;
     const bound = (): bigint => (random.chance(0.1) ? this.#revision() : 0n);
+    const limit = random.chance(0.4) ? BigInt(random.int(0, 4)) : 0n;
+    const sort_target = random.chance(0.4) ? random.pick(Object.values(SortTarget)) : 0;
+    // Given a target and a limit but no order, etcd sorts only the first keys of the range. See docs/reference/etcd.md.
+    const minOrder = limit > 0n && sort_target !== 0 ? SortOrder.ASCEND : SortOrder.NONE;
     return {
       ...this.#range(),
-      limit: random.chance(0.4) ? BigInt(random.int(0, 4)) : 0n,
-      revision: random.chance(0.2) ? this.#revision() : 0n,
-      sort_order: random.chance(0.4) ? (random.pick(Object.values(SortOrder)) as 0) : 0,
-      sort_target: random.chance(0.4) ? (random.pick(Object.values(SortTarget)) as 0) : 0,
+      limit,
+      revision: this.#mayFail !== "puts" && random.chance(0.25) ? this.#revision() : 0n,
+      sort_order: random.chance(0.4) ? random.int(minOrder, SortOrder.DESCEND) : minOrder,
+      sort_target: sort_target as 0,
       keys_only: random.chance(0.2),
       count_only: random.chance(0.1),
       min_mod_revision: bound(),
@@ -88,7 +107,7 @@ export class RandomRequests {
 
   delete(openEnd = "\0"): etcdserverpb.DeleteRangeRequest.$Properties {
     const isRange = this.#random.chance(0.3);
-    const range = isRange ? this.#range(openEnd) : { key: this.#key() };
+    const range = isRange ? this.#range(openEnd) : { key: this.#keyToWrite() };
     return { ...range, prev_kv: this.#random.chance(0.5) };
   }
 
@@ -107,11 +126,11 @@ export class RandomRequests {
 
   #operation(depth: number): etcdserverpb.RequestOp.$Properties {
     const random = this.#random;
-    if (depth < 2 && random.chance(0.15)) return { request_txn: this.transaction(depth + 1) };
-    const kind = random.int(0, 3);
-    if (kind === 0) return { request_range: this.range() };
+    if (depth < 4 && random.chance(0.22)) return { request_txn: this.transaction(depth + 1) };
+    const kind = random.int(0, 4);
+    if (kind < 2) return { request_range: this.range() };
     // etcd does not detect an overlap between an open-ended range and a put.
-    if (kind === 1) return { request_delete_range: this.delete("a0") };
+    if (kind === 2) return { request_delete_range: this.delete("a0") };
     return { request_put: this.put() };
   }
 
@@ -148,10 +167,17 @@ export class RandomRequests {
   }
 
   #key(): Uint8Array {
-    return this.#bytes(this.#random.chance(0.02) ? "" : this.#random.pick(keys));
+    return this.#bytes(this.#random.chance(0.005) ? "" : this.#random.pick(keys));
+  }
+
+  #keyToWrite(): Uint8Array {
+    if (this.#unwritten.length === 0) return this.#key();
+    const at = this.#random.int(0, this.#unwritten.length - 1);
+    return this.#bytes(this.#unwritten.splice(at, 1)[0]!);
   }
 
   #value(): Uint8Array {
+    if (this.#random.chance(0.04)) return this.#bytes(this.#random.pick(largeValues));
     return this.#bytes(this.#random.pick(["", "1", "2", "3"]));
   }
 

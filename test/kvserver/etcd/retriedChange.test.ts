@@ -3,7 +3,7 @@ import { applyAccessChange, type ChangeRequest } from "../../../kvserver/access/
 import { decodeDocument } from "../../../kvserver/access/accessDocument.js";
 import { AuthService } from "../../../kvserver/etcd/authService.js";
 import type { etcdserverpb } from "../../../kvserver/etcd/gen/messages.js";
-import type { Store } from "../../../kvserver/etcd/store.js";
+import type { Backend } from "../../../kvserver/etcd/backend.js";
 import type { Tokens } from "../../../kvserver/etcd/tokens.js";
 import { noBytes } from "../../../lib/bytes.js";
 import type { MethodDescriptor } from "../../../rpc/api/service.js";
@@ -35,7 +35,7 @@ class FailingLeaders {
 
 test("a user change succeeds although the leader fails before responding", async () => {
   const store = new FailingLeaders();
-  const service = new AuthService(store as unknown as Store, {} as Tokens);
+  const service = new AuthService(store as unknown as Backend, {} as Tokens);
   const controller = new MprpcController();
   const name = "ada";
   const request = { name, password: "secret" } as etcdserverpb.AuthUserAddRequest;

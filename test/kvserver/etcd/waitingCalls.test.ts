@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { LockDescriptor } from "../../../kvserver/etcd/gen/services.js";
 import { LockService } from "../../../kvserver/etcd/lockService.js";
-import type { Store } from "../../../kvserver/etcd/store.js";
+import type { Backend } from "../../../kvserver/etcd/backend.js";
 import { OperationKind, type KvOperation } from "../../../proto/keyValue.js";
 import { startGrpc } from "../../rpc/grpc/support.js";
 import { Caller } from "./caller.js";
@@ -11,7 +11,7 @@ const store = {
   write: ({ operations: [operation] }: { operations: KvOperation[] }) =>
     operation!.kind === OperationKind.grant ? new Promise(() => {}) : Promise.resolve({}),
   header: () => ({}),
-} as unknown as Store;
+} as unknown as Backend;
 
 test("calls that wait for a lock don't starve other calls on the same connection", async () => {
   const { port } = await startGrpc({ maxCallsInFlight: 1 }, new LockService(store));

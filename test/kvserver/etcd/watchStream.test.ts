@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import type { etcdserverpb } from "../../../kvserver/etcd/gen/messages.js";
 import { WatchRequestCodec, WatchResponseCodec } from "../../../kvserver/etcd/gen/services.js";
 import { createWatchResponseCodec } from "../../../kvserver/etcd/watchResponse.js";
-import { WatchStream, type WatchStore } from "../../../kvserver/etcd/watchStream.js";
+import { WatchStream, type WatchBackend } from "../../../kvserver/etcd/watchStream.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import { encode } from "../../support/encoding.js";
 import { WatchedNode } from "../watch/watchedNode.js";
@@ -24,7 +24,7 @@ class Client {
 
   constructor() {
     const { node } = this;
-    const store: WatchStore = {
+    const store: WatchBackend = {
       header: (at?: number) => ({ revision: BigInt(at ?? node.data.revision) }),
       watch: (request, controller, options) => node.open(request, controller, options),
       requestWatchProgress: (watches, report) => node.hub.requestProgress(watches, report),

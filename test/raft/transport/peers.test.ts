@@ -10,7 +10,7 @@ import { NodeHandshake } from "../../../raft/transport/nodeHandshake.js";
 import type { Introduction } from "../../../raft/transport/nodeHello.js";
 import { PeerDirectory } from "../../../raft/transport/peerDirectory.js";
 import { Peers } from "../../../raft/transport/peers.js";
-import { openChannel, serve } from "../../rpc/support.js";
+import { serve } from "../../rpc/support.js";
 import { closeLater } from "../../support/cleanup.js";
 import { eventually } from "../../support/eventually.js";
 import { newClusterKey } from "../../support/testKey.js";
@@ -194,21 +194,6 @@ test("a node may adopt a cluster in the middle of a handshake", async () => {
   const { handshake, heard } = createPeer(2, keys[2]!, listed);
   await connect(handshake, adopting, 1);
   expect(heard).toEqual([{ addresses: [], members: null }]);
-});
-
-test("a connection for forwarding is closed when its server is removed", async () => {
-  const { peers, raft } = startLeader();
-  const { port } = await serve([createPeer(2, keys[2]!, three).handshake]);
-  const channel = openChannel(port, { credentials: peers.handshake.credentialsFor(null) });
-  await new Promise<void>((resolve) => {
-    channel.onConnected = resolve;
-    channel.connectNow();
-  });
-  const losses: string[] = [];
-  channel.onConnectionLost = ({ message }) => losses.push(message);
-  raft.members = raft.committedMembers = without(2);
-  peers.followLog();
-  expect(losses).toEqual([expect.stringContaining("node 2 was removed")]);
 });
 
 test("the membership secrets go only to a node whose key is in the committed list", async () => {

@@ -8,11 +8,10 @@ const timeout = { status: 14, text: "etcdserver: request timed out" };
 
 const key = Buffer.from("key");
 
-test("a put that was logged before the leader stepped down is retried and applied once", async () => {
+test("a put that was logged before the leader stepped down is applied once", async () => {
   const cluster = await startNodes(3, {}, { etcd: true });
   const old = await cluster.leader();
   const caller = closeAfterTest(new Caller(cluster.etcdAddresses[old]!));
-  // The first put opens the session.
   expect(await caller.call(KVDescriptor, "Put", { key })).toHaveProperty("reply");
   const followers = [(old + 1) % 3, (old + 2) % 3];
   await Promise.all(followers.map((id) => cluster.stop(id)));

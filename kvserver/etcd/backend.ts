@@ -3,11 +3,13 @@ import type { KvReply, WatchRequest, WriteRequest } from "../../proto/keyValue.j
 import { writeMethod, writeResultEntry, type Init } from "../../proto/keyValueCodecs.js";
 import { none } from "../../proto/keyValueParts.js";
 import type { Raft } from "../../raft/raft.js";
+import { tag } from "../../rpc/api/handCodec.js";
 import type { MethodDescriptor, StreamSource } from "../../rpc/api/service.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { ByteWriter, encodeMessage } from "../../rpc/protobuf/byteWriter.js";
 import type { KvServer } from "../kvServer.js";
 import { StoreError, type StoreReply } from "../store.js";
+import { toMemberId } from "./convert.js";
 import { callStore, toEtcdError } from "./errors.js";
 import type { WatchOptions } from "../watch/events.js";
 import type { etcdserverpb } from "./gen/messages.js";
@@ -16,13 +18,12 @@ import { keyValueFormat } from "./responses.js";
 const barrier = { reads: none, revision: 0, stale: false, anyNode: true, maxAgeMs: 0 };
 
 /** What the etcd services share: the store, the node's state and the response header. */
-export class Store {
+export class Backend {
   readonly kvServer: KvServer;
   readonly store: KvServer["store"];
   readonly raft: Raft;
-  readonly #clusterId: { history: Uint8Array; id: bigint } = { history: noBytes, id: 0n };
-  /** Cached encoding of the cluster ID and member ID. */
-  #ids = { clusterId: -1n, bytes: noBytes };
+  /** The cluster ID, and its encoding together with the member ID, for one history ID. */
+  #ids = { history: noBytes, clusterId: 0n, encoded: noBytes };
 
   constructor(raft: Raft, kvServer: KvServer) {
     this.kvServer = kvServer;
@@ -30,42 +31,31 @@ export class Store {
     this.raft = raft;
   }
 
-  /** The latest revision applied on this node. */
-  get revision(): number {
-    return this.kvServer.machine.data.revision;
-  }
-
-  /** Builds the header common to all responses. */
-  header(revision = this.revision): etcdserverpb.ResponseHeader.$Properties {
+  /** @param revision defaults to the latest one that this node has applied. */
+  header(revision = this.kvServer.machine.data.revision): etcdserverpb.ResponseHeader.$Properties {
     return {
-      cluster_id: this.clusterId,
-      member_id: memberIdOf(this.raft.id),
+      cluster_id: this.#getIds().clusterId,
+      member_id: toMemberId(this.raft.id),
       revision: BigInt(revision),
-      raft_term: BigInt(this.raft.getState().term),
+      raft_term: BigInt(this.raft.term),
     };
   }
 
   /** Encodes `header`, which is field 1 of every response. */
   writeHeader(writer: ByteWriter, revision: number): void {
-    const { clusterId } = this;
-    if (this.#ids.clusterId !== clusterId) {
-      const ids = new ByteWriter().uint32(8).bigUint64(clusterId);
-      ids.field(16, this.raft.id + 1);
-      this.#ids = { clusterId, bytes: ids.finish() };
-    }
-    writer.uint32(10).fork();
-    writer.raw(this.#ids.bytes).field(24, revision).field(32, this.raft.term);
-    writer.ldelim();
+    writer.uint32(tag.bytes1).fork().raw(this.#getIds().encoded);
+    writer.field(tag.varint3, revision).field(tag.varint4, this.raft.term).ldelim();
   }
 
-  get clusterId(): bigint {
+  #getIds(): { clusterId: bigint; encoded: Uint8Array } {
     const { id: history } = this.kvServer.machine.clusterVersion;
-    if (this.#clusterId.history !== history) {
-      this.#clusterId.history = history;
-      // The first 8 bytes are the lineage, which a restore does not change.
-      this.#clusterId.id = Buffer.from(history).readBigUInt64BE(8);
-    }
-    return this.#clusterId.id;
+    if (this.#ids.history === history) return this.#ids;
+    // The first 8 bytes are the lineage, which a restore does not change.
+    const clusterId = Buffer.from(history).readBigUInt64BE(8);
+    const writer = new ByteWriter().uint32(tag.varint1).bigUint64(clusterId);
+    const encoded = writer.field(tag.varint2, this.raft.id + 1).finish();
+    this.#ids = { history, clusterId, encoded };
+    return this.#ids;
   }
 
   /** Waits until this node has applied every acknowledged write. Runs as the node, because logins need it too. */
@@ -109,8 +99,4 @@ export class Store {
   requestWatchProgress(watches: Iterable<StreamSource>, report: (revision: number) => void): void {
     this.store.requestWatchProgress(watches, report);
   }
-}
-
-export function memberIdOf(node: number): bigint {
-  return BigInt(node + 1);
 }
