@@ -140,6 +140,8 @@ export interface ReadRequest {
   readonly stale: boolean;
   readonly anyNode: boolean;
   readonly maxAgeMs: number;
+  /** Interpreted by the `KeyValue` service, not by the store. */
+  readonly valuesOnly?: boolean;
 }
 
 export interface WatchRequest {

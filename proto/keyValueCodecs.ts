@@ -5,6 +5,7 @@
  * must not interpret it differently.
  */
 import { noBytes } from "../lib/bytes.js";
+import { varintFieldBytes } from "../lib/varint.js";
 import { handCodec, tag, writeBytes, writeNumber } from "../rpc/api/handCodec.js";
 import type { MethodDescriptor } from "../rpc/api/service.js";
 import type { ByteWriter } from "../rpc/protobuf/byteWriter.js";
@@ -58,6 +59,12 @@ export interface ResultInit extends Init<Omit<Result, "results">> {
 /** Writes one element of `Result.entries`. */
 export function writeResultEntry(entry: Init<KvEntry>, writer: ByteWriter): void {
   writeEntryPart(writer, tag.bytes1, entry);
+}
+
+/** Like `writeResultEntry`, for `ReadRequest.values_only`. */
+export function writeResultValue({ value }: KvEntry, writer: ByteWriter): void {
+  writer.uint32(tag.bytes1).uint32(varintFieldBytes(value.length) + value.length);
+  writer.field(tag.bytes2, value.length).borrowRaw(value);
 }
 
 function writeResult(result: ResultInit, writer: ByteWriter): void {
@@ -142,12 +149,13 @@ export const writeReplyCodec = handCodec<KvReply, KvReplyInit>(
 
 export const readRequestCodec = handCodec<ReadRequest, Init<ReadRequest>>(
   "ReadRequest",
-  ({ reads, revision, stale, anyNode, maxAgeMs }, writer) => {
+  ({ reads, revision, stale, anyNode, maxAgeMs, valuesOnly }, writer) => {
     writeParts(writer, tag.bytes1, reads, writeRangeRead);
     writeNumber(writer, tag.varint2, revision);
     writeFlag(writer, tag.varint3, stale);
     writeFlag(writer, tag.varint4, anyNode);
     writeNumber(writer, tag.varint5, maxAgeMs);
+    writeFlag(writer, tag.varint6, valuesOnly);
   },
   (reader) => {
     let reads: readonly RangeRead[] = none;
@@ -155,6 +163,7 @@ export const readRequestCodec = handCodec<ReadRequest, Init<ReadRequest>>(
     let stale = false;
     let anyNode = false;
     let maxAgeMs = 0;
+    let valuesOnly = false;
     while (reader.pos < reader.len) {
       const field = reader.tag();
       if (field === tag.bytes1) reads = add(reads, readPart(reader, readRangeRead), "reads");
@@ -162,9 +171,10 @@ export const readRequestCodec = handCodec<ReadRequest, Init<ReadRequest>>(
       else if (field === tag.varint3) stale = reader.bool();
       else if (field === tag.varint4) anyNode = reader.bool();
       else if (field === tag.varint5) maxAgeMs = reader.int64();
+      else if (field === tag.varint6) valuesOnly = reader.bool();
       else rejectUnknownField(field, "the request");
     }
-    return { reads, revision, stale, anyNode, maxAgeMs };
+    return { reads, revision, stale, anyNode, maxAgeMs, valuesOnly };
   },
 );
 

@@ -86,7 +86,7 @@ export class GetCall<Result = never> extends ReadCall<Result> {
     toResult: (reply: KvReply) => Result,
     options: CallOptions | undefined,
   ) {
-    super("get", { reads: [{ key }] }, toResult, options);
+    super("get", { reads: [{ key }], valuesOnly: true }, toResult, options);
     this.key = key;
   }
 }

@@ -11,6 +11,7 @@ import {
   readMethod,
   writeMethod,
   writeResultEntry,
+  writeResultValue,
   type KvReplyInit,
   type ReceivedWrite,
 } from "../../proto/keyValueCodecs.js";
@@ -40,6 +41,7 @@ const writeOptions: ResultOptions = {
   maxResultBytes: rpcDefaults.maxReplyBytes - 512 * KiB,
 };
 const readOptions: ResultOptions = { ...writeOptions, maxPageBytes: 512 * KiB };
+const valueOptions: ResultOptions = { ...readOptions, format: writeResultValue };
 
 /** The front end for the `KeyValue` service. See proto/keyValue.proto. */
 export class KeyValueService implements RpcService {
@@ -96,11 +98,12 @@ export class KeyValueService implements RpcService {
   }
 
   #Read(request: ReadRequest, controller: MprpcController, done: ReplyCallback): void {
-    this.#store.range(request, controller, readOptions, (reply) => {
+    const { valuesOnly = false } = request;
+    this.#store.range(request, controller, valuesOnly ? valueOptions : readOptions, (reply) => {
       if (reply instanceof StoreError) return this.#fail(reply, controller, done);
       const { outcome, revision, ageMs } = reply;
       const { machine } = this.#parts.state;
-      const history = machine.isNative ? machine.clusterVersion.id : noBytes;
+      const history = machine.isNative && !valuesOnly ? machine.clusterVersion.id : noBytes;
       const results = reply.results ?? none;
       done({ outcome, leader: 0, revision, results, ageMs, history } satisfies KvReplyInit);
     });

@@ -118,6 +118,7 @@ const requests = {
       stale: flag,
       anyNode: flag,
       maxAgeMs: int64,
+      valuesOnly: flag,
     }),
   },
   WatchRequest: {

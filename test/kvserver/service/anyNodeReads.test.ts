@@ -19,6 +19,16 @@ const read = (node: number, how: Init<ReadRequest>): Promise<KvReply> =>
   cluster.read({ reads: [{ key }], ...how }, node);
 const valueIn = ({ results }: KvReply): string => text(results[0]!.entries[0]!.value);
 
+test("values_only omits everything but the value", async () => {
+  cluster = await startNodes(1);
+  for (const value of ["", "v", "v".repeat(100_000)]) {
+    await put(value);
+    const reply = await read(0, { valuesOnly: true });
+    expect(valueIn(reply)).toBe(value);
+    expect(reply.results[0]!.entries[0]).toMatchObject({ key: bytes(""), version: 0 });
+  }
+});
+
 test.each(["lease", "readIndex"])(
   "every node returns the latest value, with readMode=%s",
   async (readMode) => {
