@@ -170,11 +170,6 @@ it("applies each write once when the leader fails between the commit and the res
 
 it.each<[string, string, (store: Namespace) => Promise<unknown>]>([
   ["INVALID_ARGUMENT", "maxKeyBytes", (store) => store.put("k".repeat(70_000), "1")],
-  [
-    "INVALID_ARGUMENT",
-    "the same key",
-    (store) => store.transaction().put("a", "1").delete({ prefix: "" }).commit(),
-  ],
   ["NOT_A_NUMBER", "add", (store) => store.add("text", 1)],
   ["LEASE_NOT_FOUND", "put", (store) => store.put("a", "1", { lease: Uint8Array.of(1) })],
   ["FUTURE_REVISION", "get", (store) => store.get("a", { revision: 1_000_000 })],

@@ -19,6 +19,7 @@ it("a node reports its health until it stops, and exposes its schema through ref
     "Access",
     "Cluster",
     "Maintenance",
+    "Forwarding",
     "Health",
     "Reflection",
   ]);
