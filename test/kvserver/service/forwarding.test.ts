@@ -1,5 +1,6 @@
 /** Requests through the `Store` of a follower. `cutOff` stops only Raft's messages, so a node that lags can still forward. */
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
+import { encodeAccess } from "../../../kvserver/op/entries.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { toPromise } from "../../../kvserver/store.js";
 import { toLatin1 } from "../../../lib/bytes.js";
@@ -10,7 +11,7 @@ import { MprpcController } from "../../../rpc/mprpcController.js";
 import { addUser, changeAccess, nodeCredentials, startSecured } from "../../support/access.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 import { steadyLeader, type InProcessCluster } from "../../support/inProcessCluster.js";
-import { bytes, createCommand, createWrite } from "../commands.js";
+import { bytes, createWrite } from "../commands.js";
 import { StoreClient } from "./storeClient.js";
 
 let cluster: InProcessCluster;
@@ -318,11 +319,11 @@ describe("the Forwarding service", () => {
     ).rejects.toMatchObject({ reason: "denied" });
   });
 
-  test("accepts only writes, which carry a credential", async () => {
+  test("rejects entries that are not authorized when they are applied", async () => {
     const credentials = await nodeCredentials(cluster, follower, leader);
     const channel = cluster.connect(leader, { certs: `node${follower}`, credentials });
-    const propose = { term: raftOf(leader).term, command: createCommand({ key }) };
-    await expect(new Forwarding_Stub(channel).Propose(propose)).rejects.toThrow("only writes");
+    const propose = { term: raftOf(leader).term, command: encodeAccess(0, 0, key) };
+    await expect(new Forwarding_Stub(channel).Propose(propose)).rejects.toThrow("can be forwarded");
   });
 });
 
