@@ -5,6 +5,7 @@ import type { LogEntry, SoftState } from "../raft/core/types.js";
 import type { Persister } from "../raft/persister/persister.js";
 import { nativeVersion } from "../raft/core/clusterVersions.js";
 import type { Raft } from "../raft/raft.js";
+import type { RpcService } from "../rpc/api/service.js";
 import { AccessControl } from "./access/accessControl.js";
 import { AccessService } from "./access/accessService.js";
 import { Audit } from "./access/audit.js";
@@ -75,15 +76,13 @@ const unprotected = { certificateExpiresAtMs: 0, caExpiresAtMs: 0, insecure: tru
 export class KvServer {
   readonly options: KvOptions;
   readonly applyChan: ApplyChan;
-  /** `kvServerRpc`, `KeyValue`, `Access`, `Cluster`, `Maintenance` and `Forwarding`. Register them all with one provider. */
-  readonly services: readonly [
-    KvServerRpcService,
-    KeyValueService,
-    AccessService,
-    ClusterService,
-    MaintenanceService,
-    ForwardingService,
-  ];
+  /** All services of the node's main port. Register them with one provider. */
+  readonly services: readonly RpcService[];
+  readonly kvServerRpc: KvServerRpcService;
+  readonly keyValue: KeyValueService;
+  readonly cluster: ClusterService;
+  readonly maintenance: MaintenanceService;
+  readonly forwarding: ForwardingService;
   /** The interface for all front ends. */
   readonly store: Store;
   /** Permission checks, shared with the node's other services. */
@@ -188,23 +187,28 @@ export class KvServer {
       waitingFor: config.waitingFor ?? (() => ""),
       busyKeys: this.busyKeys,
       load: () => this.load(),
-      backups: () => this.services[4],
+      backups: () => this.maintenance,
     };
     const forwarding = new ForwardingService({
       raft,
       proposals,
       getServices: () => this.services,
-      holdsSession: (name) => this.services[0].sessions.holds(name),
+      holdsSession: (name) => this.kvServerRpc.sessions.holds(name),
     });
     const keepAlives = new KeepAlives(parts);
     const store = new ReplicatedStore({ ...parts, keepAlives, watches, forwarding });
     this.store = store;
+    this.forwarding = forwarding;
+    this.kvServerRpc = new KvServerRpcService(parts, store);
+    this.keyValue = new KeyValueService(parts, store);
+    this.cluster = new ClusterService({ ...parts, audit });
+    this.maintenance = new MaintenanceService({ ...parts, audit, version: config.version ?? "" });
     this.services = [
-      new KvServerRpcService(parts, store),
-      new KeyValueService(parts, store),
+      this.kvServerRpc,
+      this.keyValue,
       new AccessService({ ...parts, passwords, audit }),
-      new ClusterService({ ...parts, audit }),
-      new MaintenanceService({ ...parts, audit, version: config.version ?? "" }),
+      this.cluster,
+      this.maintenance,
       forwarding,
     ];
     raft.onSoftState = (soft) => this.#roleChanged(soft);
@@ -221,7 +225,7 @@ export class KvServer {
 
   /** Builds this node's status report. */
   get status(): MaintenanceService["status"] {
-    return this.services[4].status;
+    return this.maintenance.status;
   }
 
   get machine(): KvStateMachine {
@@ -263,7 +267,7 @@ export class KvServer {
     this.#expiry.roleChanged(isLeader);
     this.#checks.roleChanged(isLeader);
     this.#proposals.roleChanged();
-    this.services[5].leaderChanged();
+    this.forwarding.leaderChanged();
   }
 
   #applied(): void {

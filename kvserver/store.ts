@@ -14,9 +14,9 @@ import type { MethodDescriptor, StreamSource } from "../rpc/api/service.js";
 import type { MprpcController } from "../rpc/mprpcController.js";
 import { StoreError } from "./service/storeError.js";
 import type { EncodedResult, EntryFormat } from "./state/results.js";
+import type { WatchOptions } from "./watch/events.js";
 
 export type { StoreErrorReason } from "./service/storeError.js";
-import type { WatchOptions } from "./watch/events.js";
 export { StoreError, type EncodedResult, type EntryFormat };
 
 /** Called exactly once, possibly synchronously. Send large results before returning: their memory is accounted until then. */

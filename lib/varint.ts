@@ -23,31 +23,6 @@ export function varintFieldBytes(value: number): number {
   return value === 0 ? 0 : 1 + varintBytes(value);
 }
 
-/** Writes `value`, a safe integer, to `into[at...]`; returns the position after it. */
-export function writeVarint(into: Uint8Array, at: number, value: number): number {
-  if (value < 0) return writeNegative(into, at, value);
-  let rest = value;
-  let end = at;
-  while (rest >= two32) {
-    into[end++] = (rest % 0x80) | 0x80;
-    rest = Math.floor(rest / 0x80);
-  }
-  for (rest >>>= 0; rest >= 0x80; rest >>>= 7) into[end++] = (rest & 0x7f) | 0x80;
-  into[end++] = rest;
-  return end;
-}
-
-/** 64-bit two's complement: nine bytes of seven bits each, plus one byte for the top bit. */
-function writeNegative(into: Uint8Array, at: number, value: number): number {
-  let rest = BigInt.asUintN(64, BigInt(value));
-  for (let i = 0; i < maxVarintBytes - 1; i++) {
-    into[at + i] = Number(rest & 0x7fn) | 0x80;
-    rest >>= 7n;
-  }
-  into[at + maxVarintBytes - 1] = Number(rest);
-  return at + maxVarintBytes;
-}
-
 /** Output parameter of `readVarint`. Callers reuse one object to avoid allocations. */
 export interface VarintResult {
   /** The integer, `varintIncomplete` or `varintInvalid`. */

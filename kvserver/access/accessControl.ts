@@ -7,19 +7,14 @@ import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
 import type { AppliedState } from "../service/appliedState.js";
 import { hasLeader } from "../service/linearizableReads.js";
+import { StoreError } from "../service/storeError.js";
 import type { WatchHub } from "../watch/watchHub.js";
 import type { Audit } from "./audit.js";
 import { getCredential, resolveUser, UserPrincipal, type ClientOptions } from "./clients.js";
 import type { Passwords } from "./passwords.js";
 import { checkReads, formatDenial, type Denial } from "./permissions.js";
 import { UserLimits } from "./userLimits.js";
-import {
-  unrestrictedUser,
-  createDeniedUser,
-  Users,
-  type RequestRejection,
-  type User,
-} from "./users.js";
+import { unrestrictedUser, createDeniedUser, Users, type User } from "./users.js";
 
 export interface AccessControlConfig {
   readonly raft: Pick<Raft, "status" | "followsSettledLeader" | "isJoining">;
@@ -41,7 +36,7 @@ export type AccessCheck = (user: User) => Denial | null;
 export const wrongLoginText = "wrong user or password";
 const noUsers = new Users({ roles: [], users: [] });
 const loadingText = "the node is loading its state";
-const loadingUser = createDeniedUser(RpcStatus.UNAVAILABLE, loadingText);
+const loadingUser = createDeniedUser("unavailable", loadingText);
 
 /**
  * Authorizes the requests of all services. A check returns null if the request is allowed, and charges it to the user's
@@ -110,35 +105,35 @@ export class AccessControl {
     check: AccessCheck,
     controller: MprpcController,
     bytes = 0,
-  ): RequestRejection | null {
+  ): StoreError | null {
     const user = this.getUser(controller);
     if (user === unrestrictedUser) return null;
     const excess = this.#limits.charge(user, bytes);
-    if (excess !== null) return { status: RpcStatus.RESOURCE_EXHAUSTED, text: excess };
+    if (excess !== null) return StoreError.of("overloaded", excess);
     const denial = user.isAdmin ? null : check(user);
     const rejection = toRejection(user, denial);
     if (rejection !== null) {
       const fields = { user: user.name, peer: controller.peer, method };
       // Keys can contain secrets, so they appear in the client's error but not in the audit log.
-      const text = user.rejection?.text ?? formatDenial(user, { ...denial!, target: method });
+      const text = user.rejection?.message ?? formatDenial(user, { ...denial!, target: method });
       this.#config.audit.denied("denied", fields, text);
     }
     return rejection;
   }
 
-  authorizeRead(check: AccessCheck, controller: MprpcController): RequestRejection | null {
+  authorizeRead(check: AccessCheck, controller: MprpcController): StoreError | null {
     if (this.isUnrestricted(controller)) return null;
     // Without a leader, the local permissions may be arbitrarily stale.
     if (!hasLeader(this.#config.raft))
-      return { status: RpcStatus.UNAVAILABLE, text: "the node has lost contact with the leader" };
+      return StoreError.of("unavailable", "the node has lost contact with the leader");
     return this.check("Read", check, controller);
   }
 
-  authorizeWatch({ ranges }: WatchRequest, controller: MprpcController): RequestRejection | null {
+  authorizeWatch({ ranges }: WatchRequest, controller: MprpcController): StoreError | null {
     return this.check("Watch", (user) => checkReads(ranges, user), controller);
   }
 
-  authorizeAdmin(method: string, controller: MprpcController): RequestRejection | null {
+  authorizeAdmin(method: string, controller: MprpcController): StoreError | null {
     return this.check(method, () => ({ permission: "admin", target: method }), controller);
   }
 
@@ -204,9 +199,9 @@ export class AccessControl {
   }
 }
 
-function toRejection(user: User, denial: Denial | null): RequestRejection | null {
+function toRejection(user: User, denial: Denial | null): StoreError | null {
   if (user.rejection !== null || denial === null) return user.rejection;
-  return { status: RpcStatus.PERMISSION_DENIED, text: formatDenial(user, denial) };
+  return StoreError.of("denied", formatDenial(user, denial));
 }
 
 /** Creates the error for a request that may succeed later or on another node. */

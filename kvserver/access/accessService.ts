@@ -5,6 +5,7 @@ import type { MprpcController } from "../../rpc/mprpcController.js";
 import { encodeAccess } from "../op/entries.js";
 import { nativeVersion } from "../../raft/core/clusterVersions.js";
 import type { ServiceParts } from "../service/serviceParts.js";
+import { notLeaderError } from "../service/storeError.js";
 import { unpackOutcome, type PackedOutcome } from "../state/packedOutcome.js";
 import { toPromise } from "../store.js";
 import { wrongLoginText } from "./accessControl.js";
@@ -13,7 +14,7 @@ import { decodeDocument, type Secret } from "./accessDocument.js";
 import type { Audit } from "./audit.js";
 import { getCertificateUser } from "./clients.js";
 import type { Passwords } from "./passwords.js";
-import { Users, type RequestRejection } from "./users.js";
+import { Users } from "./users.js";
 
 export interface AccessServiceConfig extends ServiceParts {
   readonly passwords: Passwords;
@@ -91,14 +92,14 @@ export class AccessService extends Access {
 
   /** Proposes the modified document. */
   #replace(
-    request: ChangeRequest,
+    change: ChangeRequest,
     secret: Secret | null,
     controller: MprpcController,
   ): Promise<PackedOutcome> {
     const { state, clock, proposals, requests } = this.#config;
     const { revision, document } = state.machine.access;
-    const changed = applyAccessChange(decodeDocument(document), request, secret);
-    this.#checkAdministrators(new Users(decodeDocument(changed)), request, controller);
+    const changed = applyAccessChange(decodeDocument(document), change, secret);
+    this.#checkAdministrators(new Users(decodeDocument(changed)), change, controller);
     return toPromise((done) => {
       const request = requests.add(controller, done);
       const command = encodeAccess(clock.timeMs, revision, changed);
@@ -128,17 +129,12 @@ export function requireAdmin(
 ): Promise<void> {
   return new Promise((resolve, reject) =>
     reads.whenUpToDate((isLeader) => {
-      const rejection = isLeader ? access.authorizeAdmin(method, controller) : notLeader;
+      const rejection = isLeader ? access.authorizeAdmin(method, controller) : notLeaderError;
       if (rejection === null) resolve();
-      else reject(new RpcError(rejection.status, rejection.text));
+      else reject(rejection);
     }),
   );
 }
-
-export const notLeader: RequestRejection = {
-  status: RpcStatus.UNAVAILABLE,
-  text: "this node is not the leader: try another node",
-};
 
 /** Returns the names of the users and roles that a change affects, as audit log fields. */
 function getAffectedNames(request: mprpc.access.v1.ChangeRequest.$Properties): object {

@@ -1,5 +1,4 @@
 import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
-import { RpcError, withoutStack } from "../../rpc/api/status.js";
 import type { Authenticator } from "../../rpc/server/admission.js";
 import type { AccessControl } from "./accessControl.js";
 
@@ -11,7 +10,6 @@ export function createAuthenticator(
     const { principal } = origin;
     // This node may not know yet that the peer is a member.
     if (principal instanceof NodeIdentity && principal.isAdmitted) return null;
-    const { rejection } = access.getUserForOrigin(origin);
-    return rejection && withoutStack(() => new RpcError(rejection.status, rejection.text));
+    return access.getUserForOrigin(origin).rejection;
   };
 }

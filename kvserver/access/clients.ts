@@ -2,7 +2,6 @@ import { equalBytes, noBytes } from "../../lib/bytes.js";
 import { replicated } from "../../proto/limits.js";
 import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
 import type { PeerIdentity, Principal } from "../../rpc/api/peerIdentity.js";
-import { RpcStatus } from "../../rpc/api/status.js";
 import type { CallOrigin } from "../../rpc/mprpcController.js";
 import { anyNodeName, getCertificateNodeIds } from "../../rpc/tls/tlsDirectory.js";
 import type { KvOptions } from "../options.js";
@@ -12,16 +11,13 @@ export type ClientOptions = Pick<KvOptions, "v1User" | "allowAnonymous">;
 
 const help = "see docs/guides/security.md";
 const unauthenticated = createDeniedUser(
-  RpcStatus.UNAUTHENTICATED,
+  "unauthenticated",
   `authentication required: log in, or connect with a client certificate (${help})`,
 );
 export const noCertificateText = `no administrator exists yet: connect with a client certificate, or set allowAnonymous=true to give clients without one full access (${help})`;
-const noCertificate = createDeniedUser(RpcStatus.UNAUTHENTICATED, noCertificateText);
-const revokedLogin = createDeniedUser(RpcStatus.UNAUTHENTICATED, "login is no longer valid");
-const noSuchUser = createDeniedUser(
-  RpcStatus.PERMISSION_DENIED,
-  "unknown user in client certificate",
-);
+const noCertificate = createDeniedUser("unauthenticated", noCertificateText);
+const revokedLogin = createDeniedUser("unauthenticated", "login is no longer valid");
+const noSuchUser = createDeniedUser("denied", "unknown user in client certificate");
 
 /** The identity of an authenticated client. */
 export class UserPrincipal implements Principal {

@@ -46,11 +46,7 @@ export function checkLeases(
   return findDenial(ids, (id) => checkLease(id, user, leases)) ?? checkWriter(user);
 }
 
-export function checkRangeAccess(
-  permission: KeyPermission,
-  range: Range,
-  user: User,
-): Denial | null {
+function checkRangeAccess(permission: KeyPermission, range: Range, user: User): Denial | null {
   return user[permission].includes(range) ? null : { permission, target: describeRange(range) };
 }
 

@@ -1,6 +1,6 @@
 import { noBytes } from "../../lib/bytes.js";
 import { prefixRange } from "../../proto/keyValue.js";
-import type { RpcStatus } from "../../rpc/api/status.js";
+import { StoreError, type StoreErrorReason } from "../service/storeError.js";
 import {
   getRangeGrants,
   type AccessDocument,
@@ -9,12 +9,6 @@ import {
   type UserEntry,
 } from "./accessDocument.js";
 import { KeyRanges } from "./keyRanges.js";
-
-/** The status code and message of a rejected request. */
-export interface RequestRejection {
-  readonly status: RpcStatus;
-  readonly text: string;
-}
 
 /** A client's effective permissions and rate limits. */
 export interface User {
@@ -31,7 +25,7 @@ export interface User {
   readonly requestsPerSecond: number;
   readonly bytesPerSecond: number;
   /** If set, every request from this client is rejected with this error. */
-  readonly rejection: RequestRejection | null;
+  readonly rejection: StoreError | null;
 }
 
 const noKeys = new KeyRanges([]);
@@ -52,8 +46,8 @@ const nobody: User = {
 /** The effective user of all clients while access control is disabled. */
 export const unrestrictedUser: User = { ...nobody, isAdmin: true, read: allKeys, write: allKeys };
 
-export function createDeniedUser(status: RpcStatus, text: string): User {
-  return { ...nobody, rejection: { status, text } };
+export function createDeniedUser(reason: StoreErrorReason, message: string): User {
+  return { ...nobody, rejection: StoreError.of(reason, message) };
 }
 
 /** An indexed view of the users and roles in one version of the access document. */

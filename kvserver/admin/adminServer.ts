@@ -143,7 +143,7 @@ export class AdminServer {
     rejectCrossSite(request, hostNames());
     const visitor = await identifyCaller(request, response, this.#config);
     if (visitor.statusDetail === null)
-      throw new HttpError(401, visitor.user.rejection?.text ?? "authentication required");
+      throw new HttpError(401, visitor.user.rejection?.message ?? "authentication required");
     if (pathname === "/api/events") return this.#stream(visitor, response);
     if (Object.hasOwn(routes, pathname))
       return send(response, 200, await routes[pathname]!(searchParams, visitor));

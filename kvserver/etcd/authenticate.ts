@@ -3,7 +3,6 @@ import { toLatin1 } from "../../lib/bytes.js";
 import type { Principal } from "../../rpc/api/peerIdentity.js";
 import type { Authenticator } from "../../rpc/server/admission.js";
 import type { AccessControl } from "../access/accessControl.js";
-import { StoreError } from "../store.js";
 import { toEtcdError } from "./errors.js";
 import type { Tokens } from "./tokens.js";
 
@@ -29,6 +28,6 @@ export function createEtcdAuthenticator(
         controller.origin = { ...origin, principal: invalidToken, identity: undefined };
     }
     const { rejection } = access.getUserForOrigin(controller.origin);
-    return rejection && toEtcdError(StoreError.from(rejection), controller);
+    return rejection && toEtcdError(rejection, controller);
   };
 }

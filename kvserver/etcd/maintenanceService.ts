@@ -4,7 +4,7 @@ import { crc32c } from "../../lib/crc32c.js";
 import { endOfKeys, keyAfter } from "../../proto/keyValue.js";
 import { createRead } from "../../proto/keyValueParts.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { StoreError, type EntryFormat, type StoreReply } from "../store.js";
+import { type EntryFormat, type StoreReply } from "../store.js";
 import type { Backend } from "./backend.js";
 import { toMemberId, toNumber } from "./convert.js";
 import { callStore, etcdError, toEtcdError, unsupported } from "./errors.js";
@@ -130,6 +130,6 @@ export class MaintenanceService extends Maintenance {
   async #requireAdmin(method: string, controller: MprpcController): Promise<void> {
     await this.#backend.catchUp();
     const rejection = this.#backend.kvServer.access.authorizeAdmin(method, controller);
-    if (rejection !== null) throw toEtcdError(StoreError.from(rejection), controller);
+    if (rejection !== null) throw toEtcdError(rejection, controller);
   }
 }

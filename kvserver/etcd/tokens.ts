@@ -1,6 +1,5 @@
 import { toHex } from "../../lib/bytes.js";
 import { computeMac, isSameMac } from "../../raft/transport/secrets.js";
-import { RpcStatus } from "../../rpc/api/status.js";
 import { unavailable } from "../access/accessControl.js";
 import { UserPrincipal } from "../access/clients.js";
 import { createDeniedUser, type User, type Users } from "../access/users.js";
@@ -10,7 +9,7 @@ const tokenMs = 3_600_000;
 /** Capacity of the token cache. The oldest token is evicted, and verified again on its next use. */
 const maxKnown = 10_000;
 
-const revokedToken = createDeniedUser(RpcStatus.UNAUTHENTICATED, "token is no longer valid");
+const revokedToken = createDeniedUser("unauthenticated", "token is no longer valid");
 
 /** A stream keeps its principal after the token expires, but not after a member's removal has replaced the secret. */
 export class TokenPrincipal extends UserPrincipal {

@@ -182,7 +182,7 @@ export class WatchStream implements StreamSource {
     const isConfirmed = watch !== this.#creating;
     this.#remove(id, watch);
     const text = controller.errorText();
-    const error = toEtcdError(StoreError.from({ status: controller.status, text }), controller);
+    const error = toEtcdError(StoreError.fromStatus(controller.status, text), controller);
     if (error.status === RpcStatus.UNAVAILABLE)
       this.#fail(text === noLeaderText ? etcdError("noLeader") : error);
     else if (!isConfirmed) this.#reject(toCancelReason(error));

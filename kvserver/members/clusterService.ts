@@ -13,7 +13,8 @@ import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { preconditionError } from "../access/accessChange.js";
-import { requireAdmin, notLeader } from "../access/accessService.js";
+import { requireAdmin } from "../access/accessService.js";
+import { notLeaderError } from "../service/storeError.js";
 import type { Audit } from "../access/audit.js";
 import type { ServiceParts } from "../service/serviceParts.js";
 import { addMember, promoteMember, removeMember, type NewMember } from "./plan.js";
@@ -136,7 +137,7 @@ export class ClusterService extends Cluster {
   ): Promise<MemberList> {
     const { raft, access, audit, environment } = this.#config;
     const { term, isLeader } = raft.getState();
-    if (!isLeader) throw new RpcError(notLeader.status, notLeader.text);
+    if (!isLeader) throw notLeaderError;
     const until = environment.now() + maxEarlierChangeMs;
     await this.#waitAsLeader(term, () => isSettled(raft) || environment.now() > until);
     const now = raft.members;

@@ -251,7 +251,7 @@ export class KvNode {
       options: settings.node,
       raft,
       persister: this.#persister,
-      maintenance: this.kvServer.services[4],
+      maintenance: this.kvServer.maintenance,
       log,
     });
     // The admin server is disabled in clusters with C++ nodes, which can't report their status.

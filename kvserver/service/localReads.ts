@@ -130,7 +130,7 @@ export class LocalReads {
     if (state.lastApplied === 0) return this.#runLater(read, user);
     // A read that has waited must not see writes that follow the revocation of its permission.
     if (check !== undefined && !access.wouldAllow(check, request.controller))
-      return request.finish(StoreError.from(access.authorizeRead(check, request.controller)!));
+      return request.finish(access.authorizeRead(check, request.controller)!);
     const { machine } = state;
     const { data } = machine;
     const revision = read.revision === 0 ? data.revision : read.revision;

@@ -153,7 +153,7 @@ export class MaintenanceService extends Maintenance implements BackupReport {
   /** @throws RpcError unless the caller is an admin. */
   #admit(method: string, controller: MprpcController): void {
     const rejection = this.#config.access.authorizeAdmin(method, controller);
-    if (rejection !== null) throw new RpcError(rejection.status, rejection.text);
+    if (rejection !== null) throw rejection;
   }
 
   /** Records that a scheduled backup has completed. */

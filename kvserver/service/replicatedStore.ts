@@ -168,7 +168,7 @@ export class ReplicatedStore implements Store {
     const invalid = checkWatch(request, options.maxKeyBytes);
     if (invalid !== null) throw StoreError.of("invalid", invalid);
     const rejection = access.authorizeWatch(request, controller);
-    if (rejection !== null) throw StoreError.from(rejection);
+    if (rejection !== null) throw rejection;
     return watches.watch(request, controller, access, watchOptions);
   }
 
@@ -349,7 +349,7 @@ export class ReplicatedStore implements Store {
   /** Charges the request to the user's rate limit. Finishes it and returns false if it is rejected. */
   #isAllowed(method: string, check: AccessCheck, bytes: number, request: PendingRequest): boolean {
     const rejection = this.#config.access.check(method, check, request.controller, bytes);
-    if (rejection !== null) request.finish(StoreError.from(rejection));
+    if (rejection !== null) request.finish(rejection);
     return rejection === null;
   }
 
@@ -360,7 +360,7 @@ export class ReplicatedStore implements Store {
   ): boolean {
     const { access, busyKeys } = this.#config;
     const rejection = access.authorizeRead(check, request.controller);
-    if (rejection !== null) request.finish(StoreError.from(rejection));
+    if (rejection !== null) request.finish(rejection);
     else busyKeys.add("reads", ranges);
     return rejection === null;
   }
@@ -470,9 +470,7 @@ export class ReplicatedStore implements Store {
         target: "a key that the request affects",
       };
     const rejection = access.check("Write", check, request.controller, 0);
-    return rejection === null || rejection.status === RpcStatus.RESOURCE_EXHAUSTED
-      ? deniedAtApply
-      : StoreError.from(rejection);
+    return rejection === null || rejection.reason === "overloaded" ? deniedAtApply : rejection;
   }
 
   // --- calls that only the leader can serve
@@ -508,12 +506,11 @@ export class ReplicatedStore implements Store {
     const { controller } = request;
     // The leader cannot see how the client is connected.
     const { rejection } = access.getUserForStatus(controller.origin);
-    if (rejection !== null && !access.users.isAuthEnabled)
-      return request.finish(StoreError.from(rejection));
+    if (rejection !== null && !access.users.isAuthEnabled) return request.finish(rejection);
     const client = { credential: access.getCredential(controller), peer: controller.peer };
     forwarding.callLeader(method, message, client, request.timeLeftMs).then(received, (error) => {
       if (error instanceof RpcError && !retriedStatuses.has(error.status))
-        request.finish(StoreError.from({ status: error.status, text: error.message }));
+        request.finish(StoreError.fromStatus(error.status, error.message));
       else requests.retry(request, () => this.#callLeader(method, message, request, received));
     });
   }

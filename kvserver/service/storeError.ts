@@ -1,5 +1,4 @@
 import { RpcError, RpcStatus, withoutStack } from "../../rpc/api/status.js";
-import type { RequestRejection } from "../access/users.js";
 
 /** The request had no effect. */
 const rejections = {
@@ -62,8 +61,9 @@ export class StoreError extends RpcError {
     return withoutStack(() => new StoreError(reason, message, options));
   }
 
-  static from({ status, text }: RequestRejection): StoreError {
-    return StoreError.of(reasonsByStatus.get(status) ?? "internal", text);
+  /** For a failure that is known only by its status, such as that of a forwarded call. */
+  static fromStatus(status: RpcStatus, message: string): StoreError {
+    return StoreError.of(reasonsByStatus.get(status) ?? "internal", message);
   }
 }
 

@@ -1,7 +1,8 @@
 import { runToEnd, type Job } from "../../lib/scheduler.js";
 import { noBytes } from "../../lib/bytes.js";
 import { Outcome, type WriteRequest } from "../../proto/keyValue.js";
-import { applyWrite, type Write } from "../../proto/operations.js";
+import { replicated } from "../../proto/limits.js";
+import type { Write } from "../../proto/operations.js";
 import { firstVersion, nativeVersion } from "../../raft/core/clusterVersions.js";
 import type { ClusterVersion } from "../../raft/core/index.js";
 import { decodeDocument } from "../access/accessDocument.js";
@@ -247,7 +248,10 @@ export class KvStateMachine {
     const { key, value, clientId, requestId, firstUnfinished } = operation;
     const known = this.sessions.admit(clientId, requestId, firstUnfinished, owner);
     if (known !== null) return known;
-    const fits = applyWrite(this.data, write, key, value);
+    const { maxKeyBytes, maxValueBytes } = replicated;
+    let fits = key.length <= maxKeyBytes && value.length <= maxValueBytes;
+    if (fits && write === "Put") this.data.put(key, value);
+    else if (fits) fits = this.data.append(key, value, maxValueBytes);
     return this.#commitWrite(fits ? Outcome.ok : Outcome.valueTooLarge);
   }
 

@@ -1,6 +1,6 @@
 import type { Job } from "../../lib/scheduler.js";
 import { Scan, type ScannedState } from "./scan.js";
-import { comparePositions, endOf, inSteps, type Watcher } from "./watcher.js";
+import { comparePositions, toEndPosition, inSteps, type Watcher } from "./watcher.js";
 
 export interface CatchUpOwner {
   readonly state: { readonly machine: ScannedState };
@@ -39,7 +39,7 @@ export function* catchUp(watchers: Watcher[], owner: CatchUpOwner): Job {
       if (comparePositions(watchers[reached]!.position, scan.position) > 0) break;
     yield* inSteps(watchers.slice(first, reached), (watcher) => scan.add(watcher));
     if (!owner.canRead(scan)) break;
-    const limit = watchers[reached]?.position ?? endOf(owner.getTarget());
+    const limit = watchers[reached]?.position ?? toEndPosition(owner.getTarget());
     yield* scan.advance(owner.state.machine, limit, offered);
     const end = scan.position;
     if (reached < watchers.length || end.revision < goal || end.offset > 0) continue;

@@ -5,7 +5,13 @@ import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import type { LeaseTable } from "../state/leases.js";
 import type { Change, Version, VersionedStore } from "../store/versionedStore.js";
 import { RangeIndex, type IndexedRange } from "./rangeIndex.js";
-import { comparePositions, endOf, type Batch, type Position, type Watcher } from "./watcher.js";
+import {
+  comparePositions,
+  toEndPosition,
+  type Batch,
+  type Position,
+  type Watcher,
+} from "./watcher.js";
 
 /** A chunk ends with the current revision once it has this size. Work is counted in changes. */
 const chunkTarget = { work: 2 * keysPerStep, bytes: 256 * KiB };
@@ -213,7 +219,7 @@ export class Scan {
       work++;
       at.offset++;
     }
-    const end = change === null ? endOf(data.revision) : at;
+    const end = change === null ? toEndPosition(data.revision) : at;
     this.position = comparePositions(end, limit) < 0 ? end : limit;
     return groups;
   }

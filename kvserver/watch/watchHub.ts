@@ -7,7 +7,8 @@ import type { Raft } from "../../raft/raft.js";
 import type { StreamSource } from "../../rpc/api/service.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { unrestrictedUser, type RequestRejection } from "../access/users.js";
+import { unrestrictedUser } from "../access/users.js";
+import type { StoreError } from "../service/storeError.js";
 import type { KvOptions } from "../options.js";
 import { hasLeader, type LinearizableReads } from "../service/linearizableReads.js";
 import { noAccessRecord, type AccessRecord } from "../state/accessRecord.js";
@@ -16,7 +17,7 @@ import { catchUp } from "./catchUp.js";
 import { nativeWatchOptions } from "./events.js";
 import { HistoryPin, type PinnedStore } from "./historyPin.js";
 import { Scan, type ScannedState } from "./scan.js";
-import { endOf, inSteps, Watcher, type WatchAccess, type WatcherOwner } from "./watcher.js";
+import { toEndPosition, inSteps, Watcher, type WatchAccess, type WatcherOwner } from "./watcher.js";
 
 /**
  * A broadcast of at least this many replies delays the next one by `throttleFactor` times its own duration, up to
@@ -61,7 +62,7 @@ export interface WatchHubConfig {
   };
 }
 
-type Authorize = (request: WatchRequest, controller: MprpcController) => RequestRejection | null;
+type Authorize = (request: WatchRequest, controller: MprpcController) => StoreError | null;
 
 /** One user's watches. Also the owner of the job that catches them up. */
 interface Account {
@@ -99,7 +100,7 @@ export class WatchHub implements WatcherOwner {
   >();
 
   /** Indexes every watch that has started. */
-  readonly #broadcast = new Scan(endOf(0));
+  readonly #broadcast = new Scan(toEndPosition(0));
   /** The revision of the last complete broadcast. */
   #delivered = 0;
   /** No scan reads past this revision: watches are not yet authorized for later ones. */
@@ -342,7 +343,7 @@ export class WatchHub implements WatcherOwner {
   #attach(watcher: Watcher, after: number): void {
     if (this.#broadcast.isEmpty) {
       this.#target = this.#delivered = this.#data.revision;
-      this.#broadcast.skipTo(endOf(this.#target));
+      this.#broadcast.skipTo(toEndPosition(this.#target));
       this.#oldestBehind = Infinity;
       this.#pin.moveTo(this.#data, this.#target);
     }
@@ -404,7 +405,7 @@ export class WatchHub implements WatcherOwner {
       const { access, authorize } = this.#recheck;
       yield* this.#forEach(this.watchers, (watcher) => {
         const rejection = authorize(watcher.request, watcher.controller);
-        if (rejection !== null) watcher.fail(rejection.status, rejection.text);
+        if (rejection !== null) watcher.fail(rejection.status, rejection.message);
       });
       this.#access = access;
       if (this.#recheck?.access === access) this.#recheck = null;
@@ -433,13 +434,13 @@ export class WatchHub implements WatcherOwner {
     while (scan.position.revision < this.#target) {
       if (!this.#isLoaded) return;
       if (scan.isEmpty || !this.#canRead(scan)) {
-        scan.skipTo(endOf(this.#target));
+        scan.skipTo(toEndPosition(this.#target));
         yield* this.#forEach(this.watchers, (watcher) => {
           if (watcher.scan === scan && !scan.isUpToDate(watcher)) this.#fallBehind(watcher);
         });
         break;
       }
-      yield* scan.advance(state.machine, endOf(this.#target), (watcher, isTaken) => {
+      yield* scan.advance(state.machine, toEndPosition(this.#target), (watcher, isTaken) => {
         replyCount++;
         if (!isTaken) this.#fallBehind(watcher);
       });

@@ -18,7 +18,7 @@ export interface Position {
   readonly offset: number;
 }
 
-export function endOf(revision: number): Position {
+export function toEndPosition(revision: number): Position {
   return { revision, offset: 0 };
 }
 
@@ -63,7 +63,7 @@ export class Watcher implements StreamSource {
   /** The scan that delivers this watcher's events. Null while it waits to start, for its client or for a scan. */
   scan: object | null = null;
   /** All events up to here have been sent or buffered. */
-  position = endOf(0);
+  position = toEndPosition(0);
   /** How long events have been waiting for the client to read, as of the last `trackStall`. */
   stalledMs = 0;
   readonly #owner: WatcherOwner;
@@ -113,10 +113,10 @@ export class Watcher implements StreamSource {
 
   /** Confirms that the watch starts after `revision`. */
   begin(revision: number, history: Uint8Array): void {
-    this.position = endOf(revision);
+    this.position = toEndPosition(revision);
     this.#sentRevision = revision;
     this.#history = history;
-    if (this.#output!.ready) this.#send([], 0, endOf(revision));
+    if (this.#output!.ready) this.#send([], 0, toEndPosition(revision));
     else this.#buffered = noBytes;
   }
 
@@ -158,7 +158,8 @@ export class Watcher implements StreamSource {
 
   /** Sends the buffered events if possible. */
   flush(): void {
-    if (this.#buffered !== null && this.isReady) this.#send([], 0, endOf(this.position.revision));
+    if (this.#buffered !== null && this.isReady)
+      this.#send([], 0, toEndPosition(this.position.revision));
   }
 
   /** Sends a progress notification, which is also a heartbeat. @param revision has been delivered to this watcher. */

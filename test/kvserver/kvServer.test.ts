@@ -311,12 +311,12 @@ describe("a leader that is transferring leadership", () => {
 
   it("does not report itself as leader before it knows the committed membership", async () => {
     await startAsLeader({}, [null, votingPeer(), silentPeer()]);
-    expect(server.kvServer.services[3].ListMembers().leader).toBe(0);
+    expect(server.kvServer.cluster.ListMembers().leader).toBe(0);
     await server.stop();
     await startAsLeader({}, [null, followingPeer(), silentPeer()]);
     await eventually(
       "the node to become leader",
-      async () => server.kvServer.services[3].ListMembers().leader,
+      async () => server.kvServer.cluster.ListMembers().leader,
     );
   });
 

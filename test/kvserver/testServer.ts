@@ -55,7 +55,7 @@ export class TestServer {
 
   /** The `kvServerRpc` service. */
   get plain(): RpcService {
-    return this.kvServer.services[0];
+    return this.kvServer.kvServerRpc;
   }
 
   async waitForLeadership(): Promise<void> {

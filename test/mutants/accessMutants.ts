@@ -69,7 +69,7 @@ export const accessMutants: readonly Mutant[] = [
     breaks: "a watch continues after its user's read permission is revoked",
     layer,
     file: "kvserver/watch/watchHub.ts",
-    from: "if (rejection !== null) watcher.fail(rejection.status, rejection.text);",
+    from: "if (rejection !== null) watcher.fail(rejection.status, rejection.message);",
     to: "void rejection;",
   },
   {

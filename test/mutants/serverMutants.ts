@@ -9,8 +9,8 @@ export const serverMutants: readonly Mutant[] = [
     breaks: "a request that is in the log twice is applied twice",
     layer,
     file: "kvserver/state/stateMachine.ts",
-    from: "if (known !== null) return known; const fits",
-    to: "if (known === undefined) return known; const fits",
+    from: "if (known !== null) return known; const { maxKeyBytes",
+    to: "if (known === undefined) return known; const { maxKeyBytes",
   },
   {
     name: "snapshot without the sessions",

@@ -153,7 +153,7 @@ export class SecuredServer {
   watch(ranges: readonly Range[], origin: CallOrigin): WatchClient {
     const client = new WatchClient();
     client.controller.origin = origin;
-    const [, keyValue] = this.server.kvServer.services;
+    const { keyValue } = this.server.kvServer;
     const request: WatchRequest = { ranges, from: 0, previous: false, history: noBytes };
     client.start(keyValue.callStream(encodedWatchMethod, client.controller, request));
     return client;

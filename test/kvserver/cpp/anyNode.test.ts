@@ -94,7 +94,7 @@ test("a forwarded write that reaches the leader after the client's retry is not 
   await startNative();
   const clerk = new V1Process(at(follower));
   await append(clerk, "a;");
-  const forwarding = cluster.node(leader).kvServer.services[5];
+  const forwarding = cluster.node(leader).kvServer.forwarding;
   const delayed = vi.spyOn(forwarding, "Propose").mockReturnValue({});
   expect(await clerk.append("b;")).toBe("ErrWrongLeader");
   await eventually("the write to be forwarded", async () => delayed.mock.calls.length > 0);

@@ -66,7 +66,7 @@ export class V1Process {
     this.#running.add(controller);
     const request = { ...fields, ClientId: sharedId, RequestId: this.requestId };
     return new Promise((resolve) =>
-      server.services[0].callMethod(method, controller, request, (response) => {
+      server.kvServerRpc.callMethod(method, controller, request, (response) => {
         this.#running.delete(controller);
         resolve((response ?? { Err: Buffer.from("connection reset") }) as never);
       }),

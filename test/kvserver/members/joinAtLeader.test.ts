@@ -23,11 +23,11 @@ beforeEach(async () => {
 });
 
 /** Sends a join request. Repeated calls send an identical request. */
-function join({ services }: KvServer): Promise<Reply> {
+function join(server: KvServer): Promise<Reply> {
   const request = { addresses: ["new:1"] };
   const controller = new MprpcController();
   controller.origin = { protocolVersion: 2, peer: "test", principal: createNodeIdentity(-1) };
-  return services[3].AddMember(mprpc.cluster.v1.AddMemberRequest.create(request), controller);
+  return server.cluster.AddMember(mprpc.cluster.v1.AddMemberRequest.create(request), controller);
 }
 
 function followersOf(leader: RaftNode): RaftNode[] {

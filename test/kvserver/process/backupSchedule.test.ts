@@ -20,7 +20,7 @@ test("a backup created while the clock was years ahead is replaced by the next o
     options: { backupDir, maxBackups: 1 },
     raft: server.raft,
     persister,
-    maintenance: server.kvServer.services[4],
+    maintenance: server.kvServer.maintenance,
     log: silentLogger,
   });
   const names = await eventually("the next backup", async () => {

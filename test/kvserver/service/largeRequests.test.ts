@@ -94,9 +94,9 @@ describe("a write that takes several steps", () => {
     const paused = pauseJob("apply", () => getData().size < keyCount);
     const write = client.txn({ operations: [marker, operation] });
     await paused;
-    const { services, store } = node.server.kvServer;
+    const { maintenance, store } = node.server.kvServer;
     const linearizable = client.range({ ...all, countOnly: true });
-    const backup = services[4].stateForBackup({ allowStale: true, shouldContinue: () => true });
+    const backup = maintenance.stateForBackup({ allowStale: true, shouldContinue: () => true });
     const stale = { stale: true };
     expect([await client.get("k0", stale), await client.get("marker", stale)]).toEqual([
       "",
@@ -118,7 +118,7 @@ describe("a write that takes several steps", () => {
   test("is not seen by a backup that was opened before it", async () => {
     await start();
     const options = { allowStale: false, shouldContinue: () => true };
-    const { chunks, close } = await node.server.kvServer.services[4].stateForBackup(options);
+    const { chunks, close } = await node.server.kvServer.maintenance.stateForBackup(options);
     const paused = pauseJob("apply", () => getData().size < keyCount);
     const write = client.txn({ operations: [marker, { kind: remove, ...all }] });
     await paused;

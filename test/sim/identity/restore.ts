@@ -14,7 +14,7 @@ const wallClockStartMs = Date.UTC(2027, 0, 1);
 
 export async function takeBackup({ node }: Machine): Promise<Backup> {
   const options = { allowStale: true, shouldContinue: () => true };
-  const { meta, chunks, close } = await node!.kvServer.services[4].stateForBackup(options);
+  const { meta, chunks, close } = await node!.kvServer.maintenance.stateForBackup(options);
   const state: Uint8Array[] = [];
   for await (const chunk of chunks) state.push(Uint8Array.from(chunk));
   close();
