@@ -18,8 +18,6 @@ const maxTickMs = 10;
  */
 const minSliceMs = 0.25;
 const maxSliceMs = 4;
-/** Bounds a slice under a virtual clock, which does not advance while a job runs. */
-const maxStepsPerSlice = 256;
 /** Requests between clock reads, which are too slow to do per request. */
 const requestsPerClockCheck = 64;
 /** The first step of a job counts as this many requests. */
@@ -41,6 +39,8 @@ type Step = () => boolean;
  * than the results of its first step.
  */
 export class Scheduler {
+  /** Bounds a slice under a virtual clock, which does not advance while a job runs. A simulation may lower it. */
+  maxStepsPerSlice = 256;
   readonly #environment: Pick<Environment, "now" | "setTimer">;
   /** Unfinished jobs by owner, in round-robin order. */
   readonly #queues = new Map<unknown, Fifo<Step>>();
@@ -167,7 +167,7 @@ export class Scheduler {
   #runSlice(pausedMs: number): void {
     const startMs = this.#checkClock();
     const endMs = startMs + Math.min(Math.max(startMs - pausedMs, minSliceMs), maxSliceMs);
-    for (let steps = 0; steps < maxStepsPerSlice && this.#queues.size > 0; steps++) {
+    for (let steps = 0; steps < this.maxStepsPerSlice && this.#queues.size > 0; steps++) {
       this.#runNext();
       if (this.#checkClock() >= endMs) return;
     }

@@ -11,6 +11,7 @@ export class Totals {
   #committed = 0;
   #locked = 0;
   #events = 0;
+  readonly #etcd = { etcdCalls: 0, forwarded: 0, reproposed: 0, resent: 0 };
   readonly #members = { changes: 0, removals: 0, jointCrashes: 0 };
   readonly #faults = new Map<string, number>();
   readonly #startedAt = performance.now();
@@ -26,6 +27,8 @@ export class Totals {
     this.#operations += run.operations ?? 0;
     this.#completed += run.responded ?? 0;
     this.#locked += run.locked ?? 0;
+    for (const name of ["etcdCalls", "forwarded", "reproposed", "resent"] as const)
+      this.#etcd[name] += run[name] ?? 0;
     for (const [kind, count] of Object.entries(run.faults))
       this.#faults.set(kind, (this.#faults.get(kind) ?? 0) + count);
   }
@@ -50,12 +53,15 @@ export class Totals {
     const processor = (user + system) / 1_000_000;
     const faults = [...this.#faults].sort((a, b) => b[1] - a[1]);
     const faultSummary = faults.reduce((sum, [, count]) => sum + count, 0);
+    const { etcdCalls, forwarded, reproposed, resent } = this.#etcd;
     return [
       `seeds              ${this.#seeds}`,
       `simulated          ${simulated.toFixed(0)} s`,
       `real               ${this.#realSeconds.toFixed(0)} s (${processor.toFixed(0)} s CPU)`,
       `simulated / real s ${(simulated / this.#realSeconds).toFixed(0)} s`,
       `client operations  ${this.#operations}, ${this.#completed} completed`,
+      `etcd calls         ${etcdCalls} completed`,
+      `forwarded writes   ${forwarded}, ${reproposed} proposed again in a later term, ${resent} in the same term`,
       `entries committed  ${this.#committed}`,
       `locks held         ${this.#locked}`,
       `member records     ${this.#members.changes} committed, ${this.#members.removals} members removed`,

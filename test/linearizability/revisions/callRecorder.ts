@@ -11,6 +11,7 @@ import { readRequestCodec, writeRequestCodec, type Init } from "../../../proto/k
 import { parseWriteOp } from "../../../proto/operations.js";
 import { machineMicros, OrderedClock } from "../recorder.js";
 import type { StoreResponse, ReadCall, StoreCall, WriteCall } from "./storeCall.js";
+import type { Steps } from "./transactionModel.js";
 import { roundTrip } from "../../support/encoding.js";
 
 /** The definitive outcomes of a transaction. All others come from nodes that did not evaluate it. */
@@ -29,7 +30,7 @@ export class CallRecorder {
   readonly #clock: OrderedClock;
   readonly #unitsPerMs: number;
   readonly #networkDuplicates: boolean;
-  /** Keyed by session and request number. */
+  /** Keyed by session and request number or, without a session, by call time. */
   readonly #writes = new Map<string, WriteCall>();
   readonly #reads: ReadCall[] = [];
 
@@ -68,6 +69,35 @@ export class CallRecorder {
     return node;
   }
 
+  /**
+   * Records a write that is never retried. It is indeterminate until the returned function is called with the response,
+   * or with null if the write was rejected and must never be applied.
+   */
+  beginWrite(client: string, request: Steps): (response: StoreResponse | null) => void {
+    const callTime = this.#clock.time();
+    const call = { kind: "write", client, request, callTime } as const;
+    const id = String(callTime);
+    this.#writes.set(id, { ...call, returnTime: Infinity, response: null });
+    return (response) => {
+      if (response === null) this.#writes.delete(id);
+      else this.#writes.set(id, { ...call, returnTime: this.#clock.time(), response });
+    };
+  }
+
+  /** The read is recorded when the returned function is called with its response. */
+  beginRead(
+    client: string,
+    request: ReadRequest,
+  ): (response: StoreResponse, ageMs?: number) => void {
+    const beginTime = this.#clock.time();
+    return (response, ageMs = 0) => {
+      // A reply may be stale by its reported age, so backdate the call accordingly.
+      const callTime = beginTime - ageMs * this.#unitsPerMs;
+      const times = { callTime, returnTime: this.#clock.time() };
+      this.#reads.push({ kind: "read", client, request, ...times, response });
+    };
+  }
+
   #writing(client: string, sent: Init<WriteRequest>, done: AttemptDone<KvReply>): typeof done {
     const request = roundTrip(writeRequestCodec, sent);
     const id = `${toLatin1(request.clientId)} ${request.requestId}`;
@@ -91,16 +121,9 @@ export class CallRecorder {
   }
 
   #reading(client: string, sent: Init<ReadRequest>, done: AttemptDone<KvReply>): typeof done {
-    const request = roundTrip(readRequestCodec, sent);
-    const beginTime = this.#clock.time();
+    const end = this.beginRead(client, roundTrip(readRequestCodec, sent));
     return (reply, failure) => {
-      if (reply?.outcome === Outcome.ok) {
-        // A reply may be stale by its reported age, so backdate the call accordingly.
-        const callTime = beginTime - (reply.ageMs ?? 0) * this.#unitsPerMs;
-        const response: StoreResponse = reply;
-        const times = { callTime, returnTime: this.#clock.time() };
-        this.#reads.push({ kind: "read", client, request, ...times, response });
-      }
+      if (reply?.outcome === Outcome.ok) end(reply, reply.ageMs);
       done(reply, failure);
     };
   }

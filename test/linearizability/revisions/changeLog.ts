@@ -106,6 +106,7 @@ export function applyChanges(state: Map<string, Item>, changes: readonly LoggedC
 
 /** Returns the items in `range`, in key order. */
 export function findItems(state: State, range: Range): Item[] {
+  if (range.end.length === 0) return [state.get(toLatin1(range.key)) ?? []].flat();
   const items = [...state.values()].filter(({ key }) => isInRange(key, range));
   return items.sort((a, b) => Buffer.compare(a.key, b.key));
 }

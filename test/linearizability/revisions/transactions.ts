@@ -102,7 +102,8 @@ class Replay {
   #roleOf(call: CompletedCall, { before, after, revision }: Step): Role {
     const seen = this.#seenBefore.get(call)!;
     if (call.kind === "read") {
-      const expected = call.request.reads.map((read) => resultOfRead(read, after));
+      let expected = call.request.reads.map((read) => resultOfRead(read, after));
+      if (call.request.valuesOnly === true) expected = expected.map(keepOnlyValues);
       if (!areResults(call.response.results, expected))
         fail(`expected ${describe(expected)} at this revision: ${describeCall(call)}`);
       const isNewest = call.request.revision === 0 && !call.request.stale;
@@ -206,6 +207,11 @@ function isRejectedForLease({ request, response }: WriteCall & CompletedCall): b
   if (response.outcome !== Outcome.leaseNotFound && response.outcome !== Outcome.leaseExists)
     return false;
   return listOperations(request).some(({ lease }) => lease.length > 0);
+}
+
+function keepOnlyValues(result: ExpectedResult): ExpectedResult {
+  const empty = { key: noBytes, createRevision: 0, modRevision: 0, version: 0, lease: null };
+  return { ...result, items: result.items.map(({ value }) => ({ ...empty, value })) };
 }
 
 function matchesResponse({ response }: CompletedCall, { outcome, results }: Effect): boolean {

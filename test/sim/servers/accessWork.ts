@@ -5,7 +5,7 @@ import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { ClerkError } from "../../../clerk/errors.js";
 import { AccessMethods, type mprpc } from "../../../proto/index.js";
 import { callUnary } from "../../../rpc/api/stub.js";
-import { RpcError } from "../../../rpc/api/status.js";
+import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
 import type { Prng } from "../../support/prng.js";
 import { SimChannel } from "./simChannel.js";
 import type { ServerContext, SimServer } from "./simServer.js";
@@ -39,8 +39,8 @@ interface KeyPermissions {
 export class AccessWork {
   readonly #context: ServerContext;
   readonly #endpoint: number;
-  /** The client of the watched user. */
-  readonly #client: Client;
+  /** The clients of the watched user. */
+  readonly #clients: readonly Client[];
   readonly #prng: Prng;
   /** Indexed by auth revision. */
   readonly #permissions: KeyPermissions[] = [{ read: true, write: true }];
@@ -51,10 +51,10 @@ export class AccessWork {
   #ackedRevision = 0;
   #isStopped = false;
 
-  constructor(context: ServerContext, endpoint: number, client: Client, prng: Prng) {
+  constructor(context: ServerContext, endpoint: number, clients: readonly Client[], prng: Prng) {
     this.#context = context;
     this.#endpoint = endpoint;
-    this.#client = client;
+    this.#clients = clients;
     this.#prng = prng;
   }
 
@@ -145,9 +145,10 @@ export class AccessWork {
     for (let value = 0; !this.#isStopped; value++) {
       await this.#pause();
       const isWrite = this.#prng.chance(0.5);
+      const client = this.#prng.pick(this.#clients);
       const from = this.#ackedRevision;
       const isAllowed = await this.#attempt(() =>
-        isWrite ? this.#client.put(watchedKey, `watched ${value}`) : this.#client.get(watchedKey),
+        isWrite ? client.put(watchedKey, `watched ${value}`) : client.get(watchedKey),
       );
       const need = isWrite ? "write" : "read";
       const possible = this.#permissions.slice(from).map((permissions) => permissions[need]);
@@ -165,6 +166,8 @@ export class AccessWork {
       await task();
       return true;
     } catch (error) {
+      if (error instanceof RpcError)
+        return error.status === RpcStatus.PERMISSION_DENIED ? false : null;
       if (!(error instanceof ClerkError)) throw error;
       return error.code === "PERMISSION_DENIED" ? false : null;
     }

@@ -46,7 +46,7 @@ async function start(nodes = 1, seed = 1): Promise<void> {
   await settled();
   await advance(100);
   if (nodes > 1) await elect(0);
-  await expectWithin(1000, () => leader().core!.clusterVersion >= nativeVersion);
+  await expectWithin(1000, () => leader().clusterVersion >= nativeVersion);
 }
 
 async function elect(id: number): Promise<void> {

@@ -14,7 +14,7 @@ export class LockReferee {
   /** Number of lock acquisitions. */
   acquisitions = 0;
   clocksAreGood: boolean;
-  #holders: readonly Lock[] = [];
+  #holders: readonly { readonly token: number; readonly isHeld: () => boolean }[] = [];
 
   /** @param clocksAreGood whether clock drift is within the Clerk's bound. If not, only fenced writes are checked. */
   constructor(clocksAreGood: boolean) {
@@ -22,13 +22,13 @@ export class LockReferee {
   }
 
   /** Returns a violation message if another client still believes that it holds the lock. */
-  acquired(lock: Lock): string | null {
+  acquired(token: number, isHeld: () => boolean): string | null {
     this.acquisitions++;
-    this.#holders = this.#holders.filter(({ signal }) => !signal.aborted);
+    this.#holders = this.#holders.filter((holder) => holder.isHeld());
     const [other] = this.#holders;
-    this.#holders = [...this.#holders, lock];
+    this.#holders = [...this.#holders, { token, isHeld }];
     if (other === undefined || !this.clocksAreGood) return null;
-    return `the lock has two holders, with the tokens ${other.token} and ${lock.token}`;
+    return `the lock has two holders, with the tokens ${other.token} and ${token}`;
   }
 }
 
@@ -85,7 +85,7 @@ export class LockWork {
       signal: giveUp.signal,
       ttlMs: prng.int(1_000, maxTtlMs),
     });
-    const problem = referee.acquired(lock);
+    const problem = referee.acquired(lock.token, () => !lock.signal.aborted);
     if (problem !== null) failed(new Error(problem));
     try {
       for (let writes = prng.int(0, 3); writes > 0 && !this.#isStopped; writes--) {

@@ -1,4 +1,11 @@
 import type { RaftEnvironment } from "../../../lib/environment.js";
+import { getScheduler } from "../../../lib/scheduler.js";
+import { Backend } from "../../../kvserver/etcd/backend.js";
+import { KvService } from "../../../kvserver/etcd/kvService.js";
+import { withLeaderCheck } from "../../../kvserver/etcd/leaderCheck.js";
+import { LeaseService } from "../../../kvserver/etcd/leaseService.js";
+import { LockService } from "../../../kvserver/etcd/lockService.js";
+import { WatchService } from "../../../kvserver/etcd/watchService.js";
 import { KvServer } from "../../../kvserver/kvServer.js";
 import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { CppPolicy } from "../../../raft/cpp/cppPolicy.js";
@@ -25,6 +32,7 @@ import type { NodeClock } from "../nodeClock.js";
 import { toHostName, port, type SimProcess } from "../sockets/simTcp.js";
 import type { VirtualNode } from "../sockets/virtualNode.js";
 import type { DiskFaults } from "./diskFaults.js";
+import type { ForwardedWrites } from "./forwardedWrites.js";
 import type { ServerTuning } from "./serverTuning.js";
 import { encoded, SimChannel, type Respond } from "./simChannel.js";
 import type { SimStream } from "./simStream.js";
@@ -47,6 +55,7 @@ export interface ProcessContext {
   readonly server: (id: number) => ProcessHost | undefined;
   /** Whether each read is checked for staleness. */
   readonly readsAreWatched: boolean;
+  readonly forwarded: ForwardedWrites;
 }
 
 /** The interface through which a process accesses its host server and its peers. */
@@ -85,6 +94,7 @@ export class ServerProcess implements SimProcess {
   #raft: Raft | null = null;
   #kvServer: KvServer | null = null;
   #services: readonly RpcService[] = [];
+  #etcdServices: readonly RpcService[] = [];
   #handshake: NodeHandshake | null = null;
   /** Streaming calls over `SimChannel`. */
   readonly #streams: SimStream[] = [];
@@ -150,6 +160,8 @@ export class ServerProcess implements SimProcess {
     const { server, context, prng, fs, initialMembers, isFirst, newDiskVotes } = this.#config;
     const { tuning, sockets } = context;
     const environment = this.#environment();
+    // Let other events happen between any two steps of a job.
+    getScheduler(environment).maxStepsPerSlice = 1;
     const inner = await WalPersister.open(directory, {
       nodeId: server.id,
       fs,
@@ -184,6 +196,10 @@ export class ServerProcess implements SimProcess {
     this.#services = [new RaftService(raft), ...kvServer.services].map((service) =>
       watchedService(service, server, context, () => this.#hasExited),
     );
+    const backend = new Backend(raft, kvServer);
+    this.#etcdServices = [KvService, LeaseService, LockService, WatchService].map((Service) =>
+      withLeaderCheck(new Service(backend), raft),
+    );
     this.#handshake = new NodeHandshake({ key: clusterKey, me: server.id, raft });
     if (sockets !== null) await this.#listen(sockets);
     if (this.#hasExited) return;
@@ -214,7 +230,8 @@ export class ServerProcess implements SimProcess {
   serveStream(stream: SimStream): boolean {
     if (this.#raft === null) return false;
     this.#streams.push(stream);
-    this.run(() => stream.serve(this.#services, (task) => this.run(task)));
+    const services = [...this.#services, ...this.#etcdServices];
+    this.run(() => stream.serve(services, (task) => this.run(task)));
     return true;
   }
 
@@ -230,7 +247,8 @@ export class ServerProcess implements SimProcess {
       random: prng.float,
       setTimer: (ms, task) => {
         let isCanceled = false;
-        const cancel = clock.after(server.clock.lasts(ms), () =>
+        const delayMs = ms === 0 ? prng.between(0, tuning.maxTickMs) : server.clock.lasts(ms);
+        const cancel = clock.after(delayMs, () =>
           this.run(() => {
             // The timer may have been canceled while the process was paused.
             if (!isCanceled) task();
@@ -324,7 +342,7 @@ function call(
   }
   service.callMethod(method, controller, method.request.decode(bytes), (reply) => {
     if (controller.failed() || reply === null)
-      respond(null, controller.status, controller.errorText());
+      respond(null, controller.status, controller.errorText(), controller.details);
     else respond(encoded(method.response, reply), controller.status, "");
   });
 }

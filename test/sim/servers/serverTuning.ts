@@ -53,6 +53,8 @@ export interface DiskTuning {
 
 export interface ClientTuning {
   readonly clients: number;
+  /** Number of clients that also use the etcd API: see `EtcdWork`. Ignored with `commandCodec=boost`. */
+  readonly etcdClients: number;
   readonly maxThinkMs: number;
   readonly keys: number;
   readonly readChance: number;
@@ -114,6 +116,7 @@ export interface ServerTuning extends ClusterTuning {
 /** Clients that only get, put and append small values. */
 export const plainClients: ClientTuning = {
   clients: 3,
+  etcdClients: 0,
   maxThinkMs: 200,
   keys: 3,
   readChance: 0.5,
@@ -285,5 +288,6 @@ function drawClient(prng: Prng): ClientTuning {
     storeChance: prng.pick([0, 0.3, 0.9]),
     locks: prng.chance(0.5),
     timeoutMs: prng.pick([500, 3_000]),
+    etcdClients: prng.int(0, 2),
   };
 }

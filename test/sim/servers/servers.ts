@@ -21,7 +21,10 @@ import type { NodeKind } from "../nodeKind.js";
 import type { SimCluster } from "../simCluster.js";
 import { toHostName, port, SimTcp } from "../sockets/simTcp.js";
 import { VirtualNode } from "../sockets/virtualNode.js";
-import { AccessWork, watchedUser } from "./accessWork.js";
+import { AccessWork, ordinaryUser, watchedUser } from "./accessWork.js";
+import { EtcdClient } from "./etcdClient.js";
+import { EtcdWork } from "./etcdWork.js";
+import { ForwardedWrites } from "./forwardedWrites.js";
 import { HistoryFloors } from "./historyFloors.js";
 import { LockReferee } from "./lockWork.js";
 import { startMoves } from "./moves.js";
@@ -55,7 +58,7 @@ function setMaxHistoryBytes(bytes: number): void {
 
 export type ServerCluster = SimCluster<SimServer, ServerTuning, Servers>;
 
-/** Simulates full servers and real Clerks, whose history must be linearizable. */
+/** Simulates full servers with real Clerks and etcd clients, whose history must be linearizable. */
 export class Servers implements NodeKind<SimServer> {
   static readonly drawTuning = drawTuning;
   readonly replayCommand = "npm run sim --";
@@ -65,6 +68,7 @@ export class Servers implements NodeKind<SimServer> {
   readonly #cluster: ServerCluster;
   readonly #context: ServerContext;
   readonly #recorder: HistoryRecorder;
+  readonly #etcd: readonly EtcdWork[];
   readonly #changes = new ChangeLog();
   /** The client used by `#access`. */
   readonly #watched: SimClient | null = null;
@@ -113,6 +117,7 @@ export class Servers implements NodeKind<SimServer> {
       calls: new CallRecorder(() => clock.now, 1 + tuning.maxClockDrift, links === null),
       referee: new LockReferee(tuning.maxClockDrift <= maxClockDrift),
       readsAreWatched: tuning.checksReads ?? true,
+      forwarded: new ForwardedWrites(),
       downMs: () => cluster.faults.duration(),
       failed: (error) => this.fail(error),
     };
@@ -130,9 +135,18 @@ export class Servers implements NodeKind<SimServer> {
     this.clients = this.clientEndpoints.map(
       (endpoint) => new SimClient(endpoint, context, this.#recorder, prng.fork()),
     );
+    const etcdClients = this.#hasWatches ? tuning.client.etcdClients : 0;
+    const createEtcdClient = (endpoint: number, user: string): EtcdClient =>
+      new EtcdClient(endpoint, context, this.#recorder, prng.fork(), user);
+    this.#etcd = this.clientEndpoints
+      .slice(0, etcdClients)
+      .map(
+        (endpoint) => new EtcdWork(createEtcdClient(endpoint, ordinaryUser), context, prng.fork()),
+      );
     if (!hasUsers) return;
     this.#watched = new SimClient(endpoints - 1, context, this.#recorder, prng.fork(), watchedUser);
-    this.#access = new AccessWork(context, endpoints - 1, this.#watched, prng.fork());
+    const viaEtcd = etcdClients > 0 ? [createEtcdClient(endpoints - 1, watchedUser)] : [];
+    this.#access = new AccessWork(context, endpoints - 1, [this.#watched, ...viaEtcd], prng.fork());
   }
 
   createNode(id: number, prng: Prng, members: Members, isNew: boolean): SimServer {
@@ -171,11 +185,13 @@ export class Servers implements NodeKind<SimServer> {
     inject();
   }
 
-  get counters(): Readonly<Record<"operations" | "responded" | "locked", number>> {
+  get counters() {
     return {
       operations: this.#recorder.operations().length,
       responded: this.clients.reduce((sum, { completed: responded }) => sum + responded, 0),
       locked: this.#context.referee.acquisitions,
+      etcdCalls: this.#etcd.reduce((sum, { client }) => sum + client.completed, 0),
+      ...this.#context.forwarded.counts,
     };
   }
 
@@ -202,14 +218,14 @@ export class Servers implements NodeKind<SimServer> {
   }
 
   startLoad(): void {
-    for (const client of this.clients) client.start();
+    for (const client of [...this.clients, ...this.#etcd]) client.start();
     this.#access?.start();
     if (this.#hasWatches) this.#watcher = this.clients[0]!.watch();
     if (this.#cluster.hasMemberChanges) startMoves(this.#cluster);
   }
 
   stopLoad(): void {
-    for (const client of this.clients) client.stop();
+    for (const client of [...this.clients, ...this.#etcd]) client.stop();
     this.#access?.stop();
     for (const server of this.#cluster.nodes) {
       server.diskFaults.mend(healthyDisk);
@@ -219,15 +235,15 @@ export class Servers implements NodeKind<SimServer> {
 
   async checkRecovery(): Promise<void> {
     const cluster = this.#cluster;
-    const watcher = this.#watcher;
+    const watchers = this.#watcher === null ? [] : [this.#watcher, ...this.#etcd];
     if (cluster.hasMemberChanges) await checkMembersSettle(cluster);
     await checkServesAgain(cluster);
     if (cluster.tuning.steady !== null) await checkSteadyLoad(cluster, this.#slowestLink);
     await checkLeasesExpire(cluster);
-    if (watcher !== null) {
-      await cluster.runForAsync(maxWatcherMs, () => watcher.revision === this.#changes.revision);
-      watcher.check(this.#changes);
-    }
+    await cluster.runForAsync(maxWatcherMs, () =>
+      watchers.every(({ revision }) => revision === this.#changes.revision),
+    );
+    for (const watcher of watchers) watcher.check(this.#changes);
     this.checkClients();
   }
 
@@ -254,7 +270,7 @@ export class Servers implements NodeKind<SimServer> {
     this.#changes.follow(machine);
     for (let revision = before + 1; revision <= this.#changes.revision; revision++) {
       const changes = this.#changes.changesOf(revision);
-      for (const client of this.clients) client.changed(changes);
+      for (const client of [...this.clients, ...this.#etcd]) client.changed(changes);
     }
   }
 }

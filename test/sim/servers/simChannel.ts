@@ -4,12 +4,17 @@ import type { PeerChannel } from "../../../raft/raftRpcUtil.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import type { MethodDescriptor, StreamFlow, StreamSink } from "../../../rpc/api/service.js";
-import { RpcStatus } from "../../../rpc/api/status.js";
+import { RpcStatus, type ErrorDetail } from "../../../rpc/api/status.js";
 import type { SimNetwork } from "../network.js";
 import type { VirtualClock } from "../../support/virtualClock.js";
 
 /** Responds with an encoded reply, or with a status if `reply` is null. */
-export type Respond = (reply: Uint8Array | null, status: RpcStatus, text: string) => void;
+export type Respond = (
+  reply: Uint8Array | null,
+  status: RpcStatus,
+  text: string,
+  details?: readonly ErrorDetail[],
+) => void;
 
 /** Receives requests; returns false if the process is down. */
 export type Listener = (method: MethodDescriptor, request: Uint8Array, respond: Respond) => boolean;
@@ -90,14 +95,14 @@ export class SimChannel implements PeerChannel, ServerChannel {
         if (this.#isClosed) fail(RpcStatus.CANCELLED, "the channel was closed");
         else task();
       });
-    const fail = (status: RpcStatus, text: string): void => {
-      controller.setFailed(text, status);
+    const fail = (status: RpcStatus, text: string, details?: readonly ErrorDetail[]): void => {
+      controller.setFailed(text, status, undefined, details);
       done(null);
     };
     const cancelTimeout = clock.after(controller.timeoutMs ?? timeoutMs, () =>
       end(() => fail(RpcStatus.DEADLINE_EXCEEDED, "deadline exceeded")),
     );
-    const respond: Respond = (reply, status, text) => {
+    const respond: Respond = (reply, status, text, details) => {
       // Record the incarnation at send time, so that a late reply is not attributed to a restarted server.
       const incarnation = this.#options.getServerIncarnation?.();
       network.send(to, from, () =>
@@ -108,7 +113,7 @@ export class SimChannel implements PeerChannel, ServerChannel {
           // One copy of the request was rejected, but another may have been executed.
           if (copies > 1 && (response === null || isRejection?.(response) === true))
             fail(RpcStatus.UNAVAILABLE, text);
-          else if (response === null) fail(status, text);
+          else if (response === null) fail(status, text, details);
           else done(response);
         }),
       );

@@ -1,10 +1,13 @@
+import { inspect } from "node:util";
 import type { Principal } from "../../../rpc/api/peerIdentity.js";
-import type {
-  MethodDescriptor,
-  RpcService,
-  StreamFlow,
-  StreamOutput,
-  StreamSource,
+import {
+  streamsReplies,
+  streamsRequests,
+  type MethodDescriptor,
+  type RpcService,
+  type StreamFlow,
+  type StreamOutput,
+  type StreamSource,
 } from "../../../rpc/api/service.js";
 import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
@@ -33,9 +36,13 @@ const windowBytes = 64 * 1024;
 /** Time for both sides to detect a lost connection. */
 const lostMs = 500;
 
+async function* toStream(message: unknown): AsyncIterable<unknown> {
+  yield message;
+}
+
 /**
- * Both ends of a streaming call in a simulation without sockets. As over TCP, the messages arrive in order,
- * or the stream breaks.
+ * Both ends of a call with one request and any number of replies, without sockets. As over TCP, the messages arrive
+ * once and in order, or the stream breaks.
  */
 export class SimStream implements StreamFlow, StreamOutput {
   readonly #options: SimStreamOptions;
@@ -59,6 +66,7 @@ export class SimStream implements StreamFlow, StreamOutput {
     this.#options = options;
     this.#call = call;
     this.#controller.origin = { protocolVersion: 2, peer: "", principal: options.principal };
+    this.#controller.metadata = call.controller.metadata;
     this.#request = encoded(call.method.request, call.request);
     call.controller.setRunning({ cancel: () => this.#cancel() });
     this.#transmit(options.to, () => {
@@ -105,11 +113,17 @@ export class SimStream implements StreamFlow, StreamOutput {
     const { name, serviceName } = this.#call.method;
     const service = services.find(({ descriptor }) => descriptor.name === serviceName);
     this.#method = service?.descriptor.methods.find((method) => method.name === name);
-    if (service?.callStream === undefined || this.#method === undefined)
+    if (service === undefined || this.#method === undefined)
       return this.#endLater(RpcStatus.UNIMPLEMENTED, `${serviceName}.${name} is not implemented`);
-    const request = this.#method.request.decode(this.#request);
+    const message = this.#method.request.decode(this.#request);
+    const request = streamsRequests(this.#method) ? toStream(message) : message;
     try {
-      const returned = service.callStream(this.#method, this.#controller, request);
+      if (!streamsReplies(this.#method))
+        return service.callMethod(this.#method, this.#controller, request, (reply) => {
+          if (!this.#controller.failed()) this.send(reply);
+          this.end();
+        });
+      const returned = service.callStream!(this.#method, this.#controller, request);
       this.#source = toStreamSource(returned, this.#controller);
       this.#source.start(this);
     } catch (error) {
@@ -137,13 +151,17 @@ export class SimStream implements StreamFlow, StreamOutput {
 
   end(): void {
     this.#source = null;
-    this.#endLater(this.#controller.status, this.#controller.errorText());
+    const controller = this.#controller;
+    if (controller.status === RpcStatus.INTERNAL)
+      this.#endLater(controller.status, inspect(controller.error()));
+    else this.#endLater(controller.status, controller.errorText());
   }
 
   #stop(): void {
     this.#inServer(() => {
       const source = this.#source;
       this.#source = null;
+      this.#controller.startCancel();
       source?.onStopped();
     });
   }

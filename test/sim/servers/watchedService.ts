@@ -1,8 +1,10 @@
 import type { ServerReply } from "../../../clerk/calls/serverNode.js";
 import { Err, readErr } from "../../../proto/err.js";
+import type { mprpc } from "../../../proto/index.js";
 import { Outcome, type KvReply, type ReadRequest } from "../../../proto/keyValue.js";
 import type { RpcService } from "../../../rpc/api/service.js";
 import type { Invariants, NodeView } from "../invariants.js";
+import type { ForwardedWrites } from "./forwardedWrites.js";
 import { watchReply } from "./watchMessages.js";
 
 interface WatchedServer extends NodeView {
@@ -17,7 +19,11 @@ interface WatchedServer extends NodeView {
 export function watchedService(
   service: RpcService,
   server: WatchedServer,
-  context: { readonly invariants: Invariants; readonly readsAreWatched: boolean },
+  context: {
+    readonly invariants: Invariants;
+    readonly readsAreWatched: boolean;
+    readonly forwarded: ForwardedWrites;
+  },
   hasExited: () => boolean,
 ): RpcService {
   const { invariants } = context;
@@ -26,6 +32,8 @@ export function watchedService(
     ...(service.callStream && { callStream: service.callStream.bind(service) }),
     callMethod: (method, controller, request, done) => {
       server.event(method.name);
+      if (method.name === "Propose")
+        context.forwarded.received(request as mprpc.forwarding.v1.ProposeRequest);
       const commitAtRequest = invariants.commitIndex;
       service.callMethod(method, controller, request, (reply) => {
         if (hasExited()) return;
