@@ -9,6 +9,8 @@ export type Job<Result = void> = Generator<void, Result, void>;
 
 /** The number of keys, events or similar items that make up one step of a job. */
 export const keysPerStep = 256;
+/** Copying, hashing or comparing this many bytes takes about as long as visiting a key. */
+export const bytesPerKey = 1024;
 
 /** Time for requests and jobs per event-loop iteration, after which timers and peers are served. */
 const maxTickMs = 10;
@@ -82,6 +84,11 @@ export class Scheduler {
       return next.done === true;
     };
     if (!this.spend(requestsPerStep) || !step()) this.#enqueue(owner, step);
+  }
+
+  /** True if a new job of `owner` would have to wait for others after its first step. */
+  hasJobs(owner: unknown): boolean {
+    return this.#queues.has(owner);
   }
 
   /**
@@ -209,20 +216,32 @@ export function runToEnd<Result>(job: Job<Result>): Result {
   }
 }
 
-/** A stable merge sort that runs in steps. May reorder `items`. */
+/**
+ * A stable merge sort that runs in steps. May reorder `items`.
+ * @param getBytes returns how many bytes of an item `compare` may read.
+ */
 export function* sortInSteps<Item>(
   items: Item[],
   compare: (a: Item, b: Item) => number,
+  getBytes: (item: Item) => number = () => 0,
 ): Job<Item[]> {
-  if (items.length <= keysPerStep) return items.sort(compare);
+  const getWork = (item: Item): number => 1 + Math.floor(getBytes(item) / bytesPerKey);
+  const isOneStep =
+    items.length <= keysPerStep &&
+    items.reduce((sum, item) => sum + getWork(item), 0) <= keysPerStep;
+  if (isOneStep || items.length === 1) return items.sort(compare);
   const middle = items.length >> 1;
-  const left = yield* sortInSteps(items.slice(0, middle), compare);
+  const left = yield* sortInSteps(items.slice(0, middle), compare, getBytes);
   yield;
-  const right = yield* sortInSteps(items.slice(middle), compare);
-  for (let at = 0, l = 0, r = 0; at < items.length; at++) {
+  const right = yield* sortInSteps(items.slice(middle), compare, getBytes);
+  for (let at = 0, l = 0, r = 0, work = Infinity; at < items.length; at++) {
+    if (work >= 8 * keysPerStep) {
+      work = 0;
+      yield;
+    }
     const isLeft = r === right.length || (l < left.length && compare(left[l]!, right[r]!) <= 0);
     items[at] = isLeft ? left[l++]! : right[r++]!;
-    if (at % (8 * keysPerStep) === 0) yield;
+    work += getWork(items[at]!);
   }
   return items;
 }

@@ -10,7 +10,7 @@ import { Output, toEntry } from "../state/results.js";
 import type { LeaseQuery, LeaseReply, ResultOptions, StoreReply } from "../store.js";
 import { readLeases } from "./leaseReads.js";
 import type { PendingRequest } from "./pendingRequests.js";
-import type { Reservation, ResultMemory } from "./resultMemory.js";
+import { minTrackedBytes, type Reservation, type ResultMemory } from "./resultMemory.js";
 import type { ServiceParts } from "./serviceParts.js";
 import { StoreError } from "./storeError.js";
 
@@ -63,7 +63,7 @@ export class LocalReads {
     const { revision } = machine.data;
     const found = machine.data.at(read.key, revision);
     const bytes = found === undefined ? 0 : found.key.length + found.value.length;
-    if (entryOverheadBytes + bytes > maxQuickBytes) return null;
+    if (entryOverheadBytes + bytes >= minTrackedBytes) return null;
     const output = new Output(options.format, isAlwaysReserved);
     if (found !== undefined) {
       // Skip the clock for keys without a TTL.
@@ -82,9 +82,12 @@ export class LocalReads {
     const { name } = access.getUser(request.controller);
     const reservation = memory.open(name);
     const { origin } = request.controller;
+    const owner = name === "" ? origin : name;
     this.#scheduler.run(
-      this.#evaluate(read, name, reservation),
-      name === "" ? origin : name,
+      this.#scheduler.hasJobs(owner)
+        ? this.#evaluateBehindOthers(read, name, reservation)
+        : this.#evaluate(read, name, reservation),
+      owner,
       () => reservation.release(origin),
       (cause) => {
         reservation.release();
@@ -120,6 +123,14 @@ export class LocalReads {
     const fail = (cause: unknown): void =>
       finish(StoreError.of("internal", "the read failed", { cause }));
     if (!state.runBetweenEntries(job, finish, fail)) retry();
+  }
+
+  /** A short read need not wait. A long one discards its first step, so that it holds no results while it waits. */
+  *#evaluateBehindOthers(read: LocalRead, user: string, reservation: Reservation): Job {
+    if (this.#evaluate(read, user, reservation).next().done === true) return;
+    reservation.release();
+    yield;
+    yield* this.#evaluate(read, user, reservation);
   }
 
   *#evaluate(read: LocalRead, user: string, reservation: Reservation): Job {
@@ -185,8 +196,6 @@ export class LocalReads {
   }
 }
 
-/** Larger values take the general path, which accounts for their memory. */
-const maxQuickBytes = 64 * 1024;
 const isAlwaysReserved = (): boolean => true;
 
 function isPlainGet(read: RangeRead): boolean {

@@ -1,8 +1,8 @@
-import { MiB } from "../../lib/bytes.js";
+import { KiB } from "../../lib/bytes.js";
 import type { CallOrigin } from "../../rpc/mprpcController.js";
 
-/** Smaller results are bounded by the connection's output buffer, and are not tracked. */
-const minTrackedBytes = MiB;
+/** Smaller results are not tracked. They are bounded by a connection's calls in flight, like requests. */
+export const minTrackedBytes = 64 * KiB;
 
 /** Bounds the memory of large results, from their first entry until the reply has left the node. */
 export class ResultMemory {

@@ -1,15 +1,16 @@
 /** Performs the writes of a transaction that `Evaluation` has accepted. None of them can fail. */
 import { toLatin1 } from "../../lib/bytes.js";
-import { keysPerStep, type Job } from "../../lib/scheduler.js";
+import { bytesPerKey, keysPerStep, type Job } from "../../lib/scheduler.js";
 import { OperationKind, type KvOperation } from "../../proto/keyValue.js";
 import { replicated } from "../../proto/limits.js";
 import { copyBytes } from "../store/freshBytes.js";
-import { bytesPerKey } from "./cost.js";
 import type { KeyValueState } from "./results.js";
 
 const decimalInteger = /^(0|-?[1-9][0-9]{0,15})$/;
 /** Maximum length of a safe integer in decimal, including the sign. */
 const maxDigits = 17;
+/** A range is deleted in batches of this size, which fit a step even if the keys are long. */
+const keysPerBatch = 32;
 
 /**
  * The changes stay invisible until the caller commits them.
@@ -24,9 +25,15 @@ export function* applyWrites(
 ): Job {
   const { data, leases } = state;
   let work = 0;
+  /** Adds to the work of this step. Returns true, and starts the next step, if the job should yield. */
+  const endsStep = (keys: number, bytes: number): boolean => {
+    work += keys + bytes / bytesPerKey;
+    if (work < keysPerStep) return false;
+    work = 0;
+    return true;
+  };
   for (const write of writes) {
     const { kind, key, value, lease } = write;
-    const { size } = data;
     switch (kind) {
       case OperationKind.put: {
         // Copy a value that is kept, because `put` may move the memory that it points into.
@@ -46,7 +53,12 @@ export function* applyWrites(
       }
       case OperationKind.delete:
         if (write.end.length === 0) data.delete(key);
-        else while (data.deleteSome(write, keysPerStep) === keysPerStep) yield;
+        else
+          for (let count = keysPerBatch; count === keysPerBatch;) {
+            const { bytes } = data;
+            count = data.deleteSome(write, keysPerBatch);
+            if (endsStep(count, bytes - data.bytes)) yield;
+          }
         break;
       case OperationKind.grant:
         leases.grant(lease, write.ttlMs, timeMs, data.revision, user);
@@ -63,10 +75,7 @@ export function* applyWrites(
       default:
         kind satisfies never;
     }
-    work += 1 + Math.abs(size - data.size);
-    if (work < keysPerStep) continue;
-    work = 0;
-    yield;
+    if (endsStep(1, key.length)) yield;
   }
 }
 

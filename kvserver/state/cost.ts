@@ -1,4 +1,4 @@
-import { keysPerStep } from "../../lib/scheduler.js";
+import { bytesPerKey, keysPerStep } from "../../lib/scheduler.js";
 import { Outcome } from "../../proto/keyValue.js";
 import type { CostLimits } from "../op/entries.js";
 
@@ -19,9 +19,6 @@ export class TxnFailure extends Error {
     return TxnFailure.#byOutcome[outcome]!;
   }
 }
-
-/** Copying or comparing this many bytes takes about as long as visiting a key. */
-export const bytesPerKey = 1024;
 
 /** The cost of a request so far. It counts work rather than time, so it is the same on all replicas. */
 export class Cost {

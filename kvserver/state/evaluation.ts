@@ -4,7 +4,7 @@
  * `applyWrites`, so a transaction that fails changes nothing.
  */
 import { noBytes, toLatin1 } from "../../lib/bytes.js";
-import type { Job } from "../../lib/scheduler.js";
+import { bytesPerKey, type Job } from "../../lib/scheduler.js";
 import {
   OperationKind,
   Outcome,
@@ -21,7 +21,7 @@ import { replicated } from "../../proto/limits.js";
 import type { User } from "../access/users.js";
 import type { CostLimits } from "../op/entries.js";
 import { addInteger } from "./applyWrites.js";
-import { bytesPerKey, Cost, TxnFailure } from "./cost.js";
+import { Cost, TxnFailure } from "./cost.js";
 import { RangeReader, type RangeReaderConfig } from "./rangeReader.js";
 import type { EncodedResult } from "./results.js";
 import { StagedWrites } from "./stagedWrites.js";
@@ -218,7 +218,7 @@ export class Evaluation {
       for (const key of state.leases.getKeys(lease, state.data)) {
         const range = { key, end: noBytes };
         failIf(!writer!.write.includes(range) || !writer!.read.includes(range), Outcome.denied);
-        this.cost.addKeys(0, 1);
+        this.cost.addKeys(0, 1 + key.length / bytesPerKey);
         if (this.cost.endsStep()) yield;
       }
     return this.#write(operation, false);
@@ -262,7 +262,7 @@ export class Evaluation {
           staged.put(this.#getEntryAfter(write, yield* this.#reader.find(write.key, staged)));
           break;
         case OperationKind.delete:
-          this.cost.addKeys(staged.size);
+          if (write.end.length > 0) this.cost.addKeys(staged.size);
           staged.delete(write);
           break;
         case OperationKind.revoke:

@@ -1,4 +1,4 @@
-import { keysPerStep, sortInSteps, type Job } from "../../lib/scheduler.js";
+import { bytesPerKey, keysPerStep, sortInSteps, type Job } from "../../lib/scheduler.js";
 import { replicated } from "../../proto/limits.js";
 import { copyBytes } from "../store/freshBytes.js";
 import type { LeaseListener, Version, VersionedStore } from "../store/versionedStore.js";
@@ -264,14 +264,18 @@ export class LeaseTable implements LeaseListener {
     const nodes: number[] = [];
     for (const node of unordered) if (nodes.push(node) % (16 * keysPerStep) === 0) yield;
     const byKey = (a: number, b: number) => compareBytes(store.keyOfNode(a), store.keyOfNode(b));
-    for (const node of yield* sortInSteps(nodes, byKey)) {
-      store.delete(copyBytes(store.keyOfNode(node)));
-      if (this.#isStepFull()) yield;
+    for (const node of yield* sortInSteps(nodes, byKey, (each) => store.keyOfNode(each).length)) {
+      const key = copyBytes(store.keyOfNode(node));
+      store.delete(key);
+      if (this.#isStepFull(key.length)) yield;
     }
   }
 
-  #isStepFull(): boolean {
-    return ++this.#work % keysPerStep === 0;
+  #isStepFull(keyBytes = 0): boolean {
+    this.#work += 1 + keyBytes / bytesPerKey;
+    if (this.#work < keysPerStep) return false;
+    this.#work = 0;
+    return true;
   }
 }
 

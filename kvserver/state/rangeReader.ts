@@ -1,5 +1,5 @@
 import { noBytes } from "../../lib/bytes.js";
-import { keysPerStep, sortInSteps, type Job } from "../../lib/scheduler.js";
+import { bytesPerKey, keysPerStep, sortInSteps, type Job } from "../../lib/scheduler.js";
 import {
   SortBy,
   type KvEntry,
@@ -33,6 +33,8 @@ const heldOverheadBytes = 384;
 const keysCountedPerRead = 16;
 /** Larger ranges are counted with a cursor, which is slower but runs in steps. */
 const maxKeysCountedAtOnce = 65_536;
+/** The work of a cursor at a past revision beyond what it reports by pausing, in keys. */
+const historySearchWork = keysPerStep / 4;
 
 type Order = (a: KvEntry, b: KvEntry) => number;
 const orders: Readonly<Record<SortBy, Order | null>> = {
@@ -61,15 +63,18 @@ export class RangeReader {
     visit: (entry: KvEntry) => boolean,
     reverse = false,
   ): Job {
-    const { cost, output } = this.#config;
+    const { state, revision, cost, output } = this.#config;
     const stored = this.#open(range, reverse);
     const cursor = staged?.applyTo(stored, range, reverse) ?? stored;
     const keysPerEntry = 1 + ((staged?.filterCount ?? 0) >> 3);
     cost.addKeys(range.end.length > 0 ? 1 + (staged?.size ?? 0) : keysPerEntry);
+    cost.addKeys(countExtraKeys(range.key) + countExtraKeys(range.end));
+    if (revision < state.data.revision) cost.addKeys(0, historySearchWork);
     for (let entry = cursor.next(); entry !== null; entry = cursor.next()) {
-      if (entry === undefined) cost.addKeys(0, keysPerStep);
+      // The cursor has skipped this many changes. That never happens at the latest revision, so replicas agree.
+      if (entry === undefined) cost.addKeys(keysPerStep);
       else {
-        cost.addKeys(keysPerEntry);
+        cost.addKeys(keysPerEntry * (1 + countExtraKeys(entry.key)));
         if (entry.version > 0 && !visit(entry)) break;
       }
       if (!cost.endsStep()) continue;
@@ -147,6 +152,7 @@ export class RangeReader {
     const { state, revision, cost } = this.#config;
     if (revision !== state.data.revision) return null;
     const count = state.data.countNow(range, maxKeysCountedAtOnce);
+    cost.addKeys(countExtraKeys(range.key) + countExtraKeys(range.end));
     cost.addKeys(count ?? 0, (count ?? maxKeysCountedAtOnce) / keysCountedPerRead);
     return count;
   }
@@ -170,13 +176,24 @@ export class RangeReader {
   }
 
   *#addSorted(entries: KvEntry[], order: Order, read: RangeRead, kind: OperationKind): Job {
-    const sorted = yield* sortInSteps(entries, read.reverse ? (a, b) => order(b, a) : order);
+    const { cost, output } = this.#config;
+    const sorted = yield* sortInSteps(
+      entries,
+      read.reverse ? (a, b) => order(b, a) : order,
+      ({ value }) => (read.sortBy === SortBy.value ? value.length : 0),
+    );
     if (read.limit > 0 && sorted.length > read.limit) sorted.length = read.limit;
-    for (const [at, entry] of sorted.entries()) {
-      this.#config.output!.add(read.keysOnly ? { ...entry, value: noBytes } : entry, kind);
-      if (at % keysPerStep === keysPerStep - 1) yield;
+    for (const entry of sorted) {
+      output!.add(read.keysOnly ? { ...entry, value: noBytes } : entry, kind);
+      cost.addKeys(0, 1 + (entry.key.length + entry.value.length) / bytesPerKey);
+      if (cost.endsStep()) yield;
     }
   }
+}
+
+/** A long key counts as several, because it is copied and compared even if it is not returned. */
+function countExtraKeys(key: Uint8Array): number {
+  return Math.floor(key.length / bytesPerKey);
 }
 
 function isWithinBounds({ modRevision, createRevision }: KvEntry, read: RangeRead): boolean {

@@ -1,5 +1,6 @@
 import { compareBytes, equalBytes, toLatin1 } from "../../lib/bytes.js";
 import { areOverlapping, isBeforeEnd, type KvEntry, type Range } from "../../proto/keyValue.js";
+import { noEntry } from "../../proto/keyValueParts.js";
 import type { Cursor } from "../store/versionedStore.js";
 import { retainEntry } from "./results.js";
 
@@ -24,7 +25,9 @@ export class StagedWrites {
     this.#entries.set(toLatin1(entry.key), entry);
   }
 
+  /** Takes constant time for a single key, and otherwise time in proportion to `size`. */
   delete(range: Range): void {
+    if (range.end.length === 0) return this.put({ ...noEntry, key: range.key });
     this.#discard(({ key }) => contains(range, key));
     this.#deleted.push(range);
   }

@@ -33,6 +33,8 @@ export class RangeCursor implements Cursor<Version> {
   #lastKeyLength = -1;
   /** After a pause within a version chain: the ID of the event that replaced the next version to visit. */
   #pausedAt: number | null = null;
+  /** Versions newer than the revision that have been skipped. The cursor pauses after each step's worth. */
+  #skipped = 0;
 
   constructor(
     keys: OrderedKeys,
@@ -62,12 +64,12 @@ export class RangeCursor implements Cursor<Version> {
       return undefined;
     const versions = this.#versions;
     let block = this.#pausedAt === null ? noBlock : this.#history.replacedBy(this.#pausedAt);
-    for (let visited = 1; ; visited++) {
+    for (;;) {
       if (block === noBlock) block = this.#takeFirst();
       if (block === noBlock) return null;
       const isVisible = versions.modRevision(block) <= this.#revision;
       const hasOlder = !isVisible && versions.createRevision(block) <= this.#revision;
-      if (isVisible || visited === keysPerStep) {
+      if (isVisible || ++this.#skipped % keysPerStep === 0) {
         this.#saveLastKey(block);
         this.#pausedAt = hasOlder ? versions.event(block) : null;
         return isVisible ? versions.read(block) : undefined;
@@ -100,7 +102,8 @@ export class RangeCursor implements Cursor<Version> {
     if (length > this.#lastKey.length) this.#lastKey = new Uint8Array(2 * length);
     const { bytes } = this.#versions.getMemory(block);
     const offset = this.#versions.keyOffset(block);
-    for (let i = 0; i < length; i++) this.#lastKey[i] = bytes[offset + i]!;
+    if (length > initialKeyBytes) this.#lastKey.set(bytes.subarray(offset, offset + length));
+    else for (let i = 0; i < length; i++) this.#lastKey[i] = bytes[offset + i]!;
     this.#lastKeyLength = length;
   }
 

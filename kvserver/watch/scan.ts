@@ -1,5 +1,5 @@
 import { KiB, noBytes } from "../../lib/bytes.js";
-import { keysPerStep, type Job } from "../../lib/scheduler.js";
+import { bytesPerKey, keysPerStep, type Job } from "../../lib/scheduler.js";
 import type { KvEntry } from "../../proto/keyValue.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import type { LeaseTable } from "../state/leases.js";
@@ -216,7 +216,7 @@ export class Scan {
       const isFull = work >= chunkLimit.work || (bytes > 0 && nextBytes > chunkLimit.bytes);
       if (isFull || comparePositions(at, limit) >= 0) break;
       this.#index.find(now.key, collect);
-      work++;
+      work += 1 + Math.floor(now.key.length / bytesPerKey);
       at.offset++;
     }
     const end = change === null ? toEndPosition(data.revision) : at;

@@ -105,8 +105,8 @@ export const requestMutants: readonly Mutant[] = [
     breaks: "readers see a part of a large delete",
     layer,
     file: "kvserver/state/applyWrites.ts",
-    from: "=== keysPerStep) yield;",
-    to: "=== keysPerStep) { data.commit(); yield; }",
+    from: "bytes - data.bytes)) yield;",
+    to: "bytes - data.bytes)) { data.commit(); yield; }",
   },
   {
     name: "get sees an uncommitted write",

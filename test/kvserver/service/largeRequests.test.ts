@@ -2,11 +2,12 @@
 import { afterEach, describe, expect, test, vi } from "vitest";
 import type { KvOptions } from "../../../kvserver/options.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
-import { MiB, noBytes } from "../../../lib/bytes.js";
+import { KiB, MiB, noBytes } from "../../../lib/bytes.js";
 import { Scheduler, urgent, type Job } from "../../../lib/scheduler.js";
-import { OperationKind, Outcome, prefixRange } from "../../../proto/keyValue.js";
+import { OperationKind, Outcome, prefixRange, SortBy } from "../../../proto/keyValue.js";
 import type { CallOrigin } from "../../../rpc/mprpcController.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
+import { bufferBytesInUse } from "../../support/memory.js";
 import { SecuredServer } from "../access/securedServer.js";
 import { bytes } from "../commands.js";
 import { StoreClient } from "./storeClient.js";
@@ -217,6 +218,86 @@ describe("a request beyond a limit", () => {
       results: [{ count: keyCount }],
     });
   });
+});
+
+/** Stores 128 keys or values of 16 KiB under the prefix "k", in place of the small ones. */
+async function storeLarge(part: "key" | "value"): Promise<void> {
+  await removeAll();
+  const large = "k".repeat(16 * KiB);
+  const operations = Array.from({ length: 128 }, (_, i) =>
+    part === "key"
+      ? { key: bytes(large + i), lease }
+      : { key: bytes(`k${i}`), value: bytes(large) },
+  );
+  await client.txn({ operations });
+}
+
+describe("maxKeysPerRequest counts", () => {
+  test("a long key as several", async () => {
+    await start({ maxKeysPerRequest: 2000 });
+    await storeLarge("key");
+    const compares = [{ ...all }];
+    expect(await client.txn({ compares })).toMatchObject({ outcome: Outcome.tooManyKeys });
+  });
+
+  test("the deletion of a single key the same, however many precede it", async () => {
+    await start({ maxKeysPerRequest: 3 * keyCount });
+    const operations = Array.from({ length: keyCount }, (_, i) => ({
+      kind: remove,
+      key: bytes(`k${i}`),
+    }));
+    expect(await client.txn({ operations })).toMatchObject({ outcome: Outcome.ok });
+  });
+
+  test.each([
+    ["deletions", (i: number) => ({ kind: remove, key: bytes(`k${999 - i}`) })],
+    ["versions", (i: number) => ({ key: bytes(`k${i % 10}`) })],
+  ])("the later %s that a read of a past revision skips", async (_name, change) => {
+    await start({ maxKeysPerRequest: 20_000 });
+    await client.txn({ operations: Array.from({ length: 900 }, (_, i) => change(i)) });
+    const past = { kind: read, read: { ...all, limit: 150, revision: created } };
+    const operations = Array.from({ length: 50 }, () => past);
+    expect(await client.txn({ operations })).toMatchObject({ outcome: Outcome.tooManyKeys });
+  });
+});
+
+test.each([
+  ["deleting long keys", "key", { kind: remove, ...all }, 4],
+  ["revoking long keys", "key", { kind: revoke, lease }, 24],
+  ["sorting large values", "value", { kind: read, read: { ...all, sortBy: SortBy.value } }, 32],
+] as const)("the size of a step depends on bytes: %s", async (_name, part, operation, minSteps) => {
+  await start();
+  await storeLarge(part);
+  let steps = 0;
+  void pauseJob(operation.kind === read ? "read" : "apply", () => ++steps < 0);
+  await client.txn({ operations: [operation] });
+  expect(steps).toBeGreaterThanOrEqual(minSteps);
+});
+
+test("reads that wait behind a long one hold no results", async () => {
+  await start();
+  await storeLarge("value");
+  const paused = pauseJob("read", () => true);
+  const first = client.range(all);
+  await paused;
+  const before = bufferBytesInUse();
+  const waiting = Array.from({ length: 100 }, () => client.range({ ...all, limit: 20 }));
+  // Linearizable, so it is served after their first steps.
+  await client.get("k0");
+  expect(bufferBytesInUse() - before).toBeLessThan(MiB);
+  resume();
+  await first;
+  for (const { results } of await Promise.all(waiting))
+    expect(results![0]!.entries).toHaveLength(20);
+});
+
+test("unsent results of a few hundred KiB count toward maxResultBytes", async () => {
+  await start({ maxResultBytes: 4 * MiB, requestTimeoutMs: 500 });
+  await storeLarge("value");
+  const reader = connect("", { whenFlushed: () => {} });
+  const reads = Array.from({ length: 40 }, () => reader.range({ ...all, limit: 32 }));
+  const replies = (await Promise.allSettled(reads)).filter(({ status }) => status === "fulfilled");
+  expect(replies.length).toBeLessThanOrEqual(16);
 });
 
 test("a write times out while the disk hangs, and may still take effect", async () => {
