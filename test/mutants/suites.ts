@@ -54,6 +54,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
   },
   requests: {
     ...servers,
+    seeds: ["test/sim/servers/etcd.test.ts"],
     rules: [
       "test/kvserver/service/appliedState.test.ts",
       "test/kvserver/service/forwarding.test.ts",

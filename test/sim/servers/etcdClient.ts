@@ -129,7 +129,7 @@ export class EtcdClient {
   }
 
   async range(request: pb.RangeRequest.$Properties): Promise<pb.RangeResponse> {
-    const sent = roundTrip(KVMethods.Range.request, request);
+    const sent = roundTrip(KVMethods.Range.request, request) as pb.RangeRequest;
     const stale = sent.serializable;
     const read = { reads: [toRead(sent)], revision: 0, stale, anyNode: true, maxAgeMs: 0 };
     const end = this.#context.calls.beginRead(this.name, read);
@@ -144,14 +144,14 @@ export class EtcdClient {
       if (operation.request_put) {
         const response = await this.call(KVMethods.Put, operation.request_put);
         return {
-          header: response.header,
+          header: response.header!,
           succeeded: true,
           responses: [{ response_put: response }],
         };
       }
       const response = await this.call(KVMethods.DeleteRange, operation.request_delete_range!);
       return {
-        header: response.header,
+        header: response.header!,
         succeeded: true,
         responses: [{ response_delete_range: response }],
       };
@@ -164,7 +164,7 @@ export class EtcdClient {
 
   /** Records a write that a service makes on this client's behalf, at most once. */
   expectWrite(request: EtcdTxn): (response: StoreResponse | null) => void {
-    const { txn } = toTxn(roundTrip(KVMethods.Txn.request, request));
+    const { txn } = toTxn(roundTrip(KVMethods.Txn.request, request) as pb.TxnRequest);
     return this.#context.calls.beginWrite(this.name, txn);
   }
 
