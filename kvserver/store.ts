@@ -91,12 +91,34 @@ export interface LeaseListing {
   readonly omittedCount: number;
 }
 
+/** This node's applied state, which may lag behind the leader's. */
+export interface StoreStatus {
+  /** The revision of the last explicit compaction, or 0. */
+  readonly compactedRevision: number;
+  /** The oldest readable revision. */
+  readonly oldestRevision: number;
+  /** The size that counts toward `maxDataBytes`. */
+  readonly dataBytes: number;
+  readonly historyBytes: number;
+  readonly isAuthEnabled: boolean;
+  /** Incremented by each change to users or roles. */
+  readonly accessRevision: number;
+}
+
 /**
  * Every method works on any node. The controller supplies the principal, in its `origin`, and cancellation, which
  * includes the client's deadline. It is never failed by the store, so it can be used for several calls. No call waits
  * for the cluster for longer than `requestTimeoutMs`.
  */
 export interface Store {
+  /** The latest revision that this node has applied. */
+  readonly revision: number;
+  /** Identifies the history that revisions refer to. A restore starts a new one. */
+  readonly historyId: Uint8Array;
+
+  /** Checks no permissions. */
+  getStatus(): StoreStatus;
+
   /**
    * Executes a transaction atomically. One that can write becomes one log entry and is applied at most once, even
    * without a session. The callback runs when this node has applied it.

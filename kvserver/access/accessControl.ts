@@ -2,7 +2,6 @@ import type { RaftEnvironment } from "../../lib/environment.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import type { WatchRequest } from "../../proto/keyValue.js";
 import type { Raft } from "../../raft/raft.js";
-import type { Principal } from "../../rpc/api/peerIdentity.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
 import type { AppliedState } from "../service/appliedState.js";
@@ -152,7 +151,7 @@ export class AccessControl {
    * Verifies credentials and audits failures. Resolves to null if the user name or the password is wrong.
    * @throws RpcError with UNAVAILABLE if the login may succeed later or on another node.
    */
-  async login(name: string, password: string, peer: string): Promise<Principal | null> {
+  async login(name: string, password: string, peer: string): Promise<UserPrincipal | null> {
     const { raft, state, passwords, audit } = this.#config;
     if (state.lastApplied === 0 || this.#isLoadingUsers) throw unavailable(loadingText);
     const { users } = this;

@@ -14,7 +14,6 @@ import {
   type Role,
   type UserEntry,
 } from "../access/accessDocument.js";
-import type { UserPrincipal } from "../access/clients.js";
 import { Users } from "../access/users.js";
 import type { Backend } from "./backend.js";
 import { etcdError, unsupported } from "./errors.js";
@@ -53,14 +52,14 @@ export class AuthService extends Auth {
     if (!access.users.isAuthEnabled) throw etcdError("authNotEnabled");
     const principal = await access.login(request.name, request.password, peer);
     if (principal === null) throw etcdError("authFailed");
-    return { header: this.#backend.header(), token: this.#tokens.make(principal as UserPrincipal) };
+    const token = this.#tokens.issue(principal);
+    return { header: this.#backend.header(), token };
   }
 
   override async AuthStatus() {
     await this.#backend.catchUp();
-    const { users, access } = this.#backend.kvServer.machine;
-    const authRevision = BigInt(access.revision);
-    return { header: this.#backend.header(), enabled: users.isAuthEnabled, authRevision };
+    const { isAuthEnabled: enabled, accessRevision } = this.#backend.store.getStatus();
+    return { header: this.#backend.header(), enabled, authRevision: BigInt(accessRevision) };
   }
 
   override AuthEnable(_request: object, controller: MprpcController) {

@@ -1,26 +1,23 @@
 import { noBytes } from "../../lib/bytes.js";
-import type { KvReply, WatchRequest, WriteRequest } from "../../proto/keyValue.js";
+import type { KvReply, WriteRequest } from "../../proto/keyValue.js";
 import { writeMethod, writeResultEntry, type Init } from "../../proto/keyValueCodecs.js";
 import { none } from "../../proto/keyValueParts.js";
 import type { Raft } from "../../raft/raft.js";
 import { tag } from "../../rpc/api/handCodec.js";
-import type { MethodDescriptor, StreamSource } from "../../rpc/api/service.js";
+import type { MethodDescriptor } from "../../rpc/api/service.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { ByteWriter, encodeMessage } from "../../rpc/protobuf/byteWriter.js";
 import type { KvServer } from "../kvServer.js";
-import { StoreError, type StoreReply } from "../store.js";
-import { toMemberId } from "./convert.js";
-import { callStore, toEtcdError } from "./errors.js";
-import type { WatchOptions } from "../watch/events.js";
+import type { Store, StoreReply } from "../store.js";
+import { toMemberId, toReadRequest } from "./convert.js";
+import { callStore } from "./errors.js";
 import type { etcdserverpb } from "./gen/messages.js";
-import { keyValueFormat } from "./responses.js";
-
-const barrier = { reads: none, revision: 0, stale: false, anyNode: true, maxAgeMs: 0 };
+import { keyValueFormat, type Response } from "./responses.js";
 
 /** What the etcd services share: the store, the node's state and the response header. */
 export class Backend {
-  readonly kvServer: KvServer;
-  readonly store: KvServer["store"];
+  readonly kvServer: Pick<KvServer, "access" | "options" | "dataLimit" | "lastApplied">;
+  readonly store: Store;
   readonly raft: Raft;
   /** The cluster ID, and its encoding together with the member ID, for one history ID. */
   #ids = { history: noBytes, clusterId: 0n, encoded: noBytes };
@@ -32,7 +29,7 @@ export class Backend {
   }
 
   /** @param revision defaults to the latest one that this node has applied. */
-  header(revision = this.kvServer.machine.data.revision): etcdserverpb.ResponseHeader.$Properties {
+  header(revision = this.store.revision): etcdserverpb.ResponseHeader.$Properties {
     return {
       cluster_id: this.#getIds().clusterId,
       member_id: toMemberId(this.raft.id),
@@ -47,8 +44,16 @@ export class Backend {
     writer.field(tag.varint3, revision).field(tag.varint4, this.raft.term).ldelim();
   }
 
+  /** Creates a response that encodes itself. Its type lets it stand in for any message: see `withEncodedResponses`. */
+  createResponse(revision: number, writeFields: Response): object {
+    return (writer: ByteWriter) => {
+      this.writeHeader(writer, revision);
+      writeFields(writer);
+    };
+  }
+
   #getIds(): { clusterId: bigint; encoded: Uint8Array } {
-    const { id: history } = this.kvServer.machine.clusterVersion;
+    const history = this.store.historyId;
     if (this.#ids.history === history) return this.#ids;
     // The first 8 bytes are the lineage, which a restore does not change.
     const clusterId = Buffer.from(history).readBigUInt64BE(8);
@@ -63,7 +68,7 @@ export class Backend {
     const controller = new MprpcController();
     controller.origin = { protocolVersion: 2, peer: "this node", principal: { privileged: true } };
     await callStore<StoreReply>(controller, (done) =>
-      this.store.range(barrier, controller, { format: keyValueFormat }, done),
+      this.store.range(toReadRequest(none), controller, { format: keyValueFormat }, done),
     );
   }
 
@@ -85,18 +90,5 @@ export class Backend {
     );
     const codec = (writeMethod as MethodDescriptor).response;
     return codec.decode(encodeMessage(codec, reply)) as KvReply;
-  }
-
-  /** Opens a watch on this node. @throws RpcError if permission is denied. */
-  watch(request: WatchRequest, controller: MprpcController, options?: WatchOptions): StreamSource {
-    try {
-      return this.store.watch(request, controller, options);
-    } catch (error) {
-      throw error instanceof StoreError ? toEtcdError(error, controller) : error;
-    }
-  }
-
-  requestWatchProgress(watches: Iterable<StreamSource>, report: (revision: number) => void): void {
-    this.store.requestWatchProgress(watches, report);
   }
 }

@@ -30,13 +30,11 @@ export class ClusterService extends Cluster {
     const list = hasLeader(raft)
       ? await this.#backend.callLeader(ListMembers, {}, controller).catch(() => null)
       : null;
-    const members = raft.committedMembers.members.map(({ id, addresses, role }) => {
-      return {
-        id,
-        addresses: [...addresses],
-        role: role === "learner" ? Role.LEARNER : Role.VOTER,
-      };
-    });
+    const members = raft.committedMembers.members.map(({ id, addresses, role }) => ({
+      id,
+      addresses: [...addresses],
+      role: role === "learner" ? Role.LEARNER : Role.VOTER,
+    }));
     return this.#toResponse(list ?? { members });
   }
 

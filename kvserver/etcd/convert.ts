@@ -1,8 +1,7 @@
 /** Conversions between etcd's types and the store's. */
 import { randomBytes } from "node:crypto";
 import { equalBytes, noBytes } from "../../lib/bytes.js";
-import { endOfKeys, type KvEntry, type Range } from "../../proto/keyValue.js";
-import type { mvccpb } from "./gen/messages.js";
+import { endOfKeys, type Range, type ReadRequest } from "../../proto/keyValue.js";
 
 export const leaseIdBytes = 8;
 
@@ -36,16 +35,8 @@ export function toNumber(value: bigint): number {
   return Math.min(max, Math.max(-max, Number(value)));
 }
 
-/** Converts a store entry to etcd's `KeyValue` message. */
-export function toKeyValue(entry: KvEntry): mvccpb.KeyValue.$Properties {
-  return {
-    key: entry.key,
-    create_revision: BigInt(entry.createRevision),
-    mod_revision: BigInt(entry.modRevision),
-    version: BigInt(entry.version),
-    value: entry.value,
-    lease: toLeaseNumber(entry.lease),
-  };
+export function toReadRequest(reads: ReadRequest["reads"], revision = 0, stale = false) {
+  return { reads, revision, stale, anyNode: true, maxAgeMs: 0 } satisfies ReadRequest;
 }
 
 export const toMemberId = (node: number): bigint => BigInt(node + 1);

@@ -25,7 +25,6 @@ const errors = {
   leaseExists: [RpcStatus.FAILED_PRECONDITION, "lease already exists"],
   ttlTooLarge: [RpcStatus.OUT_OF_RANGE, "too large lease TTL"],
   requestTooLarge: [RpcStatus.INVALID_ARGUMENT, "request is too large"],
-  tooManyRequests: [RpcStatus.RESOURCE_EXHAUSTED, "too many requests"],
   timeout: [RpcStatus.UNAVAILABLE, "request timed out"],
   leaderChanged: [
     RpcStatus.UNAVAILABLE,
@@ -71,11 +70,11 @@ const errors = {
   ],
 } as const;
 
-export type EtcdErrorName = keyof typeof errors;
+type EtcdErrorName = keyof typeof errors;
 
-export function etcdError(name: EtcdErrorName, cause?: unknown): RpcError {
+export function etcdError(name: EtcdErrorName): RpcError {
   const [status, text] = errors[name];
-  return withoutStack(() => new RpcError(status, `etcdserver: ${text}`, { cause }));
+  return withoutStack(() => new RpcError(status, `etcdserver: ${text}`));
 }
 
 /** Null keeps the store's status and message, which names the limit or the cause. */
@@ -114,10 +113,10 @@ const errorsByOutcome: Readonly<Record<Outcome, EtcdErrorName | null>> = {
   [Outcome.notANumber]: "valueProvided",
 };
 
-export function toEtcdError(error: StoreError, controller?: MprpcController): RpcError {
+export function toEtcdError(error: StoreError, controller: MprpcController): RpcError {
   const { reason, status, message, cause } = error;
   // Clients reauthenticate only on this error, for example after a password reset.
-  if (reason === "unauthenticated" && controller?.origin.principal !== undefined)
+  if (reason === "unauthenticated" && controller.origin.principal !== undefined)
     return etcdError("invalidToken");
   const name = message === noCertificateText ? null : errorsByReason[reason];
   if (name !== null) return etcdError(name);
@@ -155,12 +154,11 @@ export function unsupported(text: string): RpcError {
  * etcd implements locks and elections with an embedded client, which forwards an error's message but drops its status.
  * This does the same, but keeps the statuses that clients need for retry decisions.
  */
-export function toInnerClientError(error: unknown): unknown {
-  if (!(error instanceof RpcError) || passedOn.has(error.status)) return error;
-  return new RpcError(RpcStatus.UNKNOWN, error.message, { cause: error });
+export function throwInnerClientError(error: unknown): never {
+  if (!(error instanceof RpcError)) throw error;
+  if (error.status === RpcStatus.UNAVAILABLE || error.status === RpcStatus.CANCELLED) throw error;
+  throw new RpcError(RpcStatus.UNKNOWN, error.message, { cause: error });
 }
-
-const passedOn = new Set<RpcStatus>([RpcStatus.UNAVAILABLE, RpcStatus.CANCELLED]);
 
 /**
  * Formats a watch's cancel reason the way grpc-go prints errors. Clients match on this text to detect an invalid token,

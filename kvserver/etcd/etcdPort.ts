@@ -8,12 +8,12 @@ import { createCallErrorLogger } from "../../raft/transport/throttledLog.js";
 import { GrpcServer } from "../../rpc/grpc/index.js";
 import type { RpcOptions } from "../../rpc/options.js";
 import { traceService } from "../../rpc/tracing.js";
-import { RpcProvider, type ProviderLoad } from "../../rpc/rpcProvider.js";
+import { RpcProvider } from "../../rpc/rpcProvider.js";
 import type { KvServer } from "../kvServer.js";
 import { nodeDefaults, type NodeOptions } from "../options.js";
 import type { NodeSecurity } from "../process/nodeSecurity.js";
-import { createEtcdAuthenticator } from "./authenticate.js";
 import { AuthService } from "./authService.js";
+import { Backend } from "./backend.js";
 import { ClusterService } from "./clusterService.js";
 import { ElectionService } from "./electionService.js";
 import { KvService } from "./kvService.js";
@@ -21,8 +21,7 @@ import { withLeaderCheck } from "./leaderCheck.js";
 import { LeaseService } from "./leaseService.js";
 import { LockService } from "./lockService.js";
 import { MaintenanceService } from "./maintenanceService.js";
-import { Backend } from "./backend.js";
-import { Tokens } from "./tokens.js";
+import { createEtcdAuthenticator, Tokens } from "./tokens.js";
 import { WatchService } from "./watchService.js";
 
 export interface EtcdPortConfig {
@@ -39,76 +38,52 @@ export interface EtcdPortConfig {
   readonly nodePort: number;
 }
 
-/** Serves the etcd API on a separate port, as a front end that translates onto `Store`. */
-export class EtcdPort {
-  readonly #config: EtcdPortConfig;
-  readonly #provider: RpcProvider;
-  readonly #server: GrpcServer;
+export interface EtcdPort {
+  readonly provider: RpcProvider;
+  readonly server: GrpcServer;
+}
 
-  private constructor(config: EtcdPortConfig) {
-    this.#config = config;
-    const { raft, kvServer, getSecret, rpc, security, log } = config;
-    const tokens = new Tokens(getSecret);
-    const backend = new Backend(raft, kvServer);
-    const tls = security.serverTls;
-    const provider = new RpcProvider({
-      ...rpc,
-      // The store limits the results. A reply adds only their framing.
-      maxReplyBytes: kvServer.options.maxResultBytes + MiB,
-      ...(tls && { tls }),
-      authenticate: createEtcdAuthenticator(kvServer.access, tokens),
-      sharesLimitsWith: config.nodeProvider,
-      onError: createCallErrorLogger(log, "etcd API call failed"),
-    });
-    const services = [
-      new KvService(backend),
-      new WatchService(backend),
-      new LeaseService(backend),
-      new ClusterService(backend, (address) => this.#getMemberUrl(address)),
-      new MaintenanceService(backend),
-      new AuthService(backend, tokens),
-      new LockService(backend),
-      new ElectionService(backend),
-    ];
-    for (const service of services)
-      provider.notifyService(traceService(withLeaderCheck(service, raft)));
-    this.#provider = provider;
-    this.#server = new GrpcServer(provider);
-  }
-
-  get load(): ProviderLoad {
-    return this.#provider.load;
-  }
-
-  /**
-   * Starts listening on the configured port.
-   * @throws RpcError if the port is in use, ConfigError if the address would expose the data to the network without
-   *   TLS.
-   */
-  static async open(config: EtcdPortConfig): Promise<EtcdPort> {
-    const { options, nodePort, security, log, raft } = config;
-    const { host, port } = await resolveEtcdAddress(options, nodePort, security);
-    const etcdPort = new EtcdPort(config);
-    await etcdPort.#server.listen(host, port);
-    const url = etcdPort.#formatUrl(host, port);
-    log.info({ node: raft.id, url }, "serving etcd API");
-    return etcdPort;
-  }
-
-  async stop(graceMs: number): Promise<void> {
-    await this.#server.close(graceMs);
-  }
-
-  /** Derives a member's client URL, assuming that all nodes use the same `etcdPort` setting. */
-  #getMemberUrl(address: string): string {
-    const { host, port } = parseAddress(address)!;
-    return this.#formatUrl(host, getEtcdPort(this.#config.options, port));
-  }
-
-  #formatUrl(host: string, port: number): string {
-    const scheme = this.#config.security.serverTls === undefined ? "http" : "https";
-    return `${scheme}://${formatAddress(host, port)}`;
-  }
+/**
+ * Serves the etcd API on a separate port, as a front end that translates onto `Store`.
+ * @throws RpcError if the port is in use, ConfigError if the address would expose the data to the network without TLS.
+ */
+export async function openEtcdPort(config: EtcdPortConfig): Promise<EtcdPort> {
+  const { options, rpc, security, log, raft, kvServer } = config;
+  const { host, port } = await resolveEtcdAddress(options, config.nodePort, security);
+  const tokens = new Tokens(config.getSecret);
+  const backend = new Backend(raft, kvServer);
+  const tls = security.serverTls;
+  const scheme = tls === undefined ? "http" : "https";
+  // Assumes that all nodes use the same `etcdPort` setting.
+  const getClientUrl = (peerAddress: string): string => {
+    const peer = parseAddress(peerAddress)!;
+    return `${scheme}://${formatAddress(peer.host, getEtcdPort(options, peer.port))}`;
+  };
+  const provider = new RpcProvider({
+    ...rpc,
+    // The store limits the results. A reply adds only their framing.
+    maxReplyBytes: kvServer.options.maxResultBytes + MiB,
+    ...(tls && { tls }),
+    authenticate: createEtcdAuthenticator(kvServer.access, tokens),
+    sharesLimitsWith: config.nodeProvider,
+    onError: createCallErrorLogger(log, "etcd API call failed"),
+  });
+  const services = [
+    new KvService(backend),
+    new WatchService(backend),
+    new LeaseService(backend),
+    new ClusterService(backend, getClientUrl),
+    new MaintenanceService(backend),
+    new AuthService(backend, tokens),
+    new LockService(backend),
+    new ElectionService(backend),
+  ];
+  for (const service of services)
+    provider.notifyService(traceService(withLeaderCheck(service, raft)));
+  const server = new GrpcServer(provider);
+  await server.listen(host, port);
+  log.info({ node: raft.id, url: `${scheme}://${formatAddress(host, port)}` }, "serving etcd API");
+  return { provider, server };
 }
 
 /**

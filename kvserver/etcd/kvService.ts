@@ -6,9 +6,9 @@ import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { ResultOptions, StoreCallback, StoreReply } from "../store.js";
 import type { Backend } from "./backend.js";
-import { toNumber } from "./convert.js";
+import { toNumber, toReadRequest } from "./convert.js";
 import { etcdError, findError } from "./errors.js";
-import type { etcdserverpb } from "./gen/messages.js";
+import type { etcdserverpb as pb } from "./gen/messages.js";
 import { KVDescriptor } from "./gen/services.js";
 import { toDelete, toPut, toRead, toTxn } from "./requests.js";
 import { keyValueFormat, withEncodedResponses, writeResult, writeTxnResult } from "./responses.js";
@@ -39,15 +39,15 @@ export class KvService implements RpcService {
   ): void {
     switch (name) {
       case "Range":
-        return this.#range(request as etcdserverpb.RangeRequest, controller, done);
+        return this.#range(request as pb.RangeRequest, controller, done);
       case "Put":
-        return this.#write(toPut(request as etcdserverpb.PutRequest), controller, done);
+        return this.#write(toPut(request as pb.PutRequest), controller, done);
       case "DeleteRange":
-        return this.#write(toDelete(request as etcdserverpb.DeleteRangeRequest), controller, done);
+        return this.#write(toDelete(request as pb.DeleteRangeRequest), controller, done);
       case "Txn":
-        return this.#txn(request as etcdserverpb.TxnRequest, controller, done);
+        return this.#txn(request as pb.TxnRequest, controller, done);
       default:
-        return this.#compact(request as etcdserverpb.CompactionRequest, controller, done);
+        return this.#compact(request as pb.CompactionRequest, controller, done);
     }
   }
 
@@ -56,17 +56,12 @@ export class KvService implements RpcService {
     throw new RpcError(RpcStatus.UNIMPLEMENTED, `unknown method ${name}`);
   }
 
-  #range(request: etcdserverpb.RangeRequest, controller: MprpcController, done: Done): void {
-    const stale = request.serializable;
+  #range(request: pb.RangeRequest, controller: MprpcController, done: Done): void {
     // The header has the latest revision even if an older one is read, so only the read itself names that.
-    const read = { reads: [toRead(request)], revision: 0, stale, anyNode: true, maxAgeMs: 0 };
+    const read = toReadRequest([toRead(request)], 0, request.serializable);
+    const options = request.limit > 0n ? this.#paginated : linearizable;
     const respond = this.#respond(OperationKind.read, controller, done);
-    this.#backend.store.range(
-      read,
-      controller,
-      request.limit > 0n ? this.#paginated : linearizable,
-      respond,
-    );
+    this.#backend.store.range(read, controller, options, respond);
   }
 
   #write(operation: KvOperation, controller: MprpcController, done: Done): void {
@@ -75,20 +70,20 @@ export class KvService implements RpcService {
     this.#backend.store.txn(txn, controller, linearizable, respond);
   }
 
-  #txn(request: etcdserverpb.TxnRequest, controller: MprpcController, done: Done): void {
+  #txn(request: pb.TxnRequest, controller: MprpcController, done: Done): void {
     const { txn, stale } = toTxn(request);
     const options = stale ? serializable : linearizable;
     this.#backend.store.txn(txn, controller, options, this.#respond(txn, controller, done));
   }
 
-  #compact(request: etcdserverpb.CompactionRequest, controller: MprpcController, done: Done): void {
+  #compact(request: pb.CompactionRequest, controller: MprpcController, done: Done): void {
     const number = toNumber(request.revision);
     if (number > 0)
       return this.#write({ ...createOperation(OperationKind.compact), number }, controller, done);
     // etcd accepts a revision of 0 or less until the first compaction.
-    const { compactedRevision, revision } = this.#backend.kvServer.machine.data;
-    if (compactedRevision > 0) throw etcdError("compacted");
-    done((writer) => this.#backend.writeHeader(writer, revision));
+    const { store } = this.#backend;
+    if (store.getStatus().compactedRevision > 0) throw etcdError("compacted");
+    done((writer) => this.#backend.writeHeader(writer, store.revision));
   }
 
   /** @param request the transaction, or the kind of a standalone operation. */

@@ -78,18 +78,15 @@ export class LeaseService extends Lease {
     const reply = await this.#read({ id: toLeaseId(ID), withKeys: keys }, keyFormat, controller);
     if (reply.ttlMs === 0) return { header: this.#backend.header(), ID, TTL: -1n };
     return this.#toResponse(reply, (writer) => {
-      writer
-        .uint32(tag.varint2)
-        .bigInt64(ID)
-        .field(tag.varint3, Math.floor(leftMs / 1000));
+      writer.uint32(tag.varint2).bigInt64(ID);
+      writer.field(tag.varint3, Math.floor(leftMs / 1000));
       writer.field(tag.varint4, Math.round(reply.ttlMs / 1000));
     });
   }
 
   override async LeaseLeases(_request: pb.LeaseLeasesRequest, controller: MprpcController) {
-    return this.#toResponse(
-      await this.#read({ id: null, withKeys: false }, leaseFormat, controller),
-    );
+    const reply = await this.#read({ id: null, withKeys: false }, leaseFormat, controller);
+    return this.#toResponse(reply);
   }
 
   #read(query: LeaseQuery, format: EntryFormat, controller: MprpcController) {
@@ -109,12 +106,10 @@ export class LeaseService extends Lease {
   }
 
   #toResponse({ revision, results }: StoreReply, writeFields?: Response): object {
-    const response: Response = (writer) => {
-      this.#backend.writeHeader(writer, revision);
+    return this.#backend.createResponse(revision, (writer) => {
       writeFields?.(writer);
       for (const chunk of results![0]!.chunks) writer.borrowRaw(chunk);
-    };
-    return response;
+    });
   }
 }
 

@@ -3,8 +3,8 @@ import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { withMethods, type ServiceDescriptor } from "../../rpc/api/service.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { Backend } from "./backend.js";
+import { etcdError, throwInnerClientError } from "./errors.js";
 import type { v3lockpb } from "./gen/messages.js";
-import { toInnerClientError, etcdError } from "./errors.js";
 import { Lock, LockDescriptor, LockMethods } from "./gen/services.js";
 import { acquire } from "./queue.js";
 
@@ -30,7 +30,7 @@ export class LockService extends Lock {
   }
 
   override async Unlock({ key }: v3lockpb.UnlockRequest, controller: MprpcController) {
-    if (key.length === 0) throw toInnerClientError(etcdError("emptyKey"));
+    if (key.length === 0) throwInnerClientError(etcdError("emptyKey"));
     const operations = [{ kind: OperationKind.delete, key }];
     const { revision } = await this.#backend.write({ operations }, controller);
     return { header: this.#backend.header(revision) };

@@ -6,18 +6,18 @@ import { createRead } from "../../proto/keyValueParts.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { type EntryFormat, type StoreReply } from "../store.js";
 import type { Backend } from "./backend.js";
-import { toMemberId, toNumber } from "./convert.js";
+import { toMemberId, toNumber, toReadRequest } from "./convert.js";
 import { callStore, etcdError, toEtcdError, unsupported } from "./errors.js";
-import { etcdserverpb } from "./gen/messages.js";
+import { etcdserverpb as pb } from "./gen/messages.js";
 import { Maintenance } from "./gen/services.js";
 
-const { AlarmType, AlarmRequest } = etcdserverpb;
+const { AlarmType, AlarmRequest } = pb;
 const { AlarmAction } = AlarmRequest;
 
 /** The etcd version reported to clients, which use it for feature detection. */
 const apiVersion = "3.5.21";
 /** The hash of an empty store. Nonzero, because clients treat 0 as a missing hash. */
-const hashOfNothing = 1;
+const emptyHash = 1;
 /** Polling interval while waiting for a leadership transfer to complete. */
 const pollMs = 5;
 
@@ -32,15 +32,15 @@ export class MaintenanceService extends Maintenance {
 
   /** Database sizes leak information about all keys, so they require read permission on the whole keyspace. */
   override Status(_request: object, controller: MprpcController) {
-    const { raft, kvServer } = this.#backend;
+    const { raft, store, kvServer } = this.#backend;
     const { commitIndex } = raft.status();
-    const { dataBytes, data } = kvServer.machine;
+    const { dataBytes, historyBytes } = store.getStatus();
     const showsSizes = kvServer.access.getUser(controller).read.isAll;
     return {
       header: this.#backend.header(),
       version: apiVersion,
       storageVersion: "3.5.0",
-      dbSize: showsSizes ? BigInt(dataBytes + data.historyBytes) : 0n,
+      dbSize: showsSizes ? BigInt(dataBytes + historyBytes) : 0n,
       dbSizeInUse: showsSizes ? BigInt(dataBytes) : 0n,
       leader: BigInt(raft.leaderHint),
       raftIndex: BigInt(commitIndex),
@@ -50,13 +50,13 @@ export class MaintenanceService extends Maintenance {
   }
 
   /** Only the NOSPACE alarm is supported. It clears automatically when space is freed. */
-  override Alarm({ action, memberID }: etcdserverpb.AlarmRequest) {
-    const { machine, dataLimit } = this.#backend.kvServer;
+  override Alarm({ action, memberID }: pb.AlarmRequest) {
+    const { raft, store, kvServer } = this.#backend;
     if (action === AlarmAction.ACTIVATE) throw unsupported("activating an alarm manually");
-    const own = toMemberId(this.#backend.raft.id);
-    const isFull = machine.dataBytes >= dataLimit.maxBytes && (memberID === 0n || memberID === own);
-    const alarms = isFull ? [{ memberID: own, alarm: AlarmType.NOSPACE }] : [];
-    return { alarms };
+    const own = toMemberId(raft.id);
+    const isFull = store.getStatus().dataBytes >= kvServer.dataLimit.maxBytes;
+    const isRaised = isFull && (memberID === 0n || memberID === own);
+    return { alarms: isRaised ? [{ memberID: own, alarm: AlarmType.NOSPACE }] : [] };
   }
 
   /** A no-op: the store has no database file to defragment. */
@@ -69,29 +69,25 @@ export class MaintenanceService extends Maintenance {
   }
 
   /** The hash differs from etcd's, but is the same on all nodes. */
-  override async HashKV(
-    { revision: requested }: etcdserverpb.HashKVRequest,
-    controller: MprpcController,
-  ) {
+  override async HashKV(request: pb.HashKVRequest, controller: MprpcController) {
     await this.#requireAdmin("HashKV", controller);
-    let revision = Math.max(0, toNumber(requested));
-    let [hash, lastKey] = [hashOfNothing, noBytes];
+    let revision = Math.max(0, toNumber(request.revision));
+    let [hash, lastKey] = [emptyHash, noBytes];
     // The store may restart a read, so the format only emits each entry's checksum.
     const format: EntryFormat = ({ key, value, modRevision }, writer) => {
       lastKey = Buffer.from(key);
       writer.fixed32(crc32c(key)).fixed32(crc32c(value)).fixed64(modRevision);
     };
     for (let from = noBytes, more = true; more; from = keyAfter(lastKey)) {
-      const reads = [createRead(from, endOfKeys)];
-      const request = { reads, revision, stale: false, anyNode: true, maxAgeMs: 0 };
+      const read = toReadRequest([createRead(from, endOfKeys)], revision);
       const reply = await callStore<StoreReply>(controller, (done) =>
-        this.#backend.store.range(request, controller, { format, maxPageBytes: 4 * MiB }, done),
+        this.#backend.store.range(read, controller, { format, maxPageBytes: 4 * MiB }, done),
       );
       for (const chunk of reply.results![0]!.chunks) hash = crc32c(chunk, 0, chunk.length, hash);
       ({ revision } = reply);
       ({ more } = reply.results![0]!);
     }
-    const compact_revision = BigInt(this.#backend.kvServer.machine.data.floor);
+    const compact_revision = BigInt(this.#backend.store.getStatus().oldestRevision);
     return { header: this.#backend.header(), hash, compact_revision };
   }
 
@@ -100,10 +96,7 @@ export class MaintenanceService extends Maintenance {
   }
 
   /** As in etcd, responds only after the target has become the leader. */
-  override async MoveLeader(
-    { targetID }: etcdserverpb.MoveLeaderRequest,
-    controller: MprpcController,
-  ) {
+  override async MoveLeader({ targetID }: pb.MoveLeaderRequest, controller: MprpcController) {
     await this.#requireAdmin("MoveLeader", controller);
     const { raft } = this.#backend;
     if (!raft.getState().isLeader) throw etcdError("notLeader");

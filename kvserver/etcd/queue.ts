@@ -5,11 +5,11 @@ import { decodeEntries, writeResultEntry, type Init } from "../../proto/keyValue
 import { createRead } from "../../proto/keyValueParts.js";
 import { WaitQueue, type QueueStore, type Waiter } from "../../proto/waitQueue.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
-import type { StoreReply } from "../store.js";
+import { StoreError, type StoreReply } from "../store.js";
 import { nativeWatchOptions, readEvents } from "../watch/events.js";
 import type { Backend } from "./backend.js";
-import { createLeaseNumber, toLeaseId } from "./convert.js";
-import { toInnerClientError, findError } from "./errors.js";
+import { createLeaseNumber, toLeaseId, toReadRequest } from "./convert.js";
+import { findError, throwInnerClientError, toEtcdError } from "./errors.js";
 
 /** TTL of the lease that is granted when the client supplies none. */
 const defaultTtlMs = 60_000;
@@ -46,9 +46,7 @@ export async function acquire(
   // Cancellation must neither hide the outcome of the join nor prevent the cleanup. `requestTimeoutMs` bounds both.
   const detached = new MprpcController();
   detached.origin = controller.origin;
-  const reply = await backend.write({ operations }, detached).catch((error: unknown) => {
-    throw toInnerClientError(error);
-  });
+  const reply = await backend.write({ operations }, detached).catch(throwInnerClientError);
   const { revision: joinedAt, results } = reply;
   const [found] = results.at(-2)!.entries;
   if (found !== undefined) controller.abortSignal.throwIfAborted();
@@ -81,8 +79,7 @@ export function hasRevision(key: Uint8Array, target: Target, revision: number): 
 export function openStore(backend: Backend, controller: MprpcController): QueueStore {
   return {
     async read(read, revision) {
-      const reads = [{ ...createRead(noBytes), ...read }];
-      const request = { reads, revision, stale: false, anyNode: true, maxAgeMs: 0 };
+      const request = toReadRequest([{ ...createRead(noBytes), ...read }], revision);
       const reply = (await new Promise<object>((done) =>
         backend.store.range(request, controller, { format: writeResultEntry }, done),
       )) as StoreReply;
@@ -93,7 +90,11 @@ export function openStore(backend: Backend, controller: MprpcController): QueueS
     },
     watch(ranges, from) {
       const request = { ranges, from, previous: false, history: noBytes };
-      return readEvents(backend.watch(request, controller, watchOptions), controller);
+      try {
+        return readEvents(backend.store.watch(request, controller, watchOptions), controller);
+      } catch (error) {
+        throw error instanceof StoreError ? toEtcdError(error, controller) : error;
+      }
     },
   };
 }

@@ -15,10 +15,10 @@ import { createOperation } from "../../proto/writeRequestCodec.js";
 import { kvDefaults } from "../options.js";
 import { toLeaseId, toNumber, toRange } from "./convert.js";
 import { etcdError } from "./errors.js";
-import { etcdserverpb } from "./gen/messages.js";
+import { etcdserverpb as pb } from "./gen/messages.js";
 
-const { SortOrder, SortTarget } = etcdserverpb.RangeRequest;
-const { CompareResult, CompareTarget } = etcdserverpb.Compare;
+const { SortOrder, SortTarget } = pb.RangeRequest;
+const { CompareResult, CompareTarget } = pb.Compare;
 
 /** etcd's default for `--max-txn-ops`. A nested transaction may use what its parents have left. */
 const maxTxnOperations = 128;
@@ -38,7 +38,7 @@ const relations: Readonly<Record<number, Relation>> = {
   [CompareResult.NOT_EQUAL]: Relation.notEqual,
 };
 
-export function toRead(request: etcdserverpb.RangeRequest): RangeRead {
+export function toRead(request: pb.RangeRequest): RangeRead {
   const { key, end } = toRange(requireKey(request.key), request.range_end);
   const sortBy = sortOrders[request.sort_target];
   if (sortBy === undefined || !(request.sort_order in SortOrder)) throw etcdError("invalidSort");
@@ -59,7 +59,7 @@ export function toRead(request: etcdserverpb.RangeRequest): RangeRead {
   };
 }
 
-export function toPut(request: etcdserverpb.PutRequest): KvOperation {
+export function toPut(request: pb.PutRequest): KvOperation {
   const { key, value, lease, ignore_value, ignore_lease } = request;
   const put = createOperation(OperationKind.put);
   put.key = requireKey(key);
@@ -76,13 +76,13 @@ export function toPut(request: etcdserverpb.PutRequest): KvOperation {
   return put;
 }
 
-export function toDelete(request: etcdserverpb.DeleteRangeRequest): KvOperation {
+export function toDelete(request: pb.DeleteRangeRequest): KvOperation {
   const range = toRange(requireKey(request.key), request.range_end);
   return { ...createOperation(OperationKind.delete), ...range, previous: request.prev_kv };
 }
 
 /** `stale` is true if the transaction has operations, and all of them are serializable ranges. */
-export function toTxn(request: etcdserverpb.TxnRequest): { txn: Txn; stale: boolean } {
+export function toTxn(request: pb.TxnRequest): { txn: Txn; stale: boolean } {
   const putKeys = new Set<string>();
   let items = 0;
 
@@ -91,22 +91,21 @@ export function toTxn(request: etcdserverpb.TxnRequest): { txn: Txn; stale: bool
     items += compare.length + success.length + failure.length;
     if (count > maxCount || items > replicated.maxTxnItems) throw etcdError("tooManyOperations");
     return {
-      compares: (compare as etcdserverpb.Compare[]).map(toCompare),
+      compares: (compare as pb.Compare[]).map(toCompare),
       operations: success.map((each) => toOperation(each, maxCount - count)),
       otherwise: failure.map((each) => toOperation(each, maxCount - count)),
     };
   }
 
-  function toOperation(op: etcdserverpb.RequestOp.$Properties, maxCount: number): KvOperation {
+  function toOperation(op: pb.RequestOp.$Properties, maxCount: number): KvOperation {
     if (op.request_put) {
-      const put = toPut(op.request_put as etcdserverpb.PutRequest);
+      const put = toPut(op.request_put as pb.PutRequest);
       putKeys.add(toLatin1(put.key));
       return put;
     }
-    if (op.request_delete_range)
-      return toDelete(op.request_delete_range as etcdserverpb.DeleteRangeRequest);
+    if (op.request_delete_range) return toDelete(op.request_delete_range as pb.DeleteRangeRequest);
     if (op.request_range) {
-      const read = toRead(op.request_range as etcdserverpb.RangeRequest);
+      const read = toRead(op.request_range as pb.RangeRequest);
       return { ...createOperation(OperationKind.read), read };
     }
     if (!op.request_txn) throw etcdError("keyNotFound");
@@ -122,7 +121,7 @@ export function toTxn(request: etcdserverpb.TxnRequest): { txn: Txn; stale: bool
   return { txn, stale: all.length > 0 && all.every((op) => op.request_range?.serializable) };
 }
 
-function toCompare(compare: etcdserverpb.Compare): Compare {
+function toCompare(compare: pb.Compare): Compare {
   const { key, end } = toRange(requireKey(compare.key), compare.range_end);
   // The store rejects an unknown relation or target.
   const relation = relations[compare.result] ?? compare.result;

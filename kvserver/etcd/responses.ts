@@ -1,11 +1,12 @@
 /** Encodes responses around the store's results, which are already in etcd's format and are not copied. */
 import { varintFieldBytes } from "../../lib/varint.js";
 import { OperationKind, type KvEntry, type KvOperation, type Txn } from "../../proto/keyValue.js";
-import { none } from "../../proto/keyValueParts.js";
+import { noEntry, none } from "../../proto/keyValueParts.js";
 import { tag } from "../../rpc/api/handCodec.js";
 import { withMethods, type ServiceDescriptor } from "../../rpc/api/service.js";
 import type { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import type { EncodedResult, EntryFormat } from "../store.js";
+import type { EventFormat } from "../watch/events.js";
 import { toLeaseNumber } from "./convert.js";
 
 /** A response that encodes itself. */
@@ -39,6 +40,19 @@ export function writeKeyValue(writer: ByteWriter, field: number, entry: KvEntry)
 /** Writes `RangeResponse.kvs`, `PutResponse.prev_kv` or `DeleteRangeResponse.prev_kvs`. */
 export const keyValueFormat: EntryFormat = (entry, writer, kind) =>
   writeKeyValue(writer, kind === OperationKind.delete ? tag.bytes3 : tag.bytes2, entry);
+
+/** Writes `WatchResponse.events`. The type of a put is 0, and that of a delete is 1. */
+export const eventFormat: EventFormat = {
+  name: "etcd",
+  write({ entry, previous }, writer) {
+    const { key, value, modRevision, version } = entry;
+    writer.tag(11, 2).fork(key.length + value.length + (previous?.value.length ?? 0));
+    writer.field(tag.varint1, Number(version === 0));
+    writeKeyValue(writer, tag.bytes2, version === 0 ? { ...noEntry, key, modRevision } : entry);
+    if (previous !== null) writeKeyValue(writer, tag.bytes3, previous);
+    writer.ldelim();
+  },
+};
 
 /** Writes everything but the header of the response to a Range, Put or DeleteRange. A plain put has no result. */
 export function writeResult(writer: ByteWriter, kind: OperationKind, result?: EncodedResult): void {

@@ -1,27 +1,36 @@
-import { toHex } from "../../lib/bytes.js";
+import { toHex, toLatin1 } from "../../lib/bytes.js";
 import { computeMac, isSameMac } from "../../raft/transport/secrets.js";
-import { unavailable } from "../access/accessControl.js";
+import type { Principal } from "../../rpc/api/peerIdentity.js";
+import type { Authenticator } from "../../rpc/server/admission.js";
+import { unavailable, type AccessControl } from "../access/accessControl.js";
 import { UserPrincipal } from "../access/clients.js";
 import { createDeniedUser, type User, type Users } from "../access/users.js";
+import { toEtcdError } from "./errors.js";
 
-/** Token lifetime. etcd clients reauthenticate when their token expires. */
-const tokenMs = 3_600_000;
+/** etcd clients reauthenticate when their token expires. */
+const tokenLifetimeMs = 3_600_000;
 /** Capacity of the token cache. The oldest token is evicted, and verified again on its next use. */
-const maxKnown = 10_000;
+const maxCachedTokens = 10_000;
 
+/** The principal of a call whose token is malformed, forged or expired. It maps to no user. */
+const invalidToken: Principal = { privileged: false };
 const revokedToken = createDeniedUser("unauthenticated", "token is no longer valid");
 
-/** A stream keeps its principal after the token expires, but not after a member's removal has replaced the secret. */
-export class TokenPrincipal extends UserPrincipal {
-  readonly #isCurrent: () => boolean;
+type Claims = [name: string, secretId: string, expiresAtMs: number];
 
-  constructor(name: string, secretId: Uint8Array, isCurrent: () => boolean) {
-    super(name, secretId);
-    this.#isCurrent = isCurrent;
+/** A stream keeps its principal after the token expires, but not after a member's removal has replaced the secret. */
+class TokenPrincipal extends UserPrincipal {
+  readonly expiresAtMs: number;
+  readonly isCurrent: () => boolean;
+
+  constructor([name, secretId, expiresAtMs]: Claims, isCurrent: () => boolean) {
+    super(name, Buffer.from(secretId, "hex"));
+    this.expiresAtMs = expiresAtMs;
+    this.isCurrent = isCurrent;
   }
 
   override resolve(users: Users): User {
-    return this.#isCurrent() ? super.resolve(users) : revokedToken;
+    return this.isCurrent() ? super.resolve(users) : revokedToken;
   }
 }
 
@@ -32,9 +41,7 @@ export class TokenPrincipal extends UserPrincipal {
  */
 export class Tokens {
   readonly #getSecret: () => string | undefined;
-  readonly #known = new Map<string, Known>();
-  /** The secret with which the cached tokens were verified. */
-  #checkedWith: string | undefined;
+  readonly #cache = new Map<string, TokenPrincipal>();
 
   /** @param getSecret returns `PeerDirectory.secret`. */
   constructor(getSecret: () => string | undefined) {
@@ -42,44 +49,53 @@ export class Tokens {
   }
 
   /** @throws RpcError UNAVAILABLE if the node has no cluster yet. */
-  make({ name, secretId }: UserPrincipal): string {
+  issue({ name, secretId }: UserPrincipal): string {
     const secret = this.#getSecret();
     if (secret === undefined) throw unavailable("the node does not belong to a cluster yet");
-    const content = [name, toHex(secretId!), Date.now() + tokenMs];
-    const text = Buffer.from(JSON.stringify(content)).toString("base64url");
+    const claims: Claims = [name, toHex(secretId!), Date.now() + tokenLifetimeMs];
+    const text = Buffer.from(JSON.stringify(claims)).toString("base64url");
     return `${text}.${toHex(computeMac(secret, "token", text))}`;
   }
 
   /** Returns null for an invalid or expired token. */
-  principalOf(token: string): UserPrincipal | null {
+  verify(token: string): UserPrincipal | null {
+    const principal = this.#cache.get(token) ?? this.#parse(token);
+    if (principal === null || !principal.isCurrent()) return null;
+    if (principal.expiresAtMs < Date.now()) return null;
+    this.#cache.set(token, principal);
+    if (this.#cache.size > maxCachedTokens) this.#cache.delete(this.#cache.keys().next().value!);
+    return principal;
+  }
+
+  #parse(token: string): TokenPrincipal | null {
     const secret = this.#getSecret();
-    if (secret === undefined) return null;
-    if (secret !== this.#checkedWith) this.#known.clear();
-    this.#checkedWith = secret;
-    const known = this.#known.get(token) ?? readToken(token, secret, this.#getSecret);
-    if (known === null || known.untilMs < Date.now()) return null;
-    if (this.#known.has(token)) return known.principal;
-    if (this.#known.size >= maxKnown) this.#known.delete(this.#known.keys().next().value!);
-    this.#known.set(token, known);
-    return known.principal;
+    const [, text, signature] = /^([\w-]+)\.([0-9a-f]{64})$/.exec(token) ?? [];
+    if (secret === undefined || text === undefined) return null;
+    if (!isSameMac(computeMac(secret, "token", text), Buffer.from(signature!, "hex"))) return null;
+    const claims = JSON.parse(Buffer.from(text, "base64url").toString()) as Claims;
+    return new TokenPrincipal(claims, () => this.#getSecret() === secret);
   }
 }
 
-function readToken(
-  token: string,
-  secret: string,
-  getSecret: () => string | undefined,
-): Known | null {
-  const [, text, signature] = /^([\w-]+)\.([0-9a-f]{64})$/.exec(token) ?? [];
-  if (text === undefined) return null;
-  if (!isSameMac(computeMac(secret, "token", text), Buffer.from(signature!, "hex"))) return null;
-  const content = Buffer.from(text, "base64url").toString();
-  const [name, secretId, untilMs] = JSON.parse(content) as [string, string, number];
-  const isCurrent = (): boolean => getSecret() === secret;
-  return { principal: new TokenPrincipal(name, Buffer.from(secretId, "hex"), isCurrent), untilMs };
-}
-
-interface Known {
-  readonly principal: UserPrincipal;
-  readonly untilMs: number;
+/**
+ * Classifies the callers on the etcd port, and sets `controller.origin.principal` from the call's token. A valid token
+ * counts even while access control is disabled on this node, which may be lagging.
+ */
+export function createEtcdAuthenticator(
+  access: Pick<AccessControl, "users" | "getUserForOrigin">,
+  tokens: Tokens,
+): Authenticator {
+  return (controller) => {
+    const { origin, metadata } = controller;
+    const token = metadata.find(({ key }) => key === "token" || key === "authorization");
+    if (token !== undefined) {
+      const principal = tokens.verify(toLatin1(token.value));
+      if (principal !== null) controller.origin = { ...origin, principal };
+      // As in etcd, an invalid token does not fall back to the client's certificate.
+      else if (access.users.isAuthEnabled)
+        controller.origin = { ...origin, principal: invalidToken, identity: undefined };
+    }
+    const { rejection } = access.getUserForOrigin(controller.origin);
+    return rejection && toEtcdError(rejection, controller);
+  };
 }

@@ -2,9 +2,10 @@ import { equalBytes, noBytes } from "../../lib/bytes.js";
 import { Fifo } from "../../lib/fifo.js";
 import { endOfKeys, Outcome } from "../../proto/keyValue.js";
 import type { StreamOutput, StreamSource } from "../../rpc/api/service.js";
-import { RpcError, RpcStatus } from "../../rpc/api/status.js";
+import { RpcStatus } from "../../rpc/api/status.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
-import { StoreError } from "../store.js";
+import type { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import { StoreError, type Store } from "../store.js";
 import type { EncodedReply } from "../watch/events.js";
 import { noLeaderText } from "../watch/watchHub.js";
 import type { Backend } from "./backend.js";
@@ -12,7 +13,7 @@ import { toNumber, toRange } from "./convert.js";
 import { toCancelReason, etcdError, toEtcdError } from "./errors.js";
 import { etcdserverpb } from "./gen/messages.js";
 import { requiresLeader } from "./leaderCheck.js";
-import { etcdEventFormat, type WatchResponse } from "./watchResponse.js";
+import { eventFormat } from "./responses.js";
 
 const { NOPUT, NODELETE } = etcdserverpb.WatchCreateRequest.FilterType;
 /** The watch ID of a response that is not specific to one watch. */
@@ -20,19 +21,23 @@ const noWatch = -1n;
 /** Backpressure: requests are not read while more than this many control responses are queued. */
 const maxQueuedResponses = 100;
 
-export type WatchBackend = Pick<Backend, "header" | "watch" | "requestWatchProgress">;
+export type WatchRequests = AsyncIterable<etcdserverpb.WatchRequest>;
+
+export interface WatchBackend extends Pick<Backend, "header" | "writeHeader"> {
+  readonly store: Pick<Store, "watch" | "requestWatchProgress">;
+}
 
 /** One etcd Watch stream, which multiplexes store watches. */
 export class WatchStream implements StreamSource {
   readonly #backend: WatchBackend;
   readonly #controller: MprpcController;
-  readonly #requests: AsyncIterable<etcdserverpb.WatchRequest>;
+  readonly #requests: WatchRequests;
   readonly #watches = new Map<bigint, StreamSource>();
   readonly #allWatches = { [Symbol.iterator]: () => this.#watches.values() };
   /** Watches that are blocked by backpressure, in FIFO order. */
   readonly #blocked = new Set<StreamSource>();
   /** Queued control responses, which take priority over events. */
-  readonly #responses = new Fifo<WatchResponse>();
+  readonly #responses = new Fifo<etcdserverpb.WatchResponse.$Properties>();
   /** The watch that is within a fragmented revision. Clients expect no other response until its last fragment. */
   #fragmenting: StreamSource | null = null;
   /** The watch that has not been confirmed yet. Clients match confirmations to requests by their order. */
@@ -42,11 +47,7 @@ export class WatchStream implements StreamSource {
   #nextId = 0n;
   #hasEnded = false;
 
-  constructor(
-    backend: WatchBackend,
-    controller: MprpcController,
-    requests: AsyncIterable<etcdserverpb.WatchRequest>,
-  ) {
+  constructor(backend: WatchBackend, controller: MprpcController, requests: WatchRequests) {
     this.#backend = backend;
     this.#controller = controller;
     this.#requests = requests;
@@ -90,7 +91,7 @@ export class WatchStream implements StreamSource {
       if (create_request) this.#create(create_request as etcdserverpb.WatchCreateRequest);
       else if (cancel_request) this.#cancel(cancel_request.watch_id ?? 0n);
       else if (progress_request)
-        this.#backend.requestWatchProgress(this.#allWatches, (revision) =>
+        this.#backend.store.requestWatchProgress(this.#allWatches, (revision) =>
           this.#respond({ watch_id: noWatch }, revision),
         );
       while (this.#isBusy) await new Promise<void>((resolve) => (this.#resumeReading = resolve));
@@ -118,8 +119,8 @@ export class WatchStream implements StreamSource {
     const translated = { ranges: [range], from, previous: request.prev_kv, history: noBytes };
     let watch: StreamSource;
     try {
-      watch = this.#backend.watch(translated, controller, {
-        format: etcdEventFormat,
+      watch = this.#backend.store.watch(translated, controller, {
+        format: eventFormat,
         omitsPuts: request.filters.includes(NOPUT),
         omitsDeletes: request.filters.includes(NODELETE),
         allowsFragments: request.fragment,
@@ -127,9 +128,11 @@ export class WatchStream implements StreamSource {
         requiresLeader: requiresLeader(controller),
         waitsForStart: true,
       });
-    } catch (error) {
+    } catch (thrown) {
+      if (!(thrown instanceof StoreError)) throw thrown;
+      const error = toEtcdError(thrown, controller);
       // UNAVAILABLE fails the whole stream, so that the client fails over.
-      if (!(error instanceof RpcError) || error.status === RpcStatus.UNAVAILABLE) throw error;
+      if (error.status === RpcStatus.UNAVAILABLE) throw error;
       return this.#reject(toCancelReason(error));
     }
     let id = request.watch_id;
@@ -168,12 +171,21 @@ export class WatchStream implements StreamSource {
     } else if (outcome === Outcome.ok) {
       const isLastFragment = this.#fragmenting !== null && !fragment;
       this.#fragmenting = fragment ? watch : null;
-      this.#output!.send({ id, reply });
+      this.#output!.send((writer: ByteWriter) => this.#writeEvents(writer, id, reply));
       if (isLastFragment) this.onReady();
     }
     if (outcome === Outcome.ok) return;
     this.#remove(id, watch);
     this.#respond({ watch_id: id, canceled: true, compact_revision: BigInt(revision) }, 0);
+  }
+
+  /** Encodes a `WatchResponse` by hand, because there can be a million per second. */
+  #writeEvents(writer: ByteWriter, id: bigint, { revision, events, fragment }: EncodedReply): void {
+    // A client merges fragments under the first one's header, which must therefore cover the unfinished revision.
+    this.#backend.writeHeader(writer, fragment ? revision + 1 : revision);
+    if (id !== 0n) writer.tag(2, 0).bigInt64(id);
+    if (fragment) writer.tag(7, 0).bool(true);
+    for (const encoded of events) writer.borrowRaw(encoded);
   }
 
   /** Reports why the store has ended a watch, unless it has been removed already. */

@@ -261,7 +261,7 @@ export class KvNode {
 
   /** Request statistics, summed over the RPC port and the etcd port. */
   get #load(): ProviderLoad {
-    const [{ load }, etcd] = [this.#provider, this.#etcdPort?.load];
+    const [{ load }, etcd] = [this.#provider, this.#etcdPort?.provider.load];
     if (etcd === undefined) return load;
     return {
       clients: [...load.clients, ...etcd.clients],
@@ -278,8 +278,8 @@ export class KvNode {
     security: NodeSecurity,
     { directory }: Peers,
   ): Promise<void> {
-    const { EtcdPort } = await import("../etcd/etcdPort.js");
-    this.#etcdPort = await EtcdPort.open({
+    const { openEtcdPort } = await import("../etcd/etcdPort.js");
+    this.#etcdPort = await openEtcdPort({
       options: settings.node,
       rpc: settings.rpc,
       nodeProvider: this.#provider,
@@ -316,7 +316,7 @@ export class KvNode {
     await this.#backups?.stop();
     await this.#transferLeadership();
     this.kvServer.watches.stop();
-    await this.#etcdPort?.stop(closeGraceMs);
+    await this.#etcdPort?.server.close(closeGraceMs);
     await this.#provider.close(closeGraceMs);
     await this.raft.stop();
     await this.#peers?.stop();

@@ -38,6 +38,7 @@ import type {
   Store,
   StoreCallback,
   StoreReply,
+  StoreStatus,
 } from "../store.js";
 import type { WatchOptions } from "../watch/events.js";
 import type { WatchHub } from "../watch/watchHub.js";
@@ -97,6 +98,26 @@ export class ReplicatedStore implements Store {
     this.#config = config;
     this.#memory = new ResultMemory(config.options.maxResultBytes);
     this.#localReads = new LocalReads({ ...config, memory: this.#memory });
+  }
+
+  get revision(): number {
+    return this.#config.state.machine.data.revision;
+  }
+
+  get historyId(): Uint8Array {
+    return this.#config.state.machine.clusterVersion.id;
+  }
+
+  getStatus(): StoreStatus {
+    const { data, dataBytes, users, access } = this.#config.state.machine;
+    return {
+      compactedRevision: data.compactedRevision,
+      oldestRevision: data.floor,
+      dataBytes,
+      historyBytes: data.historyBytes,
+      isAuthEnabled: users.isAuthEnabled,
+      accessRevision: access.revision,
+    };
   }
 
   txn(

@@ -170,7 +170,7 @@ test("a removed node can't forge etcd tokens, and earlier tokens expire", async 
   const caller = closeAfterTest(new Caller(`127.0.0.1:${etcdPort}`));
   const read = () => caller.call(KVDescriptor, "Range", { key: Buffer.from("x") });
   const { members } = (await readMemberState(cluster.nodeDir(2)))!;
-  caller.token = new Tokens(() => members!.secrets![0]).make(new UserPrincipal("root", secret.id));
+  caller.token = new Tokens(() => members!.secrets![0]).issue(new UserPrincipal("root", secret.id));
   await eventually("a member's token to be accepted", async () => "reply" in (await read()));
 
   await cluster.stop(2);

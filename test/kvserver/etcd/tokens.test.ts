@@ -5,8 +5,8 @@ import { Tokens } from "../../../kvserver/etcd/tokens.js";
 test("a cached token becomes invalid when the membership secret changes", () => {
   let secret = "old";
   const tokens = new Tokens(() => secret);
-  const token = tokens.make(new UserPrincipal("ada", Uint8Array.of(1)));
-  expect(tokens.principalOf(token)).toMatchObject({ name: "ada" });
+  const token = tokens.issue(new UserPrincipal("ada", Uint8Array.of(1)));
+  expect(tokens.verify(token)).toMatchObject({ name: "ada" });
   secret = "new";
-  expect(tokens.principalOf(token)).toBeNull();
+  expect(tokens.verify(token)).toBeNull();
 });

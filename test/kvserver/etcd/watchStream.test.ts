@@ -1,18 +1,16 @@
 import { PassThrough } from "node:stream";
 import { expect, test } from "vitest";
+import type { Backend } from "../../../kvserver/etcd/backend.js";
 import type { etcdserverpb } from "../../../kvserver/etcd/gen/messages.js";
 import { WatchRequestCodec, WatchResponseCodec } from "../../../kvserver/etcd/gen/services.js";
-import { createWatchResponseCodec } from "../../../kvserver/etcd/watchResponse.js";
+import { WatchService } from "../../../kvserver/etcd/watchService.js";
 import { WatchStream, type WatchBackend } from "../../../kvserver/etcd/watchStream.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import { encode } from "../../support/encoding.js";
 import { WatchedNode } from "../watch/watchedNode.js";
 import { comparable } from "./caller.js";
 
-const codec = createWatchResponseCodec({
-  writeHeader: (writer, at) =>
-    WatchResponseCodec.encode({ header: { revision: BigInt(at) } }, writer),
-});
+const codec = new WatchService({} as Backend).descriptor.methods[0]!.response;
 
 /** An etcd watch stream on a node without Raft. */
 class Client {
@@ -24,12 +22,16 @@ class Client {
 
   constructor() {
     const { node } = this;
-    const store: WatchBackend = {
+    const backend: WatchBackend = {
       header: (at?: number) => ({ revision: BigInt(at ?? node.data.revision) }),
-      watch: (request, controller, options) => node.open(request, controller, options),
-      requestWatchProgress: (watches, report) => node.hub.requestProgress(watches, report),
+      writeHeader: (writer, at) =>
+        WatchResponseCodec.encode({ header: { revision: BigInt(at) } }, writer),
+      store: {
+        watch: (request, controller, options) => node.open(request, controller, options),
+        requestWatchProgress: (watches, report) => node.hub.requestProgress(watches, report),
+      },
     };
-    this.#stream = new WatchStream(store, new MprpcController(), this.#requests);
+    this.#stream = new WatchStream(backend, new MprpcController(), this.#requests);
     this.#stream.start(this);
   }
 
@@ -48,7 +50,7 @@ class Client {
 
   send(response: unknown): void {
     if (!this.ready) throw new Error("response sent under backpressure");
-    this.#received.push(comparable(codec.decode(encode(codec, response as never))));
+    this.#received.push(comparable(codec.decode(encode(codec, response))));
   }
 
   end(): void {}
