@@ -53,7 +53,7 @@ describe("settings", () => {
     expect(environmentName("minElectionTimeoutMs")).toBe("KV_MIN_ELECTION_TIMEOUT_MS");
   });
 
-  test("number about 20, accept their defaults, and are documented", () => {
+  test("accept their defaults and are documented", () => {
     const all = {
       ...rpcDefaults,
       ...raftDefaults,
@@ -67,7 +67,7 @@ describe("settings", () => {
     };
     const help = describeSettings();
     const explained = Object.entries(all).filter(([key]) => help.includes(`  ${key}=`));
-    expect(explained).toHaveLength(31);
+    expect(explained).toHaveLength(38);
     expect(help).toContain("  heartbeatMs=25 (an integer from 1 to 60000)\n      Interval between");
     const groups = readSettings(list(...explained.map(([key, value]) => `${key}=${value}`)));
     expect(Object.assign({}, ...Object.values(groups))).toEqual(Object.fromEntries(explained));
