@@ -102,7 +102,8 @@ export class LeaseTable implements LeaseListener {
 
   /** Returns a lease's remaining lifetime at log time `timeMs`. At least 1, because it has not been removed yet. */
   leftMs(lease: number, timeMs: number): number {
-    return Math.max(1, this.deadlineMs(lease) - timeMs);
+    // An expiring private lease leaves the heap some steps before its key is deleted.
+    return this.#deadlines.has(lease) ? Math.max(1, this.deadlineMs(lease) - timeMs) : 1;
   }
 
   /** Returns a shared lease's TTL. */

@@ -116,7 +116,7 @@ export function toEntry(found: Version, state: KeyValueState, timeMs: number): K
     found.lease !== 0 &&
     !isSharedLease(found.lease) &&
     state.data.newest(key)?.modRevision === modRevision;
-  const ttlMs = hasTtl ? Math.max(1, state.leases.deadlineMs(found.lease) - timeMs) : 0;
+  const ttlMs = hasTtl ? state.leases.leftMs(found.lease, timeMs) : 0;
   return { key, value, createRevision, modRevision, version, lease, ttlMs };
 }
 
