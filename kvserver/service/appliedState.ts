@@ -142,7 +142,7 @@ export class AppliedState {
         ? this.#applyCommand(message)
         : this.#installSnapshot(message);
       if (rest === undefined) continue;
-      if (i > from) this.#reportProgress();
+      if (i > 0) this.#reportProgress();
       return rest.then(() => this.apply(batch, i + 1));
     }
     this.#reportProgress();
