@@ -6,6 +6,7 @@ import { canceledError, StoreError } from "./storeError.js";
 /** Interval at which requests are checked for timeouts and cancellation. */
 const sweepMs = 100;
 const retryMs = 20;
+const stoppingError = StoreError.of("unavailable", "the node is stopping");
 
 /** A link in the circular list of pending requests, which is cheaper than a Set. */
 class Link {
@@ -58,6 +59,7 @@ export class PendingRequests {
   #cancelSweep: Timer | null = null;
   #retries: (() => void)[] = [];
   #cancelRetries: Timer | null = null;
+  #isStopped = false;
 
   constructor(environment: Pick<Environment, "setTimer">, timeoutMs: number) {
     this.#environment = environment;
@@ -75,8 +77,9 @@ export class PendingRequests {
     return request;
   }
 
-  /** Calls `attempt` after a short delay, unless the request has finished by then. */
+  /** Calls `attempt` after a short delay, unless the request has finished by then. After `stop`, fails the request. */
   retry(request: PendingRequest, attempt: () => void): void {
+    if (this.#isStopped) request.finish(stoppingError);
     if (request.isFinished) return;
     this.#retries.push(() => {
       if (!request.isFinished) attempt();
@@ -88,8 +91,8 @@ export class PendingRequests {
   }
 
   stop(): void {
-    const error = StoreError.of("unavailable", "the node is stopping");
-    for (const request of this.#list()) request.finish(error);
+    this.#isStopped = true;
+    for (const request of this.#list()) request.finish(stoppingError);
     this.#cancelSweep?.();
     this.#cancelRetries?.();
     this.#cancelSweep = this.#cancelRetries = null;
