@@ -85,8 +85,8 @@ export class LocalReads {
     const owner = name === "" ? origin : name;
     this.#scheduler.run(
       this.#scheduler.hasJobs(owner)
-        ? this.#evaluateBehindOthers(read, name, reservation)
-        : this.#evaluate(read, name, reservation),
+        ? this.#evaluateBehindOthers(read, reservation)
+        : this.#evaluate(read, reservation),
       owner,
       () => reservation.release(origin),
       (cause) => {
@@ -104,7 +104,7 @@ export class LocalReads {
     const output = new Output(options.format, reservation.reserve);
     const retry = (): void =>
       requests.retry(request, () =>
-        output.isDropped && !memory.hasCapacity(user.name)
+        output.isDropped && !reservation.isWorthRetrying()
           ? retry()
           : this.readLeases(query, request, options),
       );
@@ -126,19 +126,19 @@ export class LocalReads {
   }
 
   /** A short read need not wait. A long one discards its first step, so that it holds no results while it waits. */
-  *#evaluateBehindOthers(read: LocalRead, user: string, reservation: Reservation): Job {
-    if (this.#evaluate(read, user, reservation).next().done === true) return;
+  *#evaluateBehindOthers(read: LocalRead, reservation: Reservation): Job {
+    if (this.#evaluate(read, reservation).next().done === true) return;
     reservation.release();
     yield;
-    yield* this.#evaluate(read, user, reservation);
+    yield* this.#evaluate(read, reservation);
   }
 
-  *#evaluate(read: LocalRead, user: string, reservation: Reservation): Job {
+  *#evaluate(read: LocalRead, reservation: Reservation): Job {
     const { state, clock, access } = this.#config;
     const { txn, check, options, request, done } = read;
     if (request.isFinished) return undefined;
     // The state is empty while a snapshot is being installed.
-    if (state.lastApplied === 0) return this.#runLater(read, user);
+    if (state.lastApplied === 0) return this.#runLater(read, reservation);
     // A read that has waited must not see writes that follow the revocation of its permission.
     if (check !== undefined && !access.wouldAllow(check, request.controller))
       return request.finish(access.authorizeRead(check, request.controller)!);
@@ -166,7 +166,7 @@ export class LocalReads {
       // Pin only when it is this job's turn, so that queued jobs cannot retain history.
       yield;
       const oldest = Math.max(floor, findOldestRevision(txn, revision));
-      if (oldest < data.pinnedFloor) return this.#runLater(read, user);
+      if (oldest < data.pinnedFloor) return this.#runLater(read, reservation);
       const unpin = data.pin(oldest);
       const { timeLeftMs } = request;
       request.timeLeftMs = Infinity;
@@ -184,14 +184,13 @@ export class LocalReads {
       return done(step.value, isCompacted ? floor : revision, output.results ?? none);
     }
     reservation.release();
-    return this.#runLater(read, user);
+    return this.#runLater(read, reservation);
   }
 
   /** Starts over, once other large results have been sent. */
-  #runLater(read: LocalRead, user: string): void {
-    const { requests, memory } = this.#config;
-    requests.retry(read.request, () =>
-      memory.hasCapacity(user) ? this.run(read) : this.#runLater(read, user),
+  #runLater(read: LocalRead, reservation: Reservation): void {
+    this.#config.requests.retry(read.request, () =>
+      reservation.isWorthRetrying() ? this.run(read) : this.#runLater(read, reservation),
     );
   }
 }

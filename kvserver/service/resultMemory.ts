@@ -15,22 +15,20 @@ export class ResultMemory {
     this.#maxUserBytes = maxUserBytes;
   }
 
-  /** True if at least half of the user's and of the node's budget is free. */
-  hasCapacity(user: string): boolean {
-    return this.#getFreeBytes(user) >= this.#maxUserBytes / 2;
-  }
-
   /** Opens the account of one request. @param user empty for anonymous clients, who may use the node's whole budget. */
   open(user: string): Reservation {
     let reserved = 0;
+    let needed = this.#maxUserBytes / 2;
     return {
       reserve: (bytes) => {
         if (bytes < minTrackedBytes || bytes <= reserved) return true;
+        needed = Math.max(needed, bytes);
         if (bytes - reserved > this.#getFreeBytes(user)) return false;
         this.#add(user, bytes - reserved);
         reserved = bytes;
         return true;
       },
+      isWorthRetrying: () => this.#getFreeBytes(user) >= needed,
       release: (origin) => {
         const bytes = reserved;
         reserved = 0;
@@ -57,6 +55,8 @@ export class ResultMemory {
 export interface Reservation {
   /** Grows the reservation to `bytes`. Returns false if that would exceed a limit. */
   readonly reserve: (bytes: number) => boolean;
+  /** True if half of the user's budget is free, and at least as much as this request has asked for. */
+  readonly isWorthRetrying: () => boolean;
   /** Returns the memory, once the output queued on `origin` has been sent if one is given. Idempotent. */
   readonly release: (origin?: CallOrigin) => void;
 }
