@@ -44,6 +44,7 @@ export function writeReply(outcome: Outcome): object {
 }
 
 function toErr(outcome: Outcome): Err {
-  if (outcome === Outcome.valueTooLarge) return Err.valueTooLarge;
-  return outcome === Outcome.sessionExpired ? Err.sessionExpired : Err.ok;
+  if (outcome === Outcome.ok) return Err.ok;
+  // A put or an append fails in no other way than by exceeding a limit.
+  return outcome === Outcome.sessionExpired ? Err.sessionExpired : Err.valueTooLarge;
 }

@@ -31,6 +31,10 @@ const leaderOnly: ResultOptions = { redirects: true, format: writeResultEntry };
 const anyNode: ResultOptions = { format: writeResultEntry };
 const latest = { revision: 0, stale: false, anyNode: false, maxAgeMs: 0 };
 const deniedProbe = StoreError.of("denied", "no read permission for the empty key");
+const beyondLimit = StoreError.of(
+  "unsupported",
+  "the read exceeds maxResultBytes or maxKeysPerRequest: raise the setting",
+);
 
 /** Size of a GetReply's Err field ("OK") plus the tag of its Value field. */
 const okReplyBytes = 5;
@@ -142,6 +146,7 @@ export class KvServerRpcService implements RpcService {
     const request = { ...latest, reads: isDeniedProbe ? [] : reads };
     this.#store.range(request, controller, this.#getOptions(controller), (reply) => {
       if (reply instanceof StoreError) done(reply);
+      else if (reply.outcome !== Outcome.ok) done(beyondLimit);
       else
         done(
           isDeniedProbe ? deniedProbe : decodeEntries(reply.results?.[0]?.chunks ?? [])[0]?.value,
