@@ -523,11 +523,21 @@ export class ReplicatedStore implements Store {
     request: PendingRequest,
     received: (reply: Res) => void,
   ): void {
+    const { access } = this.#config;
+    const forward = (): void => this.#forward(method, message, request, received);
+    // The leader cannot see how the client is connected, so this node decides whether it is authenticated.
+    if (access.getUserForStatus(request.controller.origin).rejection === null) forward();
+    else this.#authorize(method.name, () => null, 0, request, {}, forward);
+  }
+
+  #forward<Req, Res>(
+    method: MethodDescriptor<Req, Res>,
+    message: Req,
+    request: PendingRequest,
+    received: (reply: Res) => void,
+  ): void {
     const { access, forwarding, requests } = this.#config;
     const { controller } = request;
-    // The leader cannot see how the client is connected.
-    const { rejection } = access.getUserForStatus(controller.origin);
-    if (rejection !== null && !access.users.isAuthEnabled) return request.finish(rejection);
     const client = { credential: access.getCredential(controller), peer: controller.peer };
     forwarding.callLeader(method, message, client, request.timeLeftMs).then(received, (error) => {
       if (error instanceof RpcError && !retriedStatuses.has(error.status))

@@ -1,5 +1,15 @@
 /** Requests through the `Store` of a follower. `cutOff` stops only Raft's messages, so a node that lags can still forward. */
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
+import {
+  afterAll,
+  afterEach,
+  beforeAll,
+  beforeEach,
+  describe,
+  expect,
+  onTestFinished,
+  test,
+  vi,
+} from "vitest";
 import { encodeAccess } from "../../../kvserver/op/entries.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { toPromise } from "../../../kvserver/store.js";
@@ -302,6 +312,19 @@ test("callLeader runs as the client, on any node", async () => {
     await expect(list("ada")).rejects.toMatchObject({ reason: "denied" });
     await expect(list("")).rejects.toMatchObject({ reason: "unauthenticated" });
   }
+});
+
+test("a lagging follower does not forward a call without a certificate once access control is disabled", async () => {
+  const setAdmin = (admin: boolean) =>
+    changeAccess(cluster, { set_user: { name: "root", admin }, allow_disable_auth: true });
+  onTestFinished(() => setAdmin(true));
+  cluster.cutOff(follower);
+  await setAdmin(false);
+  const { store } = cluster.node(follower).kvServer;
+  const { controller } = new StoreClient(store, "", { encrypted: true });
+  const list = toPromise((done) => store.callLeader(AccessMethods.List, {}, controller, done));
+  cluster.reconnect();
+  await expect(list).rejects.toMatchObject({ reason: "unauthenticated" });
 });
 
 describe("the Forwarding service", () => {
