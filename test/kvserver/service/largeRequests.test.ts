@@ -1,6 +1,7 @@
 /** Requests that run in several steps, or reach a limit, through the `Store` of a single node. */
 import { afterEach, describe, expect, test, vi } from "vitest";
 import type { KvOptions } from "../../../kvserver/options.js";
+import { PendingRequests } from "../../../kvserver/service/pendingRequests.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { KiB, MiB, noBytes } from "../../../lib/bytes.js";
 import { Scheduler, urgent, type Job } from "../../../lib/scheduler.js";
@@ -8,8 +9,9 @@ import { OperationKind, Outcome, prefixRange, SortBy } from "../../../proto/keyV
 import type { CallOrigin } from "../../../rpc/mprpcController.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 import { bufferBytesInUse } from "../../support/memory.js";
-import { SecuredServer } from "../access/securedServer.js";
+import { connection, SecuredServer } from "../access/securedServer.js";
 import { bytes } from "../commands.js";
+import { getErr } from "../testServer.js";
 import { StoreClient } from "./storeClient.js";
 
 const { read, delete: remove, grant, revoke } = OperationKind;
@@ -128,6 +130,33 @@ describe("a write that takes several steps", () => {
     resume();
     await write;
     expect([restored.keyCount, restored.get(marker.key)]).toEqual([keyCount, undefined]);
+  });
+
+  test("leaves the keys that it is expiring readable", async () => {
+    await start();
+    const isExpiring = () => getData().revision > created && getData().size < 2 * keyCount;
+    const paused = pauseJob("apply", isExpiring);
+    const puts = Array.from({ length: keyCount }, (_, i) => ({ key: bytes(`t${i}`), ttlMs: 1 }));
+    await client.txn({ operations: puts });
+    await paused;
+    const { results } = await client.range({ key: bytes("t999") }, { stale: true });
+    expect(results![0]!.entries).toMatchObject([{ ttlMs: 1 }]);
+  });
+
+  test("does not hold back the events of the previous one", async () => {
+    await start();
+    const watch = node.watch([{ key: marker.key, end: noBytes }], connection());
+    await eventually("the watch", async () => watch.replies.length > 0);
+    const paused = pauseJob("apply", () => getData().size < keyCount);
+    const scan = { kind: read, read: all };
+    const writes = [client.txn({ operations: [scan, marker] }), removeAll()];
+    await paused;
+    await eventually("the event", async () =>
+      watch.replies.some(({ events }) => events.length > 0),
+    );
+    expect(getData().revision).toBe(created + 1);
+    resume();
+    await Promise.all(writes);
   });
 
   test("delays the next entry", async () => {
@@ -300,6 +329,21 @@ test("unsent results of a few hundred KiB count toward maxResultBytes", async ()
   expect(replies.length).toBeLessThanOrEqual(16);
 });
 
+test("a Get beyond a limit is not answered with ErrNoKey, nor an Append with OK", async () => {
+  await start({ maxResultBytes: MiB / 4, maxKeysPerRequest: 1 });
+  await client.txn({ operations: [{ key: marker.key, value: new Uint8Array(MiB / 2) }] });
+  expect((await node.server.get("marker")).controller.errorText()).toContain("maxResultBytes");
+  const append = node.server.putAppend({ Op: "Append", Key: "marker", Value: "x" });
+  expect(await getErr(append)).toBe("ErrValueTooLarge");
+});
+
+test("a request to a stopped node fails without waiting for a leader", async () => {
+  await start();
+  await node.stop();
+  for (const send of [() => client.txn({ operations: [marker] }), () => client.get("marker")])
+    await expect(send()).rejects.toMatchObject({ reason: "unavailable" });
+});
+
 test("a write times out while the disk hangs, and may still take effect", async () => {
   node = await SecuredServer.start({ requestTimeoutMs: 1 });
   node.disk.stall();
@@ -330,10 +374,10 @@ describe("the memory of large results", () => {
     return reply.results !== null;
   }
 
-  /** A user has memory for one result, and the node for two. */
-  async function startWithUsers(): Promise<void> {
+  /** By default, a user has memory for one result, and the node for two. */
+  async function startWithUsers(maxResultBytes = 1.4 * MiB): Promise<void> {
     unsent = [];
-    await start({ maxResultBytes: 1.4 * MiB });
+    await start({ maxResultBytes });
     await client.txn({ operations: [{ ...large, value: new Uint8Array(MiB) }] });
     await node.change({ set_role: { name: "all", grants: [{ read: true, write: true }] } });
     for (const name of ["ada", "bob", "eve"]) await node.user(name, { roles: ["all"] });
@@ -352,6 +396,21 @@ describe("the memory of large results", () => {
     flush();
     expect(await waiting).toMatchObject({ revision, results: [{ entries: { length: 1 } }] });
     expect([await hasMemory("ada"), await hasMemory("bob")]).toEqual([true, true]);
+  });
+
+  test("is not requested again before enough of it is free", async () => {
+    await startWithUsers(3.5 * MiB);
+    await slowly("ada").range(large);
+    const retry = vi.spyOn(PendingRequests.prototype, "retry");
+    const format = vi.fn<() => void>();
+    const waiting = connect("ada").txn(
+      { operations: [readLarge, readLarge, readLarge] },
+      { format },
+    );
+    await eventually("several retries", async () => retry.mock.calls.length >= 3);
+    expect(format).toHaveBeenCalledTimes(3);
+    flush();
+    expect(await waiting).toMatchObject({ outcome: Outcome.ok });
   });
 
   test("is released when a request fails", async () => {
