@@ -10,7 +10,7 @@ import {
   test,
   vi,
 } from "vitest";
-import { encodeAccess } from "../../../kvserver/op/entries.js";
+import { encodeAccess, writeKind } from "../../../kvserver/op/entries.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { toPromise } from "../../../kvserver/store.js";
 import { toLatin1 } from "../../../lib/bytes.js";
@@ -106,13 +106,14 @@ async function elect(id: number): Promise<void> {
 }
 
 test("a nested transaction at a follower is one log entry, and is visible there at once", async () => {
-  const { lastLogIndex } = raftOf(leader).status();
+  const start = vi.spyOn(raftOf(leader), "start");
   const txn = { compares: [{ key, target: Target.version, number: 7 }], otherwise: [append()] };
   const client = clientOf(follower);
   const { results } = await client.txn({ operations: [{ kind: OperationKind.txn, txn }] });
   expect(results).toMatchObject([{ succeeded: false, results: [{}] }]);
   expect(await client.get(toLatin1(key), { stale: true })).toBe("x");
-  expect(raftOf(leader).status().lastLogIndex).toBe(lastLogIndex + 1);
+  // The leader also logs hash checks.
+  expect(start.mock.calls.filter(([command]) => command[0] === writeKind)).toHaveLength(1);
 });
 
 test("concurrent writes at all nodes get their own results, across leadership transfers", async () => {
