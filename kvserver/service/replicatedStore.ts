@@ -475,6 +475,7 @@ export class ReplicatedStore implements Store {
       return request.finish(createReply(packed, output.results));
     }
     // A retry. Its results follow from the state before the first attempt.
+    request.timeLeftMs = Math.min(request.timeLeftMs, this.#config.options.requestTimeoutMs);
     const revision = revisionBefore(packed);
     if (revision < 1) return request.finish(createReply(packed, null));
     const done: LocalRead["done"] = (again, _revision, results) =>
