@@ -13,7 +13,8 @@ const schemas = [
   {
     out: "proto/gen",
     args: "--runtime ../../rpc/runtime.js",
-    protos: "rpcheader raftRPC nodeHandshake kvServerRPC keyValue access cluster maintenance forwarding",
+    protos:
+      "rpcheader raftRPC nodeHandshake kvServerRPC keyValue access cluster maintenance forwarding",
   },
   {
     out: "rpc/services/gen",

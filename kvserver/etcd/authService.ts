@@ -86,10 +86,8 @@ export class AuthService extends Auth {
 
   // --- users
 
-  override UserAdd(
-    { name, password, options }: pb.AuthUserAddRequest,
-    controller: MprpcController,
-  ) {
+  override UserAdd(request: pb.AuthUserAddRequest, controller: MprpcController) {
+    const { name, password, options } = request;
     if (name === "") throw etcdError("userEmpty");
     const add_secret = options?.no_password === true ? null : createPassword(name, password);
     return this.#change(controller, ({ users }) => {

@@ -12,7 +12,8 @@ import type { Store, StoreReply } from "../store.js";
 import { toMemberId, toReadRequest } from "./convert.js";
 import { callStore } from "./errors.js";
 import type { etcdserverpb } from "./gen/messages.js";
-import { keyValueFormat, type Response } from "./responses.js";
+import { keyValueFormat } from "./responses.js";
+import type { Response } from "./wrapService.js";
 
 /** What the etcd services share: the store, the node's state and the response header. */
 export class Backend {
@@ -44,7 +45,7 @@ export class Backend {
     writer.field(tag.varint3, revision).field(tag.varint4, this.raft.term).ldelim();
   }
 
-  /** Creates a response that encodes itself. Its type lets it stand in for any message: see `withEncodedResponses`. */
+  /** Creates a `Response` that starts with the header. Its type lets it stand in for any message. */
   createResponse(revision: number, writeFields: Response): object {
     return (writer: ByteWriter) => {
       this.writeHeader(writer, revision);

@@ -15,14 +15,13 @@ import type { NodeSecurity } from "../process/nodeSecurity.js";
 import { AuthService } from "./authService.js";
 import { Backend } from "./backend.js";
 import { ClusterService } from "./clusterService.js";
-import { ElectionService } from "./electionService.js";
+import { ElectionService, LockService } from "./concurrency.js";
 import { KvService } from "./kvService.js";
-import { withLeaderCheck } from "./leaderCheck.js";
 import { LeaseService } from "./leaseService.js";
-import { LockService } from "./lockService.js";
 import { MaintenanceService } from "./maintenanceService.js";
 import { createEtcdAuthenticator, Tokens } from "./tokens.js";
 import { WatchService } from "./watchService.js";
+import { wrapService } from "./wrapService.js";
 
 export interface EtcdPortConfig {
   readonly options: Partial<NodeOptions>;
@@ -78,8 +77,7 @@ export async function openEtcdPort(config: EtcdPortConfig): Promise<EtcdPort> {
     new LockService(backend),
     new ElectionService(backend),
   ];
-  for (const service of services)
-    provider.notifyService(traceService(withLeaderCheck(service, raft)));
+  for (const service of services) provider.notifyService(traceService(wrapService(service, raft)));
   const server = new GrpcServer(provider);
   await server.listen(host, port);
   log.info({ node: raft.id, url: `${scheme}://${formatAddress(host, port)}` }, "serving etcd API");

@@ -11,8 +11,8 @@ import { etcdError, findError } from "./errors.js";
 import type { etcdserverpb as pb } from "./gen/messages.js";
 import { KVDescriptor } from "./gen/services.js";
 import { toDelete, toPut, toRead, toTxn } from "./requests.js";
-import { keyValueFormat, withEncodedResponses, writeResult, writeTxnResult } from "./responses.js";
-import type { Response } from "./responses.js";
+import { keyValueFormat, writeResult, writeTxnResult } from "./responses.js";
+import type { Response } from "./wrapService.js";
 
 type Done = (response: Response | null) => void;
 
@@ -21,7 +21,7 @@ const serializable: ResultOptions = { format: keyValueFormat, stale: true };
 
 /** Implements etcd's `KV` service. Each request is one call to the store, and allocates no promise. */
 export class KvService implements RpcService {
-  readonly descriptor = withEncodedResponses(KVDescriptor);
+  readonly descriptor = KVDescriptor;
   readonly #backend: Backend;
   /** A client that sets a limit expects pages, so its range is truncated instead of failing at `maxResultBytes`. */
   readonly #paginated: ResultOptions;

@@ -2,21 +2,18 @@ import { setImmediate as nextTick } from "node:timers/promises";
 import { OperationKind } from "../../proto/keyValue.js";
 import { replicated } from "../../proto/limits.js";
 import { tag } from "../../rpc/api/handCodec.js";
-import type { ServiceDescriptor } from "../../rpc/api/service.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { EntryFormat, LeaseQuery, LeaseReply, StoreReply } from "../store.js";
 import type { Backend } from "./backend.js";
 import { createLeaseNumber, leaseIdBytes, toLeaseId, toLeaseNumber, toNumber } from "./convert.js";
 import { callStore, etcdError } from "./errors.js";
 import type { etcdserverpb as pb } from "./gen/messages.js";
-import { Lease, LeaseDescriptor } from "./gen/services.js";
-import { withEncodedResponses, type Response } from "./responses.js";
+import { Lease } from "./gen/services.js";
+import type { Response } from "./wrapService.js";
 
 /** etcd's default TTL limits. */
 const minTtlSeconds = 2;
 const maxTtlSeconds = 9_000_000_000;
-
-const descriptor = withEncodedResponses(LeaseDescriptor);
 
 /** Writes `LeaseTimeToLiveResponse.keys`. */
 const keyFormat: EntryFormat = ({ key }, writer) => void writer.uint32(tag.bytes5).bytes(key);
@@ -34,10 +31,6 @@ export class LeaseService extends Lease {
   constructor(backend: Backend) {
     super();
     this.#backend = backend;
-  }
-
-  override get descriptor(): ServiceDescriptor {
-    return descriptor;
   }
 
   override async LeaseGrant({ ID, TTL }: pb.LeaseGrantRequest, controller: MprpcController) {

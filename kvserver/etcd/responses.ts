@@ -3,27 +3,10 @@ import { varintFieldBytes } from "../../lib/varint.js";
 import { OperationKind, type KvEntry, type KvOperation, type Txn } from "../../proto/keyValue.js";
 import { noEntry, none } from "../../proto/keyValueParts.js";
 import { tag } from "../../rpc/api/handCodec.js";
-import { withMethods, type ServiceDescriptor } from "../../rpc/api/service.js";
 import type { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import type { EncodedResult, EntryFormat } from "../store.js";
 import type { EventFormat } from "../watch/events.js";
 import { toLeaseNumber } from "./convert.js";
-
-/** A response that encodes itself. */
-export type Response = (writer: ByteWriter) => void;
-
-/** Lets all methods of a service return a `Response` instead of a message. */
-export function withEncodedResponses(service: ServiceDescriptor): ServiceDescriptor {
-  const methods = service.methods.map((method) => {
-    const encode = (response: unknown, writer: ByteWriter): void =>
-      typeof response === "function"
-        ? (response as Response)(writer)
-        : method.response.encode(response, writer);
-    const decode = (bytes: Uint8Array): unknown => method.response.decode(bytes);
-    return { ...method, response: { encode, decode } };
-  });
-  return withMethods(service, methods);
-}
 
 /** Writes an `mvccpb.KeyValue` as the field with this tag. */
 export function writeKeyValue(writer: ByteWriter, field: number, entry: KvEntry): void {

@@ -37,16 +37,16 @@ export class DataLimit {
   /** Records the limit announced by another member. */
   setMemberLimit(member: number, maxBytes: number): void {
     this.#peerLimits.set(member, maxBytes);
-    this.#count();
+    this.#updateLimit();
   }
 
   /** Discards the limits of nodes that are no longer members. */
   retainMembers(ids: ReadonlySet<number>): void {
     for (const id of this.#peerLimits.keys()) if (!ids.has(id)) this.#peerLimits.delete(id);
-    this.#count();
+    this.#updateLimit();
   }
 
-  #count(): void {
+  #updateLimit(): void {
     this.#maxBytes = Math.min(this.maxOwnBytes, ...this.#peerLimits.values());
   }
 
@@ -69,14 +69,16 @@ export class DataLimit {
       operationRules[operation.kind].addsData(operation, data, readable),
     );
     if (growing.length === 0 || this.#reserve.admit(write, growing, state)) return null;
-    return dataBytes >= this.#maxBytes ? dataFullText(dataBytes, this.#maxBytes) : memoryFullText;
+    return dataBytes >= this.#maxBytes
+      ? formatStorageFull(dataBytes, this.#maxBytes)
+      : memoryFullText;
   }
 }
 
-function dataFullText(bytes: number, maxBytes: number): string {
-  const [has, most] = [bytes, maxBytes].map(formatBytes);
+function formatStorageFull(bytes: number, maxBytes: number): string {
+  const [used, limit] = [bytes, maxBytes].map(formatBytes);
   return (
-    `storage is full: ${has} used of ${most} (maxDataBytes); delete keys, or ` +
+    `storage is full: ${used} used of ${limit} (maxDataBytes); delete keys, or ` +
     `raise the limit on all nodes`
   );
 }

@@ -163,7 +163,7 @@ export class KvStateMachine {
     const put = decodePlainPut(command);
     if (put !== null && (user.isAdmin || user.write.includes({ key: put.key, end: noBytes })))
       return this.#write("Put", put, user.sessionOwner);
-    const request = this.#request(command, index);
+    const request = this.#decodeWrite(command, index);
     const { clientId, requestId, firstUnfinished } = request;
     const known = this.sessions.admit(clientId, requestId, firstUnfinished, user.sessionOwner);
     if (known !== null) return known;
@@ -269,7 +269,7 @@ export class KvStateMachine {
     return packOutcome(outcome, this.data.revision);
   }
 
-  #request(command: Uint8Array, index: number): WriteRequest {
+  #decodeWrite(command: Uint8Array, index: number): WriteRequest {
     try {
       return decodeWrite(command);
     } catch (error) {

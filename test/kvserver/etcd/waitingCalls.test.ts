@@ -1,8 +1,10 @@
 import { expect, test } from "vitest";
 import { LockDescriptor } from "../../../kvserver/etcd/gen/services.js";
-import { LockService } from "../../../kvserver/etcd/lockService.js";
+import { LockService } from "../../../kvserver/etcd/concurrency.js";
 import type { Backend } from "../../../kvserver/etcd/backend.js";
+import { wrapService } from "../../../kvserver/etcd/wrapService.js";
 import { OperationKind, type KvOperation } from "../../../proto/keyValue.js";
+import type { Raft } from "../../../raft/raft.js";
 import { startGrpc } from "../../rpc/grpc/support.js";
 import { Caller } from "./caller.js";
 
@@ -12,9 +14,13 @@ const store = {
     operation!.kind === OperationKind.grant ? new Promise(() => {}) : Promise.resolve({}),
   header: () => ({}),
 } as unknown as Backend;
+const raft = { getState: () => ({ isLeader: true }) } as Raft;
 
 test("calls that wait for a lock don't starve other calls on the same connection", async () => {
-  const { port } = await startGrpc({ maxCallsInFlight: 1 }, new LockService(store));
+  const { port } = await startGrpc(
+    { maxCallsInFlight: 1 },
+    wrapService(new LockService(store), raft),
+  );
   const caller = new Caller(`127.0.0.1:${port}`);
   const key = Buffer.from("door");
   for (let i = 0; i < 3; i++) void caller.call(LockDescriptor, "Lock", { name: key });

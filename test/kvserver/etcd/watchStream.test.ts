@@ -1,16 +1,19 @@
 import { PassThrough } from "node:stream";
 import { expect, test } from "vitest";
-import type { Backend } from "../../../kvserver/etcd/backend.js";
 import type { etcdserverpb } from "../../../kvserver/etcd/gen/messages.js";
-import { WatchRequestCodec, WatchResponseCodec } from "../../../kvserver/etcd/gen/services.js";
-import { WatchService } from "../../../kvserver/etcd/watchService.js";
-import { WatchStream, type WatchBackend } from "../../../kvserver/etcd/watchStream.js";
+import {
+  WatchMethods,
+  WatchRequestCodec,
+  WatchResponseCodec,
+} from "../../../kvserver/etcd/gen/services.js";
+import { WatchStream, type WatchBackend } from "../../../kvserver/etcd/watchService.js";
+import { wrapMethod } from "../../../kvserver/etcd/wrapService.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import { encode } from "../../support/encoding.js";
 import { WatchedNode } from "../watch/watchedNode.js";
 import { comparable } from "./caller.js";
 
-const codec = new WatchService({} as Backend).descriptor.methods[0]!.response;
+const codec = wrapMethod(WatchMethods.Watch).response;
 
 /** An etcd watch stream on a node without Raft. */
 class Client {

@@ -2,9 +2,9 @@ import type { RaftEnvironment } from "../../../lib/environment.js";
 import { getScheduler } from "../../../lib/scheduler.js";
 import { Backend } from "../../../kvserver/etcd/backend.js";
 import { KvService } from "../../../kvserver/etcd/kvService.js";
-import { withLeaderCheck } from "../../../kvserver/etcd/leaderCheck.js";
+import { wrapService } from "../../../kvserver/etcd/wrapService.js";
 import { LeaseService } from "../../../kvserver/etcd/leaseService.js";
-import { LockService } from "../../../kvserver/etcd/lockService.js";
+import { LockService } from "../../../kvserver/etcd/concurrency.js";
 import { WatchService } from "../../../kvserver/etcd/watchService.js";
 import { KvServer } from "../../../kvserver/kvServer.js";
 import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
@@ -198,7 +198,7 @@ export class ServerProcess implements SimProcess {
     );
     const backend = new Backend(raft, kvServer);
     this.#etcdServices = [KvService, LeaseService, LockService, WatchService].map((Service) =>
-      withLeaderCheck(new Service(backend), raft),
+      wrapService(new Service(backend), raft),
     );
     this.#handshake = new NodeHandshake({ key: clusterKey, me: server.id, raft });
     if (sockets !== null) await this.#listen(sockets);
