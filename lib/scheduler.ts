@@ -22,6 +22,8 @@ const minSliceMs = 0.25;
 const maxSliceMs = 4;
 /** Requests between clock reads, which are too slow to do per request. */
 const requestsPerClockCheck = 64;
+/** Decoding, validating and authorizing this many bytes may take as long as a whole small request. */
+export const bytesPerRequest = 128;
 /** The first step of a job counts as this many requests. */
 const requestsPerStep = 16;
 

@@ -1,5 +1,11 @@
 import type { Environment } from "../../lib/environment.js";
-import { getScheduler, urgent, type Job, type Scheduler } from "../../lib/scheduler.js";
+import {
+  bytesPerRequest,
+  getScheduler,
+  urgent,
+  type Job,
+  type Scheduler,
+} from "../../lib/scheduler.js";
 import type { Logger } from "../../lib/logger.js";
 import type { ApplyMsg, CommandMsg, SnapshotMsg } from "../../raft/applyMsg.js";
 import type { SnapshotMeta } from "../../raft/core/types.js";
@@ -172,6 +178,8 @@ export class AppliedState {
         hasSucceeded = true;
         resolve();
       };
+      // The first step decodes and authorizes the whole command.
+      this.#scheduler.spend(Math.floor(command.length / bytesPerRequest));
       this.#scheduler.run(job, urgent, succeed, reject);
     });
     return hasSucceeded ? undefined : finished;

@@ -1,4 +1,5 @@
 import { getErrorMessage } from "../../lib/errors.js";
+import { bytesPerRequest, getScheduler } from "../../lib/scheduler.js";
 import {
   OperationKind,
   Outcome,
@@ -79,6 +80,8 @@ const deniedAtApply = StoreError.of(
 
 /** Bounds the waits that outlive their requests on a node that has stopped applying the log. */
 const maxBarrierWaits = 262_144;
+/** Authorizing a cheaper request takes less time than receiving it did. */
+const minPacedCost = 16;
 
 /**
  * Implements `Store`.
@@ -139,10 +142,11 @@ export class ReplicatedStore implements Store {
     const check: AccessCheck = (user) => checkTxn(txn, user, state.machine.leases);
     if (!canWrite(txn)) {
       const consistency = { stale: options.stale === true, anyNode: false, maxAgeMs: 0 };
-      return this.#whenReadable({ ...consistency, revision: 0 }, request, options, () => {
+      const serve = this.#pace(txn.encoded.length / bytesPerRequest, request, () => {
         if (this.#mayRead(check, txn.compares, request))
           this.#read(txn, check, 0, 0, request, options);
       });
+      return this.#whenReadable({ ...consistency, revision: 0 }, request, options, serve);
     }
     if (options.redirects === true && !raft.getState().isLeader)
       return request.finish(notLeaderError);
@@ -162,7 +166,7 @@ export class ReplicatedStore implements Store {
     if (invalid !== null) return done(StoreError.of("invalid", invalid));
     const request = this.#config.requests.add(controller, done);
     const { reads, revision } = message;
-    this.#whenReadable(message, request, options, (ageMs) => {
+    const serve = this.#pace(reads.length, request, (ageMs) => {
       const check: AccessCheck = (user) => checkReads(reads, user);
       if (!this.#mayRead(check, reads, request)) return;
       const isOneRead = reads.length === 1 && revision === 0;
@@ -178,6 +182,7 @@ export class ReplicatedStore implements Store {
       const txn = { compares: none, operations, otherwise: none };
       this.#read(txn, check, revision, ageMs, request, options);
     });
+    this.#whenReadable(message, request, options, serve);
   }
 
   watch(
@@ -310,6 +315,29 @@ export class ReplicatedStore implements Store {
     this.#barrier(isForAnyNode, revision > 0 ? 0 : maxAgeMs, request, options, serve);
   }
 
+  /**
+   * Any number of requests may pass a barrier at once, so a large one is authorized only in a tick with budget left.
+   * @param cost the work of `serve`, in requests.
+   */
+  #pace(
+    cost: number,
+    request: PendingRequest,
+    serve: (ageMs: number) => void,
+  ): (ageMs: number) => void {
+    if (cost < minPacedCost) return serve;
+    const scheduler = getScheduler(this.#config.environment);
+    const charge = (ageMs: number): void => {
+      serve(ageMs);
+      scheduler.spend(Math.ceil(cost));
+    };
+    return (ageMs) => {
+      if (scheduler.spend(Math.ceil(cost))) return serve(ageMs);
+      scheduler.wait(() => {
+        if (!request.isFinished) this.#whenLoaded(request, () => charge(ageMs));
+      });
+    };
+  }
+
   /** The state is incomplete at startup and while a snapshot is being installed. */
   #whenLoaded(request: PendingRequest, serve: () => void): void {
     const { raft, state, requests } = this.#config;
@@ -342,10 +370,14 @@ export class ReplicatedStore implements Store {
   }
 
   /** Calls `serve` once this node has applied all acknowledged changes to users and leases. */
-  #whenCurrent(request: PendingRequest, options: RequestOptions, serve: () => void): void {
+  #whenCurrent(
+    request: PendingRequest,
+    options: RequestOptions,
+    serve: (ageMs: number) => void,
+  ): void {
     const { raft, state } = this.#config;
     const { isLeader, term } = raft.getState();
-    if (isLeader && state.lastTerm === term) serve();
+    if (isLeader && state.lastTerm === term) serve(0);
     else this.#barrier(options.redirects !== true, 0, request, options, serve);
   }
 
@@ -363,8 +395,9 @@ export class ReplicatedStore implements Store {
     const decide = (): void => {
       if (this.#isAllowed(method, check, bytes, request)) serve();
     };
-    if (this.#config.access.wouldAllow(check, request.controller)) decide();
-    else this.#whenCurrent(request, options, decide);
+    if (!this.#config.access.wouldAllow(check, request.controller))
+      this.#whenCurrent(request, options, this.#pace(bytes / bytesPerRequest, request, decide));
+    else if (this.#isAllowed(method, () => null, bytes, request)) serve();
   }
 
   /** Charges the request to the user's rate limit. Finishes it and returns false if it is rejected. */

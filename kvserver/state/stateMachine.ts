@@ -163,21 +163,21 @@ export class KvStateMachine {
     const put = decodePlainPut(command);
     if (put !== null && (user.isAdmin || user.write.includes({ key: put.key, end: noBytes })))
       return this.#write("Put", put, user.sessionOwner);
+    return this.#runTransaction(command, index, user, output);
+  }
+
+  *#runTransaction(
+    command: Uint8Array,
+    index: number,
+    user: User,
+    output: Output | null,
+  ): Job<PackedOutcome> {
     const request = this.#decodeWrite(command, index);
     const { clientId, requestId, firstUnfinished } = request;
     const known = this.sessions.admit(clientId, requestId, firstUnfinished, user.sessionOwner);
     if (known !== null) return known;
     if (!user.isAdmin && checkTxn(request, user, this.leases) !== null)
       return this.#commitWrite(Outcome.denied);
-    return this.#runTransaction(request, command, user, output);
-  }
-
-  *#runTransaction(
-    request: WriteRequest,
-    command: Uint8Array,
-    writer: User,
-    output: Output | null,
-  ): Job<PackedOutcome> {
     const evaluation = new Evaluation({
       state: this,
       revision: this.data.revision,
@@ -186,12 +186,12 @@ export class KvStateMachine {
       maxPageBytes: Infinity,
       limits: getWriteLimits(command),
       floor: this.data.compactedRevision,
-      writer,
+      writer: user,
     });
     const outcome = yield* evaluation.run(request);
     if (outcome === Outcome.ok || outcome === Outcome.comparedFalse) {
       // Leases have an owner even while access control is disabled, so that they are protected once it is enabled.
-      const owner = writer.name || (decodeCredential(getWriteCredential(command))?.name ?? "");
+      const owner = user.name || (decodeCredential(getWriteCredential(command))?.name ?? "");
       yield* applyWrites(evaluation.writes, this, this.logTimeMs, owner);
     }
     return this.#commitWrite(outcome);

@@ -1,3 +1,4 @@
+import { bytesPerRequest } from "../../lib/scheduler.js";
 import type { Socket } from "node:net";
 import { Connection, type ConnectionOwner } from "../connection/connection.js";
 import { FrameWatch, type FrameProgress } from "../connection/frameWatch.js";
@@ -181,7 +182,7 @@ class ServerSession
     this.#anyData = true;
     this.#sender.run();
     this.#frameWatch.onChunk();
-    scheduler.spend(this.framesRead - framesRead);
+    scheduler.spend(this.framesRead - framesRead + Math.floor(chunk.length / bytesPerRequest));
   }
 
   onOutputFull(full: boolean): void {

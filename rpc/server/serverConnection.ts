@@ -1,3 +1,4 @@
+import { bytesPerRequest } from "../../lib/scheduler.js";
 import type { Socket } from "node:net";
 import type { Principal } from "../api/peerIdentity.js";
 import { Connection, type ConnectionOwner } from "../connection/connection.js";
@@ -278,7 +279,7 @@ export class ServerConnection
   onFrame(header: RequestHeader, bytes: Buffer, start: number, end: number): void {
     if (this.#protocolVersion !== 2) this.#detectProtocol(header.callId);
     if (this.#bodyBytes > 0) this.#holdBody(0);
-    this.#countRequest();
+    this.#countRequest(end - start);
     if (header.flags !== 0 && this.#onControl(header, bytes, start, end)) return;
     if (this.#surplus && this.#owner.methods.find(header)?.service.authenticates !== true) {
       this.#reader.stop();
@@ -293,9 +294,10 @@ export class ServerConnection
    * Pauses the client once its own or the shared request budget for this tick is exhausted, so that other clients and
    * timers are not starved.
    */
-  #countRequest(): void {
+  #countRequest(bytes: number): void {
     if (this.#tick !== tick.count) this.#beginTick();
-    const hasCapacity = this.#privileged || scheduler.spend(1);
+    const hasCapacity =
+      this.#privileged || scheduler.spend(Math.ceil((bytes + 1) / bytesPerRequest));
     if (--this.#requestsLeft <= 0 || !hasCapacity) this.#waitForTick();
   }
 

@@ -73,8 +73,8 @@ export const requestMutants: readonly Mutant[] = [
     breaks: "a write is denied although its permission has been granted",
     layer,
     file: "kvserver/service/replicatedStore.ts",
-    from: "else this.#whenCurrent(request, options, decide);",
-    to: "else decide();",
+    from: "this.#whenCurrent(request, options, this.#pace(bytes / bytesPerRequest, request, decide));",
+    to: "decide();",
   },
   {
     name: "lease owner not checked",
