@@ -37,6 +37,14 @@ const groups = {
       tool("test/rpc/fuzz/main", "--expose-gc"),
       "sends a million malformed messages to a server",
     ],
+    cost: [
+      vitest(
+        "COST_RUNS",
+        20,
+        "COST_CALLS=${COST_CALLS:-300} vitest run test/security/cost/cost.test.ts",
+      ),
+      "sends expensive requests to every method, and counts work and memory",
+    ],
     kill: [
       vitest("KILLS", 100, "vitest run test/process/killLoop.test.ts"),
       "kills nodes under load",
