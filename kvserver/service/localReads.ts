@@ -55,10 +55,12 @@ export class LocalReads {
     return { maxKeys: options.maxKeysPerRequest, maxBytes };
   }
 
-  /** Fast path for the latest value of one key. Returns null for any other read, or if the value is too large. */
+  /** Fast path for the latest value of one key. Returns null for any other read, or if it needs a reservation. */
   readKey(read: RangeRead, request: PendingRequest, options: ResultOptions): StoreReply["results"] {
-    const { state, clock, access } = this.#config;
-    if (!isPlainGet(read)) return null;
+    const { state, clock, access, memory } = this.#config;
+    const { controller } = request;
+    const { name } = access.getUser(controller);
+    if (!isPlainGet(read) || memory.isBlocked(name, controller.origin)) return null;
     const { machine } = state;
     const { revision } = machine.data;
     const found = machine.data.at(read.key, revision);
@@ -70,7 +72,8 @@ export class LocalReads {
       const timeMs = found.lease === 0 ? 0 : clock.estimateMs;
       output.add(toEntry(found, machine, timeMs), OperationKind.read);
     }
-    access.chargeReply(bytes, request.controller);
+    access.chargeReply(bytes, controller);
+    memory.chargeUntilSent(name, controller.origin, bytes);
     const count = read.withCount && found !== undefined ? 1 : 0;
     const chunks = output.take();
     return [{ chunks, count, more: false, succeeded: false, results: none, revision }];
@@ -80,15 +83,15 @@ export class LocalReads {
     const { access, memory } = this.#config;
     const { request } = read;
     const { name } = access.getUser(request.controller);
-    const reservation = memory.open(name);
     const { origin } = request.controller;
+    const reservation = memory.open(name, origin);
     const owner = name === "" ? origin : name;
     this.#scheduler.run(
       this.#scheduler.hasJobs(owner)
         ? this.#evaluateBehindOthers(read, reservation)
         : this.#evaluate(read, reservation),
       owner,
-      () => reservation.release(origin),
+      reservation.releaseWhenSent,
       (cause) => {
         reservation.release();
         request.finish(StoreError.of("internal", "the read failed", { cause }));
@@ -100,7 +103,7 @@ export class LocalReads {
     const { state, access, memory, requests } = this.#config;
     const { controller } = request;
     const user = access.getUser(controller);
-    const reservation = memory.open(user.name);
+    const reservation = memory.open(user.name, controller.origin);
     const output = new Output(options.format, reservation.reserve);
     const retry = (): void =>
       requests.retry(request, () =>
@@ -110,14 +113,16 @@ export class LocalReads {
       );
     const finish = (reply: LeaseReply | StoreError): void => {
       access.chargeReply(output.bytes, controller);
-      if (output.isDropped) retry();
-      else if (reply instanceof StoreError || reply.outcome !== Outcome.denied)
+      if (output.isDropped) {
+        reservation.release();
+        retry();
+      } else if (reply instanceof StoreError || reply.outcome !== Outcome.denied)
         request.finish(reply);
       else
         request.finish(
           StoreError.of("denied", `user "${user.name}" may not read all keys of the lease`),
         );
-      reservation.release(controller.origin);
+      reservation.releaseWhenSent();
     };
     const job = readLeases(state.machine, query, user, this.getLimits(options), output);
     const fail = (cause: unknown): void =>
@@ -146,7 +151,7 @@ export class LocalReads {
     const { data } = machine;
     const revision = read.revision === 0 ? data.revision : read.revision;
     // The results of a write are available for as long as the history is, whatever clients have compacted.
-    const floor = read.succeeded === undefined ? data.floor : data.changesFloor;
+    const floor = read.succeeded === undefined ? data.floor : data.pinnedFloor;
     if (revision > data.revision) return done(Outcome.futureRevision, data.revision, none);
     if (revision < floor) return done(Outcome.compacted, floor, none);
     const output = new Output(options.format, reservation.reserve);
@@ -187,7 +192,7 @@ export class LocalReads {
     return this.#runLater(read, reservation);
   }
 
-  /** Starts over, once other large results have been sent. */
+  /** Starts over, once other results have been sent. */
   #runLater(read: LocalRead, reservation: Reservation): void {
     this.#config.requests.retry(read.request, () =>
       reservation.isWorthRetrying() ? this.run(read) : this.#runLater(read, reservation),

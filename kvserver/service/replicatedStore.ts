@@ -463,12 +463,14 @@ export class ReplicatedStore implements Store {
     const oldest = past.reduce((a, b) => Math.min(a, b), data.revision);
     if (oldest < data.changesFloor)
       return request.finish(createReply(packOutcome(Outcome.compacted, data.floor), none));
-    const reservation = this.#memory.open(access.getUser(request.controller).name);
+    const { controller } = request;
+    const reservation = this.#memory.open(access.getUser(controller).name, controller.origin);
     const output = new Output(options.format, reservation.reserve);
     if (past.length > 0) request.unpin = data.pin(oldest);
     const applied = (packed: PackedOutcome): void => {
+      if (output.results === null) reservation.release();
       this.#reply(write, packed, output);
-      reservation.release(request.controller.origin);
+      reservation.releaseWhenSent();
     };
     proposals.propose({ request, command, leaderOnly, output, applied });
   }
@@ -498,23 +500,36 @@ export class ReplicatedStore implements Store {
 
   /** @param output the results that were captured when the entry was applied, if any. */
   #reply(write: Write, packed: PackedOutcome, output: Output | null): void {
-    const { txn, request, options } = write;
+    const { txn, request } = write;
     const outcome = unpackOutcome(packed);
     if (outcome === Outcome.denied) return request.finish(this.#explainDenial(write));
     if (outcome > Outcome.comparedFalse || !hasResults(txn))
       return request.finish(createReply(packed, none));
-    if (output !== null && (output.results !== null || output.isDropped)) {
-      this.#config.access.chargeReply(output.bytes, request.controller);
-      return request.finish(createReply(packed, output.results));
-    }
-    // A retry. Its results follow from the state before the first attempt.
-    request.timeLeftMs = Math.min(request.timeLeftMs, this.#config.options.requestTimeoutMs);
-    const revision = revisionBefore(packed);
-    if (revision < 1) return request.finish(createReply(packed, null));
+    if (output === null || output.results === null) return this.#recomputeResults(write, packed);
+    this.#config.access.chargeReply(output.bytes, request.controller);
+    request.finish(createReply(packed, output.results));
+  }
+
+  /**
+   * Replies to a retry, or to a write whose results did not fit in memory when it was applied. The results follow from
+   * the state before the write. The outcome is reported even if they can't be produced in time.
+   */
+  #recomputeResults({ txn, request, options }: Write, packed: PackedOutcome): void {
+    const { state, requests } = this.#config;
+    const { data } = state.machine;
+    const reply = (results: StoreReply["results"]): void =>
+      request.finish(createReply(packed, results));
+    const [outcome, revision] = [unpackOutcome(packed), revisionBefore(packed)];
+    if (revision < Math.max(1, data.pinnedFloor)) return reply(null);
+    const read = requests.add<StoreReply["results"]>(request.controller, (results) =>
+      reply(results instanceof StoreError ? null : results),
+    );
+    read.unpin = data.pin(revision);
+    request.timeLeftMs = Infinity;
     const done: LocalRead["done"] = (again, _revision, results) =>
-      request.finish(createReply(packed, again === outcome ? results : null));
+      read.finish(again === outcome ? results : null);
     const succeeded = outcome === Outcome.ok;
-    this.#localReads.run({ txn, revision, succeeded, options, request, done });
+    this.#localReads.run({ txn, revision, succeeded, options, request: read, done });
   }
 
   #explainDenial({ txn, request }: Write): StoreError {

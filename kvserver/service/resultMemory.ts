@@ -1,13 +1,23 @@
 import { KiB } from "../../lib/bytes.js";
 import type { CallOrigin } from "../../rpc/mprpcController.js";
 
-/** Smaller results are not tracked. They are bounded by a connection's calls in flight, like requests. */
+/** Smaller results need no reservation. A connection is charged for them whenever they add up to this size. */
 export const minTrackedBytes = 64 * KiB;
 
-/** Bounds the memory of large results, from their first entry until the reply has left the node. */
+/** The results that one connection has been given. */
+interface Backlog {
+  /** Charged to users until it has been sent. */
+  unsentBytes: number;
+  /** Small results that have not been charged yet. */
+  unchargedBytes: number;
+}
+
+/** Bounds the memory of results, from their first entry until the reply has left the node. */
 export class ResultMemory {
   readonly #maxUserBytes: number;
   readonly #bytesByUser = new Map<string, number>();
+  /** Keyed by `CallOrigin.whenFlushed`, because the calls of a connection may have different origins. */
+  readonly #backlogs = new WeakMap<object, Backlog>();
   #bytes = 0;
 
   /** @param maxUserBytes the setting `maxResultBytes`. The node's limit is twice as high. */
@@ -15,28 +25,67 @@ export class ResultMemory {
     this.#maxUserBytes = maxUserBytes;
   }
 
+  /**
+   * True if memory is scarce and the connection has unsent results. It then gets no further results, however small, so
+   * a client that does not read its replies leaves the remaining memory to those that do.
+   */
+  isBlocked(user: string, { whenFlushed }: CallOrigin): boolean {
+    if (whenFlushed === undefined || this.#getFreeBytes(user) >= this.#maxUserBytes / 2)
+      return false;
+    return (this.#backlogs.get(whenFlushed)?.unsentBytes ?? 0) > 0;
+  }
+
   /** Opens the account of one request. @param user empty for anonymous clients, who may use the node's whole budget. */
-  open(user: string): Reservation {
+  open(user: string, origin: CallOrigin): Reservation {
+    let used = 0;
     let reserved = 0;
-    let needed = this.#maxUserBytes / 2;
+    let needed = -Infinity;
+    const release = (): void => {
+      if (reserved > 0) this.#add(user, -reserved);
+      used = reserved = 0;
+    };
     return {
       reserve: (bytes) => {
-        if (bytes < minTrackedBytes || bytes <= reserved) return true;
-        needed = Math.max(needed, bytes);
-        if (bytes - reserved > this.#getFreeBytes(user)) return false;
-        this.#add(user, bytes - reserved);
-        reserved = bytes;
+        if (bytes <= used) return true;
+        if (used === 0 && this.isBlocked(user, origin)) return false;
+        if (bytes >= minTrackedBytes) {
+          needed = Math.max(needed, bytes, this.#maxUserBytes / 2);
+          if (bytes - reserved > this.#getFreeBytes(user)) return false;
+          this.#add(user, bytes - reserved);
+          reserved = bytes;
+        }
+        used = bytes;
         return true;
       },
-      isWorthRetrying: () => this.#getFreeBytes(user) >= needed,
-      release: (origin) => {
-        const bytes = reserved;
-        reserved = 0;
-        if (bytes === 0) return;
-        if (origin?.whenFlushed === undefined) this.#add(user, -bytes);
-        else origin.whenFlushed(() => this.#add(user, -bytes));
+      isWorthRetrying: () => this.#getFreeBytes(user) >= needed && !this.isBlocked(user, origin),
+      release,
+      releaseWhenSent: () => {
+        const bytes = used;
+        release();
+        this.chargeUntilSent(user, origin, bytes);
       },
     };
+  }
+
+  /** Charges the user for a result until the output that is queued on the connection has been sent. */
+  chargeUntilSent(user: string, { whenFlushed }: CallOrigin, bytes: number): void {
+    if (whenFlushed === undefined || bytes === 0) return;
+    const backlog = this.#backlogs.get(whenFlushed) ?? this.#addBacklog(whenFlushed);
+    const charged = (backlog.unchargedBytes += bytes);
+    if (charged < minTrackedBytes) return;
+    backlog.unchargedBytes = 0;
+    backlog.unsentBytes += charged;
+    this.#add(user, charged);
+    whenFlushed(() => {
+      backlog.unsentBytes -= charged;
+      this.#add(user, -charged);
+    });
+  }
+
+  #addBacklog(connection: object): Backlog {
+    const backlog = { unsentBytes: 0, unchargedBytes: 0 };
+    this.#backlogs.set(connection, backlog);
+    return backlog;
   }
 
   #getFreeBytes(user: string): number {
@@ -55,8 +104,10 @@ export class ResultMemory {
 export interface Reservation {
   /** Grows the reservation to `bytes`. Returns false if that would exceed a limit. */
   readonly reserve: (bytes: number) => boolean;
-  /** True if half of the user's budget is free, and at least as much as this request has asked for. */
+  /** False while the connection is blocked. A large result also waits until it fits and half of the budget is free. */
   readonly isWorthRetrying: () => boolean;
-  /** Returns the memory, once the output queued on `origin` has been sent if one is given. Idempotent. */
-  readonly release: (origin?: CallOrigin) => void;
+  /** Returns the memory of results that are discarded. Idempotent. */
+  readonly release: () => void;
+  /** Returns the memory once the output that is queued on the connection has been sent. Idempotent. */
+  readonly releaseWhenSent: () => void;
 }

@@ -169,7 +169,7 @@ export const requestMutants: readonly Mutant[] = [
     breaks: "the results of writes use up the memory for results",
     layer,
     file: "kvserver/service/replicatedStore.ts",
-    from: "reservation.release(request.controller.origin);",
+    from: "reservation.releaseWhenSent();",
     to: "",
   },
   {

@@ -369,9 +369,11 @@ describe("the memory of large results", () => {
   /** Returns whether the node has memory for one more result. Either way, the write is applied. */
   async function hasMemory(user: string): Promise<boolean> {
     const { revision } = getData();
-    const reply = await connect(user).txn({ operations: [marker, readLarge] });
-    expect([reply.outcome, reply.revision]).toEqual([Outcome.ok, revision + 1]);
-    return reply.results !== null;
+    const writer = connect(user);
+    const reply = writer.txn({ operations: [marker, readLarge] }).catch(() => null);
+    expect((await connect(user).txn({ operations: [marker] })).revision).toBe(revision + 2);
+    writer.controller.startCancel();
+    return Boolean((await reply)?.results);
   }
 
   /** By default, a user has memory for one result, and the node for two. */
@@ -412,6 +414,46 @@ describe("the memory of large results", () => {
     flush();
     expect(await waiting).toMatchObject({ outcome: Outcome.ok });
   });
+
+  test("delays the results of a write, which outlast its history", async () => {
+    await startWithUsers();
+    await slowly("ada").range(large);
+    const deleted = connect("ada").txn({
+      operations: [{ kind: remove, ...large, previous: true }],
+    });
+    client = connect("root");
+    await evictHistory();
+    flush();
+    expect((await deleted).results![0]!.entries[0]!.value).toHaveLength(MiB);
+  });
+
+  test("does not hide the outcome of a write if it remains exhausted", async () => {
+    await start({ maxResultBytes: 1.4 * MiB, requestTimeoutMs: 1000 });
+    await client.txn({ operations: [{ ...large, value: new Uint8Array(MiB) }] });
+    for (let i = 0; i < 2; i++) await connect("", { whenFlushed: () => {} }).range(large);
+    const reply = await client.txn({ operations: [marker, readLarge] });
+    expect(reply).toEqual({ outcome: Outcome.ok, revision: getData().revision, results: null });
+  });
+
+  test.each([
+    ["gets", { key: bytes("small") }],
+    ["ranges", prefixRange(bytes("small"))],
+  ])(
+    "includes small %s that a client does not read, and delays only that client",
+    async (_, range) => {
+      await startWithUsers();
+      await connect("ada").txn({
+        operations: [{ key: bytes("small"), value: new Uint8Array(16 * KiB) }],
+      });
+      const stalled = slowly("ada");
+      let replies = 0;
+      const reads = Array.from({ length: 200 }, () => stalled.range(range).then(() => replies++));
+      await eventually("the first replies", async () => replies >= 40);
+      expect((await connect("ada").range(all)).results![0]!.entries).toHaveLength(keyCount);
+      expect(replies * 16 * KiB).toBeLessThan(MiB);
+      await eventually("all replies", async () => (flush(), replies === reads.length));
+    },
+  );
 
   test("is released when a request fails", async () => {
     await startWithUsers();
