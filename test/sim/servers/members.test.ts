@@ -12,7 +12,7 @@ test("servers join, change address and leave under client load", async () => {
   let removals = 0;
   // About half of the seeds remove no member, so a small sample may have to be extended.
   for (let seed = 1; seed <= minRuns || (removals <= minRuns && seed <= maxRuns); seed++) {
-    const tuning = { members, nodes: 3, oldVersionNodes: 0, links: null, kv: {} };
+    const tuning = { members, nodes: 3, oldVersionNodes: 0, links: null, steady: null, kv: {} };
     const result = await new SimCluster(Servers, seed, tuning).run();
     expect(result.responded).toBeGreaterThan(0);
     removals += result.members.removals;

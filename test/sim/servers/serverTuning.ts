@@ -142,6 +142,11 @@ const linkedChance = 0.25;
 const membersChance = 0.5;
 
 export function drawTuning(prng: Prng): ServerTuning {
+  const tuning = drawCluster(prng);
+  return { ...tuning, client: { ...tuning.client, etcdClients: prng.int(0, 2) } };
+}
+
+function drawCluster(prng: Prng): ServerTuning {
   const tuning = drawRough(prng);
   if (prng.chance(linkedChance)) return { ...tuning, ...drawLinked(prng, tuning) };
   const maxHistoryBytes = prng.pick([1_000, 4_000, tuning.maxHistoryBytes]);
@@ -288,6 +293,6 @@ function drawClient(prng: Prng): ClientTuning {
     storeChance: prng.pick([0, 0.3, 0.9]),
     locks: prng.chance(0.5),
     timeoutMs: prng.pick([500, 3_000]),
-    etcdClients: prng.int(0, 2),
+    etcdClients: 0,
   };
 }

@@ -31,7 +31,9 @@ export const logBytesFactor = 8;
 /** Clients write and read back their writes under fault injection. */
 export async function checkAppends(options: AppendsOptions): Promise<void> {
   const { seed, clients, servers: nodes = 5, unreliable = false, snapshotLogBytes } = options;
-  await runScenario(seed, { nodes, clients, unreliable, snapshotLogBytes }, async (cluster) => {
+  // The log may also grow to half the size of the state, which includes the history.
+  const tuning = { nodes, clients, unreliable, snapshotLogBytes, maxHistoryBytes: 4_000 };
+  await runScenario(seed, tuning, async (cluster) => {
     for (let round = 0; round < rounds; round++) {
       let isOver = false;
       const work = cluster.kind.clients.map((_, client) =>
