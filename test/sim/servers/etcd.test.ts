@@ -7,13 +7,13 @@ import { healthyDisk, plainClients } from "./serverTuning.js";
 /* Frequent elections and long delays make forwarded writes arrive out of order, and after their term has ended. */
 
 test.each([1, 2, 3, 4])("forwarded etcd writes are applied at most once: seed %i", async (seed) => {
-  const kinds = ["transfer", "transfer", "transfer", "pause leader"];
   const result = await new SimCluster(Servers, seed, {
     nodes: 3,
     oldVersionNodes: 0,
     runMs: 5_000,
     raft: { heartbeatMs: 25, minElectionTimeoutMs: 100, maxElectionTimeoutMs: 200 },
     kv: {},
+    users: false,
     links: null,
     steady: null,
     members: sameMembers,
@@ -24,12 +24,12 @@ test.each([1, 2, 3, 4])("forwarded etcd writes are applied at most once: seed %i
       maxDelayMs: 5,
       lossChance: 0.01,
       duplicateChance: 0.05,
-      slowChance: 0.1,
-      maxSlowMs: 600,
+      slowChance: 0.2,
+      maxSlowMs: 400,
       inOrder: false,
     },
-    faults: { maxIntervalMs: 200, maxDurationMs: 200, minStableMs: 0, kinds },
-    client: { ...plainClients, clients: 5, etcdClients: 5, maxThinkMs: 20, locks: true },
+    faults: { maxIntervalMs: 150, maxDurationMs: 200, minStableMs: 0, kinds: ["transfer"] },
+    client: { ...plainClients, clients: 8, etcdClients: 8, maxThinkMs: 20, locks: true },
   }).run();
   expect(result.forwarded).toBeGreaterThan(0);
   expect(result.reproposed).toBeGreaterThan(0);
