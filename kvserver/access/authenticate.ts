@@ -10,6 +10,7 @@ export function createAuthenticator(
     const { principal } = origin;
     // This node may not know yet that the peer is a member.
     if (principal instanceof NodeIdentity && principal.isAdmitted) return null;
-    return access.getUserForOrigin(origin).rejection;
+    const { name, rejection } = access.getUserForOrigin(origin);
+    return rejection ?? name;
   };
 }

@@ -95,7 +95,7 @@ export function createEtcdAuthenticator(
       else if (access.users.isAuthEnabled)
         controller.origin = { ...origin, principal: invalidToken, identity: undefined };
     }
-    const { rejection } = access.getUserForOrigin(controller.origin);
-    return rejection && toEtcdError(rejection, controller);
+    const { name, rejection } = access.getUserForOrigin(controller.origin);
+    return rejection === null ? name : toEtcdError(rejection, controller);
   };
 }

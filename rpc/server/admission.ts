@@ -19,14 +19,15 @@ import type { RegisteredMethod } from "./methodTable.js";
 import { outOfRequestMemory, overloaded } from "./serverErrors.js";
 
 /**
- * Classifies the caller from `controller.origin` and `controller.metadata`, before the request is read. Returns null if
- * the caller is authenticated or need not be. Otherwise returns the error with which the call fails if it exceeds the
- * small budget of unauthenticated callers; calls within that budget reach their handler, which must authorize them.
+ * Classifies the caller from `controller.origin` and `controller.metadata`, before the request is read. Returns the name
+ * of an authenticated user, or null if the caller needs none. Otherwise returns the error with which the call fails if
+ * it exceeds the small budget of unauthenticated callers; calls within that budget reach their handler, which must
+ * authorize them.
  *
  * May replace `controller.origin` with a copy that has the call's `principal`. Must be fast and must not throw. It may
  * run twice for a call, and also runs without metadata when a connection opens.
  */
-export type Authenticator = (controller: MprpcController) => RpcError | null;
+export type Authenticator = (controller: MprpcController) => RpcError | string | null;
 
 export const unauthenticatedLimits = {
   maxRequestBytes: 4 * KiB,
@@ -47,6 +48,8 @@ export const unauthenticatedLimits = {
 
 /** Request bytes that a connection may hold even when the pool is full, so that small requests are still served. */
 const reservedBytesPerConnection = 16 * KiB;
+/** The share of each total limit that a user may hold even when others have reached it, up to twice the limit in all. */
+const reservedSharePerUser = 1 / 16;
 
 /**
  * Calls in flight and the request bytes that they hold. Long-lived calls (streams, and calls that block on other
@@ -61,6 +64,8 @@ class Pool {
     return this.bytes + (this.shortLived + this.longLived) * unauthenticatedLimits.callCostBytes;
   }
 }
+
+const poolKeys = ["shortLived", "longLived", "bytes"] as const;
 
 /** Connection counts of one port, excluding privileged connections. */
 export interface ConnectionCount {
@@ -78,6 +83,8 @@ export class SharedLimits {
   readonly listeners: ConnectionCount[] = [];
   readonly clients = new Pool();
   readonly unauthenticated = new Pool();
+  /** Each user's part of `clients`. */
+  readonly users = new Map<string, Pool>();
   /** The open connections that use `unauthenticated`, oldest first, with the time at which each was opened. */
   readonly evictable = new Map<Account, number>();
 
@@ -113,6 +120,8 @@ export class Account {
   readonly #close: () => void;
   readonly #own = new Pool();
   #pool: Pool;
+  /** The pool of the first user who made a call on this connection. */
+  #user: Pool | null = null;
   /** "dropped" is an unauthenticated connection that has been closed or evicted. */
   #state: "unauthenticated" | "dropped" | "client" | "privileged" = "client";
 
@@ -155,9 +164,27 @@ export class Account {
   /** See `Authenticator`. */
   authenticate(controller: MprpcController): RpcError | null {
     if (this.#authenticate === null || this.#state === "privileged") return null;
-    const error = this.#authenticate(controller);
-    if (error === null && this.#state === "unauthenticated") this.onAuthenticated(false);
-    return error;
+    const result = this.#authenticate(controller);
+    if (result !== null && typeof result !== "string") return result;
+    if (this.#state === "unauthenticated") this.onAuthenticated(false);
+    if (result && this.#user === null && this.#state === "client") this.#assignTo(result);
+    return null;
+  }
+
+  #assignTo(name: string): void {
+    const { users } = this.#shared;
+    const user = users.get(name) ?? new Pool();
+    users.set(name, user);
+    for (const key of poolKeys) user[key] += this.#own[key];
+    this.#user = user;
+  }
+
+  /** True if the clients' pool, or the user's reserved share, has capacity for `amount` more. */
+  #fits(key: (typeof poolKeys)[number], amount: number, limit: number): boolean {
+    const total = this.#pool[key] + amount;
+    if (total <= limit) return true;
+    if (this.#user === null || total > 2 * limit) return false;
+    return this.#user[key] + amount <= limit * reservedSharePerUser;
   }
 
   onAuthenticated(privileged: boolean): void {
@@ -175,8 +202,8 @@ export class Account {
     if (this.#state === "privileged") return null;
     const { maxTotalCallsInFlight } = this.#shared.options;
     if (this.#state === "client") {
-      const calls = longLived ? this.#pool.longLived : this.#pool.shortLived;
-      const fits = calls < maxTotalCallsInFlight || service.authenticates === true;
+      const key = longLived ? "longLived" : "shortLived";
+      const fits = this.#fits(key, 1, maxTotalCallsInFlight) || service.authenticates === true;
       return fits ? null : overloaded(maxTotalCallsInFlight);
     }
     const { maxCalls, maxStreams } = unauthenticatedLimits;
@@ -190,9 +217,11 @@ export class Account {
     if (longLived) {
       this.#own.longLived += count;
       this.#pool.longLived += count;
+      if (this.#user !== null) this.#user.longLived += count;
     } else {
       this.#own.shortLived += count;
       this.#pool.shortLived += count;
+      if (this.#user !== null) this.#user.shortLived += count;
     }
   }
 
@@ -200,6 +229,7 @@ export class Account {
   addBytes(bytes: number): void {
     this.#own.bytes += bytes;
     this.#pool.bytes += bytes;
+    if (this.#user !== null) this.#user.bytes += bytes;
   }
 
   /** Returns the error that prevents holding `bytes` more request bytes, or null. May evict any connection. */
@@ -212,7 +242,7 @@ export class Account {
     }
     const fits =
       this.#state === "client"
-        ? this.#pool.bytes + bytes <= maxTotalRequestBytes ||
+        ? this.#fits("bytes", bytes, maxTotalRequestBytes) ||
           this.#own.bytes + bytes <= reservedBytesPerConnection
         : this.#state !== "dropped";
     return fits ? null : outOfRequestMemory(maxTotalRequestBytes);
@@ -232,7 +262,7 @@ export class Account {
 
   #moveTo(pool: Pool): void {
     this.#shared.evictable.delete(this);
-    for (const key of ["shortLived", "longLived", "bytes"] as const) {
+    for (const key of poolKeys) {
       this.#pool[key] -= this.#own[key];
       pool[key] += this.#own[key];
     }
