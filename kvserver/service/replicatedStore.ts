@@ -42,6 +42,7 @@ import type {
   StoreStatus,
 } from "../store.js";
 import type { WatchOptions } from "../watch/events.js";
+import type { WatchAccess } from "../watch/watcher.js";
 import type { WatchHub } from "../watch/watchHub.js";
 import type { ForwardingService } from "./forwarding.js";
 import type { KeepAlives } from "./keepAlives.js";
@@ -95,12 +96,20 @@ export class ReplicatedStore implements Store {
   readonly #config: ReplicatedStoreConfig;
   readonly #memory: ResultMemory;
   readonly #localReads: LocalReads;
+  readonly #watchAccess: WatchAccess;
   #barrierWaits = 0;
 
   constructor(config: ReplicatedStoreConfig) {
     this.#config = config;
     this.#memory = new ResultMemory(config.options.maxResultBytes);
     this.#localReads = new LocalReads({ ...config, memory: this.#memory });
+    const { access } = config;
+    this.#watchAccess = {
+      getUser: (controller) => access.getUser(controller),
+      hasBytesLeft: (controller) => access.hasBytesLeft(controller),
+      chargeReply: (bytes, controller) => access.chargeReply(bytes, controller),
+      memory: this.#memory,
+    };
   }
 
   get revision(): number {
@@ -195,7 +204,7 @@ export class ReplicatedStore implements Store {
     if (invalid !== null) throw StoreError.of("invalid", invalid);
     const rejection = access.authorizeWatch(request, controller);
     if (rejection !== null) throw rejection;
-    return watches.watch(request, controller, access, watchOptions);
+    return watches.watch(request, controller, this.#watchAccess, watchOptions);
   }
 
   requestWatchProgress(watches: Iterable<StreamSource>, report: (revision: number) => void): void {

@@ -25,13 +25,17 @@ export class ResultMemory {
     this.#maxUserBytes = maxUserBytes;
   }
 
+  /** True if less than half of `maxResultBytes` is free, for the user or on the node. */
+  isScarce(user: string): boolean {
+    return this.#getFreeBytes(user) < this.#maxUserBytes / 2;
+  }
+
   /**
    * True if memory is scarce and the connection has unsent results. It then gets no further results, however small, so
    * a client that does not read its replies leaves the remaining memory to those that do.
    */
   isBlocked(user: string, { whenFlushed }: CallOrigin): boolean {
-    if (whenFlushed === undefined || this.#getFreeBytes(user) >= this.#maxUserBytes / 2)
-      return false;
+    if (whenFlushed === undefined || !this.isScarce(user)) return false;
     return (this.#backlogs.get(whenFlushed)?.unsentBytes ?? 0) > 0;
   }
 

@@ -1,4 +1,4 @@
-import { KiB, noBytes } from "../../lib/bytes.js";
+import { KiB, MiB, noBytes } from "../../lib/bytes.js";
 import { keysPerStep, type Job } from "../../lib/scheduler.js";
 import { Outcome, type WatchRequest } from "../../proto/keyValue.js";
 import { watchRequestCodec } from "../../proto/keyValueCodecs.js";
@@ -7,10 +7,13 @@ import type { RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { encodeMessage } from "../../rpc/protobuf/byteWriter.js";
 import type { User } from "../access/users.js";
+import type { ResultMemory } from "../service/resultMemory.js";
 import type { EncodedReply, WatchOptions } from "./events.js";
 
 /** Events buffered per watcher under backpressure, so that a short delay does not require reading them again. */
 const maxBufferedBytes = 4 * KiB;
+/** Larger replies, such as a large revision without fragments, count toward `maxResultBytes` until they are sent. */
+const maxUntrackedBytes = 2 * MiB;
 
 /** A point in the history: after all of `revision`, and after the first `offset` changes of the next revision. */
 export interface Position {
@@ -43,11 +46,12 @@ export interface WatcherOwner {
   ended(watcher: Watcher): void;
 }
 
-/** Identifies a client's user, and applies the user's rate limit to event bytes. */
+/** Identifies a client's user, and applies the user's rate limit and memory budget to event bytes. */
 export interface WatchAccess {
   getUser(controller: MprpcController): User;
   hasBytesLeft(controller: MprpcController): boolean;
   chargeReply(bytes: number, controller: MprpcController): void;
+  readonly memory: Pick<ResultMemory, "isScarce" | "chargeUntilSent">;
 }
 
 /** The server side of one watch: its position in the history, and its output. */
@@ -79,6 +83,8 @@ export class Watcher implements StreamSource {
   #sentRevision = 0;
   /** Whether the last reply was a fragment. */
   #isWithinRevision = false;
+  /** Whether the next reply is known to exceed `maxUntrackedBytes`. */
+  #needsMemory = false;
 
   constructor(
     owner: WatcherOwner,
@@ -98,8 +104,9 @@ export class Watcher implements StreamSource {
     this.subscription = `${this.encoding} ${options.omitsPuts} ${options.omitsDeletes} ${ranges}`;
   }
 
-  /** True if events can be sent. `WatcherOwner.ready` signals the end of backpressure; the rate limit must be polled. */
+  /** True if events can be sent. `WatcherOwner.ready` signals the end of backpressure; the limits must be polled. */
   get isReady(): boolean {
+    if (this.#needsMemory && this.#access.memory.isScarce(this.user.name)) return false;
     return this.#output!.ready && this.#access.hasBytesLeft(this.controller);
   }
 
@@ -142,6 +149,7 @@ export class Watcher implements StreamSource {
   #sendOrBuffer(events: readonly Uint8Array[], bytes: number, end: Position): boolean {
     if (bytes > 0 || this.#isWithinRevision) {
       const buffered = this.#buffered ?? noBytes;
+      this.#needsMemory = bytes > maxUntrackedBytes;
       if (this.isReady) this.#send(events, bytes, end);
       else if (end.offset > 0 || buffered.length + bytes > maxBufferedBytes) return false;
       // Copy the events, because they are views of a much larger chunk.
@@ -178,6 +186,9 @@ export class Watcher implements StreamSource {
     this.#access.chargeReply(buffered.length + bytes, this.controller);
     const all = buffered.length === 0 ? events : [buffered, ...events];
     this.#reply(Outcome.ok, end.revision, all, this.#isWithinRevision);
+    if (this.#needsMemory)
+      this.#access.memory.chargeUntilSent(this.user.name, this.controller.origin, bytes);
+    this.#needsMemory = false;
   }
 
   #reply(

@@ -14,6 +14,9 @@ import {
 } from "./frames.js";
 import { encodedHeaders } from "./hpackEncoder.js";
 
+/** A client may leave an open stream unread indefinitely, unless a larger message is buffered for it. */
+const maxPausedMessageBytes = 2 * 1024 * 1024;
+
 /** The send state of one response. */
 export interface OutgoingResponse {
   readonly id: number;
@@ -45,7 +48,7 @@ export interface SenderOwner {
   readonly streams: number;
   /** Called when `outputFull` becomes false. */
   onDrain(): void;
-  /** Called when flow control has blocked completed responses for `slowReaderTimeoutMs`. */
+  /** Called when flow control has blocked completed responses or large messages for `slowReaderTimeoutMs`. */
   onStuck(): void;
 }
 
@@ -61,6 +64,8 @@ export interface SenderOwner {
 export class Sender {
   readonly #connection: Connection;
   readonly #owner: SenderOwner;
+  /** The responses with a buffered message above `maxPausedMessageBytes`. */
+  readonly #large = new Set<OutgoingResponse>();
   readonly #limits: Pick<Http2Limits, "maxOutputBytes" | "slowReaderTimeoutMs">;
   readonly #queue = new Fifo<OutgoingResponse>();
   /** Responses that are blocked until the total buffered size falls below the limit. */
@@ -147,6 +152,10 @@ export class Sender {
     const callbacks = this.#backlogs.get(response)?.callbacks ?? [];
     this.#backlogs.set(response, { tick: tick.count, callbacks });
     if (response !== this.#oversized) this.#waitingBytes += length;
+    if (length > maxPausedMessageBytes) {
+      this.#large.add(response);
+      this.#watchStuck();
+    }
     this.enqueue(response);
     this.run();
   }
@@ -170,6 +179,7 @@ export class Sender {
     const backlog = this.#backlogs.get(response);
     if (backlog === undefined) return;
     this.#backlogs.delete(response);
+    this.#large.delete(response);
     if (response === this.#oversized) this.#oversized = null;
     // Deferred, because a callback may send more.
     for (const callback of backlog.callbacks) queueMicrotask(callback);
@@ -249,13 +259,13 @@ export class Sender {
     if (this.#stuckTimer !== null) clearTimeout(this.#stuckTimer);
   }
 
-  /** Times out completed responses that are blocked by flow control. Open streams buffer little and are exempt. */
+  /** Times out completed responses and large messages that are blocked by flow control. */
   #watchStuck(): void {
     if (this.#stuckTimer !== null) return;
     const before = this.#sentBytes;
     this.#stuckTimer = setTimeout(() => {
       this.#stuckTimer = null;
-      if (this.#ending === 0) return;
+      if (this.#ending === 0 && this.#large.size === 0) return;
       if (this.#sentBytes === before) this.#owner.onStuck();
       else this.#watchStuck();
     }, this.#limits.slowReaderTimeoutMs);

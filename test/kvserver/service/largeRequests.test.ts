@@ -3,6 +3,7 @@ import { afterEach, describe, expect, test, vi } from "vitest";
 import type { KvOptions } from "../../../kvserver/options.js";
 import { PendingRequests } from "../../../kvserver/service/pendingRequests.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
+import type { EncodedReply } from "../../../kvserver/watch/events.js";
 import { KiB, MiB, noBytes } from "../../../lib/bytes.js";
 import { Scheduler, urgent, type Job } from "../../../lib/scheduler.js";
 import { OperationKind, Outcome, prefixRange, SortBy } from "../../../proto/keyValue.js";
@@ -454,6 +455,29 @@ describe("the memory of large results", () => {
       await eventually("all replies", async () => (flush(), replies === reads.length));
     },
   );
+
+  test("includes large watch replies, which wait for it", async () => {
+    await startWithUsers(4 * MiB);
+    const put = { ...large, value: new Uint8Array(3 * MiB) };
+    const { revision: from } = await connect("ada").txn({ operations: [put] });
+    const received: string[] = [];
+    const watch = (name: string, { controller }: StoreClient): void => {
+      const request = { ranges: [large], from, previous: false, history: noBytes };
+      node.server.kvServer.store.watch(request, controller).start({
+        ready: true,
+        send: (reply) => void ((reply as EncodedReply).events.length > 0 && received.push(name)),
+        end: () => {},
+      });
+    };
+    watch("first", slowly("ada"));
+    await eventually("the first reply", async () => received.length === 1);
+    watch("second", connect("ada"));
+    watch("other user", connect("bob"));
+    await eventually("the other user's reply", async () => received.includes("other user"));
+    expect(received).not.toContain("second");
+    flush();
+    await eventually("the second reply", async () => received.includes("second"));
+  });
 
   test("is released when a request fails", async () => {
     await startWithUsers();

@@ -160,7 +160,8 @@ export class WatchedNode {
     options?: WatchOptions,
     user = unrestrictedUser,
   ): StreamSource {
-    const access = { getUser: () => user, hasBytesLeft: () => true, chargeReply: () => {} };
+    const memory = { isScarce: () => false, chargeUntilSent: () => {} };
+    const access = { memory, getUser: () => user, hasBytesLeft: () => true, chargeReply: () => {} };
     return this.hub.watch(request, controller, access, options);
   }
 

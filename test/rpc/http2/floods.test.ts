@@ -167,6 +167,17 @@ test("a client that never opens its window is disconnected", async () => {
   });
 });
 
+test("a client that leaves a large message of an open stream unread is disconnected", async () => {
+  const server = await TestServer.start({ slowReaderTimeoutMs: 20 }, ({ stream }) => {
+    stream.respond(replyHeaders);
+    stream.send(written(Buffer.alloc(3_000_000)));
+  });
+  const client = await FrameClient.connect(server.port, setting(Setting.INITIAL_WINDOW_SIZE, 1));
+  client.send(request(1));
+  await until(() => server.endings.length === 1, "the connection is closed");
+  expect(String(server.endings[0])).toContain("flow-control window exhausted");
+});
+
 test("a client that sends a partial frame, or ignores pings, is disconnected", async () => {
   const { server, client } = await startPair({ frameTimeoutMs: 20 });
   client.send(ping.subarray(0, 10));
