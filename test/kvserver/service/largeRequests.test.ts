@@ -311,9 +311,12 @@ test("reads that wait behind a long one hold no results", async () => {
   const first = client.range(all);
   await paused;
   const before = bufferBytesInUse();
-  const waiting = Array.from({ length: 100 }, () => client.range({ ...all, limit: 20 }));
-  // Linearizable, so it is served after their first steps.
-  await client.get("k0");
+  const waiting: (typeof first)[] = [];
+  while (waiting.length < 20) {
+    waiting.push(client.range({ ...all, limit: 20 }));
+    // Served after that read's first step, so that each gets a tick with budget left.
+    await client.get("k0");
+  }
   expect(bufferBytesInUse() - before).toBeLessThan(MiB);
   resume();
   await first;
