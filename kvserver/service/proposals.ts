@@ -21,6 +21,7 @@ import type { PendingRequest, PendingRequests } from "./pendingRequests.js";
 import type { Redirects } from "./redirects.js";
 import { noSpaceText } from "./requestChecks.js";
 import { canceledError, notLeaderError, StoreError, type StoreErrorReason } from "./storeError.js";
+import { WaitApplyCh } from "./waitApplyCh.js";
 
 type ProposeReply = mprpc.forwarding.v1.ProposeReply.$Properties;
 
@@ -32,15 +33,35 @@ export interface Proposal {
   readonly leaderOnly: boolean;
   /** Receives the results of a Write. */
   readonly output: Output | null;
-  applied(outcome: PackedOutcome): void;
+  readonly applied: (outcome: PackedOutcome) => void;
 }
 
-/** One attempt to get a proposal into the log of one term. */
-interface Attempt {
-  readonly proposal: Proposal;
+/**
+ * One attempt to get a proposal into the log of one term. It is a class, and copies the proposal, because V8 pretenures
+ * object literals that often survive a scavenge. Each would then keep its whole request alive until a major GC, which
+ * made a put 40% more expensive.
+ */
+class Attempt implements Proposal {
+  /** The sequence number or, for an `Op`, the log index. */
+  readonly id: number;
   readonly term: number;
   /** The attempt's entry, if it has one, is at or before this index. */
-  lastIndex: number;
+  lastIndex = Infinity;
+  readonly request: PendingRequest;
+  readonly command: Uint8Array;
+  readonly leaderOnly: boolean;
+  readonly output: Output | null;
+  readonly applied: Proposal["applied"];
+
+  constructor(id: number, term: number, proposal: Proposal) {
+    this.id = id;
+    this.term = term;
+    this.request = proposal.request;
+    this.command = proposal.command;
+    this.leaderOnly = proposal.leaderOnly;
+    this.output = proposal.output;
+    this.applied = proposal.applied;
+  }
 }
 
 export interface ProposalsConfig {
@@ -80,8 +101,9 @@ export class Proposals {
   /** Distinguishes this process from all others, including earlier ones of this node. */
   readonly #proposer: number;
   #sequence = 0;
-  /** Attempts by sequence number or, for an `Op`, by negated log index. */
-  readonly #waitApplyCh = new Map<number, Attempt>();
+  readonly #waitApplyCh = new WaitApplyCh<Attempt>();
+  /** Attempts of an `Op`, which has no proposal ID. */
+  readonly #waitingOps = new WaitApplyCh<Attempt>();
   #appliedTerm = 0;
   /** Whether any attempt may have a finite `lastIndex`. */
   #hasFenced = false;
@@ -111,26 +133,26 @@ export class Proposals {
     const index = isLeader ? this.#append(command) : 0;
     if (index === notLeaderError && !leaderOnly) return this.#proposeLater(proposal);
     if (index instanceof StoreError) return request.finish(index);
-    const id = isOp ? -index : sequence;
-    const attempt = { proposal, term, lastIndex: Infinity };
-    this.#waitApplyCh.set(id, attempt);
-    request.onFinished = () => this.#waitApplyCh.delete(id);
-    if (!isLeader) this.#forward(id, attempt, command);
+    const attempt = new Attempt(isOp ? index : sequence, term, proposal);
+    const waiting = isOp ? this.#waitingOps : this.#waitApplyCh;
+    waiting.add(attempt);
+    request.onFinished = () => waiting.delete(attempt);
+    if (!isLeader) this.#forward(attempt, command);
   }
 
   /** Returns the proposal of an entry that is about to be applied, if this node is waiting for it. */
   take({ command, commandIndex, commandTerm }: CommandMsg): Proposal | undefined {
-    if (this.#waitApplyCh.size === 0 || command.length === 0) return undefined;
     const isOp = isBoostOp(command);
+    const waiting = isOp ? this.#waitingOps : this.#waitApplyCh;
+    if (waiting.size === 0 || command.length === 0) return undefined;
     if (!isOp && getProposer(command) !== this.#proposer) return undefined;
-    const id = isOp ? -commandIndex : getSequence(command);
-    const attempt = this.#waitApplyCh.get(id);
+    const attempt = waiting.get(isOp ? commandIndex : getSequence(command));
     if (attempt?.term !== commandTerm) return undefined;
-    this.#waitApplyCh.delete(id);
-    const { request } = attempt.proposal;
+    waiting.delete(attempt);
+    const { request } = attempt;
     request.onFinished = null;
     request.timeLeftMs = Infinity;
-    return attempt.proposal;
+    return attempt;
   }
 
   /** Called after a batch of entries has been applied, with the last one. Repeats the attempts that have failed. */
@@ -138,10 +160,10 @@ export class Proposals {
     if (term === this.#appliedTerm && !this.#hasFenced) return;
     this.#appliedTerm = term;
     this.#hasFenced = false;
-    for (const [id, attempt] of this.#waitApplyCh) {
+    for (const attempt of this.#waitApplyCh.values()) {
       if (attempt.term < term || attempt.lastIndex <= index) {
-        this.#waitApplyCh.delete(id);
-        this.#proposeLater(attempt.proposal);
+        this.#waitApplyCh.delete(attempt);
+        this.#proposeLater(attempt);
       } else if (attempt.lastIndex < Infinity) this.#hasFenced = true;
     }
   }
@@ -149,16 +171,15 @@ export class Proposals {
   /** Called when the role, term or leader changes. */
   roleChanged(): void {
     const { isLeader, term } = this.#config.raft.getState();
-    for (const { proposal, term: proposedIn } of this.#waitApplyCh.values())
-      if (proposal.leaderOnly && (!isLeader || proposedIn !== term))
-        proposal.request.finish(leaderChanged);
+    for (const { request, leaderOnly, term: proposedIn } of this.#listAttempts())
+      if (leaderOnly && (!isLeader || proposedIn !== term)) request.finish(leaderChanged);
   }
 
   /** Called when a snapshot has been installed. It may contain the entries of any attempts. */
   installed(): void {
     const text = "the node has caught up from a snapshot: the request may have taken effect";
-    for (const { proposal } of this.#waitApplyCh.values())
-      proposal.request.finish(StoreError.of("unavailable", text));
+    for (const { request } of this.#listAttempts())
+      request.finish(StoreError.of("unavailable", text));
   }
 
   /** Handles `Forwarding.Propose`. */
@@ -178,6 +199,10 @@ export class Proposals {
     const lastIndex = index instanceof StoreError ? raft.status().lastLogIndex : index;
     raft.notifyOnCommit(from, lastIndex);
     return index === lastIndex ? {} : { last_index: lastIndex };
+  }
+
+  #listAttempts(): Attempt[] {
+    return [...this.#waitApplyCh.values(), ...this.#waitingOps.values()];
   }
 
   /** Copies the command, because the log or a socket may still hold the previous attempt's. */
@@ -213,16 +238,16 @@ export class Proposals {
   }
 
   /** Sends the attempt until the leader responds. If the term ends first, the log decides. */
-  #forward(id: number, attempt: Attempt, command: Uint8Array): void {
+  #forward(attempt: Attempt, command: Uint8Array): void {
     const { raft, requests, getLastApplied } = this.#config;
-    const { proposal, term } = attempt;
-    const { controller } = proposal.request;
-    if (controller.isCanceled()) return proposal.request.finish(canceledError);
+    const { request, term } = attempt;
+    const { controller } = request;
+    if (controller.isCanceled()) return request.finish(canceledError);
     const isV1Write = controller.protocolVersion === 1 && command[0] === writeKind;
-    const isWaiting = (): boolean => this.#waitApplyCh.get(id) === attempt;
+    const isWaiting = (): boolean => this.#waitApplyCh.get(attempt.id) === attempt;
     const resend = (): void =>
-      requests.retry(proposal.request, () => {
-        if (isWaiting() && raft.term === term) this.#forward(id, attempt, command);
+      requests.retry(request, () => {
+        if (isWaiting() && raft.term === term) this.#forward(attempt, command);
       });
     const channel = raft.channelTo(raft.leaderHint - 1);
     if (channel === undefined) return resend();
@@ -230,8 +255,7 @@ export class Proposals {
       if (!isWaiting()) return;
       if (reply === null) return resend();
       const { last_index, reason, message } = reply;
-      if (reason)
-        return proposal.request.finish(StoreError.of(reason as StoreErrorReason, message!));
+      if (reason) return request.finish(StoreError.of(reason as StoreErrorReason, message!));
       if (!last_index) return;
       attempt.lastIndex = last_index;
       this.#hasFenced = true;

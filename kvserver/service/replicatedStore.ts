@@ -19,7 +19,7 @@ import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { AccessCheck } from "../access/accessControl.js";
 import { checkLeases, checkReads, checkTxn, checkWriter } from "../access/permissions.js";
 import { encodeSessionOp, encodeWriteOp } from "../cpp/mixedCluster.js";
-import { encodeSession, encodeWrite, SessionAction } from "../op/entries.js";
+import { decodeWrite, encodeSession, encodeWrite, SessionAction } from "../op/entries.js";
 import { canWrite, hasResults, listOperations } from "../op/operationRules.js";
 import {
   packOutcome,
@@ -457,7 +457,11 @@ export class ReplicatedStore implements Store {
     const command = encodeWrite(txn.encoded, access.getCredential(controller), limits);
     const leaderOnly = options.redirects === true;
     if (hasResults(txn)) return this.#writeWithResults(write, command, leaderOnly);
-    const applied = (packed: PackedOutcome): void => this.#reply(write, packed, null);
+    // Does not retain the decoded request, for the reason given at `Attempt`.
+    const applied = (packed: PackedOutcome): void => {
+      if (unpackOutcome(packed) !== Outcome.denied) request.finish(createReply(packed, none));
+      else request.finish(this.#explainDenial(decodeWrite(command), controller));
+    };
     proposals.propose({ request, command, leaderOnly, output: null, applied });
   }
 
@@ -511,7 +515,8 @@ export class ReplicatedStore implements Store {
   #reply(write: Write, packed: PackedOutcome, output: Output | null): void {
     const { txn, request } = write;
     const outcome = unpackOutcome(packed);
-    if (outcome === Outcome.denied) return request.finish(this.#explainDenial(write));
+    if (outcome === Outcome.denied)
+      return request.finish(this.#explainDenial(txn, request.controller));
     if (outcome > Outcome.comparedFalse || !hasResults(txn))
       return request.finish(createReply(packed, none));
     if (output === null || output.results === null) return this.#recomputeResults(write, packed);
@@ -541,14 +546,14 @@ export class ReplicatedStore implements Store {
     this.#localReads.run({ txn, revision, succeeded, options, request: read, done });
   }
 
-  #explainDenial({ txn, request }: Write): StoreError {
+  #explainDenial(txn: ReceivedWrite, controller: MprpcController): StoreError {
     const { access, state } = this.#config;
     const check: AccessCheck = (user) =>
       checkTxn(txn, user, state.machine.leases) ?? {
         permission: "write",
         target: "a key that the request affects",
       };
-    const rejection = access.check("Write", check, request.controller, 0);
+    const rejection = access.check("Write", check, controller, 0);
     return rejection === null || rejection.reason === "overloaded" ? deniedAtApply : rejection;
   }
 
