@@ -1,27 +1,26 @@
 import { defineConfig } from "vitest/config";
 
-const all = "test/**/*.test.ts";
-const files: Readonly<Record<string, string>> = {
+const all = ["test/**/*.test.ts"];
+/** The server simulation replaces its process's global timers. */
+const withoutTimers = ["test/sim/{servers,labs/kv}/*.test.ts"];
+/** The slow tests: they inject faults into whole clusters, attack them, or drive a browser or etcd's programs. */
+const clusters = [
+  "test/{process,security,ui}/**/*.test.ts",
+  "test/cli/{doctor,kvCluster,member}.test.ts",
+  "test/clerk/identity.test.ts",
+  "test/kvserver/service/survival.test.ts",
+  "test/kvserver/etcd/{etcdctl,likeEtcd,limits,watches}.test.ts",
+];
+const files: Readonly<Record<string, string[]>> = {
   test: all,
   /** `npm test`: excludes the files of `npm run test:clusters`. */
   quick: all,
+  clusters,
   /** Interop with C++ nodes. Requires a C++ compiler; see `npm run test:interop`. */
-  interop: "test/interop/**/*.interop.ts",
+  interop: ["test/interop/**/*.interop.ts"],
   /** Nodes in network namespaces. Requires `unshare --net`; see `npm run soak -- network`. */
-  netns: "test/process/network/*.netns.ts",
+  netns: ["test/process/network/*.netns.ts"],
 };
-
-/** The server simulation replaces its process's global timers. */
-const withoutTimers = ["test/sim/{servers,labs/kv}/*.test.ts"];
-/** In-process tests that inject faults into whole clusters, or drive a browser. */
-const slow = [
-  "test/cli/doctor.test.ts",
-  "test/kvserver/service/survival.test.ts",
-  "test/ui/ui.test.ts",
-];
-/** Quick mode excludes the full-cluster fault and security tests. */
-const getExcludes = (mode: string): string[] =>
-  mode === "quick" ? ["test/{process,security}/**", ...withoutTimers, ...slow] : [];
 
 export default defineConfig(({ mode }) => ({
   test: {
@@ -38,8 +37,8 @@ export default defineConfig(({ mode }) => ({
         // Starting a process for each file would take longer than most tests.
         test: {
           name: "shared",
-          include: [files[mode]!],
-          exclude: [...withoutTimers, ...getExcludes(mode)],
+          include: files[mode]!,
+          exclude: [...withoutTimers, ...(mode === "quick" ? clusters : [])],
           isolate: false,
         },
       },
@@ -47,8 +46,7 @@ export default defineConfig(({ mode }) => ({
         extends: true,
         test: {
           name: "simulated",
-          include: files[mode] === all ? withoutTimers : [],
-          exclude: getExcludes(mode),
+          include: mode === "test" || mode === "clusters" ? withoutTimers : [],
           isolate: false,
         },
       },
