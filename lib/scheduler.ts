@@ -39,7 +39,7 @@ type Step = () => boolean;
  *
  *     tick: ─► a slice of queued jobs ─► connections that waited ─► new requests ─► budget is spent: wait
  *
- * The owners of jobs take turns. Each owner's queued jobs run one after the other, so that only one of them holds more
+ * Owners are served round-robin. Each owner's queued jobs run one after the other, so that only one of them holds more
  * than the results of its first step.
  */
 export class Scheduler {

@@ -50,13 +50,16 @@ export function isBoostOp(command: Uint8Array): boolean {
  * @throws OpCodecError if RequestId is not an int32, another numeric field is not a safe integer, or the command is too
  *   large for C++ nodes.
  */
-export function encodeBoostOp(op: Op, maxBytes = maxCommandBytes): Uint8Array {
+export function encodeBoostOp(
+  op: Op,
+  { maxBytes = maxCommandBytes, version = opArchiveVersion } = {},
+): Uint8Array {
   const name = operations.find(([operation]) => operation === op.operation)?.[1];
   if (name === undefined) throw new OpCodecError(`cannot encode operation ${op.operation}`);
   if (!Number.isInteger(op.requestId) || op.requestId > maxInt32 || op.requestId < -maxInt32 - 1) {
     throw new OpCodecError(`RequestId ${op.requestId} is not an int32, which C++ nodes require`);
   }
-  const archive = startOpArchive(name, op, opArchiveVersion);
+  const archive = startOpArchive(name, op, version);
   if (op.firstUnfinished !== 0 || op.logTimeMs !== 0) archive.trailer(sessionPart(op));
   const command = archive.finish();
   if (command.length <= maxBytes) return command;

@@ -71,7 +71,7 @@ export function encodeWriteOp(
     return StoreError.of("invalid", text);
   }
   try {
-    return encodeBoostOp(op, codec === "boost" ? maxCommandBytes : Infinity);
+    return encodeBoostOp(op, { maxBytes: codec === "boost" ? maxCommandBytes : Infinity });
   } catch (error) {
     if (!(error instanceof OpCodecError)) throw error;
     return StoreError.of("invalid", error.message);

@@ -156,7 +156,7 @@ export class KvServerRpcService implements RpcService {
 
   /**
    * Adds a deadline, because a protocol v1 client blocks until it gets a reply. The deadline doubles after a timeout, so
-   * that a slow cluster makes progress. `serve` gets a controller that is canceled before the client is answered.
+   * that a slow cluster makes progress. `serve` gets a controller that is canceled before the reply is sent.
    */
   #serveV1(
     client: MprpcController,

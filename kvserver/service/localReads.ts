@@ -168,7 +168,7 @@ export class LocalReads {
     const job = evaluation.run(txn, read.succeeded);
     let step = job.next();
     if (step.done !== true) {
-      // Pin only when it is this job's turn, so that queued jobs cannot retain history.
+      // Pin only when this job reaches the head of its queue, so that queued jobs cannot retain history.
       yield;
       const oldest = Math.max(floor, findOldestRevision(txn, revision));
       if (oldest < data.pinnedFloor) return this.#runLater(read, reservation);

@@ -14,7 +14,7 @@ class Link {
   next: Link = this;
 }
 
-/** A request that has not been answered yet. Whatever it waits for, it finishes once, and by its deadline. */
+/** A request that has no reply yet. Whatever it waits for, it finishes once, and by its deadline. */
 export class PendingRequest<Reply = never> extends Link {
   readonly controller: MprpcController;
   /** Remaining waiting time. Set it to Infinity once the request is executing, which always completes. */

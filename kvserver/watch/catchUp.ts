@@ -20,7 +20,7 @@ export interface CatchUpOwner {
 export function* catchUp(watchers: Watcher[], owner: CatchUpOwner): Job {
   watchers.sort((a, b) => comparePositions(a.position, b.position));
   const scan = new Scan(watchers[0]!.position);
-  // A fixed goal ends the scan even under constant writes, so that other watchers get their turn.
+  // A fixed goal ends the scan even under constant writes, so that other watchers are not starved.
   const goal = owner.getTarget();
   const isAttached = (watcher: Watcher): boolean => watcher.scan === scan;
   const offered = (watcher: Watcher, isTaken: boolean): void => {

@@ -48,7 +48,7 @@ test(`Boost and the codec interoperate and write identical bytes: ${runs} random
   for (const [i, op] of ops.entries()) {
     const written = lines[i]!.slice(lines[i]!.lastIndexOf(",") + 1);
     expect(lines[i]).toBe(`${fieldsOf(op)},${written}`);
-    expect(toHex(encodeBoostOp(op, libraryVersion))).toBe(written);
+    expect(toHex(encodeBoostOp(op, { version: libraryVersion }))).toBe(written);
     expect(fieldsOf(decodeBoostOp(fromHex(written)))).toBe(fieldsOf(op));
   }
 });

@@ -54,7 +54,7 @@ test("a job's first step runs synchronously, and the scheduler becomes idle afte
   expect(isIdle()).toBe(true);
 });
 
-test("owners take turns, and each owner's jobs run in order", () => {
+test("owners are served round-robin, and each owner's jobs run in order", () => {
   const { start, tick } = setUp();
   start("a", 1, 3);
   start("b", 1, 3);

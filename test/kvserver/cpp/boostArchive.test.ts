@@ -145,7 +145,7 @@ test("a command that is too long for C++ nodes is rejected, unless the limit is 
   expect(() => encodeBoostOp(createPut(largest + 1))).toThrow(
     /59501 bytes, but C\+\+ nodes accept/,
   );
-  expect(encodeBoostOp(createPut(largest + 1), Infinity)).toHaveLength(59_501);
+  expect(encodeBoostOp(createPut(largest + 1), { maxBytes: Infinity })).toHaveLength(59_501);
 });
 
 test("arbitrary bytes decode to an op or throw the typed error", () => {

@@ -240,7 +240,7 @@ describe("maxTotalRequestBytes", () => {
   const options = { maxTotalRequestBytes: MiB };
   const large = sized(400 * KiB);
 
-  test("covers all connections and ports, and leaves room for small requests", async () => {
+  test("covers all connections and ports, and still admits small requests", async () => {
     const first = await start(options);
     const second = await start({ sharesLimitsWith: first.provider });
     const holder = await rawClient(first.port);
