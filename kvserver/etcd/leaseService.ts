@@ -57,8 +57,14 @@ export class LeaseService extends Lease {
     for await (const batch of readBatches(requests, replicated.maxRequestItems)) {
       const ids = batch.map(({ ID }) => ID);
       const lifetimes = await this.#keepAlive(ids, false, controller);
-      for (const ID of ids)
-        yield { header: this.#backend.header(), ID, TTL: toSeconds(lifetimes.get(ID) ?? 0) };
+      let mustRetry = false;
+      for (const ID of ids) {
+        const ttlMs = lifetimes.get(ID) ?? 0;
+        // On a nearly full disk, a lease keeps only its remaining time. A TTL of 0 would mean that it has expired.
+        if (ttlMs > 0 && ttlMs < 1000) mustRetry = true;
+        else yield { header: this.#backend.header(), ID, TTL: toSeconds(ttlMs) };
+      }
+      if (mustRetry) throw etcdError("timeout");
     }
   }
 

@@ -106,6 +106,17 @@ describe("at a follower", () => {
     expect(getLastIndex() - before).toBeLessThan(ids.length);
   });
 
+  test("a lease that cannot be renewed for a whole second is not reported as expired", async () => {
+    // The reply of a leader whose disk is nearly full.
+    const keepAlive = vi
+      .spyOn(ports.cluster.node(1).kvServer.store, "keepAlive")
+      .mockImplementation((_request, _controller, _options, done) => done([400]));
+    onTestFinished(() => keepAlive.mockRestore());
+    const renewals = ports.callers[1]!.stream(LeaseDescriptor, "LeaseKeepAlive");
+    renewals.send({ ID: 3n });
+    await expect(renewals.next()).rejects.toThrow("request timed out");
+  });
+
   test("a serializable range or transaction is answered after a restart without a quorum", async () => {
     const key = bytes("kept");
     await call(KVDescriptor, "Put", { key, value: key });
