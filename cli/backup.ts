@@ -1,12 +1,12 @@
 /** `mprpc backup`: online backup of a running cluster. */
 import type { ClusterMember, MemberList } from "../clerk/calls/members.js";
-import { Interrupted, type DataContext } from "../kvserver/data/context.js";
+import { Interrupted, type DataContext } from "../cluster/backup/context.js";
 import {
   describeBackup,
   checkOutputFile,
   writeBackup,
   type BackupSource,
-} from "../kvserver/data/writeBackup.js";
+} from "../cluster/backup/writeBackup.js";
 import {
   checkOperands,
   exitCodes,

@@ -1,13 +1,13 @@
 /** `mprpc data`: inspects and exports the data directory of a stopped node. */
 import { performance } from "node:perf_hooks";
-import { BackupError } from "../kvserver/data/backupFormat.js";
-import { dump } from "../kvserver/data/dump.js";
-import { exportState } from "../kvserver/data/exportState.js";
-import { list } from "../kvserver/data/list.js";
-import { recover } from "../kvserver/data/recover.js";
-import { verify } from "../kvserver/data/verify.js";
-import { Interrupted, type DataContext } from "../kvserver/data/context.js";
-import { storageExitCode } from "../kvserver/process/storageExitCode.js";
+import { BackupError } from "../cluster/backup/backupFormat.js";
+import { dump } from "../kvserver/offline/dump.js";
+import { exportState } from "../kvserver/offline/exportState.js";
+import { list } from "../cluster/backup/list.js";
+import { recover } from "../cluster/backup/recover.js";
+import { verify } from "../kvserver/offline/verify.js";
+import { Interrupted, type DataContext } from "../cluster/backup/context.js";
+import { storageExitCode } from "../cluster/process/storageExitCode.js";
 import {
   confirm,
   exitCodes,

@@ -1,7 +1,7 @@
 /** `mprpc doctor`: diagnoses cluster problems and suggests fixes. */
 import type { ClerkSettings } from "../clerk/clerk.js";
-import type { Finding } from "../kvserver/admin/api/types.js";
-import { diagnose, type Verdict } from "../kvserver/admin/diagnosis.js";
+import type { Finding } from "../cluster/admin/types.js";
+import { diagnose, type Verdict } from "../cluster/admin/diagnosis/diagnosis.js";
 import { checkOperands, exitCodes, type Command } from "../lib/commandLine.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
 import { clusterFlags, clusterHelp, parseTimeout, withClerk } from "./openClerk.js";

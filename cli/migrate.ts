@@ -1,9 +1,9 @@
 /** `mprpc migrate`: migrates and verifies the data of a C++ cluster. */
 import { readFile } from "node:fs/promises";
 import { Clerk } from "../clerk/index.js";
-import { inspect } from "../kvserver/data/directory.js";
-import { readEntry } from "../kvserver/data/formatEntry.js";
-import { machineAfter } from "../kvserver/data/exportState.js";
+import { inspect } from "../cluster/backup/directory.js";
+import { readEntry } from "../kvserver/offline/formatEntry.js";
+import { machineAfter } from "../kvserver/offline/exportState.js";
 import type { KvStateMachine } from "../kvserver/state/stateMachine.js";
 import { equalBytes, toLatin1 } from "../lib/bytes.js";
 import {

@@ -1,5 +1,5 @@
 /** `mprpc restore`: creates a new cluster from a backup. */
-import { restore } from "../kvserver/data/restore.js";
+import { restore } from "../cluster/backup/restore.js";
 import { resolveDataDir } from "../kvserver/process/serverCommand.js";
 import { checkOperands, exitCodes, UsageError, type Command } from "../lib/commandLine.js";
 import { createDataContext, getExitCode } from "./data.js";

@@ -1,7 +1,7 @@
 /** `mprpc status`: prints one line per node and a summary of the cluster's health. */
 import type { ServerStatus } from "../clerk/calls/serverNode.js";
 import type { ClerkSettings, NodeStatus } from "../clerk/clerk.js";
-import { diagnose } from "../kvserver/admin/diagnosis.js";
+import { diagnose } from "../cluster/admin/diagnosis/diagnosis.js";
 import { checkOperands, exitCodes, type Command } from "../lib/commandLine.js";
 import { formatBytes } from "../lib/bytes.js";
 import { escapeControls, printableJson } from "../lib/escape.js";

@@ -1,14 +1,14 @@
 import { noBytes } from "../lib/bytes.js";
 import { endOfKeys, type Range } from "../proto/keyValue.js";
 import { replicated } from "../proto/limits.js";
-import { maxSlabContentBytes } from "./store/byteArena.js";
-import { ByteHash } from "./store/byteHash.js";
-import { copyBytes } from "./store/freshBytes.js";
-import { firstEventOwner, History } from "./store/history.js";
-import { RangeCursor } from "./store/rangeCursor.js";
-import { SkipListKeys } from "./store/skipListKeys.js";
-import type { SkipListNodes } from "./store/skipListNodes.js";
-import { SkipListSnapshot, type SnapshotSource } from "./store/skipListSnapshot.js";
+import { maxSlabContentBytes } from "./mvcc/byteArena.js";
+import { ByteHash } from "./mvcc/byteHash.js";
+import { copyBytes } from "../lib/freshBytes.js";
+import { firstEventOwner, History } from "./mvcc/history.js";
+import { RangeCursor } from "./mvcc/rangeCursor.js";
+import { SkipListKeys } from "./mvcc/skipListKeys.js";
+import type { SkipListNodes } from "./mvcc/skipListNodes.js";
+import { SkipListSnapshot, type SnapshotSource } from "./mvcc/skipListSnapshot.js";
 import type {
   Change,
   Cursor,
@@ -16,8 +16,8 @@ import type {
   StoreSnapshot,
   Version,
   VersionedStore,
-} from "./store/versionedStore.js";
-import { noBlock, Versions } from "./store/versions.js";
+} from "./mvcc/versionedStore.js";
+import { noBlock, Versions } from "./mvcc/versions.js";
 
 /** A key and its latest value, as borrowed views of the list's memory. */
 export type KeyValuePair = Pick<Version, "key" | "value">;

@@ -12,15 +12,15 @@ import type {
 import type { Init } from "../proto/keyValueCodecs.js";
 import type { MethodDescriptor, StreamSource } from "../rpc/api/service.js";
 import type { MprpcController } from "../rpc/mprpcController.js";
-import { StoreError } from "./service/storeError.js";
+import { RequestError } from "../cluster/replica/requestError.js";
 import type { EncodedResult, EntryFormat } from "./state/results.js";
 import type { WatchOptions } from "./watch/events.js";
 
-export type { StoreErrorReason } from "./service/storeError.js";
-export { StoreError, type EncodedResult, type EntryFormat };
+export type { RequestErrorReason } from "../cluster/replica/requestError.js";
+export { RequestError, type EncodedResult, type EntryFormat };
 
 /** Called exactly once, possibly synchronously. Send large results before returning: their memory is accounted until then. */
-export type StoreCallback<Reply> = (reply: Reply | StoreError) => void;
+export type StoreCallback<Reply> = (reply: Reply | RequestError) => void;
 
 export interface RequestOptions {
   /**
@@ -140,7 +140,7 @@ export interface Store {
 
   /**
    * Opens a watch on this node. It sends `EncodedReply` messages; `readEvents` decodes those of a native watch.
-   * @throws StoreError if the request is invalid or denied.
+   * @throws RequestError if the request is invalid or denied.
    */
   watch(request: WatchRequest, controller: MprpcController, options?: WatchOptions): StreamSource;
 
@@ -189,9 +189,9 @@ export interface Store {
   ): void;
 }
 
-/** Adapts a call to a promise: `await toPromise((done) => store.txn(..., done))`. Rejects with a `StoreError`. */
+/** Adapts a call to a promise: `await toPromise((done) => store.txn(..., done))`. Rejects with a `RequestError`. */
 export function toPromise<Reply>(call: (done: StoreCallback<Reply>) => void): Promise<Reply> {
   return new Promise((resolve, reject) =>
-    call((reply) => (reply instanceof StoreError ? reject(reply) : resolve(reply))),
+    call((reply) => (reply instanceof RequestError ? reject(reply) : resolve(reply))),
   );
 }

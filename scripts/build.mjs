@@ -7,7 +7,7 @@ import { createRequire } from "node:module";
 import path from "node:path";
 import { build } from "esbuild";
 
-const libraries = "adapters clerk config kvserver lib proto raft rpc testing".split(" ");
+const libraries = "adapters clerk cluster config kvserver lib proto raft rpc testing".split(" ");
 /** Invocations of `mprpc gen`. `protos` names files in the proto/ directory of `cwd`. */
 const schemas = [
   {
@@ -22,9 +22,9 @@ const schemas = [
     protos: "health reflection grpcReflection",
   },
   {
-    cwd: "kvserver/etcd",
-    out: "kvserver/etcd/gen",
-    args: "--runtime ../../../rpc/runtime.js --int64 bigint --proto-path proto",
+    cwd: "kvserver/api/etcd",
+    out: "kvserver/api/etcd/gen",
+    args: "--runtime ../../../../rpc/runtime.js --int64 bigint --proto-path proto",
     protos: "rpc lock election",
   },
   { out: "examples/friend/gen", args: "examples/friend/friend.proto" },

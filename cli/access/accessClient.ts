@@ -10,7 +10,7 @@ import {
 } from "../../clerk/login.js";
 import { clerkDefaults } from "../../clerk/options.js";
 import { backoffMs } from "../../lib/backoff.js";
-import type { AccessDocument } from "../../kvserver/access/accessDocument.js";
+import type { AccessDocument } from "../../kvserver/state/users/accessDocument.js";
 import type { Terminal } from "../../lib/commandLine.js";
 import { Access_Stub, type mprpc } from "../../proto/index.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";

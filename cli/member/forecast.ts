@@ -1,7 +1,11 @@
 /** Computes a cluster's fault tolerance before and after a membership change. */
 import type { MemberList } from "../../clerk/calls/members.js";
 import type { Clerk } from "../../clerk/clerk.js";
-import { getQuorum, Reachability, type FaultTolerance } from "../../kvserver/admin/reachability.js";
+import {
+  getQuorum,
+  Reachability,
+  type FaultTolerance,
+} from "../../cluster/admin/diagnosis/reachability.js";
 
 export interface ClusterState {
   readonly list: MemberList;

@@ -2,7 +2,7 @@
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { ClusterMember, MemberList } from "../../clerk/calls/members.js";
-import { formatNodes } from "../../kvserver/admin/availability.js";
+import { formatNodes } from "../../cluster/admin/diagnosis/availability.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import { revocationListFile } from "../../rpc/tls/revocationList.js";
 import { addToRevocationList } from "../cert/identityDirectory.js";

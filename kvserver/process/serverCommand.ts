@@ -21,11 +21,11 @@ import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
 import { defaultNodePort } from "../options.js";
 import { describeSettings, readSettings } from "../settings.js";
-import { writeConfigWithFreePorts } from "./localConfig.js";
-import { launch, type LaunchedStatus, type SignalSource } from "./launcher.js";
-import type { StartMode } from "./nodeStorage.js";
-import { ScriptSignals, stopWhenParentDies } from "./parentWatch.js";
-import { parseAddressList, joinFlags, parseJoinOptions } from "./joinFlags.js";
+import { writeConfigWithFreePorts } from "../../cluster/process/localConfig.js";
+import { launch, type LaunchedStatus, type SignalSource } from "../../cluster/process/launcher.js";
+import type { StartMode } from "../../cluster/node/nodeStorage.js";
+import { ScriptSignals, stopWhenParentDies } from "../../cluster/process/parentWatch.js";
+import { parseAddressList, joinFlags, parseJoinOptions } from "../../cluster/process/joinFlags.js";
 import {
   logLevels,
   needsClusterKey,
@@ -36,7 +36,7 @@ import {
   type RunArguments,
   type RunningNode,
 } from "./runNode.js";
-import { storageExitCode } from "./storageExitCode.js";
+import { storageExitCode } from "../../cluster/process/storageExitCode.js";
 
 const help = `Usage: mprpc server -f FILE [-i N | -n N] [options]
        mprpc server --join HOST:PORT [options]

@@ -1,6 +1,6 @@
 import { bytesPerKey, keysPerStep } from "../../lib/scheduler.js";
 import { Outcome } from "../../proto/keyValue.js";
-import type { CostLimits } from "../op/entries.js";
+import type { CostLimits } from "./log/entries.js";
 
 /** Ends an evaluation with an outcome other than `ok` or `comparedFalse`. */
 export class TxnFailure extends Error {

@@ -18,8 +18,8 @@ import {
 } from "../../proto/keyValue.js";
 import { createRead, none } from "../../proto/keyValueParts.js";
 import { replicated } from "../../proto/limits.js";
-import type { User } from "../access/users.js";
-import type { CostLimits } from "../op/entries.js";
+import type { User } from "./users/users.js";
+import type { CostLimits } from "./log/entries.js";
 import { addInteger } from "./applyWrites.js";
 import { Cost, TxnFailure } from "./cost.js";
 import { RangeReader, type RangeReaderConfig } from "./rangeReader.js";

@@ -1,6 +1,6 @@
 import { noBytes } from "../../lib/bytes.js";
 import { crc32c } from "../../lib/crc32c.js";
-import { copyBytes } from "../store/freshBytes.js";
+import { copyBytes } from "../../lib/freshBytes.js";
 import { isSharedLease } from "./leases.js";
 import type { KvStateMachine } from "./stateMachine.js";
 

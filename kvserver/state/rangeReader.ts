@@ -7,7 +7,7 @@ import {
   type Range,
   type RangeRead,
 } from "../../proto/keyValue.js";
-import type { Cursor } from "../store/versionedStore.js";
+import type { Cursor } from "../mvcc/versionedStore.js";
 import type { Cost } from "./cost.js";
 import { retainEntry, toEntry, type KeyValueState, type Output } from "./results.js";
 import type { StagedWrites } from "./stagedWrites.js";

@@ -3,9 +3,9 @@ import { KiB, noBytes } from "../../lib/bytes.js";
 import type { KvEntry, OperationKind } from "../../proto/keyValue.js";
 import { none } from "../../proto/keyValueParts.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
-import { maxSlabContentBytes } from "../store/byteArena.js";
-import { copyBytes } from "../store/freshBytes.js";
-import type { Version, VersionedStore } from "../store/versionedStore.js";
+import { maxSlabContentBytes } from "../mvcc/byteArena.js";
+import { copyBytes } from "../../lib/freshBytes.js";
+import type { Version, VersionedStore } from "../mvcc/versionedStore.js";
 import { isSharedLease, type LeaseTable } from "./leases.js";
 
 /**

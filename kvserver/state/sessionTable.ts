@@ -1,5 +1,5 @@
 import { copyIntoLarger, noBytes, toLatin1 } from "../../lib/bytes.js";
-import { copyBytes } from "../store/freshBytes.js";
+import { copyBytes } from "../../lib/freshBytes.js";
 import type { OutcomeWindow } from "./outcomeWindow.js";
 import type { PackedOutcome } from "./packedOutcome.js";
 

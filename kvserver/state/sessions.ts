@@ -1,9 +1,9 @@
 import { replicated } from "../../proto/limits.js";
-import { ByteHash } from "../store/byteHash.js";
+import { ByteHash } from "../mvcc/byteHash.js";
 import { compareBytes, equalBytes, noBytes } from "../../lib/bytes.js";
 import { Outcome } from "../../proto/keyValue.js";
-import { copyBytes } from "../store/freshBytes.js";
-import { HashIndex } from "../store/hashIndex.js";
+import { copyBytes } from "../../lib/freshBytes.js";
+import { HashIndex } from "../mvcc/hashIndex.js";
 import { OutcomeWindow } from "./outcomeWindow.js";
 import { packOutcome, type PackedOutcome } from "./packedOutcome.js";
 import { SessionTable, type SessionOwner, type SessionRecord } from "./sessionTable.js";

@@ -1,6 +1,6 @@
 import { copyIntoLarger } from "../../lib/bytes.js";
-import { ByteHash } from "../store/byteHash.js";
-import { HashIndex } from "../store/hashIndex.js";
+import { ByteHash } from "../mvcc/byteHash.js";
+import { HashIndex } from "../mvcc/hashIndex.js";
 
 /** Maximum length of a client-chosen lease ID. */
 export const maxLeaseIdBytes = 16;

@@ -1,7 +1,7 @@
 import { compareBytes, equalBytes, toLatin1 } from "../../lib/bytes.js";
 import { areOverlapping, isBeforeEnd, type KvEntry, type Range } from "../../proto/keyValue.js";
 import { noEntry } from "../../proto/keyValueParts.js";
-import type { Cursor } from "../store/versionedStore.js";
+import type { Cursor } from "../mvcc/versionedStore.js";
 import { retainEntry } from "./results.js";
 
 /** The effects of a transaction's earlier operations, which its later ones see although the store is still unchanged. */

@@ -5,13 +5,13 @@ import { replicated } from "../../proto/limits.js";
 import type { Write } from "../../proto/operations.js";
 import { firstVersion, nativeVersion } from "../../raft/core/clusterVersions.js";
 import type { ClusterVersion } from "../../raft/core/index.js";
-import { decodeDocument } from "../access/accessDocument.js";
-import { decodeCredential, resolveCredential } from "../access/clients.js";
-import { checkTxn, checkWriter } from "../access/permissions.js";
-import { Users, type User } from "../access/users.js";
-import { decodeBoostOp, isBoostOp, OpCodecError, type Op } from "../cpp/boostOp.js";
-import { CppLeaderOps, isFromCppLeader } from "../cpp/cppLeaderOps.js";
-import { toSessionRequestId } from "../cpp/incarnations.js";
+import { decodeDocument } from "./users/accessDocument.js";
+import { decodeCredential, resolveCredential } from "./users/clients.js";
+import { checkTxn, checkWriter } from "./users/permissions.js";
+import { Users, type User } from "./users/users.js";
+import { decodeBoostOp, isBoostOp, OpCodecError, type Op } from "./cpp/boostOp.js";
+import { CppLeaderOps, isFromCppLeader } from "./cpp/cppLeaderOps.js";
+import { toSessionRequestId } from "./cpp/incarnations.js";
 import {
   accessKind,
   decodeAccess,
@@ -26,12 +26,12 @@ import {
   sessionKind,
   UnknownCommandError,
   writeKind,
-} from "../op/entries.js";
-import { getRenewedLeases } from "../op/leaseEntry.js";
-import { decodePlainPut, type PlainPut } from "../op/plainPut.js";
+} from "./log/entries.js";
+import { getRenewedLeases } from "./log/leaseEntry.js";
+import { decodePlainPut, type PlainPut } from "./log/plainPut.js";
 import { SkipList } from "../skipList.js";
-import { copyBytes } from "../store/freshBytes.js";
-import { noAccessRecord, type AccessRecord } from "./accessRecord.js";
+import { copyBytes } from "../../lib/freshBytes.js";
+import { noAccessRecord, type AccessRecord } from "./users/accessRecord.js";
 import { applyWrites } from "./applyWrites.js";
 import { Evaluation } from "./evaluation.js";
 import { LeaseTable } from "./leases.js";

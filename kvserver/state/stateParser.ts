@@ -1,6 +1,6 @@
 /** Streaming parser for snapshot records (see `stateSnapshot.ts`). */
-import { allocateBytes } from "../store/freshBytes.js";
-import type { AccessRecord } from "./accessRecord.js";
+import { allocateBytes } from "../../lib/freshBytes.js";
+import type { AccessRecord } from "./users/accessRecord.js";
 import type { LeaseRecord } from "./leases.js";
 import type { SessionRecord } from "./sessionTable.js";
 import {

@@ -1,6 +1,6 @@
 import { setImmediate } from "node:timers/promises";
 import { noBytes } from "../../lib/bytes.js";
-import type { Change } from "../store/versionedStore.js";
+import type { Change } from "../mvcc/versionedStore.js";
 import {
   check,
   SnapshotFormatError,

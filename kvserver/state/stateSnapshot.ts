@@ -24,10 +24,10 @@
  * the encoding is deterministic.
  */
 import { noBytes } from "../../lib/bytes.js";
-import { maxSlabContentBytes } from "../store/byteArena.js";
-import { allocateBytes } from "../store/freshBytes.js";
-import type { Change, Cursor, StoreSnapshot, Version } from "../store/versionedStore.js";
-import type { AccessRecord } from "./accessRecord.js";
+import { maxSlabContentBytes } from "../mvcc/byteArena.js";
+import { allocateBytes } from "../../lib/freshBytes.js";
+import type { Change, Cursor, StoreSnapshot, Version } from "../mvcc/versionedStore.js";
+import type { AccessRecord } from "./users/accessRecord.js";
 import type { LeaseSnapshot } from "./leases.js";
 import type { SessionRecord } from "./sessionTable.js";
 import {

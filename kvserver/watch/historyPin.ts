@@ -1,5 +1,5 @@
 import { MiB } from "../../lib/bytes.js";
-import type { VersionedStore } from "../store/versionedStore.js";
+import type { VersionedStore } from "../mvcc/versionedStore.js";
 
 /**
  * How much the pinned history may grow after its first eviction. What that eviction pinned does not count, so that a

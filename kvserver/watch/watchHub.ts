@@ -7,12 +7,12 @@ import type { Raft } from "../../raft/raft.js";
 import type { StreamSource } from "../../rpc/api/service.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { unrestrictedUser } from "../access/users.js";
-import type { StoreError } from "../service/storeError.js";
+import { unrestrictedUser } from "../state/users/users.js";
+import type { RequestError } from "../../cluster/replica/requestError.js";
 import type { KvOptions } from "../options.js";
-import { hasLeader, type LinearizableReads } from "../service/linearizableReads.js";
-import { noAccessRecord, type AccessRecord } from "../state/accessRecord.js";
-import { oldestChange, type VersionedStore } from "../store/versionedStore.js";
+import { hasLeader, type LinearizableReads } from "../../cluster/replica/linearizableReads.js";
+import { noAccessRecord, type AccessRecord } from "../state/users/accessRecord.js";
+import { oldestChange, type VersionedStore } from "../mvcc/versionedStore.js";
 import { catchUp } from "./catchUp.js";
 import { nativeWatchOptions } from "./events.js";
 import { HistoryPin, type PinnedStore } from "./historyPin.js";
@@ -62,7 +62,7 @@ export interface WatchHubConfig {
   };
 }
 
-type Authorize = (request: WatchRequest, controller: MprpcController) => StoreError | null;
+type Authorize = (request: WatchRequest, controller: MprpcController) => RequestError | null;
 
 /** One user's watches. Also the owner of the job that catches them up. */
 interface Account {

@@ -6,8 +6,8 @@ import type { StreamOutput, StreamSource } from "../../rpc/api/service.js";
 import type { RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { encodeMessage } from "../../rpc/protobuf/byteWriter.js";
-import type { User } from "../access/users.js";
-import type { ResultMemory } from "../service/resultMemory.js";
+import type { User } from "../state/users/users.js";
+import type { ResultMemory } from "../requests/resultMemory.js";
 import type { EncodedReply, WatchOptions } from "./events.js";
 
 /** Events buffered per watcher under backpressure, so that a short delay does not require reading them again. */

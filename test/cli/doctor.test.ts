@@ -7,10 +7,10 @@ import { addToRevocationList, writeIdentity } from "../../cli/cert/identityDirec
 import { command as doctor } from "../../cli/doctor.js";
 import { command as status } from "../../cli/status.js";
 import { MprpcConfig, formatConfigFile } from "../../config/index.js";
-import { createBootstrap } from "../../kvserver/process/nodeBootstrap.js";
-import { KvNode } from "../../kvserver/process/node.js";
-import { diagnose, type Verdict } from "../../kvserver/admin/diagnosis.js";
-import { observe } from "../../kvserver/admin/observer.js";
+import { createBootstrap } from "../../cluster/node/nodeBootstrap.js";
+import { KvNode } from "../../cluster/node/clusterNode.js";
+import { diagnose, type Verdict } from "../../cluster/admin/diagnosis/diagnosis.js";
+import { observe } from "../../cluster/admin/observer.js";
 import { MaintenanceMethods } from "../../proto/index.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { closeLater } from "../support/cleanup.js";

@@ -3,7 +3,7 @@ import { beforeEach, describe, expect, it } from "vitest";
 import { benchCommand } from "../../cli/bench.js";
 import { kvCommand } from "../../cli/kv.js";
 import { doctorCommand } from "../../cli/doctor.js";
-import type { Verdict } from "../../kvserver/admin/diagnosis.js";
+import type { Verdict } from "../../cluster/admin/diagnosis/diagnosis.js";
 import { statusCommand } from "../../cli/status.js";
 import type { ClerkSettings } from "../../clerk/clerk.js";
 import type { Command } from "../../lib/commandLine.js";

@@ -1,15 +1,15 @@
 import { createHash } from "node:crypto";
 import { noBytes } from "../../lib/bytes.js";
-import { encodeBoostOp, type Op } from "../../kvserver/cpp/boostOp.js";
-import { toSessionRequestId } from "../../kvserver/cpp/incarnations.js";
-import { toTxn } from "../../kvserver/cpp/mixedCluster.js";
+import { encodeBoostOp, type Op } from "../../kvserver/state/cpp/boostOp.js";
+import { toSessionRequestId } from "../../kvserver/state/cpp/incarnations.js";
+import { toTxn } from "../../kvserver/requests/mixedCluster.js";
 import {
   encodeSession,
   encodeWrite,
   SessionAction,
   setLogTime,
   type CostLimits,
-} from "../../kvserver/op/entries.js";
+} from "../../kvserver/state/log/entries.js";
 import { Evaluation } from "../../kvserver/state/evaluation.js";
 import { Output, type EncodedResult, type KeyValueState } from "../../kvserver/state/results.js";
 import { KvStateMachine } from "../../kvserver/state/stateMachine.js";

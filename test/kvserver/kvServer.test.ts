@@ -1,9 +1,9 @@
 import path from "node:path";
 import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
-import { encodeAccess } from "../../kvserver/op/entries.js";
+import { encodeAccess } from "../../kvserver/state/log/entries.js";
 import { kvDefaults, resolveKvOptions, type KvOptions } from "../../kvserver/options.js";
 import { replicated } from "../../proto/limits.js";
-import { ByteArena } from "../../kvserver/store/byteArena.js";
+import { ByteArena } from "../../kvserver/mvcc/byteArena.js";
 import { OperationKind, Outcome as Outcomes } from "../../proto/keyValue.js";
 import { readMethod, readRequestCodec, writeMethod } from "../../proto/keyValueCodecs.js";
 import type { AppendEntries } from "../../raft/core/index.js";

@@ -1,9 +1,9 @@
 import * as fc from "fast-check";
 import { describe, expect, test, vi } from "vitest";
-import { ByteHash } from "../../kvserver/store/byteHash.js";
+import { ByteHash } from "../../kvserver/mvcc/byteHash.js";
 import { SkipList } from "../../kvserver/skipList.js";
-import { SkipListNodes } from "../../kvserver/store/skipListNodes.js";
-import type { SkipListSnapshot } from "../../kvserver/store/skipListSnapshot.js";
+import { SkipListNodes } from "../../kvserver/mvcc/skipListNodes.js";
+import type { SkipListSnapshot } from "../../kvserver/mvcc/skipListSnapshot.js";
 import { getSampleSize } from "../support/thorough.js";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);

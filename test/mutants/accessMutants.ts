@@ -1,8 +1,8 @@
 import type { Mutant } from "./mutant.js";
 
-const permissionsFile = "kvserver/access/permissions.ts";
-const clients = "kvserver/access/clients.ts";
-const passwords = "kvserver/access/passwords.ts";
+const permissionsFile = "kvserver/state/users/permissions.ts";
+const clients = "kvserver/state/users/clients.ts";
+const passwords = "kvserver/requests/passwords.ts";
 const sessions = "kvserver/state/sessions.ts";
 const layer = "access";
 
@@ -44,7 +44,7 @@ export const accessMutants: readonly Mutant[] = [
     name: "delete without read permission",
     breaks: "a write-only client can enumerate keys by deleting them",
     layer,
-    file: "kvserver/op/operationRules.ts",
+    file: "kvserver/state/log/operationRules.ts",
     from: "({ writes: range, reads: range })",
     to: "({ writes: range })",
   },
@@ -60,7 +60,7 @@ export const accessMutants: readonly Mutant[] = [
     name: "range allowed by its first key",
     breaks: "only the start key of a range is checked against the client's permissions",
     layer,
-    file: "kvserver/access/keyRanges.ts",
+    file: "kvserver/state/users/keyRanges.ts",
     from: "return compareEnds(range.end, around.end) <= 0;",
     to: "return isBeforeEnd(range.key, around);",
   },
@@ -117,7 +117,7 @@ export const accessMutants: readonly Mutant[] = [
     name: "login throttled without audit",
     breaks: "guesses that the throttle rejects are missing from the audit log",
     layer,
-    file: "kvserver/access/accessControl.ts",
+    file: "kvserver/requests/accessControl.ts",
     from: 'audit.denied("throttled", event, getErrorMessage(error));',
     to: "",
   },
@@ -125,7 +125,7 @@ export const accessMutants: readonly Mutant[] = [
     name: "login failures never summarized",
     breaks: "the last failed logins of a burst are missing from the audit log",
     layer,
-    file: "kvserver/access/audit.ts",
+    file: "cluster/auth/audit.ts",
     from: "() => this.flush()",
     to: "() => {}",
   },
@@ -189,7 +189,7 @@ export const accessMutants: readonly Mutant[] = [
     name: "catching up: reads served before the users are known",
     breaks: "a node that is being rebuilt serves data to anyone",
     layer,
-    file: "kvserver/access/accessControl.ts",
+    file: "kvserver/requests/accessControl.ts",
     from: "config.isCatchingUp ? null : 0",
     to: "0",
   },

@@ -55,7 +55,7 @@ export const machineMutants: readonly Mutant[] = [
     name: "simulated: wiped majority bootstraps",
     breaks: "empty nodes create a cluster while the node with the data is unreachable",
     layer,
-    file: "kvserver/process/nodeStorage.ts",
+    file: "cluster/node/nodeStorage.ts",
     from: 'return newNode === "newCluster" ? "majority" : "all";',
     to: 'return "majority";',
   },

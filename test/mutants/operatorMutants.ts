@@ -1,9 +1,9 @@
 import type { Mutant } from "./mutant.js";
 
-const plan = "kvserver/members/plan.ts";
-const stateChecks = "kvserver/service/stateChecks.ts";
-const maintenance = "kvserver/service/maintenanceService.ts";
-const writeBackup = "kvserver/data/writeBackup.ts";
+const plan = "cluster/members/plan.ts";
+const stateChecks = "cluster/replica/stateChecks.ts";
+const maintenance = "cluster/admin/maintenanceService.ts";
+const writeBackup = "cluster/backup/writeBackup.ts";
 const layer = "members";
 
 /** Operational features: membership changes, replica consistency checks and backups. */

@@ -1,6 +1,6 @@
 import type { Mutant } from "./mutant.js";
 
-const newCluster = "kvserver/data/newCluster.ts";
+const newCluster = "cluster/backup/newCluster.ts";
 const layer = "backup";
 
 /** Restore and recovery, which start a new cluster from old data. */
@@ -58,7 +58,7 @@ export const restoreMutants: readonly Mutant[] = [
     name: "backup omits revocations",
     breaks: "a removed node's certificate is valid again after a restore",
     layer,
-    file: "kvserver/data/backupWriter.ts",
+    file: "cluster/backup/backupWriter.ts",
     from: "encodeRevokedCertificates(revokedCertificates)",
     to: "encodeRevokedCertificates([])",
   },
@@ -66,7 +66,7 @@ export const restoreMutants: readonly Mutant[] = [
     name: "recovery omits revocations",
     breaks: "a removed node's certificate is valid again after a recovery",
     layer,
-    file: "kvserver/data/recover.ts",
+    file: "cluster/backup/recover.ts",
     from: "[...new Set(revoked)]",
     to: "[]",
   },
@@ -74,7 +74,7 @@ export const restoreMutants: readonly Mutant[] = [
     name: "recovery mixes clusters",
     breaks: "recovery compares the logs of different clusters",
     layer,
-    file: "kvserver/data/recover.ts",
+    file: "cluster/backup/recover.ts",
     from: "checkSameCluster(sources);",
     to: "",
   },
@@ -82,7 +82,7 @@ export const restoreMutants: readonly Mutant[] = [
     name: "secrets in the directory listing",
     breaks: "mprpc data list prints the membership secrets",
     layer,
-    file: "kvserver/data/list.ts",
+    file: "cluster/backup/list.ts",
     from: "members && withoutSecrets(members)",
     to: "members",
   },
@@ -90,7 +90,7 @@ export const restoreMutants: readonly Mutant[] = [
     name: "etcd cluster ID is the lineage",
     breaks: "etcd clients see the same cluster ID after a restore",
     layer,
-    file: "kvserver/etcd/backend.ts",
+    file: "kvserver/api/etcd/backend.ts",
     from: "readBigUInt64BE(8)",
     to: "readBigUInt64BE(0)",
   },

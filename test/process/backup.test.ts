@@ -6,7 +6,7 @@ import { command as backupCommand } from "../../cli/backup.js";
 import { command } from "../../cli/data.js";
 import { command as restore } from "../../cli/restore.js";
 import { command as user } from "../../cli/user.js";
-import { WatchDescriptor } from "../../kvserver/etcd/gen/services.js";
+import { WatchDescriptor } from "../../kvserver/api/etcd/gen/services.js";
 import { mprpc } from "../../proto/index.js";
 import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
 import { Caller } from "../kvserver/etcd/caller.js";

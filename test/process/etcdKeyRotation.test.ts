@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { KVDescriptor } from "../../kvserver/etcd/gen/services.js";
+import { KVDescriptor } from "../../kvserver/api/etcd/gen/services.js";
 import { Caller, type Outcome } from "../kvserver/etcd/caller.js";
 import { eventually } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";

@@ -1,8 +1,8 @@
 import path from "node:path";
 import { beforeEach, expect, onTestFinished, test } from "vitest";
 import { formatConfigFile, MprpcConfig } from "../../config/index.js";
-import { KvNode } from "../../kvserver/process/node.js";
-import { createBootstrap } from "../../kvserver/process/nodeBootstrap.js";
+import { KvNode } from "../../cluster/node/clusterNode.js";
+import { createBootstrap } from "../../cluster/node/nodeBootstrap.js";
 import { readSettings } from "../../kvserver/settings.js";
 import { silentLogger } from "../../lib/logger.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";

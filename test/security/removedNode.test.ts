@@ -1,9 +1,9 @@
 /** Attacks by a removed node that has kept its disk, its certificate and the cluster key. */
 import { describe, expect, test } from "vitest";
-import { UserPrincipal } from "../../kvserver/access/clients.js";
-import { KVDescriptor } from "../../kvserver/etcd/gen/services.js";
-import { Tokens } from "../../kvserver/etcd/tokens.js";
-import { quarantine, readMemberState } from "../../kvserver/process/quarantine.js";
+import { UserPrincipal } from "../../kvserver/state/users/clients.js";
+import { KVDescriptor } from "../../kvserver/api/etcd/gen/services.js";
+import { Tokens } from "../../kvserver/api/etcd/tokens.js";
+import { quarantine, readMemberState } from "../../cluster/node/quarantine.js";
 import { silentLogger } from "../../lib/logger.js";
 import { Access_Stub, Maintenance_Stub, raftRpc_Stub } from "../../proto/index.js";
 import type { Members } from "../../raft/core/members.js";

@@ -11,7 +11,7 @@ import type {
   WatchStream,
   NodeReply,
 } from "../../clerk/calls/serverNode.js";
-import type { StoreError } from "../../kvserver/store.js";
+import type { RequestError } from "../../kvserver/store.js";
 import { noBytes } from "../../lib/bytes.js";
 import {
   OperationKind,
@@ -130,7 +130,7 @@ export class FakeRequest implements Attempt {
   }
 
   /** Fails like the store, with a `Failure` detail. */
-  failWith({ status, message: text, reason, mayHaveHappened }: StoreError): void {
+  failWith({ status, message: text, reason, mayHaveHappened }: RequestError): void {
     this.#end(null, {
       status,
       text,

@@ -6,7 +6,7 @@ import { CertificateAuthority } from "../../cli/cert/certificateAuthority.js";
 import { writeIdentity } from "../../cli/cert/identityDirectory.js";
 import type { Clerk, ClerkSettings } from "../../clerk/index.js";
 import { formatConfigFile, MprpcConfig } from "../../config/index.js";
-import type { KvNode, NodeConfig } from "../../kvserver/process/node.js";
+import type { KvNode, NodeConfig } from "../../cluster/node/clusterNode.js";
 import { readSettings } from "../../kvserver/settings.js";
 import { freePorts as unreservedPorts } from "../../lib/freePorts.js";
 import { silentLogger, type Logger } from "../../lib/logger.js";

@@ -5,7 +5,7 @@ import {
   type LeaseListener,
   type Version,
   type VersionedStore,
-} from "../../kvserver/store/versionedStore.js";
+} from "../../kvserver/mvcc/versionedStore.js";
 import { noBytes } from "../../lib/bytes.js";
 import { endOfKeys, type Range } from "../../proto/keyValue.js";
 import { replicated } from "../../proto/limits.js";

@@ -4,7 +4,7 @@ import {
   unpackOutcome,
   unpackRevision,
 } from "../../kvserver/state/packedOutcome.js";
-import { canWrite, hasResults } from "../../kvserver/op/operationRules.js";
+import { canWrite, hasResults } from "../../kvserver/state/log/operationRules.js";
 import { KvStateMachine } from "../../kvserver/state/stateMachine.js";
 import { noBytes } from "../../lib/bytes.js";
 import {

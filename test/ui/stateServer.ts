@@ -4,7 +4,7 @@
  */
 import { readFile } from "node:fs/promises";
 import { createServer, type Server, type ServerResponse } from "node:http";
-import { contentSecurityPolicy } from "../../kvserver/admin/adminServer.js";
+import { contentSecurityPolicy } from "../../cluster/admin/http/adminServer.js";
 import { recordedState, stateNames } from "./recordedStates.js";
 import { keyPage, keyView, leases } from "./recordedStore.js";
 

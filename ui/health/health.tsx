@@ -1,4 +1,4 @@
-import type { Forecasts, Overview, TimelineResponse } from "../../kvserver/admin/api/types.js";
+import type { Forecasts, Overview, TimelineResponse } from "../../cluster/admin/types.js";
 import { clockTime, relative } from "../format.js";
 import { type Live, usePolled } from "../api.js";
 import { Load } from "./load.js";

@@ -1,11 +1,5 @@
 import { useState } from "preact/hooks";
-import type {
-  Latency,
-  Overview,
-  Point,
-  Series,
-  TimelineEvent,
-} from "../../kvserver/admin/api/types.js";
+import type { Latency, Overview, Point, Series, TimelineEvent } from "../../cluster/admin/types.js";
 import { clockTime, count, latency } from "../format.js";
 import { usePolled } from "../api.js";
 import { Graph } from "./graph.js";

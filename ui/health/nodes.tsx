@@ -1,4 +1,4 @@
-import type { NodeView, Overview } from "../../kvserver/admin/api/types.js";
+import type { NodeView, Overview } from "../../cluster/admin/types.js";
 import { bytes, count, latency, span } from "../format.js";
 import { Table } from "../table.js";
 

@@ -1,4 +1,4 @@
-import type { Overview } from "../../kvserver/admin/api/types.js";
+import type { Overview } from "../../cluster/admin/types.js";
 import { bytes, count } from "../format.js";
 
 /** Fraction of a limit at which usage is highlighted. */

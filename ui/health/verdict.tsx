@@ -1,4 +1,4 @@
-import type { Finding, Overview, Severity } from "../../kvserver/admin/api/types.js";
+import type { Finding, Overview, Severity } from "../../cluster/admin/types.js";
 import { clockTime } from "../format.js";
 import type { Live } from "../api.js";
 

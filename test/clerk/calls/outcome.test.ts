@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { StoreError } from "../../../kvserver/store.js";
+import { RequestError } from "../../../kvserver/store.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
 import { tooLarge } from "../../../rpc/frames/framing.js";
 import { getFailure, knownHarness, openedHarness } from "../harness.js";
@@ -124,7 +124,7 @@ describe("mayHaveHappened", () => {
     "follows the store's reason %s, whatever its message says",
     async (reason, mayHaveHappened) => {
       const { clerk, nodes, clock } = await openedHarness(1);
-      nodes[0]!.onRequest = (request) => request.failWith(StoreError.of(reason, "maxReplyBytes"));
+      nodes[0]!.onRequest = (request) => request.failWith(RequestError.of(reason, "maxReplyBytes"));
       const failure = getFailure(clerk.put("x", "1", { timeoutMs: 300 }));
       await clock.advance(300);
       expect(await failure).toMatchObject({ code: "TIMEOUT", mayHaveHappened });
@@ -178,7 +178,7 @@ describe("RESOURCE_EXHAUSTED", () => {
   it("from a cluster at its storage limit: the write fails immediately", async () => {
     const { clerk, nodes } = await openedHarness(2);
     const failure = getFailure(clerk.put("x", "1"));
-    nodes[0]!.only.failWith(StoreError.of("storageFull", "delete keys"));
+    nodes[0]!.only.failWith(RequestError.of("storageFull", "delete keys"));
     expect(await failure).toMatchObject({ code: "STORE_FULL", mayHaveHappened: false });
   });
 

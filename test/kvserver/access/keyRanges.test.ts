@@ -1,6 +1,6 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { KeyRanges } from "../../../kvserver/access/keyRanges.js";
+import { KeyRanges } from "../../../kvserver/state/users/keyRanges.js";
 import { endOfKeys, isBeforeEnd, type Range } from "../../../proto/keyValue.js";
 
 /** Returns all keys of up to two bytes over the given alphabet. */

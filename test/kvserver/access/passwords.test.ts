@@ -1,6 +1,6 @@
 import { randomBytes, scryptSync } from "node:crypto";
 import { beforeEach, expect, test } from "vitest";
-import { Passwords } from "../../../kvserver/access/passwords.js";
+import { Passwords } from "../../../kvserver/requests/passwords.js";
 import { realEnvironment } from "../../../lib/environment.js";
 
 /** Hashed at a low cost, to keep the tests fast. */

@@ -2,7 +2,7 @@ import { text as readText } from "node:stream/consumers";
 import { once } from "node:events";
 import { request as httpRequest, type IncomingMessage } from "node:http";
 import { afterAll, beforeAll, expect, it } from "vitest";
-import type { KeyPage, KeyView, LeaseList, Overview } from "../../../kvserver/admin/api/types.js";
+import type { KeyPage, KeyView, LeaseList, Overview } from "../../../cluster/admin/types.js";
 import { freePorts } from "../../support/freePorts.js";
 import { AccessMethods } from "../../../proto/index.js";
 import { callUnary } from "../../../rpc/api/stub.js";

@@ -3,7 +3,7 @@ import { type IncomingMessage } from "node:http";
 import { writeFileSync } from "node:fs";
 import { request } from "node:https";
 import { expect, test } from "vitest";
-import { AdminServer, type AdminServerConfig } from "../../../kvserver/admin/adminServer.js";
+import { AdminServer, type AdminServerConfig } from "../../../cluster/admin/http/adminServer.js";
 import { TlsFiles } from "../../../rpc/tls/tlsFiles.js";
 import { hasOpenssl } from "../../support/certificates.js";
 import { closeLater } from "../../support/cleanup.js";

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { diagnose, type Verdict } from "../../../kvserver/admin/diagnosis.js";
+import { diagnose, type Verdict } from "../../../cluster/admin/diagnosis/diagnosis.js";
 import type { NodeStatus } from "../../../proto/status.js";
 import { Prng } from "../../support/prng.js";
 import { createStatuses } from "./status.js";

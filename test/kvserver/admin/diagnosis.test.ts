@@ -1,5 +1,5 @@
 import { describe, expect, it, test } from "vitest";
-import { diagnose } from "../../../kvserver/admin/diagnosis.js";
+import { diagnose } from "../../../cluster/admin/diagnosis/diagnosis.js";
 import { createStatuses } from "./status.js";
 
 const nowMs = Date.UTC(2030, 0, 1);

@@ -1,7 +1,7 @@
 import { get } from "node:http";
 import { expect, it, onTestFinished } from "vitest";
-import { unrestrictedUser } from "../../../kvserver/access/users.js";
-import { AdminServer, type AdminServerConfig } from "../../../kvserver/admin/adminServer.js";
+import { unrestrictedUser } from "../../../kvserver/state/users/users.js";
+import { AdminServer, type AdminServerConfig } from "../../../cluster/admin/http/adminServer.js";
 
 it("sends no events to a browser that disconnected during password verification", async () => {
   let following = 0;

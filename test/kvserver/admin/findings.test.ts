@@ -1,5 +1,5 @@
 import { describe, expect, it, test } from "vitest";
-import { diagnose } from "../../../kvserver/admin/diagnosis.js";
+import { diagnose } from "../../../cluster/admin/diagnosis/diagnosis.js";
 import { eventually } from "../../support/eventually.js";
 import { createStatuses } from "./status.js";
 import { startNodes } from "../../support/fixtures.js";

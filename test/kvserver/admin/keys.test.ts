@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
-import type { KeyPage, KeyView, LeaseList, Overview } from "../../../kvserver/admin/api/types.js";
+import type { KeyPage, KeyView, LeaseList, Overview } from "../../../cluster/admin/types.js";
 import { AccessMethods } from "../../../proto/index.js";
 import { OperationKind } from "../../../proto/keyValue.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";

@@ -1,7 +1,7 @@
 import { expect, it } from "vitest";
-import { unrestrictedUser } from "../../../kvserver/access/users.js";
-import { KVDescriptor } from "../../../kvserver/etcd/gen/services.js";
-import { LoadMeter } from "../../../kvserver/admin/loadMeter.js";
+import { unrestrictedUser } from "../../../kvserver/state/users/users.js";
+import { KVDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
+import { LoadMeter } from "../../../cluster/admin/loadMeter.js";
 import type { WatchHub } from "../../../kvserver/watch/watchHub.js";
 import { Histogram } from "../../../lib/measure.js";
 import type { LoadStatus } from "../../../proto/status.js";

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import { buildOverview } from "../../../kvserver/admin/api/overview.js";
-import type { ClusterView } from "../../../kvserver/admin/clusterView.js";
+import { buildOverview } from "../../../cluster/admin/http/overview.js";
+import type { ClusterView } from "../../../cluster/admin/clusterView.js";
 import type { NodeStatus } from "../../../proto/status.js";
 import { createStatuses } from "./status.js";
 

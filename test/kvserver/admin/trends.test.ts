@@ -1,6 +1,6 @@
 import { expect, it } from "vitest";
-import { diagnose } from "../../../kvserver/admin/diagnosis.js";
-import { Trends } from "../../../kvserver/admin/trends.js";
+import { diagnose } from "../../../cluster/admin/diagnosis/diagnosis.js";
+import { Trends } from "../../../cluster/admin/trends.js";
 import { createStatuses } from "./status.js";
 
 it("lists what is already full or expired first, without duplicates", () => {

@@ -3,7 +3,7 @@ import fc from "fast-check";
 import { readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { describe, expect, test } from "vitest";
-import { encodeAccess } from "../../../kvserver/op/entries.js";
+import { encodeAccess } from "../../../kvserver/state/log/entries.js";
 import { escapeBytes } from "../../../lib/escape.js";
 import { lockDirectory } from "../../../raft/persister/disk/dirLock.js";
 import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";

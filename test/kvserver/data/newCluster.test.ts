@@ -2,8 +2,8 @@
 import { readFile, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { describe, expect, test } from "vitest";
-import { BackupReader } from "../../../kvserver/data/backupReader.js";
-import { writeNewCluster, type NewCluster } from "../../../kvserver/data/newCluster.js";
+import { BackupReader } from "../../../cluster/backup/backupReader.js";
+import { writeNewCluster, type NewCluster } from "../../../cluster/backup/newCluster.js";
 import { encodeHeader } from "../../../kvserver/state/snapshotRecords.js";
 import { decodeClusterId, EntryType } from "../../../raft/core/clusterVersions.js";
 import { encodeMembers } from "../../../raft/core/members.js";

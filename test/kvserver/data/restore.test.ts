@@ -4,7 +4,7 @@ import { Etcd3 } from "etcd3";
 import { expect, test, vi } from "vitest";
 import { Clerk } from "../../../clerk/index.js";
 import { command as restore } from "../../../cli/restore.js";
-import { KVDescriptor, WatchDescriptor } from "../../../kvserver/etcd/gen/services.js";
+import { KVDescriptor, WatchDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
 import { Caller } from "../etcd/caller.js";
 import { KeyValueMethods } from "../../../proto/index.js";
 import { OperationKind, Outcome, type KvEntry } from "../../../proto/keyValue.js";

@@ -5,7 +5,7 @@ import {
   type ClientDuplexStream,
   type ServiceError,
 } from "@grpc/grpc-js";
-import { AuthDescriptor, KVDescriptor } from "../../../kvserver/etcd/gen/services.js";
+import { AuthDescriptor, KVDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
 import type { MethodDescriptor, ServiceDescriptor } from "../../../rpc/api/service.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 

@@ -1,7 +1,7 @@
 import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import { ElectionDescriptor, LockDescriptor } from "../../../kvserver/etcd/gen/services.js";
+import { ElectionDescriptor, LockDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
 import { toHex } from "../../../lib/bytes.js";
 import { eventually } from "../../support/eventually.js";
 import { freePorts } from "../../support/freePorts.js";

@@ -1,7 +1,11 @@
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import type { etcdserverpb } from "../../../kvserver/etcd/gen/messages.js";
-import { KVDescriptor, KVMethods, LeaseDescriptor } from "../../../kvserver/etcd/gen/services.js";
-import { toTxn } from "../../../kvserver/etcd/requests.js";
+import type { etcdserverpb } from "../../../kvserver/api/etcd/gen/messages.js";
+import {
+  KVDescriptor,
+  KVMethods,
+  LeaseDescriptor,
+} from "../../../kvserver/api/etcd/gen/services.js";
+import { toTxn } from "../../../kvserver/api/etcd/requests.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { waitTimeoutMs } from "../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../support/fixtures.js";

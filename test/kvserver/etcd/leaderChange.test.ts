@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { KVDescriptor, MaintenanceDescriptor } from "../../../kvserver/etcd/gen/services.js";
+import { KVDescriptor, MaintenanceDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
 import { eventually } from "../../support/eventually.js";
 import { Caller } from "./caller.js";
 import { closeAfterTest, startNodes } from "../../support/fixtures.js";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { KVDescriptor, WatchDescriptor } from "../../../kvserver/etcd/gen/services.js";
+import { KVDescriptor, WatchDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
 import { eventually } from "../../support/eventually.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 

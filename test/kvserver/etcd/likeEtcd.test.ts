@@ -6,7 +6,7 @@ import {
   LeaseDescriptor,
   LockDescriptor,
   WatchDescriptor,
-} from "../../../kvserver/etcd/gen/services.js";
+} from "../../../kvserver/api/etcd/gen/services.js";
 import { Prng } from "../../support/prng.js";
 import { hasTool } from "../../support/tools.js";
 import { Caller, type Outcome, type Stream } from "./caller.js";

@@ -2,7 +2,11 @@
 import { once } from "node:events";
 import { connect } from "node:http2";
 import { beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import { KVDescriptor, KVMethods, WatchDescriptor } from "../../../kvserver/etcd/gen/services.js";
+import {
+  KVDescriptor,
+  KVMethods,
+  WatchDescriptor,
+} from "../../../kvserver/api/etcd/gen/services.js";
 import { eventually } from "../../support/eventually.js";
 import { createEncoder, type Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { etcdserverpb } from "../../../kvserver/etcd/gen/messages.js";
+import { etcdserverpb } from "../../../kvserver/api/etcd/gen/messages.js";
 import {
   ClusterDescriptor,
   ElectionDescriptor,
@@ -7,7 +7,7 @@ import {
   LeaseDescriptor,
   LockDescriptor,
   MaintenanceDescriptor,
-} from "../../../kvserver/etcd/gen/services.js";
+} from "../../../kvserver/api/etcd/gen/services.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
 import type { Caller, Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";

@@ -4,7 +4,7 @@ import {
   ClusterDescriptor,
   KVDescriptor,
   MaintenanceDescriptor,
-} from "../../../kvserver/etcd/gen/services.js";
+} from "../../../kvserver/api/etcd/gen/services.js";
 import type { Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 import { steadyLeader } from "../../support/inProcessCluster.js";

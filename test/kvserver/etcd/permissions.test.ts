@@ -9,7 +9,7 @@ import {
   LeaseDescriptor,
   MaintenanceDescriptor,
   WatchDescriptor,
-} from "../../../kvserver/etcd/gen/services.js";
+} from "../../../kvserver/api/etcd/gen/services.js";
 import type { Logger } from "../../../lib/logger.js";
 import type { ServiceDescriptor } from "../../../rpc/api/service.js";
 import { eventually } from "../../support/eventually.js";

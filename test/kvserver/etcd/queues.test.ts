@@ -3,7 +3,7 @@ import {
   ElectionDescriptor,
   LeaseDescriptor,
   LockDescriptor,
-} from "../../../kvserver/etcd/gen/services.js";
+} from "../../../kvserver/api/etcd/gen/services.js";
 import { eventually } from "../../support/eventually.js";
 import type { Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";

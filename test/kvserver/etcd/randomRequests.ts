@@ -1,5 +1,5 @@
-import { etcdserverpb } from "../../../kvserver/etcd/gen/messages.js";
-import { KVDescriptor, LeaseDescriptor } from "../../../kvserver/etcd/gen/services.js";
+import { etcdserverpb } from "../../../kvserver/api/etcd/gen/messages.js";
+import { KVDescriptor, LeaseDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
 import type { ServiceDescriptor } from "../../../rpc/api/service.js";
 import type { Prng } from "../../support/prng.js";
 

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { KVDescriptor, MaintenanceDescriptor } from "../../../kvserver/etcd/gen/services.js";
+import { KVDescriptor, MaintenanceDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 
 const ports = shareEtcdPorts(1);

@@ -1,10 +1,13 @@
 import { expect, test } from "vitest";
-import { applyAccessChange, type ChangeRequest } from "../../../kvserver/access/accessChange.js";
-import { decodeDocument } from "../../../kvserver/access/accessDocument.js";
-import { AuthService } from "../../../kvserver/etcd/authService.js";
-import type { etcdserverpb } from "../../../kvserver/etcd/gen/messages.js";
-import type { Backend } from "../../../kvserver/etcd/backend.js";
-import type { Tokens } from "../../../kvserver/etcd/tokens.js";
+import {
+  applyAccessChange,
+  type ChangeRequest,
+} from "../../../kvserver/api/native/accessChange.js";
+import { decodeDocument } from "../../../kvserver/state/users/accessDocument.js";
+import { AuthService } from "../../../kvserver/api/etcd/authService.js";
+import type { etcdserverpb } from "../../../kvserver/api/etcd/gen/messages.js";
+import type { Backend } from "../../../kvserver/api/etcd/backend.js";
+import type { Tokens } from "../../../kvserver/api/etcd/tokens.js";
 import { noBytes } from "../../../lib/bytes.js";
 import type { MethodDescriptor } from "../../../rpc/api/service.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";

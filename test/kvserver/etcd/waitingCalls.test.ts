@@ -1,8 +1,8 @@
 import { expect, test } from "vitest";
-import { LockDescriptor } from "../../../kvserver/etcd/gen/services.js";
-import { LockService } from "../../../kvserver/etcd/concurrency.js";
-import type { Backend } from "../../../kvserver/etcd/backend.js";
-import { wrapService } from "../../../kvserver/etcd/wrapService.js";
+import { LockDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
+import { LockService } from "../../../kvserver/api/etcd/concurrency.js";
+import type { Backend } from "../../../kvserver/api/etcd/backend.js";
+import { wrapService } from "../../../kvserver/api/etcd/wrapService.js";
 import { OperationKind, type KvOperation } from "../../../proto/keyValue.js";
 import type { Raft } from "../../../raft/raft.js";
 import { startGrpc } from "../../rpc/grpc/support.js";

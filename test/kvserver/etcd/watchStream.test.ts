@@ -1,13 +1,13 @@
 import { PassThrough } from "node:stream";
 import { expect, test } from "vitest";
-import type { etcdserverpb } from "../../../kvserver/etcd/gen/messages.js";
+import type { etcdserverpb } from "../../../kvserver/api/etcd/gen/messages.js";
 import {
   WatchMethods,
   WatchRequestCodec,
   WatchResponseCodec,
-} from "../../../kvserver/etcd/gen/services.js";
-import { WatchStream, type WatchBackend } from "../../../kvserver/etcd/watchService.js";
-import { wrapMethod } from "../../../kvserver/etcd/wrapService.js";
+} from "../../../kvserver/api/etcd/gen/services.js";
+import { WatchStream, type WatchBackend } from "../../../kvserver/api/etcd/watchService.js";
+import { wrapMethod } from "../../../kvserver/api/etcd/wrapService.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import { encode } from "../../support/encoding.js";
 import { WatchedNode } from "../watch/watchedNode.js";

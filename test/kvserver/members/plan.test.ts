@@ -4,7 +4,7 @@ import {
   promoteMember,
   removeMember,
   type NewMember,
-} from "../../../kvserver/members/plan.js";
+} from "../../../cluster/members/plan.js";
 import {
   firstMembers,
   withRevocations,

@@ -11,8 +11,8 @@ import {
   setLogTime,
   setProposalId,
   decodeWrite,
-} from "../../../kvserver/op/entries.js";
-import { encodeLeaseEntry, getRenewedLeases } from "../../../kvserver/op/leaseEntry.js";
+} from "../../../kvserver/state/log/entries.js";
+import { encodeLeaseEntry, getRenewedLeases } from "../../../kvserver/state/log/leaseEntry.js";
 
 const hex = (command: Uint8Array): string => Buffer.from(command).toString("hex");
 const logTimeMs = 0x1234_5678_9abc;

@@ -1,7 +1,7 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { decodeWrite, getRequestOffset } from "../../../kvserver/op/entries.js";
-import { decodePlainPut } from "../../../kvserver/op/plainPut.js";
+import { decodeWrite, getRequestOffset } from "../../../kvserver/state/log/entries.js";
+import { decodePlainPut } from "../../../kvserver/state/log/plainPut.js";
 import { OperationKind } from "../../../proto/keyValue.js";
 import { bytes, createWrite } from "../commands.js";
 import { emptyPut } from "../../linearizability/revisions/handMade.js";

@@ -2,7 +2,7 @@ import { readdir, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { expect, test } from "vitest";
 import { silentLogger } from "../../../lib/logger.js";
-import { BackupSchedule } from "../../../kvserver/process/backupSchedule.js";
+import { BackupSchedule } from "../../../cluster/backup/backupSchedule.js";
 import { eventually } from "../../support/eventually.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { open } from "../../raft/persister/support.js";

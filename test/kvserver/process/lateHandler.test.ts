@@ -1,5 +1,5 @@
 import { expect, onTestFinished, test } from "vitest";
-import { KvNode } from "../../../kvserver/process/node.js";
+import { KvNode } from "../../../cluster/node/clusterNode.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { atLeader } from "../../support/clusterCalls.js";
 import { eventually } from "../../support/eventually.js";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { BusyKeys } from "../../../kvserver/service/busyKeys.js";
+import { BusyKeys } from "../../../kvserver/requests/busyKeys.js";
 import { bytes } from "../commands.js";
 import { VirtualEnvironment } from "../../support/virtualClock.js";
 

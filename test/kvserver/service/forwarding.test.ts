@@ -10,7 +10,7 @@ import {
   test,
   vi,
 } from "vitest";
-import { encodeAccess, writeKind } from "../../../kvserver/op/entries.js";
+import { encodeAccess, writeKind } from "../../../kvserver/state/log/entries.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { toPromise } from "../../../kvserver/store.js";
 import { toLatin1 } from "../../../lib/bytes.js";

@@ -1,7 +1,7 @@
 /** Requests that run in several steps, or reach a limit, through the `Store` of a single node. */
 import { afterEach, describe, expect, test, vi } from "vitest";
 import type { KvOptions } from "../../../kvserver/options.js";
-import { PendingRequests } from "../../../kvserver/service/pendingRequests.js";
+import { PendingRequests } from "../../../cluster/replica/pendingRequests.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import type { EncodedReply } from "../../../kvserver/watch/events.js";
 import { KiB, MiB, noBytes } from "../../../lib/bytes.js";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { LinearizableReads } from "../../../kvserver/service/linearizableReads.js";
+import { LinearizableReads } from "../../../cluster/replica/linearizableReads.js";
 import type { Raft } from "../../../raft/raft.js";
 
 test("a stale read is served immediately within its staleness bound", () => {

@@ -1,5 +1,5 @@
 import { beforeEach, expect, test } from "vitest";
-import { LogClock } from "../../../kvserver/service/logClock.js";
+import { LogClock } from "../../../cluster/replica/logClock.js";
 import { eventually } from "../../support/eventually.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { open, save } from "../../raft/persister/support.js";

@@ -3,7 +3,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { kvDefaults } from "../../../kvserver/options.js";
 import { realEnvironment } from "../../../lib/environment.js";
 import { silentLogger } from "../../../lib/logger.js";
-import { AppliedState } from "../../../kvserver/service/appliedState.js";
+import { AppliedState } from "../../../cluster/replica/appliedState.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { ApplyChan } from "../../../raft/applyChan.js";

@@ -4,7 +4,7 @@ import {
   snapshotIsDue,
   SnapshotTaker,
   type LogSinceSnapshot,
-} from "../../../kvserver/service/snapshotTaker.js";
+} from "../../../cluster/replica/snapshotTaker.js";
 import type { StateSnapshot } from "../../../kvserver/state/stateSnapshot.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { silentLogger } from "../../../lib/logger.js";

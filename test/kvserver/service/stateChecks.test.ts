@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import { LogClock } from "../../../kvserver/service/logClock.js";
-import { StateChecks } from "../../../kvserver/service/stateChecks.js";
+import { LogClock } from "../../../cluster/replica/logClock.js";
+import { StateChecks } from "../../../cluster/replica/stateChecks.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { firstMembers } from "../../../raft/core/members.js";
 import type { Raft } from "../../../raft/raft.js";

@@ -1,4 +1,4 @@
-import { UserPrincipal } from "../../../kvserver/access/clients.js";
+import { UserPrincipal } from "../../../kvserver/state/users/clients.js";
 import {
   toPromise,
   type ResultOptions,

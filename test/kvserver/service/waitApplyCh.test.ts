@@ -1,6 +1,6 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { WaitApplyCh } from "../../../kvserver/service/waitApplyCh.js";
+import { WaitApplyCh } from "../../../cluster/replica/waitApplyCh.js";
 
 test("behaves like a Map, whatever the order in which waiters leave", () => {
   const steps = fc.array(

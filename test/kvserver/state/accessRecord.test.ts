@@ -1,6 +1,6 @@
 /** Tests users and roles in snapshots. The state machine treats the access document as opaque. */
 import { expect, test } from "vitest";
-import { encodeAccess } from "../../../kvserver/op/entries.js";
+import { encodeAccess } from "../../../kvserver/state/log/entries.js";
 import { SnapshotFormatError } from "../../../kvserver/state/snapshotRecords.js";
 import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";

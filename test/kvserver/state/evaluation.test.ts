@@ -2,11 +2,11 @@
 import assert from "node:assert/strict";
 import * as fc from "fast-check";
 import { test } from "vitest";
-import { unrestrictedUser } from "../../../kvserver/access/users.js";
-import type { CostLimits } from "../../../kvserver/op/entries.js";
-import { encodeLeaseEntry } from "../../../kvserver/op/leaseEntry.js";
-import { hasResults, listOperations } from "../../../kvserver/op/operationRules.js";
-import { checkWrite } from "../../../kvserver/service/keyValueChecks.js";
+import { unrestrictedUser } from "../../../kvserver/state/users/users.js";
+import type { CostLimits } from "../../../kvserver/state/log/entries.js";
+import { encodeLeaseEntry } from "../../../kvserver/state/log/leaseEntry.js";
+import { hasResults, listOperations } from "../../../kvserver/state/log/operationRules.js";
+import { checkWrite } from "../../../kvserver/requests/keyValueChecks.js";
 import { Evaluation } from "../../../kvserver/state/evaluation.js";
 import {
   revisionBefore,

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { runToEnd } from "../../../lib/scheduler.js";
 import { LeaseTable } from "../../../kvserver/state/leases.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
-import type { Version } from "../../../kvserver/store/versionedStore.js";
+import type { Version } from "../../../kvserver/mvcc/versionedStore.js";
 import { ModelStore } from "../../support/modelStore.js";
 
 const bytes = (text: string) => Buffer.from(text);

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import { encodeAccess, UnknownCommandError } from "../../../kvserver/op/entries.js";
-import { encodeLeaseEntry } from "../../../kvserver/op/leaseEntry.js";
+import { encodeAccess, UnknownCommandError } from "../../../kvserver/state/log/entries.js";
+import { encodeLeaseEntry } from "../../../kvserver/state/log/leaseEntry.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { unpackOutcome } from "../../../kvserver/state/packedOutcome.js";
 import { Outcome, type KvOperation, type WriteRequest } from "../../../proto/keyValue.js";

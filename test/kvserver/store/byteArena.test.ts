@@ -1,6 +1,6 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { ByteArena, maxSlabContentBytes } from "../../../kvserver/store/byteArena.js";
+import { ByteArena, maxSlabContentBytes } from "../../../kvserver/mvcc/byteArena.js";
 
 /** An arena, and a map with the expected content of each owner's block. */
 class CheckedArena {

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { SkipList } from "../../../kvserver/skipList.js";
-import type { Cursor, Version } from "../../../kvserver/store/versionedStore.js";
+import type { Cursor, Version } from "../../../kvserver/mvcc/versionedStore.js";
 import { endOfKeys, type Range } from "../../../proto/keyValue.js";
 import { Prng } from "../../support/prng.js";
 import { getSampleSize } from "../../support/thorough.js";

@@ -6,7 +6,7 @@ import type {
   LeaseListener,
   Version,
   VersionedStore,
-} from "../../../kvserver/store/versionedStore.js";
+} from "../../../kvserver/mvcc/versionedStore.js";
 import { endOfKeys, type Range } from "../../../proto/keyValue.js";
 import { drainCursor, ModelStore } from "../../support/modelStore.js";
 import { getSampleSize } from "../../support/thorough.js";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { unrestrictedUser } from "../../../kvserver/access/users.js";
+import { unrestrictedUser } from "../../../kvserver/state/users/users.js";
 import {
   nativeWatchOptions,
   readEvents,

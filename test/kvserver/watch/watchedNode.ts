@@ -1,7 +1,7 @@
-import { noAccessRecord, type AccessRecord } from "../../../kvserver/state/accessRecord.js";
+import { noAccessRecord, type AccessRecord } from "../../../kvserver/state/users/accessRecord.js";
 import { SkipList } from "../../../kvserver/skipList.js";
 import { LeaseTable } from "../../../kvserver/state/leases.js";
-import { unrestrictedUser } from "../../../kvserver/access/users.js";
+import { unrestrictedUser } from "../../../kvserver/state/users/users.js";
 import { kvDefaults, type KvOptions } from "../../../kvserver/options.js";
 import {
   encodedWatchMethod,

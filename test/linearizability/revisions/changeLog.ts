@@ -1,7 +1,7 @@
 /** The changes that the replicas applied at each revision: the ground truth for the checkers. */
 import { equalBytes, toLatin1, noBytes } from "../../../lib/bytes.js";
 import type { Range } from "../../../proto/keyValue.js";
-import type { Version, VersionedStore } from "../../../kvserver/store/versionedStore.js";
+import type { Version, VersionedStore } from "../../../kvserver/mvcc/versionedStore.js";
 import { isInRange, drainCursor } from "../../support/modelStore.js";
 import { showBytes } from "../explain.js";
 import { HistoryError } from "../operation.js";

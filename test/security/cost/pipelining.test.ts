@@ -1,6 +1,6 @@
 /** Validation and permission checks are not divided into steps, so a tick must end after a few large requests. */
 import { expect, test, vi } from "vitest";
-import { LinearizableReads } from "../../../kvserver/service/linearizableReads.js";
+import { LinearizableReads } from "../../../cluster/replica/linearizableReads.js";
 import { KeyValueMethods } from "../../../proto/index.js";
 import { OperationKind } from "../../../proto/keyValue.js";
 import type { MethodDescriptor } from "../../../rpc/api/service.js";

@@ -1,6 +1,6 @@
 /** The data that the fuzzer stores, and requests that are generated from their schemas to be expensive on that data. */
 import protobuf from "protobufjs";
-import { operationFields, operationRules } from "../../../kvserver/op/operationRules.js";
+import { operationFields, operationRules } from "../../../kvserver/state/log/operationRules.js";
 import { KiB } from "../../../lib/bytes.js";
 import { OperationKind } from "../../../proto/keyValue.js";
 import { Prng } from "../../support/prng.js";

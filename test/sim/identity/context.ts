@@ -1,4 +1,4 @@
-import type { StartMode } from "../../../kvserver/process/nodeStorage.js";
+import type { StartMode } from "../../../cluster/node/nodeStorage.js";
 import { formatAddress } from "../../../lib/address.js";
 import type { MemberKey } from "../../../raft/transport/memberKey.js";
 import type { MemoryDisk } from "../../support/memoryDisk.js";

@@ -1,6 +1,6 @@
 import { KvServer } from "../../../kvserver/kvServer.js";
 import { createCommand } from "../../kvserver/commands.js";
-import { openNodeStorage } from "../../../kvserver/process/nodeStorage.js";
+import { openNodeStorage } from "../../../cluster/node/nodeStorage.js";
 import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { KiB } from "../../../lib/bytes.js";
 import { delay, type RaftEnvironment } from "../../../lib/environment.js";

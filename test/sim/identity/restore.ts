@@ -1,4 +1,4 @@
-import { writeNewCluster, type ClusterSeed } from "../../../kvserver/data/newCluster.js";
+import { writeNewCluster, type ClusterSeed } from "../../../cluster/backup/newCluster.js";
 import { getMemberFilePath, readMemberFile } from "../../../raft/transport/memberFile.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import type { History } from "./histories.js";

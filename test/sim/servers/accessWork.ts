@@ -1,6 +1,6 @@
-import { decodeDocument } from "../../../kvserver/access/accessDocument.js";
-import { UserPrincipal } from "../../../kvserver/access/clients.js";
-import { Users } from "../../../kvserver/access/users.js";
+import { decodeDocument } from "../../../kvserver/state/users/accessDocument.js";
+import { UserPrincipal } from "../../../kvserver/state/users/clients.js";
+import { Users } from "../../../kvserver/state/users/users.js";
 import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { ClerkError } from "../../../clerk/errors.js";
 import { AccessMethods, type mprpc } from "../../../proto/index.js";

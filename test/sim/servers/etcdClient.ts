@@ -1,8 +1,8 @@
-import { UserPrincipal } from "../../../kvserver/access/clients.js";
-import type { etcdserverpb as pb, mvccpb } from "../../../kvserver/etcd/gen/messages.js";
-import { KVMethods } from "../../../kvserver/etcd/gen/services.js";
-import { toLeaseId } from "../../../kvserver/etcd/convert.js";
-import { toRead, toTxn } from "../../../kvserver/etcd/requests.js";
+import { UserPrincipal } from "../../../kvserver/state/users/clients.js";
+import type { etcdserverpb as pb, mvccpb } from "../../../kvserver/api/etcd/gen/messages.js";
+import { KVMethods } from "../../../kvserver/api/etcd/gen/services.js";
+import { toLeaseId } from "../../../kvserver/api/etcd/convert.js";
+import { toRead, toTxn } from "../../../kvserver/api/etcd/requests.js";
 import { noBytes } from "../../../lib/bytes.js";
 import { Outcome, type KvEntry, type Result } from "../../../proto/keyValue.js";
 import type { MethodDescriptor } from "../../../rpc/api/service.js";

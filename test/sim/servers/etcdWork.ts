@@ -1,6 +1,10 @@
 import { maxClockDrift } from "../../../clerk/locks/leases.js";
-import { etcdserverpb as pb, type mvccpb } from "../../../kvserver/etcd/gen/messages.js";
-import { LeaseMethods, LockMethods, WatchMethods } from "../../../kvserver/etcd/gen/services.js";
+import { etcdserverpb as pb, type mvccpb } from "../../../kvserver/api/etcd/gen/messages.js";
+import {
+  LeaseMethods,
+  LockMethods,
+  WatchMethods,
+} from "../../../kvserver/api/etcd/gen/services.js";
 import { keysPerStep } from "../../../lib/scheduler.js";
 import { prefixRange } from "../../../proto/keyValue.js";
 import { RpcError } from "../../../rpc/api/status.js";

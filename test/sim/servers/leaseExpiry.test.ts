@@ -1,5 +1,5 @@
 import { afterEach, expect, test, vi } from "vitest";
-import { leaseKind } from "../../../kvserver/op/entries.js";
+import { leaseKind } from "../../../kvserver/state/log/entries.js";
 import {
   OperationKind,
   Outcome,

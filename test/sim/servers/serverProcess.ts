@@ -1,11 +1,11 @@
 import type { RaftEnvironment } from "../../../lib/environment.js";
 import { getScheduler } from "../../../lib/scheduler.js";
-import { Backend } from "../../../kvserver/etcd/backend.js";
-import { KvService } from "../../../kvserver/etcd/kvService.js";
-import { wrapService } from "../../../kvserver/etcd/wrapService.js";
-import { LeaseService } from "../../../kvserver/etcd/leaseService.js";
-import { LockService } from "../../../kvserver/etcd/concurrency.js";
-import { WatchService } from "../../../kvserver/etcd/watchService.js";
+import { Backend } from "../../../kvserver/api/etcd/backend.js";
+import { KvService } from "../../../kvserver/api/etcd/kvService.js";
+import { wrapService } from "../../../kvserver/api/etcd/wrapService.js";
+import { LeaseService } from "../../../kvserver/api/etcd/leaseService.js";
+import { LockService } from "../../../kvserver/api/etcd/concurrency.js";
+import { WatchService } from "../../../kvserver/api/etcd/watchService.js";
 import { KvServer } from "../../../kvserver/kvServer.js";
 import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { CppPolicy } from "../../../raft/cpp/cppPolicy.js";

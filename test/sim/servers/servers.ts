@@ -1,7 +1,7 @@
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { maxClockDrift } from "../../../clerk/locks/leases.js";
-import { maxGapMs } from "../../../kvserver/service/logClock.js";
+import { maxGapMs } from "../../../cluster/replica/logClock.js";
 import { formatAddress } from "../../../lib/address.js";
 import { replicated } from "../../../proto/limits.js";
 import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";

@@ -1,5 +1,5 @@
 import type { ServerChannel } from "../../../clerk/raftServerRpcUtil.js";
-import { copyBytes } from "../../../kvserver/store/freshBytes.js";
+import { copyBytes } from "../../../lib/freshBytes.js";
 import type { PeerChannel } from "../../../raft/raftRpcUtil.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";

@@ -6,7 +6,7 @@ import type { ClerkEnvironment } from "../../../lib/environment.js";
 import { ClerkError } from "../../../clerk/errors.js";
 import { RaftServerRpcUtil, type ServerChannel } from "../../../clerk/raftServerRpcUtil.js";
 import type { ServerNode, ServerReply } from "../../../clerk/calls/serverNode.js";
-import { UserPrincipal } from "../../../kvserver/access/clients.js";
+import { UserPrincipal } from "../../../kvserver/state/users/clients.js";
 import { Outcome, type KvReply } from "../../../proto/keyValue.js";
 import { Err, readErr } from "../../../proto/err.js";
 import type { mprpc } from "../../../proto/index.js";

@@ -1,0 +1,128 @@
+import type { LoadStatus, NodeStatus } from "../../proto/status.js";
+import { redactStatus, type StatusDetail } from "./statusReply.js";
+import type { Latency, Point, Stage, StageName } from "./types.js";
+import { diagnose, type Verdict } from "./diagnosis/diagnosis.js";
+import type { LoadMeter } from "./loadMeter.js";
+import {
+  findLeader,
+  observe,
+  withDefaults,
+  type Observation,
+  type ObserverConfig,
+} from "./observer.js";
+import { Timeline } from "./timeline.js";
+import { Trends } from "./trends.js";
+
+export interface ClusterViewConfig extends ObserverConfig {
+  readonly meter: LoadMeter;
+}
+
+const periodMs = 5_000;
+/** Polling interval while the admin UI is open or a finding is critical. */
+const livePeriodMs = 1_000;
+const maxPoints = (15 * 60_000) / periodMs;
+const stageNames: readonly StageName[] = ["queue", "disk", "network", "apply"];
+const zeroLatency: Latency = { p50Ms: 0, p99Ms: 0 };
+
+/** This node's view of the cluster, refreshed by polling all nodes every few seconds. */
+export class ClusterView {
+  readonly config: ClusterViewConfig;
+  readonly timeline = new Timeline();
+  readonly trends = new Trends();
+  /** Samples of the last 15 minutes, oldest first. */
+  readonly points: Point[] = [];
+  readonly #listeners = new Set<() => void>();
+  #latest: Observation = { atMs: 0, nodes: [] };
+  #measuredMs = 0;
+  #timer: NodeJS.Timeout | undefined;
+  #isPolling = false;
+  #isStopped = false;
+
+  constructor(config: ClusterViewConfig) {
+    this.config = config;
+    void this.#poll();
+  }
+
+  /** Returns the last poll, as a client with this level of detail would have seen it. */
+  getLatest(detail: StatusDetail): Observation {
+    const nodes = this.#latest.nodes.map((node) => ({
+      ...node,
+      status: node.status && withDefaults(redactStatus(node.status as never, detail)),
+    }));
+    return { ...this.#latest, nodes };
+  }
+
+  verdict(detail: StatusDetail): Verdict {
+    const { nodes, atMs } = this.getLatest(detail);
+    return diagnose(nodes, atMs);
+  }
+
+  /** Calls `listener` after each poll. Returns a function that unsubscribes. */
+  subscribe(listener: () => void): () => void {
+    this.#listeners.add(listener);
+    if (this.#listeners.size === 1 && !this.#isPolling) this.#schedulePoll(0);
+    return () => void this.#listeners.delete(listener);
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    clearTimeout(this.#timer);
+    this.#listeners.clear();
+  }
+
+  #schedulePoll(ms: number): void {
+    clearTimeout(this.#timer);
+    if (!this.#isStopped) this.#timer = setTimeout(() => void this.#poll(), ms).unref();
+  }
+
+  async #poll(): Promise<void> {
+    this.#isPolling = true;
+    const startedMs = performance.now();
+    const isPeriodOver = startedMs - this.#measuredMs >= periodMs - livePeriodMs / 2;
+    if (isPeriodOver) {
+      this.#measuredMs = startedMs;
+      this.config.meter.advance();
+    }
+    const latest = await observe(this.config);
+    this.#isPolling = false;
+    if (this.#isStopped) return;
+    this.#latest = latest;
+    const verdict = this.verdict("full");
+    this.timeline.compare(latest, this.config.raft.committedMembers, verdict);
+    this.trends.record(latest);
+    if (isPeriodOver) this.#addPoint();
+    for (const listener of this.#listeners) listener();
+    const isUrgent = this.#listeners.size > 0 || verdict.severity === "critical";
+    this.#schedulePoll(isUrgent ? livePeriodMs : periodMs);
+  }
+
+  #addPoint(): void {
+    const { atMs, nodes } = this.#latest;
+    const load = findLeader(nodes)?.status?.Load ?? null;
+    this.points.push({
+      atMs,
+      put: getLatency(load, "total"),
+      stages: getStages(load),
+      writesPerS: load?.WritesPerS ?? -1,
+      readsPerS: sumLoad(nodes, "ReadsPerS"),
+      syncP99Ms: load?.SyncP99Ms ?? 0,
+    });
+    if (this.points.length > maxPoints) this.points.shift();
+  }
+}
+
+export function getStages(load: LoadStatus | null): Stage[] {
+  return stageNames.map((name) => ({ name, ...getLatency(load, name) }));
+}
+
+export function getLatency(load: LoadStatus | null, stage: StageName | "total"): Latency {
+  const found = load?.Stages.find(({ Name }) => Name === stage);
+  return found === undefined ? zeroLatency : { p50Ms: found.P50Ms, p99Ms: found.P99Ms };
+}
+
+export function sumLoad(
+  nodes: readonly NodeStatus[],
+  rate: "ReadsPerS" | "WatchEventsPerS" | "Watchers",
+): number {
+  return nodes.reduce((sum, { status }) => sum + (status?.Load?.[rate] ?? 0), 0);
+}

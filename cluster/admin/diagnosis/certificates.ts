@@ -1,0 +1,60 @@
+import { isBrief, type NodeStatusReply } from "../../../proto/status.js";
+import type { Finding, Severity } from "../types.js";
+
+const dayMs = 24 * 3600 * 1000;
+
+/** Operator instructions for rotating the cluster's CA. */
+export const caRotationAdvice = 'Rotate the CA by following the three steps in "mprpc cert --help"';
+
+/** Returns operator instructions for renewing a node's certificate. */
+export function getRenewalAdvice(node: number): string {
+  return `Run "mprpc cert node DIR -f NODES -i ${node}", where DIR contains ca.key and NODES is the config file. Copy DIR/node${node} to that node. No restart is required`;
+}
+
+/** Reports an expired certificate that was detected through connection errors. */
+export function describeExpired(node: number): Finding {
+  const what = `The certificate of node ${node} has expired`;
+  const remedy = `Check the clocks first ("date -u"): clock skew can make a valid certificate look expired. ${getRenewalAdvice(node)}`;
+  return certificateFinding(node, "critical", what, remedy);
+}
+
+export function certificateFindings({ id, status }: NodeStatusReply, nowMs: number): Finding[] {
+  const { CertificateExpiresAtMs, CaExpiresAtMs, Insecure } = status;
+  if (CertificateExpiresAtMs === 0)
+    return Insecure || isBrief(status) ? [] : [describeUnreadable(id)];
+  const isOwn = CertificateExpiresAtMs <= CaExpiresAtMs;
+  const days = (Math.min(CertificateExpiresAtMs, CaExpiresAtMs) - nowMs) / dayMs;
+  if (days >= 30) return [];
+  const what = isOwn ? `The certificate of node ${id}` : `A CA certificate of node ${id} (ca.crt)`;
+  const remedy = isOwn ? getRenewalAdvice(id) : caRotationAdvice;
+  if (days < 0) return [certificateFinding(id, "critical", `${what} has expired`, remedy)];
+  const severity = days < 7 ? "warning" : "notice";
+  return [certificateFinding(id, severity, `${what} expires in ${Math.floor(days)} days`, remedy)];
+}
+
+function describeUnreadable(node: number): Finding {
+  return {
+    id: "certificate-unreadable",
+    severity: "warning",
+    node,
+    what: `The certificate files of node ${node} are missing or invalid`,
+    why: "the node keeps using the previously loaded certificate until it expires, but would fail to restart",
+    remedy: getRenewalAdvice(node),
+  };
+}
+
+function certificateFinding(
+  node: number,
+  severity: Severity,
+  what: string,
+  remedy: string,
+): Finding {
+  return {
+    id: severity === "critical" ? "certificate-expired" : "certificate-expiring",
+    severity,
+    node,
+    what,
+    why: "with an expired certificate, neither clients nor the other nodes can connect to the node",
+    remedy,
+  };
+}

@@ -1,0 +1,284 @@
+import {
+  isBrief,
+  type NodeStatusReply,
+  type NodeStatus,
+  type ServerStatus,
+} from "../../../proto/status.js";
+import { formatBytes } from "../../../lib/bytes.js";
+import type { Finding, Severity } from "../types.js";
+import { availabilityFindings, formatNodes } from "./availability.js";
+import { certificateFindings } from "./certificates.js";
+import { clockFindings } from "./clocks.js";
+import { diskFindings } from "./disks.js";
+import { floodFindings } from "./flood.js";
+import { clusterFindings, groupByCluster, waitingFindings } from "./identity.js";
+import { maxLagEntries, Reachability, type FaultTolerance } from "./reachability.js";
+import { versionFindings } from "./versions.js";
+import { watcherFindings } from "./watchers.js";
+
+export interface Verdict {
+  /** The ID of the cluster that was diagnosed. Empty if no responding node has one. */
+  readonly clusterId: string;
+  readonly severity: Severity;
+  /** One-line summary, such as "Healthy. Tolerates 1 node failure." */
+  readonly sentence: string;
+  /** Guaranteed number of additional voter failures tolerated: see `Reachability.getFaultTolerance`. */
+  readonly faultTolerance: number;
+  /** Sorted by severity, most severe first. */
+  readonly findings: readonly Finding[];
+}
+
+/** Fraction of a limit at which a warning is raised. */
+const nearlyFull = 0.8;
+/** Maximum number of elections in ten minutes that is considered normal. A rolling upgrade stays within it. */
+const maxExpectedElections = 5;
+/** While any of these findings is active, another node failure may or may not cause an outage. */
+const uncertainFindings = new Set(["links-broken", "node-cut-off", "node-behind", "node-stalled"]);
+const severities: readonly Severity[] = ["critical", "warning", "notice", "ok"];
+
+/**
+ * Diagnoses a cluster's problems, with causes and remedies, for the admin UI, `mprpc doctor` and the alerts.
+ * The only input is each node's status, which must include the results of probing its peers.
+ *
+ * - critical: clients are affected now.
+ * - warning: an outage is imminent, or may follow the next failure.
+ * - notice: no immediate action is required.
+ */
+export function diagnose(allNodes: readonly NodeStatus[], nowMs: number): Verdict {
+  // Diagnose only one cluster, because the leaders, terms and indexes of different ones are unrelated.
+  const clusters = groupByCluster(allNodes);
+  const main = clusters.find(([, members]) => members.some(({ status }) => status !== null));
+  const foreign = clusters.flatMap((cluster) => (cluster === main ? [] : cluster[1]));
+  const own = allNodes.filter((node) => !foreign.includes(node));
+  // A foreign node at a member's address counts as a failed member.
+  const missing = foreign.filter(({ id }) => own.every((node) => node.id !== id));
+  const nodes = [...own, ...missing.map((node) => ({ ...node, status: null }))];
+  const reports = nodes.flatMap(({ id, address, status }) =>
+    status === null ? [] : [{ id, address, status }],
+  );
+  const newest = reports.reduce<ServerStatus | null>(
+    (best, { status }) => (best === null || status.CommitIndex > best.CommitIndex ? status : best),
+    null,
+  );
+  const voters = newest?.Voters.length ? newest.Voters : nodes.map(({ id }) => id);
+  const reachability = new Reachability(nodes);
+  const tolerance = reachability.getFaultTolerance(voters);
+  const findings = [
+    ...clusterFindings(clusters),
+    ...availabilityFindings(reachability, reports, voters).filter(({ node }) =>
+      missing.every(({ id }) => id !== node),
+    ),
+    ...waitingFindings(reachability),
+    ...permissionFindings(reports),
+    ...loadFindings(reports),
+    ...reports.flatMap((report) => [
+      ...certificateFindings(report, nowMs),
+      ...connectionFindings(report),
+      ...backupFindings(report),
+      ...watcherFindings(report),
+    ]),
+    ...followerFindings(reports),
+    ...dataFindings(reports),
+    ...clockFindings(nodes),
+    ...versionFindings(reports),
+  ].sort((a, b) => getRank(a) - getRank(b));
+  const severity = findings[0]?.severity ?? "ok";
+  const sentence = formatSummary(findings, voters.length, tolerance);
+  const clusterId = main?.[0] ?? "";
+  return { clusterId, severity, sentence, faultTolerance: Math.max(0, tolerance.min), findings };
+}
+
+/** Sort key, most severe first. A client flood precedes findings of equal severity, because it may be their cause. */
+function getRank({ id, severity }: Finding): number {
+  return 2 * severities.indexOf(severity) - (id === "client-flood" ? 1 : 0);
+}
+
+function formatSummary(
+  findings: readonly Finding[],
+  voters: number,
+  { min, max }: FaultTolerance,
+): string {
+  const [worst] = findings;
+  if (worst?.id === "cannot-connect") return `${worst.what}.`;
+  // An expired certificate affects only one node; the rest of the cluster stays available.
+  const clientFacing = findings.find(
+    ({ id, severity }) => severity === "critical" && id !== "certificate-expired",
+  );
+  const state =
+    clientFacing !== undefined
+      ? `${clientFacing.what}.`
+      : worst?.severity === "critical" || worst?.severity === "warning"
+        ? `The cluster is available, but ${formatClause(worst, findings)}.`
+        : "Healthy.";
+  if (clientFacing?.id === "no-leader") return state;
+  if (voters === 1) return `${state} A single-node cluster tolerates no node failure.`;
+  const isCertain = findings.every(({ id }) => !uncertainFindings.has(id));
+  if (max <= 0)
+    return `${state} Another node failure ${isCertain ? "will" : "may"} cause an outage.`;
+  if (min < max)
+    return `${state} Fault tolerance can't be verified: it is at most ${max} of ${voters} nodes.`;
+  return `${state} Tolerates ${min} node ${min === 1 ? "failure" : "failures"}.`;
+}
+
+/** Formats a finding as a clause of the summary, merging all unresponsive nodes into one clause. */
+function formatClause({ id, what }: Finding, findings: readonly Finding[]): string {
+  const down = findings.filter((finding) => finding.id === "node-down").map(({ node }) => node!);
+  if (id === "node-down" && down.length > 1) return `${formatNodes(down)} are not responding`;
+  return lowercaseTitle({ what });
+}
+
+function lowercaseTitle({ what }: Pick<Finding, "what">): string {
+  return `${what.charAt(0).toLowerCase()}${what.slice(1)}`;
+}
+
+/** Reports missing permissions, so that an incomplete status is not mistaken for a healthy cluster. */
+function permissionFindings(reports: readonly NodeStatusReply[]): Finding[] {
+  const brief = reports.filter(({ status }) => isBrief(status)).map(({ id }) => id);
+  if (brief.length === 0) return [];
+  const isPartial = brief.length < reports.length;
+  return [
+    {
+      id: "status-denied",
+      severity: "warning",
+      what: isPartial
+        ? `This client is not authorized to view the status of ${formatNodes(brief)}`
+        : "This client is not authorized to view the cluster status",
+      why: "the detailed status requires read permission for all keys; other clients see only which node is the leader",
+      remedy: isPartial
+        ? "The other nodes accept this client's credentials, so check the system clock and ca.crt on the nodes that reject them"
+        : "Authenticate as a user with read permission for all keys (--login or --certs)",
+    },
+  ];
+}
+
+/** A client flood can slow down disks and trigger elections, so those findings are merged into the flood finding. */
+function loadFindings(reports: readonly NodeStatusReply[]): Finding[] {
+  const [floods, disks] = [floodFindings(reports), diskFindings(reports)];
+  const elections = electionFindings(reports);
+  const [flood] = floods;
+  if (flood?.id !== "client-flood") return [...floods, ...disks, ...elections];
+  const effects = [...disks.filter(({ id }) => id === "disk-slow"), ...elections];
+  const others = disks.filter((finding) => !effects.includes(finding));
+  if (effects.length === 0) return [flood, ...others];
+  const why = `${flood.why}. Possible side effects: ${effects.map(lowercaseTitle).join("; ")}`;
+  return [{ ...flood, why }, ...others];
+}
+
+function electionFindings(reports: readonly NodeStatusReply[]): Finding[] {
+  // Elections are counted as term increases, which a rejoining node overestimates. The lower median ignores such
+  // outliers.
+  const seen = reports.map(({ status }) => status.Load?.Elections ?? 0).sort((a, b) => a - b);
+  const elections = seen[Math.floor((seen.length - 1) / 2)] ?? 0;
+  if (elections <= maxExpectedElections) return [];
+  return [
+    {
+      id: "many-elections",
+      severity: "warning",
+      what: `The cluster has held ${elections} elections in the last ten minutes`,
+      why: "requests stall during each election. Followers start an election when the leader's heartbeats do not arrive in time",
+      remedy:
+        'Check the recent leaders ("Recent events" in the admin UI) for CPU, disk or network overload',
+    },
+  ];
+}
+
+function connectionFindings({ id, status: { Load } }: NodeStatusReply): Finding[] {
+  if (Load === null || Load.Connections < nearlyFull * Load.MaxConnections) return [];
+  return [
+    {
+      id: "connections-full",
+      severity: Load.Connections >= Load.MaxConnections ? "critical" : "warning",
+      node: id,
+      what: `Node ${id} is ${Load.Connections >= Load.MaxConnections ? "at" : "near"} its connection limit (${Load.Connections} of ${Load.MaxConnections})`,
+      why: "at the limit, the node rejects new connections",
+      remedy:
+        "Identify the connected clients (run ss -tn on the node), or raise maxConnections and the file descriptor limit (ulimit -n)",
+    },
+  ];
+}
+
+function backupFindings({ id, status: { BackupProblem } }: NodeStatusReply): Finding[] {
+  if (BackupProblem === "") return [];
+  return [
+    {
+      id: "backup-failed",
+      severity: "warning",
+      node: id,
+      what: `The last scheduled backup of node ${id} failed`,
+      why: BackupProblem,
+      remedy: `Free up space in backupDir on node ${id}, or configure a different directory. The node retries every minute`,
+    },
+  ];
+}
+
+function followerFindings(reports: readonly NodeStatusReply[]): Finding[] {
+  const leader = reports.find(({ status }) => status.Role === "leader");
+  if (leader === undefined) return [];
+  const findings: Finding[] = [];
+  for (const { NodeId, MatchIndex, State, Reachable } of leader.status.Peers) {
+    if (!reports.some(({ id }) => id === NodeId)) continue;
+    const behind = leader.status.LastLogIndex - MatchIndex;
+    if (Reachable && behind > maxLagEntries)
+      findings.push({
+        id: "node-behind",
+        severity: "warning",
+        node: NodeId,
+        what: `Node ${NodeId} is ${behind.toLocaleString("en-US")} log entries behind the leader`,
+        why:
+          State === "snapshot"
+            ? "it is receiving a snapshot, because the entries it needs have been compacted"
+            : "its disk or network can't keep up with the write rate, or it has just started",
+        remedy: `Wait for it to catch up. If the lag persists, check disk and network performance on node ${NodeId}`,
+      });
+  }
+  return findings;
+}
+
+function dataFindings(reports: readonly NodeStatusReply[]): Finding[] {
+  const findings: Finding[] = [];
+  const leader = reports.find(({ status }) => status.Role === "leader") ?? reports[0];
+  const { DataBytes = 0, MaxDataBytes = 0 } = leader?.status ?? {};
+  if (MaxDataBytes > 0 && DataBytes >= nearlyFull * MaxDataBytes) {
+    const isFull = DataBytes >= MaxDataBytes;
+    const usage = `${formatBytes(DataBytes)} of ${formatBytes(MaxDataBytes)}`;
+    findings.push({
+      id: "data-full",
+      severity: isFull ? "critical" : "warning",
+      what: isFull
+        ? `Storage is full (${usage}): writes are rejected`
+        : `Storage is nearly full (${usage})`,
+      why: "at the limit (maxDataBytes), the cluster rejects writes that add data. Reads and deletes still work",
+      remedy:
+        'Delete keys, or raise maxDataBytes on every node (docs/guides/cluster.md, "Storage quota")',
+    });
+  }
+  findings.push(...divergenceFindings(reports));
+  return findings;
+}
+
+/**
+ * Reports replica divergence found by the last consistency check (see `StateChecks`), as seen by the most up-to-date
+ * node.
+ */
+function divergenceFindings(reports: readonly NodeStatusReply[]): Finding[] {
+  const newest = reports.toSorted((a, b) => b.status.LastApplied - a.status.LastApplied)[0];
+  const nodes = newest?.status.DifferingNodes ?? [];
+  if (nodes.length === 0) return [];
+  const isMinority = nodes.length <= (newest!.status.Voters.length - 1) / 2;
+  const names = nodes.join(", ");
+  return [
+    {
+      id: "replicas-differ",
+      severity: isMinority ? "warning" : "critical",
+      what: isMinority
+        ? `The data on node ${names} has diverged`
+        : `Nodes ${names} have inconsistent data`,
+      why: isMinority
+        ? "its state differs from the majority, which indicates a bug or memory corruption"
+        : "no majority agrees, so the correct state is unknown. No data was modified",
+      remedy: isMinority
+        ? "The node will rebuild its state from its peers automatically. If this recurs, run a memory test on the host"
+        : 'Start any stopped nodes: divergent nodes are rebuilt automatically once a majority agrees. If all nodes are running, compare their data manually (docs/guides/cluster.md, "Replica divergence")',
+    },
+  ];
+}

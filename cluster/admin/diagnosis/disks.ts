@@ -1,0 +1,73 @@
+import path from "node:path";
+import type { NodeStatusReply } from "../../../proto/status.js";
+import { formatBytes } from "../../../lib/bytes.js";
+import type { Finding } from "../types.js";
+
+/**
+ * A disk is reported as slow if its median fsync latency exceeds `slowSyncMs` and is more than `slowSyncFactor` times
+ * that of its peers.
+ */
+const slowSyncMs = 20;
+const slowSyncFactor = 5;
+
+export function diskFindings(reports: readonly NodeStatusReply[]): Finding[] {
+  return reports.flatMap((report) => [
+    ...(report.status.DiskIsLow ? [describeFullDisk(report, reports)] : []),
+    ...slowDiskFindings(report, reports),
+  ]);
+}
+
+function describeFullDisk(
+  { id, status }: NodeStatusReply,
+  reports: readonly NodeStatusReply[],
+): Finding {
+  const all = reports.every((report) => report.status.DiskIsLow);
+  const affectsClients = all || status.Role === "leader";
+  const { Directory } = status;
+  return {
+    id: "disk-full",
+    severity: affectsClients ? "critical" : "warning",
+    node: id,
+    what: `The disk of node ${id} is full`,
+    why: `only ${formatBytes(status.DiskFreeBytes)} free, which is below diskReserveBytes. ${affectsClients ? "The cluster rejects writes" : "The node can't become the leader"} until space is freed`,
+    remedy: `Free up space on the volume containing ${Directory || "the data directory"}, or expand it. No restart is required${Directory && `. Node logs: ${describeLogLocation(Directory)}`}`,
+  };
+}
+
+function slowDiskFindings(
+  { id, status }: NodeStatusReply,
+  reports: readonly NodeStatusReply[],
+): Finding[] {
+  const others = reports.filter((report) => report.id !== id);
+  // Ignore nodes that report 0, which means that they have no recent fsync samples.
+  const othersMs = others
+    .map((report) => report.status.Load?.SyncP50Ms ?? 0)
+    .filter((ms) => ms > 0)
+    .sort((a, b) => a - b);
+  const usualMs = othersMs[Math.floor(othersMs.length / 2)] ?? 0;
+  const syncMs = status.Load?.SyncP50Ms ?? 0;
+  if (syncMs <= Math.max(slowSyncMs, slowSyncFactor * usualMs)) return [];
+  const usual = usualMs > 0 ? `, compared with ${usualMs.toFixed(1)} ms on other nodes` : "";
+  const isLeader = status.Role === "leader" && others.length > 0;
+  return [
+    {
+      id: "disk-slow",
+      severity: "warning",
+      node: id,
+      what: `The disk of node ${id} is slow`,
+      why: `its median fsync latency is ${syncMs.toFixed(1)} ms${usual}. ${others.length > 1 ? "Write latency is unaffected as long as the other nodes form a quorum" : "This increases the latency of every write"}`,
+      remedy: `On node ${id}, check for write-heavy processes (iostat -x 1, iotop) and disk errors (dmesg, smartctl)${isLeader ? `. Node ${id} is the leader: restart it to move leadership to a node with a faster disk` : ""}`,
+    },
+  ];
+}
+
+/** Describes the default locations of a node's log output. */
+export function describeLogLocation(directory: string): string {
+  return `"journalctl -u mprpc" or ${directory}.log`;
+}
+
+/** Infers the data directory of an unresponsive node from those of its peers, assuming identical directory layouts. */
+export function guessDataDirectory(id: number, reports: readonly NodeStatusReply[]): string | null {
+  const known = reports.find(({ status }) => status.Directory !== "")?.status.Directory;
+  return known === undefined ? null : path.join(path.dirname(known), `node${id}`);
+}

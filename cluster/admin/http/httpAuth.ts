@@ -1,0 +1,110 @@
+import type { IncomingMessage, ServerResponse } from "node:http";
+import { isIP } from "node:net";
+import { TLSSocket } from "node:tls";
+import { isLoopback } from "../../../lib/loopback.js";
+import { peerIdentity, type Principal } from "../../../rpc/api/peerIdentity.js";
+import { MprpcController, type CallOrigin } from "../../../rpc/mprpcController.js";
+import { wrongLoginText, type AccessControl } from "../../../kvserver/requests/accessControl.js";
+import type { User } from "../../../kvserver/state/users/users.js";
+import { getStatusDetail, type StatusDetail } from "../statusReply.js";
+
+/** An error that is returned to the client with the given HTTP status. */
+export class HttpError extends Error {
+  readonly status: number;
+
+  constructor(status: number, text: string) {
+    super(text);
+    this.status = status;
+  }
+}
+
+export interface HttpAuthConfig {
+  readonly access: Pick<AccessControl, "users" | "login" | "getUserForOrigin" | "getUserForStatus">;
+  /** Returns the host names of the cluster members. */
+  readonly hostNames: () => ReadonlySet<string>;
+  /** Whether the node's RPC port requires a client certificate or a login. */
+  readonly isProtected: boolean;
+}
+
+/** The sender of an HTTP request. Permissions are evaluated on every access, so changes apply to open streams. */
+export interface HttpCaller {
+  readonly user: User;
+  /** For calls to the store. Canceled when the response is complete or the client disconnects. */
+  readonly controller: MprpcController;
+  /** Null if the client must authenticate first. */
+  readonly statusDetail: StatusDetail | null;
+}
+
+/**
+ * Rejects cross-site requests. Without this check, any web site could use the operator's browser to reach addresses on
+ * loopback or a private network. @throws HttpError
+ */
+export function rejectCrossSite(request: IncomingMessage, hostNames: ReadonlySet<string>): void {
+  const { host = "", origin, "sec-fetch-site": site, "sec-fetch-mode": mode } = request.headers;
+  // Guard against DNS rebinding: accept only IP addresses and known host names.
+  const name = host
+    .replace(/:\d+$/, "")
+    .replace(/^\[(.*)\]$/, "$1")
+    .toLowerCase();
+  if (isIP(name) === 0 && name !== "localhost" && !hostNames.has(name))
+    throw new HttpError(
+      421,
+      `unknown host name "${name}": use the IP address, or a host name from the member list`,
+    );
+  const isFromHere = site === undefined || site === "same-origin" || site === "none";
+  // Cross-site navigation is safe, because the linking site can't read the response.
+  if (!isFromHere && mode !== "navigate")
+    throw new HttpError(403, "cross-site requests are not allowed");
+  if (origin !== undefined && origin.replace(/^https?:\/\//, "") !== host)
+    throw new HttpError(403, "cross-site requests are not allowed");
+}
+
+/** Authenticates a request by client certificate or HTTP Basic credentials. */
+export async function identifyCaller(
+  request: IncomingMessage,
+  response: ServerResponse,
+  config: HttpAuthConfig,
+): Promise<HttpCaller> {
+  const { socket, headers } = request;
+  const { access } = config;
+  const peer = `${socket.remoteAddress ?? "?"}:${socket.remotePort ?? 0}`;
+  const isEncrypted = socket instanceof TLSSocket;
+  const isLocal = isLoopback(socket.remoteAddress ?? "");
+  const controller = new MprpcController();
+  response.on("close", () => controller.startCancel());
+  const origin: CallOrigin = {
+    protocolVersion: 2,
+    peer,
+    // Plain HTTP on loopback must not grant more access than the RPC port does.
+    encrypted: isEncrypted || config.isProtected,
+    identity: isEncrypted ? peerIdentity(socket) : undefined,
+    principal: await authenticateBasic(headers.authorization, access, peer),
+  };
+  controller.origin = origin;
+  return {
+    controller,
+    get user() {
+      return access.getUserForOrigin(origin);
+    },
+    get statusDetail() {
+      const user = access.getUserForStatus(origin);
+      if (user.rejection === null) return getStatusDetail(user);
+      // Until users exist, a local browser has no way to authenticate: loopback is served without TLS.
+      return isLocal && !access.users.isAuthEnabled ? "full" : null;
+    },
+  };
+}
+
+async function authenticateBasic(
+  authorization: string | undefined,
+  access: HttpAuthConfig["access"],
+  peer: string,
+): Promise<Principal | undefined> {
+  const [, encoded] = /^Basic ([A-Za-z0-9+/=]+)$/i.exec(authorization ?? "") ?? [];
+  if (encoded === undefined || !access.users.isAuthEnabled) return undefined;
+  const [, name = "", password = ""] =
+    /^([^:]*):([^]*)$/.exec(Buffer.from(encoded, "base64").toString()) ?? [];
+  const principal = await access.login(name, password, peer);
+  if (principal !== null) return principal;
+  throw new HttpError(401, wrongLoginText);
+}

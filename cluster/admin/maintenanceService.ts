@@ -1,0 +1,188 @@
+import { crc32c } from "../../lib/crc32c.js";
+import { Maintenance, type mprpc } from "../../proto/index.js";
+import type { SnapshotMeta } from "../../raft/core/types.js";
+import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
+import { RpcError, RpcStatus } from "../../rpc/api/status.js";
+import type { MprpcController } from "../../rpc/mprpcController.js";
+import { unavailable } from "../../kvserver/requests/accessControl.js";
+import type { Audit } from "../auth/audit.js";
+import { snapshotBytes, type StateSnapshot } from "../../kvserver/state/stateSnapshot.js";
+import type { BackupSnapshot } from "../replica/appliedState.js";
+import type { BackupReport, ServiceParts } from "../../kvserver/requests/serviceParts.js";
+import { fullStatus, statusReply } from "./statusReply.js";
+import { delay } from "../../lib/environment.js";
+
+/** A point-in-time snapshot of the store, for a backup. */
+export interface BackupState {
+  /** The last log entry included in the state. */
+  readonly meta: SnapshotMeta;
+  readonly revokedCertificates: readonly string[];
+  /** Estimated total size of the chunks. */
+  readonly bytes: number;
+  /** Each chunk is valid until the next one is requested. */
+  readonly chunks: AsyncIterable<Uint8Array>;
+  /** Releases the snapshot. Idempotent. */
+  readonly close: () => void;
+}
+
+/** Polling interval while waiting for a running snapshot or backup to finish. */
+const pollMs = 50;
+/** Maximum time that a backup waits to start. */
+const maxBeginMs = 60_000;
+/** A backup whose client has not read for this long is aborted if another backup is waiting. */
+const maxIdleMs = 30_000;
+
+export interface MaintenanceServiceConfig extends ServiceParts {
+  /** The software version. */
+  readonly version: string;
+  readonly audit: Audit;
+}
+
+/** Implements the `Maintenance` service. See proto/maintenance.proto. */
+export class MaintenanceService extends Maintenance implements BackupReport {
+  readonly #config: MaintenanceServiceConfig;
+  lastBackupMs = 0;
+  backupProblem = "";
+  #snapshot: StateSnapshot | null = null;
+  /** When the last chunk of `#snapshot` was read. */
+  #readMs = 0;
+
+  constructor(config: MaintenanceServiceConfig) {
+    super();
+    this.#config = config;
+  }
+
+  /** This node's full status, without permission checks. */
+  get status(): mprpc.maintenance.v1.StatusReply.$Properties {
+    return fullStatus(this.#config, this.#config.version);
+  }
+
+  override Status(
+    request: mprpc.maintenance.v1.StatusRequest,
+    controller: MprpcController,
+  ): Promise<mprpc.maintenance.v1.StatusReply.$Properties> {
+    return statusReply(this.#config, this.#config.version, controller, request);
+  }
+
+  override async RaiseVersion(_request: object, controller: MprpcController): Promise<object> {
+    const { raft, reads } = this.#config;
+    await new Promise((resolve) => reads.whenUpToDate(resolve));
+    this.#admit("RaiseVersion", controller);
+    const rejection = raft.raiseClusterVersion();
+    if (rejection !== null) throw new RpcError(RpcStatus.FAILED_PRECONDITION, rejection);
+    return {};
+  }
+
+  override async *Backup(
+    { allow_stale }: mprpc.maintenance.v1.BackupRequest,
+    controller: MprpcController,
+  ): AsyncGenerator<mprpc.maintenance.v1.BackupPart.$Properties, void, undefined> {
+    const { access, audit } = this.#config;
+    this.#admit("Backup", controller);
+    const { meta, revokedCertificates, bytes, chunks, close } = await this.stateForBackup({
+      allowStale: allow_stale,
+      shouldContinue: () => !controller.isCanceled(),
+    });
+    try {
+      // Check again: catching up may have applied a revocation of the user's permissions.
+      this.#admit("Backup", controller);
+      const { name: user } = access.getUser(controller);
+      audit.changed({ user, peer: controller.peer, method: "Backup" }, "sending a backup");
+      let start: mprpc.maintenance.v1.BackupStart.$Properties | undefined = {
+        ...meta,
+        bytes,
+        revoked_certificates: [...revokedCertificates],
+      };
+      let crc = 0;
+      for await (const state of chunks) {
+        crc = crc32c(state, 0, state.length, crc);
+        yield { ...(start && { start }), state, crc };
+        start = undefined;
+      }
+      this.lastBackupMs = Date.now();
+    } finally {
+      close();
+    }
+  }
+
+  override async BusyKeys(
+    _request: mprpc.maintenance.v1.BusyKeysRequest,
+    controller: MprpcController,
+  ): Promise<mprpc.maintenance.v1.BusyKeysReply.$Properties> {
+    this.#admit("BusyKeys", controller);
+    return { keys: await this.#config.busyKeys.count() };
+  }
+
+  override StateHash(
+    { index }: mprpc.maintenance.v1.StateHashRequest,
+    { origin: { principal } }: MprpcController,
+  ): mprpc.maintenance.v1.StateHashReply.$Properties {
+    if (!(principal instanceof NodeIdentity && principal.isMember))
+      throw new RpcError(RpcStatus.PERMISSION_DENIED, "only cluster members may call StateHash");
+    return { hash: this.#config.checks.hashAt(index) };
+  }
+
+  /**
+   * Opens a snapshot that includes every write acknowledged before this call.
+   * @param allowStale use this node's local state if no leader responds.
+   * @throws RpcError UNAVAILABLE if no leader responds, or a snapshot or another backup does not finish in time.
+   */
+  async stateForBackup({
+    allowStale,
+    shouldContinue,
+  }: {
+    readonly allowStale: boolean;
+    readonly shouldContinue: () => boolean;
+  }): Promise<BackupState> {
+    const { reads, environment, state } = this.#config;
+    const ageMs = await new Promise<number>((resolve) => reads.whenRecent(0, resolve));
+    if (ageMs < 0 && !allowStale)
+      throw unavailable("the cluster has no leader, so this node may be missing recent writes");
+    const until = environment.now() + maxBeginMs;
+    for (;;) {
+      // `lastApplied` is 0 while the node is installing a snapshot, in which case there is nothing to back up yet.
+      const snapshot = state.lastApplied > 0 ? state.snapshotForBackup() : null;
+      if (snapshot !== null) return this.#begin(snapshot);
+      if (environment.now() - this.#readMs > maxIdleMs) this.#snapshot?.close();
+      if (environment.now() > until || !shouldContinue())
+        throw unavailable("this node is busy with a snapshot or another backup");
+      await delay(environment, pollMs);
+    }
+  }
+
+  /** @throws RpcError unless the caller is an admin. */
+  #admit(method: string, controller: MprpcController): void {
+    const rejection = this.#config.access.authorizeAdmin(method, controller);
+    if (rejection !== null) throw rejection;
+  }
+
+  /** Records that a scheduled backup has completed. */
+  backupCompleted(): void {
+    this.lastBackupMs = Date.now();
+    this.backupProblem = "";
+  }
+
+  #begin({ meta, snapshot }: BackupSnapshot): BackupState {
+    const { raft, environment, state } = this.#config;
+    this.#snapshot = snapshot;
+    this.#readMs = environment.now();
+    const bytes = snapshotBytes(state.machine, false);
+    const { revokedCertificates = [] } = raft.committedMembers;
+    const chunks = this.#read(snapshot);
+    return { meta, revokedCertificates, bytes, chunks, close: () => snapshot.close() };
+  }
+
+  async *#read(snapshot: StateSnapshot): AsyncGenerator<Uint8Array, void, undefined> {
+    const { state, environment } = this.#config;
+    const { machine } = state;
+    for (const chunk of snapshot) {
+      yield chunk;
+      this.#readMs = environment.now();
+      // Abort if a snapshot has been installed, to avoid holding both the old and the new state in memory.
+      if (state.machine !== machine)
+        throw unavailable("backup aborted: this node is installing a snapshot");
+      if (!snapshot.isOpen)
+        throw unavailable("backup aborted: it took too long and was blocking a snapshot");
+    }
+  }
+}

@@ -1,0 +1,266 @@
+import type { Metric, Registry } from "prom-client";
+import { bucketLimitsMs, type Histogram } from "../../lib/measure.js";
+import { replicated } from "../../proto/limits.js";
+import type { Persister } from "../../raft/persister/persister.js";
+import { getVoterIds } from "../../raft/core/members.js";
+import type { Raft } from "../../raft/raft.js";
+import { statusFromNumber, statusName } from "../../rpc/api/status.js";
+import type { ProviderLoad, RpcProvider } from "../../rpc/rpcProvider.js";
+import type { KvServer } from "../../kvserver/kvServer.js";
+import type { ClusterView } from "./clusterView.js";
+import { withDefaults } from "./observer.js";
+
+export interface MetricsConfig {
+  readonly raft: Raft;
+  readonly kvServer: KvServer;
+  readonly persister: Persister;
+  readonly provider: RpcProvider;
+  readonly load: () => ProviderLoad;
+  readonly view: ClusterView;
+}
+
+type Labels = Readonly<Record<string, string>>;
+type Value = readonly [value: number, labels?: Labels];
+
+interface Family {
+  readonly type: "counter" | "gauge" | "histogram";
+  readonly name: string;
+  readonly help: string;
+  readonly values: readonly {
+    readonly value: number;
+    readonly labels: Labels;
+    readonly metricName?: string;
+  }[];
+}
+
+/** Export every fourth bucket bound, so that each Prometheus bucket is twice as wide as the previous one. */
+const limitsShown = bucketLimitsMs.flatMap((ms, bucket) =>
+  bucket % 4 === 0 ? [{ ms, bucket }] : [],
+);
+
+/**
+ * Exports the node's metrics in the Prometheus text format. Values are collected at scrape time, so prom-client is
+ * loaded lazily on the first scrape.
+ */
+export class Metrics {
+  readonly #config: MetricsConfig;
+  #registry: Promise<Registry> | null = null;
+  #families = new Map<string, Family>();
+
+  constructor(config: MetricsConfig) {
+    this.#config = config;
+  }
+
+  async text(): Promise<string> {
+    this.#families = new Map(this.#collect().map((family) => [family.name, family]));
+    this.#registry ??= this.#createRegistry();
+    return (await this.#registry).metrics();
+  }
+
+  async #createRegistry(): Promise<Registry> {
+    const { Registry, collectDefaultMetrics } = await import("prom-client");
+    const registry = new Registry();
+    for (const name of this.#families.keys()) {
+      // prom-client uses only `name` and `get()` of a registered metric.
+      const metric = { name, get: () => this.#families.get(name) };
+      registry.registerMetric(metric as unknown as Metric);
+    }
+    collectDefaultMetrics({ register: registry });
+    return registry;
+  }
+
+  #collect(): Family[] {
+    return [
+      ...this.#requestMetrics(),
+      ...this.#raftMetrics(),
+      ...this.#storeMetrics(),
+      ...this.#clusterMetrics(),
+    ];
+  }
+
+  #requestMetrics(): Family[] {
+    const { raft, provider, load, kvServer, persister } = this.#config;
+    const { putTimes } = raft;
+    const { methods, receivedBytes, sentBytes } = load();
+    const requests = methods.flatMap(({ method, ended }) =>
+      Array.from(ended, (count, status): Value => {
+        const labels = {
+          method: `${method.serviceName}.${method.name}`,
+          status: statusName(statusFromNumber(status)),
+        };
+        return [count, labels];
+      }).filter(([count]) => count > 0),
+    );
+    return [
+      histogram(
+        "mprpc_put_seconds",
+        "Write latency from arrival to apply, sampled on the leader.",
+        [[putTimes.total, {}]],
+      ),
+      histogram("mprpc_put_stage_seconds", "Write latency by stage.", [
+        [putTimes.queue, { stage: "queue" }],
+        [putTimes.disk, { stage: "disk" }],
+        [putTimes.network, { stage: "network" }],
+        [putTimes.apply, { stage: "apply" }],
+      ]),
+      histogram("mprpc_log_sync_seconds", "Latency of WAL writes, including fsync.", [
+        [persister.syncTimes, {}],
+      ]),
+      counter("mprpc_requests_total", "Total number of completed requests.", ...requests),
+      counter("mprpc_received_bytes_total", "Total bytes received from clients and peers.", [
+        receivedBytes,
+      ]),
+      counter("mprpc_sent_bytes_total", "Total bytes sent to clients and peers.", [sentBytes]),
+      counter("mprpc_watch_events_total", "Total number of watch events sent.", [
+        kvServer.watches.eventCount,
+      ]),
+      gauge("mprpc_watchers", "Number of watchers on this node.", [
+        kvServer.watches.watchers.length,
+      ]),
+      gauge(
+        "mprpc_watchers_stalled",
+        "Number of watchers whose clients have stopped reading events.",
+        [kvServer.watches.stalledWatchers.length],
+      ),
+      gauge("mprpc_connections", "Number of open client connections.", [provider.clients]),
+      gauge("mprpc_connections_limit", "Maximum number of client connections.", [
+        provider.maxConnections,
+      ]),
+    ];
+  }
+
+  #raftMetrics(): Family[] {
+    const { raft, kvServer } = this.#config;
+    const { role, term, commitIndex, lastLogIndex, followers } = raft.status();
+    const behind = followers.map(({ id, matchIndex }): Value => [
+      lastLogIndex - matchIndex,
+      { member: String(id) },
+    ]);
+    return [
+      gauge("mprpc_is_leader", "1 if this node is the leader, otherwise 0.", [
+        Number(role === "leader"),
+      ]),
+      gauge("mprpc_has_leader", "1 if this node has a known leader, otherwise 0.", [
+        Number(raft.leaderHint > 0),
+      ]),
+      gauge("mprpc_term", "Current Raft term.", [term]),
+      gauge("mprpc_commit_index", "Index of the last committed log entry.", [commitIndex]),
+      gauge("mprpc_applied_index", "Index of the last applied log entry.", [kvServer.lastApplied]),
+      gauge(
+        "mprpc_member_lag_entries",
+        "Replication lag of each member, in log entries. Reported only by the leader.",
+        ...behind,
+      ),
+    ];
+  }
+
+  #storeMetrics(): Family[] {
+    const { kvServer, persister } = this.#config;
+    const status = withDefaults(kvServer.status);
+    const { CertificateExpiresAtMs, CaExpiresAtMs } = status;
+    const expiries = [
+      [CertificateExpiresAtMs, "own"],
+      [CaExpiresAtMs, "ca"],
+    ] as const;
+    const { freeBytes, isLow } = persister.space;
+    return [
+      gauge("mprpc_keys", "Number of keys in the store.", [status.Keys]),
+      gauge("mprpc_data_bytes", "Memory used by the stored data.", [status.DataBytes]),
+      gauge("mprpc_data_limit_bytes", "Storage quota, above which writes are rejected.", [
+        status.MaxDataBytes,
+      ]),
+      gauge("mprpc_history_bytes", "Memory used by previous versions of keys.", [
+        status.HistoryBytes,
+      ]),
+      gauge(
+        "mprpc_history_limit_bytes",
+        "History size above which the oldest revisions are compacted.",
+        [replicated.maxHistoryBytes],
+      ),
+      gauge("mprpc_sessions", "Number of client sessions.", [status.Sessions]),
+      gauge(
+        "mprpc_sessions_limit",
+        "Session count above which the least recently used session is evicted.",
+        [replicated.maxSessions],
+      ),
+      gauge("mprpc_leases", "Number of leases held by clients.", [status.Leases]),
+      gauge("mprpc_log_bytes", "Size of the WAL on disk.", [persister.logBytes]),
+      gauge(
+        "mprpc_disk_free_bytes",
+        "Free space on the data directory's file system; absent if unknown.",
+        ...(Number.isFinite(freeBytes) ? [[freeBytes] as const] : []),
+      ),
+      gauge(
+        "mprpc_disk_is_low",
+        "1 if the node rejects writes because of low disk space, otherwise 0.",
+        [Number(isLow)],
+      ),
+      gauge(
+        "mprpc_certificate_expiry_timestamp_seconds",
+        "Certificate expiry time, in seconds since the Unix epoch.",
+        ...expiries.flatMap(([ms, certificate]): Value[] =>
+          ms ? [[ms / 1000, { certificate }]] : [],
+        ),
+      ),
+    ];
+  }
+
+  /** Metrics derived from the diagnosis, which the admin UI and `mprpc doctor` also show. */
+  #clusterMetrics(): Family[] {
+    const { findings, faultTolerance } = this.#config.view.verdict("full");
+    return [
+      gauge("mprpc_voters", "Number of voting members.", [
+        getVoterIds(this.#config.raft.members).length,
+      ]),
+      gauge(
+        "mprpc_fault_tolerance",
+        "Number of additional voter failures that the cluster can tolerate.",
+        [faultTolerance],
+      ),
+      gauge(
+        "mprpc_finding",
+        "1 for each active finding: see docs/guides/operating.md.",
+        ...findings.map(({ id, severity, node }): Value => {
+          const member = node === undefined ? "" : String(node);
+          return [1, { finding: id, severity, member }];
+        }),
+      ),
+    ];
+  }
+}
+
+function gauge(name: string, help: string, ...values: Value[]): Family {
+  return {
+    type: "gauge",
+    name,
+    help,
+    values: values.map(([value, labels = {}]) => ({ value, labels })),
+  };
+}
+
+function counter(name: string, help: string, ...values: Value[]): Family {
+  return { ...gauge(name, help, ...values), type: "counter" };
+}
+
+function histogram(
+  name: string,
+  help: string,
+  all: readonly (readonly [times: Histogram, labels: Labels])[],
+): Family {
+  const values = all.flatMap(([{ buckets, sumMs, count }, labels]) => {
+    let sum = 0;
+    let next = 0;
+    const ofBuckets = limitsShown.map(({ ms, bucket }) => {
+      while (next <= bucket) sum += buckets[next++]!;
+      const le = String(ms / 1000);
+      return { metricName: `${name}_bucket`, value: sum, labels: { ...labels, le } };
+    });
+    return [
+      ...ofBuckets,
+      { metricName: `${name}_bucket`, value: count, labels: { ...labels, le: "+Inf" } },
+      { metricName: `${name}_sum`, value: sumMs / 1000, labels },
+      { metricName: `${name}_count`, value: count, labels },
+    ];
+  });
+  return { type: "histogram", name, help, values };
+}

@@ -1,0 +1,169 @@
+import { lookup } from "node:dns/promises";
+import { hostname } from "node:os";
+import { formatAddress, parseAddress } from "../../lib/address.js";
+import { getErrorMessage } from "../../lib/errors.js";
+import type { Logger } from "../../lib/logger.js";
+import { isLoopback } from "../../lib/loopback.js";
+import type { Persister } from "../../raft/persister/persister.js";
+import type { Raft } from "../../raft/raft.js";
+import { ThrottledLog } from "../../raft/transport/throttledLog.js";
+import type { ProviderLoad, RpcProvider } from "../../rpc/rpcProvider.js";
+import type { KvServer } from "../../kvserver/kvServer.js";
+import { nodeDefaults, type NodeOptions } from "../../kvserver/options.js";
+import type { NodeSecurity } from "../node/nodeSecurity.js";
+import { AdminServer, type Handler } from "./http/adminServer.js";
+import { listKeys, getKeyView } from "../../kvserver/api/admin/keys.js";
+import { listLeases } from "../../kvserver/api/admin/leases.js";
+import { buildOverview } from "./http/overview.js";
+import type { Forecasts, Series, TimelineResponse } from "./types.js";
+import { ClusterView } from "./clusterView.js";
+import { HttpError } from "./http/httpAuth.js";
+import { LoadMeter } from "./loadMeter.js";
+import { Metrics } from "./metrics.js";
+
+export interface NodeAdminConfig {
+  readonly options: Partial<NodeOptions>;
+  /** The node's RPC port, from which the default admin port is derived. */
+  readonly port: number;
+  readonly raft: Raft;
+  readonly kvServer: KvServer;
+  readonly persister: Persister;
+  readonly provider: RpcProvider;
+  /** Returns request statistics aggregated over all of the node's ports. */
+  readonly load: () => ProviderLoad;
+  readonly security: Pick<NodeSecurity, "files" | "isInsecure" | "exposesDataAt">;
+  readonly log: Logger;
+}
+
+/** Collects this node's metrics, polls the status of its peers, and serves both on the admin port. */
+export class NodeAdmin {
+  readonly view: ClusterView;
+  readonly #config: NodeAdminConfig;
+  readonly #metrics: Metrics;
+  #server: AdminServer | null = null;
+
+  constructor(config: NodeAdminConfig) {
+    const { raft, kvServer, persister, provider, load } = config;
+    const { watches, access, busyKeys } = kvServer;
+    const meter = new LoadMeter({ raft, persister, provider, load, watches, access, busyKeys });
+    kvServer.load = () => meter.report;
+    this.#config = config;
+    this.view = new ClusterView({ raft, kvServer, meter });
+    this.#metrics = new Metrics({ raft, kvServer, persister, provider, load, view: this.view });
+  }
+
+  /** The admin port, or null if the admin server is not listening. */
+  get port(): number | null {
+    return this.#server?.port ?? null;
+  }
+
+  /** Opens the admin port. On failure, the node logs a warning and runs without the admin server. */
+  async listen(): Promise<void> {
+    const { options, log, security, kvServer, raft } = this.#config;
+    const { files, isInsecure } = security;
+    const { adminHost, adminPort } = { ...nodeDefaults, ...options };
+    const warnings = new ThrottledLog((fields, text) => log.warn(fields, text));
+    const port = adminPort < 0 ? this.#config.port + 1000 : adminPort;
+    if (port === 0) return;
+    try {
+      const { address } = await lookup(adminHost);
+      const tls = isLoopback(address) ? null : files;
+      if (security.exposesDataAt(address))
+        throw new Error(
+          "it would expose the data to unauthenticated clients on that network: see adminHost",
+        );
+      const server = await AdminServer.start(
+        {
+          access: kvServer.access,
+          hostNames: () => this.#hostNames(),
+          isProtected: files !== null && !isInsecure,
+          health: {
+            "/livez": () => this.#live(),
+            "/readyz": () => this.#ready(),
+          },
+          routes: this.#routes(),
+          subscribe: (visitor, send) => {
+            const sendNow = (): void =>
+              send(buildOverview(this.view, visitor.statusDetail ?? "brief"));
+            sendNow();
+            return this.view.subscribe(sendNow);
+          },
+          tls,
+          onError: (err) => warnings.add({ err }, "admin server error"),
+        },
+        address,
+        port,
+      );
+      this.#server = server;
+      const url = `${tls === null ? "http" : "https"}://${formatAddress(address, server.port)}/`;
+      log.info({ node: raft.id, url }, "admin server is listening");
+    } catch (error) {
+      const text = `admin server is disabled: can't listen on port ${port} of ${adminHost}: ${getErrorMessage(error)}`;
+      log.warn({ node: raft.id }, text);
+    }
+  }
+
+  async stop(): Promise<void> {
+    this.view.stop();
+    await this.#server?.stop();
+  }
+
+  #routes(): Record<string, Handler> {
+    const { view } = this;
+    const { kvServer } = this.#config;
+    const { store } = kvServer;
+    return {
+      "/metrics": requireFullStatus(() => this.#metrics.text()),
+      "/api/overview": (_, { statusDetail }) => buildOverview(view, statusDetail ?? "brief"),
+      "/api/series": requireFullStatus((): Series => ({ points: view.points })),
+      "/api/timeline": requireFullStatus((): TimelineResponse => ({
+        events: view.timeline.events,
+      })),
+      "/api/forecast": requireFullStatus((): Forecasts => ({
+        forecasts: view.trends.forecasts(view.getLatest("full"), view.verdict("full").findings),
+      })),
+      "/api/leases": (_, caller) => listLeases(kvServer, caller),
+      "/api/keys": (query, caller) =>
+        listKeys(store, caller, getBytesParam(query, "prefix"), getBytesParam(query, "after")),
+      "/api/key": (query, caller) => getKeyView(store, caller, getBytesParam(query, "key")),
+    };
+  }
+
+  #live(): string {
+    if (this.#config.raft.isRunning) return "ok";
+    throw new HttpError(503, "the node is stopping");
+  }
+
+  #ready(): string {
+    const { raft, kvServer } = this.#config;
+    const problem = !raft.isRunning
+      ? "the node is stopping"
+      : kvServer.lastApplied === 0
+        ? "the node is loading its state"
+        : raft.leaderHint === 0
+          ? "the node has no leader"
+          : null;
+    if (problem !== null) throw new HttpError(503, problem);
+    return "ok";
+  }
+
+  /** Returns the host names that are accepted in the Host header. */
+  #hostNames(): Set<string> {
+    const { members } = this.#config.raft.members;
+    const addresses = members.flatMap((member) => member.addresses);
+    const names = addresses.map((address) => parseAddress(address)?.host ?? "");
+    return new Set([hostname(), ...names].map((name) => name.toLowerCase()));
+  }
+}
+
+/** Guards a response that is derived from the full status of the nodes. */
+function requireFullStatus(respond: () => unknown): Handler {
+  return (_, { statusDetail }) => {
+    if (statusDetail === "full" || statusDetail === "admin") return respond();
+    throw new HttpError(403, "the detailed status requires read permission for all keys");
+  };
+}
+
+function getBytesParam(query: URLSearchParams, name: string): Buffer {
+  return Buffer.from(query.get(name) ?? "", "base64url");
+}

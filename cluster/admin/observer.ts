@@ -1,0 +1,69 @@
+import { getErrorMessage } from "../../lib/errors.js";
+import { measureClock, toStatus, type NodeStatus, type ServerStatus } from "../../proto/status.js";
+import { mprpc } from "../../proto/index.js";
+import type { Raft } from "../../raft/raft.js";
+import type { KvServer } from "../../kvserver/kvServer.js";
+import { probeLinks, requestStatus } from "./links.js";
+import { Reachability } from "./diagnosis/reachability.js";
+
+export interface ObserverConfig {
+  readonly raft: Raft;
+  readonly kvServer: Pick<KvServer, "status">;
+}
+
+/** The status reported by every node in one polling round. */
+export interface Observation {
+  readonly atMs: number;
+  readonly nodes: readonly NodeStatus[];
+}
+
+/** Returns the leader with the highest term. */
+export function findLeader(nodes: readonly NodeStatus[]): NodeStatus | undefined {
+  return nodes
+    .filter(({ status }) => status?.Role === "leader")
+    .sort((a, b) => b.status!.Term - a.status!.Term)[0];
+}
+
+/**
+ * Polls the status of all nodes. A node that is not directly reachable is queried through a peer, so that all nodes
+ * reach the same diagnosis during a partial partition.
+ */
+export async function observe(config: ObserverConfig): Promise<Observation> {
+  const direct = await Promise.all(
+    config.raft.members.members.map(({ id, addresses }) =>
+      fetchStatus(config, id, addresses[0] ?? ""),
+    ),
+  );
+  const reachability = new Reachability(direct);
+  const nodes = direct.map(async (node) => {
+    if (node.status !== null) return node;
+    const via = direct.find(({ id }) => reachability.reaches(id, node.id) === true);
+    return via === undefined ? node : fetchStatus(config, node.id, node.address, via.id);
+  });
+  return { nodes: await Promise.all(nodes), atMs: Date.now() };
+}
+
+async function fetchStatus(
+  config: ObserverConfig,
+  id: number,
+  address: string,
+  via = id,
+): Promise<NodeStatus> {
+  const { raft } = config;
+  const sentMs = Date.now();
+  try {
+    const status =
+      id === raft.id
+        ? withDefaults({ Links: await probeLinks(raft), ...config.kvServer.status })
+        : toStatus(await requestStatus(raft, id, via));
+    return { id, address, status, problem: null, ...measureClock(status, sentMs) };
+  } catch (error) {
+    return { id, address, status: null, problem: getErrorMessage(error) };
+  }
+}
+
+/** Round-trips a status through protobuf to fill in default values, as for remote nodes. */
+export function withDefaults(status: mprpc.maintenance.v1.StatusReply.$Properties): ServerStatus {
+  const { StatusReply } = mprpc.maintenance.v1;
+  return toStatus(StatusReply.decode(StatusReply.encode(status).finish()));
+}

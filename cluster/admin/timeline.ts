@@ -1,0 +1,100 @@
+import type { NodeStatus } from "../../proto/status.js";
+import type { Members } from "../../raft/core/members.js";
+import type { TimelineEvent } from "./types.js";
+import type { Verdict } from "./diagnosis/diagnosis.js";
+import { findLeader, type Observation } from "./observer.js";
+
+const maxEvents = 500;
+const roleChanges = {
+  voter: "was promoted to voter",
+  learner: "became a learner",
+  leaving: "is leaving",
+};
+
+/** Cluster events since this node started, derived by comparing successive observations. */
+export class Timeline {
+  /** Recorded events, newest first. */
+  readonly events: TimelineEvent[] = [];
+  #term = 0;
+  #leader = -1;
+  #members: Members | null = null;
+  readonly #startedMs = new Map<number, number>();
+  readonly #backupMs = new Map<number, number>();
+  /** Findings from the previous observation, keyed by finding ID and node. */
+  #found = new Map<string, string>();
+  /** Active findings that have been recorded in `events`. */
+  readonly #noted = new Map<string, string>();
+
+  add(kind: TimelineEvent["kind"], text: string, atMs = Date.now()): void {
+    this.events.unshift({ atMs, kind, text });
+    this.events.length = Math.min(this.events.length, maxEvents);
+  }
+
+  compare({ nodes, atMs }: Observation, members: Members, { findings }: Verdict): void {
+    for (const node of nodes) {
+      this.#compareStart(node, atMs);
+      this.#compareBackup(node);
+    }
+    this.#compareLeader(nodes, atMs);
+    this.#compareMembers(members, atMs);
+    this.#compareFindings(
+      new Map(findings.map(({ id, node, what }) => [`${id} ${node ?? ""}`, what])),
+      atMs,
+    );
+  }
+
+  /** Debounces findings: one is recorded as raised or resolved only after two consecutive observations agree. */
+  #compareFindings(now: Map<string, string>, atMs: number): void {
+    const before = this.#found;
+    this.#found = now;
+    for (const [id, what] of now) {
+      if (this.#noted.has(id) || !before.has(id)) continue;
+      this.#noted.set(id, what);
+      this.add("finding", what, atMs);
+    }
+    for (const [id, what] of this.#noted) {
+      if (now.has(id) || before.has(id)) continue;
+      this.#noted.delete(id);
+      this.add("finding", `Resolved: ${what}`, atMs);
+    }
+  }
+
+  #compareStart({ id, status }: NodeStatus, atMs: number): void {
+    const startedMs = status?.Load?.StartedMs ?? 0;
+    if (startedMs === 0 || startedMs === this.#startedMs.get(id)) return;
+    this.#startedMs.set(id, startedMs);
+    this.add("start", `Node ${id} started`, atMs - status!.UptimeMs);
+  }
+
+  #compareBackup({ id, status }: NodeStatus): void {
+    const backupMs = status?.LastBackupMs ?? 0;
+    if (backupMs === 0 || backupMs === this.#backupMs.get(id)) return;
+    this.#backupMs.set(id, backupMs);
+    this.add("backup", `A backup was taken from node ${id}`, backupMs);
+  }
+
+  #compareLeader(nodes: readonly NodeStatus[], atMs: number): void {
+    const leader = findLeader(nodes);
+    if (leader === undefined || (leader.status!.Term === this.#term && leader.id === this.#leader))
+      return;
+    const { Term } = leader.status!;
+    this.#term = Term;
+    this.#leader = leader.id;
+    this.add("election", `Node ${leader.id} became the leader in term ${Term}`, atMs);
+  }
+
+  #compareMembers(now: Members, atMs: number): void {
+    const before = this.#members;
+    this.#members = now;
+    if (before === null || before.index === now.index) return;
+    for (const { id, role } of now.members) {
+      const old = before.members.find((member) => member.id === id);
+      if (old?.role === role) continue;
+      const what = old === undefined ? `was added (${role})` : roleChanges[role];
+      this.add("members", `Node ${id} ${what}`, atMs);
+    }
+    for (const { id } of before.members)
+      if (!now.members.some((member) => member.id === id))
+        this.add("members", `Node ${id} was removed from the cluster`, atMs);
+  }
+}

@@ -1,0 +1,135 @@
+import type { ServerStatus } from "../../proto/status.js";
+import { formatBytes } from "../../lib/bytes.js";
+import type { Finding, Forecast } from "./types.js";
+import { caRotationAdvice, getRenewalAdvice } from "./diagnosis/certificates.js";
+import { findLeader, type Observation } from "./observer.js";
+
+interface Sample {
+  readonly atMs: number;
+  readonly value: number;
+}
+
+const sampleMs = 60_000;
+const maxSamples = 24 * 60;
+/** Minimum sampling period for a reliable trend. */
+const minTrendMs = 10 * 60_000;
+/** Events beyond this horizon are not forecast. */
+const horizonMs = 365 * 24 * 3600 * 1000;
+
+/** Samples disk and storage usage once a minute, retained for a day, to forecast when capacity runs out. */
+export class Trends {
+  readonly #samples = new Map<string, Sample[]>();
+  #sampledMs = 0;
+
+  record({ atMs, nodes }: Observation): void {
+    if (atMs - this.#sampledMs < sampleMs) return;
+    this.#sampledMs = atMs;
+    for (const { id, status } of nodes) {
+      if (status === null) continue;
+      this.#add(`disk ${id}`, { atMs, value: status.DiskFreeBytes });
+      if (status.Role !== "leader") continue;
+      this.#add("data", { atMs, value: status.MaxDataBytes - status.DataBytes });
+      this.#add("revision", { atMs, value: status.Revision });
+    }
+  }
+
+  /**
+   * Returns the forecasts, soonest first.
+   * @param findings current findings; those about expired certificates or exhausted capacity are listed first.
+   */
+  forecasts({ atMs, nodes }: Observation, findings: readonly Finding[]): Forecast[] {
+    const forecasts: Forecast[] = [];
+    for (const { id, status } of nodes) {
+      if (status === null) continue;
+      forecasts.push(...certificateForecast(id, status));
+      // 0 means that the free space is unknown.
+      if (!status.DiskIsLow && status.DiskFreeBytes > 0)
+        forecasts.push(this.#diskForecast(id, status, atMs));
+    }
+    const leader = findLeader(nodes)?.status;
+    if (leader)
+      forecasts.push(this.#dataForecast(leader, atMs), this.#historyForecast(leader, atMs));
+    const ahead = forecasts.filter((forecast) => forecast.atMs === null || forecast.atMs > atMs);
+    return [
+      ...findings.filter(hasOccurred).map(({ what, why, remedy }) => ({ what, atMs, why, remedy })),
+      ...ahead.sort((a, b) => (a.atMs ?? Infinity) - (b.atMs ?? Infinity)),
+    ];
+  }
+
+  #diskForecast(id: number, { DiskFreeBytes }: ServerStatus, nowMs: number): Forecast {
+    return {
+      what: `Node ${id} runs out of disk space`,
+      atMs: this.#zeroAt(`disk ${id}`, nowMs),
+      why: `${formatBytes(DiskFreeBytes)} free`,
+      remedy: `Free up disk space on node ${id}, or expand the volume`,
+    };
+  }
+
+  #dataForecast({ DataBytes, MaxDataBytes }: ServerStatus, nowMs: number): Forecast {
+    return {
+      what: "Storage quota is reached",
+      atMs: this.#zeroAt("data", nowMs),
+      why: `${formatBytes(DataBytes)} of ${formatBytes(MaxDataBytes)} used`,
+      remedy: "Delete keys, or raise maxDataBytes on all nodes",
+    };
+  }
+
+  /**
+   * Reports the time span of the history. It has no exhaustion date, because old revisions are compacted automatically.
+   */
+  #historyForecast({ HistoryFloor, HistoryBytes }: ServerStatus, nowMs: number): Forecast {
+    const samples = this.#samples.get("revision") ?? [];
+    const oldest = samples.findLast(({ value }) => value <= HistoryFloor);
+    const reach =
+      oldest === undefined || HistoryFloor <= 1
+        ? "all changes since this node started sampling"
+        : `about the last ${Math.round((nowMs - oldest.atMs) / 60_000)} minutes`;
+    return {
+      what: "Old revisions are compacted",
+      atMs: null,
+      why: `the history uses ${formatBytes(HistoryBytes)} and covers ${reach}`,
+      remedy:
+        "No action is required. A watcher that falls behind the retained history must resynchronize",
+    };
+  }
+
+  #add(name: string, sample: Sample): void {
+    const samples = this.#samples.get(name) ?? [];
+    samples.push(sample);
+    if (samples.length > maxSamples) samples.shift();
+    this.#samples.set(name, samples);
+  }
+
+  /** Linearly extrapolates when a series reaches 0. Returns null if that is beyond the horizon. */
+  #zeroAt(name: string, nowMs: number): number | null {
+    const samples = this.#samples.get(name) ?? [];
+    const [first, last] = [samples[0], samples.at(-1)];
+    if (first === undefined || last === undefined || last.atMs - first.atMs < minTrendMs)
+      return null;
+    const lostPerMs = (first.value - last.value) / (last.atMs - first.atMs);
+    const leftMs = last.value / lostPerMs;
+    return lostPerMs > 0 && leftMs < horizonMs ? Math.round(nowMs + leftMs) : null;
+  }
+}
+
+/** Whether the finding reports an expired certificate or exhausted capacity. */
+function hasOccurred({ id, severity }: Finding): boolean {
+  if (id === "data-full") return severity === "critical";
+  return id === "disk-full" || id === "certificate-expired";
+}
+
+function certificateForecast(id: number, status: ServerStatus): Forecast[] {
+  const { CertificateExpiresAtMs, CaExpiresAtMs } = status;
+  if (CertificateExpiresAtMs === 0) return [];
+  const remedy = getRenewalAdvice(id);
+  const why = "node certificates are valid for one year, CA certificates for ten";
+  return [
+    { what: `The certificate of node ${id} expires`, atMs: CertificateExpiresAtMs, why, remedy },
+    {
+      what: `The CA certificate of node ${id} expires`,
+      atMs: CaExpiresAtMs,
+      why,
+      remedy: caRotationAdvice,
+    },
+  ];
+}

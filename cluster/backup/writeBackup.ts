@@ -1,0 +1,115 @@
+/**
+ * Writes a backup file from a data directory or a running node.
+ *
+ *     FILE.<pid>.tmp -> synced -> read back -> renamed to FILE -> directory synced
+ */
+import { basename, dirname, resolve } from "node:path";
+import { formatBytes } from "../../lib/bytes.js";
+import type { SnapshotMeta } from "../../raft/core/types.js";
+import { storageIdBytes } from "../../raft/persister/identity.js";
+import { BackupReader } from "./backupReader.js";
+import { BackupWriter, type BackupSummary } from "./backupWriter.js";
+import { ProgressBar } from "./progress.js";
+import { readState, withoutHistory } from "../../kvserver/offline/readState.js";
+import { DataError, type DataContext } from "./context.js";
+
+const noStorageId = new Uint8Array(storageIdBytes);
+
+/** The state to export. */
+export interface BackupSource {
+  /** The last log entry included in the state. */
+  readonly meta: SnapshotMeta;
+  /** The certificate IDs of removed members. The rest of the member list is never backed up: it contains secrets. */
+  readonly revokedCertificates: readonly string[];
+  /** Storage ID of the source data directory. Defaults to zeros, for a backup from a running node. */
+  readonly storageId?: Uint8Array;
+  /** True if the state includes the log's tail, which may contain uncommitted entries. */
+  readonly throughLog?: boolean;
+  /** The file name to report if the state is malformed. */
+  readonly file: string;
+  /** Estimated total size, for the progress bar. */
+  readonly bytes: number;
+  readonly chunks: (progress: ProgressBar) => AsyncIterable<Uint8Array>;
+}
+
+/** Writes a backup to a temporary file, verifies it, and then renames it to `file`. */
+export async function writeBackup(
+  source: BackupSource,
+  file: string,
+  context: DataContext,
+): Promise<BackupSummary> {
+  const temporary = `${file}.${process.pid}.tmp`;
+  try {
+    const summary = await write(source, temporary, context);
+    await readBack(temporary, summary, context);
+    await context.fs.rename(temporary, file);
+    await context.fs.syncDirectory(dirname(resolve(file)));
+    return summary;
+  } catch (error) {
+    await context.fs.unlink(temporary).catch(() => {});
+    throw error;
+  }
+}
+
+async function write(
+  source: BackupSource,
+  path: string,
+  context: DataContext,
+): Promise<BackupSummary> {
+  const { meta, storageId = noStorageId, throughLog = false, file, bytes, chunks } = source;
+  const progress = new ProgressBar(context, "backup", bytes);
+  const writer = await BackupWriter.create(context.fs, path);
+  try {
+    let keys = 0;
+    const visitor = withoutHistory(
+      (header) => {
+        writer.begin({ meta, storageId, throughLog }, source.revokedCertificates);
+        keys = header.keyCount;
+        return header;
+      },
+      (record) => writer.append(record),
+    );
+    await readState(chunks(progress), file, visitor, async () => {
+      progress.advance(0);
+      await writer.flush();
+    });
+    return await writer.finish(keys);
+  } finally {
+    progress.clear();
+    await writer.close();
+  }
+}
+
+/** Rereads the backup, so that a bad write is detected now instead of at restore time. */
+async function readBack(path: string, summary: BackupSummary, context: DataContext): Promise<void> {
+  const progress = new ProgressBar(context, "read back", summary.fileBytes);
+  const reader = await BackupReader.open(progress.watch(context.fs), path);
+  try {
+    const payloads = reader.payloads();
+    while ((await payloads.next()).done !== true) continue;
+  } finally {
+    progress.clear();
+    await reader.close();
+  }
+}
+
+/** @throws DataError if the file exists, unless `force` is set. */
+export async function checkOutputFile(
+  { file, force }: { readonly file: string; readonly force: boolean },
+  { fs }: Pick<DataContext, "fs">,
+): Promise<void> {
+  const names = await fs.list(dirname(resolve(file)));
+  if (!names.includes(basename(file)) || force) return;
+  throw new DataError(`${file} already exists: choose another name, or overwrite it with --force`);
+}
+
+/** Formats a one-line summary of a backup. */
+export function describeBackup(
+  file: string,
+  { index, term }: SnapshotMeta,
+  summary: BackupSummary,
+): string {
+  const { keys, fileBytes, digest } = summary;
+  const what = `${keys} keys, ${formatBytes(fileBytes)}, as of entry ${index} (term ${term})`;
+  return `${file}: ${what}, sha256 ${digest}\n`;
+}

@@ -1,0 +1,144 @@
+import { X509Certificate } from "node:crypto";
+import { lookup } from "node:dns/promises";
+import { ConfigError } from "../../lib/configError.js";
+import { getErrorMessage } from "../../lib/errors.js";
+import type { Logger } from "../../lib/logger.js";
+import { isLoopback } from "../../lib/loopback.js";
+import type { PortSecurity } from "../../kvserver/requests/serviceParts.js";
+import { splitAltNames } from "../../rpc/api/peerIdentity.js";
+import { readRevocationList } from "../../rpc/tls/revocationList.js";
+import type { TlsFiles } from "../../rpc/tls/tlsFiles.js";
+import {
+  getCertificateExpiry,
+  createClientTlsOptions,
+  getCertificateNodeIds,
+  tlsDirectory,
+} from "../../rpc/tls/tlsDirectory.js";
+import type { ClientTlsOptions, ServerTlsOptions } from "../../rpc/tls/tlsOptions.js";
+import type { Settings } from "../../kvserver/settings.js";
+import type { NodeBootstrap } from "./nodeBootstrap.js";
+
+export interface NodeSecurityOptions {
+  /** `id` is absent for a node that has not joined yet. */
+  readonly bootstrap: Pick<NodeBootstrap, "host" | "source"> & { readonly id?: number };
+  /** The directory with this node's certificate, its private key and the cluster's CA certificate. */
+  readonly certs?: string | undefined;
+  readonly settings: Settings;
+  readonly log: Logger;
+}
+
+/** A node's TLS configuration, and the checks against exposing an unprotected port. */
+export class NodeSecurity {
+  readonly #options: NodeSecurityOptions;
+  readonly isInsecure: boolean;
+  /** This node's certificate and private key; null without TLS. */
+  readonly files: TlsFiles | null;
+
+  /** The ID in this node's certificate; undefined without TLS. */
+  readonly certificateId: string | undefined;
+
+  /** @throws ConfigError if the certificate is missing or is not a node certificate. */
+  constructor(options: NodeSecurityOptions) {
+    const { certs, settings } = options;
+    this.#options = options;
+    this.isInsecure = settings.node.insecure === true;
+    this.files = certs === undefined ? null : tlsDirectory(certs);
+    this.certificateId = certs === undefined ? undefined : this.#checkCertificate(certs);
+  }
+
+  /**
+   * Resolves the listen address.
+   * @throws ConfigError if it would expose the data to the network without TLS, unless `insecure` is set.
+   */
+  async address(): Promise<string> {
+    const { bootstrap, log } = this.#options;
+    const { id, host, source } = bootstrap;
+    const node = id === undefined ? "the new node" : `node ${id}`;
+    const { address } = await lookup(host).catch((error: unknown) => {
+      throw new ConfigError(source.name, source.line, `${host}: ${getErrorMessage(error)}`);
+    });
+    if (!isLoopback(address) && this.isInsecure) {
+      const text = `insecure=true: ${node} accepts unencrypted connections on ${address}`;
+      log.warn({ address }, text);
+    }
+    if (this.exposesDataAt(address)) {
+      const problem = `${node} would listen on ${address} without encryption: anyone on that network could read and modify all data`;
+      const advice = `Create certificates with "npx mprpc cert init" (docs/guides/cluster.md) and pass them with --certs, or accept the risk with insecure=true`;
+      throw new ConfigError(source.name, source.line, `${problem}. ${advice}`);
+    }
+    return address;
+  }
+
+  /** Whether listening on this address would expose the data to the network without TLS and without `insecure`. */
+  exposesDataAt(address: string): boolean {
+    return !isLoopback(address) && this.files === null && !this.isInsecure;
+  }
+
+  /** TLS options for the RPC port; undefined if it accepts only plaintext connections. */
+  get serverTls(): ServerTlsOptions | undefined {
+    if (this.files === null) return undefined;
+    return {
+      credentials: this.files,
+      minVersion: "TLSv1.3",
+      // Client certificates are optional, because users can log in with a password instead.
+      requestCert: true,
+      rejectUnauthorized: false,
+      allowPlain: this.isInsecure,
+    };
+  }
+
+  /** TLS options for connections to other nodes. The handshake checks which node a certificate belongs to. */
+  get clientTls(): ClientTlsOptions | undefined {
+    const { certs } = this.#options;
+    if (certs === undefined) return undefined;
+    // The handshake also enforces the revocation list, and applies it to open connections.
+    const { verifyServer: _, ...tls } = createClientTlsOptions(certs);
+    return { ...tls, allowPlain: this.isInsecure };
+  }
+
+  /** @throws Error if the revocation list is unreadable or malformed. */
+  readonly readRevocationList = (): ReadonlySet<string> => {
+    const { certs } = this.#options;
+    return certs === undefined ? new Set() : readRevocationList(certs);
+  };
+
+  /** Returns the security-related fields of the node's status. */
+  status(): PortSecurity {
+    const expiry = this.files === null ? null : getCertificateExpiry(this.files);
+    return {
+      certificateExpiresAtMs: expiry?.ownMs ?? 0,
+      caExpiresAtMs: expiry?.caMs ?? 0,
+      insecure: expiry === null || this.isInsecure,
+    };
+  }
+
+  /** Returns the certificate's ID. */
+  #checkCertificate(certs: string): string {
+    const { bootstrap, settings } = this.#options;
+    if (settings.kv.commandCodec === "boost" && !this.isInsecure) {
+      const problem = "C++ nodes don't support TLS: commandCodec=boost requires insecure=true";
+      throw new ConfigError(bootstrap.source.name, 0, problem);
+    }
+    const { cert } = load(certs, () => this.files!.load());
+    if (cert === undefined)
+      throw new ConfigError(certs, 0, `tls.crt is missing: create it with "npx mprpc cert node"`);
+    const subjectAltNames = splitAltNames(new X509Certificate(cert).subjectAltName ?? "");
+    const [id] = getCertificateNodeIds({ authorized: true, subjectAltNames });
+    if (id === undefined)
+      throw new ConfigError(
+        certs,
+        0,
+        `not a node certificate: create one with "npx mprpc cert node"`,
+      );
+    load(certs, this.readRevocationList);
+    return id;
+  }
+}
+
+function load<T>(certs: string, read: () => T): T {
+  try {
+    return read();
+  } catch (error) {
+    throw new ConfigError(certs, 0, getErrorMessage(error), { cause: error });
+  }
+}

@@ -1,0 +1,136 @@
+/** Opens a node's data directory, and establishes who the node is. */
+import path from "node:path";
+import { ConfigError } from "../../lib/configError.js";
+import { tick } from "../../lib/tick.js";
+import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
+import { StorageError } from "../../raft/persister/disk/storageError.js";
+import type { RecoveredState } from "../../raft/persister/persister.js";
+import { WalPersister, type WalPersisterOptions } from "../../raft/persister/walPersister.js";
+import { firstMembers, type Members } from "../../raft/core/members.js";
+import {
+  createCluster,
+  withIdentities,
+  type BootstrapMode,
+} from "../../raft/transport/bootstrap.js";
+import {
+  checkMemberFile,
+  findClusterId,
+  getMemberFilePath,
+  writeMemberFile,
+  type MemberState,
+} from "../../raft/transport/memberFile.js";
+import { MemberKey } from "../../raft/transport/memberKey.js";
+import type { Logger } from "../../lib/logger.js";
+import type { Settings } from "../../kvserver/settings.js";
+import type { NodeBootstrap } from "./nodeBootstrap.js";
+import { clearRebuildMarker, isQuarantined, quarantine, readMemberState } from "./quarantine.js";
+
+/**
+ * Startup mode for a node with an empty data directory.
+ * - "join": join the cluster of the other nodes, or bootstrap one if they are all reachable and empty.
+ * - "newCluster": like "join", but a majority is enough to bootstrap. With C++ nodes: vote immediately.
+ * - "rebuild": quarantine the old directory, and fetch the data from the cluster again.
+ */
+export type StartMode = "join" | "newCluster" | "rebuild";
+
+export interface StorageConfig {
+  /** The node's ID, addresses and initial members. */
+  readonly bootstrap: NodeBootstrap;
+  /** Parent data directory. This node's files are in its `node<id>` subdirectory. */
+  readonly dataDir: string;
+  readonly newNode: StartMode;
+  readonly settings: Settings;
+  readonly log: Logger;
+}
+
+export interface NodeStorage {
+  readonly persister: WalPersister;
+  readonly state: MemberState;
+  readonly save: (state: MemberState) => Promise<void>;
+  readonly mode: BootstrapMode;
+  /** The value of `RaftConfig.members`. */
+  readonly initialMembers: Members;
+}
+
+/**
+ * @param certificateId the ID in the node's certificate.
+ * @param overrides replaces the file system and the timers, for simulations.
+ * @throws StorageError if the directory can't be used, ConfigError if it belongs to another cluster than `clusterId`.
+ */
+export async function openNodeStorage(
+  config: StorageConfig,
+  certificateId: string | undefined,
+  overrides: Partial<WalPersisterOptions> = {},
+): Promise<NodeStorage> {
+  const { bootstrap, dataDir, newNode, settings, log } = config;
+  const { id, members: listed } = bootstrap;
+  const { fs = nodeFs } = overrides;
+  const directory = path.join(dataDir, `node${id}`);
+  const file = getMemberFilePath(directory);
+  const hasCppNodes = settings.kv.commandCodec === "boost";
+  const mode = getBootstrapMode(config);
+  if (newNode === "rebuild") await quarantine(directory, log, fs);
+  const stored = await readMemberState(directory, fs);
+  const isRebuilding = await isQuarantined(directory, fs);
+  const persister = await WalPersister.open(directory, {
+    ...settings.storage,
+    nodeId: id,
+    newNodeVotes: hasCppNodes && newNode === "newCluster",
+    clusterExists: isRebuilding || !!stored?.members,
+    // Run late in the tick, so that requests to followers are sent before the event loop blocks on the local disk.
+    schedule: (task) => tick.late(task),
+    log: (message) => log.warn({ node: id }, message),
+    ...overrides,
+  });
+  try {
+    const { recovered } = persister;
+    checkMemberFile(stored?.members?.clusterId, recovered, file);
+    checkClusterId(stored?.members?.clusterId, settings.node.clusterId, directory);
+    const key = stored?.key ?? MemberKey.generate();
+    let members = stored?.members ?? null;
+    // A migration can be rolled back until the log has left C++-compatible mode.
+    if (hasCppNodes && findClusterId(recovered) !== undefined) {
+      const why = "the cluster has left C++-compatible mode: remove commandCodec=boost";
+      throw new StorageError("UNSUPPORTED_FORMAT", why, { file: directory });
+    }
+    if (hasCppNodes) members = null;
+    const isEligible = recovered.hardState.term === 0 || findLastIndex(recovered) > 0;
+    // A single node has no peer to wait for, and needs its cluster ID before it elects itself.
+    if (!members && !hasCppNodes && mode !== "never" && listed.members.length === 1 && isEligible)
+      members = createCluster(
+        withIdentities(listed, [{ id, publicKey: key.publicKey, certificateId }]),
+      );
+    const save = (state: MemberState): Promise<void> => writeMemberFile(fs, file, state);
+    if (members !== stored?.members || isRebuilding) await save({ key, members });
+    await clearRebuildMarker(directory, fs);
+    // A single node that may not bootstrap must not elect itself either.
+    const initialMembers =
+      members ?? (mode === "never" && listed.members.length === 1 ? firstMembers([]) : listed);
+    return { persister, state: { key, members }, save, mode, initialMembers };
+  } catch (error) {
+    await persister.close();
+    throw error;
+  }
+}
+
+function getBootstrapMode({ bootstrap, newNode, settings }: StorageConfig): BootstrapMode {
+  const { members, seeds } = bootstrap;
+  // Seeds tell the only node of a config file that its cluster has grown since.
+  const isJoining = members.members.length <= 1 && seeds.length > 0;
+  if (isJoining || settings.node.clusterId) return "never";
+  return newNode === "newCluster" ? "majority" : "all";
+}
+
+function checkClusterId(
+  own: string | undefined,
+  expected: string | undefined,
+  directory: string,
+): void {
+  if (!expected || own === undefined || own === expected) return;
+  const problem = `${directory} belongs to cluster ${own}, not ${expected}: correct the setting, or move the directory away`;
+  throw new ConfigError("clusterId", 0, problem);
+}
+
+function findLastIndex({ snapshot, entries }: RecoveredState): number {
+  return entries.at(-1)?.index ?? snapshot?.index ?? 0;
+}

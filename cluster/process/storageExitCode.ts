@@ -1,0 +1,39 @@
+import { StateDivergedError } from "../replica/stateChecks.js";
+import path from "node:path";
+import { exitCodes } from "../../lib/commandLine.js";
+import { UnknownVersionError } from "../../raft/core/clusterVersions.js";
+import { StorageError, type StorageErrorCode } from "../../raft/persister/disk/storageError.js";
+
+/** This node was removed from the cluster. */
+export class RemovedError extends Error {
+  override readonly name = "RemovedError";
+
+  constructor(node: number, dataDir: string) {
+    const directory = path.join(dataDir, `node${node}`);
+    super(
+      `node ${node} was removed from the cluster, or replaced by another data directory, according to its peers. Keep ${directory} until "mprpc member list" shows that the cluster is healthy without it. To use the machine again, join as a new node: mprpc server --join`,
+    );
+  }
+}
+
+const exitCodeByStorageError: Readonly<Record<StorageErrorCode, number>> = {
+  LOCKED: exitCodes.directory,
+  UNUSABLE: exitCodes.directory,
+  WRONG_NODE: exitCodes.directory,
+  CORRUPT: exitCodes.corrupt,
+  MISSING: exitCodes.corrupt,
+  FOREIGN: exitCodes.corrupt,
+  UNSUPPORTED_FORMAT: exitCodes.corrupt,
+  DISK_FULL: exitCodes.diskFull,
+  IO: exitCodes.diskFailed,
+  CLOSED: exitCodes.internalError,
+  MISUSE: exitCodes.internalError,
+};
+
+/** Maps an error to an exit code that tells a process supervisor whether a restart can help. */
+export function storageExitCode(error: unknown, otherwise: number = exitCodes.failed): number {
+  const isCorrupt = [UnknownVersionError, StateDivergedError].some((kind) => error instanceof kind);
+  if (isCorrupt) return exitCodes.corrupt;
+  if (error instanceof RemovedError) return exitCodes.removed;
+  return error instanceof StorageError ? exitCodeByStorageError[error.code] : otherwise;
+}

@@ -1,0 +1,124 @@
+import { Forwarding, ForwardingMethods, type mprpc } from "../../proto/index.js";
+import type { Raft } from "../../raft/raft.js";
+import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
+import type { MethodDescriptor, RpcService } from "../../rpc/api/service.js";
+import { RpcError, RpcStatus } from "../../rpc/api/status.js";
+import { callUnary } from "../../rpc/api/stub.js";
+import { MprpcController } from "../../rpc/mprpcController.js";
+import { encodeMessage } from "../../rpc/protobuf/byteWriter.js";
+import type { Decoded } from "../../kvserver/state/users/accessDocument.js";
+import { decodeCredential } from "../../kvserver/state/users/clients.js";
+import { sessionKind, writeKind } from "../../kvserver/state/log/entries.js";
+import type { Proposals } from "./proposals.js";
+import { notLeaderError } from "./requestError.js";
+
+type ForwardedCall = Decoded<mprpc.forwarding.v1.ForwardedCall.$Properties>;
+
+export interface ForwardingConfig {
+  readonly raft: Pick<Raft, "id" | "leaderHint" | "channelTo">;
+  readonly proposals: Pick<Proposals, "receive">;
+  /** Returns the services that clients may call. */
+  readonly getServices: () => readonly RpcService[];
+  readonly holdsSession: (name: Uint8Array) => boolean;
+}
+
+/** Both ends of the `Forwarding` service: see proto/forwarding.proto. */
+export class ForwardingService extends Forwarding {
+  readonly #config: ForwardingConfig;
+  /** Calls to other nodes that are in flight, with the `leaderHint` of their target. */
+  readonly #calls = new Map<MprpcController, number>();
+
+  constructor(config: ForwardingConfig) {
+    super();
+    this.#config = config;
+  }
+
+  /**
+   * Calls a method on the leader, which may be this node, as the user with this credential.
+   * @throws RpcError UNAVAILABLE without a leader, CANCELLED if the leader changes, or the method's error.
+   */
+  async callLeader<Req, Res>(
+    method: MethodDescriptor<Req, Res>,
+    request: Req,
+    { credential, peer }: Pick<ForwardedCall, "credential" | "peer">,
+    timeoutMs: number,
+  ): Promise<Res> {
+    const { raft } = this.#config;
+    const { serviceName: service, name } = method;
+    const encoded = encodeMessage(method.request, request);
+    const call = { service, method: name, request: encoded, credential, peer };
+    if (raft.leaderHint === raft.id + 1) return method.response.decode(await this.#execute(call));
+    const channel = raft.channelTo(raft.leaderHint - 1);
+    if (channel === undefined) throw notLeaderError;
+    const controller = new MprpcController({ timeoutMs });
+    this.#calls.set(controller, raft.leaderHint);
+    try {
+      const { reply } = await callUnary(channel, ForwardingMethods.Call, call, controller);
+      return method.response.decode(reply);
+    } finally {
+      this.#calls.delete(controller);
+    }
+  }
+
+  /** Cancels the calls to a former leader, which may never respond. */
+  leaderChanged(): void {
+    const { leaderHint } = this.#config.raft;
+    for (const [controller, target] of this.#calls)
+      if (target !== leaderHint) controller.startCancel();
+  }
+
+  override Propose(
+    request: mprpc.forwarding.v1.ProposeRequest,
+    controller: MprpcController,
+  ): mprpc.forwarding.v1.ProposeReply.$Properties {
+    const member = requireMember(controller);
+    const { term, command, unless_fenced_from } = request;
+    if (command[0] === writeKind || command[0] === sessionKind)
+      return this.#config.proposals.receive(member, term, command, unless_fenced_from);
+    throw new RpcError(
+      RpcStatus.INVALID_ARGUMENT,
+      "only Write and Session entries can be forwarded",
+    );
+  }
+
+  override async Call(
+    call: ForwardedCall,
+    controller: MprpcController,
+  ): Promise<mprpc.forwarding.v1.ForwardedReply.$Properties> {
+    requireMember(controller);
+    return { reply: await this.#execute(call, controller) };
+  }
+
+  override FindHeldSessions(
+    { names }: mprpc.forwarding.v1.SessionNames,
+    controller: MprpcController,
+  ): mprpc.forwarding.v1.SessionNames.$Properties {
+    requireMember(controller);
+    return { names: names.filter(this.#config.holdsSession) };
+  }
+
+  #execute(call: ForwardedCall, parent?: MprpcController): Promise<Uint8Array> {
+    const service = this.#config
+      .getServices()
+      .find(({ descriptor }) => descriptor.name === call.service);
+    const method = service?.descriptor.methods.find(({ name }) => name === call.method);
+    if (method === undefined || (method.kind ?? "unary") !== "unary")
+      throw new RpcError(RpcStatus.UNIMPLEMENTED, `cannot forward ${call.service}.${call.method}`);
+    const controller = new MprpcController();
+    const principal = decodeCredential(call.credential);
+    controller.origin = { protocolVersion: 2, peer: call.peer, principal };
+    parent?.notifyOnCancel(() => controller.startCancel());
+    return new Promise((resolve, reject) =>
+      service!.callMethod(method, controller, method.request.decode(call.request), (reply) => {
+        if (controller.failed()) reject(controller.error());
+        else resolve(encodeMessage(method.response, reply));
+      }),
+    );
+  }
+}
+
+/** Returns the caller's member ID. */
+function requireMember({ origin: { principal } }: MprpcController): number {
+  if (principal instanceof NodeIdentity && principal.isMember) return principal.member;
+  throw new RpcError(RpcStatus.PERMISSION_DENIED, "only cluster members may forward requests");
+}

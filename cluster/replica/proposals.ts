@@ -1,0 +1,276 @@
+import type { Environment } from "../../lib/environment.js";
+import { ForwardingMethods, type mprpc } from "../../proto/index.js";
+import type { CommandMsg } from "../../raft/applyMsg.js";
+import type { Persister } from "../../raft/persister/persister.js";
+import type { Raft } from "../../raft/raft.js";
+import { MprpcController } from "../../rpc/mprpcController.js";
+import { isBoostOp } from "../../kvserver/state/cpp/boostOp.js";
+import {
+  getProposer,
+  getSequence,
+  isFence,
+  setLogTime,
+  setProposalId,
+  writeKind,
+} from "../../kvserver/state/log/entries.js";
+import type { PackedOutcome } from "../../kvserver/state/packedOutcome.js";
+import type { Output } from "../../kvserver/state/results.js";
+import { copyBytes } from "../../lib/freshBytes.js";
+import type { LogClock } from "./logClock.js";
+import type { PendingRequest, PendingRequests } from "./pendingRequests.js";
+import type { Redirects } from "./redirects.js";
+import { noSpaceText } from "../../kvserver/requests/requestChecks.js";
+import {
+  canceledError,
+  notLeaderError,
+  RequestError,
+  type RequestErrorReason,
+} from "./requestError.js";
+import { WaitApplyCh } from "./waitApplyCh.js";
+
+type ProposeReply = mprpc.forwarding.v1.ProposeReply.$Properties;
+
+/** A command, and the request that waits until this node has applied it. */
+export interface Proposal {
+  readonly request: PendingRequest;
+  readonly command: Uint8Array;
+  /** Fail unless this node is and remains the leader. Required for an `Op`, which has no proposal ID. */
+  readonly leaderOnly: boolean;
+  /** Receives the results of a Write. */
+  readonly output: Output | null;
+  readonly applied: (outcome: PackedOutcome) => void;
+}
+
+/**
+ * One attempt to get a proposal into the log of one term. It is a class, and copies the proposal, because V8 pretenures
+ * object literals that often survive a scavenge. Each would then keep its whole request alive until a major GC, which
+ * made a put 40% more expensive.
+ */
+class Attempt implements Proposal {
+  /** The sequence number or, for an `Op`, the log index. */
+  readonly id: number;
+  readonly term: number;
+  /** The attempt's entry, if it has one, is at or before this index. */
+  lastIndex = Infinity;
+  readonly request: PendingRequest;
+  readonly command: Uint8Array;
+  readonly leaderOnly: boolean;
+  readonly output: Output | null;
+  readonly applied: Proposal["applied"];
+
+  constructor(id: number, term: number, proposal: Proposal) {
+    this.id = id;
+    this.term = term;
+    this.request = proposal.request;
+    this.command = proposal.command;
+    this.leaderOnly = proposal.leaderOnly;
+    this.output = proposal.output;
+    this.applied = proposal.applied;
+  }
+}
+
+export interface ProposalsConfig {
+  readonly raft: Raft;
+  readonly persister: Pick<Persister, "space">;
+  readonly environment: Pick<Environment, "random">;
+  readonly clock: Pick<LogClock, "timeMs">;
+  readonly redirects: Pick<Redirects, "transferStarted">;
+  readonly requests: PendingRequests;
+  readonly getLastApplied: () => number;
+  /** Called on the leader. Returns the error message if the command exceeds the storage quota. */
+  readonly checkQuota: (command: Uint8Array) => string | null;
+}
+
+const leaderChanged = RequestError.of(
+  "leaderChanged",
+  "leadership was lost while the request was in flight: it may still take effect",
+);
+
+/**
+ * Gets commands into the log from any node, at most once and in one hop. A follower sends the command to the leader and
+ * recognizes it by its proposal ID when it applies the log itself.
+ *
+ * An attempt is valid for one term. It is repeated, with a new ID, only when it is certain not to be in the log:
+ *
+ * - this node has applied an entry of a later term, which no entry of an earlier term can follow (Raft §5.3); or
+ * - the leader has seen the ID or a later one, so that it will never append it, and this node has applied everything
+ *   that the leader had appended by then.
+ *
+ * Forwarded writes therefore need no session, and no replicated state.
+ *
+ * A protocol v1 client retries at another node under another session, so its abandoned attempt must not arrive late. The
+ * leader rejects such a client's write if the follower sent it before it had applied the latest fence.
+ */
+export class Proposals {
+  readonly #config: ProposalsConfig;
+  /** Distinguishes this process from all others, including earlier ones of this node. */
+  readonly #proposer: number;
+  #sequence = 0;
+  readonly #waitApplyCh = new WaitApplyCh<Attempt>();
+  /** Attempts of an `Op`, which has no proposal ID. */
+  readonly #waitingOps = new WaitApplyCh<Attempt>();
+  #appliedTerm = 0;
+  /** Whether any attempt may have a finite `lastIndex`. */
+  #hasFenced = false;
+  /** On the leader: the highest sequence number that each proposer has forwarded in `#forwardedTerm`. */
+  readonly #forwarded = new Map<number, number>();
+  #forwardedTerm = 0;
+  /** The latest fence that this node has appended. */
+  #fence = { term: 0, index: 0 };
+
+  constructor(config: ProposalsConfig) {
+    this.#config = config;
+    this.#proposer = 1 + Math.floor(config.environment.random() * (2 ** 48 - 1));
+  }
+
+  /** Calls `proposal.applied`, or finishes its request with an error. */
+  propose(proposal: Proposal, command = proposal.command): void {
+    const { raft } = this.#config;
+    const { request, leaderOnly } = proposal;
+    const { isLeader, term } = raft.getState();
+    if (request.controller.isCanceled()) return request.finish(canceledError);
+    if (!isLeader && leaderOnly) return request.finish(notLeaderError);
+    const channel = isLeader ? undefined : raft.channelTo(raft.leaderHint - 1);
+    if (!isLeader && channel === undefined) return this.#proposeLater(proposal);
+    const isOp = isBoostOp(command);
+    const sequence = ++this.#sequence;
+    if (!isOp) setProposalId(command, this.#proposer, sequence);
+    const index = isLeader ? this.#append(command) : 0;
+    if (index === notLeaderError && !leaderOnly) return this.#proposeLater(proposal);
+    if (index instanceof RequestError) return request.finish(index);
+    const attempt = new Attempt(isOp ? index : sequence, term, proposal);
+    const waiting = isOp ? this.#waitingOps : this.#waitApplyCh;
+    waiting.add(attempt);
+    request.onFinished = () => waiting.delete(attempt);
+    if (!isLeader) this.#forward(attempt, command);
+  }
+
+  /** Returns the proposal of an entry that is about to be applied, if this node is waiting for it. */
+  take({ command, commandIndex, commandTerm }: CommandMsg): Proposal | undefined {
+    const isOp = isBoostOp(command);
+    const waiting = isOp ? this.#waitingOps : this.#waitApplyCh;
+    if (waiting.size === 0 || command.length === 0) return undefined;
+    if (!isOp && getProposer(command) !== this.#proposer) return undefined;
+    const attempt = waiting.get(isOp ? commandIndex : getSequence(command));
+    if (attempt?.term !== commandTerm) return undefined;
+    waiting.delete(attempt);
+    const { request } = attempt;
+    request.onFinished = null;
+    request.timeLeftMs = Infinity;
+    return attempt;
+  }
+
+  /** Called after a batch of entries has been applied, with the last one. Repeats the attempts that have failed. */
+  applied(index: number, term: number): void {
+    if (term === this.#appliedTerm && !this.#hasFenced) return;
+    this.#appliedTerm = term;
+    this.#hasFenced = false;
+    for (const attempt of this.#waitApplyCh.values()) {
+      if (attempt.term < term || attempt.lastIndex <= index) {
+        this.#waitApplyCh.delete(attempt);
+        this.#proposeLater(attempt);
+      } else if (attempt.lastIndex < Infinity) this.#hasFenced = true;
+    }
+  }
+
+  /** Called when the role, term or leader changes. */
+  roleChanged(): void {
+    const { isLeader, term } = this.#config.raft.getState();
+    for (const { request, leaderOnly, term: proposedIn } of this.#listAttempts())
+      if (leaderOnly && (!isLeader || proposedIn !== term)) request.finish(leaderChanged);
+  }
+
+  /** Called when a snapshot has been installed. It may contain the entries of any attempts. */
+  installed(): void {
+    const text = "the node has caught up from a snapshot: the request may have taken effect";
+    for (const { request } of this.#listAttempts())
+      request.finish(RequestError.of("unavailable", text));
+  }
+
+  /** Handles `Forwarding.Propose`. */
+  receive(from: number, term: number, command: Uint8Array, unlessFencedFrom = 0): ProposeReply {
+    const { raft } = this.#config;
+    if (!raft.getState().isLeader || raft.term !== term) return {};
+    if (term !== this.#forwardedTerm) this.#forwarded.clear();
+    this.#forwardedTerm = term;
+    const [proposer, sequence] = [getProposer(command), getSequence(command)];
+    const isNew = sequence > (this.#forwarded.get(proposer) ?? 0);
+    if (isNew) this.#forwarded.set(proposer, sequence);
+    const isFenced =
+      unlessFencedFrom > 0 && this.#fence.term === term && this.#fence.index >= unlessFencedFrom;
+    const index = isNew && !isFenced ? this.#append(copyBytes(command)) : notLeaderError;
+    if (index instanceof RequestError && index !== notLeaderError)
+      return { reason: index.reason, message: index.message };
+    const lastIndex = index instanceof RequestError ? raft.status().lastLogIndex : index;
+    raft.notifyOnCommit(from, lastIndex);
+    return index === lastIndex ? {} : { last_index: lastIndex };
+  }
+
+  #listAttempts(): Attempt[] {
+    return [...this.#waitApplyCh.values(), ...this.#waitingOps.values()];
+  }
+
+  /** Copies the command, because the log or a socket may still hold the previous attempt's. */
+  #proposeLater(proposal: Proposal): void {
+    const { request, command } = proposal;
+    request.onFinished = null;
+    this.#config.requests.retry(request, () => this.propose(proposal, copyBytes(command)));
+  }
+
+  /** Returns the index of the new entry. */
+  #append(command: Uint8Array): number | RequestError {
+    const { raft, persister, clock, redirects, checkQuota } = this.#config;
+    const full = checkQuota(command);
+    if (full !== null) return RequestError.of("storageFull", full);
+    if (!isBoostOp(command)) setLogTime(command, clock.timeMs);
+    const { index, rejection } = raft.start(command);
+    switch (rejection) {
+      case null:
+        if (index > 0 && isFence(command)) this.#fence = { term: raft.term, index };
+        return index < 0 ? notLeaderError : index;
+      case "handingOver":
+        redirects.transferStarted();
+        return notLeaderError;
+      case "tooLarge": {
+        const text = `log entry too large (${command.length} bytes, max ${raft.maxCommandBytes})`;
+        return RequestError.of("tooLarge", text);
+      }
+      case "overloaded":
+        return RequestError.of("overloaded", "the leader is overloaded: too much uncommitted data");
+      default:
+        return RequestError.of("diskFull", noSpaceText(raft.id, persister.space));
+    }
+  }
+
+  /** Sends the attempt until the leader responds. If the term ends first, the log decides. */
+  #forward(attempt: Attempt, command: Uint8Array): void {
+    const { raft, requests, getLastApplied } = this.#config;
+    const { request, term } = attempt;
+    const { controller } = request;
+    if (controller.isCanceled()) return request.finish(canceledError);
+    const isV1Write = controller.protocolVersion === 1 && command[0] === writeKind;
+    const isWaiting = (): boolean => this.#waitApplyCh.get(attempt.id) === attempt;
+    const resend = (): void =>
+      requests.retry(request, () => {
+        if (isWaiting() && raft.term === term) this.#forward(attempt, command);
+      });
+    const channel = raft.channelTo(raft.leaderHint - 1);
+    if (channel === undefined) return resend();
+    const received = (reply: ProposeReply | null): void => {
+      if (!isWaiting()) return;
+      if (reply === null) return resend();
+      const { last_index, reason, message } = reply;
+      if (reason) return request.finish(RequestError.of(reason as RequestErrorReason, message!));
+      if (!last_index) return;
+      attempt.lastIndex = last_index;
+      this.#hasFenced = true;
+      this.applied(getLastApplied(), this.#appliedTerm);
+    };
+    channel.callMethod(
+      ForwardingMethods.Propose,
+      new MprpcController(),
+      { term, command, unless_fenced_from: isV1Write ? getLastApplied() + 1 : 0 },
+      received,
+    );
+  }
+}

@@ -1,0 +1,75 @@
+import { RpcError, RpcStatus, withoutStack } from "../../rpc/api/status.js";
+
+/** The request had no effect. */
+const rejections = {
+  /** The request is malformed. */
+  invalid: RpcStatus.INVALID_ARGUMENT,
+  /** The write does not fit in a log entry. */
+  tooLarge: RpcStatus.INVALID_ARGUMENT,
+  unauthenticated: RpcStatus.UNAUTHENTICATED,
+  denied: RpcStatus.PERMISSION_DENIED,
+  /** A rate limit or a queue is exhausted. A later attempt may succeed. */
+  overloaded: RpcStatus.RESOURCE_EXHAUSTED,
+  /** The storage quota is exceeded. */
+  storageFull: RpcStatus.RESOURCE_EXHAUSTED,
+  /** The leader's disk is nearly full. A later attempt may succeed, with another leader. */
+  diskFull: RpcStatus.RESOURCE_EXHAUSTED,
+  /** The cluster's current state or mode does not allow the request. */
+  unsupported: RpcStatus.FAILED_PRECONDITION,
+  /** This node cannot serve the request, and `RequestOptions.redirects` is set or the leader may be a C++ node. */
+  notLeader: RpcStatus.UNAVAILABLE,
+} as const;
+
+/** Unless the reason is a rejection, a write may have been applied, or may still be. */
+const statuses = {
+  ...rejections,
+  /** `requestTimeoutMs` has elapsed. */
+  timeout: RpcStatus.UNAVAILABLE,
+  leaderChanged: RpcStatus.UNAVAILABLE,
+  /** The node is starting, stopping or cut off. */
+  unavailable: RpcStatus.UNAVAILABLE,
+  /** The client canceled the call, or its deadline has passed. */
+  canceled: RpcStatus.CANCELLED,
+  internal: RpcStatus.INTERNAL,
+} as const;
+
+export type RequestErrorReason = keyof typeof statuses;
+
+const reasonsByStatus = new Map<RpcStatus, RequestErrorReason>([
+  [RpcStatus.INVALID_ARGUMENT, "invalid"],
+  [RpcStatus.UNAUTHENTICATED, "unauthenticated"],
+  [RpcStatus.PERMISSION_DENIED, "denied"],
+  [RpcStatus.RESOURCE_EXHAUSTED, "overloaded"],
+  [RpcStatus.FAILED_PRECONDITION, "unsupported"],
+  [RpcStatus.UNAVAILABLE, "unavailable"],
+]);
+
+/** A failed `Store` call. Front ends map the `reason` to their own errors. */
+export class RequestError extends RpcError {
+  readonly reason: RequestErrorReason;
+
+  private constructor(reason: RequestErrorReason, message: string, options?: ErrorOptions) {
+    super(statuses[reason], message, options);
+    this.reason = reason;
+  }
+
+  get mayHaveHappened(): boolean {
+    return !(this.reason in rejections);
+  }
+
+  static of(reason: RequestErrorReason, message: string, options?: ErrorOptions): RequestError {
+    return withoutStack(() => new RequestError(reason, message, options));
+  }
+
+  /** For a failure that is known only by its status, such as that of a forwarded call. */
+  static fromStatus(status: RpcStatus, message: string): RequestError {
+    return RequestError.of(reasonsByStatus.get(status) ?? "internal", message);
+  }
+}
+
+export const notLeaderError = RequestError.of(
+  "notLeader",
+  "this node is not the leader: try another node",
+);
+
+export const canceledError = RequestError.of("canceled", "the client canceled the request");

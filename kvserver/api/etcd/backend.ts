@@ -1,0 +1,95 @@
+import { noBytes } from "../../../lib/bytes.js";
+import type { KvReply, WriteRequest } from "../../../proto/keyValue.js";
+import { writeMethod, writeResultEntry, type Init } from "../../../proto/keyValueCodecs.js";
+import { none } from "../../../proto/keyValueParts.js";
+import type { Raft } from "../../../raft/raft.js";
+import { tag } from "../../../rpc/api/handCodec.js";
+import type { MethodDescriptor } from "../../../rpc/api/service.js";
+import { MprpcController } from "../../../rpc/mprpcController.js";
+import { ByteWriter, encodeMessage } from "../../../rpc/protobuf/byteWriter.js";
+import type { KvServer } from "../../kvServer.js";
+import type { Store, StoreReply } from "../../store.js";
+import { toMemberId, toReadRequest } from "./convert.js";
+import { callStore } from "./errors.js";
+import type { etcdserverpb } from "./gen/messages.js";
+import { keyValueFormat } from "./responses.js";
+import type { Response } from "./wrapService.js";
+
+/** What the etcd services share: the store, the node's state and the response header. */
+export class Backend {
+  readonly kvServer: Pick<KvServer, "access" | "options" | "dataLimit" | "lastApplied">;
+  readonly store: Store;
+  readonly raft: Raft;
+  /** The cluster ID, and its encoding together with the member ID, for one history ID. */
+  #ids = { history: noBytes, clusterId: 0n, encoded: noBytes };
+
+  constructor(raft: Raft, kvServer: KvServer) {
+    this.kvServer = kvServer;
+    this.store = kvServer.store;
+    this.raft = raft;
+  }
+
+  /** @param revision defaults to the latest one that this node has applied. */
+  header(revision = this.store.revision): etcdserverpb.ResponseHeader.$Properties {
+    return {
+      cluster_id: this.#getIds().clusterId,
+      member_id: toMemberId(this.raft.id),
+      revision: BigInt(revision),
+      raft_term: BigInt(this.raft.term),
+    };
+  }
+
+  /** Encodes `header`, which is field 1 of every response. */
+  writeHeader(writer: ByteWriter, revision: number): void {
+    writer.uint32(tag.bytes1).fork().raw(this.#getIds().encoded);
+    writer.field(tag.varint3, revision).field(tag.varint4, this.raft.term).ldelim();
+  }
+
+  /** Creates a `Response` that starts with the header. Its type lets it stand in for any message. */
+  createResponse(revision: number, writeFields: Response): object {
+    return (writer: ByteWriter) => {
+      this.writeHeader(writer, revision);
+      writeFields(writer);
+    };
+  }
+
+  #getIds(): { clusterId: bigint; encoded: Uint8Array } {
+    const history = this.store.historyId;
+    if (this.#ids.history === history) return this.#ids;
+    // The first 8 bytes are the lineage, which a restore does not change.
+    const clusterId = Buffer.from(history).readBigUInt64BE(8);
+    const writer = new ByteWriter().uint32(tag.varint1).bigUint64(clusterId);
+    const encoded = writer.field(tag.varint2, this.raft.id + 1).finish();
+    this.#ids = { history, clusterId, encoded };
+    return this.#ids;
+  }
+
+  /** Waits until this node has applied every acknowledged write. Runs as the node, because logins need it too. */
+  async catchUp(): Promise<void> {
+    const controller = new MprpcController();
+    controller.origin = { protocolVersion: 2, peer: "this node", principal: { privileged: true } };
+    await callStore<StoreReply>(controller, (done) =>
+      this.store.range(toReadRequest(none), controller, { format: keyValueFormat }, done),
+    );
+  }
+
+  /** See `Store.callLeader`. Rejects with an etcd error. */
+  callLeader<Req, Res extends object>(
+    method: MethodDescriptor<Req, Res>,
+    request: Req,
+    controller: MprpcController,
+  ): Promise<Res> {
+    return callStore(controller, (done) =>
+      this.store.callLeader(method, request, controller, done),
+    );
+  }
+
+  /** Executes a transaction and decodes its results. Rejects with an etcd error. */
+  async write(txn: Init<WriteRequest>, controller: MprpcController): Promise<KvReply> {
+    const reply = await callStore<StoreReply>(controller, (done) =>
+      this.store.txn(txn, controller, { format: writeResultEntry }, done),
+    );
+    const codec = (writeMethod as MethodDescriptor).response;
+    return codec.decode(encodeMessage(codec, reply)) as KvReply;
+  }
+}

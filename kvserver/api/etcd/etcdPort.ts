@@ -1,0 +1,109 @@
+import { lookup } from "node:dns/promises";
+import { formatAddress, parseAddress } from "../../../lib/address.js";
+import { MiB } from "../../../lib/bytes.js";
+import { ConfigError } from "../../../lib/configError.js";
+import type { Logger } from "../../../lib/logger.js";
+import type { Raft } from "../../../raft/raft.js";
+import { createCallErrorLogger } from "../../../raft/transport/throttledLog.js";
+import { GrpcServer } from "../../../rpc/grpc/index.js";
+import type { RpcOptions } from "../../../rpc/options.js";
+import { traceService } from "../../../rpc/tracing.js";
+import { RpcProvider } from "../../../rpc/rpcProvider.js";
+import type { KvServer } from "../../kvServer.js";
+import { nodeDefaults, type NodeOptions } from "../../options.js";
+import type { NodeSecurity } from "../../../cluster/node/nodeSecurity.js";
+import { AuthService } from "./authService.js";
+import { Backend } from "./backend.js";
+import { ClusterService } from "./clusterService.js";
+import { ElectionService, LockService } from "./concurrency.js";
+import { KvService } from "./kvService.js";
+import { LeaseService } from "./leaseService.js";
+import { MaintenanceService } from "./maintenanceService.js";
+import { createEtcdAuthenticator, Tokens } from "./tokens.js";
+import { WatchService } from "./watchService.js";
+import { wrapService } from "./wrapService.js";
+
+export interface EtcdPortConfig {
+  readonly options: Partial<NodeOptions>;
+  readonly rpc: Partial<RpcOptions>;
+  /** The provider on the node's main port. Both ports share its limits on connections, calls and memory. */
+  readonly nodeProvider: RpcProvider;
+  readonly security: Pick<NodeSecurity, "serverTls" | "exposesDataAt">;
+  readonly log: Logger;
+  readonly raft: Raft;
+  readonly kvServer: KvServer;
+  readonly getSecret: () => string | undefined;
+  /** The node's main port. */
+  readonly nodePort: number;
+}
+
+export interface EtcdPort {
+  readonly provider: RpcProvider;
+  readonly server: GrpcServer;
+}
+
+/**
+ * Serves the etcd API on a separate port, as a front end that translates onto `Store`.
+ * @throws RpcError if the port is in use, ConfigError if the address would expose the data to the network without TLS.
+ */
+export async function openEtcdPort(config: EtcdPortConfig): Promise<EtcdPort> {
+  const { options, rpc, security, log, raft, kvServer } = config;
+  const { host, port } = await resolveEtcdAddress(options, config.nodePort, security);
+  const tokens = new Tokens(config.getSecret);
+  const backend = new Backend(raft, kvServer);
+  const tls = security.serverTls;
+  const scheme = tls === undefined ? "http" : "https";
+  // Assumes that all nodes use the same `etcdPort` setting.
+  const getClientUrl = (peerAddress: string): string => {
+    const peer = parseAddress(peerAddress)!;
+    return `${scheme}://${formatAddress(peer.host, getEtcdPort(options, peer.port))}`;
+  };
+  const provider = new RpcProvider({
+    ...rpc,
+    // The store limits the results. A reply adds only their framing.
+    maxReplyBytes: kvServer.options.maxResultBytes + MiB,
+    ...(tls && { tls }),
+    authenticate: createEtcdAuthenticator(kvServer.access, tokens),
+    sharesLimitsWith: config.nodeProvider,
+    onError: createCallErrorLogger(log, "etcd API call failed"),
+  });
+  const services = [
+    new KvService(backend),
+    new WatchService(backend),
+    new LeaseService(backend),
+    new ClusterService(backend, getClientUrl),
+    new MaintenanceService(backend),
+    new AuthService(backend, tokens),
+    new LockService(backend),
+    new ElectionService(backend),
+  ];
+  for (const service of services) provider.notifyService(traceService(wrapService(service, raft)));
+  const server = new GrpcServer(provider);
+  await server.listen(host, port);
+  log.info({ node: raft.id, url: `${scheme}://${formatAddress(host, port)}` }, "serving etcd API");
+  return { provider, server };
+}
+
+/**
+ * Resolves the IP address and port of the etcd API for a node whose main port is `nodePort`.
+ * @throws ConfigError if the address would expose the data to the network without TLS.
+ */
+export async function resolveEtcdAddress(
+  options: Partial<NodeOptions>,
+  nodePort: number,
+  security: EtcdPortConfig["security"],
+): Promise<{ host: string; port: number }> {
+  const { etcdHost } = { ...nodeDefaults, ...options };
+  const { address: host } = await lookup(etcdHost);
+  if (security.exposesDataAt(host)) {
+    const problem = "anyone on that network could read and modify the data";
+    throw new ConfigError("etcdHost", 0, `${problem}; configure a certificate for the node`);
+  }
+  return { host, port: getEtcdPort(options, nodePort) };
+}
+
+/** Returns the etcd API port of a node whose main port is `port`. */
+function getEtcdPort(options: Partial<NodeOptions>, port: number): number {
+  const { etcdPort } = { ...nodeDefaults, ...options };
+  return etcdPort < 0 ? port + 2000 : etcdPort;
+}

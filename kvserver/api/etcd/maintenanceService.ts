@@ -1,0 +1,128 @@
+import { setTimeout as sleep } from "node:timers/promises";
+import { MiB, noBytes } from "../../../lib/bytes.js";
+import { crc32c } from "../../../lib/crc32c.js";
+import { endOfKeys, keyAfter } from "../../../proto/keyValue.js";
+import { createRead } from "../../../proto/keyValueParts.js";
+import type { MprpcController } from "../../../rpc/mprpcController.js";
+import { type EntryFormat, type StoreReply } from "../../store.js";
+import type { Backend } from "./backend.js";
+import { toMemberId, toNumber, toReadRequest } from "./convert.js";
+import { callStore, etcdError, toEtcdError, unsupported } from "./errors.js";
+import { etcdserverpb as pb } from "./gen/messages.js";
+import { Maintenance } from "./gen/services.js";
+
+const { AlarmType, AlarmRequest } = pb;
+const { AlarmAction } = AlarmRequest;
+
+/** The etcd version reported to clients, which use it for feature detection. */
+const apiVersion = "3.5.21";
+/** The hash of an empty store. Nonzero, because clients treat 0 as a missing hash. */
+const emptyHash = 1;
+/** Polling interval while waiting for a leadership transfer to complete. */
+const pollMs = 5;
+
+/** Implements etcd's `Maintenance` service. */
+export class MaintenanceService extends Maintenance {
+  readonly #backend: Backend;
+
+  constructor(backend: Backend) {
+    super();
+    this.#backend = backend;
+  }
+
+  /** Database sizes leak information about all keys, so they require read permission on the whole keyspace. */
+  override Status(_request: object, controller: MprpcController) {
+    const { raft, store, kvServer } = this.#backend;
+    const { commitIndex } = raft.status();
+    const { dataBytes, historyBytes } = store.getStatus();
+    const showsSizes = kvServer.access.getUser(controller).read.isAll;
+    return {
+      header: this.#backend.header(),
+      version: apiVersion,
+      storageVersion: "3.5.0",
+      dbSize: showsSizes ? BigInt(dataBytes + historyBytes) : 0n,
+      dbSizeInUse: showsSizes ? BigInt(dataBytes) : 0n,
+      leader: BigInt(raft.leaderHint),
+      raftIndex: BigInt(commitIndex),
+      raftTerm: BigInt(raft.term),
+      raftAppliedIndex: BigInt(kvServer.lastApplied),
+    };
+  }
+
+  /** Only the NOSPACE alarm is supported. It clears automatically when space is freed. */
+  override Alarm({ action, memberID }: pb.AlarmRequest) {
+    const { raft, store, kvServer } = this.#backend;
+    if (action === AlarmAction.ACTIVATE) throw unsupported("activating an alarm manually");
+    const own = toMemberId(raft.id);
+    const isFull = store.getStatus().dataBytes >= kvServer.dataLimit.maxBytes;
+    const isRaised = isFull && (memberID === 0n || memberID === own);
+    return { alarms: isRaised ? [{ memberID: own, alarm: AlarmType.NOSPACE }] : [] };
+  }
+
+  /** A no-op: the store has no database file to defragment. */
+  override Defragment() {
+    return {};
+  }
+
+  override Hash(_request: object, controller: MprpcController) {
+    return this.HashKV({ revision: 0n }, controller);
+  }
+
+  /** The hash differs from etcd's, but is the same on all nodes. */
+  override async HashKV(request: pb.HashKVRequest, controller: MprpcController) {
+    await this.#requireAdmin("HashKV", controller);
+    let revision = Math.max(0, toNumber(request.revision));
+    let [hash, lastKey] = [emptyHash, noBytes];
+    // The store may restart a read, so the format only emits each entry's checksum.
+    const format: EntryFormat = ({ key, value, modRevision }, writer) => {
+      lastKey = Buffer.from(key);
+      writer.fixed32(crc32c(key)).fixed32(crc32c(value)).fixed64(modRevision);
+    };
+    for (let from = noBytes, more = true; more; from = keyAfter(lastKey)) {
+      const read = toReadRequest([createRead(from, endOfKeys)], revision);
+      const reply = await callStore<StoreReply>(controller, (done) =>
+        this.#backend.store.range(read, controller, { format, maxPageBytes: 4 * MiB }, done),
+      );
+      for (const chunk of reply.results![0]!.chunks) hash = crc32c(chunk, 0, chunk.length, hash);
+      ({ revision } = reply);
+      ({ more } = reply.results![0]!);
+    }
+    const compact_revision = BigInt(this.#backend.store.getStatus().oldestRevision);
+    return { header: this.#backend.header(), hash, compact_revision };
+  }
+
+  override Snapshot(): never {
+    throw unsupported("snapshots in etcd's format; use mprpc backup instead");
+  }
+
+  /** As in etcd, responds only after the target has become the leader. */
+  override async MoveLeader({ targetID }: pb.MoveLeaderRequest, controller: MprpcController) {
+    await this.#requireAdmin("MoveLeader", controller);
+    const { raft } = this.#backend;
+    if (!raft.getState().isLeader) throw etcdError("notLeader");
+    const isTargetLeader = (): boolean => BigInt(raft.leaderHint) === targetID;
+    if (isTargetLeader()) return { header: this.#backend.header() };
+    // ID 0 would map to node -1, which Raft interprets as any follower.
+    if (targetID === 0n || !raft.transferLeadership(Number(targetID) - 1))
+      throw etcdError("badTransferee");
+    // The target must catch up and then win an election. Each step may take an election timeout plus disk latency.
+    const untilMs = performance.now() + 2 * raft.transferTimeoutMs;
+    while (!isTargetLeader()) {
+      if (!raft.isRunning) throw etcdError("stopped");
+      if (performance.now() > untilMs) throw etcdError("transferTimeout");
+      await sleep(pollMs);
+    }
+    return { header: this.#backend.header() };
+  }
+
+  override Downgrade(): never {
+    throw unsupported("Downgrade; see docs/upgrading.md");
+  }
+
+  /** For the methods that act on this node itself. */
+  async #requireAdmin(method: string, controller: MprpcController): Promise<void> {
+    await this.#backend.catchUp();
+    const rejection = this.#backend.kvServer.access.authorizeAdmin(method, controller);
+    if (rejection !== null) throw toEtcdError(rejection, controller);
+  }
+}

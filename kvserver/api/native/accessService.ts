@@ -1,0 +1,153 @@
+import { Access, type mprpc } from "../../../proto/index.js";
+import { Outcome } from "../../../proto/keyValue.js";
+import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
+import type { MprpcController } from "../../../rpc/mprpcController.js";
+import { encodeAccess } from "../../state/log/entries.js";
+import { nativeVersion } from "../../../raft/core/clusterVersions.js";
+import type { ServiceParts } from "../../requests/serviceParts.js";
+import { notLeaderError } from "../../../cluster/replica/requestError.js";
+import { unpackOutcome, type PackedOutcome } from "../../state/packedOutcome.js";
+import { toPromise } from "../../store.js";
+import { wrongLoginText } from "../../requests/accessControl.js";
+import { applyAccessChange, preconditionError, type ChangeRequest } from "./accessChange.js";
+import { decodeDocument, type Secret } from "../../state/users/accessDocument.js";
+import type { Audit } from "../../../cluster/auth/audit.js";
+import { getCertificateUser } from "../../state/users/clients.js";
+import type { Passwords } from "../../requests/passwords.js";
+import { Users } from "../../state/users/users.js";
+
+export interface AccessServiceConfig extends ServiceParts {
+  readonly passwords: Passwords;
+  readonly audit: Audit;
+}
+
+/** Implements the `Access` service: see proto/access.proto. */
+export class AccessService extends Access {
+  readonly authenticates = true;
+  readonly #config: AccessServiceConfig;
+
+  constructor(config: AccessServiceConfig) {
+    super();
+    this.#config = config;
+  }
+
+  override async Login(
+    { user, password }: mprpc.access.v1.LoginRequest,
+    controller: MprpcController,
+  ): Promise<mprpc.access.v1.LoginReply.$Properties> {
+    const { access } = this.#config;
+    const { origin } = controller;
+    if (origin.isPrivate !== true)
+      throw preconditionError("password login requires TLS or a local connection");
+    const principal = await access.login(user, password, controller.peer);
+    if (principal !== null) origin.authenticate?.(principal);
+    // Accept unknown users while access control is disabled, so that clients can be given credentials before it is
+    // enabled.
+    else if (access.users.isAuthEnabled || access.users.find(user) !== undefined)
+      throw new RpcError(RpcStatus.UNAUTHENTICATED, wrongLoginText);
+    return {};
+  }
+
+  override async Change(
+    message: mprpc.access.v1.ChangeRequest,
+    controller: MprpcController,
+  ): Promise<mprpc.access.v1.ChangeReply.$Properties> {
+    const request = message as ChangeRequest;
+    const { raft, passwords, audit, access, state } = this.#config;
+    await requireAdmin(this.#config, "Change", controller);
+    if (raft.clusterVersion < nativeVersion)
+      throw preconditionError("users are not supported in C++-compatible mode");
+    const { add_secret: added } = request;
+    const secret =
+      added && (await passwords.createSecret(added.id, added.password, added.is_token));
+    const { name: user } = access.getUser(controller);
+    let outcome: PackedOutcome;
+    // Retry on conflict. Reauthorize each attempt, because a concurrent change may have removed this administrator.
+    do {
+      await requireAdmin(this.#config, "Change", controller);
+      const { if_revision: expected } = request;
+      if (expected > 0 && expected !== state.machine.access.revision) return { is_outdated: true };
+      outcome = await this.#replace(request, secret, controller);
+    } while (unpackOutcome(outcome) === Outcome.comparedFalse);
+    audit.changed(
+      { user, peer: controller.peer, method: "Change", ...getAffectedNames(request) },
+      "users or roles changed",
+    );
+    return {};
+  }
+
+  override async List(
+    _request: mprpc.access.v1.ListRequest,
+    controller: MprpcController,
+  ): Promise<mprpc.access.v1.Document.$Properties> {
+    await requireAdmin(this.#config, "List", controller);
+    const { revision, document } = this.#config.state.machine.access;
+    const { roles, users } = decodeDocument(document);
+    return {
+      revision,
+      roles,
+      users: users.map((user) => ({ ...user, secrets: user.secrets.map(withoutHash) })),
+    };
+  }
+
+  /** Proposes the modified document. */
+  #replace(
+    change: ChangeRequest,
+    secret: Secret | null,
+    controller: MprpcController,
+  ): Promise<PackedOutcome> {
+    const { state, clock, proposals, requests } = this.#config;
+    const { revision, document } = state.machine.access;
+    const changed = applyAccessChange(decodeDocument(document), change, secret);
+    this.#checkAdministrators(new Users(decodeDocument(changed)), change, controller);
+    return toPromise((done) => {
+      const request = requests.add(controller, done);
+      const command = encodeAccess(clock.timeMs, revision, changed);
+      const applied = (outcome: PackedOutcome): void => request.finish(outcome);
+      proposals.propose({ request, command, leaderOnly: true, output: null, applied });
+    });
+  }
+
+  /** Prevents a lockout: while access control is enabled, at least one administrator must be able to log in. */
+  #checkAdministrators(after: Users, request: ChangeRequest, { origin }: MprpcController): void {
+    const canDisableAuth = request.allow_disable_auth || !this.#config.access.users.isAuthEnabled;
+    if (canDisableAuth && !after.isAuthEnabled) return;
+    const sender = after.find(getCertificateUser(origin.identity));
+    if (after.haveAdministratorWithSecret || sender?.isAdmin === true) return;
+    throw preconditionError("at least one administrator must have a password or a token");
+  }
+}
+
+/**
+ * Waits until all earlier changes are applied. @throws RpcError unless this node is the leader and the caller is an
+ * administrator.
+ */
+export function requireAdmin(
+  { reads, access }: Pick<ServiceParts, "reads" | "access">,
+  method: string,
+  controller: MprpcController,
+): Promise<void> {
+  return new Promise((resolve, reject) =>
+    reads.whenUpToDate((isLeader) => {
+      const rejection = isLeader ? access.authorizeAdmin(method, controller) : notLeaderError;
+      if (rejection === null) resolve();
+      else reject(rejection);
+    }),
+  );
+}
+
+/** Returns the names of the users and roles that a change affects, as audit log fields. */
+function getAffectedNames(request: mprpc.access.v1.ChangeRequest.$Properties): object {
+  const { set_role, remove_role, set_user, remove_user, add_secret, remove_secret } = request;
+  const names = {
+    setRole: set_role?.name,
+    removeRole: remove_role,
+    setUser: set_user?.name,
+    removeUser: remove_user,
+    addSecretFor: add_secret?.user,
+    removeSecretFor: remove_secret?.user,
+  };
+  return Object.fromEntries(Object.entries(names).filter(([, name]) => name));
+}
+
+const withoutHash = ({ id, cost }: Secret) => ({ id, cost });

@@ -1,0 +1,139 @@
+import { KiB, noBytes } from "../../../lib/bytes.js";
+import { FailureCodec, KeyValueDescriptor, type OpenSessionRequest } from "../../../proto/index.js";
+import {
+  Outcome,
+  type KeepAliveRequest,
+  type ReadRequest,
+  type WatchRequest,
+} from "../../../proto/keyValue.js";
+import {
+  keepAliveMethod,
+  readMethod,
+  writeMethod,
+  writeResultEntry,
+  writeResultValue,
+  type KvReplyInit,
+  type ReceivedWrite,
+} from "../../../proto/keyValueCodecs.js";
+import { none } from "../../../proto/keyValueParts.js";
+import { detail } from "../../../rpc/api/errorDetail.js";
+import {
+  withMethods,
+  type MethodDescriptor,
+  type RpcService,
+  type StreamSource,
+} from "../../../rpc/api/service.js";
+import { RpcStatus } from "../../../rpc/api/status.js";
+import type { MprpcController } from "../../../rpc/mprpcController.js";
+import { rpcDefaults } from "../../../rpc/options.js";
+import { rejectCall } from "../../../rpc/server/rejectCall.js";
+import { RequestError, type ResultOptions, type Store } from "../../store.js";
+import { encodedWatchMethod } from "../../watch/events.js";
+import { maxRequestBytesInFlight, type ServiceParts } from "../../requests/serviceParts.js";
+
+type ReplyCallback = (response: unknown) => void;
+
+/** The Clerk finds the leader itself, and reads large ranges page by page. */
+const writeOptions: ResultOptions = {
+  redirects: true,
+  format: writeResultEntry,
+  // Leaves space for the framing of the results.
+  maxResultBytes: rpcDefaults.maxReplyBytes - 512 * KiB,
+};
+const readOptions: ResultOptions = { ...writeOptions, maxPageBytes: 512 * KiB };
+const valueOptions: ResultOptions = { ...readOptions, format: writeResultValue };
+
+/** The front end for the `KeyValue` service. See proto/keyValue.proto. */
+export class KeyValueService implements RpcService {
+  readonly descriptor = withMethods(KeyValueDescriptor, [
+    writeMethod,
+    readMethod,
+    encodedWatchMethod,
+    keepAliveMethod,
+  ]);
+  readonly maxRequestBytesInFlight = maxRequestBytesInFlight;
+  readonly #parts: Pick<ServiceParts, "redirects" | "state">;
+  readonly #store: Store;
+
+  constructor(parts: Pick<ServiceParts, "redirects" | "state">, store: Store) {
+    this.#parts = parts;
+    this.#store = store;
+  }
+
+  callMethod(
+    { name }: MethodDescriptor,
+    controller: MprpcController,
+    request: unknown,
+    done: ReplyCallback,
+  ): void {
+    switch (name) {
+      case "Write":
+        return this.#Write(request as ReceivedWrite, controller, done);
+      case "Read":
+        return this.#Read(request as ReadRequest, controller, done);
+      case "KeepAlive":
+        return this.#KeepAlive(request as KeepAliveRequest, controller, done);
+      case "OpenSession":
+        return this.#OpenSession(request as OpenSessionRequest, controller, done);
+      default:
+        return rejectCall(controller, done, RpcStatus.UNIMPLEMENTED, `unknown method ${name}`);
+    }
+  }
+
+  /** Watch is the only streaming method. */
+  callStream(
+    _method: MethodDescriptor,
+    controller: MprpcController,
+    request: unknown,
+  ): StreamSource {
+    return this.#store.watch(request as WatchRequest, controller);
+  }
+
+  #Write(request: ReceivedWrite, controller: MprpcController, done: ReplyCallback): void {
+    this.#store.txn(request, controller, writeOptions, (reply) => {
+      if (reply instanceof RequestError) return this.#fail(reply, controller, done);
+      const { outcome, revision, results } = reply;
+      done({ outcome, leader: 0, revision, results: results ?? none } satisfies KvReplyInit);
+    });
+  }
+
+  #Read(request: ReadRequest, controller: MprpcController, done: ReplyCallback): void {
+    const { valuesOnly = false } = request;
+    this.#store.range(request, controller, valuesOnly ? valueOptions : readOptions, (reply) => {
+      if (reply instanceof RequestError) return this.#fail(reply, controller, done);
+      const { outcome, revision, ageMs } = reply;
+      const { machine } = this.#parts.state;
+      const history = machine.isNative && !valuesOnly ? machine.clusterVersion.id : noBytes;
+      const results = reply.results ?? none;
+      done({ outcome, leader: 0, revision, results, ageMs, history } satisfies KvReplyInit);
+    });
+  }
+
+  #KeepAlive(request: KeepAliveRequest, controller: MprpcController, done: ReplyCallback): void {
+    this.#store.keepAlive(request, controller, writeOptions, (ttlMs) => {
+      if (ttlMs instanceof RequestError) this.#fail(ttlMs, controller, done);
+      else done({ outcome: Outcome.ok, leader: 0, ttlMs });
+    });
+  }
+
+  #OpenSession(
+    request: OpenSessionRequest,
+    controller: MprpcController,
+    done: ReplyCallback,
+  ): void {
+    this.#store.openSession(request.client_id, controller, (outcome) => {
+      if (outcome instanceof RequestError) this.#fail(outcome, controller, done);
+      else done({ outcome, leader: 0 });
+    });
+  }
+
+  #fail(error: RequestError, controller: MprpcController, done: ReplyCallback): void {
+    if (error.reason === "notLeader")
+      return this.#parts.redirects.redirect((leader) =>
+        done({ outcome: Outcome.wrongLeader, leader, revision: 0, results: none, ttlMs: none }),
+      );
+    const failure = { reason: error.reason, may_have_happened: error.mayHaveHappened };
+    controller.setFailed(error.message, error.status, error.cause, [detail(FailureCodec, failure)]);
+    done(null);
+  }
+}

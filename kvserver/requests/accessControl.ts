@@ -1,0 +1,214 @@
+import type { RaftEnvironment } from "../../lib/environment.js";
+import { getErrorMessage } from "../../lib/errors.js";
+import type { WatchRequest } from "../../proto/keyValue.js";
+import type { Raft } from "../../raft/raft.js";
+import { RpcError, RpcStatus } from "../../rpc/api/status.js";
+import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
+import type { AppliedState } from "../../cluster/replica/appliedState.js";
+import { hasLeader } from "../../cluster/replica/linearizableReads.js";
+import { RequestError } from "../../cluster/replica/requestError.js";
+import type { WatchHub } from "../watch/watchHub.js";
+import type { Audit } from "../../cluster/auth/audit.js";
+import {
+  getCredential,
+  resolveUser,
+  UserPrincipal,
+  type ClientOptions,
+} from "../state/users/clients.js";
+import type { Passwords } from "./passwords.js";
+import { checkReads, formatDenial, type Denial } from "../state/users/permissions.js";
+import { UserLimits } from "./userLimits.js";
+import { unrestrictedUser, createDeniedUser, Users, type User } from "../state/users/users.js";
+
+export interface AccessControlConfig {
+  readonly raft: Pick<Raft, "status" | "followsSettledLeader" | "isJoining">;
+  readonly options: ClientOptions;
+  readonly environment: Pick<RaftEnvironment, "now">;
+  readonly state: Pick<AppliedState, "machine" | "lastApplied">;
+  /** Index of the last access control entry in the log at startup; 0 if there was none. */
+  readonly usersLoggedAt: number;
+  /** Whether the node started without all of its data, in a cluster that may have users. */
+  readonly isCatchingUp: boolean;
+  readonly watches: Pick<WatchHub, "recheck">;
+  readonly passwords: Passwords;
+  readonly audit: Audit;
+}
+
+/** Returns the first permission that the user lacks, or null. Administrators are not checked. */
+export type AccessCheck = (user: User) => Denial | null;
+
+export const wrongLoginText = "wrong user or password";
+const noUsers = new Users({ roles: [], users: [] });
+const loadingText = "the node is loading its state";
+const loadingUser = createDeniedUser("unavailable", loadingText);
+
+/**
+ * Authorizes the requests of all services. A check returns null if the request is allowed, and charges it to the user's
+ * rate limits.
+ *
+ * Every check uses the latest applied users and roles, so a change takes effect on the next request, even on existing
+ * connections.
+ */
+export class AccessControl {
+  readonly #config: AccessControlConfig;
+  readonly #limits: UserLimits;
+  #users = noUsers;
+  /** The index that a node must apply before it knows whether there are users; null until it has been admitted. */
+  #caughtUpAt: number | null;
+
+  constructor(config: AccessControlConfig) {
+    this.#config = config;
+    this.#caughtUpAt = config.isCatchingUp ? null : 0;
+    this.#limits = new UserLimits(() => config.environment.now());
+  }
+
+  /** The most recently applied users and roles. */
+  get users(): Users {
+    const { machine, lastApplied } = this.#config.state;
+    // The state is empty while a snapshot is being installed, so keep using the previous users.
+    return lastApplied === 0 ? this.#users : (this.#users = machine.users);
+  }
+
+  /** Returns the user that the call's connection is authenticated as. */
+  getUser({ origin }: MprpcController): User {
+    return this.getUserForOrigin(origin);
+  }
+
+  getUserForOrigin(origin: CallOrigin): User {
+    const user = this.getUserForStatus(origin);
+    // A node that is still replaying its log may not have reached the entry that enabled access control.
+    const isTooEarly =
+      !this.users.isAuthEnabled && this.#isLoadingUsers && origin.principal?.privileged !== true;
+    return isTooEarly ? loadingUser : user;
+  }
+
+  /** Like `getUserForOrigin`, but does not wait for the users to load, so that such a node can be diagnosed. */
+  getUserForStatus(origin: CallOrigin): User {
+    return resolveUser(origin, this.users, this.#config.options);
+  }
+
+  /** See `getCredential` in clients.ts. */
+  getCredential({ origin }: MprpcController): Uint8Array {
+    return getCredential(origin, this.#config.options);
+  }
+
+  /** True if no check can reject the caller. */
+  isUnrestricted(controller: MprpcController): boolean {
+    return this.getUser(controller) === unrestrictedUser;
+  }
+
+  /** Like `check`, but neither charges nor audits. */
+  wouldAllow(check: AccessCheck, controller: MprpcController): boolean {
+    const user = this.getUser(controller);
+    return user.rejection === null && (user.isAdmin || check(user) === null);
+  }
+
+  /** @param bytes the size of the request. */
+  check(
+    method: string,
+    check: AccessCheck,
+    controller: MprpcController,
+    bytes = 0,
+  ): RequestError | null {
+    const user = this.getUser(controller);
+    if (user === unrestrictedUser) return null;
+    const excess = this.#limits.charge(user, bytes);
+    if (excess !== null) return RequestError.of("overloaded", excess);
+    const denial = user.isAdmin ? null : check(user);
+    const rejection = toRejection(user, denial);
+    if (rejection !== null) {
+      const fields = { user: user.name, peer: controller.peer, method };
+      // Keys can contain secrets, so they appear in the client's error but not in the audit log.
+      const text = user.rejection?.message ?? formatDenial(user, { ...denial!, target: method });
+      this.#config.audit.denied("denied", fields, text);
+    }
+    return rejection;
+  }
+
+  authorizeRead(check: AccessCheck, controller: MprpcController): RequestError | null {
+    if (this.isUnrestricted(controller)) return null;
+    // Without a leader, the local permissions may be arbitrarily stale.
+    if (!hasLeader(this.#config.raft))
+      return RequestError.of("unavailable", "the node has lost contact with the leader");
+    return this.check("Read", check, controller);
+  }
+
+  authorizeWatch({ ranges }: WatchRequest, controller: MprpcController): RequestError | null {
+    return this.check("Watch", (user) => checkReads(ranges, user), controller);
+  }
+
+  authorizeAdmin(method: string, controller: MprpcController): RequestError | null {
+    return this.check(method, () => ({ permission: "admin", target: method }), controller);
+  }
+
+  hasBytesLeft(controller: MprpcController): boolean {
+    const user = this.getUser(controller);
+    return user === unrestrictedUser || this.#limits.hasBytesLeft(user);
+  }
+
+  /** Charges the size of a reply to the user's rate limit. */
+  chargeReply(bytes: number, controller: MprpcController): void {
+    const user = this.getUser(controller);
+    if (user !== unrestrictedUser) this.#limits.chargeReply(user, bytes);
+  }
+
+  /**
+   * Verifies credentials and audits failures. Resolves to null if the user name or the password is wrong.
+   * @throws RpcError with UNAVAILABLE if the login may succeed later or on another node.
+   */
+  async login(name: string, password: string, peer: string): Promise<UserPrincipal | null> {
+    const { raft, state, passwords, audit } = this.#config;
+    if (state.lastApplied === 0 || this.#isLoadingUsers) throw unavailable(loadingText);
+    const { users } = this;
+    const user = users.find(name);
+    const event = { user: user?.name ?? "", peer, method: "Login" };
+    const secret = await passwords
+      .find(name, password, user?.secrets ?? [], peer)
+      .catch((error: unknown) => {
+        audit.denied("throttled", event, getErrorMessage(error));
+        throw error;
+      });
+    if (secret !== null) return new UserPrincipal(name, Uint8Array.from(secret.id));
+    if (this.users !== users) return this.login(name, password, peer);
+    // Audit first: the error below also tells the client that the password is wrong.
+    if (users.isAuthEnabled || user !== undefined) audit.denied("login", event, wrongLoginText);
+    if (raft.status().role === "leader" || raft.followsSettledLeader) return null;
+    throw unavailable("the node has no leader, so its user list may be stale");
+  }
+
+  /**
+   * Called after entries are applied. Cancels watches that have lost their permissions before they receive more events.
+   */
+  applied(): void {
+    const { watches, state } = this.#config;
+    this.#checkAdmission();
+    watches.recheck(state.machine.access, ({ ranges }, controller) => {
+      const user = this.getUser(controller);
+      return toRejection(user, checkReads(ranges, user));
+    });
+  }
+
+  #checkAdmission(): void {
+    const { raft } = this.#config;
+    if (this.#caughtUpAt === null && !raft.isJoining) this.#caughtUpAt = raft.status().commitIndex;
+  }
+
+  get #isLoadingUsers(): boolean {
+    const { raft, state, usersLoggedAt } = this.#config;
+    this.#checkAdmission();
+    if (this.#caughtUpAt === null || state.lastApplied < this.#caughtUpAt) return true;
+    // The access control entry may have been uncommitted and later truncated. Rejecting all requests also stops the log
+    // from growing, so stop waiting once the whole log is applied.
+    return state.lastApplied < usersLoggedAt && state.lastApplied < raft.status().lastLogIndex;
+  }
+}
+
+function toRejection(user: User, denial: Denial | null): RequestError | null {
+  if (user.rejection !== null || denial === null) return user.rejection;
+  return RequestError.of("denied", formatDenial(user, denial));
+}
+
+/** Creates the error for a request that may succeed later or on another node. */
+export function unavailable(text: string): RpcError {
+  return new RpcError(RpcStatus.UNAVAILABLE, text);
+}

@@ -1,0 +1,95 @@
+import type { Environment } from "../../lib/environment.js";
+import type { Raft } from "../../raft/raft.js";
+import { encodeLeaseEntry } from "../state/log/leaseEntry.js";
+import type { LeaseTable } from "../state/leases.js";
+import { maxStallMs, type LogClock } from "../../cluster/replica/logClock.js";
+
+export interface LeaseExpiryConfig {
+  readonly raft: Pick<Raft, "start" | "status">;
+  readonly environment: Environment;
+  readonly clock: LogClock;
+  readonly state: {
+    readonly machine: { readonly leases: LeaseTable; readonly logTimeMs: number };
+    readonly lastApplied: number;
+  };
+}
+
+const minCheckIntervalMs = 5;
+const maxCheckIntervalMs = 100;
+/**
+ * The next leader continues from the last timestamp in the log, so time that has not been logged is lost in an election.
+ * While any lease exists, that time is kept below about this fraction of the term, so that even short terms count.
+ */
+const maxUnloggedShare = 0.1;
+/** Leaves the rest of `maxStallMs` for committing the entry. */
+const maxUnloggedMs = maxStallMs / 2;
+/**
+ * Maximum number of entries in flight when more keys are due than one entry can expire. Pipelining lets followers
+ * receive the next entry while the leader applies the previous one.
+ */
+const maxEntriesAhead = 2;
+
+/**
+ * Runs on the leader, and proposes a Lease entry whenever a deadline has passed or the log time has fallen behind. The
+ * state machine decides what expires, so a needless entry is harmless.
+ */
+export class LeaseExpiry {
+  readonly #config: LeaseExpiryConfig;
+  /** Indexes of the entries in flight. */
+  #proposed: number[] = [];
+  /** Log time of the last check. */
+  #checkedMs = 0;
+  /** Null unless this node is the leader. */
+  #cancelCheck: (() => void) | null = null;
+
+  constructor(config: LeaseExpiryConfig) {
+    this.#config = config;
+  }
+
+  /** Called when this node loses leadership or is elected, possibly for a consecutive term. */
+  roleChanged(isLeader: boolean): void {
+    this.stop();
+    if (isLeader) this.#scheduleCheck(this.#config.environment.now(), minCheckIntervalMs);
+  }
+
+  stop(): void {
+    this.#cancelCheck?.();
+    this.#cancelCheck = null;
+    this.#proposed = [];
+  }
+
+  /** Called after a batch of log entries has been applied. */
+  applied(): void {
+    const { lastApplied, machine } = this.#config.state;
+    if (this.#proposed.length === 0 || lastApplied < this.#proposed[0]!) return;
+    this.#proposed = this.#proposed.filter((index) => index > lastApplied);
+    if (machine.leases.nextDeadlineMs > this.#checkedMs) return;
+    for (let left = maxEntriesAhead - this.#proposed.length; left > 0; left--) this.#propose();
+  }
+
+  #scheduleCheck(electedAt: number, delayMs: number): void {
+    this.#cancelCheck = this.#config.environment.setTimer(delayMs, () => this.#check(electedAt));
+  }
+
+  #check(electedAt: number): void {
+    const { raft, environment, clock, state } = this.#config;
+    const { leases, logTimeMs } = state.machine;
+    const termMs = environment.now() - electedAt;
+    const tickMs = Math.min(Math.ceil(termMs * maxUnloggedShare), maxUnloggedMs);
+    this.#checkedMs = clock.timeMs;
+    const isDue = this.#checkedMs >= Math.min(leases.nextDeadlineMs, logTimeMs + tickMs);
+    if (leases.nextDeadlineMs === Infinity) {
+      // Without leases, an idle log makes no progress, but sessions must still age.
+      if (state.lastApplied === raft.status().lastLogIndex) clock.keepRunning();
+    } else if (isDue && this.#proposed.length === 0) this.#propose();
+    const delayMs = Math.min(Math.max(tickMs, minCheckIntervalMs), maxCheckIntervalMs);
+    this.#scheduleCheck(electedAt, delayMs);
+  }
+
+  /** If the proposal is rejected, the next check retries it. */
+  #propose(): void {
+    const { raft, clock } = this.#config;
+    const { index } = raft.start(encodeLeaseEntry(clock.timeMs, []));
+    if (index > 0) this.#proposed.push(index);
+  }
+}

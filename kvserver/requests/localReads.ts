@@ -1,0 +1,219 @@
+import { getScheduler, type Job, type Scheduler } from "../../lib/scheduler.js";
+import { OperationKind, Outcome, type RangeRead, type Txn } from "../../proto/keyValue.js";
+import { none } from "../../proto/keyValueParts.js";
+import type { AccessCheck } from "./accessControl.js";
+import type { CostLimits } from "../state/log/entries.js";
+import { listOperations } from "../state/log/operationRules.js";
+import { Evaluation } from "../state/evaluation.js";
+import { entryOverheadBytes } from "../state/rangeReader.js";
+import { Output, toEntry } from "../state/results.js";
+import type { LeaseQuery, LeaseReply, ResultOptions, StoreReply } from "../store.js";
+import { readLeases } from "./leaseReads.js";
+import type { PendingRequest } from "../../cluster/replica/pendingRequests.js";
+import { minTrackedBytes, type Reservation, type ResultMemory } from "./resultMemory.js";
+import type { ServiceParts } from "./serviceParts.js";
+import { RequestError } from "../../cluster/replica/requestError.js";
+
+export interface LocalReadsConfig extends Pick<
+  ServiceParts,
+  "environment" | "options" | "state" | "clock" | "access" | "requests"
+> {
+  readonly memory: ResultMemory;
+}
+
+/** An authorized evaluation that needs no log entry. */
+export interface LocalRead {
+  readonly txn: Txn;
+  /** The revision to read; 0 for the latest. */
+  readonly revision: number;
+  /** The permissions that the request has passed. They are checked again when the revision is chosen. */
+  readonly check?: AccessCheck;
+  /** For the results of a write that was applied earlier: whether its comparisons were true. */
+  readonly succeeded?: boolean;
+  readonly options: ResultOptions;
+  readonly request: PendingRequest;
+  /** Called unless the request finishes with an error. */
+  readonly done: (outcome: Outcome, revision: number, results: StoreReply["results"]) => void;
+}
+
+/** Keys that a request visits are charged to the user's byte rate limit at this size. */
+const chargedBytesPerKey = 16;
+
+/** Evaluates transactions against this node's state, in steps, at a pinned revision and within the memory budget. */
+export class LocalReads {
+  readonly #config: LocalReadsConfig;
+  readonly #scheduler: Scheduler;
+
+  constructor(config: LocalReadsConfig) {
+    this.#config = config;
+    this.#scheduler = getScheduler(config.environment);
+  }
+
+  getLimits({ maxResultBytes = Infinity }: ResultOptions): CostLimits {
+    const { options } = this.#config;
+    const maxBytes = Math.min(options.maxResultBytes, maxResultBytes);
+    return { maxKeys: options.maxKeysPerRequest, maxBytes };
+  }
+
+  /** Fast path for the latest value of one key. Returns null for any other read, or if it needs a reservation. */
+  readKey(read: RangeRead, request: PendingRequest, options: ResultOptions): StoreReply["results"] {
+    const { state, clock, access, memory } = this.#config;
+    const { controller } = request;
+    const { name } = access.getUser(controller);
+    if (!isPlainGet(read) || memory.isBlocked(name, controller.origin)) return null;
+    const { machine } = state;
+    const { revision } = machine.data;
+    const found = machine.data.at(read.key, revision);
+    const bytes = found === undefined ? 0 : found.key.length + found.value.length;
+    if (entryOverheadBytes + bytes >= minTrackedBytes) return null;
+    const output = new Output(options.format, isAlwaysReserved);
+    if (found !== undefined) {
+      // Skip the clock for keys without a TTL.
+      const timeMs = found.lease === 0 ? 0 : clock.estimateMs;
+      output.add(toEntry(found, machine, timeMs), OperationKind.read);
+    }
+    access.chargeReply(bytes, controller);
+    memory.chargeUntilSent(name, controller.origin, bytes);
+    const count = read.withCount && found !== undefined ? 1 : 0;
+    const chunks = output.take();
+    return [{ chunks, count, more: false, succeeded: false, results: none, revision }];
+  }
+
+  run(read: LocalRead): void {
+    const { access, memory } = this.#config;
+    const { request } = read;
+    const { name } = access.getUser(request.controller);
+    const { origin } = request.controller;
+    const reservation = memory.open(name, origin);
+    const owner = name === "" ? origin : name;
+    this.#scheduler.run(
+      this.#scheduler.hasJobs(owner)
+        ? this.#evaluateBehindOthers(read, reservation)
+        : this.#evaluate(read, reservation),
+      owner,
+      reservation.releaseWhenSent,
+      (cause) => {
+        reservation.release();
+        request.finish(RequestError.of("internal", "the read failed", { cause }));
+      },
+    );
+  }
+
+  readLeases(query: LeaseQuery, request: PendingRequest<LeaseReply>, options: ResultOptions): void {
+    const { state, access, memory, requests } = this.#config;
+    const { controller } = request;
+    const user = access.getUser(controller);
+    const reservation = memory.open(user.name, controller.origin);
+    const output = new Output(options.format, reservation.reserve);
+    const retry = (): void =>
+      requests.retry(request, () =>
+        output.isDropped && !reservation.isWorthRetrying()
+          ? retry()
+          : this.readLeases(query, request, options),
+      );
+    const finish = (reply: LeaseReply | RequestError): void => {
+      access.chargeReply(output.bytes, controller);
+      if (output.isDropped) {
+        reservation.release();
+        retry();
+      } else if (reply instanceof RequestError || reply.outcome !== Outcome.denied)
+        request.finish(reply);
+      else
+        request.finish(
+          RequestError.of("denied", `user "${user.name}" may not read all keys of the lease`),
+        );
+      reservation.releaseWhenSent();
+    };
+    const job = readLeases(state.machine, query, user, this.getLimits(options), output);
+    const fail = (cause: unknown): void =>
+      finish(RequestError.of("internal", "the read failed", { cause }));
+    if (!state.runBetweenEntries(job, finish, fail)) retry();
+  }
+
+  /** A short read need not wait. A long one discards its first step, so that it holds no results while it waits. */
+  *#evaluateBehindOthers(read: LocalRead, reservation: Reservation): Job {
+    if (this.#evaluate(read, reservation).next().done === true) return;
+    reservation.release();
+    yield;
+    yield* this.#evaluate(read, reservation);
+  }
+
+  *#evaluate(read: LocalRead, reservation: Reservation): Job {
+    const { state, clock, access } = this.#config;
+    const { txn, check, options, request, done } = read;
+    if (request.isFinished) return undefined;
+    // The state is empty while a snapshot is being installed.
+    if (state.lastApplied === 0) return this.#runLater(read, reservation);
+    // A read that has waited must not see writes that follow the revocation of its permission.
+    if (check !== undefined && !access.wouldAllow(check, request.controller))
+      return request.finish(access.authorizeRead(check, request.controller)!);
+    const { machine } = state;
+    const { data } = machine;
+    const revision = read.revision === 0 ? data.revision : read.revision;
+    // The results of a write are available for as long as the history is, whatever clients have compacted.
+    const floor = read.succeeded === undefined ? data.floor : data.pinnedFloor;
+    if (revision > data.revision) return done(Outcome.futureRevision, data.revision, none);
+    if (revision < floor) return done(Outcome.compacted, floor, none);
+    const output = new Output(options.format, reservation.reserve);
+    const evaluation = new Evaluation({
+      state: machine,
+      revision,
+      timeMs: clock.estimateMs,
+      output,
+      maxPageBytes: options.maxPageBytes ?? Infinity,
+      limits: this.getLimits(options),
+      floor,
+      writer: null,
+    });
+    const job = evaluation.run(txn, read.succeeded);
+    let step = job.next();
+    if (step.done !== true) {
+      // Pin only when this job reaches the head of its queue, so that queued jobs cannot retain history.
+      yield;
+      const oldest = Math.max(floor, findOldestRevision(txn, revision));
+      if (oldest < data.pinnedFloor) return this.#runLater(read, reservation);
+      const unpin = data.pin(oldest);
+      const { timeLeftMs } = request;
+      request.timeLeftMs = Infinity;
+      try {
+        while (!request.isFinished && !output.isDropped && (step = job.next()).done !== true) yield;
+      } finally {
+        unpin();
+        request.timeLeftMs = timeLeftMs;
+      }
+    }
+    const { keys, bytes } = evaluation.cost;
+    access.chargeReply(bytes + keys * chargedBytesPerKey, request.controller);
+    if (step.done === true && !output.isDropped) {
+      const isCompacted = step.value === Outcome.compacted;
+      return done(step.value, isCompacted ? floor : revision, output.results ?? none);
+    }
+    reservation.release();
+    return this.#runLater(read, reservation);
+  }
+
+  /** Starts over, once other results have been sent. */
+  #runLater(read: LocalRead, reservation: Reservation): void {
+    this.#config.requests.retry(read.request, () =>
+      reservation.isWorthRetrying() ? this.run(read) : this.#runLater(read, reservation),
+    );
+  }
+}
+
+const isAlwaysReserved = (): boolean => true;
+
+function isPlainGet(read: RangeRead): boolean {
+  const { minModRevision, maxModRevision, minCreateRevision, maxCreateRevision } = read;
+  const bounds = minModRevision || maxModRevision || minCreateRevision || maxCreateRevision;
+  return (
+    read.end.length === 0 && read.revision === 0 && !read.keysOnly && !read.countOnly && !bounds
+  );
+}
+
+/** Returns the lowest revision that any branch of the transaction reads, given that it runs at `revision`. */
+export function findOldestRevision(txn: Txn, revision: number): number {
+  let oldest = revision;
+  for (const { read } of listOperations(txn))
+    if (read !== null && read.revision > 0) oldest = Math.min(oldest, read.revision);
+  return oldest;
+}

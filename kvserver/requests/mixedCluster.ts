@@ -1,0 +1,99 @@
+/**
+ * The log until the cluster version is raised, which `commandCodec=boost` prevents. It may contain only commands that
+ * C++ nodes apply with the same result. They track only the last RequestId per ClientId, and skip any write whose
+ * RequestId is not greater.
+ */
+import { noBytes } from "../../lib/bytes.js";
+import { OperationKind, type Txn, type WriteRequest } from "../../proto/keyValue.js";
+import { createOperation } from "../../proto/writeRequestCodec.js";
+import { SessionAction } from "../state/log/entries.js";
+import type { KvOptions } from "../options.js";
+import { RequestError } from "../../cluster/replica/requestError.js";
+import { encodeBoostOp, maxCommandBytes, OpCodecError, type Op } from "../state/cpp/boostOp.js";
+import { toPlainRequestId } from "../state/cpp/incarnations.js";
+
+type CommandCodec = KvOptions["commandCodec"];
+
+const nothing = {
+  key: noBytes,
+  value: noBytes,
+  clientId: noBytes,
+  requestId: 0,
+  firstUnfinished: 0,
+};
+
+/** Used as `RaftConfig.noop`. C++ nodes can't apply an empty command, so a new leader appends a Get instead. */
+export const mixedNoop = encodeBoostOp({ operation: "Get", ...nothing, logTimeMs: 0 });
+
+const sessionOperations = {
+  [SessionAction.open]: "OpenSession",
+  [SessionAction.close]: "CloseSession",
+  [SessionAction.fence]: "Get",
+} as const;
+
+/** The equivalent of a Session entry. */
+export function encodeSessionOp(
+  action: SessionAction,
+  clientId: Uint8Array,
+  logTimeMs: number,
+): Uint8Array {
+  const operation = sessionOperations[action];
+  return encodeBoostOp({ operation, ...nothing, clientId, logTimeMs: toOpTime(logTimeMs) });
+}
+
+/** The equivalent of a Write entry. Fails unless the write is a plain put or append that all replicas would apply. */
+export function encodeWriteOp(
+  request: WriteRequest,
+  logTimeMs: number,
+  codec: CommandCodec,
+): Uint8Array | RequestError {
+  const { clientId, requestId, firstUnfinished } = request;
+  if (!isPlainWrite(request)) {
+    const text =
+      "a cluster in C++-compatible mode (a node has commandCodec=boost) accepts only single puts and appends, without leases or TTLs";
+    return RequestError.of("unsupported", text);
+  }
+  const { kind, key, value } = request.operations[0]!;
+  const operation = kind === OperationKind.put ? "Put" : "Append";
+  const stamped: Op = {
+    operation,
+    key,
+    value,
+    clientId,
+    requestId,
+    firstUnfinished,
+    logTimeMs: toOpTime(logTimeMs),
+  };
+  const op = { ...stamped, requestId: toPlainRequestId(stamped) };
+  if (codec === "boost" && (clientId.length === 0 || op.requestId <= 0)) {
+    const text =
+      "in a cluster with C++ nodes, a write requires a ClientId and a RequestId of at least 1";
+    return RequestError.of("invalid", text);
+  }
+  try {
+    return encodeBoostOp(op, { maxBytes: codec === "boost" ? maxCommandBytes : Infinity });
+  } catch (error) {
+    if (!(error instanceof OpCodecError)) throw error;
+    return RequestError.of("invalid", error.message);
+  }
+}
+
+/** Returns the transaction that is equivalent to a Put or an Append. For any other op, it is empty. */
+export function toTxn({ operation, key, value }: Op): Txn {
+  const kind = operation === "Put" ? OperationKind.put : OperationKind.append;
+  const isWrite = operation === "Put" || operation === "Append";
+  const operations = isWrite ? [{ ...createOperation(kind), key, value }] : [];
+  return { compares: [], operations, otherwise: [] };
+}
+
+/** A log time of 0 would mark the op as one from a C++ leader. */
+function toOpTime(logTimeMs: number): number {
+  return Math.max(1, logTimeMs);
+}
+
+function isPlainWrite({ compares, operations, otherwise }: WriteRequest): boolean {
+  if (operations.length !== 1 || compares.length + otherwise.length > 0) return false;
+  const { kind, lease, ttlMs, keepValue, keepLease, previous, mustExist } = operations[0]!;
+  if (kind !== OperationKind.put && kind !== OperationKind.append) return false;
+  return !(lease.length > 0 || ttlMs > 0 || keepValue || keepLease || previous || mustExist);
+}

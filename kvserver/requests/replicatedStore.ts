@@ -1,0 +1,615 @@
+import { getErrorMessage } from "../../lib/errors.js";
+import { bytesPerRequest, getScheduler } from "../../lib/scheduler.js";
+import {
+  OperationKind,
+  Outcome,
+  type KeepAliveReply,
+  type KeepAliveRequest,
+  type ReadRequest,
+  type WatchRequest,
+  type WriteRequest,
+} from "../../proto/keyValue.js";
+import { keepAliveMethod, type Init, type ReceivedWrite } from "../../proto/keyValueCodecs.js";
+import { none } from "../../proto/keyValueParts.js";
+import { createOperation, toReceivedWrite } from "../../proto/writeRequestCodec.js";
+import { nativeVersion } from "../../raft/core/clusterVersions.js";
+import type { MethodDescriptor, StreamSource } from "../../rpc/api/service.js";
+import { RpcError, RpcStatus } from "../../rpc/api/status.js";
+import type { MprpcController } from "../../rpc/mprpcController.js";
+import type { AccessCheck } from "./accessControl.js";
+import { checkLeases, checkReads, checkTxn, checkWriter } from "../state/users/permissions.js";
+import { encodeSessionOp, encodeWriteOp } from "./mixedCluster.js";
+import { decodeWrite, encodeSession, encodeWrite, SessionAction } from "../state/log/entries.js";
+import { canWrite, hasResults, listOperations } from "../state/log/operationRules.js";
+import {
+  packOutcome,
+  revisionBefore,
+  unpackOutcome,
+  unpackRevision,
+  type PackedOutcome,
+} from "../state/packedOutcome.js";
+import { Output } from "../state/results.js";
+import type {
+  LeaseListing,
+  LeaseListingRequest,
+  LeaseQuery,
+  LeaseReply,
+  RequestOptions,
+  ResultOptions,
+  Store,
+  StoreCallback,
+  StoreReply,
+  StoreStatus,
+} from "../store.js";
+import type { WatchOptions } from "../watch/events.js";
+import type { WatchAccess } from "../watch/watcher.js";
+import type { WatchHub } from "../watch/watchHub.js";
+import type { ForwardingService } from "../../cluster/replica/forwarding.js";
+import type { KeepAlives } from "./keepAlives.js";
+import { checkKeepAlive, checkRead, checkWatch, checkWrite } from "./keyValueChecks.js";
+import { describeLeases } from "./leaseReads.js";
+import { LocalReads, type LocalRead } from "./localReads.js";
+import type { PendingRequest } from "../../cluster/replica/pendingRequests.js";
+import { checkClientId } from "./requestChecks.js";
+import { ResultMemory } from "./resultMemory.js";
+import type { ServiceParts } from "./serviceParts.js";
+import { notLeaderError, RequestError } from "../../cluster/replica/requestError.js";
+
+export interface ReplicatedStoreConfig extends ServiceParts {
+  readonly keepAlives: KeepAlives;
+  readonly watches: WatchHub;
+  readonly forwarding: ForwardingService;
+}
+
+/** A write from its arrival until its reply. */
+interface Write {
+  readonly txn: ReceivedWrite;
+  readonly request: PendingRequest<StoreReply>;
+  readonly options: ResultOptions;
+}
+
+const retriedStatuses = new Set<RpcStatus>([
+  RpcStatus.UNAVAILABLE,
+  RpcStatus.DEADLINE_EXCEEDED,
+  RpcStatus.CANCELLED,
+]);
+
+const deniedAtApply = RequestError.of(
+  "denied",
+  "the user lacked a permission when the write was applied",
+);
+
+/** Bounds the waits that outlive their requests on a node that has stopped applying the log. */
+const maxBarrierWaits = 262_144;
+/** Authorizing a cheaper request takes less time than receiving it did. */
+const minPacedCost = 16;
+
+/**
+ * Implements `Store`.
+ *
+ *     write   validate -> authorize -> Proposals -> leader's log -> this node applies: authorize, evaluate -> reply
+ *     read    validate -> read barrier -> authorize -> LocalReads -> reply
+ *
+ * The state machine decides whether a write is allowed. The earlier check only keeps denied writes out of the log.
+ */
+export class ReplicatedStore implements Store {
+  readonly #config: ReplicatedStoreConfig;
+  readonly #memory: ResultMemory;
+  readonly #localReads: LocalReads;
+  readonly #watchAccess: WatchAccess;
+  #barrierWaits = 0;
+
+  constructor(config: ReplicatedStoreConfig) {
+    this.#config = config;
+    this.#memory = new ResultMemory(config.options.maxResultBytes);
+    this.#localReads = new LocalReads({ ...config, memory: this.#memory });
+    const { access } = config;
+    this.#watchAccess = {
+      getUser: (controller) => access.getUser(controller),
+      hasBytesLeft: (controller) => access.hasBytesLeft(controller),
+      chargeReply: (bytes, controller) => access.chargeReply(bytes, controller),
+      memory: this.#memory,
+    };
+  }
+
+  get revision(): number {
+    return this.#config.state.machine.data.revision;
+  }
+
+  get historyId(): Uint8Array {
+    return this.#config.state.machine.clusterVersion.id;
+  }
+
+  getStatus(): StoreStatus {
+    const { data, dataBytes, users, access } = this.#config.state.machine;
+    return {
+      compactedRevision: data.compactedRevision,
+      oldestRevision: data.floor,
+      dataBytes,
+      historyBytes: data.historyBytes,
+      isAuthEnabled: users.isAuthEnabled,
+      accessRevision: access.revision,
+    };
+  }
+
+  txn(
+    init: Init<WriteRequest>,
+    controller: MprpcController,
+    options: ResultOptions,
+    done: StoreCallback<StoreReply>,
+  ): void {
+    let txn: ReceivedWrite;
+    try {
+      txn = toReceivedWrite(init);
+    } catch (error) {
+      return done(RequestError.of("invalid", getErrorMessage(error)));
+    }
+    const { raft, state, access, requests } = this.#config;
+    const invalid = checkWrite(txn, this.#config.options.maxKeyBytes);
+    if (invalid !== null) return done(RequestError.of("invalid", invalid));
+    const request = requests.add(controller, done);
+    const check: AccessCheck = (user) => checkTxn(txn, user, state.machine.leases);
+    if (!canWrite(txn)) {
+      const consistency = { stale: options.stale === true, anyNode: false, maxAgeMs: 0 };
+      const serve = this.#pace(txn.encoded.length / bytesPerRequest, request, () => {
+        if (this.#mayRead(check, txn.compares, request))
+          this.#read(txn, check, 0, 0, request, options);
+      });
+      return this.#whenReadable({ ...consistency, revision: 0 }, request, options, serve);
+    }
+    if (options.redirects === true && !raft.getState().isLeader)
+      return request.finish(notLeaderError);
+    const write = { txn, request, options };
+    // Skip the closure in the common case.
+    if (access.isUnrestricted(controller)) return this.#write(write);
+    this.#authorize("Write", check, txn.encoded.length, request, options, () => this.#write(write));
+  }
+
+  range(
+    message: ReadRequest,
+    controller: MprpcController,
+    options: ResultOptions,
+    done: StoreCallback<StoreReply>,
+  ): void {
+    const invalid = checkRead(message, this.#config.options.maxKeyBytes);
+    if (invalid !== null) return done(RequestError.of("invalid", invalid));
+    const request = this.#config.requests.add(controller, done);
+    const { reads, revision } = message;
+    const serve = this.#pace(reads.length, request, (ageMs) => {
+      const check: AccessCheck = (user) => checkReads(reads, user);
+      if (!this.#mayRead(check, reads, request)) return;
+      const isOneRead = reads.length === 1 && revision === 0;
+      const results = isOneRead ? this.#localReads.readKey(reads[0]!, request, options) : null;
+      if (results !== null)
+        return request.finish({
+          outcome: Outcome.ok,
+          revision: results[0]!.revision,
+          results,
+          ageMs,
+        });
+      const operations = reads.map((read) => ({ ...createOperation(OperationKind.read), read }));
+      const txn = { compares: none, operations, otherwise: none };
+      this.#read(txn, check, revision, ageMs, request, options);
+    });
+    this.#whenReadable(message, request, options, serve);
+  }
+
+  watch(
+    request: WatchRequest,
+    controller: MprpcController,
+    watchOptions?: WatchOptions,
+  ): StreamSource {
+    const { options, watches, access } = this.#config;
+    const invalid = checkWatch(request, options.maxKeyBytes);
+    if (invalid !== null) throw RequestError.of("invalid", invalid);
+    const rejection = access.authorizeWatch(request, controller);
+    if (rejection !== null) throw rejection;
+    return watches.watch(request, controller, this.#watchAccess, watchOptions);
+  }
+
+  requestWatchProgress(watches: Iterable<StreamSource>, report: (revision: number) => void): void {
+    this.#config.watches.requestProgress(watches, report);
+  }
+
+  keepAlive(
+    message: KeepAliveRequest,
+    controller: MprpcController,
+    options: RequestOptions,
+    done: StoreCallback<readonly number[]>,
+  ): void {
+    const invalid = checkKeepAlive(message);
+    if (invalid !== null) return done(RequestError.of("invalid", invalid));
+    this.#keepAlive(message, this.#config.requests.add(controller, done), options);
+  }
+
+  readLeases(
+    query: LeaseQuery,
+    controller: MprpcController,
+    options: ResultOptions,
+    done: StoreCallback<LeaseReply>,
+  ): void {
+    const request = this.#config.requests.add(controller, done);
+    this.#barrier(options.redirects !== true, 0, request, options, () => {
+      if (this.#mayRead(() => null, none, request))
+        this.#localReads.readLeases(query, request, options);
+    });
+  }
+
+  describeLeases(
+    query: LeaseListingRequest,
+    controller: MprpcController,
+    done: StoreCallback<LeaseListing>,
+  ): void {
+    const { state, clock, access, requests } = this.#config;
+    const request = requests.add(controller, done);
+    const serve = (): void => {
+      if (state.isApplying || state.lastApplied === 0) return requests.retry(request, serve);
+      if (!this.#mayRead(() => null, none, request)) return;
+      const user = access.getUser(controller);
+      const { bytes, ...listing } = describeLeases(state.machine, query, user, clock.estimateMs);
+      access.chargeReply(bytes, controller);
+      request.finish(listing);
+    };
+    this.#whenReadable({ ...query, anyNode: true, maxAgeMs: 0, revision: 0 }, request, {}, serve);
+  }
+
+  callLeader<Req, Res>(
+    method: MethodDescriptor<Req, Res>,
+    message: Req,
+    controller: MprpcController,
+    done: StoreCallback<Res>,
+  ): void {
+    const request = this.#config.requests.add(controller, done);
+    this.#callLeader(method, message, request, (reply) => request.finish(reply));
+  }
+
+  openSession(
+    clientId: Uint8Array,
+    controller: MprpcController,
+    done: StoreCallback<Outcome>,
+  ): void {
+    const { raft, options } = this.#config;
+    const invalid = clientId.length === 0 ? "the client ID is empty" : checkClientId(clientId);
+    if (invalid !== null) return done(RequestError.of("invalid", invalid));
+    // A session's writes may be logged out of order, and C++ nodes would skip some of them.
+    if (options.commandCodec === "boost") {
+      const text = "sessions are not supported in a cluster with C++ nodes (commandCodec=boost)";
+      return done(RequestError.of("unsupported", text));
+    }
+    if (!raft.getState().isLeader) return done(notLeaderError);
+    this.changeSession(SessionAction.open, clientId, controller, { redirects: true }, done);
+  }
+
+  /** Logs a Session entry, and calls `done` when this node has applied it. */
+  changeSession(
+    action: SessionAction,
+    clientId: Uint8Array,
+    controller: MprpcController,
+    options: RequestOptions,
+    done: StoreCallback<Outcome>,
+  ): void {
+    const { raft, access, clock, requests, proposals } = this.#config;
+    const request = requests.add(controller, done);
+    this.#whenCurrent(request, options, () => {
+      if (!this.#isAllowed("OpenSession", checkWriter, 0, request)) return;
+      const isNative = raft.clusterVersion >= nativeVersion;
+      const command = isNative
+        ? encodeSession({ action, credential: access.getCredential(controller), clientId })
+        : encodeSessionOp(action, clientId, clock.timeMs);
+      const applied = (packed: PackedOutcome): void => {
+        const outcome = unpackOutcome(packed);
+        request.finish(outcome === Outcome.denied ? deniedAtApply : outcome);
+      };
+      const leaderOnly = options.redirects === true || !isNative;
+      proposals.propose({ request, command, leaderOnly, output: null, applied });
+    });
+  }
+
+  // --- consistency
+
+  /** Calls `serve` with the state's staleness once it is as recent as the request demands. */
+  #whenReadable(
+    { stale, anyNode, maxAgeMs, revision }: Omit<ReadRequest, "reads">,
+    request: PendingRequest,
+    options: RequestOptions,
+    serve: (ageMs: number) => void,
+  ): void {
+    const { raft, state } = this.#config;
+    const isForAnyNode = anyNode || maxAgeMs > 0 || options.redirects !== true;
+    // Past revisions are immutable, so reading one needs no quorum.
+    const isPast = revision > 0 && revision <= state.machine.data.revision;
+    if (isPast && (isForAnyNode || raft.getState().isLeader)) return serve(0);
+    if (stale) return this.#whenLoaded(request, () => serve(0));
+    // Other nodes may already have the requested revision, so catch up before rejecting it as a future revision.
+    this.#barrier(isForAnyNode, revision > 0 ? 0 : maxAgeMs, request, options, serve);
+  }
+
+  /**
+   * Any number of requests may pass a barrier at once, so a large one is authorized only in a tick with budget left.
+   * @param cost the work of `serve`, in requests.
+   */
+  #pace(
+    cost: number,
+    request: PendingRequest,
+    serve: (ageMs: number) => void,
+  ): (ageMs: number) => void {
+    if (cost < minPacedCost) return serve;
+    const scheduler = getScheduler(this.#config.environment);
+    const charge = (ageMs: number): void => {
+      serve(ageMs);
+      scheduler.spend(Math.ceil(cost));
+    };
+    return (ageMs) => {
+      if (scheduler.spend(Math.ceil(cost))) return serve(ageMs);
+      scheduler.wait(() => {
+        if (!request.isFinished) this.#whenLoaded(request, () => charge(ageMs));
+      });
+    };
+  }
+
+  /** The state is incomplete at startup and while a snapshot is being installed. */
+  #whenLoaded(request: PendingRequest, serve: () => void): void {
+    const { raft, state, requests } = this.#config;
+    if (state.lastApplied >= Math.max(1, raft.recoveredCommitIndex)) serve();
+    else requests.retry(request, () => this.#whenLoaded(request, serve));
+  }
+
+  #barrier(
+    isForAnyNode: boolean,
+    maxAgeMs: number,
+    request: PendingRequest,
+    options: RequestOptions,
+    serve: (ageMs: number) => void,
+  ): void {
+    const { reads, requests } = this.#config;
+    if (this.#barrierWaits === maxBarrierWaits)
+      return request.finish(
+        RequestError.of("overloaded", "too many requests are waiting for the log"),
+      );
+    this.#barrierWaits++;
+    const passed = (ageMs: number): void => {
+      this.#barrierWaits--;
+      if (request.isFinished) return;
+      if (ageMs >= 0) serve(ageMs);
+      else if (options.redirects === true) request.finish(notLeaderError);
+      else requests.retry(request, () => this.#barrier(true, maxAgeMs, request, options, serve));
+    };
+    if (isForAnyNode) reads.whenRecent(maxAgeMs, passed);
+    else reads.whenUpToDate((isLeader) => passed(isLeader ? 0 : -1));
+  }
+
+  /** Calls `serve` once this node has applied all acknowledged changes to users and leases. */
+  #whenCurrent(
+    request: PendingRequest,
+    options: RequestOptions,
+    serve: (ageMs: number) => void,
+  ): void {
+    const { raft, state } = this.#config;
+    const { isLeader, term } = raft.getState();
+    if (isLeader && state.lastTerm === term) serve(0);
+    else this.#barrier(options.redirects !== true, 0, request, options, serve);
+  }
+
+  // --- permissions
+
+  /** A lagging node may not know yet that a request is allowed, so it catches up before it denies one. */
+  #authorize(
+    method: string,
+    check: AccessCheck,
+    bytes: number,
+    request: PendingRequest,
+    options: RequestOptions,
+    serve: () => void,
+  ): void {
+    const decide = (): void => {
+      if (this.#isAllowed(method, check, bytes, request)) serve();
+    };
+    if (!this.#config.access.wouldAllow(check, request.controller))
+      this.#whenCurrent(request, options, this.#pace(bytes / bytesPerRequest, request, decide));
+    else if (this.#isAllowed(method, () => null, bytes, request)) serve();
+  }
+
+  /** Charges the request to the user's rate limit. Finishes it and returns false if it is rejected. */
+  #isAllowed(method: string, check: AccessCheck, bytes: number, request: PendingRequest): boolean {
+    const rejection = this.#config.access.check(method, check, request.controller, bytes);
+    if (rejection !== null) request.finish(rejection);
+    return rejection === null;
+  }
+
+  #mayRead(
+    check: AccessCheck,
+    ranges: readonly { readonly key: Uint8Array }[],
+    request: PendingRequest,
+  ): boolean {
+    const { access, busyKeys } = this.#config;
+    const rejection = access.authorizeRead(check, request.controller);
+    if (rejection !== null) request.finish(rejection);
+    else busyKeys.add("reads", ranges);
+    return rejection === null;
+  }
+
+  // --- reads and writes
+
+  #read(
+    txn: LocalRead["txn"],
+    check: AccessCheck,
+    revision: number,
+    ageMs: number,
+    request: PendingRequest<StoreReply>,
+    options: ResultOptions,
+  ): void {
+    const done: LocalRead["done"] = (outcome, at, results) =>
+      request.finish({ outcome, revision: at, results, ageMs });
+    this.#localReads.run({ txn, check, revision, options, request, done });
+  }
+
+  #write(write: Write): void {
+    const { raft, state, access, busyKeys, proposals } = this.#config;
+    const { txn, request, options } = write;
+    const { controller } = request;
+    busyKeys.add("writes", txn.operations);
+    const { sessionOwner } = access.getUser(controller);
+    const { clientId, requestId, firstUnfinished } = txn;
+    const known = state.machine.sessions.lookup(clientId, requestId, firstUnfinished, sessionOwner);
+    if (known !== null) return this.#reply(write, known, null);
+    if (raft.clusterVersion < nativeVersion) return this.#writeOp(write);
+    const limits = this.#localReads.getLimits(options);
+    const command = encodeWrite(txn.encoded, access.getCredential(controller), limits);
+    const leaderOnly = options.redirects === true;
+    if (hasResults(txn)) return this.#writeWithResults(write, command, leaderOnly);
+    // Does not retain the decoded request, for the reason given at `Attempt`.
+    const applied = (packed: PackedOutcome): void => {
+      if (unpackOutcome(packed) !== Outcome.denied) request.finish(createReply(packed, none));
+      else request.finish(this.#explainDenial(decodeWrite(command), controller));
+    };
+    proposals.propose({ request, command, leaderOnly, output: null, applied });
+  }
+
+  #writeWithResults(write: Write, command: Uint8Array, leaderOnly: boolean): void {
+    const { state, access, proposals } = this.#config;
+    const { txn, request, options } = write;
+    const { data } = state.machine;
+    // Evictions from the history differ between replicas, so they can only fail a request before it is proposed.
+    const past = listOperations(txn)
+      .map(({ read }) => read?.revision ?? 0)
+      .filter((revision) => revision > 0 && revision >= data.compactedRevision);
+    const oldest = past.reduce((a, b) => Math.min(a, b), data.revision);
+    if (oldest < data.changesFloor)
+      return request.finish(createReply(packOutcome(Outcome.compacted, data.floor), none));
+    const { controller } = request;
+    const reservation = this.#memory.open(access.getUser(controller).name, controller.origin);
+    const output = new Output(options.format, reservation.reserve);
+    if (past.length > 0) request.unpin = data.pin(oldest);
+    const applied = (packed: PackedOutcome): void => {
+      if (output.results === null) reservation.release();
+      this.#reply(write, packed, output);
+      reservation.releaseWhenSent();
+    };
+    proposals.propose({ request, command, leaderOnly, output, applied });
+  }
+
+  /** Logs the write as an `Op`, because the log has no transactions until the cluster version has been raised. */
+  #writeOp(write: Write): void {
+    const {
+      raft,
+      clock,
+      options: { commandCodec },
+      requests,
+      proposals,
+    } = this.#config;
+    const { txn, request } = write;
+    // A follower that is catching up has not seen the version entry yet, and a new leader has not committed it.
+    const isRaised = raft.consensus.log.versions.newest.version >= nativeVersion;
+    if (isRaised || (!raft.getState().isLeader && commandCodec !== "boost"))
+      return requests.retry(request, () => this.#write(write));
+    const applied = (packed: PackedOutcome): void => this.#reply(write, packed, null);
+    const command = encodeWriteOp(txn, clock.timeMs, commandCodec);
+    if (command instanceof RequestError) return request.finish(command);
+    // Expire sessions that were opened before C++ nodes joined the cluster.
+    if (commandCodec === "boost" && txn.firstUnfinished > 0)
+      return applied(packOutcome(Outcome.sessionExpired, 0));
+    proposals.propose({ request, command, leaderOnly: true, output: null, applied });
+  }
+
+  /** @param output the results that were captured when the entry was applied, if any. */
+  #reply(write: Write, packed: PackedOutcome, output: Output | null): void {
+    const { txn, request } = write;
+    const outcome = unpackOutcome(packed);
+    if (outcome === Outcome.denied)
+      return request.finish(this.#explainDenial(txn, request.controller));
+    if (outcome > Outcome.comparedFalse || !hasResults(txn))
+      return request.finish(createReply(packed, none));
+    if (output === null || output.results === null) return this.#recomputeResults(write, packed);
+    this.#config.access.chargeReply(output.bytes, request.controller);
+    request.finish(createReply(packed, output.results));
+  }
+
+  /**
+   * Replies to a retry, or to a write whose results did not fit in memory when it was applied. The results follow from
+   * the state before the write. The outcome is reported even if they can't be produced in time.
+   */
+  #recomputeResults({ txn, request, options }: Write, packed: PackedOutcome): void {
+    const { state, requests } = this.#config;
+    const { data } = state.machine;
+    const reply = (results: StoreReply["results"]): void =>
+      request.finish(createReply(packed, results));
+    const [outcome, revision] = [unpackOutcome(packed), revisionBefore(packed)];
+    if (revision < Math.max(1, data.pinnedFloor)) return reply(null);
+    const read = requests.add<StoreReply["results"]>(request.controller, (results) =>
+      reply(results instanceof RequestError ? null : results),
+    );
+    read.unpin = data.pin(revision);
+    request.timeLeftMs = Infinity;
+    const done: LocalRead["done"] = (again, _revision, results) =>
+      read.finish(again === outcome ? results : null);
+    const succeeded = outcome === Outcome.ok;
+    this.#localReads.run({ txn, revision, succeeded, options, request: read, done });
+  }
+
+  #explainDenial(txn: ReceivedWrite, controller: MprpcController): RequestError {
+    const { access, state } = this.#config;
+    const check: AccessCheck = (user) =>
+      checkTxn(txn, user, state.machine.leases) ?? {
+        permission: "write",
+        target: "a key that the request affects",
+      };
+    const rejection = access.check("Write", check, controller, 0);
+    return rejection === null || rejection.reason === "overloaded" ? deniedAtApply : rejection;
+  }
+
+  // --- calls that only the leader can serve
+
+  #keepAlive(
+    message: KeepAliveRequest,
+    request: PendingRequest<readonly number[]>,
+    options: RequestOptions,
+  ): void {
+    const { raft, state, keepAlives, requests } = this.#config;
+    const received = ({ outcome, ttlMs }: KeepAliveReply): void => {
+      if (outcome === Outcome.ok) request.finish(ttlMs);
+      else if (options.redirects === true) request.finish(notLeaderError);
+      else requests.retry(request, () => this.#keepAlive(message, request, options));
+    };
+    if (raft.getState().isLeader) {
+      const check: AccessCheck = (user) => checkLeases(message.leases, user, state.machine.leases);
+      return this.#whenCurrent(request, options, () => {
+        if (this.#isAllowed("KeepAlive", check, 0, request)) keepAlives.call(message, received);
+      });
+    }
+    if (options.redirects === true) request.finish(notLeaderError);
+    else this.#callLeader(keepAliveMethod, message, request, received);
+  }
+
+  #callLeader<Req, Res>(
+    method: MethodDescriptor<Req, Res>,
+    message: Req,
+    request: PendingRequest,
+    received: (reply: Res) => void,
+  ): void {
+    const { access } = this.#config;
+    const forward = (): void => this.#forward(method, message, request, received);
+    // The leader cannot see how the client is connected, so this node decides whether it is authenticated.
+    if (access.getUserForStatus(request.controller.origin).rejection === null) forward();
+    else this.#authorize(method.name, () => null, 0, request, {}, forward);
+  }
+
+  #forward<Req, Res>(
+    method: MethodDescriptor<Req, Res>,
+    message: Req,
+    request: PendingRequest,
+    received: (reply: Res) => void,
+  ): void {
+    const { access, forwarding, requests } = this.#config;
+    const { controller } = request;
+    const client = { credential: access.getCredential(controller), peer: controller.peer };
+    forwarding.callLeader(method, message, client, request.timeLeftMs).then(received, (error) => {
+      if (error instanceof RpcError && !retriedStatuses.has(error.status))
+        request.finish(RequestError.fromStatus(error.status, error.message));
+      else requests.retry(request, () => this.#callLeader(method, message, request, received));
+    });
+  }
+}
+
+function createReply(packed: PackedOutcome, results: StoreReply["results"]): StoreReply {
+  return { outcome: unpackOutcome(packed), revision: unpackRevision(packed), results, ageMs: 0 };
+}

@@ -1,0 +1,205 @@
+/**
+ * Log commands of the `KeyValue` service. The first byte distinguishes them from an `Op`, which starts with
+ * "2". All have the same head:
+ *
+ *     u8 kind | u48 log time in ms | u48 proposer | u48 sequence number
+ *
+ * The last two identify the proposal to the node that is waiting for it (see `Proposals`), and are otherwise 0. The
+ * body depends on the kind:
+ *
+ *     Write    1   u32 max keys | u32 max result bytes | u8 length | credential | the client's WriteRequest, verbatim
+ *     Lease    2   see leaseEntry.ts
+ *     Access   3   u48 expected revision | all users and roles, see AccessRecord
+ *     Check    4   StateCheck in proto/maintenance.proto
+ *     Session  5   u8 action | u8 length | credential | client ID
+ *
+ * Numbers are little-endian.
+ */
+import { getU32, joinHalves, noBytes, putU32 } from "../../../lib/bytes.js";
+import { mprpc } from "../../../proto/index.js";
+import { writeRequestCodec, type ReceivedWrite } from "../../../proto/keyValueCodecs.js";
+import { freshBytes } from "../../../lib/freshBytes.js";
+
+export const writeKind = 1;
+export const leaseKind = 2;
+export const accessKind = 3;
+export const checkKind = 4;
+export const sessionKind = 5;
+export type StateCheck = mprpc.maintenance.v1.StateCheck.$Properties;
+export const headBytes = 19;
+const proposerAt = 7;
+const sequenceAt = 13;
+const credentialAt = headBytes + 9;
+const revisionBytes = 6;
+const two32 = 2 ** 32;
+
+/** Thrown for a command written by a newer version. The node must stop, because skipping it would cause divergence. */
+export class UnknownCommandError extends Error {
+  override readonly name = "UnknownCommandError";
+  readonly code = "ERR_UNKNOWN_COMMAND";
+
+  constructor(index: number, cause?: unknown) {
+    const advice = "written by a newer version; upgrade this node";
+    super(`cannot decode log entry ${index}: ${advice}`, { cause });
+  }
+}
+
+/**
+ * Limits on the cost of one request. They are settings of the node that received it, and are logged with a write so
+ * that all replicas enforce the same ones.
+ */
+export interface CostLimits {
+  /** Keys visited by comparisons, reads, deletes and lease revocations. Below 2^32. */
+  readonly maxKeys: number;
+  /** Bytes of results, and of values that the transaction copies. Below 2^32. */
+  readonly maxBytes: number;
+}
+
+/**
+ * Encodes a Write whose head is filled in when it is proposed.
+ * @param request an encoded WriteRequest, which is copied.
+ * @param credential identifies the user; see `getCredential`.
+ */
+export function encodeWrite(
+  request: Uint8Array,
+  credential: Uint8Array,
+  { maxKeys, maxBytes }: CostLimits,
+): Uint8Array {
+  const command = withHead(writeKind, 0, 9 + credential.length + request.length);
+  putU32(command, headBytes, maxKeys);
+  putU32(command, headBytes + 4, maxBytes);
+  command[credentialAt - 1] = credential.length;
+  for (let i = 0; i < credential.length; i++) command[credentialAt + i] = credential[i]!;
+  command.set(request, getRequestOffset(command));
+  return command;
+}
+
+/** @param expected the revision of the `AccessRecord` to replace (compare-and-swap). */
+export function encodeAccess(
+  logTimeMs: number,
+  expected: number,
+  document: Uint8Array,
+): Uint8Array {
+  const command = withHead(accessKind, logTimeMs, revisionBytes + document.length);
+  putU48(command, headBytes, expected);
+  command.set(document, headBytes + revisionBytes);
+  return command;
+}
+
+export function encodeCheck(logTimeMs: number, check: StateCheck): Uint8Array {
+  const body = mprpc.maintenance.v1.StateCheck.encode(check).finish();
+  const command = withHead(checkKind, logTimeMs, body.length);
+  command.set(body, headBytes);
+  return command;
+}
+
+export const SessionAction = {
+  open: 0,
+  close: 1,
+  /** Changes nothing. Once it is applied, no write of a protocol v1 client that has been given up can still take effect. */
+  fence: 2,
+} as const;
+export type SessionAction = (typeof SessionAction)[keyof typeof SessionAction];
+
+export interface SessionEntry {
+  readonly action: SessionAction;
+  /** Identifies the owner of the session; see `getCredential`. */
+  readonly credential: Uint8Array;
+  readonly clientId: Uint8Array;
+}
+
+export function encodeSession({ action, credential, clientId }: SessionEntry): Uint8Array {
+  const body = Buffer.concat([Uint8Array.of(action, credential.length), credential, clientId]);
+  const command = withHead(sessionKind, 0, body.length);
+  command.set(body, headBytes);
+  return command;
+}
+
+/** Decodes a Session command without copying its byte fields. */
+export function decodeSession(command: Uint8Array): SessionEntry {
+  const clientIdAt = headBytes + 2 + command[headBytes + 1]!;
+  const credential = command.subarray(headBytes + 2, clientIdAt);
+  return {
+    action: command[headBytes] as SessionAction,
+    credential,
+    clientId: command.subarray(clientIdAt),
+  };
+}
+
+export function isFence(command: Uint8Array): boolean {
+  return command[0] === sessionKind && command[headBytes] === SessionAction.fence;
+}
+
+/** Returns a command's log time in ms. Not valid for an `Op`. */
+export function getLogTime(command: Uint8Array): number {
+  return getU48(command, 1);
+}
+
+export function setLogTime(command: Uint8Array, logTimeMs: number): void {
+  putU48(command, 1, logTimeMs);
+}
+
+export function setProposalId(command: Uint8Array, proposer: number, sequence: number): void {
+  putU48(command, proposerAt, proposer);
+  putU48(command, sequenceAt, sequence);
+}
+
+export function getProposer(command: Uint8Array): number {
+  return getU48(command, proposerAt);
+}
+
+export function getSequence(command: Uint8Array): number {
+  return getU48(command, sequenceAt);
+}
+
+export function getWriteLimits(command: Uint8Array): CostLimits {
+  return { maxKeys: getU32(command, headBytes), maxBytes: getU32(command, headBytes + 4) };
+}
+
+/** Returns the credential in a Write command, as a zero-copy view. */
+export function getWriteCredential(command: Uint8Array): Uint8Array {
+  return command[credentialAt - 1] === 0
+    ? noBytes
+    : command.subarray(credentialAt, getRequestOffset(command));
+}
+
+/** Returns the offset of the WriteRequest in a Write command. */
+export function getRequestOffset(command: Uint8Array): number {
+  return credentialAt + command[credentialAt - 1]!;
+}
+
+/** Decodes a Write command without copying its byte fields. @throws RpcError if it is malformed. */
+export function decodeWrite(command: Uint8Array): ReceivedWrite {
+  return writeRequestCodec.decodePart!(command, getRequestOffset(command), command.length);
+}
+
+/** Decodes an Access command. The document is a zero-copy view. */
+export function decodeAccess(command: Uint8Array): { expected: number; document: Uint8Array } {
+  const document = command.subarray(headBytes + revisionBytes);
+  return { expected: getU48(command, headBytes), document };
+}
+
+/** Decodes a Check command without copying its byte fields. */
+export function decodeCheck(command: Uint8Array): mprpc.maintenance.v1.StateCheck {
+  return mprpc.maintenance.v1.StateCheck.decode(command.subarray(headBytes));
+}
+
+/** Allocates a command and fills in its head. */
+export function withHead(kind: number, logTimeMs: number, bodyBytes: number): Uint8Array {
+  const command = freshBytes(headBytes + bodyBytes);
+  command[0] = kind;
+  setLogTime(command, logTimeMs);
+  setProposalId(command, 0, 0);
+  return command;
+}
+
+function putU48(bytes: Uint8Array, at: number, value: number): void {
+  const high = Math.floor(value / two32);
+  putU32(bytes, at, value % two32);
+  bytes[at + 4] = high;
+  bytes[at + 5] = high >>> 8;
+}
+
+function getU48(bytes: Uint8Array, at: number): number {
+  return joinHalves(bytes[at + 4]! | (bytes[at + 5]! << 8), getU32(bytes, at));
+}

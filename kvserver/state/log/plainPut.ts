@@ -1,0 +1,59 @@
+import { noBytes } from "../../../lib/bytes.js";
+import { readInt64, type ByteCursor } from "../../../lib/varint.js";
+import { tag } from "../../../rpc/api/handCodec.js";
+import { getRequestOffset } from "./entries.js";
+
+/** A Write command that consists of a single put. Byte fields are views of the command. */
+export interface PlainPut {
+  readonly clientId: Uint8Array;
+  readonly requestId: number;
+  readonly firstUnfinished: number;
+  readonly key: Uint8Array;
+  readonly value: Uint8Array;
+}
+
+/** Read position, shared across calls to avoid an allocation. */
+const cursor: ByteCursor = { at: 0 };
+
+/**
+ * Fast-path decoder for plain puts, the most common command; three times as fast as `decodeWrite`. Returns null for any
+ * other Write, or if the field order differs from the Clerk's; the caller then falls back to `decodeWrite`.
+ */
+export function decodePlainPut(command: Uint8Array): PlainPut | null {
+  cursor.at = getRequestOffset(command);
+  // The `buffer` getter is as slow as creating a view, so call it only once.
+  const { buffer } = command;
+  const hasSession = command[cursor.at] === tag.bytes1;
+  const clientId = hasSession ? readField(command, buffer, tag.bytes1) : noBytes;
+  const requestId = readNumber(command, tag.varint2);
+  const firstUnfinished = readNumber(command, tag.varint3);
+  if (clientId === null || !Number.isFinite(requestId) || !Number.isFinite(firstUnfinished))
+    return null;
+  if (command[cursor.at] !== tag.bytes5) return null;
+  cursor.at++;
+  const operationBytes = readInt64(command, cursor);
+  // The operation must be the last field.
+  if (cursor.at + operationBytes !== command.length) return null;
+  const key = readField(command, buffer, tag.bytes2);
+  const value = readField(command, buffer, tag.bytes3);
+  if (key === null || value === null || cursor.at !== command.length) return null;
+  return { clientId, requestId, firstUnfinished, key, value };
+}
+
+/** Reads a bytes field. Returns null if the next tag is not `field` or the data is truncated. */
+function readField(command: Uint8Array, buffer: ArrayBufferLike, field: number): Uint8Array | null {
+  if (command[cursor.at] !== field) return null;
+  cursor.at++;
+  const length = readInt64(command, cursor);
+  const start = cursor.at;
+  if (!(length >= 0 && length <= command.length - start)) return null;
+  cursor.at += length;
+  return new Uint8Array(buffer, command.byteOffset + start, length);
+}
+
+/** Reads a varint field. Returns 0 if the next tag is not `field`. */
+function readNumber(command: Uint8Array, field: number): number {
+  if (command[cursor.at] !== field) return 0;
+  cursor.at++;
+  return readInt64(command, cursor);
+}

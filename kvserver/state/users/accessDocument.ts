@@ -1,0 +1,51 @@
+import { DocumentCodec, type mprpc } from "../../../proto/index.js";
+import { isPrefixRange, prefixRange } from "../../../proto/keyValue.js";
+import { encodeMessage } from "../../../rpc/protobuf/byteWriter.js";
+
+/** A decoded protobuf message: every field is present, but nested messages may be null. */
+export type Decoded<T> = {
+  readonly [Name in Exclude<keyof T, `$${string}`>]-?: DecodedField<NonNullable<T[Name]>>;
+};
+
+type DecodedField<T> = T extends Uint8Array | string | number | boolean
+  ? T
+  : T extends (infer Item)[]
+    ? (Item extends object ? Decoded<Item> : Item)[]
+    : Decoded<T> | null;
+
+/** See proto/access.proto. */
+export type AccessDocument = Omit<Decoded<mprpc.access.v1.Document.$Properties>, "revision">;
+export type Role = AccessDocument["roles"][number];
+/** A role's permissions on a key range. */
+export type RangeGrant = Role["range_grants"][number];
+export type UserEntry = AccessDocument["users"][number];
+export type Secret = UserEntry["secrets"][number];
+
+export function decodeDocument(bytes: Uint8Array): AccessDocument {
+  return DocumentCodec.decode(bytes) as AccessDocument;
+}
+
+export function encodeDocument(document: mprpc.access.v1.Document.$Properties): Uint8Array {
+  return encodeMessage(DocumentCodec, document);
+}
+
+/** Returns all of a role's grants, with prefixes converted to ranges. */
+export function getRangeGrants({ grants, range_grants }: Role): RangeGrant[] {
+  const prefixGrants = grants.map(({ prefix, read, write }) => ({
+    ...prefixRange(prefix),
+    read,
+    write,
+  }));
+  return [...prefixGrants, ...range_grants];
+}
+
+/** Returns a copy of the role with its grants replaced. Ranges that match a prefix are stored as prefix grants. */
+export function withRangeGrants(role: Role, permissions: readonly RangeGrant[]): Role {
+  return {
+    ...role,
+    grants: permissions
+      .filter(isPrefixRange)
+      .map(({ key, read, write }) => ({ prefix: key, read, write })),
+    range_grants: permissions.filter((permission) => !isPrefixRange(permission)),
+  };
+}

@@ -1,0 +1,139 @@
+import { equalBytes, noBytes } from "../../../lib/bytes.js";
+import { replicated } from "../../../proto/limits.js";
+import { NodeIdentity } from "../../../raft/transport/nodeHandshake.js";
+import type { PeerIdentity, Principal } from "../../../rpc/api/peerIdentity.js";
+import type { CallOrigin } from "../../../rpc/mprpcController.js";
+import { anyNodeName, getCertificateNodeIds } from "../../../rpc/tls/tlsDirectory.js";
+import type { KvOptions } from "../../options.js";
+import { unrestrictedUser, createDeniedUser, type User, type Users } from "./users.js";
+
+export type ClientOptions = Pick<KvOptions, "v1User" | "allowAnonymous">;
+
+const help = "see docs/guides/security.md";
+const unauthenticated = createDeniedUser(
+  "unauthenticated",
+  `authentication required: log in, or connect with a client certificate (${help})`,
+);
+export const noCertificateText = `no administrator exists yet: connect with a client certificate, or set allowAnonymous=true to give clients without one full access (${help})`;
+const noCertificate = createDeniedUser("unauthenticated", noCertificateText);
+const revokedLogin = createDeniedUser("unauthenticated", "login is no longer valid");
+const noSuchUser = createDeniedUser("denied", "unknown user in client certificate");
+
+/** The identity of an authenticated client. */
+export class UserPrincipal implements Principal {
+  readonly privileged = false;
+  readonly name: string;
+  /** ID of the password or token used to log in. Null for certificate authentication and for protocol v1 clients. */
+  readonly secretId: Uint8Array | null;
+  /** Cached lookup result, valid as long as the current users are `#users`. */
+  #user = unrestrictedUser;
+  #users: Users | null = null;
+  #credential: Uint8Array | null = null;
+
+  constructor(name: string, secretId: Uint8Array | null = null) {
+    this.name = name;
+    this.secretId = secretId;
+  }
+
+  /** This principal as it is logged and forwarded: u8 length, name, secret ID. Empty if no user can have the name. */
+  get credential(): Uint8Array {
+    if (this.#credential !== null) return this.#credential;
+    const name = Buffer.from(this.name);
+    if (name.length > replicated.maxUserNameBytes) return noBytes;
+    const parts = [Uint8Array.of(name.length), name, this.secretId ?? noBytes];
+    return (this.#credential = Buffer.concat(parts));
+  }
+
+  resolve(users: Users): User {
+    if (this.#users === users) return this.#user;
+    this.#users = users;
+    return (this.#user = this.#find(users));
+  }
+
+  #find(users: Users): User {
+    const user = users.find(this.name);
+    const id = this.secretId;
+    if (id === null) return user ?? noSuchUser;
+    // If the secret was revoked, the client can log in again with a new password or token.
+    return user?.secrets.some((secret) => equalBytes(secret.id, id)) === true ? user : revokedLogin;
+  }
+}
+
+/**
+ * Maps a connection to its effective user:
+ *
+ * | connection                  | auth off                        | auth on                |
+ * | --------------------------- | ------------------------------- | ---------------------- |
+ * | logged in                   | full access                     | that user              |
+ * | with a client certificate   | full access                     | the certificate's user |
+ * | protocol v1 without TLS     | full access                     | the user `v1User`      |
+ * | from a cluster member       | full access                     | full access            |
+ * | from a non-member node      | denied                          | denied                 |
+ * | anything else without TLS   | full access                     | denied                 |
+ * | anything else with TLS      | full access if `allowAnonymous` | denied                 |
+ *
+ * A member's own access ends at the log, where a write without a credential is anonymous.
+ */
+export function resolveUser(origin: CallOrigin, users: Users, options: ClientOptions): User {
+  const { principal, identity } = origin;
+  if (principal?.privileged === true) return unrestrictedUser;
+  if (principal instanceof NodeIdentity) return unauthenticated;
+  if (!users.isAuthEnabled) {
+    const isOpen = origin.encrypted !== true || options.allowAnonymous;
+    return isOpen || principal instanceof UserPrincipal || isClientCertificate(identity)
+      ? unrestrictedUser
+      : noCertificate;
+  }
+  if (principal instanceof UserPrincipal) return principal.resolve(users);
+  const found = identify(origin, options);
+  if (found === undefined) return unauthenticated;
+  origin.principal = found;
+  return found.resolve(users);
+}
+
+/** Returns the user that a connection has without a login. */
+function identify(origin: CallOrigin, { v1User }: ClientOptions): UserPrincipal | undefined {
+  // Anyone can open a TLS connection, whereas a node accepts plaintext only on loopback or with `insecure`.
+  const isPlainV1 = origin.protocolVersion === 1 && origin.encrypted !== true;
+  const name = isPlainV1 ? v1User : getCertificateUser(origin.identity);
+  return name === "" ? undefined : new UserPrincipal(name);
+}
+
+/**
+ * Returns the credential with which a client's requests are logged and forwarded, or empty bytes for an anonymous one.
+ * It does not depend on whether access control is enabled, which a lagging node cannot know.
+ */
+export function getCredential(origin: CallOrigin, options: ClientOptions): Uint8Array {
+  const principal = (origin.principal ??= identify(origin, options));
+  return principal instanceof UserPrincipal ? principal.credential : noBytes;
+}
+
+export function decodeCredential(credential: Uint8Array): UserPrincipal | undefined {
+  if (credential.length === 0) return undefined;
+  const bytes = Buffer.from(credential);
+  const nameEnd = 1 + bytes[0]!;
+  const secretId = nameEnd < bytes.length ? bytes.subarray(nameEnd) : null;
+  return new UserPrincipal(bytes.toString("utf8", 1, nameEnd), secretId);
+}
+
+/** Returns the user of a logged write. Depends only on replicated state. */
+export function resolveCredential(credential: Uint8Array, users: Users): User {
+  if (!users.isAuthEnabled) return unrestrictedUser;
+  return decodeCredential(credential)?.resolve(users) ?? unauthenticated;
+}
+
+/** Whether the certificate is signed by a trusted CA and is not a node certificate. */
+function isClientCertificate(identity: PeerIdentity | undefined): boolean {
+  if (identity === undefined || !identity.authorized) return false;
+  return (
+    getCertificateNodeIds(identity).length === 0 &&
+    !identity.subjectAltNames.includes(`DNS:${anyNodeName}`)
+  );
+}
+
+/** Returns the common name of a client certificate, or "" unless it has exactly one. */
+export function getCertificateUser(identity: PeerIdentity | undefined): string {
+  if (!isClientCertificate(identity)) return "";
+  const names = identity!.subject.split("\n").filter((line) => line.startsWith("CN="));
+  return names.length === 1 ? names[0]!.slice(3) : "";
+}
