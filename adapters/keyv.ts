@@ -41,7 +41,7 @@ export class KeyvClerk extends EventEmitter {
   }
 
   getMany<Value = string>(keys: readonly string[]): Promise<(Value | undefined)[]> {
-    return Promise.all(keys.map((key) => this.get<Value>(key)));
+    return this.#entries.getMany(keys) as Promise<(Value | undefined)[]>;
   }
 
   /** `ttl` is in milliseconds. Without it, the key never expires. */

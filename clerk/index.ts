@@ -24,6 +24,7 @@ export {
   Namespace,
   type DeleteResult,
   type ListOptions,
+  type PutIfAbsentOptions,
   type PutOptions,
   type ReadOptions,
   type WriteResult,

@@ -11,6 +11,7 @@ import {
   type Result,
 } from "../proto/keyValue.js";
 import type { Init } from "../proto/keyValueCodecs.js";
+import { replicated } from "../proto/limits.js";
 import type { CallOptions } from "./calls/call.js";
 import type { Calls } from "./calls/calls.js";
 import { ReadCall, rawReply } from "./calls/requests.js";
@@ -88,6 +89,45 @@ export async function readState(
     history ??= pages.history;
   }
   return { revision, history: history ?? noBytes, entries };
+}
+
+/** Reads the values of `keys` at a single revision (0 for the latest), in as few requests as the limits allow. */
+export async function readValues(
+  calls: Calls,
+  keys: readonly Uint8Array[],
+  revision: number,
+  options: CallOptions & ReadSource,
+): Promise<(Uint8Array | undefined)[]> {
+  const source = toReadSource(options);
+  const sharing = calls.withSharedDeadline(options);
+  const values: (Uint8Array | undefined)[] = [];
+  while (values.length < keys.length) {
+    const reads = takeBatch(keys, values.length, calls.maxBytes);
+    const request = { reads, revision, valuesOnly: true, ...source };
+    const reply = await calls.run(() => new ReadCall("getMany", request, rawReply, sharing));
+    revision = reply.revision;
+    for (const { entries, more } of reply.results) {
+      // The reply was truncated before this key.
+      if (more && entries.length === 0) break;
+      values.push(entries[0]?.value);
+    }
+  }
+  return values;
+}
+
+/** Upper bound on the tags and lengths that enclose one key in a Read request. */
+const readOverheadBytes = 12;
+
+/** Returns the reads from index `from` that fit in one request, but at least one. */
+function takeBatch(keys: readonly Uint8Array[], from: number, maxBytes: number): Init<Range>[] {
+  const reads: Init<Range>[] = [];
+  let bytes = 0;
+  for (const key of keys.slice(from, from + replicated.maxRequestItems)) {
+    bytes += key.length + readOverheadBytes;
+    if (bytes > maxBytes && reads.length > 0) break;
+    reads.push({ key });
+  }
+  return reads;
 }
 
 /** Fetches the remaining entries of a transactional read whose reply was truncated. */

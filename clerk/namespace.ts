@@ -4,6 +4,8 @@ import type { OptionNames } from "../lib/optionNames.js";
 import {
   OperationKind,
   Outcome,
+  Relation,
+  Target,
   type KvEntry as StoredEntry,
   type KvReply,
 } from "../proto/keyValue.js";
@@ -17,6 +19,7 @@ import {
   readSettingNames,
   Pages,
   rangeRead,
+  readValues,
   toReadSource,
   type ReadSettings,
   type ReadSource,
@@ -24,7 +27,7 @@ import {
 import { Election } from "./locks/election.js";
 import type { Lease, LeaseOptions } from "./locks/lease.js";
 import type { LeaseManager } from "./locks/leases.js";
-import { lock, tryLock, type Lock, type LockOptions } from "./locks/lock.js";
+import { lock, tryLock, withLock, type Held, type Lock, type LockOptions } from "./locks/lock.js";
 import { QueueClient } from "./locks/queueClient.js";
 import {
   putSettingNames,
@@ -59,6 +62,14 @@ export interface DeleteResult extends WriteResult {
 export interface PutOptions extends PutSettings, CallOptions {}
 
 const putOptionNames: OptionNames<PutOptions> = { ...putSettingNames, ...callOptionNames };
+
+export type PutIfAbsentOptions = Omit<PutOptions, "keepTtl">;
+
+const putIfAbsentOptionNames: OptionNames<PutIfAbsentOptions> = {
+  ttlMs: true,
+  lease: true,
+  ...callOptionNames,
+};
 
 export interface ReadOptions extends CallOptions, ReadSource {
   /** Read at this past revision. Fails with COMPACTED if it is older than the retained history. Default: the latest. */
@@ -128,12 +139,31 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
     });
   }
 
+  /**
+   * Creates `key` and returns true, or returns false if it exists, leaving its value and TTL unchanged. A retry returns
+   * the outcome of the first attempt, so a call never mistakes its own write for that of another client.
+   */
+  putIfAbsent(key: Key, value: In, options?: PutIfAbsentOptions): Promise<boolean> {
+    return this.#calls.run(() => {
+      checkOptions("putIfAbsent", options, putIfAbsentOptionNames);
+      const put = putOperation(this.#view, key, value, options);
+      const isAbsent = {
+        key: put.key,
+        target: Target.version,
+        relation: Relation.equal,
+        number: 0,
+      };
+      const steps = { compares: [isAbsent], operations: [put] };
+      return new WriteCall("putIfAbsent", steps, isOk, options);
+    });
+  }
+
   /** Resets the TTL of `key` to `ttlMs` without resending its value. Returns false if the key does not exist. */
   touch(key: Key, ttlMs: number, options?: CallOptions): Promise<boolean> {
     return this.#calls.run(() => {
       checkOptions("touch", options, callOptionNames);
       const steps = touchSteps(this.#view, key, ttlMs);
-      return new WriteCall("touch", steps, ({ outcome }) => outcome === Outcome.ok, options);
+      return new WriteCall("touch", steps, isOk, options);
     });
   }
 
@@ -213,6 +243,25 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   /** Like `get`, but decodes the value as UTF-8 regardless of the codec. */
   getString(key: Key, options?: ReadOptions): Promise<string | undefined> {
     return this.#getValue("getString", key, toText, options);
+  }
+
+  /**
+   * Reads several keys at one revision. Returns one value per key, in order, with `undefined` for a missing key.
+   *
+   *     const [ada, grace] = await users.getMany(["ada", "grace"]);
+   *
+   * This takes one request, unless there are more than 1,024 keys or they do not fit in one request or reply. Further
+   * requests read the same revision and share `timeoutMs`, and may fail with COMPACTED under heavy write load.
+   */
+  async getMany(keys: readonly Key[], options: ReadOptions = {}): Promise<(Out | undefined)[]> {
+    checkOptions("getMany", options, readOptionNames);
+    if (!Array.isArray(keys))
+      throw invalidArgument(`getMany expects an array of keys, not ${formatValue(keys)}`);
+    // Copy the array, because the caller may modify it before the reply arrives.
+    const names: readonly Key[] = Array.from(keys);
+    const stored = names.map((key) => this.#view.key(key));
+    const values = await readValues(this.#calls, stored, checkRevision(options) ?? 0, options);
+    return values.map((value, at) => value && this.#view.decode(names[at]!, value));
   }
 
   /** Reads `key` with its revisions and TTL. Returns `undefined` if the key does not exist. */
@@ -308,19 +357,30 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   }
 
   /**
-   * Acquires the lock `name`, waiting if necessary. Waiters acquire it in FIFO order. Once enqueued, a client keeps
-   * waiting through cluster outages until `signal` is aborted.
+   * Acquires the lock `name`, calls `work`, and releases the lock once `work` has settled. Resolves to the result of
+   * `work`, or rejects with its error. Waits and takes options like `lock`. Locks are not reentrant.
    *
-   *     const lock = await clerk.lock("migrations", { signal });
-   *     try {
-   *       await migrate(lock.signal);
-   *     } finally {
-   *       await lock.release();
-   *     }
-   *
-   * Each namespace has its own locks: `namespace("app/").lock("x")` does not exclude `lock("app/x")`.
+   *     const version = await clerk.withLock("migrations", (lock) => migrate(lock.signal));
    *
    * `lock.signal` can't protect a paused process, so also fence each write with `clerk.transaction().holding(lock)`.
+   * A failed release is not an error: the lock then expires with its TTL.
+   * @throws ClerkError LEASE_EXPIRED, or CLOSED if the Clerk was closed, if `lock.signal` was aborted before `work`
+   *   settled, whatever its outcome. `mayHaveHappened` is true, and `cause` is the error of `work`, or else the
+   *   signal's reason.
+   */
+  async withLock<Result>(
+    name: string,
+    work: (lock: Held) => Result,
+    options?: LockOptions,
+  ): Promise<Awaited<Result>> {
+    return await withLock(this.#queues, this.#getQueueName("locks", name), work, options);
+  }
+
+  /**
+   * Acquires the lock `name`, waiting if necessary. Waiters acquire it in FIFO order. Once enqueued, a client keeps
+   * waiting through cluster outages until `signal` is aborted. The caller must release the lock: prefer `withLock`.
+   *
+   * Each namespace has its own locks: `namespace("app/").lock("x")` does not exclude `lock("app/x")`.
    */
   lock(name: string, options?: LockOptions): Promise<Lock> {
     return lock(this.#queues, this.#getQueueName("locks", name), options);
@@ -407,6 +467,10 @@ interface WithValues {
 
 function toWriteResult({ revision }: KvReply): WriteResult {
   return { revision };
+}
+
+function isOk({ outcome }: KvReply): boolean {
+  return outcome === Outcome.ok;
 }
 
 function toText({ value }: Found): string | undefined {

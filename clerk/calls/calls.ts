@@ -13,7 +13,8 @@ export class Calls {
   readonly table: NodeTable;
   readonly options: ClerkOptions;
   readonly environment: ClerkEnvironment;
-  readonly #maxBytes: number;
+  /** Maximum total size of the keys and values in one call. */
+  readonly maxBytes: number;
   readonly #dispatcher: Dispatcher;
   readonly #closing = new AbortController();
 
@@ -26,7 +27,7 @@ export class Calls {
     this.table = table;
     this.options = options;
     this.environment = environment;
-    this.#maxBytes = rpc.maxRequestBytes - clerkLimits.requestOverheadBytes;
+    this.maxBytes = rpc.maxRequestBytes - clerkLimits.requestOverheadBytes;
     this.#dispatcher = new Dispatcher(table, options, environment);
   }
 
@@ -51,7 +52,7 @@ export class Calls {
       const call = createCall();
       call.resolve = resolve;
       call.reject = reject;
-      if (call.bytes > this.#maxBytes) throw this.#tooLarge(call.bytes);
+      if (call.bytes > this.maxBytes) throw this.#tooLarge(call.bytes);
       const timeoutMs = checkTimeout(call.timeoutMs ?? this.options.timeoutMs);
       call.deadline = this.environment.now() + timeoutMs;
       this.#dispatcher.submit(call);
@@ -88,7 +89,7 @@ export class Calls {
   }
 
   #tooLarge(bytes: number): ClerkError {
-    const explanation = `keys and values too large: ${bytes} bytes (limit ${this.#maxBytes})`;
+    const explanation = `keys and values too large: ${bytes} bytes (limit ${this.maxBytes})`;
     return new ClerkError("TOO_LARGE", explanation);
   }
 }

@@ -1,8 +1,9 @@
 import { hostname } from "node:os";
 import { setAsyncDispose } from "../../lib/asyncDispose.js";
+import { formatValue } from "../../lib/errors.js";
 import type { OptionNames } from "../../lib/optionNames.js";
 import { WaitQueue } from "../../proto/waitQueue.js";
-import { checkInteger, checkOptions } from "../errors.js";
+import { checkInteger, checkOptions, ClerkError, invalidArgument } from "../errors.js";
 import { leaseOptionNames, type LeaseOptions, type ManagedLease } from "./lease.js";
 import type { Holder, QueueClient } from "./queueClient.js";
 
@@ -24,7 +25,7 @@ export class Held {
   readonly key: Uint8Array;
   readonly #lease: ManagedLease;
 
-  /** Internal; use `lock`, `tryLock` or `campaign`. */
+  /** Internal; use `withLock`, `lock`, `tryLock` or `campaign`. */
   constructor({ lease, key, token }: Holder) {
     this.token = token;
     this.key = key;
@@ -80,6 +81,38 @@ export async function tryLock(
 ): Promise<Lock | undefined> {
   const holder = await client.tryEnter(createQueue("tryLock", name, options), owner, options);
   return holder && new Lock(holder);
+}
+
+export async function withLock<Result>(
+  client: QueueClient,
+  name: Uint8Array,
+  work: (lock: Held) => Result,
+  options: LockOptions = {},
+): Promise<Awaited<Result>> {
+  if (typeof work !== "function")
+    throw invalidArgument(`withLock expects a function after the name, not ${formatValue(work)}`);
+  const holder = await client.enter(createQueue("withLock", name, options), owner, options);
+  const { lease } = holder;
+  let result: Awaited<Result>;
+  try {
+    // `Held` has no `release`, so an aborted signal always means that the lock was lost.
+    result = await work(new Held(holder));
+  } catch (error) {
+    await releaseOrThrow(lease, name, error);
+    throw error;
+  }
+  await releaseOrThrow(lease, name);
+  return result;
+}
+
+/** Releases the lock, or throws if it has been lost. */
+function releaseOrThrow(lease: ManagedLease, name: Uint8Array, cause?: unknown): Promise<void> {
+  const { signal } = lease;
+  // A lost lease is already being revoked, which may take a whole TTL during an outage.
+  if (!signal.aborted) return lease.revoke();
+  const reason = signal.reason as ClerkError;
+  const explanation = `${formatValue(Buffer.from(name).toString())} was lost before the function finished`;
+  throw new ClerkError(reason.code, explanation, { mayHaveHappened: true, cause: cause ?? reason });
 }
 
 function createQueue(method: string, name: Uint8Array, options: LockOptions): WaitQueue {

@@ -53,6 +53,16 @@ it("reports the deleted count when the deletion fills the history during concurr
   expect((await deletion).count).toBe(5_000);
 });
 
+it("reads more keys and bytes with getMany than fit in one request or reply", async () => {
+  const store = clerk.namespace("many/");
+  const sizes: Record<string, number> = { a: 600_000, b: 300_000, c: 1, d: 0 };
+  for (const [key, size] of Object.entries(sizes))
+    expect(await store.putIfAbsent(key, Buffer.alloc(size))).toBe(true);
+  const keys = ["x", "a", "b", "c", "b", "x", "a", "d", ...Array<string>(1_100).fill("c")];
+  const values = await store.getMany(keys);
+  expect(values.map((value) => value?.length)).toEqual(keys.map((key) => sizes[key]));
+});
+
 it("executes transactions", async () => {
   const store = clerk.namespace("transactions/").withCodec(json<{ seats: number }>());
   await store.put("flight", { seats: 1 });

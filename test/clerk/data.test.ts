@@ -118,6 +118,89 @@ describe("a read at a past revision", () => {
   );
 });
 
+describe("putIfAbsent", () => {
+  it("creates a key with its TTL or lease, and leaves an existing key unchanged", () =>
+    withStore(async ({ clerk }) => {
+      const numbers = clerk.namespace("n/").withCodec(json<number>());
+      const lease = await clerk.lease();
+      expect(await numbers.putIfAbsent("a", 1, { ttlMs: 60_000 })).toBe(true);
+      const created = await clerk.getEntry("n/a");
+      expect(created?.ttlMs).toBeGreaterThan(0);
+      expect(await numbers.putIfAbsent("a", 2, { lease })).toBe(false);
+      expect(await numbers.putIfAbsent("b", 3, { lease })).toBe(true);
+      await lease.revoke();
+      expect(await clerk.getEntry("n/a")).toEqual(created);
+      expect(await numbers.putIfAbsent("b", 4)).toBe(true);
+    }));
+
+  it("returns true to exactly one caller, although replies are lost", () =>
+    withStore(
+      async ({ cluster, clerk, model }) => {
+        cluster.faults = { rate: 0.3, leaderChange: 0.05, expiry: 0 };
+        const races = Array.from({ length: 40 }, async (_, key) => {
+          const values = ["a", "b", "c"];
+          const won = await Promise.all(values.map((value) => clerk.putIfAbsent(`${key}`, value)));
+          expect(values.filter((_value, at) => won[at])).toEqual([model.data[key]]);
+        });
+        await Promise.all(races);
+        expect(model.duplicates).toBeGreaterThan(0);
+      },
+      { attemptTimeoutMs: 100 },
+      3,
+    ));
+});
+
+describe("getMany", () => {
+  it("returns decoded values in order, with duplicates and gaps, in one request", () =>
+    withStore(async ({ clerk, nodes: [node] }) => {
+      const numbers = clerk.namespace("n/").withCodec(json<number>());
+      const { revision } = await numbers.put("a", 0);
+      await numbers.put("b", 2);
+      await clerk.put("n/empty", "");
+      node!.requests.length = 0;
+      expect(await numbers.getMany([])).toEqual([]);
+      expect(await numbers.getMany(["b", "x", Buffer.from("a"), "b"])).toEqual([
+        2,
+        undefined,
+        0,
+        2,
+      ]);
+      expect(node!.requests).toHaveLength(1);
+      expect(await numbers.getMany(["a", "b"], { revision })).toEqual([0, undefined]);
+      expect(await clerk.getMany(["n/empty"])).toEqual([Buffer.alloc(0)]);
+      const failure = await getFailure(numbers.getMany(["a", "empty"]));
+      expect(failure).toMatchObject({ code: "UNDECODABLE", key: "empty" });
+      expect((await getFailure(clerk.getMany("ab" as never))).code).toBe("INVALID_ARGUMENT");
+    }));
+
+  it.each([
+    { limit: "keys per request", count: 2_500, maxPage: Infinity, rpc: {} },
+    { limit: "request size", count: 200, maxPage: Infinity, rpc: { maxRequestBytes: 1024 } },
+    { limit: "reply size", count: 10, maxPage: 3, rpc: {} },
+  ])("reads one revision beyond the limit on $limit", ({ count, maxPage, rpc }) =>
+    withStore(
+      async ({ clerk, model }) => {
+        const keys = Array.from({ length: count }, (_, at) => `key${at}`);
+        const overwrite = (suffix: string): void => {
+          for (const key of keys) model.store.put(Buffer.from(key), Buffer.from(key + suffix));
+          model.store.commit();
+        };
+        overwrite("");
+        model.maxPage = maxPage;
+        const read = model.read.bind(model);
+        let requests = 0;
+        model.read = (request) => {
+          if (request.reads.length > 0 && ++requests === 2) overwrite(" changed");
+          return read(request);
+        };
+        expect(await clerk.withCodec(text).getMany(keys)).toEqual(keys);
+        expect(requests).toBeGreaterThan(2);
+      },
+      { rpc },
+    ),
+  );
+});
+
 describe("list", () => {
   const keys = Array.from({ length: 25 }, (_, number) => `k${String(number).padStart(2, "0")}`);
 

@@ -13,6 +13,7 @@ const address = { host: "127.0.0.1", port: 1 };
 
 const clerkCalls: Record<string, Use> = {
   put: (clerk, options) => clerk.namespace("n/").put("k", "v", options),
+  putIfAbsent: (clerk, options) => clerk.putIfAbsent("k", "v", options),
   touch: (clerk, options) => clerk.touch("k", 1, options),
   append: (clerk, options) => clerk.append("k", "v", options),
   add: (clerk, options) => clerk.add("k", 1, options),
@@ -20,6 +21,7 @@ const clerkCalls: Record<string, Use> = {
   delete: (clerk, options) => clerk.delete("k", options),
   get: (clerk, options) => clerk.get("k", options),
   getString: (clerk, options) => clerk.getString("k", options),
+  getMany: (clerk, options) => clerk.getMany(["k"], options),
   getEntry: (clerk, options) => clerk.getEntry("k", options),
   count: (clerk, options) => clerk.count("k", options),
   list: (clerk, options) => clerk.list("k", options),
@@ -30,6 +32,7 @@ const clerkCalls: Record<string, Use> = {
   "transaction.commit": (clerk, options) => clerk.transaction().commit(options),
   lease: (clerk, options) => clerk.lease(options),
   lock: (clerk, options) => clerk.lock("l", options),
+  withLock: (clerk, options) => clerk.withLock("l", () => {}, options),
   tryLock: (clerk, options) => clerk.tryLock("l", options),
   "election.campaign": (clerk, options) => clerk.election("e").campaign("v", options),
   "election.leader": (clerk, options) => clerk.election("e").leader(options),
