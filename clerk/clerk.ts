@@ -79,6 +79,7 @@ const settingNames: OptionNames<ClerkSettings> = {
   ...toOptionNames(clerkDefaults),
   clusterId: true,
   tls: true,
+  secret: true,
   login: true,
   rpc: true,
   connect: true,
@@ -158,7 +159,8 @@ export class Clerk extends Namespace {
     const rpc = resolveChannelOptions({ minBackoffMs, maxBackoffMs }, overrides);
     const addresses = listNodes(nodes);
     const security = resolveTls(settings, addresses);
-    const { login, tls } = settings;
+    const { login } = settings;
+    const { tls } = security;
     const mayBeCpp = login === undefined && tls === undefined;
     const cluster = new KnownCluster(getPinnedId(nodes, settings.clusterId), () =>
       leases.onRestore(),

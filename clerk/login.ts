@@ -8,6 +8,7 @@ import { RpcError, RpcStatus } from "../rpc/api/status.js";
 import { callUnary } from "../rpc/api/stub.js";
 import type { ChannelOptions } from "../rpc/mprpcChannel.js";
 import { readRevocationList } from "../rpc/tls/revocationList.js";
+import { createSecretTls, type SharedSecret } from "../rpc/tls/sharedSecret.js";
 import { createClientTlsOptions, tlsDirectory } from "../rpc/tls/tlsDirectory.js";
 import { clientTlsOptionNames, type ClientTlsOptions } from "../rpc/tls/tlsOptions.js";
 import type { KnownCluster, Source } from "./calls/knownCluster.js";
@@ -31,20 +32,29 @@ export interface Security {
    * `revoked.txt` and, for certificate authentication, `tls.crt` and `tls.key`. Default: no encryption.
    */
   readonly tls?: string | Omit<ClientTlsOptions, "allowPlain"> | undefined;
+  /**
+   * The cluster's shared secret, instead of `tls`: at least 16 characters. During a rotation, a list whose first entry
+   * all nodes accept. Connections are encrypted, and authenticated as the user `root`.
+   */
+  readonly secret?: SharedSecret | undefined;
   /** Default: the user named in the client certificate, if any. */
   readonly login?: Login | undefined;
 }
 
 /**
  * Returns the TLS options for channels to `nodes`.
- * @throws ClerkError INVALID_ARGUMENT if the certificate directory can't be read, or if the password would be sent over
- *   the network unencrypted.
+ * @throws ClerkError INVALID_ARGUMENT if the certificate directory can't be read, if the secret is invalid, or if the
+ *   password would be sent over the network unencrypted.
  */
 export function resolveTls(
-  { tls, login }: Security,
+  { tls, secret, login }: Security,
   nodes: readonly { readonly host: string }[],
 ): Pick<ChannelOptions, "tls"> {
   checkOptions("login", login, loginNames);
+  if (secret !== undefined) {
+    if (tls !== undefined) throw invalidArgument("tls and secret are mutually exclusive");
+    return { tls: loadSecret(secret) };
+  }
   if (typeof tls !== "string") checkOptions("tls", tls, clientTlsOptionNames);
   if (login !== undefined && tls === undefined) assertLoopback(nodes);
   return tls === undefined ? {} : { tls: typeof tls === "string" ? loadTlsDirectory(tls) : tls };
@@ -55,11 +65,13 @@ export function resolveTls(
  * are sent only on loopback, and never to where a removed member was.
  */
 export function mayConnect(
-  { tls, login }: Security,
+  { tls, secret, login }: Security,
   { host }: { readonly host: string },
   isRemoved: boolean,
 ): boolean {
-  return tls !== undefined || login === undefined || (isLoopbackHost(host) && !isRemoved);
+  return (
+    (tls ?? secret) !== undefined || login === undefined || (isLoopbackHost(host) && !isRemoved)
+  );
 }
 
 /** @throws ClerkError INVALID_ARGUMENT if any of `nodes` is not a loopback address. */
@@ -124,6 +136,14 @@ async function fetchMembers(connection: ManagedConnection): Promise<MemberList> 
 
 function rejectIf(problem: string | null): void {
   if (problem !== null) throw new RpcError(RpcStatus.UNAVAILABLE, problem);
+}
+
+function loadSecret(secret: SharedSecret): ClientTlsOptions {
+  try {
+    return createSecretTls(secret).client;
+  } catch (error) {
+    throw new ClerkError("INVALID_ARGUMENT", `secret: ${getErrorMessage(error)}`, { cause: error });
+  }
 }
 
 function loadTlsDirectory(directory: string): ClientTlsOptions {

@@ -12,6 +12,8 @@ import {
   type Terminal,
   type Values,
 } from "../lib/commandLine.js";
+import { loadSharedSecret } from "../lib/secretFile.js";
+import { createSecretTls } from "../rpc/tls/sharedSecret.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
 import { formatDeclaration, findDeclared, formatSignatures } from "../rpc/call/describe.js";
 import {
@@ -75,6 +77,7 @@ Reflection service unless --proto is given.
                         (default: HOST)
   --certs DIR           certificate directory created by "mprpc cert", for calls
                         to a cluster node; replaces the four options above
+  --secret-file FILE    file with a cluster's shared secret, instead of --certs
   --insecure            skip certificate verification; for testing only
   -h, --help
 
@@ -98,6 +101,7 @@ const flags = {
   key: option,
   servername: option,
   certs: option,
+  "secret-file": option,
   insecure: flag,
 } as const;
 type CallFlags = Values<typeof flags>;
@@ -115,7 +119,7 @@ export const command: Command<typeof flags> = {
       timeoutMs: parseTimeout(values).timeoutMs,
       metadata: values.metadata.map(readMetadata),
     };
-    const tls = readTls(values);
+    const tls = await readTls(values);
     const server = parseAddress(address);
     if (server === null) throw new UsageError(`invalid address ${address}: expected HOST:PORT`);
     const channel = new MprpcChannel({ ...server, ...(tls && { tls }) });
@@ -270,9 +274,12 @@ function readMetadata(text: string): Metadata[number] {
   return { key, value: Buffer.from(value) };
 }
 
-function readTls(values: CallFlags): ClientTlsOptions | undefined {
+async function readTls(values: CallFlags): Promise<ClientTlsOptions | undefined> {
   const { tls, insecure, ca, cert, key, servername, certs } = values;
   if (certs !== undefined) return createClientTlsOptions(certs);
+  // Like KV_CERTS, KV_SECRET is ignored, because the server need not be a cluster node.
+  const secret = await loadSharedSecret(values["secret-file"], {});
+  if (secret !== undefined) return createSecretTls(secret).client;
   if ((cert === undefined) !== (key === undefined))
     throw new UsageError("--cert and --key must be used together");
   const named = [ca, cert, servername].some((value) => value !== undefined);

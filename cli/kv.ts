@@ -77,7 +77,17 @@ met; 2 usage error; 3 a write failed but may have been applied; 75 lock lost;
 otherwise the exit code of COMMAND.
 `;
 
-const commonFlags = ["file", "certs", "login", "timeout", "namespace", "hex", "escaped", "json"];
+const commonFlags = [
+  "file",
+  "certs",
+  "secret-file",
+  "login",
+  "timeout",
+  "namespace",
+  "hex",
+  "escaped",
+  "json",
+];
 
 const subcommands: Readonly<Record<string, KvSubcommand>> = {
   put: { takes: ["KEY", "VALUE"], flags: ["ttl", "lease"], run: put },

@@ -227,16 +227,22 @@ async function change(
   if (terminal.stderrIsTty) terminal.writeErr(clearLine);
   const print = (lines: string): Promise<void> => terminal.writeOut(escapeControls(lines, "\n"));
   const certs = getCertsDirectory(values, terminal.env);
+  const usesSecret = Boolean(values["secret-file"] || terminal.env["KV_SECRET"]);
   const usesClusterKey =
-    certs === undefined || now.reachability.nodes.some(({ status }) => status?.Insecure);
+    (certs === undefined && !usesSecret) ||
+    now.reachability.nodes.some(({ status }) => status?.Insecure);
   const added = after.members.find((member) => member.id === addedId);
   if (added?.reachable === false) {
-    const key = usesClusterKey ? " --cluster-key FILE" : "";
-    await print(describeStart(added, after, `${key}${certs === undefined ? "" : " --certs DIR"}`));
+    const credentialFlags = [
+      usesClusterKey ? " --cluster-key FILE" : "",
+      usesSecret ? " --secret-file FILE" : "",
+      certs === undefined ? "" : " --certs DIR",
+    ];
+    await print(describeStart(added, after, credentialFlags.join("")));
   } else await print(`${summarize(await fetchClusterState(clerk, {}, after))}\n`);
   if (removed === undefined) return exitCodes.done;
   const { timeoutMs = clerkDefaults.timeoutMs } = parseTimeout(values);
-  const removal = { member: removed, list: after, certs, usesClusterKey, timeoutMs };
+  const removal = { member: removed, list: after, certs, usesClusterKey, usesSecret, timeoutMs };
   await print(
     `\n${await finishRemoval({ ...removal, fetchList: (from, known) => context.fetchList(from, known, context) })}`,
   );

@@ -3,7 +3,7 @@ import { Clerk, type ClerkSettings } from "../clerk/clerk.js";
 import { ClerkError } from "../clerk/errors.js";
 import { KnownCluster } from "../clerk/calls/knownCluster.js";
 import type { ClusterMember, MemberList } from "../clerk/calls/members.js";
-import { createCredentials, resolveTls, type Login } from "../clerk/login.js";
+import { createCredentials, resolveTls, type Login, type Security } from "../clerk/login.js";
 import { parseAddress } from "../lib/address.js";
 import {
   exitCodes,
@@ -12,13 +12,14 @@ import {
   type Terminal,
   type Values,
 } from "../lib/commandLine.js";
-import { readSecretFile } from "../lib/secretFile.js";
+import { loadSharedSecret, readSecretFile } from "../lib/secretFile.js";
 import { MprpcChannel, type ChannelOptions } from "../rpc/mprpcChannel.js";
 import { RpcError, RpcStatus } from "../rpc/api/status.js";
 
 export const clusterFlags = {
   file: { type: "string", short: "f" },
   certs: { type: "string" },
+  "secret-file": { type: "string" },
   login: { type: "string" },
   timeout: { type: "string" },
 } as const;
@@ -27,6 +28,8 @@ export const clusterHelp = `  -f, --file FILE    the config file, or HOST:PORT o
                      (default: KV_NODES)
   --certs DIR        TLS certificate directory created by mprpc cert
                      (default: KV_CERTS)
+  --secret-file FILE file with the cluster's shared secret, instead of --certs
+                     (default: the value of KV_SECRET)
   --login FILE       credentials file with the lines user=NAME and password=...;
                      must be readable only by its owner (default: KV_LOGIN, or
                      KV_USER and KV_PASSWORD)`;
@@ -49,7 +52,7 @@ export async function withClerk<T>(
   use: (clerk: Clerk) => Promise<T>,
 ): Promise<T> {
   const configPath = findConfigFile(values, env);
-  const security = { tls: getCertsDirectory(values, env), login: await loadLogin(values, env) };
+  const security = await loadSecurity(values, env);
   const clerk = new Clerk(configPath, { ...security, ...settings, ...parseTimeout(values) });
   try {
     return await use(clerk);
@@ -65,7 +68,7 @@ export async function channelsTo(
   { env }: Terminal,
   options: ChannelOptions = {},
 ): Promise<(member: ClusterMember) => MprpcChannel> {
-  const security = { tls: getCertsDirectory(values, env), login: await loadLogin(values, env) };
+  const security = await loadSecurity(values, env);
   const cluster = new KnownCluster(list.clusterId);
   cluster.learn(list);
   const credentials = createCredentials(cluster, { login: security.login });
@@ -95,7 +98,15 @@ export function getCertsDirectory(
   return certs || env["KV_CERTS"] || undefined;
 }
 
-export async function loadLogin(
+export async function loadSecurity(values: ClusterValues, env: Terminal["env"]): Promise<Security> {
+  const tls = getCertsDirectory(values, env);
+  const secret = await loadSharedSecret(values["secret-file"], env);
+  if (tls !== undefined && secret !== undefined)
+    throw new UsageError("--certs (KV_CERTS) and --secret-file (KV_SECRET) are mutually exclusive");
+  return { tls, secret, login: await loadLogin(values, env) };
+}
+
+async function loadLogin(
   { login }: ClusterValues,
   env: Terminal["env"],
 ): Promise<Login | undefined> {

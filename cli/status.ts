@@ -15,9 +15,9 @@ Prints each node's role, term, log position, revision, key count, data size,
 session count, software version and cluster version, followed by the cluster ID
 and a health summary. A version of "1 of 2" means that the node supports cluster
 version 2 and is waiting for the other nodes to be upgraded. "tls" shows the
-days until the node's certificate and its CA certificate expire, and "plain" if
-the node accepts connections without TLS. "-" marks a value that the node did
-not report.
+days until the node's certificate and its CA certificate expire, "secret" if it
+uses a shared secret instead, and "plain" if it accepts connections without TLS.
+"-" marks a value that the node did not report.
 Run "mprpc doctor" for a detailed diagnosis.
 
 ${clusterHelp}
@@ -118,8 +118,10 @@ function row({ id, address, status, cppRole }: NodeStatus): readonly string[] {
   return [String(id), address, ...log, ...data, software, formatVersion(status), formatTls(status)];
 }
 
-/** Formats the "tls" column: days until expiry, such as "364/3649 d", or "plain", or both. */
-function formatTls({ CertificateExpiresAtMs, CaExpiresAtMs, Insecure }: ServerStatus): string {
+/** Formats the "tls" column: days until expiry, such as "364/3649 d", or "plain", or both, or "secret". */
+function formatTls(status: ServerStatus): string {
+  const { CertificateExpiresAtMs, CaExpiresAtMs, Insecure, UsesSecret } = status;
+  if (UsesSecret) return "secret";
   const days = [CertificateExpiresAtMs, CaExpiresAtMs].map(daysUntil).join("/");
   const parts = [
     ...(CertificateExpiresAtMs > 0 ? [`${days} d`] : []),

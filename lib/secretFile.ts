@@ -1,6 +1,22 @@
 import { open } from "node:fs/promises";
 import { platform } from "./platform.js";
 
+const maxSharedSecretFileBytes = 4096;
+
+/**
+ * Returns the shared secrets in the file given by `--secret-file`, or else in `KV_SECRET`, one per line. Returns
+ * undefined if neither is set.
+ */
+export async function loadSharedSecret(
+  file: string | undefined,
+  env: Readonly<Record<string, string | undefined>>,
+): Promise<string[] | undefined> {
+  const text = file
+    ? await readSecretFile(file, maxSharedSecretFileBytes)
+    : env["KV_SECRET"] || undefined;
+  return text?.split("\n").filter((line) => line.trim() !== "");
+}
+
 /**
  * Reads a key or password file.
  * @throws Error if the file is unreadable, too large, or accessible to other users. The message names the file but

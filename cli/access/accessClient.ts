@@ -17,8 +17,7 @@ import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import {
   canFailOver,
   findConfigFile,
-  getCertsDirectory,
-  loadLogin,
+  loadSecurity,
   parseTimeout,
   type ClusterValues,
 } from "../openClerk.js";
@@ -32,14 +31,14 @@ export async function withAccess<T>(
 ): Promise<T> {
   const file = findConfigFile(values, env);
   const nodes = listNodes(file);
-  const tls = getCertsDirectory(values, env);
-  const login = await loadLogin(values, env);
+  const settings = await loadSecurity(values, env);
+  const { login } = settings;
   const credentials = createCredentials(new KnownCluster(getPinnedId(file)), { login });
-  const security = { ...resolveTls({ tls, login }, nodes), credentials };
+  const security = { ...resolveTls(settings, nodes), credentials };
   const channels = nodes.map(({ host, port }) => new MprpcChannel({ ...security, host, port }));
   const { timeoutMs = clerkDefaults.timeoutMs } = parseTimeout(values);
   try {
-    return await use(new AccessClient(channels, tls !== undefined, timeoutMs));
+    return await use(new AccessClient(channels, security.tls !== undefined, timeoutMs));
   } finally {
     for (const channel of channels) channel.close();
   }

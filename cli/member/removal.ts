@@ -17,6 +17,7 @@ export interface Removal {
   readonly certs: string | undefined;
   /** Whether the cluster accepts unencrypted connections, which the cluster key admits. */
   readonly usesClusterKey: boolean;
+  readonly usesSecret?: boolean;
   readonly timeoutMs: number;
   /** Asks a member directly for its own list, and rejects the certificates that `known` revokes. */
   readonly fetchList: (from: ClusterMember, known: MemberList) => Promise<MemberList>;
@@ -38,7 +39,12 @@ export async function finishRemoval(removal: Removal): Promise<string> {
       "It has the cluster key, with which it can join again as a new member. To prevent that, rotate the key: the " +
         "key file describes how.",
     );
-  if (certificateId !== undefined)
+  if (removal.usesSecret === true)
+    steps.push(
+      "It has the shared secret, with which it can still read and modify all data, and join again. To prevent that, " +
+        "rotate the secret (docs/guides/security.md).",
+    );
+  else if (certificateId !== undefined)
     steps.push(
       `A client or a wiped node that does not know of the removal still trusts its certificate. Run "mprpc cert ` +
         `revoke DIR ${certificateId}" on the CA's directory, and copy ${revocationListFile} to all nodes and clients.`,
@@ -101,10 +107,14 @@ async function waitForCommit({ member, list, timeoutMs, fetchList }: Removal): P
   return list.members.filter((_, at) => !confirmed[at]).map(({ id }) => id);
 }
 
-function describeUnconfirmed(ids: readonly number[], { member, usesClusterKey }: Removal): string {
+function describeUnconfirmed(
+  ids: readonly number[],
+  { member, usesClusterKey, usesSecret }: Removal,
+): string {
   const remedies = [
     ...(member.certificateId === undefined ? [] : [`copy ${revocationListFile} to it`]),
     ...(usesClusterKey ? ["rotate its cluster key"] : []),
+    ...(usesSecret === true ? ["rotate the shared secret"] : []),
   ];
   return (
     `WARNING: the removal is not confirmed by ${formatNodes(ids)}. Until such a node has caught up, it still trusts ` +

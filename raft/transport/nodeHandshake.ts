@@ -27,7 +27,7 @@ export class NodeIdentity implements Principal {
   readonly member: number;
   /** The member key that the node has proved. */
   readonly publicKey: string;
-  /** Undefined without TLS. */
+  /** Undefined without a node certificate. */
   readonly certificateId: string | undefined;
   readonly #checks: IdentityChecks;
 
@@ -74,8 +74,9 @@ interface Challenge {
  *            ── proof and introduction ────────►        the client is now authenticated
  *            ◄─ introduction ───────────────────
  *
- * A node is admitted if it has a node certificate or, without TLS, the cluster key. It is a member if it also has the
- * right cluster ID and member key: see `PeerDirectory.check`. No secret is sent.
+ * A node is admitted if it runs the same application and has a node certificate, the shared secret or, without TLS, the
+ * cluster key. It is a member if it also has the right cluster ID and member key: see `PeerDirectory.check`. No secret
+ * is sent.
  *
  * This class is the server side; `credentialsFor` provides the client side. The handshake does not protect later
  * messages from an active man-in-the-middle attacker. Use TLS for that.

@@ -7,6 +7,7 @@ import { NodeHelloCodec, type raftRpcProctoc } from "../../proto/index.js";
 import type { PeerIdentity } from "../../rpc/api/peerIdentity.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { encodeMessage } from "../../rpc/protobuf/byteWriter.js";
+import { hasSharedSecret } from "../../rpc/tls/sharedSecret.js";
 import { getCertificateNodeIds } from "../../rpc/tls/tlsDirectory.js";
 import { decodeMembers, encodeMembers, type Members } from "../core/members.js";
 import type { Raft } from "../raft.js";
@@ -21,6 +22,7 @@ type EncodedIntroduction = raftRpcProctoc.Introduction.$Properties;
 type Side = "client" | "server";
 
 const protocolVersion = 3;
+const defaultApplication = "kv";
 const randomBytesCount = 32;
 /** Size limit for a hello, which the server buffers while the client is still unauthenticated. */
 const maxHelloBytes = 1024;
@@ -39,12 +41,14 @@ export type Contact = "inbound" | "member" | "seed";
 
 export interface NodeHandshakeOptions {
   /**
-   * Admits peers on unencrypted connections; over TLS, their node certificates do. If a function, it is called for each
-   * handshake, which allows key rotation.
+   * Admits peers on unencrypted connections; over TLS, a node certificate or the shared secret does. If a function, it
+   * is called for each handshake, which allows key rotation.
    */
   readonly key: ClusterKey | (() => ClusterKey) | null;
   /** This node's ID, or -1 if it is not a member yet. */
   readonly me: number;
+  /** The name of the state machine. Peers with another name are rejected. Default: "kv", the key-value store. */
+  readonly application?: string | undefined;
   /** Default: a new key. */
   readonly memberKey?: MemberKey;
   /** Decides which peers are members. By default, every admitted peer is the member that it claims to be. */
@@ -112,6 +116,10 @@ export class Exchange {
     return this.#key?.id;
   }
 
+  get #application(): string {
+    return this.#node.application ?? defaultApplication;
+  }
+
   createHello(fields: Partial<Pick<NodeHello, "To" | "IsProbe">> = {}): Uint8Array {
     const { me, memberKey, directory, version, raft, dataLimit } = this.#node;
     if (this.#side === "client") this.#useKey(getClusterKey(this.#node)?.id ?? "");
@@ -127,6 +135,7 @@ export class Exchange {
       MaxDataBytes: dataLimit?.maxOwnBytes ?? 0,
       SecretId: this.#secret === undefined ? "" : getSecretId(this.#secret),
       IsCppCompatible: directory?.isCppCompatible ?? false,
+      Application: this.#application,
       ...fields,
     }));
   }
@@ -139,6 +148,12 @@ export class Exchange {
     const { me, directory, raft } = this.#node;
     if (this.#side === "server") this.#useKey(hello.KeyId);
     if (this.#isEncrypted) this.#checkCertificate();
+    if (hello.Application !== this.#application) {
+      const [theirs, own] = [hello.Application, this.#application].map((it) => JSON.stringify(it));
+      reject(
+        `the nodes run different applications: the ${this.#other} runs ${theirs}, and the ${this.#side} runs ${own}. Check the peer addresses`,
+      );
+    }
     const ours = directory?.clusterId;
     if (hello.ClusterId !== "" && ours !== undefined && hello.ClusterId !== ours)
       reject(describeClusterMismatch(hello.ClusterId, ours));
@@ -197,6 +212,7 @@ export class Exchange {
 
   #checkCertificate(): void {
     const { me, directory, readRevocationList } = this.#node;
+    if (hasSharedSecret(this.#certificate)) return;
     const untrusted = this.#certificate?.authorizationError;
     if (untrusted !== undefined) {
       const clock = `current time on node ${me}: ${new Date().toISOString()}`;

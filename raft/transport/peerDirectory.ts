@@ -6,14 +6,14 @@ import { getSecretId } from "./secrets.js";
 /** Maximum number of addresses stored per member. */
 const maxAddresses = 8;
 
-/** What a node has proved in a handshake, in addition to having the cluster key or a node certificate. */
+/** What a node has proved in a handshake, in addition to being admitted. */
 export interface Peer {
   /** The member ID that it claims, or -1. `PeerDirectory.check` verifies the claim. */
   readonly id: number;
   readonly publicKey: string;
   /** Undefined if it does not belong to a cluster yet. */
   readonly clusterId: string | undefined;
-  /** Undefined without TLS. */
+  /** Undefined without a node certificate. */
   readonly certificateId: string | undefined;
   /** The local node's membership secret, if the peer knows it too. */
   readonly secret: string | undefined;

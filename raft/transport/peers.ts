@@ -34,7 +34,7 @@ const updateIntervalMs = 1_000;
 
 export interface PeersConfig extends Pick<
   NodeHandshakeOptions,
-  "key" | "me" | "version" | "dataLimit" | "readRevocationList"
+  "key" | "me" | "application" | "version" | "dataLimit" | "readRevocationList"
 > {
   readonly raft: Raft;
   readonly state: MemberState;
@@ -49,7 +49,7 @@ export interface PeersConfig extends Pick<
   readonly addresses: readonly string[];
   /** Addresses to probe, in addition to the members', while there is no leader. */
   readonly seeds: readonly ServerAddress[];
-  /** The ID in this node's certificate; undefined without TLS. */
+  /** The ID in this node's certificate, if it has one. */
   readonly certificateId?: string | undefined;
   readonly options: Omit<PeerOptions, "credentials">;
   /** Creates the stub for a peer. Default: a `RaftRpcUtil`. */
@@ -248,7 +248,8 @@ export class Peers {
     if (member === undefined || directory.checkCertificate(peer) !== null) return;
     // A log from C++-compatible mode may belong to any history.
     if (member.publicKey === publicKey || peer.isCppCompatible) return;
-    const needsCertificate = member.certificateId !== undefined && this.tls !== undefined;
+    const needsCertificate =
+      member.certificateId !== undefined && this.#config.certificateId !== undefined;
     if (needsCertificate && certificateId === undefined) return;
     if (contact === "member" && (needsCertificate || isCurrentAddress(member, dialed))) {
       // The old key can't help to commit its replacement. Without a quorum of the others, the entry would block the

@@ -316,7 +316,9 @@ export class ClientConnection
   #closedError(): RpcError {
     // Suggest a likely cause if the server never replied.
     const isTls = this.#connection.socket instanceof TLSSocket;
-    const likelyCause = isTls ? "require another certificate" : "accept only TLS";
+    const likelyCause = isTls
+      ? "require another certificate"
+      : "accept only TLS, with certificates or a secret";
     const hint = this.#replies.everReplied ? "" : ` without a reply; it may ${likelyCause}`;
     return new RpcError(RpcStatus.UNAVAILABLE, `${this.address} closed the connection${hint}`);
   }

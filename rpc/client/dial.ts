@@ -116,7 +116,9 @@ export class Dialer {
       } catch (error) {
         // The TLS handshake has succeeded, so `allowPlain` must not retry without it.
         reached = false;
-        socket.destroy(asError(error));
+        failure = asError(error);
+        // Let the last handshake message leave, so that a server that rejects this client in turn can log why.
+        setImmediate(() => socket.destroy());
         return;
       }
       connected = true;

@@ -43,6 +43,7 @@ const handshakes: (() => void)[] = [];
 export class TlsAcceptor {
   readonly #owner: TlsAcceptorOwner;
   readonly #allowPlain: boolean;
+  readonly #failureHint: string;
   readonly #maxSilenceMs: number;
   readonly #server: CredentialsCache<Server>;
   /** Connections with a pending handshake, keyed by `getConnectionKey`. */
@@ -63,6 +64,7 @@ export class TlsAcceptor {
     const { tlsHandshakeTimeoutMs, firstRequestTimeoutMs } = limits;
     this.#owner = owner;
     this.#allowPlain = options.allowPlain ?? false;
+    this.#failureHint = options.failureHint === undefined ? "" : ` (${options.failureHint})`;
     // A plaintext client may stay idle before its first request.
     this.#maxSilenceMs = this.#allowPlain ? firstRequestTimeoutMs : tlsHandshakeTimeoutMs;
     this.#server = new CredentialsCache(options.credentials, (credentials) =>
@@ -183,7 +185,8 @@ export class TlsAcceptor {
     // After a timeout Node leaves the socket open.
     socket.destroy();
     if (reason === null) return;
-    this.#owner.onError(new Error(`TLS handshake failed: ${reason}`, { cause: error }), peer);
+    const text = `TLS handshake failed: ${reason}${this.#failureHint}`;
+    this.#owner.onError(new Error(text, { cause: error }), peer);
   }
 
   #removePending(connectionKey: string, socket: Socket): void {

@@ -22,6 +22,8 @@ export interface ServerTlsOptions extends TlsOptions {
   readonly rejectUnauthorized?: boolean;
   /** Also accepts clients without TLS, on the same port. Default: false. */
   readonly allowPlain?: boolean;
+  /** The likely cause of a failed handshake, which is added to the error that `onError` receives. */
+  readonly failureHint?: string;
 }
 
 /** TLS options of an `MprpcChannel`. `cert` and `key` are needed only for mTLS. */
@@ -49,6 +51,7 @@ const tlsOptionNames = {
 export const serverTlsOptionNames: OptionNames<ServerTlsOptions> = {
   ...tlsOptionNames,
   requestCert: "boolean",
+  failureHint: true,
 };
 export const clientTlsOptionNames: OptionNames<ClientTlsOptions> = {
   ...tlsOptionNames,

@@ -19,9 +19,9 @@ export function describeExpired(node: number): Finding {
 }
 
 export function certificateFindings({ id, status }: NodeStatusReply, nowMs: number): Finding[] {
-  const { CertificateExpiresAtMs, CaExpiresAtMs, Insecure } = status;
+  const { CertificateExpiresAtMs, CaExpiresAtMs, Insecure, UsesSecret } = status;
   if (CertificateExpiresAtMs === 0)
-    return Insecure || isBrief(status) ? [] : [describeUnreadable(id)];
+    return Insecure || UsesSecret || isBrief(status) ? [] : [describeUnreadable(id)];
   const isOwn = CertificateExpiresAtMs <= CaExpiresAtMs;
   const days = (Math.min(CertificateExpiresAtMs, CaExpiresAtMs) - nowMs) / dayMs;
   if (days >= 30) return [];

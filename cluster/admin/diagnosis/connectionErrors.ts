@@ -22,6 +22,20 @@ const causes: readonly ConnectionCause[] = [
       "Make sure that no removed node is running, then delete the named node's data directory and restart it",
   },
   {
+    pattern: /secrets differ/,
+    isRejection: true,
+    advice:
+      "Check that --secret-file (or KV_SECRET) has the cluster's secret, or use --certs if the cluster has certificates",
+    peerAdvice:
+      "Use the same secret on all nodes. During a rotation, every node must accept the first secret of every other node (docs/guides/security.md)",
+  },
+  {
+    pattern: /different applications/,
+    isRejection: true,
+    advice:
+      "Check that the peer addresses belong to this cluster, and that all nodes run the same state machine",
+  },
+  {
     pattern: /certificate has expired|CERT_HAS_EXPIRED|not yet valid|CERT_NOT_YET_VALID/i,
     isRejection: true,
     advice:
@@ -60,7 +74,7 @@ const causes: readonly ConnectionCause[] = [
       /self.signed|unable.to.(verify|get)|signature.failure|unknown ca|altnames|certificate is not trusted/i,
     isRejection: true,
     advice:
-      "Check that --certs (or KV_CERTS) points to a directory containing this cluster's ca.crt",
+      "Check that --certs (or KV_CERTS) points to a directory containing this cluster's ca.crt, or use --secret-file if the cluster has a shared secret",
     peerAdvice:
       'Check that each node has its own certificate, and that all are issued by the same CA ("mprpc cert --help")',
   },
@@ -68,15 +82,15 @@ const causes: readonly ConnectionCause[] = [
     pattern: /accepts? only TLS|speaks TLS, but/,
     isRejection: true,
     advice:
-      "If the cluster uses TLS, pass --certs DIR or set KV_CERTS. Otherwise check that the port is correct",
-    peerAdvice: "Enable TLS (--certs) on all nodes, or disable it on all nodes",
+      "If the cluster uses TLS, pass --certs DIR or set KV_CERTS; for a shared secret, --secret-file FILE or KV_SECRET. Otherwise check that the port is correct",
+    peerAdvice: "Enable TLS (--certs or a secret) on all nodes, or disable it on all nodes",
   },
   {
     pattern: /does the server speak TLS/,
     isRejection: true,
     advice:
-      "If the cluster does not use TLS, omit --certs and unset KV_CERTS. Otherwise check that the port is correct",
-    peerAdvice: "Enable TLS (--certs) on all nodes, or disable it on all nodes",
+      "If the cluster does not use TLS, omit --certs and unset KV_CERTS, and likewise --secret-file and KV_SECRET. Otherwise check that the port is correct",
+    peerAdvice: "Enable TLS (--certs or a secret) on all nodes, or disable it on all nodes",
   },
   {
     pattern: /upgrade its binary|handshake version mismatch/,

@@ -29,7 +29,7 @@ const otherKey = await newClusterKey();
 function handshakeOf(
   me: number,
   its: ClusterKey = key,
-  more: Pick<NodeHandshakeOptions, "raft" | "log" | "directory" | "memberKey" | "introduce"> = {},
+  more: Partial<NodeHandshakeOptions> = {},
 ): NodeHandshake {
   return new NodeHandshake({ key: its, me, version: "1.2.3", ...more });
 }
@@ -356,4 +356,17 @@ test("a peer that never responds is logged, unless it may be a C++ node", async 
     await expect(credentials.authenticate(silent)).rejects.toThrow("no reply in time");
   }
   expect(warnings).toEqual([expect.stringContaining("authentication with node 2 failed")]);
+});
+
+test.each([
+  [undefined, "queue", 'the client runs "queue", and the server runs "kv"'],
+  ["counter", "queue", 'the client runs "queue", and the server runs "counter"'],
+])("a node that runs %s rejects a node that runs %s", async (server, client, reason) => {
+  const { port } = await serve([new Listener(), handshakeOf(1, key, { application: server })]);
+  const callAs = (me: number, application: string | undefined): Promise<unknown> => {
+    const credentials = handshakeOf(me, key, { application }).credentialsFor(null);
+    return new raftRpc_Stub(openChannel(port, { credentials })).TimeoutNow({});
+  };
+  for (const me of [0, -1]) await expect(callAs(me, client)).rejects.toThrow(reason);
+  await callAs(0, server);
 });

@@ -1,0 +1,203 @@
+/**
+ * Mutual TLS from a shared secret. Every holder derives the same P-256 key, and uses it both as a CA and for one
+ * certificate, which serves as server and client certificate. TLS-PSK would need no certificates, but not every runtime
+ * supports it.
+ */
+import {
+  createECDH,
+  createHash,
+  createPrivateKey,
+  createPublicKey,
+  scryptSync,
+  sign,
+  X509Certificate,
+  type KeyObject,
+} from "node:crypto";
+import type { PeerIdentity } from "../api/peerIdentity.js";
+import type { ClientTlsOptions, ServerTlsOptions } from "./tlsOptions.js";
+
+/**
+ * A random string of at least 16 characters, or up to 4 of them during a rotation: the holder presents the first, and
+ * accepts any.
+ */
+export type SharedSecret = string | readonly string[];
+
+const minSecretLength = 16;
+const maxSecrets = 4;
+const maxCachedKeys = 16;
+/** The salt is fixed because the holders share nothing else. Changing any of these changes every key. */
+const salt = "mprpc-raft shared secret 1";
+const scryptCost = { N: 2 ** 14, r: 8, p: 1 };
+const serverName = "secret.mprpc.internal";
+
+/** @throws RangeError if `secret` is not a valid `SharedSecret`. The message never includes the secret. */
+export function checkSecret(secret: SharedSecret): readonly string[] {
+  const secrets: readonly unknown[] = Array.isArray(secret) ? secret : [secret];
+  if (secrets.length === 0 || secrets.length > maxSecrets)
+    throw new RangeError(`expected 1 to ${maxSecrets} secrets, but got ${secrets.length}`);
+  if (secrets.some((each) => typeof each !== "string" || each.trim().length < minSecretLength))
+    throw new RangeError(
+      `a secret must be a string of at least ${minSecretLength} characters: generate one with "openssl rand -hex 32"`,
+    );
+  // Files and secret stores often add a newline, which the other holders would not have.
+  return secrets.map((each) => (each as string).trim());
+}
+
+/**
+ * Returns TLS options that connect only holders of the secret. The client is the user `root`. The first use of each
+ * secret blocks for about 50 ms.
+ * @throws RangeError if the secret is invalid.
+ */
+export function createSecretTls(secret: SharedSecret): {
+  readonly server: ServerTlsOptions;
+  readonly client: ClientTlsOptions;
+} {
+  const keys = checkSecret(secret).map(getKey);
+  const own = keys[0]!;
+  // A TLS 1.3 client is not told why its certificate was rejected, so the server's lists the secrets that it accepts.
+  const altNames = [serverName, ...keys.map(({ name }) => name)];
+  const credentials = {
+    ca: keys.map((key) => createCertificate(key, key.name, caExtension)).join(""),
+    cert: createCertificate(own, "root", createAltNamesExtension(altNames)),
+    key: own.privateKey.export({ format: "pem", type: "pkcs8" }),
+  };
+  const common = { credentials, minVersion: "TLSv1.3" } as const;
+  return {
+    server: {
+      ...common,
+      requestCert: true,
+      failureHint: "the client's secret differs or is missing",
+    },
+    client: {
+      ...common,
+      servername: serverName,
+      // `verifyServer` rejects an untrusted server instead, with an error that mentions the secret.
+      rejectUnauthorized: false,
+      verifyServer(identity) {
+        if (!hasSharedSecret(identity))
+          throw new Error(
+            "the secrets differ, or the server uses certificates instead of a secret",
+          );
+        if (!identity!.subjectAltNames.includes(`DNS:${own.name}`))
+          throw new Error(
+            "the secrets differ: the server does not accept the first one in the list",
+          );
+      },
+    },
+  };
+}
+
+/** Returns true if the peer has proved, in the TLS handshake, that it has one of the local secrets. */
+export function hasSharedSecret(identity: PeerIdentity | undefined): boolean {
+  return identity?.authorized === true && identity.subjectAltNames.includes(`DNS:${serverName}`);
+}
+
+interface DerivedKey {
+  readonly privateKey: KeyObject;
+  /** A DNS name that identifies the public key. */
+  readonly name: string;
+}
+
+const cachedKeys = new Map<string, DerivedKey>();
+
+function getKey(secret: string): DerivedKey {
+  if (cachedKeys.size > maxCachedKeys) cachedKeys.clear();
+  if (!cachedKeys.has(secret)) cachedKeys.set(secret, deriveKey(secret));
+  return cachedKeys.get(secret)!;
+}
+
+function deriveKey(secret: string): DerivedKey {
+  const scalar = scryptSync(secret, salt, 32, scryptCost);
+  // The scalar must be less than the order of the curve.
+  scalar[0]! &= 0x7f;
+  const curve = createECDH("prime256v1");
+  curve.setPrivateKey(scalar);
+  const point = curve.getPublicKey();
+  const key = {
+    kty: "EC",
+    crv: "P-256",
+    d: scalar.toString("base64url"),
+    x: point.toString("base64url", 1, 33),
+    y: point.toString("base64url", 33),
+  };
+  const id = createHash("sha256").update(point).digest("hex").slice(0, 16);
+  return { privateKey: createPrivateKey({ key, format: "jwk" }), name: `${id}.${serverName}` };
+}
+
+// --- X.509 (RFC 5280 §4.1) in DER. Node.js can parse certificates, but can't create them.
+
+const tags = {
+  boolean: 0x01,
+  integer: 0x02,
+  bitString: 0x03,
+  octetString: 0x04,
+  oid: 0x06,
+  utf8String: 0x0c,
+  utcTime: 0x17,
+  generalizedTime: 0x18,
+  sequence: 0x30,
+  set: 0x31,
+  dnsName: 0x82,
+  version: 0xa0,
+  extensions: 0xa3,
+};
+const oids = {
+  commonName: encode(tags.oid, Buffer.from("550403", "hex")),
+  subjectAltName: encode(tags.oid, Buffer.from("551d11", "hex")),
+  basicConstraints: encode(tags.oid, Buffer.from("551d13", "hex")),
+  ecdsaWithSha256: encode(tags.oid, Buffer.from("2a8648ce3d040302", "hex")),
+};
+const derTrue = encode(tags.boolean, Buffer.of(0xff));
+const caExtension = sequence(
+  oids.basicConstraints,
+  derTrue,
+  encode(tags.octetString, sequence(derTrue)),
+);
+
+function createAltNamesExtension(names: readonly string[]): Buffer {
+  const list = sequence(...names.map((name) => encode(tags.dnsName, Buffer.from(name))));
+  return sequence(oids.subjectAltName, encode(tags.octetString, list));
+}
+
+/** Returns a PEM certificate for the key, issued by the key's own name. It is valid at any time. */
+function createCertificate(
+  { privateKey, name }: DerivedKey,
+  subject: string,
+  extension: Buffer,
+): string {
+  const algorithm = sequence(oids.ecdsaWithSha256);
+  const serialNumber = subject === name ? 1 : 2;
+  const body = sequence(
+    encode(tags.version, encode(tags.integer, Buffer.of(2))),
+    encode(tags.integer, Buffer.of(serialNumber)),
+    algorithm,
+    encodeName(name),
+    sequence(
+      encode(tags.utcTime, Buffer.from("700101000000Z")),
+      encode(tags.generalizedTime, Buffer.from("99991231235959Z")),
+    ),
+    encodeName(subject),
+    createPublicKey(privateKey).export({ format: "der", type: "spki" }),
+    encode(tags.extensions, sequence(extension)),
+  );
+  const signature = encode(tags.bitString, Buffer.of(0), sign("sha256", body, privateKey));
+  return new X509Certificate(sequence(body, algorithm, signature)).toString();
+}
+
+function encodeName(commonName: string): Buffer {
+  const attribute = sequence(oids.commonName, encode(tags.utf8String, Buffer.from(commonName)));
+  return sequence(encode(tags.set, attribute));
+}
+
+function sequence(...items: Buffer[]): Buffer {
+  return encode(tags.sequence, ...items);
+}
+
+/** Encodes a value of less than 64 KiB. */
+function encode(tag: number, ...parts: Buffer[]): Buffer {
+  const content = Buffer.concat(parts);
+  const { length } = content;
+  const size =
+    length < 0x80 ? [length] : length < 0x100 ? [0x81, length] : [0x82, length >> 8, length & 0xff];
+  return Buffer.concat([Buffer.of(tag, ...size), content]);
+}
