@@ -1,3 +1,4 @@
+import { EventEmitter } from "node:events";
 import { existsSync } from "node:fs";
 import { MprpcConfig } from "../config/mprpcConfig.js";
 import { formatAddress, parseAddress } from "../lib/address.js";
@@ -18,6 +19,7 @@ import type { MemberList } from "./calls/members.js";
 import { NodeTable, type ClerkNode, type KnownNode } from "./calls/nodeTable.js";
 import type { ServerNode } from "./calls/serverNode.js";
 import { bytes } from "./codecs.js";
+import { ConnectionMonitor, eventNames, type ClerkEvents, type Emit } from "./connectionEvents.js";
 import { checkOptions, ClerkError, invalidArgument } from "./errors.js";
 import {
   checkCertificateOnly,
@@ -61,7 +63,7 @@ export interface ClerkSettings extends Overrides<ClerkOptions>, Security {
   /**
    * Creates the stub for one node. Default: a `RaftServerRpcUtil` over TCP. `node` is the node's first address, and
    * `addresses` returns all of its currently known addresses. Pass `credentials` to the channel: they check the server's
-   * cluster ID and certificate, and log in.
+   * cluster ID and certificate, and log in. Such stubs emit no connection events.
    */
   readonly connect?:
     | ((
@@ -97,6 +99,8 @@ export interface StatusOptions {
   /** Timeout per node. Default: the Clerk's `attemptTimeoutMs`. */
   readonly timeoutMs?: number | undefined;
 }
+
+type Listener<Name extends keyof ClerkEvents> = (event: ClerkEvents[Name]) => void;
 
 const statusOptionNames: OptionNames<StatusOptions> = {
   node: true,
@@ -136,6 +140,7 @@ export class Clerk extends Namespace {
   readonly members: ClusterMembers;
   readonly #calls: Calls;
   readonly #leases: LeaseManager;
+  readonly #events: EventEmitter;
   /** Connects without a password or a cluster ID check. Null with a custom `connect`. */
   readonly #connectForStatus: ((node: KnownNode) => ServerNode) | null;
 
@@ -165,6 +170,9 @@ export class Clerk extends Namespace {
     const cluster = new KnownCluster(getPinnedId(nodes, settings.clusterId), () =>
       leases.onRestore(),
     );
+    const events = new EventEmitter();
+    // Listeners run on their own stack, so that they can neither reenter nor unwind the Clerk's.
+    const emit: Emit = (name, event) => queueMicrotask(() => events.emit(name, event));
     const table = new NodeTable(
       addresses,
       (all, node) => {
@@ -172,7 +180,7 @@ export class Clerk extends Namespace {
         const credentials = createCredentials(cluster, { login, mayBeCpp, node, onMembers });
         return (
           settings.connect?.(all()[0]!, rpc, all, credentials) ??
-          connectOverTcp(all, { ...rpc, ...security, credentials })
+          connectOverTcp(all, { ...rpc, ...security, credentials }, emit)
         );
       },
       (address, isRemoved) => mayConnect(settings, address, isRemoved),
@@ -184,10 +192,37 @@ export class Clerk extends Namespace {
     this.members = new ClusterMembers(calls);
     this.#calls = calls;
     this.#leases = leases;
+    this.#events = events;
     const anonymous = { ...rpc, ...security, credentials: checkCertificateOnly(cluster) };
     this.#connectForStatus = settings.connect
       ? null
       : (node) => connectOverTcp(() => node.addresses, anonymous);
+  }
+
+  /**
+   * Adds a listener for a connection event. The Clerk connects lazily, so there are none before the first call.
+   *
+   *     clerk.on("connectionError", ({ address, error }) => console.warn(address, error.message));
+   *
+   * Listeners are optional: calls are retried regardless, and report their own errors. An exception in a listener
+   * becomes an `uncaughtException`, and does not affect the Clerk.
+   * @throws ClerkError INVALID_ARGUMENT for an unknown event.
+   */
+  on<Name extends keyof ClerkEvents>(name: Name, listener: Listener<Name>): this {
+    this.#events.on(checkEventName(name), listener);
+    return this;
+  }
+
+  /** Like `on`, for the next such event only. */
+  once<Name extends keyof ClerkEvents>(name: Name, listener: Listener<Name>): this {
+    this.#events.once(checkEventName(name), listener);
+    return this;
+  }
+
+  /** Removes a listener that was added with `on` or `once`. */
+  off<Name extends keyof ClerkEvents>(name: Name, listener: Listener<Name>): this {
+    this.#events.off(checkEventName(name), listener);
+    return this;
   }
 
   /**
@@ -258,14 +293,22 @@ export class Clerk extends Namespace {
   }
 }
 
+function checkEventName(name: string): string {
+  if (Object.hasOwn(eventNames, name)) return name;
+  const names = Object.keys(eventNames).join(", ");
+  throw invalidArgument(`Clerk has no event ${formatValue(name)}; its events are ${names}`);
+}
+
 function connectOverTcp(
   addresses: () => readonly ClerkNode[],
   options: ChannelOptions & RpcOptions,
+  emit?: Emit,
 ): ServerNode {
   const connect = (): MprpcChannel => new MprpcChannel({ ...options, addresses });
   const first = connect();
   const address = (): string => formatAddress(first.host, first.port);
-  return new RaftServerRpcUtil(address, new NodeChannels(first, connect, options.maxStreams));
+  const channels = new NodeChannels(first, connect, options.maxStreams);
+  return new RaftServerRpcUtil(address, channels, emit && new ConnectionMonitor(first, emit));
 }
 
 /**

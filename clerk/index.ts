@@ -12,6 +12,7 @@ export {
   type StatusOptions,
 } from "./clerk.js";
 export { bytes, json, text, type ValueCodec } from "./codecs.js";
+export type { ClerkEvents, ConnectionEvent, ConnectionFailureEvent } from "./connectionEvents.js";
 export { ClerkError, clerkErrorCodes, type ClerkErrorCode } from "./errors.js";
 export type { Login } from "./login.js";
 export { Election, Leadership } from "./locks/election.js";

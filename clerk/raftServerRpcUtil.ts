@@ -36,6 +36,7 @@ import type {
   WatchStream,
   NodeReply,
 } from "./calls/serverNode.js";
+import type { ConnectionMonitor } from "./connectionEvents.js";
 
 /** The subset of `MprpcChannel` that `RaftServerRpcUtil` depends on. */
 export interface ServerChannel extends Pick<RpcChannel, "callMethod" | "callStream"> {
@@ -50,10 +51,16 @@ export interface ServerChannel extends Pick<RpcChannel, "callMethod" | "callStre
 export class RaftServerRpcUtil implements ServerNode {
   readonly #address: string | (() => string);
   readonly #channel: ServerChannel;
+  readonly #monitor: ConnectionMonitor | undefined;
   rejectsSessions = false;
 
   /** @param address `host:port`, or a function that returns the current address of a multi-address channel. */
-  constructor(address: string | (() => string), channel: ServerChannel) {
+  constructor(
+    address: string | (() => string),
+    channel: ServerChannel,
+    monitor?: ConnectionMonitor,
+  ) {
+    this.#monitor = monitor;
     this.#address = address;
     this.#channel = channel;
     // The node may have been upgraded or reconfigured since the previous connection.
@@ -68,6 +75,10 @@ export class RaftServerRpcUtil implements ServerNode {
 
   get protocolVersion(): ProtocolVersion {
     return this.#channel.protocolVersion ?? 0;
+  }
+
+  get connectionError(): Error | null {
+    return this.#monitor?.error ?? null;
   }
 
   write(request: Init<WriteRequest>, timeoutMs: number, done: AttemptDone<KvReply>): Attempt {
@@ -128,6 +139,7 @@ export class RaftServerRpcUtil implements ServerNode {
     const controller = new RunningAttempt();
     controller.timeoutMs = timeoutMs;
     this.#channel.callMethod(method, controller, request, (reply) => {
+      this.#monitor?.onCallEnded(controller);
       if (reply !== null) return done(reply, null);
       const { status, sent } = controller;
       const store =

@@ -8,6 +8,7 @@ import { parseAddress } from "../lib/address.js";
 import {
   exitCodes,
   parseInteger,
+  printError,
   UsageError,
   type Terminal,
   type Values,
@@ -35,6 +36,8 @@ export const clusterHelp = `  -f, --file FILE    the config file, or HOST:PORT o
                      KV_USER and KV_PASSWORD)`;
 
 const maxLoginFileBytes = 64 * 1024;
+/** How long a command waits for any node to respond before it reports connection errors. */
+const connectionWarningDelayMs = 1_000;
 
 export type ClusterValues = Values<typeof clusterFlags>;
 
@@ -47,18 +50,34 @@ export function parseTimeout({ timeout }: ClusterValues): { readonly timeoutMs?:
 
 export async function withClerk<T>(
   values: ClusterValues,
-  { env }: Terminal,
+  terminal: Terminal,
   settings: ClerkSettings,
   use: (clerk: Clerk) => Promise<T>,
 ): Promise<T> {
+  const { env } = terminal;
   const configPath = findConfigFile(values, env);
   const security = await loadSecurity(values, env);
   const clerk = new Clerk(configPath, { ...security, ...settings, ...parseTimeout(values) });
+  const stopWarning = warnUntilConnected(clerk, terminal);
   try {
     return await use(clerk);
   } finally {
+    stopWarning();
     await clerk.close();
   }
+}
+
+/** Tells an interactive user why the command is waiting. Scripts get only the final error. Returns a stop function. */
+function warnUntilConnected(clerk: Clerk, terminal: Terminal): () => void {
+  let isWanted = terminal.stderrIsTty;
+  const stop = (): void => void (isWanted = false);
+  clerk.once("connect", stop).on("connectionError", ({ error }) => {
+    const warn = (): void => {
+      if (isWanted) printError(terminal, `${error.message}; retrying`);
+    };
+    setTimeout(warn, connectionWarningDelayMs).unref();
+  });
+  return stop;
 }
 
 /** Returns a factory for channels to the members in `list`, for services that the Clerk does not expose. */

@@ -59,8 +59,8 @@ export interface PeerOptions {
 export interface PeerChannel extends UnaryChannel {
   /** The protocol version of the current connection; undefined until its first reply. */
   readonly protocolVersion: 1 | 2 | undefined;
-  onConnectionLost: (error: RpcError, gaveUp: boolean) => void;
-  onConnectFailed: (error: RpcError) => void;
+  onConnectionLost: MprpcChannel["onConnectionLost"];
+  onConnectFailed: MprpcChannel["onConnectFailed"];
   connectNow(): void;
   close(): void;
 }

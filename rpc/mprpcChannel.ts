@@ -96,9 +96,10 @@ export class MprpcChannel implements RpcChannel {
    * the server starts draining the connection (in-flight calls continue). `closedToCancel` is true if the client closed
    * the connection to abandon a call, the only way to cancel in protocol v1.
    */
-  onConnectionLost: (error: RpcError, closedToCancel: boolean) => void = () => {};
+  onConnectionLost: (error: RpcError, closedToCancel: boolean, address: ServerAddress) => void =
+    () => {};
   /** Called when a connection attempt fails. If no address is left, the queued calls fail first. */
-  onConnectFailed: (error: RpcError) => void = () => {};
+  onConnectFailed: (error: RpcError, address: ServerAddress) => void = () => {};
 
   readonly #options: RpcOptions;
   readonly #kinds = new WeakMap<object, CallKind>();
@@ -477,15 +478,17 @@ export class MprpcChannel implements RpcChannel {
   #onUnauthenticated(connection: ClientConnection, error: RpcError): void {
     connection.destroy(error);
     this.#authError ??= error.status === RpcStatus.UNAUTHENTICATED ? error : null;
+    const { address } = this.#dialer;
     this.#tryNextAddress(error);
-    this.onConnectionLost(error, connection.closedToCancel);
+    this.onConnectionLost(error, connection.closedToCancel, address);
   }
 
   #onConnectFailed(error: RpcError): void {
     this.#socket = null;
     if (this.#closed) return;
+    const { address } = this.#dialer;
     this.#tryNextAddress(error);
-    this.onConnectFailed(error);
+    this.onConnectFailed(error, address);
   }
 
   #onRetired(connection: ClientConnection, error: RpcError | null): void {
@@ -497,9 +500,10 @@ export class MprpcChannel implements RpcChannel {
     this.#dropOldestRetired();
     if (this.#connection !== connection) return;
     this.#connection = null;
+    const { address } = this.#dialer;
     this.#keepAddress();
     if (this.#waiting.length > 0) this.connectNow();
-    if (error !== null) this.onConnectionLost(error, false);
+    if (error !== null) this.onConnectionLost(error, false, address);
   }
 
   /** Bounds the number of sockets to a server that drains connections but never completes their calls. */
@@ -525,6 +529,7 @@ export class MprpcChannel implements RpcChannel {
     if (this.#connection !== connection) return;
     this.#connection = null;
     if (this.#closed) return;
+    const { address } = this.#dialer;
     this.#consecutiveSilent = everReplied ? 0 : this.#consecutiveSilent + 1;
     // A server that closed the connection without replying will probably do so again. If the client closed it, the
     // server is not at fault, and the queued calls move to a new connection.
@@ -534,7 +539,7 @@ export class MprpcChannel implements RpcChannel {
     } else {
       this.#tryNextAddress(error);
     }
-    this.onConnectionLost(error, connection.closedToCancel);
+    this.onConnectionLost(error, connection.closedToCancel, address);
   }
 
   /** Records that the current address works, and resets the backoff. */

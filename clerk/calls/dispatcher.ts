@@ -18,6 +18,7 @@ import { WriteSessions } from "./writeSessions.js";
  * `Attempts` sends them to the nodes.
  */
 export class Dispatcher {
+  readonly #table: NodeTable;
   readonly #options: ClerkOptions;
   readonly #environment: ClerkEnvironment;
   readonly #queue = new CallQueue();
@@ -30,6 +31,7 @@ export class Dispatcher {
   #closed = false;
 
   constructor(table: NodeTable, options: ClerkOptions, environment: ClerkEnvironment) {
+    this.#table = table;
     this.#options = options;
     this.#environment = environment;
     this.#schedule = new Schedule(environment, (call, now) => this.#due(call, now));
@@ -240,14 +242,20 @@ export class Dispatcher {
   }
 
   #error(code: ClerkErrorCode, call: Call, cause?: unknown): ClerkError {
-    return callError(code, call, this.#diagnosis(call), cause);
+    const isTimeout = code === "TIMEOUT" || code === "UNREACHABLE";
+    const failure = describeFailures(this.#diagnosis(call), isTimeout ? this.#table.all : []);
+    return callError(code, call, failure, cause);
   }
 }
 
-/** Creates the error for a failed call, including its outcome and the last node failure recorded in `diagnosis`. */
-function callError(code: ClerkErrorCode, call: Call, diagnosis: Call, cause?: unknown): ClerkError {
+/** Creates the error for a failed call, including its outcome. */
+function callError(
+  code: ClerkErrorCode,
+  call: Call,
+  failure: string | null,
+  cause?: unknown,
+): ClerkError {
   const { mayHaveHappened } = call;
-  const failure = lastFailure(diagnosis);
   const explanation = `${outcome(call)}${failure === null ? "" : `; ${failure}`}`;
   return withoutStack(() => {
     const reason = cause ?? (failure === null ? undefined : new Error(failure));
@@ -262,7 +270,24 @@ function outcome(call: Call): string {
   return `the ${name} was not applied`;
 }
 
-function lastFailure({ failedNode, lastFailure: failure }: Call): string | null {
-  if (failedNode === null || failure === null) return null;
-  return `node ${failedNode.id} (${failedNode.stub.address}): ${failure.text}`;
+/**
+ * Describes the call's last failure, and why any of `nodes` can't be reached. The last failure alone can mislead: without
+ * a quorum, it is often "not the leader" from the only node that is running.
+ */
+function describeFailures(
+  { node: target, failedNode, lastFailure }: Call,
+  nodes: readonly KnownNode[],
+): string | null {
+  const texts = new Map<KnownNode, string>();
+  if (failedNode !== null && lastFailure !== null) texts.set(failedNode, lastFailure.text);
+  else if (target !== null && nodes.includes(target)) texts.set(target, "no response");
+  for (const node of nodes) {
+    const { connectionError } = node.stub;
+    if (connectionError) texts.set(node, connectionError.message);
+  }
+  const parts = Array.from(
+    texts,
+    ([{ id, stub }, text]) => `node ${id} (${stub.address}): ${text}`,
+  );
+  return parts.length === 0 ? null : parts.join("; ");
 }

@@ -92,6 +92,8 @@ export interface ServerNode {
   readonly protocolVersion: ProtocolVersion;
   /** Whether the node rejected OpenSession on this connection, because it runs in C++-compatible mode. */
   readonly rejectsSessions: boolean;
+  /** Why the node can't be reached; null if it has responded since, or has not been tried. */
+  readonly connectionError?: Error | null;
   write(request: Init<WriteRequest>, timeoutMs: number, done: AttemptDone<KvReply>): Attempt;
   read(request: Init<ReadRequest>, timeoutMs: number, done: AttemptDone<KvReply>): Attempt;
   keepAlive(

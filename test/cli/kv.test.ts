@@ -108,6 +108,16 @@ describe("a failure", () => {
     );
   });
 
+  it("is announced on a terminal while the command is still retrying", async () => {
+    const args = ["get", "x", "-f", "127.0.0.1:1", "--timeout", "1500"];
+    const [interactive, scripted] = await Promise.all(
+      [true, false].map((stderrIsTty) => runInTerminal(kvCommand({}), args, { stderrIsTty })),
+    );
+    const failure = "mprpc: no node reachable .*ECONNREFUSED.*\n$";
+    expect(interactive!.err).toMatch(new RegExp(`^mprpc: .*ECONNREFUSED.*; retrying\n${failure}`));
+    expect(scripted!.err).toMatch(new RegExp(`^${failure}`));
+  });
+
   it("escapes control characters in a node's error message", async () => {
     cluster.node(1).onRequest = (request) =>
       request.fail(RpcStatus.INVALID_ARGUMENT, "\x1b[2Jgone\x9b");

@@ -29,11 +29,13 @@ describe("a server with several addresses", () => {
     const silent = await rawServer(({ socket }) => socket.destroy());
     const { channel, get } = open(() => [at(dead), at(silent.port), at(port)]);
     const failures: string[] = [];
-    channel.onConnectFailed = ({ message }) => failures.push(message);
+    channel.onConnectFailed = ({ message }, address) => failures.push(`${address.port} ${message}`);
     // The server at the second address closes the connection, which fails the call in flight.
     await expect(get("a")).rejects.toThrow(`127.0.0.1:${silent.port} closed the connection`);
     expect(await get("b")).toBe("b");
-    expect(failures).toEqual([expect.stringContaining(`connecting to 127.0.0.1:${dead}: `)]);
+    expect(failures).toEqual([
+      expect.stringContaining(`${dead} connecting to 127.0.0.1:${dead}: `),
+    ]);
     expect(channel).toMatchObject({ host: "127.0.0.1", port });
   });
 
