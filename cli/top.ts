@@ -4,7 +4,7 @@ import { clerkDefaults } from "../clerk/options.js";
 import { exitCodes, checkOperands, type Command } from "../lib/commandLine.js";
 import { formatBytes } from "../lib/bytes.js";
 import { escapeBytes, escapeControls, printableJson } from "../lib/escape.js";
-import { Maintenance_Stub, mprpc } from "../proto/index.js";
+import { KvMaintenance_Stub, mprpc } from "../proto/index.js";
 import type { MprpcChannel } from "../rpc/mprpcChannel.js";
 import { channelsTo, clusterFlags, clusterHelp, parseTimeout, withClerk } from "./openClerk.js";
 import { formatTable } from "../lib/table.js";
@@ -86,14 +86,14 @@ async function sample(
 ): Promise<Top> {
   const timeoutMs = waitMs + samplingMs;
   const counting = Array.from(channels.values(), (channel) =>
-    new Maintenance_Stub(channel).BusyKeys({}, { timeoutMs }),
+    new KvMaintenance_Stub(channel).BusyKeys({}, { timeoutMs }),
   );
   const responses = await Promise.allSettled(counting);
   const counted = responses.flatMap((each) => (each.status === "fulfilled" ? each.value.keys : []));
   if (responses.every(({ status }) => status === "rejected")) await counting[0];
   const keys = new Map<string, Top["keys"][number]>();
   for (const each of counted) {
-    const { key, reads_per_s, writes_per_s } = mprpc.maintenance.v1.BusyKey.create(each);
+    const { key, reads_per_s, writes_per_s } = mprpc.kv.v1.BusyKey.create(each);
     const name = escapeBytes(key);
     const { readsPerS, writesPerS } = keys.get(name) ?? { readsPerS: 0, writesPerS: 0 };
     const sum = { readsPerS: readsPerS + reads_per_s, writesPerS: writesPerS + writes_per_s };

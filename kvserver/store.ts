@@ -2,6 +2,7 @@
  * The one interface through which front ends reach the key-value store. They translate requests and errors; validation,
  * permissions, limits, deadlines and forwarding happen behind it, in the same order for all of them.
  */
+import { type RequestCallback } from "../cluster/replica/requestError.js";
 import type {
   KeepAliveRequest,
   Outcome,
@@ -12,15 +13,10 @@ import type {
 import type { Init } from "../proto/keyValueCodecs.js";
 import type { MethodDescriptor, StreamSource } from "../rpc/api/service.js";
 import type { MprpcController } from "../rpc/mprpcController.js";
-import { RequestError } from "../cluster/replica/requestError.js";
 import type { EncodedResult, EntryFormat } from "./state/results.js";
 import type { WatchOptions } from "./watch/events.js";
 
-export type { RequestErrorReason } from "../cluster/replica/requestError.js";
-export { RequestError, type EncodedResult, type EntryFormat };
-
-/** Called exactly once, possibly synchronously. Send large results before returning: their memory is accounted until then. */
-export type StoreCallback<Reply> = (reply: Reply | RequestError) => void;
+export type { EncodedResult, EntryFormat };
 
 export interface RequestOptions {
   /**
@@ -127,7 +123,7 @@ export interface Store {
     request: Init<WriteRequest>,
     controller: MprpcController,
     options: ResultOptions,
-    done: StoreCallback<StoreReply>,
+    done: RequestCallback<StoreReply>,
   ): void;
 
   /** Reads ranges at one revision. Without reads it is a read barrier, which any authenticated user may call. */
@@ -135,7 +131,7 @@ export interface Store {
     request: ReadRequest,
     controller: MprpcController,
     options: ResultOptions,
-    done: StoreCallback<StoreReply>,
+    done: RequestCallback<StoreReply>,
   ): void;
 
   /**
@@ -152,14 +148,14 @@ export interface Store {
     request: KeepAliveRequest,
     controller: MprpcController,
     options: RequestOptions,
-    done: StoreCallback<readonly number[]>,
+    done: RequestCallback<readonly number[]>,
   ): void;
 
   /** Opens a session, whose writes are deduplicated by request ID. Idempotent. Fails with `notLeader` on a follower. */
   openSession(
     clientId: Uint8Array,
     controller: MprpcController,
-    done: StoreCallback<Outcome>,
+    done: RequestCallback<Outcome>,
   ): void;
 
   /** Reads one lease or lists them all, linearizably. The reply has one result. */
@@ -167,14 +163,14 @@ export interface Store {
     query: LeaseQuery,
     controller: MprpcController,
     options: ResultOptions,
-    done: StoreCallback<LeaseReply>,
+    done: RequestCallback<LeaseReply>,
   ): void;
 
   /** Describes the caller's oldest leases in one short step, for polling. An administrator gets those of all users. */
   describeLeases(
     query: LeaseListingRequest,
     controller: MprpcController,
-    done: StoreCallback<LeaseListing>,
+    done: RequestCallback<LeaseListing>,
   ): void;
 
   /**
@@ -185,13 +181,6 @@ export interface Store {
     method: MethodDescriptor<Req, Res>,
     request: Req,
     controller: MprpcController,
-    done: StoreCallback<Res>,
+    done: RequestCallback<Res>,
   ): void;
-}
-
-/** Adapts a call to a promise: `await toPromise((done) => store.txn(..., done))`. Rejects with a `RequestError`. */
-export function toPromise<Reply>(call: (done: StoreCallback<Reply>) => void): Promise<Reply> {
-  return new Promise((resolve, reject) =>
-    call((reply) => (reply instanceof RequestError ? reject(reply) : resolve(reply))),
-  );
 }

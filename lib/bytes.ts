@@ -1,5 +1,6 @@
 export const KiB = 1024;
 export const MiB = 1024 * KiB;
+export const TiB = 1024 * 1024 * MiB;
 
 /** Shared empty array, to avoid allocating for empty fields. */
 export const noBytes: Uint8Array = new Uint8Array(0);

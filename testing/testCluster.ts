@@ -4,8 +4,8 @@ import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Clerk, type ClerkSettings } from "../clerk/index.js";
 import { formatConfigFile, MprpcConfig } from "../config/index.js";
-import { KvNode, type NodeConfig } from "../cluster/node/clusterNode.js";
 import { createBootstrap } from "../cluster/node/nodeBootstrap.js";
+import { startKvNode, type KvNode, type KvNodeConfig } from "../kvserver/kvNode.js";
 import { readSettings, type Settings } from "../kvserver/settings.js";
 import { freePorts } from "../lib/freePorts.js";
 import { silentLogger, type Logger } from "../lib/logger.js";
@@ -89,7 +89,7 @@ export class TestCluster extends NodeGroup<KvNode> {
     return this.#common.config.nodes;
   }
 
-  protected async nodeConfig(id: number): Promise<NodeConfig> {
+  protected async nodeConfig(id: number): Promise<KvNodeConfig> {
     const { config, ...common } = this.#common;
     return {
       ...common,
@@ -102,7 +102,7 @@ export class TestCluster extends NodeGroup<KvNode> {
   }
 
   protected async startNode(id: number): Promise<KvNode> {
-    const node = await KvNode.start(await this.nodeConfig(id));
+    const node = await startKvNode(await this.nodeConfig(id));
     node.onFailure = (error) =>
       process.emitWarning(`node ${id} of the test cluster failed: ${error.message}`);
     return node;

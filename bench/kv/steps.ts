@@ -1,6 +1,7 @@
 import { randomBytes } from "node:crypto";
+import { setLogTime } from "../../cluster/replica/entries.js";
 import { noBytes } from "../../lib/bytes.js";
-import { encodeWrite, setLogTime } from "../../kvserver/state/log/entries.js";
+import { encodeWrite } from "../../kvserver/state/log/entries.js";
 import { KvStateMachine } from "../../kvserver/state/stateMachine.js";
 import { toReceivedWrite } from "../../proto/writeRequestCodec.js";
 import { formatKey, findStride } from "./keys.js";

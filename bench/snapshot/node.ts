@@ -3,10 +3,10 @@
  * node.js CONFIG_FILE ID DATA_DIR
  */
 import { monitorEventLoopDelay, PerformanceObserver } from "node:perf_hooks";
+import { startKvNode } from "../../kvserver/kvNode.js";
 import { readSettings } from "../../kvserver/settings.js";
 import { silentLogger } from "../../lib/logger.js";
 import { MprpcConfig } from "../../config/index.js";
-import { KvNode } from "../../cluster/node/clusterNode.js";
 import { createBootstrap } from "../../cluster/node/nodeBootstrap.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { snapshotState } from "../../kvserver/state/stateSnapshot.js";
@@ -20,7 +20,7 @@ const trailing = { maxEntries: 10_000, maxBytes: 16 * 1024 * 1024 };
 
 const [configPath = "", id = "0", dataDir = ""] = process.argv.slice(2);
 const configFile = MprpcConfig.loadFile(configPath);
-const node = await KvNode.start({
+const node = await startKvNode({
   bootstrap: createBootstrap(configFile, Number(id)),
   dataDir,
   newNode: "join",
@@ -31,7 +31,7 @@ const node = await KvNode.start({
 });
 
 const applied: { index: number; machine: KvStateMachine | null } = { index: 0, machine: null };
-node.kvServer.onApplied = (index, machine) => {
+node.server.onApplied = (index, machine) => {
   applied.index = index;
   applied.machine = machine;
 };

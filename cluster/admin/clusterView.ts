@@ -1,5 +1,6 @@
 import type { LoadStatus, NodeStatus } from "../../proto/status.js";
-import { redactStatus, type StatusDetail } from "./statusReply.js";
+import type { StatusDetail } from "../auth/accessPolicy.js";
+import { redactStatus } from "./statusReply.js";
 import type { Latency, Point, Stage, StageName } from "./types.js";
 import { diagnose, type Verdict } from "./diagnosis/diagnosis.js";
 import type { LoadMeter } from "./loadMeter.js";
@@ -13,7 +14,8 @@ import {
 import { Timeline } from "./timeline.js";
 import { Trends } from "./trends.js";
 
-export interface ClusterViewConfig extends ObserverConfig {
+export interface ClusterViewConfig {
+  readonly replica: ObserverConfig;
   readonly meter: LoadMeter;
 }
 
@@ -83,12 +85,12 @@ export class ClusterView {
       this.#measuredMs = startedMs;
       this.config.meter.advance();
     }
-    const latest = await observe(this.config);
+    const latest = await observe(this.config.replica);
     this.#isPolling = false;
     if (this.#isStopped) return;
     this.#latest = latest;
     const verdict = this.verdict("full");
-    this.timeline.compare(latest, this.config.raft.committedMembers, verdict);
+    this.timeline.compare(latest, this.config.replica.raft.committedMembers, verdict);
     this.trends.record(latest);
     if (isPeriodOver) this.#addPoint();
     for (const listener of this.#listeners) listener();

@@ -1,24 +1,38 @@
 import { performance, type EventLoopUtilization } from "node:perf_hooks";
 import { HistogramWindow } from "../../lib/measure.js";
+import type { mprpc } from "../../proto/index.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import type { CallOrigin } from "../../rpc/mprpcController.js";
 import type { ProviderLoad, RpcProvider } from "../../rpc/rpcProvider.js";
-import type { AccessControl } from "../../kvserver/requests/accessControl.js";
-import type { BusyKeys } from "../../kvserver/requests/busyKeys.js";
-import type { LoadReport } from "../../kvserver/requests/serviceParts.js";
-import type { WatchHub } from "../../kvserver/watch/watchHub.js";
+import type { AccessPolicy } from "../auth/accessPolicy.js";
+
+export type LoadReport = mprpc.maintenance.v1.NodeLoad.$Properties;
+
+/** What a server counts of its own requests. */
+export interface Activity {
+  readonly readCount: number;
+  /** Absent if the server has no watches. */
+  readonly watches?: {
+    readonly eventCount: number;
+    readonly watchers: readonly unknown[];
+    /** Longest stall first. */
+    readonly stalledWatchers: readonly {
+      readonly stalledMs: number;
+      readonly controller: { readonly peer: string };
+    }[];
+  };
+}
 
 export interface LoadMeterConfig {
   readonly raft: Pick<Raft, "putTimes" | "term">;
   readonly persister: Pick<Persister, "syncTimes" | "syncingMs">;
   readonly provider: Pick<RpcProvider, "clients" | "maxConnections">;
   readonly load: () => ProviderLoad;
-  readonly watches: WatchHub;
-  readonly access: Pick<AccessControl, "getUserForOrigin">;
-  readonly busyKeys: Pick<BusyKeys, "readCount">;
+  readonly access: Pick<AccessPolicy, "getUserForOrigin">;
+  readonly getActivity: () => Activity;
 }
 
 /** A point-in-time sample of the node's counters. */
@@ -65,9 +79,10 @@ export class LoadMeter {
    * during an election, does not hide an overload.
    */
   advance(): void {
-    const { provider, watches, persister } = this.#config;
+    const { provider, persister } = this.#config;
+    const { watches } = this.#config.getActivity();
     const { syncingMs } = persister;
-    const { stalledWatchers } = watches;
+    const stalledWatchers = watches?.stalledWatchers ?? [];
     const before = this.#beforeLast;
     const now = this.#count();
     this.#beforeLast = this.#last;
@@ -87,7 +102,7 @@ export class LoadMeter {
       SyncP99Ms: Math.max(syncingMs, this.#syncs.quantileMs(0.99)),
       Connections: provider.clients,
       MaxConnections: provider.maxConnections,
-      Watchers: watches.watchers.length,
+      Watchers: watches?.watchers.length ?? 0,
       StalledWatchers: stalledWatchers.length,
       StalledWatcherMs: stalledWatchers[0]?.stalledMs ?? 0,
       StalledWatcherPeer: stalledWatchers[0]?.controller.peer ?? "",
@@ -139,7 +154,8 @@ export class LoadMeter {
   }
 
   #count(): Counts {
-    const { raft, watches, busyKeys } = this.#config;
+    const { raft } = this.#config;
+    const { readCount, watches } = this.#config.getActivity();
     const load = this.#config.load();
     const gets = load.methods.find(({ method }) => method.name === "Get");
     const clients = load.clients.filter(
@@ -148,11 +164,11 @@ export class LoadMeter {
     return {
       atMs: performance.now(),
       busyTime: performance.eventLoopUtilization(),
-      reads: busyKeys.readCount + (gets?.ended[RpcStatus.OK] ?? 0),
+      reads: readCount + (gets?.ended[RpcStatus.OK] ?? 0),
       // Excludes rejections due to user rate limits or the storage quota, which don't indicate overload.
       rejected: load.rejected + raft.putTimes.rejectedCount,
       writes: raft.putTimes.commandCount,
-      watchEvents: watches.eventCount,
+      watchEvents: watches?.eventCount ?? 0,
       calls: new Map(
         clients.map(({ origin, calls, receivedBytes, sentBytes }) => [
           origin,

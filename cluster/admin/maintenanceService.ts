@@ -4,15 +4,14 @@ import type { SnapshotMeta } from "../../raft/core/types.js";
 import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { unavailable } from "../../kvserver/requests/accessControl.js";
-import type { Audit } from "../auth/audit.js";
-import { snapshotBytes, type StateSnapshot } from "../../kvserver/state/stateSnapshot.js";
 import type { BackupSnapshot } from "../replica/appliedState.js";
-import type { BackupReport, ServiceParts } from "../../kvserver/requests/serviceParts.js";
-import { fullStatus, statusReply } from "./statusReply.js";
+import type { ReplicaParts } from "../replica/replicaParts.js";
+import { unavailable } from "../replica/requestError.js";
+import type { RawSnapshot } from "../replica/stateMachine.js";
 import { delay } from "../../lib/environment.js";
+import { fullStatus, statusReply, type NodeReports } from "./statusReply.js";
 
-/** A point-in-time snapshot of the store, for a backup. */
+/** A point-in-time snapshot of the state, for a backup. */
 export interface BackupState {
   /** The last log entry included in the state. */
   readonly meta: SnapshotMeta;
@@ -32,36 +31,41 @@ const maxBeginMs = 60_000;
 /** A backup whose client has not read for this long is aborted if another backup is waiting. */
 const maxIdleMs = 30_000;
 
-export interface MaintenanceServiceConfig extends ServiceParts {
-  /** The software version. */
-  readonly version: string;
-  readonly audit: Audit;
-}
-
 /** Implements the `Maintenance` service. See proto/maintenance.proto. */
-export class MaintenanceService extends Maintenance implements BackupReport {
-  readonly #config: MaintenanceServiceConfig;
+export class MaintenanceService extends Maintenance {
+  readonly #config: ReplicaParts;
+  readonly #reports: NodeReports;
+  /** When the last backup completed, in Unix ms; 0 if none since the node started. */
   lastBackupMs = 0;
+  /** The error from the last scheduled backup; empty if it did not fail. */
   backupProblem = "";
-  #snapshot: StateSnapshot | null = null;
+  #snapshot: RawSnapshot | null = null;
   /** When the last chunk of `#snapshot` was read. */
   #readMs = 0;
 
-  constructor(config: MaintenanceServiceConfig) {
+  constructor(config: ReplicaParts, reports: NodeReports) {
     super();
     this.#config = config;
+    this.#reports = {
+      ...reports,
+      describeState: () => ({
+        ...reports.describeState(),
+        LastBackupMs: this.lastBackupMs,
+        BackupProblem: this.backupProblem,
+      }),
+    };
   }
 
   /** This node's full status, without permission checks. */
   get status(): mprpc.maintenance.v1.StatusReply.$Properties {
-    return fullStatus(this.#config, this.#config.version);
+    return fullStatus(this.#config, this.#reports);
   }
 
   override Status(
     request: mprpc.maintenance.v1.StatusRequest,
     controller: MprpcController,
   ): Promise<mprpc.maintenance.v1.StatusReply.$Properties> {
-    return statusReply(this.#config, this.#config.version, controller, request);
+    return statusReply(this.#config, this.#reports, controller, request);
   }
 
   override async RaiseVersion(_request: object, controller: MprpcController): Promise<object> {
@@ -86,7 +90,7 @@ export class MaintenanceService extends Maintenance implements BackupReport {
     try {
       // Check again: catching up may have applied a revocation of the user's permissions.
       this.#admit("Backup", controller);
-      const { name: user } = access.getUser(controller);
+      const { name: user } = access.getUserForOrigin(controller.origin);
       audit.changed({ user, peer: controller.peer, method: "Backup" }, "sending a backup");
       let start: mprpc.maintenance.v1.BackupStart.$Properties | undefined = {
         ...meta,
@@ -103,14 +107,6 @@ export class MaintenanceService extends Maintenance implements BackupReport {
     } finally {
       close();
     }
-  }
-
-  override async BusyKeys(
-    _request: mprpc.maintenance.v1.BusyKeysRequest,
-    controller: MprpcController,
-  ): Promise<mprpc.maintenance.v1.BusyKeysReply.$Properties> {
-    this.#admit("BusyKeys", controller);
-    return { keys: await this.#config.busyKeys.count() };
   }
 
   override StateHash(
@@ -166,16 +162,16 @@ export class MaintenanceService extends Maintenance implements BackupReport {
     const { raft, environment, state } = this.#config;
     this.#snapshot = snapshot;
     this.#readMs = environment.now();
-    const bytes = snapshotBytes(state.machine, false);
+    const bytes = state.machine.getSnapshotBytes("backup");
     const { revokedCertificates = [] } = raft.committedMembers;
     const chunks = this.#read(snapshot);
     return { meta, revokedCertificates, bytes, chunks, close: () => snapshot.close() };
   }
 
-  async *#read(snapshot: StateSnapshot): AsyncGenerator<Uint8Array, void, undefined> {
+  async *#read(snapshot: RawSnapshot): AsyncGenerator<Uint8Array, void, undefined> {
     const { state, environment } = this.#config;
     const { machine } = state;
-    for (const chunk of snapshot) {
+    for await (const chunk of snapshot.chunks) {
       yield chunk;
       this.#readMs = environment.now();
       // Abort if a snapshot has been installed, to avoid holding both the old and the new state in memory.

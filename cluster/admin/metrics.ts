@@ -6,13 +6,13 @@ import { getVoterIds } from "../../raft/core/members.js";
 import type { Raft } from "../../raft/raft.js";
 import { statusFromNumber, statusName } from "../../rpc/api/status.js";
 import type { ProviderLoad, RpcProvider } from "../../rpc/rpcProvider.js";
-import type { KvServer } from "../../kvserver/kvServer.js";
+import type { ReplicaServer } from "../replicaServer.js";
 import type { ClusterView } from "./clusterView.js";
 import { withDefaults } from "./observer.js";
 
 export interface MetricsConfig {
   readonly raft: Raft;
-  readonly kvServer: KvServer;
+  readonly replica: ReplicaServer;
   readonly persister: Persister;
   readonly provider: RpcProvider;
   readonly load: () => ProviderLoad;
@@ -79,7 +79,8 @@ export class Metrics {
   }
 
   #requestMetrics(): Family[] {
-    const { raft, provider, load, kvServer, persister } = this.#config;
+    const { raft, provider, load, replica, persister } = this.#config;
+    const { watches } = replica.getActivity();
     const { putTimes } = raft;
     const { methods, receivedBytes, sentBytes } = load();
     const requests = methods.flatMap(({ method, ended }) =>
@@ -112,15 +113,13 @@ export class Metrics {
       ]),
       counter("mprpc_sent_bytes_total", "Total bytes sent to clients and peers.", [sentBytes]),
       counter("mprpc_watch_events_total", "Total number of watch events sent.", [
-        kvServer.watches.eventCount,
+        watches?.eventCount ?? 0,
       ]),
-      gauge("mprpc_watchers", "Number of watchers on this node.", [
-        kvServer.watches.watchers.length,
-      ]),
+      gauge("mprpc_watchers", "Number of watchers on this node.", [watches?.watchers.length ?? 0]),
       gauge(
         "mprpc_watchers_stalled",
         "Number of watchers whose clients have stopped reading events.",
-        [kvServer.watches.stalledWatchers.length],
+        [watches?.stalledWatchers.length ?? 0],
       ),
       gauge("mprpc_connections", "Number of open client connections.", [provider.clients]),
       gauge("mprpc_connections_limit", "Maximum number of client connections.", [
@@ -130,7 +129,7 @@ export class Metrics {
   }
 
   #raftMetrics(): Family[] {
-    const { raft, kvServer } = this.#config;
+    const { raft, replica } = this.#config;
     const { role, term, commitIndex, lastLogIndex, followers } = raft.status();
     const behind = followers.map(({ id, matchIndex }): Value => [
       lastLogIndex - matchIndex,
@@ -145,7 +144,7 @@ export class Metrics {
       ]),
       gauge("mprpc_term", "Current Raft term.", [term]),
       gauge("mprpc_commit_index", "Index of the last committed log entry.", [commitIndex]),
-      gauge("mprpc_applied_index", "Index of the last applied log entry.", [kvServer.lastApplied]),
+      gauge("mprpc_applied_index", "Index of the last applied log entry.", [replica.lastApplied]),
       gauge(
         "mprpc_member_lag_entries",
         "Replication lag of each member, in log entries. Reported only by the leader.",
@@ -155,8 +154,8 @@ export class Metrics {
   }
 
   #storeMetrics(): Family[] {
-    const { kvServer, persister } = this.#config;
-    const status = withDefaults(kvServer.status);
+    const { replica, persister } = this.#config;
+    const status = withDefaults(replica.status);
     const { CertificateExpiresAtMs, CaExpiresAtMs } = status;
     const expiries = [
       [CertificateExpiresAtMs, "own"],

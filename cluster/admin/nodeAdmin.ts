@@ -8,17 +8,15 @@ import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import { ThrottledLog } from "../../raft/transport/throttledLog.js";
 import type { ProviderLoad, RpcProvider } from "../../rpc/rpcProvider.js";
-import type { KvServer } from "../../kvserver/kvServer.js";
-import { nodeDefaults, type NodeOptions } from "../../kvserver/options.js";
 import type { NodeSecurity } from "../node/nodeSecurity.js";
+import { nodeDefaults, type NodeOptions } from "../options.js";
+import type { ReplicaServer } from "../replicaServer.js";
 import { AdminServer, type Handler } from "./http/adminServer.js";
-import { listKeys, getKeyView } from "../../kvserver/api/admin/keys.js";
-import { listLeases } from "../../kvserver/api/admin/leases.js";
 import { buildOverview } from "./http/overview.js";
+import { LoadMeter, type Activity } from "./loadMeter.js";
 import type { Forecasts, Series, TimelineResponse } from "./types.js";
 import { ClusterView } from "./clusterView.js";
 import { HttpError } from "./http/httpAuth.js";
-import { LoadMeter } from "./loadMeter.js";
 import { Metrics } from "./metrics.js";
 
 export interface NodeAdminConfig {
@@ -26,12 +24,14 @@ export interface NodeAdminConfig {
   /** The node's RPC port, from which the default admin port is derived. */
   readonly port: number;
   readonly raft: Raft;
-  readonly kvServer: KvServer;
+  readonly replica: ReplicaServer;
   readonly persister: Persister;
   readonly provider: RpcProvider;
   /** Returns request statistics aggregated over all of the node's ports. */
   readonly load: () => ProviderLoad;
   readonly security: Pick<NodeSecurity, "files" | "isInsecure" | "exposesDataAt">;
+  /** The application's own routes. */
+  readonly routes: Record<string, Handler>;
   readonly log: Logger;
 }
 
@@ -43,13 +43,14 @@ export class NodeAdmin {
   #server: AdminServer | null = null;
 
   constructor(config: NodeAdminConfig) {
-    const { raft, kvServer, persister, provider, load } = config;
-    const { watches, access, busyKeys } = kvServer;
-    const meter = new LoadMeter({ raft, persister, provider, load, watches, access, busyKeys });
-    kvServer.load = () => meter.report;
+    const { raft, replica, persister, provider, load } = config;
+    const { access } = replica;
+    const getActivity = (): Activity => replica.getActivity();
+    const meter = new LoadMeter({ raft, persister, provider, load, access, getActivity });
+    replica.load = () => meter.report;
     this.#config = config;
-    this.view = new ClusterView({ raft, kvServer, meter });
-    this.#metrics = new Metrics({ raft, kvServer, persister, provider, load, view: this.view });
+    this.view = new ClusterView({ replica, meter });
+    this.#metrics = new Metrics({ raft, replica, persister, provider, load, view: this.view });
   }
 
   /** The admin port, or null if the admin server is not listening. */
@@ -59,7 +60,7 @@ export class NodeAdmin {
 
   /** Opens the admin port. On failure, the node logs a warning and runs without the admin server. */
   async listen(): Promise<void> {
-    const { options, log, security, kvServer, raft } = this.#config;
+    const { options, log, security, replica, raft } = this.#config;
     const { files, isInsecure } = security;
     const { adminHost, adminPort } = { ...nodeDefaults, ...options };
     const warnings = new ThrottledLog((fields, text) => log.warn(fields, text));
@@ -74,7 +75,7 @@ export class NodeAdmin {
         );
       const server = await AdminServer.start(
         {
-          access: kvServer.access,
+          access: replica.access,
           hostNames: () => this.#hostNames(),
           isProtected: files !== null && !isInsecure,
           health: {
@@ -110,9 +111,8 @@ export class NodeAdmin {
 
   #routes(): Record<string, Handler> {
     const { view } = this;
-    const { kvServer } = this.#config;
-    const { store } = kvServer;
     return {
+      ...this.#config.routes,
       "/metrics": requireFullStatus(() => this.#metrics.text()),
       "/api/overview": (_, { statusDetail }) => buildOverview(view, statusDetail ?? "brief"),
       "/api/series": requireFullStatus((): Series => ({ points: view.points })),
@@ -122,10 +122,6 @@ export class NodeAdmin {
       "/api/forecast": requireFullStatus((): Forecasts => ({
         forecasts: view.trends.forecasts(view.getLatest("full"), view.verdict("full").findings),
       })),
-      "/api/leases": (_, caller) => listLeases(kvServer, caller),
-      "/api/keys": (query, caller) =>
-        listKeys(store, caller, getBytesParam(query, "prefix"), getBytesParam(query, "after")),
-      "/api/key": (query, caller) => getKeyView(store, caller, getBytesParam(query, "key")),
     };
   }
 
@@ -135,10 +131,10 @@ export class NodeAdmin {
   }
 
   #ready(): string {
-    const { raft, kvServer } = this.#config;
+    const { raft, replica } = this.#config;
     const problem = !raft.isRunning
       ? "the node is stopping"
-      : kvServer.lastApplied === 0
+      : replica.lastApplied === 0
         ? "the node is loading its state"
         : raft.leaderHint === 0
           ? "the node has no leader"
@@ -162,8 +158,4 @@ function requireFullStatus(respond: () => unknown): Handler {
     if (statusDetail === "full" || statusDetail === "admin") return respond();
     throw new HttpError(403, "the detailed status requires read permission for all keys");
   };
-}
-
-function getBytesParam(query: URLSearchParams, name: string): Buffer {
-  return Buffer.from(query.get(name) ?? "", "base64url");
 }

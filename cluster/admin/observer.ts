@@ -1,15 +1,11 @@
 import { getErrorMessage } from "../../lib/errors.js";
 import { measureClock, toStatus, type NodeStatus, type ServerStatus } from "../../proto/status.js";
 import { mprpc } from "../../proto/index.js";
-import type { Raft } from "../../raft/raft.js";
-import type { KvServer } from "../../kvserver/kvServer.js";
+import type { ReplicaServer } from "../replicaServer.js";
 import { probeLinks, requestStatus } from "./links.js";
 import { Reachability } from "./diagnosis/reachability.js";
 
-export interface ObserverConfig {
-  readonly raft: Raft;
-  readonly kvServer: Pick<KvServer, "status">;
-}
+export type ObserverConfig = Pick<ReplicaServer, "raft" | "status">;
 
 /** The status reported by every node in one polling round. */
 export interface Observation {
@@ -54,7 +50,7 @@ async function fetchStatus(
   try {
     const status =
       id === raft.id
-        ? withDefaults({ Links: await probeLinks(raft), ...config.kvServer.status })
+        ? withDefaults({ Links: await probeLinks(raft), ...config.status })
         : toStatus(await requestStatus(raft, id, via));
     return { id, address, status, problem: null, ...measureClock(status, sentMs) };
   } catch (error) {

@@ -4,23 +4,32 @@ import { briefFields } from "../../proto/status.js";
 import { getVoterIds } from "../../raft/core/members.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import type { User } from "../../kvserver/state/users/users.js";
+import type { StatusDetail } from "../auth/accessPolicy.js";
+import type { ReplicaParts } from "../replica/replicaParts.js";
 import { probeLinks, requestStatus } from "./links.js";
-import type { ServiceParts } from "../../kvserver/requests/serviceParts.js";
+import type { LoadReport } from "./loadMeter.js";
 
 type Reply = mprpc.maintenance.v1.StatusReply.$Properties;
 
-/**
- * How much of a node's status a client may see, on any port:
- *
- * - `brief`: the node's ID and role.
- * - `full`: also sizes and counts, which leak information about all keys.
- * - `admin`: also the addresses and names of clients.
- */
-export type StatusDetail = "brief" | "full" | "admin";
+export interface PortSecurity {
+  readonly certificateExpiresAtMs: number;
+  readonly caExpiresAtMs: number;
+  /** True if the port also accepts plaintext connections. */
+  readonly insecure: boolean;
+}
 
-export function getStatusDetail({ isAdmin, read }: User): StatusDetail {
-  return isAdmin ? "admin" : read.isAll ? "full" : "brief";
+/** The sources of the status fields that Raft and the storage don't provide. */
+export interface NodeReports {
+  /** The software version. */
+  readonly version: string;
+  /** Returns the port's TLS state. */
+  readonly security: () => PortSecurity;
+  /** Returns why the node does not belong to a cluster yet: see `StatusReply.WaitingFor`. */
+  readonly waitingFor: () => string;
+  /** Returns recent load metrics, or null if load is not being measured. */
+  readonly load: () => LoadReport | null;
+  /** Returns the fields that describe the state and its backups. */
+  readonly describeState: () => Reply;
 }
 
 export function redactStatus(status: Reply, detail: StatusDetail): Reply {
@@ -32,8 +41,8 @@ export function redactStatus(status: Reply, detail: StatusDetail): Reply {
 
 /** Builds the `Status` reply. */
 export async function statusReply(
-  parts: ServiceParts,
-  version: string,
+  parts: ReplicaParts,
+  reports: NodeReports,
   controller: MprpcController,
   { ProbePeers, ForwardTo }: mprpc.maintenance.v1.StatusRequest,
 ): Promise<Reply> {
@@ -42,13 +51,13 @@ export async function statusReply(
     if (principal?.privileged === true) return requestStatus(parts.raft, ForwardTo - 1);
     throw new RpcError(RpcStatus.PERMISSION_DENIED, "only members may set ForwardTo");
   }
-  const detail = getStatusDetail(parts.access.getUserForStatus(controller.origin));
-  if (detail === "brief") return briefStatus(parts, version);
+  const detail = parts.access.getUserForStatus(controller.origin).statusDetail;
+  if (detail === "brief") return briefStatus(parts, reports);
   const Links = ProbePeers ? await probeLinks(parts.raft) : [];
-  return redactStatus({ ...fullStatus(parts, version), Links }, detail);
+  return redactStatus({ ...fullStatus(parts, reports), Links }, detail);
 }
 
-function briefStatus({ raft }: ServiceParts, version: string): Reply {
+function briefStatus({ raft }: ReplicaParts, { version }: NodeReports): Reply {
   const { role, term, leader } = raft.status();
   return {
     NodeId: raft.id,
@@ -63,17 +72,16 @@ function briefStatus({ raft }: ServiceParts, version: string): Reply {
   };
 }
 
-export function fullStatus(parts: ServiceParts, version: string): Reply {
-  const { raft, persister, state: applied, dataLimit, security, load, backups, checks } = parts;
+export function fullStatus(parts: ReplicaParts, reports: NodeReports): Reply {
+  const { raft, persister, checks } = parts;
   const state = raft.status();
-  const { machine, lastApplied } = applied;
-  const { certificateExpiresAtMs, caExpiresAtMs, insecure } = security();
-  const { lastBackupMs, backupProblem } = backups();
+  const { certificateExpiresAtMs, caExpiresAtMs, insecure } = reports.security();
   const { directory, freeBytes, isLow } = persister.space;
   return {
-    ...briefStatus(parts, version),
+    ...briefStatus(parts, reports),
+    ...reports.describeState(),
     CommitIndex: state.commitIndex,
-    LastApplied: lastApplied,
+    LastApplied: parts.state.lastApplied,
     LastLogIndex: state.lastLogIndex,
     SnapshotIndex: state.snapshotIndex,
     UptimeMs: Math.ceil(performance.now()),
@@ -82,26 +90,15 @@ export function fullStatus(parts: ServiceParts, version: string): Reply {
     // `freeBytes` is Infinity if the free space is unknown.
     DiskFreeBytes: Number.isFinite(freeBytes) ? freeBytes : 0,
     DiskIsLow: isLow,
-    Keys: machine.keyCount,
-    Sessions: machine.sessionCount,
-    Revision: machine.data.revision,
-    HistoryFloor: machine.data.floor,
-    HistoryBytes: machine.data.historyBytes,
-    DataBytes: machine.dataBytes,
-    MaxDataBytes: dataLimit.maxBytes,
-    Leases: machine.leases.sharedCount,
-    KeysWithTtl: machine.leases.privateCount,
     ClusterVersion: raft.clusterVersion,
     KnownVersion: raft.knownVersion,
     CertificateExpiresAtMs: certificateExpiresAtMs,
     CaExpiresAtMs: caExpiresAtMs,
     Insecure: insecure,
-    LastBackupMs: lastBackupMs,
-    BackupProblem: backupProblem,
     DifferingNodes: [...checks.differing],
     Directory: path.resolve(directory),
-    Load: load(),
-    WaitingFor: parts.waitingFor(),
+    Load: reports.load(),
+    WaitingFor: reports.waitingFor(),
     Joining: raft.isJoining,
     AllowsCppNodes: parts.options.commandCodec === "boost",
     Peers: state.followers.map((follower) => ({

@@ -6,9 +6,9 @@ import { snapshotFits } from "../../raft/persister/disk/diskReserve.js";
 import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
+import { nodeDefaults, type NodeOptions } from "../options.js";
 import type { DataContext } from "./context.js";
 import { writeBackup } from "./writeBackup.js";
-import { nodeDefaults, type NodeOptions } from "../../kvserver/options.js";
 import { hasLeader } from "../replica/linearizableReads.js";
 import type { MaintenanceService } from "../admin/maintenanceService.js";
 

@@ -24,7 +24,7 @@ export async function restore(command: RestoreCommand, context: DataContext): Pr
   const config = MprpcConfig.loadFile(configPath);
   config.requireNode(0);
   const settings = readSettings(config, context.env);
-  if (settings.kv.commandCodec === "boost") {
+  if (settings.replica.commandCodec === "boost") {
     const why = "a restore creates a native cluster, which C++ nodes can't join";
     throw new DataError(`${why}: remove the setting commandCodec=boost`);
   }

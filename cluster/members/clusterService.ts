@@ -12,11 +12,8 @@ import type { Raft } from "../../raft/raft.js";
 import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { preconditionError } from "../../kvserver/api/native/accessChange.js";
-import { requireAdmin } from "../../kvserver/api/native/accessService.js";
-import { notLeaderError } from "../replica/requestError.js";
-import type { Audit } from "../auth/audit.js";
-import type { ServiceParts } from "../../kvserver/requests/serviceParts.js";
+import { requireAdmin, type ReplicaParts } from "../replica/replicaParts.js";
+import { notLeaderError, preconditionError } from "../replica/requestError.js";
 import { addMember, promoteMember, removeMember, type NewMember } from "./plan.js";
 import { delay } from "../../lib/environment.js";
 
@@ -33,12 +30,10 @@ const notAdmittedText =
 /** Indexed by the `Role` enum values in proto/cluster.proto. */
 const roleNames: readonly MemberRole[] = ["voter", "learner", "leaving"];
 
-export interface ClusterServiceConfig extends Pick<
-  ServiceParts,
-  "raft" | "environment" | "reads" | "access"
-> {
-  readonly audit: Audit;
-}
+type ClusterServiceConfig = Pick<
+  ReplicaParts,
+  "raft" | "environment" | "reads" | "access" | "audit"
+>;
 
 /** Implements the `Cluster` service: see proto/cluster.proto. */
 export class ClusterService extends Cluster {
@@ -147,7 +142,7 @@ export class ClusterService extends Cluster {
     if (typeof index === "string") throw toChangeError(index);
     await this.#waitAsLeader(term, () => raft.committedMembers.index >= index);
     if (next === now) return this.ListMembers();
-    const { name: user } = access.getUser(controller);
+    const { name: user } = access.getUserForOrigin(controller.origin);
     const ids = next.members.map(({ id }) => id);
     const fields = { user, peer: controller.peer, method, members: ids };
     audit.changed(fields, "cluster membership changed");

@@ -1,6 +1,5 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { ConfigError, type Logger } from "../../config/index.js";
-import { nativeVersion } from "../../raft/core/clusterVersions.js";
 import type { WalPersister } from "../../raft/persister/walPersister.js";
 import type { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { createCallErrorLogger } from "../../raft/transport/throttledLog.js";
@@ -15,17 +14,15 @@ import { rpcDefaults } from "../../rpc/options.js";
 import { RpcProvider, type ProviderLoad } from "../../rpc/rpcProvider.js";
 import { traceService } from "../../rpc/tracing.js";
 import { HealthService, ReflectionService } from "../../rpc/services/index.js";
-import { createAuthenticator } from "../auth/authenticate.js";
-import { mixedNoop } from "../../kvserver/requests/mixedCluster.js";
-import { KvServer } from "../../kvserver/kvServer.js";
-import { NodeAdmin } from "../admin/nodeAdmin.js";
-import type { EtcdPort } from "../../kvserver/api/etcd/etcdPort.js";
-import type { Settings } from "../../kvserver/settings.js";
+import { NodeAdmin, type NodeAdminConfig } from "../admin/nodeAdmin.js";
+import { createAuthenticator } from "../auth/accessPolicy.js";
 import { BackupSchedule } from "../backup/backupSchedule.js";
+import type { ReplicaServer } from "../replicaServer.js";
+import type { NodeSettings } from "../settings.js";
+import { knownVersion, type Application, type OpenPort } from "./application.js";
 import { NodeSecurity } from "./nodeSecurity.js";
 import { openNodeStorage, type NodeStorage, type StorageConfig } from "./nodeStorage.js";
 import { RemovedError } from "../process/storageExitCode.js";
-import { isBoostOp } from "../../kvserver/state/cpp/boostOp.js";
 import { platform } from "../../lib/platform.js";
 
 /** Default of `maxRequestBytes` in a cluster with C++ nodes. */
@@ -35,7 +32,8 @@ const cppFirstRequestTimeoutMs = 60 * 60_000;
 /** How long a removed node keeps serving the member list to connected clients before it exits. */
 const removedNodeDrainMs = 8_000;
 
-export interface NodeConfig extends StorageConfig {
+export interface NodeConfig<Settings extends NodeSettings = NodeSettings> extends StorageConfig {
+  readonly settings: Settings;
   /** Admits peers on unencrypted connections. A getter supports key rotation; with null, such peers are rejected. */
   readonly clusterKey: ClusterKey | (() => ClusterKey) | null;
   /** The directory with this node's certificate, created by `mprpc cert node`. Default: none. */
@@ -47,8 +45,6 @@ export interface NodeConfig extends StorageConfig {
   readonly connect?: (node: number, options: RaftRpcUtilOptions) => RaftPeer;
 }
 
-/** The highest cluster version that this binary supports. See docs/upgrading.md for when to increase it. */
-export const knownVersion: number = nativeVersion;
 /** Maximum time that a stopping leader waits for the leadership transfer. */
 const maxHandoverMs = 500;
 /** C++ nodes send all of a follower's missing entries in one request, so they need higher limits. */
@@ -62,34 +58,29 @@ const drainPollMs = 50;
 /** Grace period for in-flight calls at shutdown. */
 const closeGraceMs = 1_000;
 
-/** A complete node: storage, Raft, the key-value service and the RPC server. */
-export class KvNode {
+/** A complete node: storage, Raft, the application's server and the ports. */
+export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
   readonly raft: Raft;
-  readonly kvServer: KvServer;
+  readonly server: Server;
   readonly #provider: RpcProvider;
   readonly #persister: WalPersister;
   #peers: Peers | null = null;
   #admin: NodeAdmin | null = null;
   #backups: BackupSchedule | null = null;
-  #etcdPort: EtcdPort | null = null;
+  #extraPort: OpenPort | null = null;
   readonly #health = new HealthService();
   #stopping: Promise<void> | null = null;
   #onFailure: ((error: Error) => void) | null = null;
   /** A failure that happened before `onFailure` was set. */
   #earlyFailure: Error | null = null;
 
-  private constructor(
-    raft: Raft,
-    kvServer: KvServer,
-    provider: RpcProvider,
-    persister: WalPersister,
-  ) {
+  private constructor(raft: Raft, server: Server, provider: RpcProvider, persister: WalPersister) {
     this.raft = raft;
-    this.kvServer = kvServer;
+    this.server = server;
     this.#provider = provider;
     this.#persister = persister;
     raft.onFailure = (error) => this.#fail(error);
-    kvServer.onFailure = (error) => this.#fail(error);
+    server.onFailure = (error) => this.#fail(error);
   }
 
   /**
@@ -97,7 +88,10 @@ export class KvNode {
    * @throws StorageError if the data directory can't be used, RpcError if the port can't be opened, ConfigError if the
    *   cluster key or a certificate is missing.
    */
-  static async start(config: NodeConfig): Promise<KvNode> {
+  static async start<Server extends ReplicaServer, Settings extends NodeSettings>(
+    config: NodeConfig<Settings>,
+    application: Application<Server, Settings>,
+  ): Promise<ClusterNode<Server>> {
     const { bootstrap, settings, log, version } = config;
     const { members: listed, source } = bootstrap;
     if (config.clusterKey === null && config.certs === undefined && listed.members.length > 1)
@@ -106,7 +100,8 @@ export class KvNode {
     const address = await security.address();
     const storage = await openNodeStorage(config, security.certificateId);
     const { persister, initialMembers: members } = storage;
-    const cppCluster = settings.kv.commandCodec === "boost" ? await loadCppCluster(config) : null;
+    const cppCluster =
+      settings.replica.commandCodec === "boost" ? await loadCppCluster(config) : null;
     const raft = new Raft({
       options: settings.raft,
       log,
@@ -114,12 +109,12 @@ export class KvNode {
       connect: (member) => node.#peers!.connect(member.id),
       ...(cppCluster === null
         ? { knownVersion }
-        : { noop: mixedNoop, peerPolicy: cppCluster.policy }),
+        : { noop: application.cpp!.noop, peerPolicy: cppCluster.policy }),
     });
-    const kvServer = new KvServer({
+    const server = application.createServer({
       raft,
       persister,
-      options: settings.kv,
+      options: settings.replica,
       log,
       audit: config.audit ?? log,
       version,
@@ -134,12 +129,12 @@ export class KvNode {
       ...(cppCluster === null ? {} : cppConnections),
       ...settings.rpc,
       maxConnections: getMaxConnections(settings, log),
-      authenticate: createAuthenticator(kvServer.access),
+      authenticate: createAuthenticator(server.access),
       onError: createCallErrorLogger(log, "RPC handler failed"),
     });
-    const node = new KvNode(raft, kvServer, provider, persister);
+    const node: ClusterNode<Server> = new ClusterNode(raft, server, provider, persister);
     try {
-      await node.#serve(config, storage, security, address, cppCluster);
+      await node.#serve(config, application, storage, security, address, cppCluster);
     } catch (error) {
       await node.stop();
       throw error;
@@ -164,7 +159,7 @@ export class KvNode {
    */
   async #drainAndFail(error: RemovedError): Promise<void> {
     this.#health.shutdown();
-    this.kvServer.watches.stop();
+    this.server.stopStreams();
     const deadline = performance.now() + removedNodeDrainMs;
     while (this.#provider.clients > 0 && this.#stopping === null && performance.now() < deadline)
       await sleep(drainPollMs);
@@ -187,8 +182,9 @@ export class KvNode {
     if (this.#stopping === null) this.#peers?.reconnect();
   }
 
-  async #serve(
-    config: NodeConfig,
+  async #serve<Settings extends NodeSettings>(
+    config: NodeConfig<Settings>,
+    application: Application<Server, Settings>,
     storage: NodeStorage,
     security: NodeSecurity,
     address: string,
@@ -197,7 +193,7 @@ export class KvNode {
     const { bootstrap, settings, clusterKey: key, version, log, connect } = config;
     const { id: me } = bootstrap;
     const { raft } = this;
-    const { dataLimit } = this.kvServer;
+    const dataLimit = application.getDataLimit?.(this.server);
     const { rpc, raft: raftOptions } = settings;
     const options = { rpc, raft: raftOptions, appendEntries: newAppendEntriesMethod(), log };
     const peers = new Peers({
@@ -214,7 +210,7 @@ export class KvNode {
       options: { ...options, tls: security.clientTls },
       connect,
       version,
-      dataLimit,
+      ...(dataLimit && { dataLimit }),
       log,
       onRemoved: () => {
         log.warn({ node: me }, "this node was removed from the cluster, and is shutting down");
@@ -225,25 +221,25 @@ export class KvNode {
     this.#peers = peers;
     this.#provider.notifyService(cppCluster?.raftService(raft, log) ?? new RaftService(raft, log));
     this.#provider.notifyService(peers.handshake);
-    for (const service of this.kvServer.services)
-      this.#provider.notifyService(traceService(service));
+    for (const service of this.server.services) this.#provider.notifyService(traceService(service));
     this.#provider.notifyService(this.#health);
     this.#provider.notifyService(new ReflectionService(this.#provider));
     // Listen first, so that a port conflict fails the startup before any peer is contacted.
     await this.#provider.run(address, bootstrap.port);
     const createStub = (id: number): RaftPeer | null => {
       if (id === me || peers.directory.find(id) === undefined) return null;
-      return cppCluster?.peer(id, peers.handshake, options, isBoostOp, log) ?? peers.connect(id);
+      if (cppCluster === null) return peers.connect(id);
+      return cppCluster.peer(id, peers.handshake, options, application.cpp!.isCommand, log);
     };
     raft.onMembers = () => {
       peers.followLog();
-      dataLimit.retainMembers(new Set(raft.members.members.map(({ id }) => id)));
+      dataLimit?.retainMembers(new Set(raft.members.members.map(({ id }) => id)));
     };
     raft.init(
       Array.from({ length: peers.directory.committed.nextId }, (_, id) => createStub(id)),
       me,
       this.#persister,
-      this.kvServer.applyChan,
+      this.server.applyChan,
     );
     if (cppCluster !== null) return;
     peers.start();
@@ -251,56 +247,47 @@ export class KvNode {
       options: settings.node,
       raft,
       persister: this.#persister,
-      maintenance: this.kvServer.maintenance,
+      maintenance: this.server.maintenance,
       log,
     });
     // The admin server is disabled in clusters with C++ nodes, which can't report their status.
-    await this.#openAdmin(config, security);
-    if (settings.node.etcdPort) await this.#openEtcdPort(config, security, peers);
-  }
-
-  /** Request statistics, summed over the RPC port and the etcd port. */
-  get #load(): ProviderLoad {
-    const [{ load }, etcd] = [this.#provider, this.#etcdPort?.provider.load];
-    if (etcd === undefined) return load;
-    return {
-      clients: [...load.clients, ...etcd.clients],
-      receivedBytes: load.receivedBytes + etcd.receivedBytes,
-      sentBytes: load.sentBytes + etcd.sentBytes,
-      rejected: load.rejected + etcd.rejected,
-      methods: [...load.methods, ...etcd.methods],
-    };
-  }
-
-  /** Opens the etcd port. Its code is loaded lazily, because most clusters don't use it. */
-  async #openEtcdPort(
-    { bootstrap, settings, log }: NodeConfig,
-    security: NodeSecurity,
-    { directory }: Peers,
-  ): Promise<void> {
-    const { openEtcdPort } = await import("../../kvserver/api/etcd/etcdPort.js");
-    this.#etcdPort = await openEtcdPort({
-      options: settings.node,
-      rpc: settings.rpc,
+    await this.#openAdmin(config, security, application.createAdminRoutes?.(this.server) ?? {});
+    if (application.extraPort?.isEnabled(settings) !== true) return;
+    this.#extraPort = await application.extraPort.open({
+      server: this.server,
+      settings,
+      nodePort: bootstrap.port,
       nodeProvider: this.#provider,
       security,
+      getSecret: () => peers.directory.secret,
       log,
-      raft: this.raft,
-      kvServer: this.kvServer,
-      getSecret: () => directory.secret,
-      nodePort: bootstrap.port,
     });
+  }
+
+  /** Request statistics, summed over both ports for clients. */
+  get #load(): ProviderLoad {
+    const [{ load }, extra] = [this.#provider, this.#extraPort?.provider.load];
+    if (extra === undefined) return load;
+    return {
+      clients: [...load.clients, ...extra.clients],
+      receivedBytes: load.receivedBytes + extra.receivedBytes,
+      sentBytes: load.sentBytes + extra.sentBytes,
+      rejected: load.rejected + extra.rejected,
+      methods: [...load.methods, ...extra.methods],
+    };
   }
 
   async #openAdmin(
     { bootstrap, settings, log }: NodeConfig,
     security: NodeSecurity,
+    routes: NodeAdminConfig["routes"],
   ): Promise<void> {
     this.#admin = new NodeAdmin({
       options: settings.node,
       port: bootstrap.port,
       raft: this.raft,
-      kvServer: this.kvServer,
+      replica: this.server,
+      routes,
       persister: this.#persister,
       provider: this.#provider,
       load: () => this.#load,
@@ -315,12 +302,12 @@ export class KvNode {
     await this.#admin?.stop();
     await this.#backups?.stop();
     await this.#transferLeadership();
-    this.kvServer.watches.stop();
-    await this.#etcdPort?.server.close(closeGraceMs);
+    this.server.stopStreams();
+    await this.#extraPort?.server.close(closeGraceMs);
     await this.#provider.close(closeGraceMs);
     await this.raft.stop();
     await this.#peers?.stop();
-    await this.kvServer.stop();
+    await this.server.stop();
     await this.#persister.close();
   }
 
@@ -345,7 +332,7 @@ export function capConnections(wanted: number, maxFiles: number): number {
   return Math.max(1, Math.min(wanted, maxFiles - kept));
 }
 
-function getMaxConnections({ rpc }: Settings, log: Logger): number {
+function getMaxConnections({ rpc }: NodeSettings, log: Logger): number {
   const wanted = rpc.maxConnections ?? rpcDefaults.maxConnections;
   const maxFiles = platform.maxOpenFiles();
   const maxConnections = capConnections(wanted, maxFiles);

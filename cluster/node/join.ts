@@ -24,10 +24,10 @@ import { describeRevocation, type Peer } from "../../raft/transport/peerDirector
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
-import { defaultNodePort } from "../../kvserver/options.js";
-import type { Settings } from "../../kvserver/settings.js";
+import { defaultNodePort } from "../options.js";
+import type { NodeSettings } from "../settings.js";
+import { knownVersion, type Application } from "./application.js";
 import { readJoined, writeJoined, type JoinState } from "./joinedFile.js";
-import { knownVersion } from "./clusterNode.js";
 import type { NodeBootstrap } from "./nodeBootstrap.js";
 import { NodeSecurity } from "./nodeSecurity.js";
 import { checkCanServe } from "./preflight.js";
@@ -48,11 +48,12 @@ export interface JoinOptions {
 }
 
 export interface JoinContext {
+  readonly application: Pick<Application, "name" | "extraPort">;
   readonly dataDir: string;
   readonly key: ClusterKey | null;
   /** The directory with this node's certificate. */
   readonly certs: string | undefined;
-  readonly settings: Settings;
+  readonly settings: NodeSettings;
   readonly version: string;
   readonly log: Logger;
 }
@@ -78,7 +79,7 @@ export async function joinCluster(
   context: JoinContext,
 ): Promise<{ bootstrap: NodeBootstrap; isNew: boolean }> {
   const { dataDir, certs, settings } = context;
-  if (settings.kv.commandCodec === "boost") {
+  if (settings.replica.commandCodec === "boost") {
     const problem =
       "membership changes are not supported in a cluster with C++ nodes (commandCodec=boost)";
     throw new ConfigError("--join", 0, `${problem}: finish the migration first`);
@@ -94,7 +95,11 @@ export async function joinCluster(
   const own = await ownAddress(options, before, stored?.members);
   const site = { ...own.listen, source: { name: "--listen", line: 0 }, nodes: [] };
   const { port } = site;
-  const address = await checkCanServe({ bootstrap: site, certs, settings }, port);
+  const address = await checkCanServe(
+    { bootstrap: site, certs, settings },
+    port,
+    context.application,
+  );
   const isNew = id === undefined;
   if (id === undefined) {
     await checkReachable(address, options);

@@ -4,7 +4,6 @@ import { ConfigError } from "../../lib/configError.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
 import { isLoopback } from "../../lib/loopback.js";
-import type { PortSecurity } from "../../kvserver/requests/serviceParts.js";
 import { splitAltNames } from "../../rpc/api/peerIdentity.js";
 import { readRevocationList } from "../../rpc/tls/revocationList.js";
 import type { TlsFiles } from "../../rpc/tls/tlsFiles.js";
@@ -15,7 +14,8 @@ import {
   tlsDirectory,
 } from "../../rpc/tls/tlsDirectory.js";
 import type { ClientTlsOptions, ServerTlsOptions } from "../../rpc/tls/tlsOptions.js";
-import type { Settings } from "../../kvserver/settings.js";
+import type { PortSecurity } from "../admin/statusReply.js";
+import type { NodeSettings } from "../settings.js";
 import type { NodeBootstrap } from "./nodeBootstrap.js";
 
 export interface NodeSecurityOptions {
@@ -23,7 +23,7 @@ export interface NodeSecurityOptions {
   readonly bootstrap: Pick<NodeBootstrap, "host" | "source"> & { readonly id?: number };
   /** The directory with this node's certificate, its private key and the cluster's CA certificate. */
   readonly certs?: string | undefined;
-  readonly settings: Settings;
+  readonly settings: NodeSettings;
   readonly log: Logger;
 }
 
@@ -115,7 +115,7 @@ export class NodeSecurity {
   /** Returns the certificate's ID. */
   #checkCertificate(certs: string): string {
     const { bootstrap, settings } = this.#options;
-    if (settings.kv.commandCodec === "boost" && !this.isInsecure) {
+    if (settings.replica.commandCodec === "boost" && !this.isInsecure) {
       const problem = "C++ nodes don't support TLS: commandCodec=boost requires insecure=true";
       throw new ConfigError(bootstrap.source.name, 0, problem);
     }

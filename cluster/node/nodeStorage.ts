@@ -21,7 +21,7 @@ import {
 } from "../../raft/transport/memberFile.js";
 import { MemberKey } from "../../raft/transport/memberKey.js";
 import type { Logger } from "../../lib/logger.js";
-import type { Settings } from "../../kvserver/settings.js";
+import type { NodeSettings } from "../settings.js";
 import type { NodeBootstrap } from "./nodeBootstrap.js";
 import { clearRebuildMarker, isQuarantined, quarantine, readMemberState } from "./quarantine.js";
 
@@ -39,7 +39,7 @@ export interface StorageConfig {
   /** Parent data directory. This node's files are in its `node<id>` subdirectory. */
   readonly dataDir: string;
   readonly newNode: StartMode;
-  readonly settings: Settings;
+  readonly settings: NodeSettings;
   readonly log: Logger;
 }
 
@@ -67,7 +67,7 @@ export async function openNodeStorage(
   const { fs = nodeFs } = overrides;
   const directory = path.join(dataDir, `node${id}`);
   const file = getMemberFilePath(directory);
-  const hasCppNodes = settings.kv.commandCodec === "boost";
+  const hasCppNodes = settings.replica.commandCodec === "boost";
   const mode = getBootstrapMode(config);
   if (newNode === "rebuild") await quarantine(directory, log, fs);
   const stored = await readMemberState(directory, fs);

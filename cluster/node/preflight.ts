@@ -12,6 +12,7 @@ import { Configuration } from "../../raft/core/configuration.js";
 import { getVoterIds } from "../../raft/core/members.js";
 import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
 import { inspect, membersAfter } from "../backup/directory.js";
+import type { Application } from "./application.js";
 import { NodeSecurity, type NodeSecurityOptions } from "./nodeSecurity.js";
 import { readMemberState } from "./quarantine.js";
 import type { NodeBootstrap } from "./nodeBootstrap.js";
@@ -25,6 +26,7 @@ import type { NodeBootstrap } from "./nodeBootstrap.js";
 export async function checkCanServe(
   options: Omit<NodeSecurityOptions, "log">,
   port: number,
+  { extraPort }: Pick<Application, "extraPort">,
 ): Promise<string> {
   const { bootstrap, settings } = options;
   // Suppress warnings here, because the actual startup logs them.
@@ -49,10 +51,9 @@ export async function checkCanServe(
   };
   try {
     await probe(address, port, bootstrap.source);
-    if (settings.node.etcdPort) {
-      const { resolveEtcdAddress } = await import("../../kvserver/api/etcd/etcdPort.js");
-      const etcd = await resolveEtcdAddress(settings.node, port, security);
-      await probe(etcd.host, etcd.port, { name: "etcdPort", line: 0 });
+    if (extraPort?.isEnabled(settings) === true) {
+      const extra = await extraPort.resolve(settings, port, security);
+      await probe(extra.host, extra.port, { name: extraPort.setting, line: 0 });
     }
     return address;
   } finally {

@@ -12,24 +12,24 @@ import type { SnapshotMeta } from "../../raft/core/types.js";
 import type { DiskSpace, SnapshotReader } from "../../raft/persister/persister.js";
 import { readAhead } from "../../lib/readAhead.js";
 import type { Raft } from "../../raft/raft.js";
-import { checkKind } from "../../kvserver/state/log/entries.js";
-import type { KvOptions } from "../../kvserver/options.js";
-import type { StateSnapshot } from "../../kvserver/state/stateSnapshot.js";
-import type { PackedOutcome } from "../../kvserver/state/packedOutcome.js";
-import { KvStateMachine } from "../../kvserver/state/stateMachine.js";
-import { restoreState } from "../../kvserver/state/stateRestore.js";
+import type { ReplicaOptions } from "../options.js";
+import { checkKind, isForStateMachine } from "./entries.js";
 import type { LogClock } from "./logClock.js";
 import type { Proposal, Proposals } from "./proposals.js";
 import { SnapshotTaker } from "./snapshotTaker.js";
+import type { RawSnapshot, RawStateMachine, StateMachineFactory } from "./stateMachine.js";
 
-export interface AppliedStateConfig {
+export interface AppliedStateConfig<Machine = unknown> {
+  readonly factory: StateMachineFactory<Machine>;
   readonly raft: Pick<Raft, "snapshot" | "condInstallSnapshot">;
-  readonly options: KvOptions;
+  readonly options: ReplicaOptions;
   readonly log: Logger;
   readonly environment: Pick<Environment, "now" | "setTimer">;
   readonly proposals: Pick<Proposals, "take" | "applied" | "installed">;
   /** Called whenever applying pauses: after a batch, and before an entry that takes several ticks. */
   readonly onProgress: () => void;
+  /** Called for each Check command before it is marked as applied. Throwing stops the node. */
+  readonly onCheck: (index: number, command: Uint8Array) => void | Promise<void>;
   readonly space: () => DiskSpace;
   readonly clock: Pick<LogClock, "reached">;
 }
@@ -37,7 +37,7 @@ export interface AppliedStateConfig {
 export interface BackupSnapshot {
   /** The last log entry included in the state. */
   readonly meta: SnapshotMeta;
-  readonly snapshot: StateSnapshot;
+  readonly snapshot: RawSnapshot;
 }
 
 interface PendingRead {
@@ -47,11 +47,11 @@ interface PendingRead {
 
 const snapshotReadBytes = 256 * 1024;
 /** Owns the state machine: applies committed entries, tracks the applied index and manages snapshots. */
-export class AppliedState {
+export class AppliedState<Machine extends RawStateMachine = RawStateMachine> {
   /** Called after each command and each installed snapshot, with its index. */
-  onApplied: (index: number, machine: KvStateMachine) => void = () => {};
-  /** Called for each Check command before it is marked as applied. Throwing stops the node. */
-  onCheck: (index: number, command: Uint8Array, machine: KvStateMachine) => void = () => {};
+  onApplied(_index: number, _machine: Machine): void {}
+  readonly #factory: StateMachineFactory<Machine>;
+  readonly #onCheck: AppliedStateConfig["onCheck"];
   readonly #raft: AppliedStateConfig["raft"];
   readonly #log: Logger;
   readonly #clock: AppliedStateConfig["clock"];
@@ -59,7 +59,7 @@ export class AppliedState {
   readonly #onProgress: () => void;
   readonly #scheduler: Scheduler;
   readonly #snapshots: SnapshotTaker;
-  #machine: KvStateMachine;
+  #machine: Machine;
   #lastApplied = 0;
   #lastTerm = 0;
   /** True while an entry is partly applied. */
@@ -68,7 +68,7 @@ export class AppliedState {
   #pause: { resume: () => void } | null = null;
   #reads: PendingRead[] = [];
 
-  constructor(config: AppliedStateConfig) {
+  constructor(config: AppliedStateConfig<Machine>) {
     const { raft, options, log, space, clock } = config;
     this.#raft = raft;
     this.#clock = clock;
@@ -77,10 +77,12 @@ export class AppliedState {
     this.#onProgress = config.onProgress;
     this.#scheduler = getScheduler(config.environment);
     this.#snapshots = new SnapshotTaker({ raft, options, log, space });
-    this.#machine = this.#logSkipped(new KvStateMachine());
+    this.#onCheck = config.onCheck;
+    this.#factory = config.factory;
+    this.#machine = config.factory.create();
   }
 
-  get machine(): KvStateMachine {
+  get machine(): Machine {
     return this.#machine;
   }
 
@@ -88,7 +90,7 @@ export class AppliedState {
     return this.#lastApplied;
   }
 
-  /** True while an entry is partly applied. Only `machine.data` can be read consistently then. */
+  /** True while an entry is partly applied. The machine defines what can be read then. */
   get isApplying(): boolean {
     return this.#isApplying;
   }
@@ -166,11 +168,18 @@ export class AppliedState {
     const { command, commandIndex, clusterVersion } = message;
     // `SnapshotMsg.open` may have returned a newer snapshot, which includes this command.
     if (commandIndex <= this.#lastApplied) return;
-    if (clusterVersion !== undefined) this.#machine.raiseVersion(clusterVersion);
+    if (clusterVersion !== undefined) this.#machine.raiseVersion?.(clusterVersion);
+    if (!isForStateMachine(command)) {
+      const checked = command[0] === checkKind ? this.#onCheck(commandIndex, command) : undefined;
+      if (checked === undefined) return this.#finish(message, 0);
+      return checked.then(() => this.#finish(message, 0));
+    }
     const proposal = this.#proposals.take(message);
     const started = this.#machine.begin(command, commandIndex, proposal?.output ?? null);
     if (typeof started === "number") return this.#finish(message, started, proposal);
     this.#isApplying = true;
+    if ("then" in started)
+      return started.then((outcome) => this.#finish(message, outcome, proposal));
     const job = this.#finishAfter(started, message, proposal);
     let hasSucceeded = false;
     const finished = new Promise<void>((resolve, reject) => {
@@ -185,15 +194,13 @@ export class AppliedState {
     return hasSucceeded ? undefined : finished;
   }
 
-  *#finishAfter(job: Job<PackedOutcome>, message: CommandMsg, proposal?: Proposal): Job {
-    const outcome = yield* job;
-    this.#isApplying = false;
-    this.#finish(message, outcome, proposal);
+  *#finishAfter(job: Job<number>, message: CommandMsg, proposal?: Proposal): Job {
+    this.#finish(message, yield* job, proposal);
   }
 
-  #finish(message: CommandMsg, outcome: PackedOutcome, proposal?: Proposal): void {
+  #finish(message: CommandMsg, outcome: number, proposal?: Proposal): void {
     const { command, commandIndex, commandTerm } = message;
-    if (command[0] === checkKind) this.onCheck(commandIndex, command, this.#machine);
+    this.#isApplying = false;
     this.#lastApplied = commandIndex;
     this.#lastTerm = commandTerm;
     this.onApplied(commandIndex, this.#machine);
@@ -215,28 +222,22 @@ export class AppliedState {
     try {
       // Release the old state first, so that both are never in memory together. Reads block while `#lastApplied` is 0,
       // and a failure stops the node.
-      this.#machine = new KvStateMachine();
+      this.#machine = this.#factory.create();
       this.#lastApplied = 0;
-      const restored = await restoreState(readAll(reader));
-      this.#machine = this.#logSkipped(restored);
+      const restored = await this.#factory.restore(readAll(reader));
+      this.#machine = restored;
       this.#lastApplied = reader.meta.index;
       this.#lastTerm = reader.meta.term;
       this.#snapshots.restart();
       this.#proposals.installed();
       this.onApplied(this.#lastApplied, restored);
       this.#log.info(
-        { index: reader.meta.index, term: reader.meta.term, keys: restored.keyCount },
+        { index: reader.meta.index, term: reader.meta.term, bytes: reader.size },
         "snapshot installed",
       );
     } finally {
       await reader.close();
     }
-  }
-
-  #logSkipped(machine: KvStateMachine): KvStateMachine {
-    machine.onUndecodable = (index, err) =>
-      this.#log.error({ index, err }, "skipped a command that this version cannot decode");
-    return machine;
   }
 }
 

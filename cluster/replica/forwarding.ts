@@ -1,25 +1,20 @@
+import type { Decoded } from "../../proto/decoded.js";
 import { Forwarding, ForwardingMethods, type mprpc } from "../../proto/index.js";
-import type { Raft } from "../../raft/raft.js";
 import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
 import type { MethodDescriptor, RpcService } from "../../rpc/api/service.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { callUnary } from "../../rpc/api/stub.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { encodeMessage } from "../../rpc/protobuf/byteWriter.js";
-import type { Decoded } from "../../kvserver/state/users/accessDocument.js";
-import { decodeCredential } from "../../kvserver/state/users/clients.js";
-import { sessionKind, writeKind } from "../../kvserver/state/log/entries.js";
-import type { Proposals } from "./proposals.js";
+import type { ReplicaParts } from "./replicaParts.js";
 import { notLeaderError } from "./requestError.js";
 
 type ForwardedCall = Decoded<mprpc.forwarding.v1.ForwardedCall.$Properties>;
 
-export interface ForwardingConfig {
-  readonly raft: Pick<Raft, "id" | "leaderHint" | "channelTo">;
-  readonly proposals: Pick<Proposals, "receive">;
-  /** Returns the services that clients may call. */
-  readonly getServices: () => readonly RpcService[];
-  readonly holdsSession: (name: Uint8Array) => boolean;
+export interface ForwardingConfig extends Pick<ReplicaParts, "raft" | "proposals" | "access"> {
+  /** The services that clients may call. */
+  readonly services: readonly RpcService[];
+  canForward(command: Uint8Array): boolean;
 }
 
 /** Both ends of the `Forwarding` service: see proto/forwarding.proto. */
@@ -73,11 +68,11 @@ export class ForwardingService extends Forwarding {
   ): mprpc.forwarding.v1.ProposeReply.$Properties {
     const member = requireMember(controller);
     const { term, command, unless_fenced_from } = request;
-    if (command[0] === writeKind || command[0] === sessionKind)
+    if (this.#config.canForward(command))
       return this.#config.proposals.receive(member, term, command, unless_fenced_from);
     throw new RpcError(
       RpcStatus.INVALID_ARGUMENT,
-      "only Write and Session entries can be forwarded",
+      "only the commands of clients can be forwarded",
     );
   }
 
@@ -89,23 +84,15 @@ export class ForwardingService extends Forwarding {
     return { reply: await this.#execute(call, controller) };
   }
 
-  override FindHeldSessions(
-    { names }: mprpc.forwarding.v1.SessionNames,
-    controller: MprpcController,
-  ): mprpc.forwarding.v1.SessionNames.$Properties {
-    requireMember(controller);
-    return { names: names.filter(this.#config.holdsSession) };
-  }
-
   #execute(call: ForwardedCall, parent?: MprpcController): Promise<Uint8Array> {
-    const service = this.#config
-      .getServices()
-      .find(({ descriptor }) => descriptor.name === call.service);
+    const service = this.#config.services.find(
+      ({ descriptor }) => descriptor.name === call.service,
+    );
     const method = service?.descriptor.methods.find(({ name }) => name === call.method);
     if (method === undefined || (method.kind ?? "unary") !== "unary")
       throw new RpcError(RpcStatus.UNIMPLEMENTED, `cannot forward ${call.service}.${call.method}`);
     const controller = new MprpcController();
-    const principal = decodeCredential(call.credential);
+    const principal = this.#config.access.decodeCredential(call.credential);
     controller.origin = { protocolVersion: 2, peer: call.peer, principal };
     parent?.notifyOnCancel(() => controller.startCancel());
     return new Promise((resolve, reject) =>
@@ -117,8 +104,8 @@ export class ForwardingService extends Forwarding {
   }
 }
 
-/** Returns the caller's member ID. */
-function requireMember({ origin: { principal } }: MprpcController): number {
+/** Returns the caller's member ID. @throws RpcError PERMISSION_DENIED if it is not a member. */
+export function requireMember({ origin: { principal } }: MprpcController): number {
   if (principal instanceof NodeIdentity && principal.isMember) return principal.member;
   throw new RpcError(RpcStatus.PERMISSION_DENIED, "only cluster members may forward requests");
 }

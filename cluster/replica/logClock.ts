@@ -5,11 +5,12 @@ export const maxStallMs = 1000;
 
 /**
  * The replicated clock, which counts the milliseconds during which the cluster could serve writes. The leader stamps
- * every entry with it, so all replicas expire the same leases and sessions at the same index.
+ * every entry with it, so all replicas see the same time at the same index.
  *
  * It never runs faster than real time: a leader starts from a timestamp that is already in the log, and adds only what
  * its monotonic clock has measured since. It does not count elections, pauses of the leader, or time in which the
- * leader can't commit, because clients can't renew their leases then. `LeaseExpiry` keeps it running.
+ * leader can't commit, because clients can't renew a lease then. A state machine that needs the clock while the log is
+ * idle keeps it running by logging commands.
  */
 export class LogClock {
   readonly #now: () => number;

@@ -1,7 +1,6 @@
 import type { Environment, Timer } from "../../lib/environment.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import type { StoreCallback } from "../../kvserver/store.js";
-import { canceledError, RequestError } from "./requestError.js";
+import { canceledError, RequestError, type RequestCallback } from "./requestError.js";
 
 /** Interval at which requests are checked for timeouts and cancellation. */
 const sweepMs = 100;
@@ -23,9 +22,9 @@ export class PendingRequest<Reply = never> extends Link {
   onFinished: (() => void) | null = null;
   /** Releases the history that the request has pinned. */
   unpin: (() => void) | null = null;
-  #done: StoreCallback<Reply> | null;
+  #done: RequestCallback<Reply> | null;
 
-  constructor(controller: MprpcController, done: StoreCallback<Reply>, timeoutMs: number) {
+  constructor(controller: MprpcController, done: RequestCallback<Reply>, timeoutMs: number) {
     super();
     this.controller = controller;
     this.timeLeftMs = timeoutMs;
@@ -66,7 +65,7 @@ export class PendingRequests {
     this.#timeoutMs = timeoutMs;
   }
 
-  add<Reply>(controller: MprpcController, done: StoreCallback<Reply>): PendingRequest<Reply> {
+  add<Reply>(controller: MprpcController, done: RequestCallback<Reply>): PendingRequest<Reply> {
     const request = new PendingRequest(controller, done, this.#timeoutMs);
     const head = this.#head;
     request.previous = head.previous;

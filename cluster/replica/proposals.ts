@@ -1,25 +1,15 @@
+import { MiB } from "../../lib/bytes.js";
 import type { Environment } from "../../lib/environment.js";
 import { ForwardingMethods, type mprpc } from "../../proto/index.js";
 import type { CommandMsg } from "../../raft/applyMsg.js";
-import type { Persister } from "../../raft/persister/persister.js";
+import type { DiskSpace, Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
-import { isBoostOp } from "../../kvserver/state/cpp/boostOp.js";
-import {
-  getProposer,
-  getSequence,
-  isFence,
-  setLogTime,
-  setProposalId,
-  writeKind,
-} from "../../kvserver/state/log/entries.js";
-import type { PackedOutcome } from "../../kvserver/state/packedOutcome.js";
-import type { Output } from "../../kvserver/state/results.js";
 import { copyBytes } from "../../lib/freshBytes.js";
+import { getProposer, getSequence, hasHead, setLogTime, setProposalId } from "./entries.js";
 import type { LogClock } from "./logClock.js";
 import type { PendingRequest, PendingRequests } from "./pendingRequests.js";
 import type { Redirects } from "./redirects.js";
-import { noSpaceText } from "../../kvserver/requests/requestChecks.js";
 import {
   canceledError,
   notLeaderError,
@@ -34,11 +24,13 @@ type ProposeReply = mprpc.forwarding.v1.ProposeReply.$Properties;
 export interface Proposal {
   readonly request: PendingRequest;
   readonly command: Uint8Array;
-  /** Fail unless this node is and remains the leader. Required for an `Op`, which has no proposal ID. */
+  /** Fail unless this node is and remains the leader. Required for a command without a head. */
   readonly leaderOnly: boolean;
-  /** Receives the results of a Write. */
-  readonly output: Output | null;
-  readonly applied: (outcome: PackedOutcome) => void;
+  /** Whether a fence cancels the proposal while it is being forwarded. Default: false. */
+  readonly isFenceable?: boolean;
+  /** Passed to `RawStateMachine.begin`, to receive the results. */
+  readonly output: unknown;
+  readonly applied: (outcome: number) => void;
 }
 
 /**
@@ -47,7 +39,7 @@ export interface Proposal {
  * made a put 40% more expensive.
  */
 class Attempt implements Proposal {
-  /** The sequence number or, for an `Op`, the log index. */
+  /** The sequence number or, without a head, the log index. */
   readonly id: number;
   readonly term: number;
   /** The attempt's entry, if it has one, is at or before this index. */
@@ -55,7 +47,8 @@ class Attempt implements Proposal {
   readonly request: PendingRequest;
   readonly command: Uint8Array;
   readonly leaderOnly: boolean;
-  readonly output: Output | null;
+  readonly isFenceable: boolean;
+  readonly output: unknown;
   readonly applied: Proposal["applied"];
 
   constructor(id: number, term: number, proposal: Proposal) {
@@ -64,6 +57,7 @@ class Attempt implements Proposal {
     this.request = proposal.request;
     this.command = proposal.command;
     this.leaderOnly = proposal.leaderOnly;
+    this.isFenceable = proposal.isFenceable === true;
     this.output = proposal.output;
     this.applied = proposal.applied;
   }
@@ -77,8 +71,9 @@ export interface ProposalsConfig {
   readonly redirects: Pick<Redirects, "transferStarted">;
   readonly requests: PendingRequests;
   readonly getLastApplied: () => number;
-  /** Called on the leader. Returns the error message if the command exceeds the storage quota. */
-  readonly checkQuota: (command: Uint8Array) => string | null;
+  /** Called on the leader. Returns null, or the reason to reject the command. */
+  readonly admit: (command: Uint8Array) => RequestError | null;
+  readonly isFence: (command: Uint8Array) => boolean;
 }
 
 const leaderChanged = RequestError.of(
@@ -98,8 +93,9 @@ const leaderChanged = RequestError.of(
  *
  * Forwarded writes therefore need no session, and no replicated state.
  *
- * A protocol v1 client retries at another node under another session, so its abandoned attempt must not arrive late. The
- * leader rejects such a client's write if the follower sent it before it had applied the latest fence.
+ * A client that retries at another node without being recognizable there, as C++ clerks do, needs its abandoned attempt
+ * not to arrive late. The leader rejects a fenceable command if the follower sent it before it had applied the latest
+ * fence.
  */
 export class Proposals {
   readonly #config: ProposalsConfig;
@@ -107,8 +103,8 @@ export class Proposals {
   readonly #proposer: number;
   #sequence = 0;
   readonly #waitApplyCh = new WaitApplyCh<Attempt>();
-  /** Attempts of an `Op`, which has no proposal ID. */
-  readonly #waitingOps = new WaitApplyCh<Attempt>();
+  /** Attempts of commands without a head, which have no proposal ID. */
+  readonly #waitingByIndex = new WaitApplyCh<Attempt>();
   #appliedTerm = 0;
   /** Whether any attempt may have a finite `lastIndex`. */
   #hasFenced = false;
@@ -132,14 +128,14 @@ export class Proposals {
     if (!isLeader && leaderOnly) return request.finish(notLeaderError);
     const channel = isLeader ? undefined : raft.channelTo(raft.leaderHint - 1);
     if (!isLeader && channel === undefined) return this.#proposeLater(proposal);
-    const isOp = isBoostOp(command);
+    const hasId = hasHead(command);
     const sequence = ++this.#sequence;
-    if (!isOp) setProposalId(command, this.#proposer, sequence);
+    if (hasId) setProposalId(command, this.#proposer, sequence);
     const index = isLeader ? this.#append(command) : 0;
     if (index === notLeaderError && !leaderOnly) return this.#proposeLater(proposal);
     if (index instanceof RequestError) return request.finish(index);
-    const attempt = new Attempt(isOp ? index : sequence, term, proposal);
-    const waiting = isOp ? this.#waitingOps : this.#waitApplyCh;
+    const attempt = new Attempt(hasId ? sequence : index, term, proposal);
+    const waiting = hasId ? this.#waitApplyCh : this.#waitingByIndex;
     waiting.add(attempt);
     request.onFinished = () => waiting.delete(attempt);
     if (!isLeader) this.#forward(attempt, command);
@@ -147,11 +143,11 @@ export class Proposals {
 
   /** Returns the proposal of an entry that is about to be applied, if this node is waiting for it. */
   take({ command, commandIndex, commandTerm }: CommandMsg): Proposal | undefined {
-    const isOp = isBoostOp(command);
-    const waiting = isOp ? this.#waitingOps : this.#waitApplyCh;
+    const hasId = hasHead(command);
+    const waiting = hasId ? this.#waitApplyCh : this.#waitingByIndex;
     if (waiting.size === 0 || command.length === 0) return undefined;
-    if (!isOp && getProposer(command) !== this.#proposer) return undefined;
-    const attempt = waiting.get(isOp ? commandIndex : getSequence(command));
+    if (hasId && getProposer(command) !== this.#proposer) return undefined;
+    const attempt = waiting.get(hasId ? getSequence(command) : commandIndex);
     if (attempt?.term !== commandTerm) return undefined;
     waiting.delete(attempt);
     const { request } = attempt;
@@ -207,7 +203,7 @@ export class Proposals {
   }
 
   #listAttempts(): Attempt[] {
-    return [...this.#waitApplyCh.values(), ...this.#waitingOps.values()];
+    return [...this.#waitApplyCh.values(), ...this.#waitingByIndex.values()];
   }
 
   /** Copies the command, because the log or a socket may still hold the previous attempt's. */
@@ -219,10 +215,10 @@ export class Proposals {
 
   /** Returns the index of the new entry. */
   #append(command: Uint8Array): number | RequestError {
-    const { raft, persister, clock, redirects, checkQuota } = this.#config;
-    const full = checkQuota(command);
-    if (full !== null) return RequestError.of("storageFull", full);
-    if (!isBoostOp(command)) setLogTime(command, clock.timeMs);
+    const { raft, persister, clock, redirects, admit, isFence } = this.#config;
+    const rejected = admit(command);
+    if (rejected !== null) return rejected;
+    if (hasHead(command)) setLogTime(command, clock.timeMs);
     const { index, rejection } = raft.start(command);
     switch (rejection) {
       case null:
@@ -248,7 +244,6 @@ export class Proposals {
     const { request, term } = attempt;
     const { controller } = request;
     if (controller.isCanceled()) return request.finish(canceledError);
-    const isV1Write = controller.protocolVersion === 1 && command[0] === writeKind;
     const isWaiting = (): boolean => this.#waitApplyCh.get(attempt.id) === attempt;
     const resend = (): void =>
       requests.retry(request, () => {
@@ -269,8 +264,17 @@ export class Proposals {
     channel.callMethod(
       ForwardingMethods.Propose,
       new MprpcController(),
-      { term, command, unless_fenced_from: isV1Write ? getLastApplied() + 1 : 0 },
+      { term, command, unless_fenced_from: attempt.isFenceable ? getLastApplied() + 1 : 0 },
       received,
     );
   }
+}
+
+function noSpaceText(node: number, space: DiskSpace): string {
+  const { directory, freeBytes, resumeBytes } = space;
+  const [free, wanted] = [freeBytes, resumeBytes].map((bytes) => Math.ceil(bytes / MiB));
+  return (
+    `the disk of node ${node} is nearly full: ${directory} has ${free} MiB free; writes resume ` +
+    `at ${wanted} MiB (diskReserveBytes)`
+  );
 }

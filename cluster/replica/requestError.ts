@@ -16,7 +16,7 @@ const rejections = {
   diskFull: RpcStatus.RESOURCE_EXHAUSTED,
   /** The cluster's current state or mode does not allow the request. */
   unsupported: RpcStatus.FAILED_PRECONDITION,
-  /** This node cannot serve the request, and `RequestOptions.redirects` is set or the leader may be a C++ node. */
+  /** This node cannot serve the request, and the client finds the leader itself or the leader may be a C++ node. */
   notLeader: RpcStatus.UNAVAILABLE,
 } as const;
 
@@ -44,7 +44,7 @@ const reasonsByStatus = new Map<RpcStatus, RequestErrorReason>([
   [RpcStatus.UNAVAILABLE, "unavailable"],
 ]);
 
-/** A failed `Store` call. Front ends map the `reason` to their own errors. */
+/** A failed request. Front ends map the `reason` to their own errors. */
 export class RequestError extends RpcError {
   readonly reason: RequestErrorReason;
 
@@ -73,3 +73,22 @@ export const notLeaderError = RequestError.of(
 );
 
 export const canceledError = RequestError.of("canceled", "the client canceled the request");
+
+/** Called exactly once, possibly synchronously. Send large results before returning: their memory is accounted until then. */
+export type RequestCallback<Reply> = (reply: Reply | RequestError) => void;
+
+/** Adapts a call to a promise: `await toPromise((done) => store.txn(..., done))`. Rejects with a `RequestError`. */
+export function toPromise<Reply>(call: (done: RequestCallback<Reply>) => void): Promise<Reply> {
+  return new Promise((resolve, reject) =>
+    call((reply) => (reply instanceof RequestError ? reject(reply) : resolve(reply))),
+  );
+}
+
+/** Creates the error for a request that may succeed later or on another node. */
+export function unavailable(text: string): RpcError {
+  return new RpcError(RpcStatus.UNAVAILABLE, text);
+}
+
+export function preconditionError(text: string): RpcError {
+  return new RpcError(RpcStatus.FAILED_PRECONDITION, text);
+}

@@ -1,16 +1,10 @@
 import type { Logger } from "../../lib/logger.js";
-import { replicated } from "../../proto/limits.js";
 import { entryOverheadBytes } from "../../raft/core/index.js";
 import { snapshotFits } from "../../raft/persister/disk/diskReserve.js";
 import type { DiskSpace } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
-import type { KvOptions } from "../../kvserver/options.js";
-import type { KvStateMachine } from "../../kvserver/state/stateMachine.js";
-import {
-  snapshotState,
-  snapshotBytes,
-  type StateSnapshot,
-} from "../../kvserver/state/stateSnapshot.js";
+import type { ReplicaOptions } from "../options.js";
+import type { RawSnapshot, RawStateMachine } from "./stateMachine.js";
 
 /** Log growth since the last snapshot. */
 export interface LogSinceSnapshot {
@@ -22,10 +16,6 @@ export interface LogSinceSnapshot {
 const trailingShare = 1 / 2;
 /** At this average entry size or above, replaying the log is as fast as loading a snapshot of equal size. */
 const largeEntryBytes = 32_768;
-/** A snapshot includes the history only if its size is at most this fraction of `maxHistoryBytes`. */
-const writtenHistoryShare = 1 / 4;
-/** Log growth after which a pending history-less snapshot is abandoned, as a multiple of `maxHistoryBytes`. */
-const waitingHistories = 2;
 
 /**
  * A snapshot is due when the log has grown by `snapshotLogBytes` and by half the state size. The second condition
@@ -37,7 +27,7 @@ const waitingHistories = 2;
 export function snapshotIsDue(
   log: LogSinceSnapshot,
   stateBytes: number,
-  options: KvOptions,
+  options: ReplicaOptions,
 ): boolean {
   const { snapshotLogBytes, maxSnapshotLogBytes } = options;
   if (snapshotLogBytes < 0 || log.bytes < snapshotLogBytes) return false;
@@ -49,15 +39,15 @@ export function snapshotIsDue(
 /** A backup may delay the next snapshot until the log reaches this multiple of the state size. */
 const backupStates = 2;
 
-/** A snapshot written without history, which has not yet replaced the previous one. */
+/** A partial snapshot that has not yet replaced the previous one. */
 interface WaitingSnapshot {
-  readonly revision: number;
+  readonly snapshot: RawSnapshot;
   readonly settle: (replaces: boolean) => void;
 }
 
 export interface SnapshotTakerConfig {
   readonly raft: Pick<Raft, "snapshot">;
-  readonly options: KvOptions;
+  readonly options: ReplicaOptions;
   readonly log: Logger;
   readonly space: () => DiskSpace;
 }
@@ -65,13 +55,8 @@ export interface SnapshotTakerConfig {
 /**
  * Decides when to snapshot the state machine, and takes the snapshots.
  *
- * The history can be rebuilt from the log, so a snapshot may omit it. Such a snapshot stays pending, and the
- * previous snapshot and its log are retained, until the history floor has passed it:
- *
- *     previous snapshot ..... pending snapshot ...... history floor ...... latest revision
- *
- * From then on, loading it and replaying the log restores the full history. With 24 MiB of history and few keys,
- * this reduces snapshot writes by 90%.
+ * A partial snapshot omits data that later commands make obsolete. It stays pending, and the previous snapshot and its
+ * log are retained, until loading it and replaying the log restores everything.
  */
 export class SnapshotTaker {
   readonly #config: SnapshotTakerConfig;
@@ -80,8 +65,8 @@ export class SnapshotTaker {
   #isPostponed = false;
   #waiting: WaitingSnapshot | null = null;
   /** The most recently opened state snapshot, which either log compaction or a backup is reading. */
-  #snapshot: StateSnapshot | null = null;
-  /** True if the last history-less snapshot was abandoned because the history floor advanced too slowly. */
+  #snapshot: RawSnapshot | null = null;
+  /** True if the last partial snapshot was abandoned. */
   #wasAbandoned = false;
 
   constructor(config: SnapshotTakerConfig) {
@@ -89,29 +74,27 @@ export class SnapshotTaker {
   }
 
   /** Call this after each command. */
-  applied(commandBytes: number, index: number, machine: KvStateMachine): void {
+  applied(commandBytes: number, index: number, machine: RawStateMachine): void {
     this.#since.bytes += commandBytes + entryOverheadBytes;
     this.#since.entries++;
-    if (this.#waiting !== null) this.#check(this.#waiting, machine);
-    if (this.#isTaking) return;
-    const { bytes, historyBytes } = machine.data;
-    const hasHistory =
-      this.#wasAbandoned || historyBytes <= replicated.maxHistoryBytes * writtenHistoryShare;
-    const stateBytes = bytes + (hasHistory ? historyBytes : 0);
+    if (this.#waiting !== null) this.#check(this.#waiting);
+    if (this.#isTaking || this.#since.bytes < this.#config.options.snapshotLogBytes) return;
+    const kind =
+      machine.prefersPartialSnapshot === true && !this.#wasAbandoned ? "partial" : "full";
+    const stateBytes = machine.getSnapshotBytes(kind);
     if (!snapshotIsDue(this.#since, stateBytes, this.#config.options)) return;
     if (this.#snapshot?.isOpen === true && !this.#backupTakesTooLong(stateBytes)) return;
     this.#snapshot?.close();
-    if (this.#hasCapacity(snapshotBytes(machine, hasHistory)))
-      this.#take(index, machine, hasHistory);
+    if (this.#hasCapacity(stateBytes)) this.#take(index, machine.snapshot(kind), kind === "full");
   }
 
   /**
-   * Opens a snapshot without history, for a backup. Returns null while another snapshot is open. The caller must close
+   * Opens a snapshot for a backup. Returns null while another snapshot is open. The caller must close
    * it. A backup that delays log compaction for too long is aborted.
    */
-  snapshotForBackup(machine: KvStateMachine): StateSnapshot | null {
+  snapshotForBackup(machine: RawStateMachine): RawSnapshot | null {
     if (this.#snapshot?.isOpen === true) return null;
-    return (this.#snapshot = snapshotState(machine, false));
+    return (this.#snapshot = machine.snapshot("backup"));
   }
 
   /** Call this after the state machine has been replaced by an installed snapshot. */
@@ -120,29 +103,27 @@ export class SnapshotTaker {
     this.#waiting?.settle(false);
   }
 
-  #check({ revision, settle }: WaitingSnapshot, { data }: KvStateMachine): void {
-    if (data.floor >= revision) settle(true);
-    else if (this.#since.bytes > replicated.maxHistoryBytes * waitingHistories) {
-      this.#wasAbandoned = true;
-      settle(false);
-    }
+  #check({ snapshot, settle }: WaitingSnapshot): void {
+    const isSufficient = snapshot.isSufficient?.(this.#since.bytes) ?? true;
+    if (isSufficient === false) return;
+    this.#wasAbandoned = isSufficient === "never";
+    settle(!this.#wasAbandoned);
   }
 
-  /** Snapshots the state machine and writes the snapshot to disk in the background. */
-  #take(index: number, machine: KvStateMachine, hasHistory: boolean): void {
+  /** Writes a snapshot to disk in the background. */
+  #take(index: number, snapshot: RawSnapshot, isFull: boolean): void {
     const { raft, log, options } = this.#config;
-    const replaces = hasHistory ? undefined : this.#whenCompacted(machine.data.revision);
+    const replaces = isFull ? undefined : this.#whenSufficient(snapshot);
     const trailing = {
-      maxEntries: hasHistory ? options.trailingEntries : 0,
+      maxEntries: isFull ? options.trailingEntries : 0,
       maxBytes: options.snapshotLogBytes * trailingShare,
     };
     this.#isTaking = true;
     this.#wasAbandoned = false;
     this.#since = { bytes: 0, entries: 0 };
-    const snapshot = snapshotState(machine, hasHistory);
     this.#snapshot = snapshot;
     raft
-      .snapshot(index, snapshot, trailing, replaces)
+      .snapshot(index, snapshot.chunks, trailing, replaces)
       .catch((error: unknown) => log.error({ err: error }, "failed to take a snapshot"))
       .finally(() => {
         snapshot.close();
@@ -150,14 +131,14 @@ export class SnapshotTaker {
       });
   }
 
-  /** Resolves to true once the history is compacted up to `revision`, or to false if the snapshot is abandoned. */
-  #whenCompacted(revision: number): Promise<boolean> {
+  /** Resolves to true once a partial snapshot can replace the previous one, or to false if it is abandoned. */
+  #whenSufficient(snapshot: RawSnapshot): Promise<boolean> {
     return new Promise((resolve) => {
       const settle = (replaces: boolean): void => {
         this.#waiting = null;
         resolve(replaces);
       };
-      this.#waiting = { revision, settle };
+      this.#waiting = { snapshot, settle };
     });
   }
 

@@ -6,11 +6,9 @@ import { nativeVersion } from "../../raft/core/clusterVersions.js";
 import { getVoterIds } from "../../raft/core/members.js";
 import type { Raft } from "../../raft/raft.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
-import { decodeCheck, encodeCheck } from "../../kvserver/state/log/entries.js";
-import { hashPart } from "../../kvserver/state/partHash.js";
-import type { KvStateMachine } from "../../kvserver/state/stateMachine.js";
 import { copyBytes } from "../../lib/freshBytes.js";
-import type { LogClock } from "./logClock.js";
+import { decodeCheck, encodeCheck } from "./entries.js";
+import type { PartHash, RawStateMachine } from "./stateMachine.js";
 
 type VoterHash = mprpc.maintenance.v1.VoterHash.$Properties;
 
@@ -26,8 +24,10 @@ export class StateDivergedError extends Error {
 export interface StateChecksConfig {
   readonly raft: Raft;
   readonly environment: Environment;
-  readonly clock: LogClock;
-  readonly state: { readonly machine: KvStateMachine; readonly lastApplied: number };
+  readonly state: {
+    readonly machine: Pick<RawStateMachine, "hashPart" | "changeCount">;
+    readonly lastApplied: number;
+  };
   readonly log: Logger;
   readonly everyMs: number;
 }
@@ -46,11 +46,11 @@ interface LastCheck {
 /**
  * Detects replica divergence, caused for example by a bug or a memory bit flip.
  *
- *     leader: Check at index I, from key K      -> each node hashes the keys from K on, as of I
+ *     leader: Check at index I, from position P -> each node hashes the part at P, as of I
  *     leader collects the voters' hashes
  *     leader: next Check, with all the hashes   -> each node compares its hash with the majority's
  *
- * Each Check covers about 1,000 keys, to avoid pauses. Checks stop after a full pass and resume after the next
+ * A state machine can keep the parts small, to avoid pauses. Checks stop after a full pass and resume after the next
  * write. The hashes are logged, so all nodes see the same ones:
  * - A node whose hash differs from the majority's throws `StateDivergedError`, even if it applies the entries
  *   later, such as after a restart.
@@ -62,8 +62,8 @@ export class StateChecks {
   readonly #config: StateChecksConfig;
   readonly #hashes = new Map<number, number>();
   #last: LastCheck | null = null;
-  /** The change counter at the start of the current pass. Initialized so that an empty store is not checked. */
-  #begunAt = 1;
+  /** The change counter at the start of the current pass. */
+  #begunAt = 0;
   /** Index of the last Check on which all voters agreed. */
   #agreedIndex = 0;
   /** Index of the last proposed Check. */
@@ -91,17 +91,22 @@ export class StateChecks {
   }
 
   /** Applies a Check command. @throws StateDivergedError */
-  applied(index: number, command: Uint8Array, machine: KvStateMachine): void {
+  applied(index: number, command: Uint8Array): void | Promise<void> {
     const { from, compared_index, hashes } = decodeCheck(command);
     this.#compare(compared_index, hashes);
-    const { hash, next } = hashPart(machine, from);
+    const part = this.#config.state.machine.hashPart(from);
+    if ("then" in part) return part.then((hashed) => this.#record(index, from, hashed));
+    this.#record(index, from, part);
+  }
+
+  #record(index: number, from: Uint8Array, { hash, next }: PartHash): void {
     this.#hashes.set(index, hash);
     for (const oldest of this.#hashes.keys()) {
       if (this.#hashes.size <= hashesKept) break;
       this.#hashes.delete(oldest);
     }
     this.#last = { index, from: copyBytes(from), next };
-    if (from.length === 0) this.#begunAt = countChanges(machine);
+    if (from.length === 0) this.#begunAt = this.#config.state.machine.changeCount;
   }
 
   #compare(index: number, hashes: readonly VoterHash[]): void {
@@ -151,7 +156,7 @@ export class StateChecks {
   /** Returns true if the current pass is incomplete, or the data has changed since it started. */
   #hasMore(): boolean {
     const isWithin = this.#last !== null && this.#last.next.length > 0;
-    return isWithin || countChanges(this.#config.state.machine) !== this.#begunAt;
+    return isWithin || this.#config.state.machine.changeCount !== this.#begunAt;
   }
 
   /** Collects all voters' hashes, and continues once each has responded or timed out. */
@@ -188,23 +193,18 @@ export class StateChecks {
     if (isEqual && known.length * 2 <= hashes.length) return;
     if (isEqual && known.length === hashes.length) this.#agreedIndex = last.index;
     const shouldReport = !isEqual || this.differing.length > 0;
-    // After a mismatch, the same key range is rechecked until all nodes agree.
+    // After a mismatch, the same part is rechecked until all nodes agree.
     if (shouldReport || this.#hasMore())
       this.#propose(isEqual ? last.next : last.from, last.index, hashes);
   }
 
   #propose(from: Uint8Array, compared_index: number, hashes: readonly VoterHash[]): void {
-    const { raft, clock } = this.#config;
+    const { raft } = this.#config;
     const check = { from, compared_index, hashes: [...hashes] };
-    this.#proposed = Math.max(0, raft.start(encodeCheck(clock.timeMs, check)).index);
+    this.#proposed = Math.max(0, raft.start(encodeCheck(check)).index);
   }
 }
 
 function areEqual(hashes: readonly VoterHash[]): boolean {
   return hashes.every(({ hash }) => hash === hashes[0]!.hash);
-}
-
-/** Returns a counter that increases with every change to the data or the users. */
-function countChanges({ data, access }: KvStateMachine): number {
-  return data.revision + access.revision;
 }

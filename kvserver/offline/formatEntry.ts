@@ -1,4 +1,10 @@
 /** Formats log entries for `mprpc data dump`, one per line. */
+import {
+  checkKind,
+  decodeCheck,
+  getLogTime,
+  type StateCheck,
+} from "../../cluster/replica/entries.js";
 import { noBytes, toHex } from "../../lib/bytes.js";
 import { escapeBytes } from "../../lib/escape.js";
 import { OperationKind, type KvOperation, type WriteRequest } from "../../proto/keyValue.js";
@@ -10,10 +16,7 @@ import { decodeBoostOp, type Op } from "../state/cpp/boostOp.js";
 import {
   accessKind,
   decodeAccess,
-  checkKind,
-  decodeCheck,
   leaseKind,
-  getLogTime,
   getWriteCredential,
   decodeSession,
   decodeWrite,
@@ -21,7 +24,6 @@ import {
   sessionKind,
   type SessionEntry,
   writeKind,
-  type StateCheck,
 } from "../state/log/entries.js";
 import { getRenewedLeases } from "../state/log/leaseEntry.js";
 

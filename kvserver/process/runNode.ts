@@ -2,6 +2,7 @@ import path from "node:path";
 import pino from "pino";
 import { ConfigError, MprpcConfig, type Logger } from "../../config/index.js";
 import { getErrorMessage } from "../../lib/errors.js";
+import { kvApplication, startKvNode, type KvNode, type KvNodeConfig } from "../kvNode.js";
 import { readSettings, type Settings } from "../settings.js";
 import { ReloadableFile } from "../../cluster/process/reloadableFile.js";
 import { ClusterKey, isMissing } from "../../raft/transport/clusterKey.js";
@@ -13,7 +14,6 @@ import { checkCanServe, checkHasOtherVoters } from "../../cluster/node/preflight
 import { assertNotInUse } from "../../cluster/node/quarantine.js";
 import { StateDivergedError } from "../../cluster/replica/stateChecks.js";
 import { storageExitCode } from "../../cluster/process/storageExitCode.js";
-import { KvNode, type NodeConfig } from "../../cluster/node/clusterNode.js";
 import type { StartMode } from "../../cluster/node/nodeStorage.js";
 import { packageVersion } from "../../lib/version.js";
 import { formatAddress } from "../../lib/address.js";
@@ -82,6 +82,7 @@ export async function runJoiningNode(
   const log = createNodeLogger(args.logLevel);
   const keyFile = await openKeyFile(args, settings);
   const context = {
+    application: kvApplication,
     dataDir,
     key: keyFile?.content ?? null,
     certs,
@@ -104,7 +105,7 @@ async function start(
   keyFile: ReloadableFile<ClusterKey> | null,
   bootstrap: NodeBootstrap,
 ): Promise<RunningNode> {
-  const config: NodeConfig = {
+  const config: KvNodeConfig = {
     bootstrap,
     dataDir,
     newNode,
@@ -119,10 +120,10 @@ async function start(
   if (newNode === "rebuild") {
     const directory = path.join(dataDir, `node${bootstrap.id}`);
     await assertNotInUse(directory);
-    await checkCanServe(config, bootstrap.port);
+    await checkCanServe(config, bootstrap.port, kvApplication);
     await checkHasOtherVoters(directory, bootstrap);
   }
-  const running = new RunningNode(await KvNode.start(config), config);
+  const running = new RunningNode(await startKvNode(config), config);
   const { id, host, port } = bootstrap;
   log.info({ pid: process.pid }, `node ${id} on ${formatAddress(host, port)} is serving`);
   if (keyFile !== null) running.followClusterKey(keyFile);
@@ -163,14 +164,14 @@ const maxFirstContactMs = 5_000;
 export class RunningNode {
   /** Resolves with the exit code of the process. */
   readonly ended: Promise<number>;
-  readonly #config: NodeConfig;
+  readonly #config: KvNodeConfig;
   readonly #id: number;
   readonly #log: Logger;
   #node: KvNode;
   #isStopping = false;
   #wasRebuilt = false;
 
-  constructor(node: KvNode, config: NodeConfig) {
+  constructor(node: KvNode, config: KvNodeConfig) {
     this.#node = node;
     this.#config = config;
     this.#id = config.bootstrap.id;
@@ -199,7 +200,7 @@ export class RunningNode {
     try {
       await this.#node.stop();
       if (this.#isStopping) return;
-      this.#node = await KvNode.start({ ...this.#config, newNode: "rebuild" });
+      this.#node = await startKvNode({ ...this.#config, newNode: "rebuild" });
       this.#watch(this.#node);
       if (this.#isStopping) this.stop();
     } catch (error) {

@@ -2,6 +2,7 @@
 import { existsSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
+import { defaultNodePort } from "../../cluster/options.js";
 import { MprpcConfig, type NodeAddress } from "../../config/mprpcConfig.js";
 import {
   checkOperands,
@@ -19,7 +20,6 @@ import { Maintenance_Stub } from "../../proto/index.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
-import { defaultNodePort } from "../options.js";
 import { describeSettings, readSettings } from "../settings.js";
 import { writeConfigWithFreePorts } from "../../cluster/process/localConfig.js";
 import { launch, type LaunchedStatus, type SignalSource } from "../../cluster/process/launcher.js";

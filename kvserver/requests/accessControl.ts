@@ -1,20 +1,22 @@
+import { wrongLoginText, type AccessPolicy } from "../../cluster/auth/accessPolicy.js";
+import { RequestError, unavailable } from "../../cluster/replica/requestError.js";
 import type { RaftEnvironment } from "../../lib/environment.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import type { WatchRequest } from "../../proto/keyValue.js";
 import type { Raft } from "../../raft/raft.js";
-import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
 import type { AppliedState } from "../../cluster/replica/appliedState.js";
 import { hasLeader } from "../../cluster/replica/linearizableReads.js";
-import { RequestError } from "../../cluster/replica/requestError.js";
-import type { WatchHub } from "../watch/watchHub.js";
-import type { Audit } from "../../cluster/auth/audit.js";
+import type { KvStateMachine } from "../state/stateMachine.js";
 import {
+  decodeCredential,
   getCredential,
   resolveUser,
   UserPrincipal,
   type ClientOptions,
 } from "../state/users/clients.js";
+import type { WatchHub } from "../watch/watchHub.js";
+import type { Audit } from "../../cluster/auth/audit.js";
 import type { Passwords } from "./passwords.js";
 import { checkReads, formatDenial, type Denial } from "../state/users/permissions.js";
 import { UserLimits } from "./userLimits.js";
@@ -24,7 +26,7 @@ export interface AccessControlConfig {
   readonly raft: Pick<Raft, "status" | "followsSettledLeader" | "isJoining">;
   readonly options: ClientOptions;
   readonly environment: Pick<RaftEnvironment, "now">;
-  readonly state: Pick<AppliedState, "machine" | "lastApplied">;
+  readonly state: Pick<AppliedState<KvStateMachine>, "machine" | "lastApplied">;
   /** Index of the last access control entry in the log at startup; 0 if there was none. */
   readonly usersLoggedAt: number;
   /** Whether the node started without all of its data, in a cluster that may have users. */
@@ -37,7 +39,6 @@ export interface AccessControlConfig {
 /** Returns the first permission that the user lacks, or null. Administrators are not checked. */
 export type AccessCheck = (user: User) => Denial | null;
 
-export const wrongLoginText = "wrong user or password";
 const noUsers = new Users({ roles: [], users: [] });
 const loadingText = "the node is loading its state";
 const loadingUser = createDeniedUser("unavailable", loadingText);
@@ -49,7 +50,7 @@ const loadingUser = createDeniedUser("unavailable", loadingText);
  * Every check uses the latest applied users and roles, so a change takes effect on the next request, even on existing
  * connections.
  */
-export class AccessControl {
+export class AccessControl implements AccessPolicy {
   readonly #config: AccessControlConfig;
   readonly #limits: UserLimits;
   #users = noUsers;
@@ -69,6 +70,14 @@ export class AccessControl {
     return lastApplied === 0 ? this.#users : (this.#users = machine.users);
   }
 
+  get isAuthEnabled(): boolean {
+    return this.users.isAuthEnabled;
+  }
+
+  decodeCredential(credential: Uint8Array): UserPrincipal | undefined {
+    return decodeCredential(credential);
+  }
+
   /** Returns the user that the call's connection is authenticated as. */
   getUser({ origin }: MprpcController): User {
     return this.getUserForOrigin(origin);
@@ -82,7 +91,6 @@ export class AccessControl {
     return isTooEarly ? loadingUser : user;
   }
 
-  /** Like `getUserForOrigin`, but does not wait for the users to load, so that such a node can be diagnosed. */
   getUserForStatus(origin: CallOrigin): User {
     return resolveUser(origin, this.users, this.#config.options);
   }
@@ -206,9 +214,4 @@ export class AccessControl {
 function toRejection(user: User, denial: Denial | null): RequestError | null {
   if (user.rejection !== null || denial === null) return user.rejection;
   return RequestError.of("denied", formatDenial(user, denial));
-}
-
-/** Creates the error for a request that may succeed later or on another node. */
-export function unavailable(text: string): RpcError {
-  return new RpcError(RpcStatus.UNAVAILABLE, text);
 }

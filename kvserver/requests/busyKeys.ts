@@ -1,7 +1,7 @@
 import { delay, type RaftEnvironment } from "../../lib/environment.js";
 import type { mprpc } from "../../proto/index.js";
 
-type BusyKey = mprpc.maintenance.v1.BusyKey.$Properties;
+type BusyKey = mprpc.kv.v1.BusyKey.$Properties;
 
 interface Count {
   reads: number;

@@ -1,6 +1,7 @@
 import { formatBytes } from "../../lib/bytes.js";
 import { platform } from "../../lib/platform.js";
 import type { Txn } from "../../proto/keyValue.js";
+import type { KvStateMachine } from "../state/stateMachine.js";
 import type { KeyRanges } from "../state/users/keyRanges.js";
 import { listOperations, operationRules } from "../state/log/operationRules.js";
 import type { AppliedState } from "../../cluster/replica/appliedState.js";
@@ -51,7 +52,9 @@ export class DataLimit {
   }
 
   /** Returns true if every write is allowed. Otherwise each must pass `checkWrite`. */
-  hasCapacity({ machine: { data, dataBytes } }: Pick<AppliedState, "machine">): boolean {
+  hasCapacity({
+    machine: { data, dataBytes },
+  }: Pick<AppliedState<KvStateMachine>, "machine">): boolean {
     if (dataBytes >= this.#maxBytes || data.isNearlyFull) return false;
     this.#reserve.reset();
     return true;
@@ -62,7 +65,7 @@ export class DataLimit {
    * except on keys that the client may not read, where success would leak the value's length. Locks and leases draw on
    * a reserve.
    */
-  checkWrite(state: AppliedState, write: Txn, readable: KeyRanges): string | null {
+  checkWrite(state: AppliedState<KvStateMachine>, write: Txn, readable: KeyRanges): string | null {
     if (this.hasCapacity(state)) return null;
     const { data, dataBytes } = state.machine;
     const growing = listOperations(write).filter((operation) =>

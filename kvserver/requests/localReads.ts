@@ -14,12 +14,10 @@ import { minTrackedBytes, type Reservation, type ResultMemory } from "./resultMe
 import type { ServiceParts } from "./serviceParts.js";
 import { RequestError } from "../../cluster/replica/requestError.js";
 
-export interface LocalReadsConfig extends Pick<
+type LocalReadsConfig = Pick<
   ServiceParts,
   "environment" | "options" | "state" | "clock" | "access" | "requests"
-> {
-  readonly memory: ResultMemory;
-}
+>;
 
 /** An authorized evaluation that needs no log entry. */
 export interface LocalRead {
@@ -42,9 +40,11 @@ const chargedBytesPerKey = 16;
 /** Evaluates transactions against this node's state, in steps, at a pinned revision and within the memory budget. */
 export class LocalReads {
   readonly #config: LocalReadsConfig;
+  readonly #memory: ResultMemory;
   readonly #scheduler: Scheduler;
 
-  constructor(config: LocalReadsConfig) {
+  constructor(config: LocalReadsConfig, memory: ResultMemory) {
+    this.#memory = memory;
     this.#config = config;
     this.#scheduler = getScheduler(config.environment);
   }
@@ -57,10 +57,10 @@ export class LocalReads {
 
   /** Fast path for the latest value of one key. Returns null for any other read, or if it needs a reservation. */
   readKey(read: RangeRead, request: PendingRequest, options: ResultOptions): StoreReply["results"] {
-    const { state, clock, access, memory } = this.#config;
+    const { state, clock, access } = this.#config;
     const { controller } = request;
     const { name } = access.getUser(controller);
-    if (!isPlainGet(read) || memory.isBlocked(name, controller.origin)) return null;
+    if (!isPlainGet(read) || this.#memory.isBlocked(name, controller.origin)) return null;
     const { machine } = state;
     const { revision } = machine.data;
     const found = machine.data.at(read.key, revision);
@@ -73,18 +73,18 @@ export class LocalReads {
       output.add(toEntry(found, machine, timeMs), OperationKind.read);
     }
     access.chargeReply(bytes, controller);
-    memory.chargeUntilSent(name, controller.origin, bytes);
+    this.#memory.chargeUntilSent(name, controller.origin, bytes);
     const count = read.withCount && found !== undefined ? 1 : 0;
     const chunks = output.take();
     return [{ chunks, count, more: false, succeeded: false, results: none, revision }];
   }
 
   run(read: LocalRead): void {
-    const { access, memory } = this.#config;
+    const { access } = this.#config;
     const { request } = read;
     const { name } = access.getUser(request.controller);
     const { origin } = request.controller;
-    const reservation = memory.open(name, origin);
+    const reservation = this.#memory.open(name, origin);
     const owner = name === "" ? origin : name;
     this.#scheduler.run(
       this.#scheduler.hasJobs(owner)
@@ -100,10 +100,10 @@ export class LocalReads {
   }
 
   readLeases(query: LeaseQuery, request: PendingRequest<LeaseReply>, options: ResultOptions): void {
-    const { state, access, memory, requests } = this.#config;
+    const { state, access, requests } = this.#config;
     const { controller } = request;
     const user = access.getUser(controller);
-    const reservation = memory.open(user.name, controller.origin);
+    const reservation = this.#memory.open(user.name, controller.origin);
     const output = new Output(options.format, reservation.reserve);
     const retry = (): void =>
       requests.retry(request, () =>

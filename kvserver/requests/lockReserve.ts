@@ -2,6 +2,7 @@ import { equalBytes, toLatin1 } from "../../lib/bytes.js";
 import { OperationKind, type KvOperation, type Txn } from "../../proto/keyValue.js";
 import { isQueueKey } from "../../proto/waitQueue.js";
 import type { AppliedState } from "../../cluster/replica/appliedState.js";
+import type { KvStateMachine } from "../state/stateMachine.js";
 
 /** Capacity of the reserve. Each lock uses two items: its lease and its key. */
 const maxItems = 2_048;
@@ -39,7 +40,7 @@ export class LockReserve {
   admit(
     request: Txn,
     growing: readonly KvOperation[],
-    state: Pick<AppliedState, "machine" | "lastApplied">,
+    state: Pick<AppliedState<KvStateMachine>, "machine" | "lastApplied">,
   ): boolean {
     if (growing.length > maxItemsPerRequest) return false;
     if (!growing.every((operation) => isGrant(operation) || isLockKey(operation, request)))

@@ -1,3 +1,8 @@
+import {
+  notLeaderError,
+  RequestError,
+  type RequestCallback,
+} from "../../cluster/replica/requestError.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import { bytesPerRequest, getScheduler } from "../../lib/scheduler.js";
 import {
@@ -37,14 +42,11 @@ import type {
   RequestOptions,
   ResultOptions,
   Store,
-  StoreCallback,
   StoreReply,
   StoreStatus,
 } from "../store.js";
 import type { WatchOptions } from "../watch/events.js";
 import type { WatchAccess } from "../watch/watcher.js";
-import type { WatchHub } from "../watch/watchHub.js";
-import type { ForwardingService } from "../../cluster/replica/forwarding.js";
 import type { KeepAlives } from "./keepAlives.js";
 import { checkKeepAlive, checkRead, checkWatch, checkWrite } from "./keyValueChecks.js";
 import { describeLeases } from "./leaseReads.js";
@@ -53,12 +55,9 @@ import type { PendingRequest } from "../../cluster/replica/pendingRequests.js";
 import { checkClientId } from "./requestChecks.js";
 import { ResultMemory } from "./resultMemory.js";
 import type { ServiceParts } from "./serviceParts.js";
-import { notLeaderError, RequestError } from "../../cluster/replica/requestError.js";
 
 export interface ReplicatedStoreConfig extends ServiceParts {
   readonly keepAlives: KeepAlives;
-  readonly watches: WatchHub;
-  readonly forwarding: ForwardingService;
 }
 
 /** A write from its arrival until its reply. */
@@ -102,7 +101,7 @@ export class ReplicatedStore implements Store {
   constructor(config: ReplicatedStoreConfig) {
     this.#config = config;
     this.#memory = new ResultMemory(config.options.maxResultBytes);
-    this.#localReads = new LocalReads({ ...config, memory: this.#memory });
+    this.#localReads = new LocalReads(config, this.#memory);
     const { access } = config;
     this.#watchAccess = {
       getUser: (controller) => access.getUser(controller),
@@ -136,7 +135,7 @@ export class ReplicatedStore implements Store {
     init: Init<WriteRequest>,
     controller: MprpcController,
     options: ResultOptions,
-    done: StoreCallback<StoreReply>,
+    done: RequestCallback<StoreReply>,
   ): void {
     let txn: ReceivedWrite;
     try {
@@ -169,7 +168,7 @@ export class ReplicatedStore implements Store {
     message: ReadRequest,
     controller: MprpcController,
     options: ResultOptions,
-    done: StoreCallback<StoreReply>,
+    done: RequestCallback<StoreReply>,
   ): void {
     const invalid = checkRead(message, this.#config.options.maxKeyBytes);
     if (invalid !== null) return done(RequestError.of("invalid", invalid));
@@ -215,7 +214,7 @@ export class ReplicatedStore implements Store {
     message: KeepAliveRequest,
     controller: MprpcController,
     options: RequestOptions,
-    done: StoreCallback<readonly number[]>,
+    done: RequestCallback<readonly number[]>,
   ): void {
     const invalid = checkKeepAlive(message);
     if (invalid !== null) return done(RequestError.of("invalid", invalid));
@@ -226,7 +225,7 @@ export class ReplicatedStore implements Store {
     query: LeaseQuery,
     controller: MprpcController,
     options: ResultOptions,
-    done: StoreCallback<LeaseReply>,
+    done: RequestCallback<LeaseReply>,
   ): void {
     const request = this.#config.requests.add(controller, done);
     this.#barrier(options.redirects !== true, 0, request, options, () => {
@@ -238,7 +237,7 @@ export class ReplicatedStore implements Store {
   describeLeases(
     query: LeaseListingRequest,
     controller: MprpcController,
-    done: StoreCallback<LeaseListing>,
+    done: RequestCallback<LeaseListing>,
   ): void {
     const { state, clock, access, requests } = this.#config;
     const request = requests.add(controller, done);
@@ -257,7 +256,7 @@ export class ReplicatedStore implements Store {
     method: MethodDescriptor<Req, Res>,
     message: Req,
     controller: MprpcController,
-    done: StoreCallback<Res>,
+    done: RequestCallback<Res>,
   ): void {
     const request = this.#config.requests.add(controller, done);
     this.#callLeader(method, message, request, (reply) => request.finish(reply));
@@ -266,7 +265,7 @@ export class ReplicatedStore implements Store {
   openSession(
     clientId: Uint8Array,
     controller: MprpcController,
-    done: StoreCallback<Outcome>,
+    done: RequestCallback<Outcome>,
   ): void {
     const { raft, options } = this.#config;
     const invalid = clientId.length === 0 ? "the client ID is empty" : checkClientId(clientId);
@@ -286,7 +285,7 @@ export class ReplicatedStore implements Store {
     clientId: Uint8Array,
     controller: MprpcController,
     options: RequestOptions,
-    done: StoreCallback<Outcome>,
+    done: RequestCallback<Outcome>,
   ): void {
     const { raft, access, clock, requests, proposals } = this.#config;
     const request = requests.add(controller, done);
@@ -462,7 +461,8 @@ export class ReplicatedStore implements Store {
       if (unpackOutcome(packed) !== Outcome.denied) request.finish(createReply(packed, none));
       else request.finish(this.#explainDenial(decodeWrite(command), controller));
     };
-    proposals.propose({ request, command, leaderOnly, output: null, applied });
+    const isFenceable = controller.protocolVersion === 1;
+    proposals.propose({ request, command, leaderOnly, isFenceable, output: null, applied });
   }
 
   #writeWithResults(write: Write, command: Uint8Array, leaderOnly: boolean): void {

@@ -1,7 +1,5 @@
 /** Stateless request validation. Each check returns an error message, or null if the request is valid. */
 import { replicated } from "../../proto/limits.js";
-import type { DiskSpace } from "../../raft/persister/persister.js";
-import { MiB } from "../../lib/bytes.js";
 
 export function checkKey(key: Uint8Array, maxKeyBytes: number): string | null {
   if (key.length <= maxKeyBytes) return null;
@@ -26,13 +24,4 @@ export function checkRequestId(id: number, firstUnfinished: number): string | nu
   if (id < 0 || firstUnfinished < 0) return "RequestId or first_unfinished is negative";
   if (firstUnfinished === 0 || id < firstUnfinished + maxSessionWindow) return null;
   return `RequestId ${id} is ${maxSessionWindow} or more past first_unfinished ${firstUnfinished}`;
-}
-
-export function noSpaceText(node: number, space: DiskSpace): string {
-  const { directory, freeBytes, resumeBytes } = space;
-  const [free, wanted] = [freeBytes, resumeBytes].map((bytes) => Math.ceil(bytes / MiB));
-  return (
-    `the disk of node ${node} is nearly full: ${directory} has ${free} MiB free; writes resume ` +
-    `at ${wanted} MiB (diskReserveBytes)`
-  );
 }

@@ -1,15 +1,9 @@
+import type { PartHash } from "../../cluster/replica/stateMachine.js";
 import { noBytes } from "../../lib/bytes.js";
 import { crc32c } from "../../lib/crc32c.js";
 import { copyBytes } from "../../lib/freshBytes.js";
+import type { KvState } from "./kvState.js";
 import { isSharedLease } from "./leases.js";
-import type { KvStateMachine } from "./stateMachine.js";
-
-export interface PartHash {
-  /** Nonzero, because 0 denotes an unknown hash. */
-  readonly hash: number;
-  /** The first key after the hashed range; empty at the end of the keyspace. */
-  readonly next: Uint8Array;
-}
 
 /** Size limits of a hashed range, chosen so that hashing takes about 1 ms. */
 const maxPartKeys = 1_000;
@@ -21,7 +15,7 @@ const maxPartBytes = 256 * 1024;
  *
  * The history is excluded, because a node that has loaded a snapshot may temporarily lack the oldest versions.
  */
-export function hashPart(machine: KvStateMachine, from: Uint8Array): PartHash {
+export function hashPart(machine: KvState, from: Uint8Array): PartHash {
   const { data, leases, access } = machine;
   const hash = new Hash();
   hash.number(machine.logTimeMs);

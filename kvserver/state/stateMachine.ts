@@ -1,3 +1,13 @@
+import {
+  getLogTime,
+  isForStateMachine,
+  UnknownCommandError,
+} from "../../cluster/replica/entries.js";
+import type {
+  PartHash,
+  RawStateMachine,
+  SnapshotKind,
+} from "../../cluster/replica/stateMachine.js";
 import { runToEnd, type Job } from "../../lib/scheduler.js";
 import { noBytes } from "../../lib/bytes.js";
 import { Outcome, type WriteRequest } from "../../proto/keyValue.js";
@@ -5,6 +15,8 @@ import { replicated } from "../../proto/limits.js";
 import type { Write } from "../../proto/operations.js";
 import { firstVersion, nativeVersion } from "../../raft/core/clusterVersions.js";
 import type { ClusterVersion } from "../../raft/core/index.js";
+import { hashPart } from "./partHash.js";
+import { snapshotBytes, snapshotState, type StateSnapshot } from "./stateSnapshot.js";
 import { decodeDocument } from "./users/accessDocument.js";
 import { decodeCredential, resolveCredential } from "./users/clients.js";
 import { checkTxn, checkWriter } from "./users/permissions.js";
@@ -15,16 +27,13 @@ import { toSessionRequestId } from "./cpp/incarnations.js";
 import {
   accessKind,
   decodeAccess,
-  checkKind,
   leaseKind,
-  getLogTime,
   getWriteCredential,
   getWriteLimits,
   decodeSession,
   decodeWrite,
   SessionAction,
   sessionKind,
-  UnknownCommandError,
   writeKind,
 } from "./log/entries.js";
 import { getRenewedLeases } from "./log/leaseEntry.js";
@@ -41,6 +50,8 @@ import { Sessions } from "./sessions.js";
 
 /** Memory overhead per key or shared lease. */
 const itemOverheadBytes = 128;
+/** A snapshot includes the history only if its size is at most this fraction of `maxHistoryBytes`. */
+const writtenHistoryShare = 1 / 4;
 
 /**
  * The replicated state: data, leases, and the sessions that provide exactly-once semantics.
@@ -48,7 +59,7 @@ const itemOverheadBytes = 128;
  * `apply` is deterministic: it uses no clock, randomness or per-node settings, so replicas that have applied the same
  * log are identical (Raft §5.3, State Machine Safety). Reads never modify the state.
  */
-export class KvStateMachine {
+export class KvStateMachine implements RawStateMachine<Output> {
   readonly leases = new LeaseTable();
   readonly data = new SkipList(this.leases);
   readonly sessions = new Sessions();
@@ -107,21 +118,42 @@ export class KvStateMachine {
     return this.#clusterVersion.version >= nativeVersion;
   }
 
+  get changeCount(): number {
+    return this.data.revision - 1 + this.#access.revision;
+  }
+
+  get prefersPartialSnapshot(): boolean {
+    return this.data.historyBytes > replicated.maxHistoryBytes * writtenHistoryShare;
+  }
+
+  /** Only a "full" snapshot includes the history. */
+  snapshot(kind: SnapshotKind): StateSnapshot {
+    return snapshotState(this, kind === "full");
+  }
+
+  getSnapshotBytes(kind: SnapshotKind): number {
+    return snapshotBytes(this, kind === "full");
+  }
+
+  hashPart(from: Uint8Array): PartHash {
+    return hashPart(this, from);
+  }
+
   /** Applies a cluster version upgrade. */
   raiseVersion(clusterVersion: ClusterVersion): void {
     this.#clusterVersion = clusterVersion;
   }
 
-  /** Like `begin`, but runs to completion. */
+  /** Like `begin`, but runs to completion, and accepts any command of a log. */
   apply(command: Uint8Array, index: number, output: Output | null = null): PackedOutcome {
+    if (!isForStateMachine(command)) return this.#done(Outcome.ok);
     const started = this.begin(command, index, output);
     return typeof started === "number" ? started : runToEnd(started);
   }
 
   /**
    * Applies the committed command at `index`, or returns a job that does so. The job's changes become visible together
-   * in its last step, and no other command may be applied before that. An empty command is the no-op that each new
-   * leader appends.
+   * in its last step, and no other command may be applied before that.
    * @param output receives the results of a transaction, unless it is a duplicate.
    * @throws UnknownCommandError if the command was written by a newer version.
    */
@@ -130,11 +162,9 @@ export class KvStateMachine {
     index: number,
     output: Output | null,
   ): PackedOutcome | Job<PackedOutcome> {
-    if (command.length === 0) return this.#done(Outcome.ok);
     if (command[0] === writeKind) return this.#applyWrite(command, index, output);
     if (command[0] === leaseKind) return this.#renewAndExpire(command);
     if (command[0] === accessKind) return this.#replaceAccess(command);
-    if (command[0] === checkKind) return this.#check(command);
     if (command[0] === sessionKind) return this.#applySession(command);
     if (!isBoostOp(command)) throw new UnknownCommandError(index);
     const op = this.#decode(command, index);
@@ -209,12 +239,6 @@ export class KvStateMachine {
     const { expected, document } = decodeAccess(command);
     if (expected !== this.#access.revision) return this.#done(Outcome.comparedFalse);
     this.restoreAccess({ revision: expected + 1, document });
-    return this.#done(Outcome.ok);
-  }
-
-  /** A Check only advances the clock here. The hashing is done by `StateChecks`. */
-  #check(command: Uint8Array): PackedOutcome {
-    this.sessions.advanceClock(getLogTime(command));
     return this.#done(Outcome.ok);
   }
 

@@ -8,9 +8,9 @@ import { command as doctor } from "../../cli/doctor.js";
 import { command as status } from "../../cli/status.js";
 import { MprpcConfig, formatConfigFile } from "../../config/index.js";
 import { createBootstrap } from "../../cluster/node/nodeBootstrap.js";
-import { KvNode } from "../../cluster/node/clusterNode.js";
 import { diagnose, type Verdict } from "../../cluster/admin/diagnosis/diagnosis.js";
 import { observe } from "../../cluster/admin/observer.js";
+import { startKvNode, type KvNode } from "../../kvserver/kvNode.js";
 import { MaintenanceMethods } from "../../proto/index.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { closeLater } from "../support/cleanup.js";
@@ -46,7 +46,7 @@ async function startEmpty(
   nodes: readonly Address[],
 ): Promise<KvNode> {
   const config = MprpcConfig.parse(formatConfigFile(nodes), "other.conf");
-  const node = await KvNode.start({
+  const node = await startKvNode({
     ...(await cluster.nodeConfig(id)),
     bootstrap: createBootstrap(config, id),
     dataDir: path.join(cluster.dataDir, "empty"),
@@ -59,7 +59,7 @@ async function startEmpty(
 /** Waits until the admin UI of `node` has exactly these findings. */
 function expectOwnFindings(node: KvNode, ids: readonly string[]): Promise<void> {
   return vi.waitFor(async () => {
-    const { nodes, atMs } = await observe(node);
+    const { nodes, atMs } = await observe(node.server);
     // A busy machine can have a slow disk.
     const findings = diagnose(nodes, atMs).findings.filter(({ id }) => id !== "disk-slow");
     expect(findings.map(({ id }) => id)).toEqual(ids);
@@ -91,7 +91,7 @@ describe("a cluster without TLS", () => {
       await vi.waitFor(async () => {
         const { sentence } = await expectDiagnosis(cluster.nodes, texts);
         for (const id of cluster.nodes.keys()) {
-          const { nodes, atMs } = await observe(cluster.node(id));
+          const { nodes, atMs } = await observe(cluster.node(id).server);
           expect(diagnose(nodes, atMs)).toMatchObject({ sentence, faultTolerance });
         }
       }, waitTimeoutMs);

@@ -1,6 +1,7 @@
 import { describe, expect, test } from "vitest";
+import { nodeDefaults } from "../../cluster/options.js";
 import { ConfigError, environmentName, MprpcConfig } from "../../config/index.js";
-import { kvDefaults, nodeDefaults } from "../../kvserver/options.js";
+import { kvDefaults } from "../../kvserver/options.js";
 import { describeSettings, readSettings } from "../../kvserver/settings.js";
 import { raftDefaults } from "../../raft/options.js";
 import { storageDefaults } from "../../raft/persister/options.js";
@@ -13,7 +14,7 @@ function list(...options: string[]): MprpcConfig {
 
 describe("settings", () => {
   test("are empty by default", () => {
-    expect(readSettings(list())).toEqual({ rpc: {}, raft: {}, storage: {}, kv: {}, node: {} });
+    expect(readSettings(list())).toEqual({ rpc: {}, raft: {}, storage: {}, replica: {}, node: {} });
   });
 
   test("are read from the config file and grouped", () => {
@@ -31,14 +32,14 @@ describe("settings", () => {
       rpc: { maxConnections: 5 },
       raft: { heartbeatMs: 100, minElectionTimeoutMs: 1000, maxElectionTimeoutMs: 2000 },
       storage: { segmentBytes: 1_048_576 },
-      kv: { commandCodec: "boost", snapshotLogBytes: -1, trailingEntries: 0 },
+      replica: { commandCodec: "boost", snapshotLogBytes: -1, trailingEntries: 0 },
       node: {},
     });
   });
 
   test("may be booleans or strings", () => {
-    const { kv, node } = readSettings(list("insecure=true", "v1User=old"));
-    expect([kv.v1User, node.insecure]).toEqual(["old", true]);
+    const { replica, node } = readSettings(list("insecure=true", "v1User=old"));
+    expect([replica.v1User, node.insecure]).toEqual(["old", true]);
     expect(readSettings(list("insecure=false")).node.insecure).toBe(false);
   });
 

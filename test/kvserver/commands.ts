@@ -1,4 +1,5 @@
 import { createHash } from "node:crypto";
+import { setLogTime } from "../../cluster/replica/entries.js";
 import { noBytes } from "../../lib/bytes.js";
 import { encodeBoostOp, type Op } from "../../kvserver/state/cpp/boostOp.js";
 import { toSessionRequestId } from "../../kvserver/state/cpp/incarnations.js";
@@ -7,7 +8,6 @@ import {
   encodeSession,
   encodeWrite,
   SessionAction,
-  setLogTime,
   type CostLimits,
 } from "../../kvserver/state/log/entries.js";
 import { Evaluation } from "../../kvserver/state/evaluation.js";

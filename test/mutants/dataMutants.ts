@@ -80,8 +80,8 @@ export const dataMutants: readonly Mutant[] = [
     name: "snapshot without history replaces the last one at once",
     breaks: "after a restart, a node has a shorter history than its peers",
     layer,
-    file: "cluster/replica/snapshotTaker.ts",
-    from: "if (data.floor >= revision) settle(true);",
-    to: "if (data.floor >= 0) settle(true);",
+    file: "kvserver/state/stateSnapshot.ts",
+    from: "if (this.#store.floor >= this.#data.revision) return true;",
+    to: "if (this.#store.floor >= 0) return true;",
   },
 ];

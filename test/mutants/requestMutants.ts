@@ -49,7 +49,7 @@ export const requestMutants: readonly Mutant[] = [
     breaks: "a write receives the outcome of another node's entry",
     layer,
     file: "cluster/replica/proposals.ts",
-    from: "if (!isOp && getProposer(command) !== this.#proposer) return undefined;",
+    from: "if (hasId && getProposer(command) !== this.#proposer) return undefined;",
     to: "",
   },
   {
@@ -97,8 +97,8 @@ export const requestMutants: readonly Mutant[] = [
     breaks: "a client of a follower gets full access to the leader's services",
     layer,
     file: "cluster/replica/forwarding.ts",
-    from: "= decodeCredential(call.credential);",
-    to: "= parent?.origin.principal ?? decodeCredential(call.credential);",
+    from: "= this.#config.access.decodeCredential(call.credential);",
+    to: "= parent?.origin.principal ?? this.#config.access.decodeCredential(call.credential);",
   },
   {
     name: "range delete commits each step",

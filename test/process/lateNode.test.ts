@@ -1,8 +1,8 @@
 import path from "node:path";
 import { beforeEach, expect, onTestFinished, test } from "vitest";
 import { formatConfigFile, MprpcConfig } from "../../config/index.js";
-import { KvNode } from "../../cluster/node/clusterNode.js";
 import { createBootstrap } from "../../cluster/node/nodeBootstrap.js";
+import { startKvNode } from "../../kvserver/kvNode.js";
 import { readSettings } from "../../kvserver/settings.js";
 import { silentLogger } from "../../lib/logger.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
@@ -18,7 +18,7 @@ beforeEach(() => void (dataDir = tempDir()));
 async function start(config: MprpcConfig, id: number, clusterKey: ClusterKey): Promise<string[]> {
   const logged: string[] = [];
   const settings = readSettings(config);
-  const node = await KvNode.start({
+  const node = await startKvNode({
     bootstrap: createBootstrap(config, id),
     dataDir,
     newNode: "join",

@@ -6,7 +6,7 @@ import { CertificateAuthority } from "../../cli/cert/certificateAuthority.js";
 import { writeIdentity } from "../../cli/cert/identityDirectory.js";
 import type { Clerk, ClerkSettings } from "../../clerk/index.js";
 import { formatConfigFile, MprpcConfig } from "../../config/index.js";
-import type { KvNode, NodeConfig } from "../../cluster/node/clusterNode.js";
+import type { KvNode, KvNodeConfig } from "../../kvserver/kvNode.js";
 import { readSettings } from "../../kvserver/settings.js";
 import { freePorts as unreservedPorts } from "../../lib/freePorts.js";
 import { silentLogger, type Logger } from "../../lib/logger.js";
@@ -66,7 +66,7 @@ export class InProcessCluster extends TestCluster {
   readonly #options: InProcessOptions;
   readonly #channels: MprpcChannel[] = [];
   /** Per-node config overrides; see `startIn`. */
-  readonly #overrides: Partial<NodeConfig>[] = [];
+  readonly #overrides: Partial<KvNodeConfig>[] = [];
   /** Blocked links, such as "1>2". */
   readonly #cutLinks = new Set<string>();
 
@@ -201,7 +201,7 @@ export class InProcessCluster extends TestCluster {
     this.node(from).reconnect();
   }
 
-  override async nodeConfig(id: number): Promise<NodeConfig> {
+  override async nodeConfig(id: number): Promise<KvNodeConfig> {
     const config = await super.nodeConfig(id);
     return {
       ...config,

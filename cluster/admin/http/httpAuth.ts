@@ -4,9 +4,12 @@ import { TLSSocket } from "node:tls";
 import { isLoopback } from "../../../lib/loopback.js";
 import { peerIdentity, type Principal } from "../../../rpc/api/peerIdentity.js";
 import { MprpcController, type CallOrigin } from "../../../rpc/mprpcController.js";
-import { wrongLoginText, type AccessControl } from "../../../kvserver/requests/accessControl.js";
-import type { User } from "../../../kvserver/state/users/users.js";
-import { getStatusDetail, type StatusDetail } from "../statusReply.js";
+import {
+  wrongLoginText,
+  type AccessPolicy,
+  type Caller,
+  type StatusDetail,
+} from "../../auth/accessPolicy.js";
 
 /** An error that is returned to the client with the given HTTP status. */
 export class HttpError extends Error {
@@ -19,7 +22,7 @@ export class HttpError extends Error {
 }
 
 export interface HttpAuthConfig {
-  readonly access: Pick<AccessControl, "users" | "login" | "getUserForOrigin" | "getUserForStatus">;
+  readonly access: AccessPolicy;
   /** Returns the host names of the cluster members. */
   readonly hostNames: () => ReadonlySet<string>;
   /** Whether the node's RPC port requires a client certificate or a login. */
@@ -28,8 +31,8 @@ export interface HttpAuthConfig {
 
 /** The sender of an HTTP request. Permissions are evaluated on every access, so changes apply to open streams. */
 export interface HttpCaller {
-  readonly user: User;
-  /** For calls to the store. Canceled when the response is complete or the client disconnects. */
+  readonly user: Caller;
+  /** For calls to the server. Canceled when the response is complete or the client disconnects. */
   readonly controller: MprpcController;
   /** Null if the client must authenticate first. */
   readonly statusDetail: StatusDetail | null;
@@ -88,9 +91,9 @@ export async function identifyCaller(
     },
     get statusDetail() {
       const user = access.getUserForStatus(origin);
-      if (user.rejection === null) return getStatusDetail(user);
+      if (user.rejection === null) return user.statusDetail;
       // Until users exist, a local browser has no way to authenticate: loopback is served without TLS.
-      return isLocal && !access.users.isAuthEnabled ? "full" : null;
+      return isLocal && !access.isAuthEnabled ? "full" : null;
     },
   };
 }
@@ -101,7 +104,7 @@ async function authenticateBasic(
   peer: string,
 ): Promise<Principal | undefined> {
   const [, encoded] = /^Basic ([A-Za-z0-9+/=]+)$/i.exec(authorization ?? "") ?? [];
-  if (encoded === undefined || !access.users.isAuthEnabled) return undefined;
+  if (encoded === undefined || !access.isAuthEnabled) return undefined;
   const [, name = "", password = ""] =
     /^([^:]*):([^]*)$/.exec(Buffer.from(encoded, "base64").toString()) ?? [];
   const principal = await access.login(name, password, peer);

@@ -1,13 +1,13 @@
 import type { NodeStatus } from "../../../proto/status.js";
 import type { Member } from "../../../raft/core/members.js";
-import type { StatusDetail } from "../statusReply.js";
+import type { StatusDetail } from "../../auth/accessPolicy.js";
 import { getLatency, getStages, sumLoad, type ClusterView } from "../clusterView.js";
 import { diagnose } from "../diagnosis/diagnosis.js";
 import { findLeader, type Observation } from "../observer.js";
 import type { NodeView, Overview } from "../types.js";
 
 export function buildOverview(view: ClusterView, detail: StatusDetail): Overview {
-  const { raft } = view.config;
+  const { raft } = view.config.replica;
   const latest = view.getLatest(detail);
   const { nodes, atMs } = latest;
   const { severity, sentence, faultTolerance, findings } = diagnose(nodes, atMs);

@@ -1,4 +1,5 @@
 import { setImmediate as nextTick } from "node:timers/promises";
+import { toPromise } from "../../../cluster/replica/requestError.js";
 import { equalBytes, KiB, noBytes, toHex } from "../../../lib/bytes.js";
 import { escapeBytes, escapeControls } from "../../../lib/escape.js";
 import {
@@ -15,10 +16,16 @@ import { createRead } from "../../../proto/keyValueParts.js";
 import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import { toAsyncIterable } from "../../../rpc/streams/streamSource.js";
-import { toPromise, type EncodedResult, type Store, type StoreReply } from "../../store.js";
+import type { User } from "../../state/users/users.js";
+import { type EncodedResult, type Store, type StoreReply } from "../../store.js";
 import { nativeWatchOptions, type EncodedReply } from "../../watch/events.js";
-import { HttpError, type HttpCaller } from "../../../cluster/admin/http/httpAuth.js";
+import { HttpError } from "../../../cluster/admin/http/httpAuth.js";
 import type { KeyEntry, KeyPage, KeyVersion, KeyView } from "../../../cluster/admin/types.js";
+
+export interface StoreCaller {
+  readonly user: User;
+  readonly controller: MprpcController;
+}
 
 const maxEntries = 200;
 /** Each read counts against the user's rate limit, and a large prefix takes up to two. */
@@ -39,7 +46,7 @@ const separator = "/".charCodeAt(0);
  */
 export async function listKeys(
   store: Store,
-  { user, controller }: HttpCaller,
+  { user, controller }: StoreCaller,
   prefix: Uint8Array,
   after: Uint8Array,
 ): Promise<KeyPage> {
@@ -121,7 +128,7 @@ export async function readRanges(
 /** Returns a key's current value and its history. @throws HttpError if the key does not exist. */
 export async function getKeyView(
   store: Store,
-  { controller }: HttpCaller,
+  { controller }: StoreCaller,
   key: Uint8Array,
 ): Promise<KeyView> {
   const [result] = await readRanges(store, controller, [createRead(key)]);

@@ -1,3 +1,4 @@
+import { toPromise } from "../../../cluster/replica/requestError.js";
 import { equalBytes, toHex, toLatin1 } from "../../../lib/bytes.js";
 import { prefixRange, SortBy, type Range } from "../../../proto/keyValue.js";
 import { decodeEntries } from "../../../proto/keyValueCodecs.js";
@@ -5,10 +6,9 @@ import { createRead } from "../../../proto/keyValueParts.js";
 import { isQueueKey } from "../../../proto/waitQueue.js";
 import type { User } from "../../state/users/users.js";
 import type { KvServer } from "../../kvServer.js";
-import { toPromise, type LeaseInfo, type LeaseListing, type Store } from "../../store.js";
-import type { HttpCaller } from "../../../cluster/admin/http/httpAuth.js";
-import { formatRange, readRanges, toDisplayText } from "./keys.js";
+import { type LeaseInfo, type LeaseListing, type Store } from "../../store.js";
 import type { LeaseList, LeaseView, WatcherView } from "../../../cluster/admin/types.js";
+import { formatRange, readRanges, toDisplayText, type StoreCaller } from "./keys.js";
 
 type Server = Pick<KvServer, "store" | "watches" | "access">;
 
@@ -16,7 +16,7 @@ const query = { maxLeases: 1_000, maxKeysPerLease: 20, stale: true };
 const maxWatchers = 1_000;
 
 /** Lists locks, other leases, and this node's watchers. */
-export async function listLeases(server: Server, caller: HttpCaller): Promise<LeaseList> {
+export async function listLeases(server: Server, caller: StoreCaller): Promise<LeaseList> {
   const { store } = server;
   const { leases, omittedCount } = await toPromise<LeaseListing>((done) =>
     store.describeLeases(query, caller.controller, done),
@@ -32,7 +32,7 @@ export async function listLeases(server: Server, caller: HttpCaller): Promise<Le
 /** Reads the queue of each lock that a lease has joined, because the other contenders' leases may not be listed. */
 async function toLeaseViews(
   store: Store,
-  { user, controller }: HttpCaller,
+  { user, controller }: StoreCaller,
   leases: readonly LeaseInfo[],
 ): Promise<LeaseView[]> {
   const isLockKey = (key: Uint8Array, id: Uint8Array): boolean =>

@@ -1,3 +1,8 @@
+import {
+  notLeaderError,
+  RequestError,
+  type RequestCallback,
+} from "../../../cluster/replica/requestError.js";
 import { noBytes } from "../../../lib/bytes.js";
 import { varintBytes } from "../../../lib/varint.js";
 import { Err, errBytes, writeReply } from "../../../proto/err.js";
@@ -16,14 +21,13 @@ import type { Op } from "../../state/cpp/boostOp.js";
 import { maxStampableId, toSessionRequestId } from "../../state/cpp/incarnations.js";
 import { toTxn } from "../../requests/mixedCluster.js";
 import { V1Sessions } from "./v1Sessions.js";
-import { RequestError, type ResultOptions, type StoreCallback } from "../../store.js";
+import { type ResultOptions } from "../../store.js";
 import { copyBytes } from "../../../lib/freshBytes.js";
 import { hasLeader } from "../../../cluster/replica/linearizableReads.js";
 import type { PendingRequest } from "../../../cluster/replica/pendingRequests.js";
 import type { ReplicatedStore } from "../../requests/replicatedStore.js";
 import { checkClientId, checkRequestId } from "../../requests/requestChecks.js";
 import { maxRequestBytesInFlight, type ServiceParts } from "../../requests/serviceParts.js";
-import { notLeaderError } from "../../../cluster/replica/requestError.js";
 
 type ReplyCallback = (response: unknown) => void;
 
@@ -64,13 +68,13 @@ export class KvServerRpcService implements RpcService {
     request: unknown,
     done: ReplyCallback,
   ): void {
-    const respond: StoreCallback<object> = (reply) =>
+    const respond: RequestCallback<object> = (reply) =>
       reply instanceof RequestError ? this.#fail(reply, controller, done) : done(reply);
     if (name === "Get") this.#Get(request as GetArgs, controller, respond);
     else this.#PutAppend(request as PutAppendArgs, controller, respond);
   }
 
-  #PutAppend(args: PutAppendArgs, client: MprpcController, done: StoreCallback<object>): void {
+  #PutAppend(args: PutAppendArgs, client: MprpcController, done: RequestCallback<object>): void {
     const { Key: key, Value: value, ClientId: clientId, RequestId: requestId } = args;
     const operation = parseWriteOp(args.Op);
     if (operation === null) return done(RequestError.of("invalid", "Op must be Put or Append"));
@@ -108,14 +112,14 @@ export class KvServerRpcService implements RpcService {
     });
   }
 
-  #write(op: Op, controller: MprpcController, done: StoreCallback<object>): void {
+  #write(op: Op, controller: MprpcController, done: RequestCallback<object>): void {
     const request = { ...toTxn(op), clientId: op.clientId, requestId: toSessionRequestId(op) };
     this.#store.txn(request, controller, this.#getOptions(controller), (reply) =>
       done(reply instanceof RequestError ? reply : writeReply(reply.outcome)),
     );
   }
 
-  #Get({ Key }: GetArgs, client: MprpcController, done: StoreCallback<object>): void {
+  #Get({ Key }: GetArgs, client: MprpcController, done: RequestCallback<object>): void {
     if (client.protocolVersion === 2)
       return this.#read(Key, client, (value) =>
         done(value instanceof RequestError ? value : toGetReply(value)),
@@ -136,7 +140,7 @@ export class KvServerRpcService implements RpcService {
   #read(
     key: Uint8Array,
     controller: MprpcController,
-    done: StoreCallback<Uint8Array | undefined>,
+    done: RequestCallback<Uint8Array | undefined>,
   ): void {
     const reads = [createRead(key)];
     // The Clerk detects the protocol version with a Get of the empty key, which is not worth auditing.
@@ -161,7 +165,7 @@ export class KvServerRpcService implements RpcService {
   #serveV1(
     client: MprpcController,
     isWrite: boolean,
-    done: StoreCallback<object>,
+    done: RequestCallback<object>,
     serve: (controller: MprpcController, request: PendingRequest<object>) => void,
   ): void {
     const { raft, options, requests } = this.#parts;

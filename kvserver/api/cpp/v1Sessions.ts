@@ -1,13 +1,12 @@
+import { canceledError, toPromise } from "../../../cluster/replica/requestError.js";
 import { equalBytes, noBytes, toLatin1 } from "../../../lib/bytes.js";
-import { ForwardingMethods } from "../../../proto/index.js";
+import { KvMaintenanceMethods } from "../../../proto/index.js";
 import { probeTimeoutMs } from "../../../proto/limits.js";
 import { nativeVersion } from "../../../raft/core/clusterVersions.js";
 import { MprpcController, type CallOrigin } from "../../../rpc/mprpcController.js";
 import { SessionAction } from "../../state/log/entries.js";
 import type { ReplicatedStore } from "../../requests/replicatedStore.js";
 import type { ServiceParts } from "../../requests/serviceParts.js";
-import { canceledError } from "../../../cluster/replica/requestError.js";
-import { toPromise } from "../../store.js";
 import type { Op } from "../../state/cpp/boostOp.js";
 import { findIncarnations, incarnationName } from "../../state/cpp/incarnations.js";
 
@@ -132,10 +131,15 @@ export class V1Sessions {
       if (pending === 0) resolve(left);
       for (const channel of channels) {
         const controller = new MprpcController({ timeoutMs: probeTimeoutMs });
-        channel.callMethod(ForwardingMethods.FindHeldSessions, controller, { names }, (reply) => {
-          left = left.filter((name) => !includes(reply?.names ?? [], name));
-          if (--pending === 0 || left.length === 0) resolve(left);
-        });
+        channel.callMethod(
+          KvMaintenanceMethods.FindHeldSessions,
+          controller,
+          { names },
+          (reply) => {
+            left = left.filter((name) => !includes(reply?.names ?? [], name));
+            if (--pending === 0 || left.length === 0) resolve(left);
+          },
+        );
       }
     });
   }

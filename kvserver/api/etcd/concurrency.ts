@@ -1,4 +1,5 @@
 /** etcd's `Lock` and `Election` services, which run a `WaitQueue` over this node's store. */
+import { RequestError } from "../../../cluster/replica/requestError.js";
 import { noBytes } from "../../../lib/bytes.js";
 import {
   OperationKind,
@@ -13,7 +14,7 @@ import { WaitQueue, type QueueEntries, type QueueStore } from "../../../proto/wa
 import { tag } from "../../../rpc/api/handCodec.js";
 import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
-import { RequestError, type StoreReply } from "../../store.js";
+import { type StoreReply } from "../../store.js";
 import { nativeWatchOptions, readEvents } from "../../watch/events.js";
 import type { Backend } from "./backend.js";
 import { createLeaseNumber, toLeaseId, toNumber, toReadRequest } from "./convert.js";

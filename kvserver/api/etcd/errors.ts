@@ -1,14 +1,14 @@
 /** etcd's errors. Clients match on the message text, so it must be identical to etcd's. */
+import {
+  RequestError,
+  type RequestCallback,
+  type RequestErrorReason,
+} from "../../../cluster/replica/requestError.js";
 import { Outcome } from "../../../proto/keyValue.js";
 import { RpcError, RpcStatus, statusName, withoutStack } from "../../../rpc/api/status.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import { noCertificateText } from "../../state/users/clients.js";
-import {
-  RequestError,
-  type StoreCallback,
-  type RequestErrorReason,
-  type StoreReply,
-} from "../../store.js";
+import { type StoreReply } from "../../store.js";
 
 const errors = {
   emptyKey: [RpcStatus.INVALID_ARGUMENT, "key is not provided"],
@@ -134,7 +134,7 @@ export function findError(reply: object, controller: MprpcController): RpcError 
 /** Adapts a store call to a promise that rejects with an etcd error. */
 export function callStore<Reply extends object>(
   controller: MprpcController,
-  call: (done: StoreCallback<Reply>) => void,
+  call: (done: RequestCallback<Reply>) => void,
 ): Promise<Reply> {
   return new Promise((resolve, reject) =>
     call((reply) => {

@@ -10,7 +10,7 @@ import type { RpcOptions } from "../../../rpc/options.js";
 import { traceService } from "../../../rpc/tracing.js";
 import { RpcProvider } from "../../../rpc/rpcProvider.js";
 import type { KvServer } from "../../kvServer.js";
-import { nodeDefaults, type NodeOptions } from "../../options.js";
+import { kvNodeDefaults, type KvNodeOptions } from "../../options.js";
 import type { NodeSecurity } from "../../../cluster/node/nodeSecurity.js";
 import { AuthService } from "./authService.js";
 import { Backend } from "./backend.js";
@@ -24,7 +24,7 @@ import { WatchService } from "./watchService.js";
 import { wrapService } from "./wrapService.js";
 
 export interface EtcdPortConfig {
-  readonly options: Partial<NodeOptions>;
+  readonly options: Partial<KvNodeOptions>;
   readonly rpc: Partial<RpcOptions>;
   /** The provider on the node's main port. Both ports share its limits on connections, calls and memory. */
   readonly nodeProvider: RpcProvider;
@@ -89,11 +89,11 @@ export async function openEtcdPort(config: EtcdPortConfig): Promise<EtcdPort> {
  * @throws ConfigError if the address would expose the data to the network without TLS.
  */
 export async function resolveEtcdAddress(
-  options: Partial<NodeOptions>,
+  options: Partial<KvNodeOptions>,
   nodePort: number,
   security: EtcdPortConfig["security"],
 ): Promise<{ host: string; port: number }> {
-  const { etcdHost } = { ...nodeDefaults, ...options };
+  const { etcdHost } = { ...kvNodeDefaults, ...options };
   const { address: host } = await lookup(etcdHost);
   if (security.exposesDataAt(host)) {
     const problem = "anyone on that network could read and modify the data";
@@ -103,7 +103,7 @@ export async function resolveEtcdAddress(
 }
 
 /** Returns the etcd API port of a node whose main port is `port`. */
-function getEtcdPort(options: Partial<NodeOptions>, port: number): number {
-  const { etcdPort } = { ...nodeDefaults, ...options };
+function getEtcdPort(options: Partial<KvNodeOptions>, port: number): number {
+  const { etcdPort } = { ...kvNodeDefaults, ...options };
   return etcdPort < 0 ? port + 2000 : etcdPort;
 }

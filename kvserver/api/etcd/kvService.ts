@@ -1,10 +1,11 @@
+import type { RequestCallback } from "../../../cluster/replica/requestError.js";
 import { OperationKind, Outcome, type KvOperation, type Txn } from "../../../proto/keyValue.js";
 import { none } from "../../../proto/keyValueParts.js";
 import { createOperation } from "../../../proto/writeRequestCodec.js";
 import type { MethodDescriptor, RpcService } from "../../../rpc/api/service.js";
 import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
-import type { ResultOptions, StoreCallback, StoreReply } from "../../store.js";
+import type { ResultOptions, StoreReply } from "../../store.js";
 import type { Backend } from "./backend.js";
 import { toNumber, toReadRequest } from "./convert.js";
 import { etcdError, findError } from "./errors.js";
@@ -91,7 +92,7 @@ export class KvService implements RpcService {
     request: Txn | OperationKind,
     controller: MprpcController,
     done: Done,
-  ): StoreCallback<StoreReply> {
+  ): RequestCallback<StoreReply> {
     return (reply) => {
       const error = findError(reply, controller);
       if (error !== null) {

@@ -1,8 +1,9 @@
+import { unavailable } from "../../../cluster/replica/requestError.js";
 import { toHex, toLatin1 } from "../../../lib/bytes.js";
 import { computeMac, isSameMac } from "../../../raft/transport/secrets.js";
 import type { Principal } from "../../../rpc/api/peerIdentity.js";
 import type { Authenticator } from "../../../rpc/server/admission.js";
-import { unavailable, type AccessControl } from "../../requests/accessControl.js";
+import { type AccessControl } from "../../requests/accessControl.js";
 import { UserPrincipal } from "../../state/users/clients.js";
 import { createDeniedUser, type User, type Users } from "../../state/users/users.js";
 import { toEtcdError } from "./errors.js";

@@ -1,3 +1,4 @@
+import { RequestError } from "../../../cluster/replica/requestError.js";
 import { equalBytes, noBytes } from "../../../lib/bytes.js";
 import { Fifo } from "../../../lib/fifo.js";
 import { endOfKeys, Outcome } from "../../../proto/keyValue.js";
@@ -5,7 +6,7 @@ import type { RpcService, StreamOutput, StreamSource } from "../../../rpc/api/se
 import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import type { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
-import { RequestError, type Store } from "../../store.js";
+import { type Store } from "../../store.js";
 import type { EncodedReply } from "../../watch/events.js";
 import { noLeaderText } from "../../watch/watchHub.js";
 import type { Backend } from "./backend.js";

@@ -1,11 +1,12 @@
+import { preconditionError } from "../../../cluster/replica/requestError.js";
 import { equalBytes } from "../../../lib/bytes.js";
+import type { Decoded } from "../../../proto/decoded.js";
 import type { mprpc } from "../../../proto/index.js";
 import { replicated } from "../../../proto/limits.js";
 import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
 import {
   encodeDocument,
   type AccessDocument,
-  type Decoded,
   type Role,
   type Secret,
   type UserEntry,
@@ -105,6 +106,3 @@ function checkName(what: string, name: string): void {
 }
 
 /** Creates the error for a request that conflicts with the current state. */
-export function preconditionError(text: string): RpcError {
-  return new RpcError(RpcStatus.FAILED_PRECONDITION, text);
-}

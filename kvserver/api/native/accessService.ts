@@ -1,3 +1,6 @@
+import { wrongLoginText } from "../../../cluster/auth/accessPolicy.js";
+import { requireAdmin } from "../../../cluster/replica/replicaParts.js";
+import { preconditionError, toPromise } from "../../../cluster/replica/requestError.js";
 import { Access, type mprpc } from "../../../proto/index.js";
 import { Outcome } from "../../../proto/keyValue.js";
 import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
@@ -5,28 +8,18 @@ import type { MprpcController } from "../../../rpc/mprpcController.js";
 import { encodeAccess } from "../../state/log/entries.js";
 import { nativeVersion } from "../../../raft/core/clusterVersions.js";
 import type { ServiceParts } from "../../requests/serviceParts.js";
-import { notLeaderError } from "../../../cluster/replica/requestError.js";
 import { unpackOutcome, type PackedOutcome } from "../../state/packedOutcome.js";
-import { toPromise } from "../../store.js";
-import { wrongLoginText } from "../../requests/accessControl.js";
-import { applyAccessChange, preconditionError, type ChangeRequest } from "./accessChange.js";
+import { applyAccessChange, type ChangeRequest } from "./accessChange.js";
 import { decodeDocument, type Secret } from "../../state/users/accessDocument.js";
-import type { Audit } from "../../../cluster/auth/audit.js";
 import { getCertificateUser } from "../../state/users/clients.js";
-import type { Passwords } from "../../requests/passwords.js";
 import { Users } from "../../state/users/users.js";
-
-export interface AccessServiceConfig extends ServiceParts {
-  readonly passwords: Passwords;
-  readonly audit: Audit;
-}
 
 /** Implements the `Access` service: see proto/access.proto. */
 export class AccessService extends Access {
   readonly authenticates = true;
-  readonly #config: AccessServiceConfig;
+  readonly #config: ServiceParts;
 
-  constructor(config: AccessServiceConfig) {
+  constructor(config: ServiceParts) {
     super();
     this.#config = config;
   }
@@ -116,24 +109,6 @@ export class AccessService extends Access {
     if (after.haveAdministratorWithSecret || sender?.isAdmin === true) return;
     throw preconditionError("at least one administrator must have a password or a token");
   }
-}
-
-/**
- * Waits until all earlier changes are applied. @throws RpcError unless this node is the leader and the caller is an
- * administrator.
- */
-export function requireAdmin(
-  { reads, access }: Pick<ServiceParts, "reads" | "access">,
-  method: string,
-  controller: MprpcController,
-): Promise<void> {
-  return new Promise((resolve, reject) =>
-    reads.whenUpToDate((isLeader) => {
-      const rejection = isLeader ? access.authorizeAdmin(method, controller) : notLeaderError;
-      if (rejection === null) resolve();
-      else reject(rejection);
-    }),
-  );
 }
 
 /** Returns the names of the users and roles that a change affects, as audit log fields. */

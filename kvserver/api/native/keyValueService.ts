@@ -1,3 +1,4 @@
+import { RequestError } from "../../../cluster/replica/requestError.js";
 import { KiB, noBytes } from "../../../lib/bytes.js";
 import { FailureCodec, KeyValueDescriptor, type OpenSessionRequest } from "../../../proto/index.js";
 import {
@@ -27,7 +28,7 @@ import { RpcStatus } from "../../../rpc/api/status.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import { rpcDefaults } from "../../../rpc/options.js";
 import { rejectCall } from "../../../rpc/server/rejectCall.js";
-import { RequestError, type ResultOptions, type Store } from "../../store.js";
+import { type ResultOptions, type Store } from "../../store.js";
 import { encodedWatchMethod } from "../../watch/events.js";
 import { maxRequestBytesInFlight, type ServiceParts } from "../../requests/serviceParts.js";
 

@@ -1,48 +1,23 @@
 /**
- * Log commands of the `KeyValue` service. The first byte distinguishes them from an `Op`, which starts with
- * "2". All have the same head:
- *
- *     u8 kind | u48 log time in ms | u48 proposer | u48 sequence number
- *
- * The last two identify the proposal to the node that is waiting for it (see `Proposals`), and are otherwise 0. The
- * body depends on the kind:
+ * The store's log commands. After the head (see cluster/replica/entries.ts), the body depends on the kind:
  *
  *     Write    1   u32 max keys | u32 max result bytes | u8 length | credential | the client's WriteRequest, verbatim
  *     Lease    2   see leaseEntry.ts
  *     Access   3   u48 expected revision | all users and roles, see AccessRecord
- *     Check    4   StateCheck in proto/maintenance.proto
  *     Session  5   u8 action | u8 length | credential | client ID
  *
  * Numbers are little-endian.
  */
-import { getU32, joinHalves, noBytes, putU32 } from "../../../lib/bytes.js";
-import { mprpc } from "../../../proto/index.js";
+import { getU48, headBytes, putU48, withHead } from "../../../cluster/replica/entries.js";
+import { getU32, noBytes, putU32 } from "../../../lib/bytes.js";
 import { writeRequestCodec, type ReceivedWrite } from "../../../proto/keyValueCodecs.js";
-import { freshBytes } from "../../../lib/freshBytes.js";
 
 export const writeKind = 1;
 export const leaseKind = 2;
 export const accessKind = 3;
-export const checkKind = 4;
 export const sessionKind = 5;
-export type StateCheck = mprpc.maintenance.v1.StateCheck.$Properties;
-export const headBytes = 19;
-const proposerAt = 7;
-const sequenceAt = 13;
 const credentialAt = headBytes + 9;
 const revisionBytes = 6;
-const two32 = 2 ** 32;
-
-/** Thrown for a command written by a newer version. The node must stop, because skipping it would cause divergence. */
-export class UnknownCommandError extends Error {
-  override readonly name = "UnknownCommandError";
-  readonly code = "ERR_UNKNOWN_COMMAND";
-
-  constructor(index: number, cause?: unknown) {
-    const advice = "written by a newer version; upgrade this node";
-    super(`cannot decode log entry ${index}: ${advice}`, { cause });
-  }
-}
 
 /**
  * Limits on the cost of one request. They are settings of the node that received it, and are logged with a write so
@@ -86,13 +61,6 @@ export function encodeAccess(
   return command;
 }
 
-export function encodeCheck(logTimeMs: number, check: StateCheck): Uint8Array {
-  const body = mprpc.maintenance.v1.StateCheck.encode(check).finish();
-  const command = withHead(checkKind, logTimeMs, body.length);
-  command.set(body, headBytes);
-  return command;
-}
-
 export const SessionAction = {
   open: 0,
   close: 1,
@@ -130,28 +98,6 @@ export function isFence(command: Uint8Array): boolean {
   return command[0] === sessionKind && command[headBytes] === SessionAction.fence;
 }
 
-/** Returns a command's log time in ms. Not valid for an `Op`. */
-export function getLogTime(command: Uint8Array): number {
-  return getU48(command, 1);
-}
-
-export function setLogTime(command: Uint8Array, logTimeMs: number): void {
-  putU48(command, 1, logTimeMs);
-}
-
-export function setProposalId(command: Uint8Array, proposer: number, sequence: number): void {
-  putU48(command, proposerAt, proposer);
-  putU48(command, sequenceAt, sequence);
-}
-
-export function getProposer(command: Uint8Array): number {
-  return getU48(command, proposerAt);
-}
-
-export function getSequence(command: Uint8Array): number {
-  return getU48(command, sequenceAt);
-}
-
 export function getWriteLimits(command: Uint8Array): CostLimits {
   return { maxKeys: getU32(command, headBytes), maxBytes: getU32(command, headBytes + 4) };
 }
@@ -177,29 +123,4 @@ export function decodeWrite(command: Uint8Array): ReceivedWrite {
 export function decodeAccess(command: Uint8Array): { expected: number; document: Uint8Array } {
   const document = command.subarray(headBytes + revisionBytes);
   return { expected: getU48(command, headBytes), document };
-}
-
-/** Decodes a Check command without copying its byte fields. */
-export function decodeCheck(command: Uint8Array): mprpc.maintenance.v1.StateCheck {
-  return mprpc.maintenance.v1.StateCheck.decode(command.subarray(headBytes));
-}
-
-/** Allocates a command and fills in its head. */
-export function withHead(kind: number, logTimeMs: number, bodyBytes: number): Uint8Array {
-  const command = freshBytes(headBytes + bodyBytes);
-  command[0] = kind;
-  setLogTime(command, logTimeMs);
-  setProposalId(command, 0, 0);
-  return command;
-}
-
-function putU48(bytes: Uint8Array, at: number, value: number): void {
-  const high = Math.floor(value / two32);
-  putU32(bytes, at, value % two32);
-  bytes[at + 4] = high;
-  bytes[at + 5] = high >>> 8;
-}
-
-function getU48(bytes: Uint8Array, at: number): number {
-  return joinHalves(bytes[at + 4]! | (bytes[at + 5]! << 8), getU32(bytes, at));
 }

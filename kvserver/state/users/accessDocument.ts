@@ -1,17 +1,7 @@
+import type { Decoded } from "../../../proto/decoded.js";
 import { DocumentCodec, type mprpc } from "../../../proto/index.js";
 import { isPrefixRange, prefixRange } from "../../../proto/keyValue.js";
 import { encodeMessage } from "../../../rpc/protobuf/byteWriter.js";
-
-/** A decoded protobuf message: every field is present, but nested messages may be null. */
-export type Decoded<T> = {
-  readonly [Name in Exclude<keyof T, `$${string}`>]-?: DecodedField<NonNullable<T[Name]>>;
-};
-
-type DecodedField<T> = T extends Uint8Array | string | number | boolean
-  ? T
-  : T extends (infer Item)[]
-    ? (Item extends object ? Decoded<Item> : Item)[]
-    : Decoded<T> | null;
 
 /** See proto/access.proto. */
 export type AccessDocument = Omit<Decoded<mprpc.access.v1.Document.$Properties>, "revision">;

@@ -1,9 +1,9 @@
+import { isClientCertificate, isTrusted } from "../../../cluster/auth/accessPolicy.js";
 import { equalBytes, noBytes } from "../../../lib/bytes.js";
 import { replicated } from "../../../proto/limits.js";
 import { NodeIdentity } from "../../../raft/transport/nodeHandshake.js";
 import type { PeerIdentity, Principal } from "../../../rpc/api/peerIdentity.js";
 import type { CallOrigin } from "../../../rpc/mprpcController.js";
-import { anyNodeName, getCertificateNodeIds } from "../../../rpc/tls/tlsDirectory.js";
 import type { KvOptions } from "../../options.js";
 import { unrestrictedUser, createDeniedUser, type User, type Users } from "./users.js";
 
@@ -75,14 +75,12 @@ export class UserPrincipal implements Principal {
  * A member's own access ends at the log, where a write without a credential is anonymous.
  */
 export function resolveUser(origin: CallOrigin, users: Users, options: ClientOptions): User {
-  const { principal, identity } = origin;
+  const { principal } = origin;
   if (principal?.privileged === true) return unrestrictedUser;
   if (principal instanceof NodeIdentity) return unauthenticated;
   if (!users.isAuthEnabled) {
-    const isOpen = origin.encrypted !== true || options.allowAnonymous;
-    return isOpen || principal instanceof UserPrincipal || isClientCertificate(identity)
-      ? unrestrictedUser
-      : noCertificate;
+    const isOpen = principal instanceof UserPrincipal || isTrusted(origin, options.allowAnonymous);
+    return isOpen ? unrestrictedUser : noCertificate;
   }
   if (principal instanceof UserPrincipal) return principal.resolve(users);
   const found = identify(origin, options);
@@ -120,15 +118,6 @@ export function decodeCredential(credential: Uint8Array): UserPrincipal | undefi
 export function resolveCredential(credential: Uint8Array, users: Users): User {
   if (!users.isAuthEnabled) return unrestrictedUser;
   return decodeCredential(credential)?.resolve(users) ?? unauthenticated;
-}
-
-/** Whether the certificate is signed by a trusted CA and is not a node certificate. */
-function isClientCertificate(identity: PeerIdentity | undefined): boolean {
-  if (identity === undefined || !identity.authorized) return false;
-  return (
-    getCertificateNodeIds(identity).length === 0 &&
-    !identity.subjectAltNames.includes(`DNS:${anyNodeName}`)
-  );
 }
 
 /** Returns the common name of a client certificate, or "" unless it has exactly one. */

@@ -1,3 +1,4 @@
+import type { Caller } from "../../../cluster/auth/accessPolicy.js";
 import { noBytes } from "../../../lib/bytes.js";
 import { prefixRange } from "../../../proto/keyValue.js";
 import { RequestError, type RequestErrorReason } from "../../../cluster/replica/requestError.js";
@@ -11,9 +12,7 @@ import {
 import { KeyRanges } from "./keyRanges.js";
 
 /** A client's effective permissions and rate limits. */
-export interface User {
-  /** Empty for an anonymous client. */
-  readonly name: string;
+export interface User extends Caller {
   /** The name as it is logged with writes; see `Sessions`. */
   readonly sessionOwner: Uint8Array;
   /** For an administrator, `read` and `write` also contain all keys. */
@@ -24,8 +23,6 @@ export interface User {
   /** 0 means unlimited. */
   readonly requestsPerSecond: number;
   readonly bytesPerSecond: number;
-  /** If set, every request from this client is rejected with this error. */
-  readonly rejection: RequestError | null;
 }
 
 const noKeys = new KeyRanges([]);
@@ -35,6 +32,7 @@ const nobody: User = {
   name: "",
   sessionOwner: noBytes,
   isAdmin: false,
+  statusDetail: "brief",
   read: noKeys,
   write: noKeys,
   secrets: [],
@@ -44,7 +42,13 @@ const nobody: User = {
 };
 
 /** The effective user of all clients while access control is disabled. */
-export const unrestrictedUser: User = { ...nobody, isAdmin: true, read: allKeys, write: allKeys };
+export const unrestrictedUser: User = {
+  ...nobody,
+  isAdmin: true,
+  statusDetail: "admin",
+  read: allKeys,
+  write: allKeys,
+};
 
 export function createDeniedUser(reason: RequestErrorReason, message: string): User {
   return { ...nobody, rejection: RequestError.of(reason, message) };
@@ -97,11 +101,13 @@ export class Users {
     const grants = this.#getRoles(entry).flatMap(getRangeGrants);
     const getKeyRanges = (may: "read" | "write"): KeyRanges =>
       isAdmin ? allKeys : new KeyRanges(grants.filter((grant) => grant[may]));
+    const read = getKeyRanges("read");
     return {
       name: entry.name,
       sessionOwner: new TextEncoder().encode(entry.name),
       isAdmin,
-      read: getKeyRanges("read"),
+      statusDetail: isAdmin ? "admin" : read.isAll ? "full" : "brief",
+      read,
       write: getKeyRanges("write"),
       secrets: entry.secrets,
       requestsPerSecond: entry.requests_per_second,

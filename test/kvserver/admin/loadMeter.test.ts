@@ -2,7 +2,6 @@ import { expect, it } from "vitest";
 import { unrestrictedUser } from "../../../kvserver/state/users/users.js";
 import { KVDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
 import { LoadMeter } from "../../../cluster/admin/loadMeter.js";
-import type { WatchHub } from "../../../kvserver/watch/watchHub.js";
 import { Histogram } from "../../../lib/measure.js";
 import type { LoadStatus } from "../../../proto/status.js";
 import { PutTimes } from "../../../raft/driver/putTimes.js";
@@ -59,9 +58,8 @@ function createMeter(
     persister,
     provider,
     load: () => provider.load,
-    watches: { watchers: [], stalledWatchers: [], eventCount: 0 } as unknown as WatchHub,
     access: { getUserForOrigin: () => unrestrictedUser },
-    busyKeys: { readCount: 0 },
+    getActivity: () => ({ readCount: 0 }),
   });
 }
 

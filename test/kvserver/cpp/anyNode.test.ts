@@ -24,11 +24,11 @@ async function start(settings: Parameters<typeof startNodes>[1] = patient): Prom
 async function startNative(): Promise<void> {
   await start();
   await eventually("native mode", async () =>
-    cluster.nodes.every((_, id) => cluster.node(id).kvServer.machine.isNative),
+    cluster.nodes.every((_, id) => cluster.node(id).server.machine.isNative),
   );
 }
 
-const at = (id: number) => () => cluster.node(id).kvServer;
+const at = (id: number) => () => cluster.node(id).server;
 
 /** Sends the next write, and retries it like a C++ clerk whose config file lists one node. */
 async function append(clerk: V1Process, value: string): Promise<void> {
@@ -94,7 +94,7 @@ test("a forwarded write that reaches the leader after the client's retry is not 
   await startNative();
   const clerk = new V1Process(at(follower));
   await append(clerk, "a;");
-  const forwarding = cluster.node(leader).kvServer.forwarding;
+  const forwarding = cluster.node(leader).server.forwarding;
   const delayed = vi.spyOn(forwarding, "Propose").mockReturnValue({});
   expect(await clerk.append("b;")).toBe("ErrWrongLeader");
   await eventually("the write to be forwarded", async () => delayed.mock.calls.length > 0);

@@ -113,7 +113,7 @@ describe("at a follower", () => {
   test("a lease that cannot be renewed for a whole second is not reported as expired", async () => {
     // The reply of a leader whose disk is nearly full.
     const keepAlive = vi
-      .spyOn(ports.cluster.node(1).kvServer.store, "keepAlive")
+      .spyOn(ports.cluster.node(1).server.store, "keepAlive")
       .mockImplementation((_request, _controller, _options, done) => done([400]));
     onTestFinished(() => keepAlive.mockRestore());
     const renewals = ports.callers[1]!.stream(LeaseDescriptor, "LeaseKeepAlive");

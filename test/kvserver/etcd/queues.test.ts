@@ -54,7 +54,7 @@ test("Resign elects the next candidate, unless the revision is wrong", async () 
 
 /** Holds back the next transaction, like a node that is paused. Resolves to the function that executes it. */
 function delayNextTxn(): Promise<() => Promise<void>> {
-  const { store } = ports.cluster.node(0).kvServer;
+  const { store } = ports.cluster.node(0).server;
   const txn = store.txn.bind(store);
   const spy = vi.spyOn(store, "txn");
   onTestFinished(() => spy.mockRestore());

@@ -1,15 +1,17 @@
 import { expect, test } from "vitest";
 import {
-  decodeAccess,
-  encodeAccess,
-  encodeWrite,
   getLogTime,
   getProposer,
   getSequence,
-  getWriteCredential,
-  getWriteLimits,
   setLogTime,
   setProposalId,
+} from "../../../cluster/replica/entries.js";
+import {
+  decodeAccess,
+  encodeAccess,
+  encodeWrite,
+  getWriteCredential,
+  getWriteLimits,
   decodeWrite,
 } from "../../../kvserver/state/log/entries.js";
 import { encodeLeaseEntry, getRenewedLeases } from "../../../kvserver/state/log/leaseEntry.js";

@@ -1,5 +1,5 @@
 import { expect, onTestFinished, test } from "vitest";
-import { KvNode } from "../../../cluster/node/clusterNode.js";
+import { startKvNode } from "../../../kvserver/kvNode.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { atLeader } from "../../support/clusterCalls.js";
 import { eventually } from "../../support/eventually.js";
@@ -13,7 +13,7 @@ test("a fatal error is reported even if it occurred before the handler was regis
   await atLeader(cluster.nodes, (stub) => stub.RemoveMember({ id: removed }));
 
   const warnings: string[] = [];
-  const node = await KvNode.start({
+  const node = await startKvNode({
     ...(await cluster.nodeConfig(removed)),
     newNode: "join",
     log: { ...silentLogger, warn: (_fields, text) => void warnings.push(text) },

@@ -1,4 +1,5 @@
 import { expect, test } from "vitest";
+import { createKvFactory } from "../../../kvserver/kvServer.js";
 import { kvDefaults } from "../../../kvserver/options.js";
 import { realEnvironment } from "../../../lib/environment.js";
 import { silentLogger } from "../../../lib/logger.js";
@@ -54,14 +55,16 @@ const hasCapacity = {
   isLow: false,
 };
 
-function appliedState(): AppliedState {
+function appliedState(): AppliedState<KvStateMachine> {
   return new AppliedState({
     raft: { condInstallSnapshot: () => true, snapshot: async () => true },
     options: kvDefaults,
     log: silentLogger,
     environment: realEnvironment,
     proposals: { take: () => undefined, applied() {}, installed() {} },
+    factory: createKvFactory(),
     onProgress() {},
+    onCheck() {},
     space: () => hasCapacity,
     clock: { reached() {} },
   });

@@ -10,9 +10,9 @@ import {
   test,
   vi,
 } from "vitest";
+import { toPromise } from "../../../cluster/replica/requestError.js";
 import { encodeAccess, writeKind } from "../../../kvserver/state/log/entries.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
-import { toPromise } from "../../../kvserver/store.js";
 import { toLatin1 } from "../../../lib/bytes.js";
 import { AccessMethods, Forwarding_Stub, ForwardingMethods } from "../../../proto/index.js";
 import { OperationKind, Outcome, Target } from "../../../proto/keyValue.js";
@@ -50,7 +50,7 @@ afterEach(() => {
 
 const raftOf = (id: number) => cluster.node(id).raft;
 const clientOf = (id: number, user = "root"): StoreClient =>
-  new StoreClient(cluster.node(id).kvServer.store, user);
+  new StoreClient(cluster.node(id).server.store, user);
 const readAt = (id: number): Promise<string | undefined> => clientOf(id).get(toLatin1(key));
 const append = () => ({ kind: OperationKind.append, key, value: bytes("x") });
 const appendAndRead = () => ({
@@ -220,7 +220,7 @@ test("a write that a snapshot may contain fails as indeterminate, and is not rep
   await eventually("the commit", async () => (await readAt(third)) === "x");
   await elect(third);
   await clientOf(third).txn({ operations: [{ key: bytes("later") }] });
-  const { raft, kvServer } = cluster.node(third);
+  const { raft, server: kvServer } = cluster.node(third);
   const noTrailing = { maxEntries: 0, maxBytes: 0 };
   await raft.snapshot(kvServer.lastApplied, snapshotState(kvServer.machine), noTrailing);
   cluster.reconnect();
@@ -288,7 +288,7 @@ describe("at a follower that lags", () => {
     const grant = { kind: OperationKind.grant, lease, ttlMs: 600_000 };
     await clientOf(leader, "ada").txn({ operations: [grant, { key, lease }] });
     const renew = (user: string) => {
-      const { store } = cluster.node(follower).kvServer;
+      const { store } = cluster.node(follower).server;
       const [request, { controller }] = [{ leases: [lease], queryOnly: false }, clientOf(0, user)];
       return toPromise((done) => store.keepAlive(request, controller, {}, done));
     };
@@ -304,7 +304,7 @@ describe("at a follower that lags", () => {
 
 test("callLeader runs as the client, on any node", async () => {
   for (const id of [follower, leader]) {
-    const { store } = cluster.node(id).kvServer;
+    const { store } = cluster.node(id).server;
     const list = (user: string) =>
       toPromise((done) =>
         store.callLeader(AccessMethods.List, {}, clientOf(id, user).controller, done),
@@ -321,7 +321,7 @@ test("a lagging follower does not forward a call without a certificate once acce
   onTestFinished(() => setAdmin(true));
   cluster.cutOff(follower);
   await setAdmin(false);
-  const { store } = cluster.node(follower).kvServer;
+  const { store } = cluster.node(follower).server;
   const { controller } = new StoreClient(store, "", { encrypted: true });
   const list = toPromise((done) => store.callLeader(AccessMethods.List, {}, controller, done));
   cluster.reconnect();
@@ -336,7 +336,7 @@ describe("the Forwarding service", () => {
     const propose = { term: raftOf(leader).term, command: createWrite(appendAndRead()) };
     await expect(stub.Propose(propose)).rejects.toMatchObject(denied);
     await expect(stub.Call({ service: "Access", method: "List" })).rejects.toMatchObject(denied);
-    const { store } = cluster.node(follower).kvServer;
+    const { store } = cluster.node(follower).server;
     const { controller } = clientOf(follower);
     await expect(
       toPromise((done) => store.callLeader(ForwardingMethods.Propose, propose, controller, done)),

@@ -1,5 +1,6 @@
 /** Tests a node that receives consecutive snapshots while its state machine lags. */
 import { afterEach, beforeEach, expect, test } from "vitest";
+import { createKvFactory } from "../../../kvserver/kvServer.js";
 import { kvDefaults } from "../../../kvserver/options.js";
 import { realEnvironment } from "../../../lib/environment.js";
 import { silentLogger } from "../../../lib/logger.js";
@@ -21,7 +22,7 @@ const leader = { term: 1, from: 1 } as const;
 let persister: WalPersister;
 let raft: Raft;
 let applyChan: ApplyChan;
-let state: AppliedState;
+let state: AppliedState<KvStateMachine>;
 
 beforeEach(async () => {
   persister = await open(new MemoryDisk(), { nodeId: 0, segmentBytes: 65_536 });
@@ -34,7 +35,9 @@ beforeEach(async () => {
     log: silentLogger,
     environment: realEnvironment,
     proposals: { take: () => undefined, applied() {}, installed() {} },
+    factory: createKvFactory(),
     onProgress() {},
+    onCheck() {},
     space: () => persister.space,
     clock: { reached() {} },
   });

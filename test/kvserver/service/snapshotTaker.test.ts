@@ -95,7 +95,7 @@ class Node {
   }
 
   snapshotForBackup(): StateSnapshot | null {
-    return this.#taker.snapshotForBackup(this.machine);
+    return this.#taker.snapshotForBackup(this.machine) as StateSnapshot | null;
   }
 
   /** Applies entries until `done` returns true, yielding so that snapshots make progress. */

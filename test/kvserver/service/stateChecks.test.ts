@@ -1,5 +1,4 @@
 import { expect, test } from "vitest";
-import { LogClock } from "../../../cluster/replica/logClock.js";
 import { StateChecks } from "../../../cluster/replica/stateChecks.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { firstMembers } from "../../../raft/core/members.js";
@@ -39,7 +38,6 @@ class Leader {
           return () => {};
         },
       },
-      clock: new LogClock(() => 0),
       state: { machine: this.#machine, lastApplied: Infinity },
       log: silentLogger,
       everyMs: 1,
@@ -64,7 +62,7 @@ class Leader {
   #apply(command: Uint8Array): number {
     this.#index++;
     this.#machine.apply(command, this.#index);
-    this.checks.applied(this.#index, command, this.#machine);
+    void this.checks.applied(this.#index, command);
     return this.#index;
   }
 }

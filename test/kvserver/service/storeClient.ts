@@ -1,10 +1,6 @@
+import { toPromise } from "../../../cluster/replica/requestError.js";
 import { UserPrincipal } from "../../../kvserver/state/users/clients.js";
-import {
-  toPromise,
-  type ResultOptions,
-  type Store,
-  type StoreReply,
-} from "../../../kvserver/store.js";
+import { type ResultOptions, type Store, type StoreReply } from "../../../kvserver/store.js";
 import { toLatin1 } from "../../../lib/bytes.js";
 import type { RangeRead, ReadRequest, WriteRequest } from "../../../proto/keyValue.js";
 import { writeResultEntry, type Init } from "../../../proto/keyValueCodecs.js";

@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
-import { encodeAccess, UnknownCommandError } from "../../../kvserver/state/log/entries.js";
+import { UnknownCommandError } from "../../../cluster/replica/entries.js";
+import { encodeAccess } from "../../../kvserver/state/log/entries.js";
 import { encodeLeaseEntry } from "../../../kvserver/state/log/leaseEntry.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { unpackOutcome } from "../../../kvserver/state/packedOutcome.js";

@@ -98,7 +98,7 @@ test.each(seeds)(
       { ...steadyLeader, ...limits, adminPort: -1, snapshotLogBytes: -1 },
       { etcd: true },
     );
-    const { kvServer, adminPort } = cluster.node(0);
+    const { server: kvServer, adminPort } = cluster.node(0);
     cluster.node(0).onFailure = (error) => failures.push(`the node failed: ${error.stack}`);
     const [main, etcd] = providers;
     const targets = [

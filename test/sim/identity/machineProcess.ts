@@ -31,7 +31,7 @@ export const settings = {
   // Heartbeats would otherwise be most of the events.
   raft: { heartbeatMs: 100 },
   storage: { segmentBytes: 64 * KiB },
-  kv: { snapshotLogBytes: 2 * KiB, trailingEntries: 10 },
+  replica: { snapshotLogBytes: 2 * KiB, trailingEntries: 10 },
   node: {},
 };
 /** A committed member list must be in the member file after this time. */
@@ -107,7 +107,7 @@ export class MachineProcess implements SimProcess {
       environment,
       log,
     });
-    const kvServer = new KvServer({ raft, persister, options: settings.kv, environment });
+    const kvServer = new KvServer({ raft, persister, options: settings.replica, environment });
     const onFailure = (error: Error): void => void (this.hasExited || this.#context.fail(error));
     raft.onFailure = kvServer.onFailure = onFailure;
     kvServer.onApplied = (...it) => this.#guard(() => this.#checkApplied(...it));

@@ -1,0 +1,59 @@
+import type { Logger } from "../../lib/logger.js";
+import { nativeVersion } from "../../raft/core/clusterVersions.js";
+import type { RaftConfig } from "../../raft/raftConfig.js";
+import type { NodeHandshakeOptions } from "../../raft/transport/nodeHello.js";
+import type { ServerAddress } from "../../rpc/client/dial.js";
+import type { RpcProvider } from "../../rpc/rpcProvider.js";
+import type { Handler } from "../admin/http/adminServer.js";
+import type { ReplicaServer, ReplicaServerConfig } from "../replicaServer.js";
+import type { NodeSettings } from "../settings.js";
+import type { NodeSecurity } from "./nodeSecurity.js";
+
+/** The highest cluster version that this binary supports. See docs/upgrading.md for when to increase it. */
+export const knownVersion: number = nativeVersion;
+
+/** What a `ClusterNode` runs: the key-value store, or another state machine. */
+export interface Application<
+  Server extends ReplicaServer = ReplicaServer,
+  Settings extends NodeSettings = NodeSettings,
+> {
+  /** All members of a cluster must have the same name. */
+  readonly name: string;
+  createServer(config: ReplicaServerConfig<Settings["replica"]>): Server;
+  /** Returns a storage quota to agree on with the other members. */
+  getDataLimit?(server: Server): NonNullable<NodeHandshakeOptions["dataLimit"]> & {
+    retainMembers(ids: ReadonlySet<number>): void;
+  };
+  /** Returns additional routes for the admin port, by path. */
+  createAdminRoutes?(server: Server): Record<string, Handler>;
+  /** A second port for clients. */
+  readonly extraPort?: ExtraPort<Server, Settings>;
+  /** Required for `commandCodec=boost`: the commands that C++ nodes can decode, and one without effect. */
+  readonly cpp?: {
+    readonly noop: RaftConfig["noop"] & {};
+    readonly isCommand: (command: Uint8Array) => boolean;
+  };
+}
+
+export interface ExtraPort<Server, Settings> {
+  /** The name of the setting that selects the port, for error messages. */
+  readonly setting: string;
+  isEnabled(settings: Settings): boolean;
+  /** Returns the address to listen on. @throws ConfigError if that would be unsafe. */
+  resolve(settings: Settings, nodePort: number, security: NodeSecurity): Promise<ServerAddress>;
+  open(context: {
+    readonly server: Server;
+    readonly settings: Settings;
+    readonly nodePort: number;
+    readonly nodeProvider: RpcProvider;
+    readonly security: NodeSecurity;
+    /** Returns the membership secret, from which the members can derive shared keys. */
+    readonly getSecret: () => string | undefined;
+    readonly log: Logger;
+  }): Promise<OpenPort>;
+}
+
+export interface OpenPort {
+  readonly provider: RpcProvider;
+  readonly server: { close(graceMs: number): Promise<void> };
+}

@@ -1,0 +1,97 @@
+import { parseHost, parseSubnets } from "../lib/address.js";
+import { MiB, TiB } from "../lib/bytes.js";
+import { isClusterId } from "../lib/clusterId.js";
+import {
+  choice,
+  count,
+  duration,
+  getDefaults,
+  integer,
+  text,
+  type OptionValues,
+} from "../lib/options.js";
+
+/** Options of `ReplicaServer`, which does not validate them. */
+export const replicaTable = {
+  /** -1 disables snapshots, like `maxRaftState` in the C++ original. */
+  snapshotLogBytes: {
+    default: 16 * MiB,
+    expected: `an integer from 1 to ${TiB}, or -1`,
+    isValid: (value: unknown) => value === -1 || integer(1, 1, TiB).isValid(value),
+    description:
+      "Log growth that triggers a snapshot, provided that it is also at least half the data size. The log is held in memory and replayed on restart. -1 disables snapshots.",
+  },
+  /** If entries average 32 KiB or more, a snapshot is deferred until the log reaches twice the state size or this limit. */
+  maxSnapshotLogBytes: 256 * MiB,
+  trailingEntries: integer(
+    10_000,
+    0,
+    100_000_000,
+    "Number of log entries retained after a snapshot, so that a slightly lagging follower can catch up from the log.",
+  ),
+  requestTimeoutMs: duration(
+    7_000,
+    "How long a request may wait for a leader, a quorum or the disk. A client's deadline can only shorten this.",
+  ),
+  stateCheckMs: duration(
+    1_000,
+    "Interval between hash checks, which compare the state across nodes, part by part, after it has changed.",
+  ),
+  commandCodec: choice(
+    ["compact", "boost"],
+    "Encoding of log entries. Use boost if the cluster includes C++ nodes.",
+  ),
+  allowAnonymous: choice<boolean>(
+    [false, true],
+    "Give TLS clients without a certificate or login full access while no administrator exists (server-only TLS).",
+  ),
+};
+
+export type ReplicaOptions = OptionValues<typeof replicaTable>;
+export const replicaDefaults: ReplicaOptions = getDefaults(replicaTable);
+
+export const listenHost = (help: string) =>
+  text("127.0.0.1", "an IP address or host name", (host) => parseHost(host) !== null, help);
+
+/** Options of `ClusterNode`. */
+export const nodeTable = {
+  insecure: choice<boolean>(
+    [false, true],
+    "Accept unencrypted connections, and allow listening on non-loopback addresses without certificates.",
+  ),
+  clusterId: text(
+    "",
+    "32 hexadecimal digits, as shown by mprpc status",
+    isClusterId,
+    "The only cluster that the node may belong to. With this setting, a node that has lost its data never bootstraps a new cluster. A restore changes the ID.",
+  ),
+  cppSourceAddresses: text(
+    "",
+    "a comma-separated list of IP addresses or CIDR subnets",
+    (list) => parseSubnets(list) !== null,
+    "With commandCodec=boost: additional source addresses from which C++ nodes may send Raft requests, for NAT or multi-homed hosts. Anyone who can send from these addresses can overwrite all data.",
+  ),
+  adminPort: integer(
+    -1,
+    -1,
+    65_535,
+    "Port of the admin UI and Prometheus metrics. -1 selects the node's port + 1000, and 0 disables it.",
+  ),
+  adminHost: listenHost(
+    "Listen address of the admin UI. A non-loopback address requires a node certificate or insecure=true.",
+  ),
+  backupDir: text(
+    "",
+    "a path of 1 to 4096 characters",
+    (path) => path.length <= 4096,
+    "Directory for scheduled backups. Every node with this setting writes backups; to use a single node, set KV_BACKUP_DIR on that node only.",
+  ),
+  backupIntervalMinutes: integer(24 * 60, 1, 366 * 24 * 60, "Interval between scheduled backups."),
+  maxBackups: count(7, "Number of scheduled backups retained per node."),
+};
+
+export type NodeOptions = OptionValues<typeof nodeTable>;
+export const nodeDefaults: NodeOptions = getDefaults(nodeTable);
+
+/** Default port of a node that joins without `--listen`. Matches node 0 in `config/nodes.conf`. */
+export const defaultNodePort = 29_016;

@@ -1,0 +1,51 @@
+import type { RaftEnvironment } from "../../lib/environment.js";
+import type { Persister } from "../../raft/persister/persister.js";
+import type { Raft } from "../../raft/raft.js";
+import type { MprpcController } from "../../rpc/mprpcController.js";
+import type { AccessPolicy } from "../auth/accessPolicy.js";
+import type { Audit } from "../auth/audit.js";
+import type { ReplicaOptions } from "../options.js";
+import type { AppliedState } from "./appliedState.js";
+import type { LinearizableReads } from "./linearizableReads.js";
+import type { LogClock } from "./logClock.js";
+import type { PendingRequests } from "./pendingRequests.js";
+import type { Proposals } from "./proposals.js";
+import type { Redirects } from "./redirects.js";
+import { notLeaderError } from "./requestError.js";
+import type { StateChecks } from "./stateChecks.js";
+import type { RawStateMachine } from "./stateMachine.js";
+
+/** The parts of a `ReplicaServer` that its services use. */
+export interface ReplicaParts<Machine extends RawStateMachine = RawStateMachine> {
+  readonly raft: Raft;
+  readonly persister: Persister;
+  readonly options: ReplicaOptions;
+  readonly environment: RaftEnvironment;
+  readonly state: AppliedState<Machine>;
+  readonly clock: LogClock;
+  readonly redirects: Redirects;
+  readonly proposals: Proposals;
+  readonly requests: PendingRequests;
+  readonly reads: LinearizableReads;
+  readonly checks: StateChecks;
+  readonly access: AccessPolicy;
+  readonly audit: Audit;
+}
+
+/**
+ * Waits until all earlier changes are applied. @throws RpcError unless this node is the leader and the caller is an
+ * administrator.
+ */
+export function requireAdmin(
+  { reads, access }: Pick<ReplicaParts, "reads" | "access">,
+  method: string,
+  controller: MprpcController,
+): Promise<void> {
+  return new Promise((resolve, reject) =>
+    reads.whenUpToDate((isLeader) => {
+      const rejection = isLeader ? access.authorizeAdmin(method, controller) : notLeaderError;
+      if (rejection === null) resolve();
+      else reject(rejection);
+    }),
+  );
+}

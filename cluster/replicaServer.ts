@@ -1,0 +1,215 @@
+import { realEnvironment, type RaftEnvironment } from "../lib/environment.js";
+import { silentLogger, type Logger } from "../lib/logger.js";
+import type { mprpc } from "../proto/index.js";
+import { ApplyChan } from "../raft/applyChan.js";
+import type { Persister } from "../raft/persister/persister.js";
+import type { Raft } from "../raft/raft.js";
+import type { RpcService } from "../rpc/api/service.js";
+import type { Activity, LoadReport } from "./admin/loadMeter.js";
+import { MaintenanceService } from "./admin/maintenanceService.js";
+import type { NodeReports } from "./admin/statusReply.js";
+import type { AccessPolicy } from "./auth/accessPolicy.js";
+import { Audit } from "./auth/audit.js";
+import { ClusterService } from "./members/clusterService.js";
+import type { ReplicaOptions } from "./options.js";
+import { AppliedState } from "./replica/appliedState.js";
+import { ForwardingService } from "./replica/forwarding.js";
+import { LinearizableReads } from "./replica/linearizableReads.js";
+import { LogClock } from "./replica/logClock.js";
+import { PendingRequests } from "./replica/pendingRequests.js";
+import { Proposals } from "./replica/proposals.js";
+import { Redirects } from "./replica/redirects.js";
+import type { ReplicaParts } from "./replica/replicaParts.js";
+import type { RequestError } from "./replica/requestError.js";
+import { StateChecks } from "./replica/stateChecks.js";
+import type { RawStateMachine, StateMachineFactory } from "./replica/stateMachine.js";
+
+type Status = mprpc.maintenance.v1.StatusReply.$Properties;
+
+export interface ReplicaServerConfig<Options = ReplicaOptions> extends Partial<
+  Pick<NodeReports, "version" | "security" | "waitingFor">
+> {
+  /** The server installs its own `onSoftState` handler on this instance. */
+  readonly raft: Raft;
+  /** Must be the instance that is passed to `raft.init`. */
+  readonly persister: Persister;
+  readonly options?: Partial<Options>;
+  readonly environment?: RaftEnvironment;
+  readonly log?: Logger;
+  /** Audit log for administrative changes, denied requests and failed logins. Default: `log`. */
+  readonly audit?: Logger;
+}
+
+const unprotected = { certificateExpiresAtMs: 0, caExpiresAtMs: 0, insecure: true };
+
+/**
+ * One node's copy of a state machine, with everything that does not depend on what the state is: proposals from any
+ * node, linearizable reads, snapshots, hash checks, and the services for membership, status and backups.
+ *
+ *     proposals.propose -> leader's log -> applyChan -> RawStateMachine.begin -> the proposal's callback
+ *     reads.whenRecent  -> Raft.readIndex -> wait until applied -> the callback reads `machine`
+ *
+ * A subclass adds the services of its state machine. `ClusterNode` runs it on sockets and a disk; without one, the
+ * caller starts and stops Raft:
+ *
+ *     for (const service of server.services) provider.notifyService(service);
+ *     raft.init(peers, me, persister, server.applyChan);
+ *     ...
+ *     await raft.stop();
+ *     await server.stop();
+ */
+export abstract class ReplicaServer<
+  Machine extends RawStateMachine = RawStateMachine,
+  Options extends ReplicaOptions = ReplicaOptions,
+> implements ReplicaParts<Machine> {
+  abstract readonly access: AccessPolicy;
+  readonly raft: Raft;
+  readonly persister: Persister;
+  readonly options: Options;
+  readonly environment: RaftEnvironment;
+  readonly applyChan: ApplyChan;
+  readonly state: AppliedState<Machine>;
+  readonly clock: LogClock;
+  readonly redirects: Redirects;
+  readonly proposals: Proposals;
+  readonly requests: PendingRequests;
+  readonly reads: LinearizableReads;
+  readonly checks: StateChecks;
+  readonly audit: Audit;
+  readonly cluster: ClusterService;
+  readonly maintenance: MaintenanceService;
+  readonly forwarding: ForwardingService;
+  /** Called if a command could not be applied. No requests are served afterwards. */
+  onFailure: (error: Error) => void = () => {};
+  /** Returns recent load metrics for Status, or null if load is not being measured. */
+  load: () => LoadReport | null = () => null;
+  readonly #applying: Promise<void>;
+
+  protected constructor(
+    config: ReplicaServerConfig<Options>,
+    options: Options,
+    factory: StateMachineFactory<Machine>,
+  ) {
+    const { raft, persister, environment = realEnvironment, log = silentLogger } = config;
+    this.raft = raft;
+    this.persister = persister;
+    this.options = options;
+    this.environment = environment;
+    const clock = (this.clock = new LogClock(() => environment.now()));
+    const redirects = (this.redirects = new Redirects(raft, environment));
+    const requests = (this.requests = new PendingRequests(environment, options.requestTimeoutMs));
+    const proposals = (this.proposals = new Proposals({
+      raft,
+      persister,
+      environment,
+      clock,
+      redirects,
+      requests,
+      getLastApplied: () => this.lastApplied,
+      admit: (command) => this.admit(command),
+      isFence: (command) => this.isFence(command),
+    }));
+    const state = (this.state = new AppliedState({
+      raft,
+      options,
+      log,
+      environment,
+      factory,
+      proposals,
+      clock,
+      space: () => persister.space,
+      onProgress: () => this.onProgress(),
+      onCheck: (index, command) => this.checks.applied(index, command),
+    }));
+    state.onApplied = (index, machine) => this.onApplied(index, machine);
+    this.checks = new StateChecks({ raft, environment, state, log, everyMs: options.stateCheckMs });
+    this.reads = new LinearizableReads(raft, state, () => environment.now());
+    this.audit = new Audit(config.audit ?? log, environment);
+    this.cluster = new ClusterService(this);
+    this.forwarding = new ForwardingService(this);
+    this.maintenance = new MaintenanceService(this, {
+      version: config.version ?? "",
+      security: config.security ?? (() => unprotected),
+      waitingFor: config.waitingFor ?? (() => ""),
+      load: () => this.load(),
+      describeState: () => this.describeState(),
+    });
+    raft.onSoftState = ({ role }) => this.onRoleChange(role === "leader");
+    this.applyChan = new ApplyChan(raft.options);
+    this.#applying = this.applyChan
+      .consume((batch) => state.apply(batch))
+      .catch((error: unknown) => this.onFailure(error as Error));
+  }
+
+  /** All services of the node's main port. Register them with one provider. */
+  get services(): readonly RpcService[] {
+    return [this.cluster, this.maintenance, this.forwarding];
+  }
+
+  /** This node's full status, without permission checks. */
+  get status(): Status {
+    return this.maintenance.status;
+  }
+
+  get machine(): Machine {
+    return this.state.machine;
+  }
+
+  /** Index of the last entry applied to `machine`, or 0 while a snapshot is being installed. */
+  get lastApplied(): number {
+    return this.state.lastApplied;
+  }
+
+  /** Called after each command and each installed snapshot. Tests and benchmarks replace it. */
+  onApplied(_index: number, _machine: Machine): void {}
+
+  /** Counters for metrics and the diagnosis. */
+  abstract getActivity(): Activity;
+
+  /** Whether a follower may pass this command to the leader. */
+  abstract canForward(command: Uint8Array): boolean;
+
+  /** Ends the calls that would never complete on their own. Called first during shutdown. */
+  stopStreams(): void {}
+
+  /** Fails in-flight requests. Stop Raft first. */
+  async stop(): Promise<void> {
+    this.applyChan.close();
+    await this.#applying;
+    this.checks.stop();
+    this.stopStreams();
+    this.requests.stop();
+    this.redirects.release();
+    this.audit.flush();
+  }
+
+  /** Called on the leader before it appends a proposal. Returns null, or the reason to reject it. */
+  protected admit(_command: Uint8Array): RequestError | null {
+    return null;
+  }
+
+  /** See `Proposal.isFenceable`. */
+  protected isFence(_command: Uint8Array): boolean {
+    return false;
+  }
+
+  /** Returns the status fields that describe the state machine. */
+  protected describeState(): Status {
+    return {};
+  }
+
+  /** Called when the role, the term or the leader changes. */
+  protected onRoleChange(isLeader: boolean): void {
+    this.redirects.roleChanged(isLeader);
+    this.clock.roleChanged(isLeader);
+    this.checks.roleChanged(isLeader);
+    this.proposals.roleChanged();
+    this.forwarding.leaderChanged();
+  }
+
+  /** Called whenever applying pauses: after a batch, and before an entry that takes several ticks. */
+  protected onProgress(): void {
+    const { putTimes } = this.raft;
+    if (putTimes.waitsFor(this.lastApplied)) putTimes.applied(this.environment.now());
+  }
+}

@@ -1,0 +1,70 @@
+/** A node's settings: the option tables of all layers, and the constraints between them. */
+import type { Conflict, SettingValues } from "../config/settings.js";
+import { raftDefaults, raftTable } from "../raft/options.js";
+import { storageDefaults, storageTable } from "../raft/persister/options.js";
+import { rpcDefaults, rpcTable } from "../rpc/options.js";
+import { nodeTable, replicaTable } from "./options.js";
+
+export const nodeTables = {
+  rpc: rpcTable,
+  raft: raftTable,
+  storage: storageTable,
+  replica: replicaTable,
+  node: nodeTable,
+};
+
+export type NodeSettings = SettingValues<typeof nodeTables>;
+
+/** Upper bound on the framing overhead of an AppendEntries request or a WAL record. */
+const overheadBytes = 512;
+/** The election timeout of a C++ node is fixed at 300 to 500 ms. */
+const maxCppHeartbeatMs = 100;
+
+/** @param minPayloadBytes what a request must be able to hold. */
+export function findConflict(settings: NodeSettings, minPayloadBytes = 0): Conflict | undefined {
+  const {
+    heartbeatMs,
+    minElectionTimeoutMs: min,
+    maxElectionTimeoutMs: max,
+    readMode,
+  } = { ...raftDefaults, ...settings.raft };
+  const { maxRequestBytes } = { ...rpcDefaults, ...settings.rpc };
+  const { segmentBytes, diskReserveBytes } = { ...storageDefaults, ...settings.storage };
+  const { commandCodec } = settings.replica;
+  // One lost heartbeat must not trigger an election (Raft §5.6).
+  if (min <= 2 * heartbeatMs)
+    return [
+      ["minElectionTimeoutMs", "heartbeatMs"],
+      `minElectionTimeoutMs (${min}) must be more than twice heartbeatMs (${heartbeatMs})`,
+    ];
+  // Randomized timeouts prevent repeated split votes (Raft §5.2).
+  if (max <= min)
+    return [
+      ["maxElectionTimeoutMs", "minElectionTimeoutMs"],
+      `maxElectionTimeoutMs (${max}) must be more than minElectionTimeoutMs (${min})`,
+    ];
+  const minRequest = minPayloadBytes + overheadBytes;
+  const maxRequest = storageDefaults.maxRecordBytes - overheadBytes;
+  if (maxRequestBytes < minRequest || maxRequestBytes > maxRequest)
+    return [
+      ["maxRequestBytes"],
+      `maxRequestBytes (${maxRequestBytes}) must be from ${minRequest} to ${maxRequest} (the largest WAL record)`,
+    ];
+  // The reserve must cover the active segment and the preallocated one.
+  if (diskReserveBytes !== 0 && diskReserveBytes < 2 * segmentBytes)
+    return [
+      ["diskReserveBytes", "segmentBytes"],
+      `diskReserveBytes (${diskReserveBytes}) must be 0 or at least twice segmentBytes (${segmentBytes})`,
+    ];
+  if (commandCodec === "boost" && heartbeatMs > maxCppHeartbeatMs)
+    return [
+      ["heartbeatMs"],
+      `heartbeatMs (${heartbeatMs}) must be at most ${maxCppHeartbeatMs} with commandCodec=boost`,
+    ];
+  if (commandCodec === "boost" && readMode !== "readIndex")
+    return [
+      ["readMode"],
+      "readMode must be readIndex with commandCodec=boost: C++ nodes do not honor leader leases",
+    ];
+  return undefined;
+}

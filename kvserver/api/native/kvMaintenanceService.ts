@@ -1,0 +1,35 @@
+import { requireMember } from "../../../cluster/replica/forwarding.js";
+import { KvMaintenance, type mprpc } from "../../../proto/index.js";
+import type { MprpcController } from "../../../rpc/mprpcController.js";
+import type { ServiceParts } from "../../requests/serviceParts.js";
+
+type Parts = Pick<ServiceParts, "access" | "busyKeys">;
+
+/** Implements the `KvMaintenance` service: see proto/keyValue.proto. */
+export class KvMaintenanceService extends KvMaintenance {
+  readonly #parts: Parts;
+  readonly #holdsSession: (name: Uint8Array) => boolean;
+
+  constructor(parts: Parts, holdsSession: (name: Uint8Array) => boolean) {
+    super();
+    this.#parts = parts;
+    this.#holdsSession = holdsSession;
+  }
+
+  override async BusyKeys(
+    _request: object,
+    controller: MprpcController,
+  ): Promise<mprpc.kv.v1.BusyKeysReply.$Properties> {
+    const rejection = this.#parts.access.authorizeAdmin("BusyKeys", controller);
+    if (rejection !== null) throw rejection;
+    return { keys: await this.#parts.busyKeys.count() };
+  }
+
+  override FindHeldSessions(
+    { names }: mprpc.kv.v1.SessionNames,
+    controller: MprpcController,
+  ): mprpc.kv.v1.SessionNames.$Properties {
+    requireMember(controller);
+    return { names: names.filter(this.#holdsSession) };
+  }
+}

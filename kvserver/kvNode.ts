@@ -1,0 +1,41 @@
+import type { Application } from "../cluster/node/application.js";
+import { ClusterNode, type NodeConfig } from "../cluster/node/clusterNode.js";
+import { createAdminRoutes } from "./api/admin/routes.js";
+import { KvServer } from "./kvServer.js";
+import { mixedNoop } from "./requests/mixedCluster.js";
+import type { Settings } from "./settings.js";
+import { isBoostOp } from "./state/cpp/boostOp.js";
+
+export type KvNodeConfig = NodeConfig<Settings>;
+/** A complete node of the key-value store. */
+export type KvNode = ClusterNode<KvServer>;
+
+/** The etcd API is loaded lazily, because most clusters don't use it. */
+const loadEtcdPort = () => import("./api/etcd/etcdPort.js");
+
+export const kvApplication: Application<KvServer, Settings> = {
+  name: "kv",
+  createServer: (config) => new KvServer(config),
+  getDataLimit: ({ dataLimit }) => dataLimit,
+  createAdminRoutes,
+  cpp: { noop: mixedNoop, isCommand: isBoostOp },
+  extraPort: {
+    setting: "etcdPort",
+    isEnabled: ({ node }) => Boolean(node.etcdPort),
+    resolve: async ({ node }, nodePort, security) =>
+      (await loadEtcdPort()).resolveEtcdAddress(node, nodePort, security),
+    open: async ({ settings, server, ...context }) =>
+      (await loadEtcdPort()).openEtcdPort({
+        ...context,
+        options: settings.node,
+        rpc: settings.rpc,
+        raft: server.raft,
+        kvServer: server,
+      }),
+  },
+};
+
+/** Starts a node of the key-value store: see `ClusterNode.start`. */
+export function startKvNode(config: KvNodeConfig): Promise<KvNode> {
+  return ClusterNode.start(config, kvApplication);
+}
