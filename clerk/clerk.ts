@@ -108,6 +108,9 @@ const statusOptionNames: OptionNames<StatusOptions> = {
   probe: "boolean",
 };
 
+/** For `TestCluster.advanceTime` only; the package does not export it. */
+export let getInternals: (clerk: Clerk) => { readonly calls: Calls; readonly leases: LeaseManager };
+
 /**
  * Client of the key-value store. Up to `maxQueuedCalls` calls can be queued. Each write is applied at most once,
  * regardless of retries. Concurrent calls are unordered: await a put before starting a call that depends on it.
@@ -145,6 +148,7 @@ export class Clerk extends Namespace {
   readonly #connectForStatus: ((node: KnownNode) => ServerNode) | null;
 
   static {
+    getInternals = (clerk) => ({ calls: clerk.#calls, leases: clerk.#leases });
     setAsyncDispose(this.prototype, function () {
       return this.close();
     });

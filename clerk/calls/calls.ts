@@ -81,6 +81,11 @@ export class Calls {
     this.#dispatcher.updateMembers(from, members);
   }
 
+  /** Makes later writes open a new session. */
+  discardSession(): void {
+    this.#dispatcher.discardSession();
+  }
+
   close(): void {
     if (this.closing.aborted) return;
     this.#closing.abort();

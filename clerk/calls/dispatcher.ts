@@ -61,6 +61,10 @@ export class Dispatcher {
     if (!this.#closed) this.#attempts.updateMembers(from, members);
   }
 
+  discardSession(): void {
+    this.#sessions.discard();
+  }
+
   submit(call: Call): void {
     if (this.#closed) return call.reject(this.#error("CLOSED", call));
     if (call.signal?.aborted === true) {

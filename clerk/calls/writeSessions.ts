@@ -58,6 +58,11 @@ export class WriteSessions {
     if (idleMs >= maxSessionIdleMs) this.#session = null;
   }
 
+  /** Makes later writes open a new session. Writes in flight keep theirs. */
+  discard(): void {
+    this.#session = null;
+  }
+
   /** Called when write `id` of `session` has settled or is requeued. */
   finished(session: Session, id: number): void {
     session.finish(id);

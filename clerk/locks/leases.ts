@@ -46,6 +46,11 @@ export class LeaseManager implements LeaseKeeper {
     return this.#kept.size === 0 && this.#revocations.size === 0;
   }
 
+  /** IDs of the leases that are being granted or renewed. */
+  get ids(): Uint8Array[] {
+    return Array.from(this.#kept, ({ id }) => id);
+  }
+
   async lease(options: LeaseOptions = {}): Promise<Lease> {
     checkOptions("lease", options, leaseOptionNames);
     const { lease } = await this.grant("lease", options, () => ({ operations: [] }));
