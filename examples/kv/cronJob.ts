@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Clerk, ClerkError, Lock } from "mprpc-raft/clerk";
+import type { Clerk, ClerkError, Held } from "mprpc-raft/clerk";
 
 export interface CronJob {
   readonly name: string;
@@ -20,30 +20,26 @@ const dayMs = 86_400_000;
  * The promise rejects when `signal` is aborted.
  */
 export async function runCronJob(clerk: Clerk, job: CronJob, signal: AbortSignal): Promise<never> {
-  for (;;) {
-    const lock = await clerk.lock(`cron/${job.name}`, { signal }).catch(ignoreOutage);
-    if (lock === undefined) continue;
-    const release = (): void => void lock.release();
-    signal.addEventListener("abort", release);
-    try {
-      await runWhileHeld(clerk, job, lock);
-    } catch (error) {
-      // Errors are expected once the lock has been lost.
-      if (!lock.signal.aborted) throw error;
-    } finally {
-      signal.removeEventListener("abort", release);
-      await lock.release();
-    }
-  }
+  const work = (lock: Held): Promise<void> =>
+    runWhileHeld(clerk, job, lock, AbortSignal.any([signal, lock.signal])).catch((error) => {
+      // Errors are expected once `signal` is aborted. The next `withLock` then rejects with CANCELLED.
+      if (!signal.aborted) throw error;
+    });
+  for (;;) await clerk.withLock(`cron/${job.name}`, work, { signal }).catch(ignoreOutage);
 }
 
-/** Swallows connectivity errors, so that the job resumes after a cluster outage. */
-function ignoreOutage(error: unknown): undefined {
+/** Swallows connectivity errors and the loss of the lock, so that the job resumes after a cluster outage. */
+function ignoreOutage(error: unknown): void {
   const { code } = error as ClerkError;
-  if (code !== "TIMEOUT" && code !== "UNREACHABLE") throw error;
+  if (code !== "TIMEOUT" && code !== "UNREACHABLE" && code !== "LEASE_EXPIRED") throw error;
 }
 
-async function runWhileHeld(clerk: Clerk, job: CronJob, lock: Lock): Promise<void> {
+async function runWhileHeld(
+  clerk: Clerk,
+  job: CronJob,
+  lock: Held,
+  signal: AbortSignal,
+): Promise<void> {
   const key = `cron/${job.name}/last`;
   let last = Number((await clerk.getString(key)) ?? Date.now());
   for (;;) {
@@ -51,12 +47,12 @@ async function runWhileHeld(clerk: Clerk, job: CronJob, lock: Lock): Promise<voi
     const next = (Math.floor(last / job.everyMs) + 1) * job.everyMs;
     // Loop because a timer can fire early relative to the wall clock, and its delay is limited to 24 days.
     for (let ms = next - Date.now(); ms > 0; ms = next - Date.now())
-      await sleep(Math.min(ms, dayMs), undefined, { signal: lock.signal });
+      await sleep(Math.min(ms, dayMs), undefined, { signal });
     last = Date.now();
     // Recording the run first gives at-most-once semantics: if the process crashes, this run is lost. For at-least-once
     // semantics, record it after the job.
     const recorded = await clerk.transaction().holding(lock).put(key, `${last}`).commit();
     if (!recorded.ok) return;
-    await job.run(lock.signal);
+    await job.run(signal);
   }
 }
