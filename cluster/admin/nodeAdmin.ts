@@ -29,7 +29,7 @@ export interface NodeAdminConfig {
   readonly provider: RpcProvider;
   /** Returns request statistics aggregated over all of the node's ports. */
   readonly load: () => ProviderLoad;
-  readonly security: Pick<NodeSecurity, "files" | "isInsecure" | "exposesDataAt">;
+  readonly security: Pick<NodeSecurity, "files" | "isProtected" | "exposesDataAt">;
   /** The application's own routes. */
   readonly routes: Record<string, Handler>;
   readonly log: Logger;
@@ -61,7 +61,7 @@ export class NodeAdmin {
   /** Opens the admin port. On failure, the node logs a warning and runs without the admin server. */
   async listen(): Promise<void> {
     const { options, log, security, replica, raft } = this.#config;
-    const { files, isInsecure } = security;
+    const { files, isProtected } = security;
     const { adminHost, adminPort } = { ...nodeDefaults, ...options };
     const warnings = new ThrottledLog((fields, text) => log.warn(fields, text));
     const port = adminPort < 0 ? this.#config.port + 1000 : adminPort;
@@ -71,13 +71,13 @@ export class NodeAdmin {
       const tls = isLoopback(address) ? null : files;
       if (security.exposesDataAt(address))
         throw new Error(
-          "it would expose the data to unauthenticated clients on that network: see adminHost",
+          "it would expose the data to unauthenticated clients on that network. Configure a certificate for the node (browsers can't use a shared secret), or set adminHost=127.0.0.1 and use a tunnel",
         );
       const server = await AdminServer.start(
         {
           access: replica.access,
           hostNames: () => this.#hostNames(),
-          isProtected: files !== null && !isInsecure,
+          isProtected,
           health: {
             "/livez": () => this.#live(),
             "/readyz": () => this.#ready(),

@@ -16,6 +16,7 @@ export interface PortSecurity {
   readonly caExpiresAtMs: number;
   /** True if the port also accepts plaintext connections. */
   readonly insecure: boolean;
+  readonly usesSecret?: boolean;
 }
 
 /** The sources of the status fields that Raft and the storage don't provide. */
@@ -75,7 +76,12 @@ function briefStatus({ raft }: ReplicaParts, { version }: NodeReports): Reply {
 export function fullStatus(parts: ReplicaParts, reports: NodeReports): Reply {
   const { raft, persister, checks } = parts;
   const state = raft.status();
-  const { certificateExpiresAtMs, caExpiresAtMs, insecure } = reports.security();
+  const {
+    certificateExpiresAtMs,
+    caExpiresAtMs,
+    insecure,
+    usesSecret = false,
+  } = reports.security();
   const { directory, freeBytes, isLow } = persister.space;
   return {
     ...briefStatus(parts, reports),
@@ -95,6 +101,7 @@ export function fullStatus(parts: ReplicaParts, reports: NodeReports): Reply {
     CertificateExpiresAtMs: certificateExpiresAtMs,
     CaExpiresAtMs: caExpiresAtMs,
     Insecure: insecure,
+    UsesSecret: usesSecret,
     DifferingNodes: [...checks.differing],
     Directory: path.resolve(directory),
     Load: reports.load(),

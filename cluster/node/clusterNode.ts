@@ -38,6 +38,11 @@ export interface NodeConfig<Settings extends NodeSettings = NodeSettings> extend
   readonly clusterKey: ClusterKey | (() => ClusterKey) | null;
   /** The directory with this node's certificate, created by `mprpc cert node`. Default: none. */
   readonly certs?: string | undefined;
+  /**
+   * Encrypts and authenticates all connections to the RPC port, instead of `certs` and `clusterKey`: at least 16
+   * characters. During a rotation, a list: the node presents the first entry, and accepts any. Default: none.
+   */
+  readonly secret?: string | readonly string[] | undefined;
   /** Audit log for administrative changes and denied requests. Default: `log`. */
   readonly audit?: Logger;
   readonly version: string;
@@ -94,8 +99,17 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
   ): Promise<ClusterNode<Server>> {
     const { bootstrap, settings, log, version } = config;
     const { members: listed, source } = bootstrap;
-    if (config.clusterKey === null && config.certs === undefined && listed.members.length > 1)
-      throw new ConfigError(source.name, 0, "a multi-node cluster requires a cluster key");
+    const { clusterKey, certs, secret } = config;
+    if ((clusterKey ?? certs ?? secret) === undefined && listed.members.length > 1) {
+      const problem = "a multi-node cluster requires a cluster key, a secret or certificates";
+      throw new ConfigError(source.name, 0, problem);
+    }
+    if (clusterKey !== null && secret !== undefined)
+      throw new ConfigError(
+        "secret",
+        0,
+        "can't be combined with a cluster key: remove one of them",
+      );
     const security = new NodeSecurity(config);
     const address = await security.address();
     const storage = await openNodeStorage(config, security.certificateId);
@@ -200,6 +214,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       ...storage,
       me,
       key,
+      application: application.name,
       raft,
       listed: bootstrap.members,
       addresses: bootstrap.addresses,

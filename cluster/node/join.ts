@@ -53,6 +53,8 @@ export interface JoinContext {
   readonly key: ClusterKey | null;
   /** The directory with this node's certificate. */
   readonly certs: string | undefined;
+  /** See `NodeConfig.secret`. */
+  readonly secret?: string | readonly string[] | undefined;
   readonly settings: NodeSettings;
   readonly version: string;
   readonly log: Logger;
@@ -78,7 +80,7 @@ export async function joinCluster(
   options: JoinOptions,
   context: JoinContext,
 ): Promise<{ bootstrap: NodeBootstrap; isNew: boolean }> {
-  const { dataDir, certs, settings } = context;
+  const { dataDir, settings } = context;
   if (settings.replica.commandCodec === "boost") {
     const problem =
       "membership changes are not supported in a cluster with C++ nodes (commandCodec=boost)";
@@ -95,11 +97,7 @@ export async function joinCluster(
   const own = await ownAddress(options, before, stored?.members);
   const site = { ...own.listen, source: { name: "--listen", line: 0 }, nodes: [] };
   const { port } = site;
-  const address = await checkCanServe(
-    { bootstrap: site, certs, settings },
-    port,
-    context.application,
-  );
+  const address = await checkCanServe({ ...context, bootstrap: site }, port, context.application);
   const isNew = id === undefined;
   if (id === undefined) {
     await checkReachable(address, options);
@@ -228,7 +226,7 @@ async function addToCluster(
   memberKey: MemberKey,
   addresses: readonly string[],
   { clientTls: tls, readRevocationList }: NodeSecurity,
-  { dataDir, key, settings, version, log }: JoinContext,
+  { dataDir, key, application, settings, version, log }: JoinContext,
 ): Promise<{ id: number; members: Members }> {
   const warnings = new ThrottledLog((fields, text) => log.warn(fields, text));
   const raft = {
@@ -243,7 +241,15 @@ async function addToCluster(
     if (readRevocationList().has(certificateId)) skip(describeRevocation(certificateId));
     if (expected && clusterId !== expected) skip(`the node is not in cluster ${expected}`);
   };
-  const handshake = new NodeHandshake({ key, me: -1, memberKey, version, raft, onPeer });
+  const handshake = new NodeHandshake({
+    key,
+    application: application.name,
+    me: -1,
+    memberKey,
+    version,
+    raft,
+    onPeer,
+  });
   const credentials = handshake.credentialsFor(null);
   const request = {
     addresses: [...addresses],

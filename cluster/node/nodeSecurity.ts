@@ -6,6 +6,7 @@ import type { Logger } from "../../lib/logger.js";
 import { isLoopback } from "../../lib/loopback.js";
 import { splitAltNames } from "../../rpc/api/peerIdentity.js";
 import { readRevocationList } from "../../rpc/tls/revocationList.js";
+import { createSecretTls, type SharedSecret } from "../../rpc/tls/sharedSecret.js";
 import type { TlsFiles } from "../../rpc/tls/tlsFiles.js";
 import {
   getCertificateExpiry,
@@ -23,6 +24,8 @@ export interface NodeSecurityOptions {
   readonly bootstrap: Pick<NodeBootstrap, "host" | "source"> & { readonly id?: number };
   /** The directory with this node's certificate, its private key and the cluster's CA certificate. */
   readonly certs?: string | undefined;
+  /** The shared secret, instead of `certs`. */
+  readonly secret?: SharedSecret | undefined;
   readonly settings: NodeSettings;
   readonly log: Logger;
 }
@@ -30,18 +33,20 @@ export interface NodeSecurityOptions {
 /** A node's TLS configuration, and the checks against exposing an unprotected port. */
 export class NodeSecurity {
   readonly #options: NodeSecurityOptions;
+  readonly #secretTls: ReturnType<typeof createSecretTls> | undefined;
   readonly isInsecure: boolean;
-  /** This node's certificate and private key; null without TLS. */
+  /** This node's certificate and private key; null without `certs`. */
   readonly files: TlsFiles | null;
 
-  /** The ID in this node's certificate; undefined without TLS. */
+  /** The ID in this node's certificate; undefined without `certs`. */
   readonly certificateId: string | undefined;
 
-  /** @throws ConfigError if the certificate is missing or is not a node certificate. */
+  /** @throws ConfigError if the certificate is missing or is not a node certificate, or if the secret is invalid. */
   constructor(options: NodeSecurityOptions) {
-    const { certs, settings } = options;
+    const { certs, secret, settings } = options;
     this.#options = options;
     this.isInsecure = settings.node.insecure === true;
+    this.#secretTls = secret === undefined ? undefined : this.#loadSecret(secret);
     this.files = certs === undefined ? null : tlsDirectory(certs);
     this.certificateId = certs === undefined ? undefined : this.#checkCertificate(certs);
   }
@@ -61,21 +66,34 @@ export class NodeSecurity {
       const text = `insecure=true: ${node} accepts unencrypted connections on ${address}`;
       log.warn({ address }, text);
     }
-    if (this.exposesDataAt(address)) {
+    if (this.#secretTls === undefined && this.exposesDataAt(address)) {
       const problem = `${node} would listen on ${address} without encryption: anyone on that network could read and modify all data`;
-      const advice = `Create certificates with "npx mprpc cert init" (docs/guides/cluster.md) and pass them with --certs, or accept the risk with insecure=true`;
+      const advice = `Give all nodes the same secret (docs/guides/security.md), create certificates with "npx mprpc cert init" (docs/guides/cluster.md) and pass them with --certs, or accept the risk with insecure=true`;
       throw new ConfigError(source.name, source.line, `${problem}. ${advice}`);
     }
     return address;
   }
 
-  /** Whether listening on this address would expose the data to the network without TLS and without `insecure`. */
+  /**
+   * Whether a port for browsers or etcd clients would expose the data to the network at this address, without TLS and
+   * without `insecure`. A shared secret does not protect such a port, because these clients can't use it.
+   */
   exposesDataAt(address: string): boolean {
     return !isLoopback(address) && this.files === null && !this.isInsecure;
   }
 
+  /** Whether the RPC port accepts only TLS connections. */
+  get isProtected(): boolean {
+    return this.#secretTls !== undefined || (this.files !== null && !this.isInsecure);
+  }
+
   /** TLS options for the RPC port; undefined if it accepts only plaintext connections. */
   get serverTls(): ServerTlsOptions | undefined {
+    return this.#secretTls?.server ?? this.certificateTls;
+  }
+
+  /** TLS options for a port whose clients can't use a shared secret; undefined without `certs`. */
+  get certificateTls(): ServerTlsOptions | undefined {
     if (this.files === null) return undefined;
     return {
       credentials: this.files,
@@ -90,7 +108,7 @@ export class NodeSecurity {
   /** TLS options for connections to other nodes. The handshake checks which node a certificate belongs to. */
   get clientTls(): ClientTlsOptions | undefined {
     const { certs } = this.#options;
-    if (certs === undefined) return undefined;
+    if (certs === undefined) return this.#secretTls?.client;
     // The handshake also enforces the revocation list, and applies it to open connections.
     const { verifyServer: _, ...tls } = createClientTlsOptions(certs);
     return { ...tls, allowPlain: this.isInsecure };
@@ -108,8 +126,21 @@ export class NodeSecurity {
     return {
       certificateExpiresAtMs: expiry?.ownMs ?? 0,
       caExpiresAtMs: expiry?.caMs ?? 0,
-      insecure: expiry === null || this.isInsecure,
+      insecure: !this.isProtected,
+      usesSecret: this.#secretTls !== undefined,
     };
+  }
+
+  #loadSecret(secret: SharedSecret): ReturnType<typeof createSecretTls> {
+    const { certs, settings } = this.#options;
+    const conflict = Object.entries({
+      certificates: certs !== undefined,
+      "insecure=true": this.isInsecure,
+      "commandCodec=boost": settings.replica.commandCodec === "boost",
+    }).find(([, isSet]) => isSet)?.[0];
+    if (conflict !== undefined)
+      throw new ConfigError("secret", 0, `can't be combined with ${conflict}: remove one of them`);
+    return load("secret", () => createSecretTls(secret));
   }
 
   /** Returns the certificate's ID. */
@@ -135,10 +166,10 @@ export class NodeSecurity {
   }
 }
 
-function load<T>(certs: string, read: () => T): T {
+function load<T>(source: string, read: () => T): T {
   try {
     return read();
   } catch (error) {
-    throw new ConfigError(certs, 0, getErrorMessage(error), { cause: error });
+    throw new ConfigError(source, 0, getErrorMessage(error), { cause: error });
   }
 }

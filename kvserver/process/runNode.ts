@@ -46,6 +46,10 @@ export interface RunArguments {
    * TLS.
    */
   readonly certs: string | undefined;
+  /** The file with the shared secret. Default: the secret in `KV_SECRET`, if that is set. */
+  readonly secretFile?: string | undefined;
+  /** The shared secrets that were read from `secretFile` or `KV_SECRET`. */
+  readonly secret?: readonly string[] | undefined;
   /** Stop when the parent process exits. */
   readonly stopWithParent: boolean;
   readonly logLevel: LogLevel;
@@ -76,7 +80,7 @@ export async function runJoiningNode(
   args: RunArguments,
   options: JoinOptions,
 ): Promise<RunningNode> {
-  const { configPath, certs, dataDir } = args;
+  const { configPath, certs, secret, dataDir } = args;
   const config = configPath === "" ? noConfigFile : MprpcConfig.loadFile(configPath);
   const settings = readSettings(config, process.env, args.settings);
   const log = createNodeLogger(args.logLevel);
@@ -86,6 +90,7 @@ export async function runJoiningNode(
     dataDir,
     key: keyFile?.content ?? null,
     certs,
+    secret,
     settings,
     version: packageVersion(),
     log,
@@ -99,7 +104,7 @@ export async function runJoiningNode(
 }
 
 async function start(
-  { dataDir, newNode, certs }: RunArguments,
+  { dataDir, newNode, certs, secret }: RunArguments,
   settings: Settings,
   log: Logger,
   keyFile: ReloadableFile<ClusterKey> | null,
@@ -111,6 +116,7 @@ async function start(
     newNode,
     clusterKey: keyFile && (() => keyFile.content),
     certs,
+    secret,
     settings,
     log,
     // Audit lines are written regardless of the configured log level.
@@ -130,9 +136,9 @@ async function start(
   return running;
 }
 
-/** Over TLS, node certificates take the place of the cluster key. */
-export function needsClusterKey({ certs }: RunArguments, { node }: Settings): boolean {
-  return certs === undefined || node.insecure === true;
+/** Over TLS, node certificates or the shared secret take the place of the cluster key. */
+export function needsClusterKey({ certs, secret }: RunArguments, { node }: Settings): boolean {
+  return secret === undefined && (certs === undefined || node.insecure === true);
 }
 
 async function openKeyFile(

@@ -15,10 +15,12 @@ import {
   type Values,
 } from "../../lib/commandLine.js";
 import { ConfigError } from "../../lib/configError.js";
+import { loadSharedSecret } from "../../lib/secretFile.js";
 import { packageVersion } from "../../lib/version.js";
 import { Maintenance_Stub } from "../../proto/index.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
+import { checkSecret, createSecretTls } from "../../rpc/tls/sharedSecret.js";
 import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
 import { describeSettings, readSettings } from "../settings.js";
 import { writeConfigWithFreePorts } from "../../cluster/process/localConfig.js";
@@ -65,12 +67,16 @@ to a running cluster.
   --learner          join as a non-voting member
   --replace N        replace node N, which may be down
   --data-dir DIR     data directory (default ./data)
-  --cluster-key FILE shared secret that admits nodes on unencrypted connections,
+  --cluster-key FILE key that admits nodes on unencrypted connections,
                      identical on all machines (default cluster.key in the data
                      directory); without -i, it is created if missing. Not used
                      with --certs, unless insecure=true
   --certs DIR        the node's directory from "mprpc cert"; without -i and
                      --join, the parent directory of all nodes' certificates
+  --secret-file FILE file with a shared secret that encrypts and authenticates
+                     all connections, instead of --certs and --cluster-key
+                     (default: the value of KV_SECRET). During a rotation, one
+                     secret per line: the node presents the first
   --create-cluster-key FILE
                      generate a cluster key file and exit
   --stop-with-parent stop when the parent process exits; intended for
@@ -101,6 +107,7 @@ const flags = {
   "data-dir": { type: "string" },
   "cluster-key": { type: "string" },
   certs: { type: "string" },
+  "secret-file": { type: "string" },
   "create-cluster-key": { type: "string" },
   ...joinFlags,
   "new-cluster": { type: "boolean" },
@@ -129,7 +136,9 @@ export const command: Command<typeof flags> = {
       await terminal.writeOut(`Created ${newKey}: copy it to every machine in the cluster\n`);
       return exitCodes.done;
     }
-    const args = runArguments(values, terminal.env);
+    const parsed = runArguments(values, terminal.env);
+    const secret = await loadSharedSecret(parsed.secretFile, terminal.env);
+    const args = { ...parsed, secret: secret && checkSecret(secret) };
     const { join, nodeId } = args;
     if (join !== undefined) return runOne(args, () => runJoiningNode(args, join));
     if (args.newNodes !== null) {
@@ -161,14 +170,15 @@ async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
   if (needsClusterKey(args, settings)) await ClusterKey.loadOrCreate(args.clusterKeyFile);
   for (const warning of configFile.warnings) terminal.writeErr(`${warning}\n`);
   const script = fileURLToPath(new URL("../main.js", import.meta.url));
-  const { certs, configPath } = args;
+  const { certs, secret, secretFile, configPath } = args;
   const root = certs === undefined ? undefined : path.join(certs, "root");
-  const client = root === undefined ? "" : ` --certs ${root}`;
+  const client = root ? ` --certs ${root}` : secretFile ? ` --secret-file ${secretFile}` : "";
   return launch({
     nodes: configFile.nodes,
     dataDir: args.dataDir,
     script: (id) => [script, ...nodeArguments(args, id)],
-    queryStatus: (node) => queryStatus(node, certs && getNodeCertsDirectory(certs, node.id)),
+    queryStatus: (node) =>
+      queryStatus(node, certs && getNodeCertsDirectory(certs, node.id), secret),
     signals: signalsFor(args),
     hints: [
       ...(root === undefined || existsSync(root) ? [] : [`npx mprpc cert client ${certs} root`]),
@@ -197,9 +207,10 @@ function getNodeCertsDirectory(certs: string, id: number): string {
 async function queryStatus(
   { host, port }: NodeAddress,
   certs: string | undefined,
+  secret: RunArguments["secret"],
 ): Promise<LaunchedStatus | undefined> {
-  const tls = certs === undefined ? {} : { tls: createClientTlsOptions(certs) };
-  const channel = new MprpcChannel({ host, port, ...tls });
+  const tls = certs ? createClientTlsOptions(certs) : secret && createSecretTls(secret).client;
+  const channel = new MprpcChannel({ host, port, ...(tls && { tls }) });
   try {
     const status = await new Maintenance_Stub(channel).Status({}, { timeoutMs: 1_000 });
     return {
@@ -243,6 +254,11 @@ export function runArguments(values: ServerFlags, env: Terminal["env"]): RunArgu
     throw new UsageError(
       "-n and --certs are mutually exclusive: certificates are issued for an existing config file. Unset KV_CERTS and omit --certs",
     );
+  const secretFile = values["secret-file"] || undefined;
+  if ((secretFile || env["KV_SECRET"]) && (certs || values["cluster-key"] || env["KV_CLUSTER_KEY"]))
+    throw new UsageError(
+      "--secret-file (KV_SECRET) can't be combined with --certs (KV_CERTS) or --cluster-key (KV_CLUSTER_KEY)",
+    );
   const dataDir = resolveDataDir(values["data-dir"], env);
   return {
     configPath: values.file ?? "",
@@ -255,6 +271,7 @@ export function runArguments(values: ServerFlags, env: Terminal["env"]): RunArgu
     clusterKeyFile:
       values["cluster-key"] || env["KV_CLUSTER_KEY"] || path.join(dataDir, "cluster.key"),
     certs,
+    secretFile,
     stopWithParent: values["stop-with-parent"] === true,
     logLevel: parseLogLevel(values["log-level"], env["KV_LOG_LEVEL"]),
     settings: parseSettingFlags(values.set),
@@ -265,7 +282,9 @@ export function runArguments(values: ServerFlags, env: Terminal["env"]): RunArgu
 export function nodeArguments(args: RunArguments, nodeId: number): string[] {
   const settings = [...args.settings].flatMap(([key, value]) => ["--set", `${key}=${value}`]);
   const own = ["-f", args.configPath, "-i", String(nodeId), "--data-dir", args.dataDir];
-  const key = ["--cluster-key", args.clusterKeyFile];
+  // The child inherits KV_SECRET: a secret must never appear in a command line.
+  const secret = args.secretFile === undefined ? [] : ["--secret-file", args.secretFile];
+  const key = args.secret === undefined ? ["--cluster-key", args.clusterKeyFile] : secret;
   const certs =
     args.certs === undefined ? [] : ["--certs", getNodeCertsDirectory(args.certs, nodeId)];
   const newNode = args.newNode === "newCluster" ? ["--new-cluster"] : [];

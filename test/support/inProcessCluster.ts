@@ -46,6 +46,10 @@ export const steadyLeader = { minElectionTimeoutMs: 20_000, maxElectionTimeoutMs
 export interface InProcessOptions {
   /** Issues certificates for the nodes and "root". The identity "anonymous" has only the CA certificate. */
   readonly tls?: boolean;
+  /** The shared secret, instead of the cluster key. It is read whenever a node starts. */
+  readonly secret?: KvNodeConfig["secret"];
+  /** Addresses, such as those of proxies, at which the nodes reach each other. Default: their own. */
+  readonly routes?: readonly { readonly host: string; readonly port: number }[];
   /** Serves the etcd API at `etcdAddresses`. */
   readonly etcd?: boolean;
   /** Per-node environment variables that override settings. */
@@ -203,13 +207,15 @@ export class InProcessCluster extends TestCluster {
 
   override async nodeConfig(id: number): Promise<KvNodeConfig> {
     const config = await super.nodeConfig(id);
+    const { secret, routes } = this.#options;
     return {
       ...config,
       settings: readSettings(this.config, this.#options.environments?.[id]),
       certs: this.certificateAuthority && this.certs(`node${id}`),
+      ...(secret !== undefined && { secret, clusterKey: null }),
       connect: (to, options) => {
         const addresses = () =>
-          this.#cutLinks.has(`${id}>${to}`) ? [deadAddress] : [this.nodes[to]!];
+          this.#cutLinks.has(`${id}>${to}`) ? [deadAddress] : [routes?.[to] ?? this.nodes[to]!];
         return config.connect!(to, to < this.nodes.length ? { ...options, addresses } : options);
       },
       ...this.#overrides[id],

@@ -28,7 +28,7 @@ export interface EtcdPortConfig {
   readonly rpc: Partial<RpcOptions>;
   /** The provider on the node's main port. Both ports share its limits on connections, calls and memory. */
   readonly nodeProvider: RpcProvider;
-  readonly security: Pick<NodeSecurity, "serverTls" | "exposesDataAt">;
+  readonly security: Pick<NodeSecurity, "certificateTls" | "exposesDataAt">;
   readonly log: Logger;
   readonly raft: Raft;
   readonly kvServer: KvServer;
@@ -51,7 +51,7 @@ export async function openEtcdPort(config: EtcdPortConfig): Promise<EtcdPort> {
   const { host, port } = await resolveEtcdAddress(options, config.nodePort, security);
   const tokens = new Tokens(config.getSecret);
   const backend = new Backend(raft, kvServer);
-  const tls = security.serverTls;
+  const tls = security.certificateTls;
   const scheme = tls === undefined ? "http" : "https";
   // Assumes that all nodes use the same `etcdPort` setting.
   const getClientUrl = (peerAddress: string): string => {
@@ -97,7 +97,8 @@ export async function resolveEtcdAddress(
   const { address: host } = await lookup(etcdHost);
   if (security.exposesDataAt(host)) {
     const problem = "anyone on that network could read and modify the data";
-    throw new ConfigError("etcdHost", 0, `${problem}; configure a certificate for the node`);
+    const advice = "configure a certificate for the node (etcd clients can't use a shared secret)";
+    throw new ConfigError("etcdHost", 0, `${problem}; ${advice}`);
   }
   return { host, port: getEtcdPort(options, nodePort) };
 }
