@@ -19,7 +19,7 @@ export interface ClusterMember {
   readonly reachable: boolean | undefined;
   /** Replication lag, in log entries. Undefined unless the leader reported it. */
   readonly behind: number | undefined;
-  /** The ID in the member's certificate, 32 hex digits. Undefined without TLS. */
+  /** The ID in the member's certificate, 32 hex digits. Undefined if it has none. */
   readonly certificateId: string | undefined;
 }
 

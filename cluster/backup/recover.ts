@@ -159,7 +159,7 @@ function describeNextSteps(
   return `
 Created the new cluster ${clusterId}, at revision ${revision}, with node ${id} as its only member.
 1. Stop all nodes of the old cluster. If you have set clusterId, update it for all nodes and clients.
-2. Start node ${id} with its usual --certs DIR or, without certificates, copy the old cluster.key to ${dataDir}:
+2. Start node ${id} with its usual --certs DIR or secret or, without either, copy the old cluster.key to ${dataDir}:
      mprpc server -f NODES -i ${id} --data-dir ${dataDir}
    If the node is in no config file:
      mprpc server --join ${address} --data-dir ${dataDir}

@@ -7,7 +7,7 @@ export interface NewMember {
   readonly addresses: readonly string[];
   /** Undefined when an administrator adds a node that has not started yet. */
   readonly publicKey: string | undefined;
-  /** The ID in the node's certificate; undefined without TLS. */
+  /** The ID in the node's certificate, if it has one. */
   readonly certificateId: string | undefined;
   readonly staysLearner: boolean;
   /** ID of the member to replace. */

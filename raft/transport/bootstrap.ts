@@ -99,7 +99,7 @@ function findOwnCluster({ self, clusterId }: Situation, all: readonly Report[]):
   return `found an existing cluster (${[...new Set(names)].sort().join(", ")}): ${next}`;
 }
 
-/** Keys are free, so nodes are told apart by their certificates or, without TLS, by their IDs. */
+/** Keys are free, so nodes are told apart by their certificates or, if they have none, by their IDs. */
 export function getNodeName({ certificateId, id }: Peer): string {
   return certificateId ?? String(id);
 }
