@@ -1,12 +1,14 @@
 /** `mprpc backup`: online backup of a running cluster. */
 import type { ClusterMember, MemberList } from "../clerk/calls/members.js";
 import { Interrupted, type DataContext } from "../cluster/backup/context.js";
+import { selectFormat } from "../cluster/backup/opaqueFormat.js";
 import {
   describeBackup,
   checkOutputFile,
   writeBackup,
   type BackupSource,
 } from "../cluster/backup/writeBackup.js";
+import { kvFormat } from "../kvserver/offline/kvFormat.js";
 import {
   checkOperands,
   exitCodes,
@@ -32,10 +34,10 @@ import {
 const help = `Usage: mprpc backup FILE [options]
 
 Writes a point-in-time backup of a running cluster: all keys, values, leases,
-sessions, users and roles. It includes every write that was acknowledged before
-the command started. The data is streamed from a learner or follower if
-possible, with failover to other nodes. FILE is created atomically, after the
-data has been synced to disk and verified.
+sessions, users and roles, or the state of a custom state machine. It includes
+every write that was acknowledged before the command started. The data is
+streamed from a learner or follower if possible, with failover to other nodes.
+FILE is created atomically, after the data has been synced to disk and verified.
 
 Use "mprpc restore" to create a new cluster from a backup. If authentication is
 enabled, backups require administrator permissions.
@@ -144,6 +146,7 @@ async function toBackupSource(
   if (first.done === true) throw new Error(`${name} sent an empty backup`);
   const { index, term, bytes, revoked_certificates } = BackupStart.create(first.value.start ?? {});
   return {
+    format: selectFormat(first.value.state, kvFormat),
     meta: { index, term },
     revokedCertificates: revoked_certificates,
     file: name,

@@ -1,13 +1,14 @@
 /** `mprpc data`: inspects and exports the data directory of a stopped node. */
 import { performance } from "node:perf_hooks";
 import { BackupError } from "../cluster/backup/backupFormat.js";
-import { dump } from "../kvserver/offline/dump.js";
-import { exportState } from "../kvserver/offline/exportState.js";
+import { dump } from "../cluster/backup/dump.js";
+import { exportState } from "../cluster/backup/exportState.js";
 import { list } from "../cluster/backup/list.js";
 import { recover } from "../cluster/backup/recover.js";
-import { verify } from "../kvserver/offline/verify.js";
+import { verify } from "../cluster/backup/verify.js";
 import { Interrupted, type DataContext } from "../cluster/backup/context.js";
 import { storageExitCode } from "../cluster/process/storageExitCode.js";
+import { kvFormat } from "../kvserver/offline/kvFormat.js";
 import {
   confirm,
   exitCodes,
@@ -32,14 +33,16 @@ modified, but it is locked, so the node can't start until the command exits.
       print the log entries, one per line. --keys: print lengths instead of
       values
   dump DIR --state [--keys]
-      print the snapshot's keys and values, one pair per line
+      print the snapshot's keys and values, one pair per line, or the bytes of a
+      custom state machine's snapshot
   verify DIR [--json]
       verify all checksums, and that the files are consistent with each other
   export DIR FILE [--through-log] [--force]
       write a backup from the latest snapshot, which holds only committed data.
       --through-log: also apply all later log entries; the most recent may be
       uncommitted. Stop a majority of the nodes and export the one with the most
-      up-to-date log, by term and then index (see list). --force: overwrite FILE
+      up-to-date log, by term and then index (see list). Not supported for a
+      custom state machine. --force: overwrite FILE
   recover DIR [DIR...] --to NEW [--yes]
       recover from a permanent loss of quorum: report which surviving data
       directory has the most up-to-date log and which writes may be lost, then
@@ -94,7 +97,7 @@ export function dataCommand(context: Pick<DataContext, "fs" | "now">): Command<t
         if (values.to === undefined)
           throw new UsageError("missing required option --to NEW (output directory)");
         const ask = (question: string): Promise<boolean> => confirm(terminal, question, values);
-        return await recover({ directories, dataDir: values.to, confirm: ask }, whole);
+        return await recover({ directories, dataDir: values.to, confirm: ask }, kvFormat, whole);
       } catch (error) {
         throw whole.signal.aborted ? new Interrupted() : error;
       }
@@ -124,7 +127,7 @@ function runOne(
 ): Promise<number> {
   const json = values.json === true;
   if (name === "list") return list(first, json, context);
-  if (name === "verify") return verify(first, json, context);
+  if (name === "verify") return verify(first, json, kvFormat, context);
   if (name === "dump") {
     const { from, to, keys = false, state = false } = values;
     if (state && (from !== undefined || to !== undefined))
@@ -132,10 +135,10 @@ function runOne(
         "--state can't be combined with --from or --to: a snapshot has no log entries",
       );
     const range = { from: parseIndex("--from", from) ?? 0, to: parseIndex("--to", to) ?? Infinity };
-    return dump({ directory: first, ...range, keysOnly: keys, state }, context);
+    return dump({ directory: first, ...range, keysOnly: keys, state }, kvFormat, context);
   }
   const { "through-log": throughLog = false, force = false } = values;
-  return exportState({ directory: first, file: second, throughLog, force }, context);
+  return exportState({ directory: first, file: second, throughLog, force }, kvFormat, context);
 }
 
 function parseIndex(flag: string, text: string | undefined): number | undefined {

@@ -2,8 +2,8 @@
 import { readFile } from "node:fs/promises";
 import { Clerk } from "../clerk/index.js";
 import { inspect } from "../cluster/backup/directory.js";
-import { readEntry } from "../kvserver/offline/formatEntry.js";
-import { machineAfter } from "../kvserver/offline/exportState.js";
+import { replayLog } from "../kvserver/offline/kvFormat.js";
+import { decodeBoostOp } from "../kvserver/state/cpp/boostOp.js";
 import type { KvStateMachine } from "../kvserver/state/stateMachine.js";
 import { equalBytes, toLatin1 } from "../lib/bytes.js";
 import {
@@ -124,7 +124,7 @@ async function check(
   { repair = false }: Values<typeof flags>,
   terminal: Terminal,
 ): Promise<number> {
-  const { keys, machine } = await replayLog(directory);
+  const { keys, machine } = await readLog(directory);
   await requireCppLeader(clerk);
   const differing: { key: Uint8Array; served: Uint8Array }[] = [];
   for (const key of keys) {
@@ -158,7 +158,7 @@ async function check(
 }
 
 /** Replays the log and returns the keys it writes and the resulting state. Read-only, so it takes no lock. */
-async function replayLog(
+async function readLog(
   directory: string,
 ): Promise<{ keys: Uint8Array[]; machine: KvStateMachine }> {
   const inspection = await inspect(nodeFs, directory, { readsSnapshots: true });
@@ -172,13 +172,15 @@ async function replayLog(
   if (start.snapshot !== null)
     throw new Error(`${directory} has a snapshot; the check requires an uncompacted log`);
   const keys = new Map<string, Uint8Array>();
-  for (const entry of start.entries) {
-    const content = readEntry(entry);
-    if (content?.kind !== "boost") continue;
-    const { operation, key } = content.op;
-    if (operation === "Put" || operation === "Append") keys.set(toLatin1(key), key);
+  for (const { command } of start.entries) {
+    try {
+      const { operation, key } = decodeBoostOp(command);
+      if (operation === "Put" || operation === "Append") keys.set(toLatin1(key), key);
+    } catch {
+      // Not a C++ command, or one that all nodes skip.
+    }
   }
-  const machine = await machineAfter(start, inspection, identity, nodeFs);
+  const machine = await replayLog(null, start.entries);
   return { keys: [...keys.values()], machine };
 }
 

@@ -1,6 +1,13 @@
 /** `mprpc restore`: creates a new cluster from a backup. */
+import path from "node:path";
+import { DataError, type DataContext } from "../cluster/backup/context.js";
+import { describeCluster, type NewCluster } from "../cluster/backup/newCluster.js";
 import { restore } from "../cluster/backup/restore.js";
+import { createBootstrap } from "../cluster/node/nodeBootstrap.js";
+import { MprpcConfig } from "../config/index.js";
+import { kvFormat } from "../kvserver/offline/kvFormat.js";
 import { resolveDataDir } from "../kvserver/process/serverCommand.js";
+import { readSettings } from "../kvserver/settings.js";
 import { checkOperands, exitCodes, UsageError, type Command } from "../lib/commandLine.js";
 import { createDataContext, getExitCode } from "./data.js";
 
@@ -46,7 +53,45 @@ export const command: Command<typeof flags> = {
           "and start the other nodes with empty data directories",
       );
     const dataDir = resolveDataDir(values["data-dir"], terminal.env);
-    await restore({ file, configPath, dataDir }, createDataContext(terminal));
+    const context = createDataContext(terminal);
+    await context.writeOut(await restoreServers(file, dataDir, configPath, context));
     return exitCodes.done;
   },
 };
+
+/** Returns the next steps. */
+async function restoreServers(
+  file: string,
+  dataDir: string,
+  configPath: string,
+  context: DataContext,
+): Promise<string> {
+  const config = MprpcConfig.loadFile(configPath);
+  config.requireNode(0);
+  const { replica, storage, node } = readSettings(config, context.env);
+  if (replica.commandCodec === "boost") {
+    const why = "a restore creates a native cluster, which C++ nodes can't join";
+    throw new DataError(`${why}: remove the setting commandCodec=boost`);
+  }
+  const { members } = createBootstrap(config, 0).members;
+  const cluster = await restore({ file, dataDir, members, storage }, kvFormat, context);
+  const start = `mprpc server -f ${configPath} --data-dir ${dataDir}`;
+  return describeNextSteps(dataDir, cluster, [
+    ...(node.clusterId ? [`Set clusterId=${cluster.clusterId} for all nodes and clients.`] : []),
+    members.length === 1
+      ? `Start the node: ${start}`
+      : "Start node 0 and then the other nodes as usual, without --new-cluster. They copy the data from node 0,\n" +
+        `   so don't restore them. To run all nodes on this machine: ${start}`,
+  ]);
+}
+
+function describeNextSteps(dataDir: string, cluster: NewCluster, last: readonly string[]): string {
+  const steps = [
+    "Stop all nodes of the old cluster, and move their data directories away on every machine.\n" +
+      "   A node with its old directory remains a member of the old cluster.",
+    `With certificates, run "mprpc cert revoke" for each old node that will not return.`,
+    ...last,
+  ];
+  const list = steps.map((step, at) => `${at + 1}. ${step}\n`).join("");
+  return `Restored ${path.join(dataDir, "node0")} as node 0 of ${describeCluster(cluster)}.\n${list}`;
+}

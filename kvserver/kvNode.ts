@@ -2,6 +2,7 @@ import type { Application } from "../cluster/node/application.js";
 import { ClusterNode, type NodeConfig } from "../cluster/node/clusterNode.js";
 import { createAdminRoutes } from "./api/admin/routes.js";
 import { KvServer } from "./kvServer.js";
+import { kvFormat } from "./offline/kvFormat.js";
 import { mixedNoop } from "./requests/mixedCluster.js";
 import type { Settings } from "./settings.js";
 import { isBoostOp } from "./state/cpp/boostOp.js";
@@ -14,7 +15,8 @@ export type KvNode = ClusterNode<KvServer>;
 const loadEtcdPort = () => import("./api/etcd/etcdPort.js");
 
 export const kvApplication: Application<KvServer, Settings> = {
-  name: "kv",
+  name: kvFormat.application,
+  stateFormat: kvFormat,
   createServer: (config) => new KvServer(config),
   getDataLimit: ({ dataLimit }) => dataLimit,
   createAdminRoutes,

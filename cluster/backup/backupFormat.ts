@@ -1,11 +1,11 @@
 /**
- * The backup file format: a store's state as of one log entry, independent of any node.
+ * The backup file format: a state machine's state as of one log entry, independent of any node.
  * docs/reference/storage.md documents every field.
  *
  *     header (64) | blocks: length (4), crc (4), payload | trailer (64)
  *
  * The first payload is the revoked certificate IDs, as a JSON array. The others, concatenated, are the state in snapshot
- * encoding, without history. The CRCs are chained, which detects missing, duplicated and reordered blocks.
+ * encoding: see `StateFormat.copy`. The CRCs are chained, which detects missing, duplicated and reordered blocks.
  */
 import type { SnapshotMeta } from "../../raft/core/types.js";
 import { getU32, getU64, putU32, putU64 } from "../../lib/bytes.js";
@@ -51,7 +51,6 @@ export interface BackupHeader {
 }
 
 export interface BackupTrailer {
-  readonly keys: number;
   readonly payloadBytes: number;
   /** SHA-256 of everything before the trailer. */
   readonly digest: Uint8Array;
@@ -128,7 +127,6 @@ export function blockCrc(block: Uint8Array, crcBefore: number): number {
 export function encodeBackupTrailer(trailer: BackupTrailer, crcBefore: number): Uint8Array {
   const bytes = new Uint8Array(backupTrailerBytes);
   bytes.set(END_MAGIC, 8);
-  putU64(bytes, 16, trailer.keys);
   putU64(bytes, 24, trailer.payloadBytes);
   bytes.set(trailer.digest, 32);
   putU32(bytes, 4, blockCrc(bytes, crcBefore));
@@ -149,12 +147,11 @@ export function decodeBackupTrailer(
     throw new BackupError("backup is truncated: missing trailer", file, offset);
   }
   const trailer = {
-    keys: getU64(bytes, 16),
     payloadBytes: getU64(bytes, 24),
     digest: bytes.slice(32, 32 + digestBytes),
   };
-  if (!Number.isSafeInteger(trailer.keys) || !Number.isSafeInteger(trailer.payloadBytes)) {
-    throw new BackupError("trailer count exceeds 2^53", file, offset + 16);
+  if (!Number.isSafeInteger(trailer.payloadBytes)) {
+    throw new BackupError("payload length exceeds 2^53", file, offset + 24);
   }
   return trailer;
 }

@@ -8,12 +8,14 @@ import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import { nodeDefaults, type NodeOptions } from "../options.js";
 import type { DataContext } from "./context.js";
+import type { StateFormat } from "./stateFormat.js";
 import { writeBackup } from "./writeBackup.js";
 import { hasLeader } from "../replica/linearizableReads.js";
 import type { MaintenanceService } from "../admin/maintenanceService.js";
 
 export interface BackupScheduleConfig {
   readonly options: Partial<NodeOptions>;
+  readonly format: StateFormat;
   readonly raft: Raft;
   readonly persister: Pick<Persister, "space">;
   readonly maintenance: MaintenanceService;
@@ -82,7 +84,7 @@ export class BackupSchedule {
   }
 
   async #takeBackup(): Promise<void> {
-    const { raft, persister, maintenance, log } = this.#config;
+    const { format, raft, persister, maintenance, log } = this.#config;
     const { backupDir } = this.#options;
     const { signal } = this.#abort;
     const shouldContinue = (): boolean => !signal.aborted;
@@ -93,7 +95,12 @@ export class BackupSchedule {
       if (!snapshotFits(state.bytes, { ...persister.space, freeBytes }))
         throw new Error(`not enough space in ${backupDir}: only ${formatBytes(freeBytes)} free`);
       const file = join(backupDir, `node${raft.id}-${formatFileTimestamp()}.backup`);
-      const source = { ...state, file: "the state of this node", chunks: () => state.chunks };
+      const source = {
+        ...state,
+        format,
+        file: "the state of this node",
+        chunks: () => state.chunks,
+      };
       const summary = await writeBackup(source, file, createSilentContext(signal));
       maintenance.backupCompleted();
       log.info({ node: raft.id, file, ...summary }, "backup completed");

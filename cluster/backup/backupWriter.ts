@@ -11,8 +11,7 @@ import {
   type BackupHeader,
 } from "./backupFormat.js";
 
-export interface BackupSummary {
-  readonly keys: number;
+export interface BackupFile {
   readonly fileBytes: number;
   /** `BackupTrailer.digest` in hex. */
   readonly digest: string;
@@ -67,15 +66,15 @@ export class BackupWriter {
     }
   }
 
-  /** Writes the remaining blocks and the trailer, then fsyncs. @param keys the number of keys in the state. */
-  async finish(keys: number): Promise<BackupSummary> {
+  /** Writes the remaining blocks and the trailer, then fsyncs. */
+  async finish(): Promise<BackupFile> {
     this.#endBlock();
     const digest = this.#hash.digest();
     const payloadBytes = this.#payloadBytes;
-    this.#waiting.push(encodeBackupTrailer({ keys, payloadBytes, digest }, this.#crc));
+    this.#waiting.push(encodeBackupTrailer({ payloadBytes, digest }, this.#crc));
     await this.flush();
     await dataSync(this.#file);
-    return { keys, fileBytes: this.#written, digest: digest.toString("hex") };
+    return { fileBytes: this.#written, digest: digest.toString("hex") };
   }
 
   close(): Promise<void> {

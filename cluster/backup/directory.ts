@@ -27,6 +27,8 @@ import type { DataContext } from "./context.js";
 export interface NodeInspection extends Inspection {
   /** Undefined if the node has no cluster yet, or is C++-compatible. */
   readonly clusterId: string | undefined;
+  /** `Application.name`, according to the member file. */
+  readonly application: string | undefined;
   /** All revocations that the node knows of, from its member file and its log. */
   readonly revokedCertificates: readonly string[];
   /** Prevents the node from starting, but not an export or a recovery. */
@@ -65,9 +67,10 @@ export async function inspect(
   const { start } = inspection;
   const file = getMemberFilePath(directory);
   let stored: Members | null | undefined;
+  let application: string | undefined;
   let memberFileError = null;
   try {
-    stored = (await readMemberFile(fs, file))?.members;
+    ({ members: stored, application } = (await readMemberFile(fs, file)) ?? {});
     if (start !== null) checkMemberFile(stored?.clusterId, start, file);
   } catch (error) {
     if (!(error instanceof StorageError)) throw error;
@@ -76,7 +79,13 @@ export async function inspect(
   const logged = start === null ? newestSnapshot(inspection)?.meta.members : membersAfter(start);
   const revoked = [logged, stored].flatMap((members) => members?.revokedCertificates ?? []);
   const clusterId = (start && findClusterId(start)) ?? stored?.clusterId;
-  return { ...inspection, clusterId, revokedCertificates: [...new Set(revoked)], memberFileError };
+  return {
+    ...inspection,
+    clusterId,
+    application,
+    revokedCertificates: [...new Set(revoked)],
+    memberFileError,
+  };
 }
 
 /** Like `inspect`, but also verifies every snapshot block and shows progress. */

@@ -23,11 +23,13 @@ export async function list(
 }
 
 function asText(inspection: NodeInspection, corruptions: readonly Corruption[]): string {
-  const { directory, clusterId, identity, segments, snapshots, logs, torn } = inspection;
+  const { directory, clusterId, application, identity, segments, snapshots, logs, torn } =
+    inspection;
   const rows: [string, string][] = [
     ["directory", directory],
     ["cluster", clusterId ?? "none"],
   ];
+  if (application !== undefined) rows.push(["application", application]);
   if (identity !== null) {
     rows.push(["node", String(identity.nodeId)], ["storage id", toHex(identity.storageId)]);
     if (!identity.initialised)
@@ -78,6 +80,7 @@ function asJson(inspection: NodeInspection, corruptions: readonly Corruption[]):
   const report = {
     directory,
     clusterId,
+    application: inspection.application ?? null,
     identity: identity === null ? null : { ...identity, storageId: toHex(identity.storageId) },
     logs: logs.map(({ hardState, last, entries }) => ({
       term: hardState.term,

@@ -2,21 +2,18 @@
  * Starts a new cluster from the data of an old one, for restore and recovery. Only one node is written. The others join
  * it, so the new cluster ID never has to be passed between machines.
  */
-import { toHex } from "../../lib/bytes.js";
-import { decodeClusterId, nativeVersion } from "../../raft/core/clusterVersions.js";
+import { noBytes, toHex } from "../../lib/bytes.js";
+import { decodeClusterId, firstVersion, nativeVersion } from "../../raft/core/clusterVersions.js";
 import type { Members } from "../../raft/core/members.js";
-import type { SnapshotMeta } from "../../raft/core/types.js";
+import type { ClusterVersion, LogEntry, SnapshotMeta } from "../../raft/core/types.js";
 import type { StorageFs } from "../../raft/persister/disk/storageFs.js";
 import type { SnapshotWriter } from "../../raft/persister/persister.js";
 import { WalPersister, type WalPersisterOptions } from "../../raft/persister/walPersister.js";
 import { createCluster, withIdentities } from "../../raft/transport/bootstrap.js";
 import { getMemberFilePath, writeMemberFile } from "../../raft/transport/memberFile.js";
 import { MemberKey } from "../../raft/transport/memberKey.js";
-import { maxRevision } from "../../kvserver/state/packedOutcome.js";
-import type { SnapshotHeader } from "../../kvserver/state/snapshotRecords.js";
-import { StateParser } from "../../kvserver/state/stateParser.js";
-import { DataError } from "./context.js";
-import { withoutHistory } from "../../kvserver/offline/readState.js";
+import { isForStateMachine } from "../replica/entries.js";
+import type { Chunks, StateFormat, Successor } from "./stateFormat.js";
 
 /** What a new cluster starts with. */
 export interface ClusterSeed {
@@ -27,34 +24,29 @@ export interface ClusterSeed {
   /** The ID to assign to the next new member. */
   readonly nextId: number;
   readonly revokedCertificates: readonly string[];
+  readonly format: StateFormat;
   /** The last log entry included in `state`. */
   readonly last: Pick<SnapshotMeta, "index" | "term">;
-  /** The state in snapshot encoding. Its history is discarded. */
-  readonly state: AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
+  /** The state in snapshot encoding, or null if `entries` start at index 1. */
+  readonly state: Chunks | null;
+  /** The entries after `last`, for the new node to apply. Default: none. */
+  readonly entries?: readonly LogEntry[];
 }
 
-export interface NewClusterEnvironment {
+export interface NewClusterEnvironment extends Pick<Successor, "wallClock" | "warn"> {
   readonly fs: StorageFs;
-  /** The wall clock, in Unix ms. */
-  readonly wallClock: () => number;
-  readonly warn: (message: string) => void;
   readonly storage?: Partial<WalPersisterOptions>;
 }
 
 export interface NewCluster {
   readonly clusterId: string;
-  /** The store's first revision, which is also `Members.generation`. */
-  readonly revision: number;
+  /** The first revision, if the state has revisions. It is also `Members.generation`. */
+  readonly revision: number | undefined;
 }
 
-const revisionEpochMs = Date.UTC(2026, 0, 1);
-const revisionsPerMs = 250;
-/** Replaces the clock if it is provably wrong: 115 days at 10,000 writes per second. */
-const fallbackRevisions = 1e11;
-
 /**
- * Writes the data directory of a new cluster's first node: a snapshot, an empty log and the member file. The directory
- * must be empty, and is unusable if this fails.
+ * Writes the data directory of a new cluster's first node: a snapshot, the log and the member file. The directory must
+ * be empty, and is unusable if this fails.
  * @throws DataError if the clock is too far in the future; SnapshotFormatError if the state is malformed; StorageError.
  */
 export async function writeNewCluster(
@@ -63,64 +55,54 @@ export async function writeNewCluster(
   environment: NewClusterEnvironment,
 ): Promise<NewCluster> {
   const { fs, storage } = environment;
+  const { format, state, entries = [] } = seed;
   const key = MemberKey.generate();
-  // Assigned when the state's header, its first record, has been parsed.
-  let meta: Required<SnapshotMeta> | undefined;
-  const begin = (header: SnapshotHeader): SnapshotHeader => {
-    const revision = chooseRevision(header.revision, environment);
-    meta = createMeta(seed, key, header, revision);
-    // The history starts there too, so that a read or watch at a lost revision fails instead of returning other data.
-    return { ...header, clusterVersion: meta.clusterVersion, revision, changesFloor: revision };
-  };
-  const records: Uint8Array[] = [];
-  const parser = new StateParser(withoutHistory(begin, (record) => records.push(record)));
+  // A state that records its cluster replaces this, before it writes anything.
+  let meta = createMeta(seed, key, firstVersion);
+  const succeed = (old: ClusterVersion, generation: number): ClusterVersion =>
+    (meta = createMeta(seed, key, old, generation)).clusterVersion;
+  const hardState = { term: entries.at(-1)?.term ?? meta.term, votedFor: -1 };
   const persister = await WalPersister.open(directory, { ...storage, fs, nodeId: seed.nodeId });
-  let writer: SnapshotWriter | undefined;
   try {
-    for await (const chunk of seed.state) {
-      parser.push(chunk);
-      if (meta === undefined) continue;
-      writer ??= await createFirstSnapshot(persister, meta);
-      await writer.write(Buffer.concat(records.splice(0)));
+    await save(persister, { hardState, entries: [] });
+    if (state !== null) {
+      const parts: Uint8Array[] = [];
+      const sink = format.copy((bytes) => parts.push(bytes), { ...environment, succeed });
+      let writer: SnapshotWriter | undefined;
+      for await (const chunk of state) {
+        sink.push(chunk);
+        if (parts.length === 0) continue;
+        const bytes = Buffer.concat(parts.splice(0));
+        writer ??= await persister.createSnapshot(meta, "local");
+        await writer.write(bytes);
+      }
+      sink.finish();
+      await writer!.commit();
+      await persister.resetLog(meta);
     }
-    parser.finish();
-    await writer!.commit();
-    await persister.resetLog(meta!);
+    if (entries.length > 0) await save(persister, { hardState, entries: entries.map(keepCommand) });
   } finally {
     await persister.close();
   }
-  const { members } = meta!;
-  await writeMemberFile(fs, getMemberFilePath(directory), { key, members });
-  return { clusterId: members.clusterId!, revision: members.generation! };
+  const { members } = meta;
+  const { application } = format;
+  await writeMemberFile(fs, getMemberFilePath(directory), { key, members, application });
+  return { clusterId: members.clusterId!, revision: members.generation };
 }
 
-/**
- * Returns a revision above all that any cluster of this lineage has issued, including other restores of the same data,
- * which only the clock can know of. See "Revisions after a restore" in docs/guides/backup.md.
- */
-function chooseRevision(old: number, { wallClock, warn }: NewClusterEnvironment): number {
-  const nowMs = wallClock();
-  const clock = `the system clock (${new Date(nowMs).toISOString()})`;
-  // A margin above `old` would exceed the clock for a recent backup, and two restores would get the same revision.
-  const revision = Math.floor((nowMs - revisionEpochMs) * revisionsPerMs);
-  if (revision > maxRevision - fallbackRevisions)
-    throw new DataError(`${clock} is too far in the future to derive a revision: correct it`);
-  if (revision > old) return revision;
-  warn(
-    `${clock} is behind the data's revision ${old}. The new cluster starts at revision ${old + fallbackRevisions}, ` +
-      "which another restore of this data may have used: if there was one, correct the clock and start over",
-  );
-  return old + fallbackRevisions;
+/** Describes a new cluster, for the operator. */
+export function describeCluster({ clusterId, revision }: NewCluster): string {
+  return `the new cluster ${clusterId}${revision === undefined ? "" : `, at revision ${revision}`}`;
 }
 
 function createMeta(
-  { nodeId, members: listed, nextId, revokedCertificates, last }: ClusterSeed,
+  { nodeId, members: listed, nextId, revokedCertificates, last, state }: ClusterSeed,
   { publicKey }: MemberKey,
-  { clusterVersion: old }: SnapshotHeader,
-  generation: number,
+  old: ClusterVersion,
+  generation?: number,
 ): Required<SnapshotMeta> {
   // Index 0 means "no snapshot", and term 0 "never part of a cluster".
-  const [index, term] = [Math.max(last.index, 1), Math.max(last.term, 1)];
+  const [index, term] = [state === null ? 0 : Math.max(last.index, 1), Math.max(last.term, 1)];
   const roles = listed.map(({ id, addresses }) =>
     id === nodeId
       ? ({ id, addresses, role: "voter" } as const)
@@ -128,7 +110,9 @@ function createMeta(
   );
   const list: Members = { index, members: roles, oldVoters: [], nextId, revokedCertificates };
   const members = createCluster(
-    withIdentities({ ...list, generation }, [{ id: nodeId, publicKey, certificateId: undefined }]),
+    withIdentities({ ...list, ...(generation !== undefined && { generation }) }, [
+      { id: nodeId, publicKey, certificateId: undefined },
+    ]),
     old.id.some((byte) => byte !== 0) ? toHex(old.id) : undefined,
   );
   const version = Math.max(old.version, nativeVersion);
@@ -136,13 +120,15 @@ function createMeta(
   return { index, term, members, clusterVersion };
 }
 
-async function createFirstSnapshot(
-  persister: WalPersister,
-  meta: SnapshotMeta,
-): Promise<SnapshotWriter> {
-  await new Promise<void>((resolve, reject) => {
+/** Replaces an entry about the old cluster (its ID, its members or their hashes) with a no-op. */
+function keepCommand({ index, term, type, command }: LogEntry): LogEntry {
+  const isKept = type === undefined && isForStateMachine(command);
+  return { index, term, command: isKept ? command : noBytes };
+}
+
+function save(persister: WalPersister, batch: Parameters<WalPersister["save"]>[0]): Promise<void> {
+  return new Promise((resolve, reject) => {
     persister.onFailure = reject;
-    persister.save({ hardState: { term: meta.term, votedFor: -1 }, entries: [] }, resolve);
+    persister.save(batch, resolve);
   });
-  return persister.createSnapshot(meta, "local");
 }

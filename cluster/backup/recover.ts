@@ -10,12 +10,12 @@ import type { SnapshotMeta } from "../../raft/core/types.js";
 import type { Identity } from "../../raft/persister/identity.js";
 import type { StartingPoint } from "../../raft/persister/inspection.js";
 import { writeJoined } from "../node/joinedFile.js";
-import { snapshotState } from "../../kvserver/state/stateSnapshot.js";
 import { DataError, type DataContext } from "./context.js";
 import { inspectAll, membersAfter, whileLocked, type NodeInspection } from "./directory.js";
-import { getLastEntry, machineAfter } from "../../kvserver/offline/exportState.js";
-import type { ClusterSeed, NewCluster } from "./newCluster.js";
+import { describeCluster, type ClusterSeed, type NewCluster } from "./newCluster.js";
 import { checkEmptyDirectory, createNodeDirectory } from "./newDirectory.js";
+import { findFormat, getLastEntry, getLogTail, snapshotChunks } from "./readState.js";
+import type { StateFormat } from "./stateFormat.js";
 
 export interface RecoverCommand {
   /** The data directories of the surviving nodes. */
@@ -35,7 +35,11 @@ interface Source {
 }
 
 /** Resolves to the exit code. */
-export async function recover(command: RecoverCommand, context: DataContext): Promise<number> {
+export async function recover(
+  command: RecoverCommand,
+  builtIn: StateFormat,
+  context: DataContext,
+): Promise<number> {
   const { directories, dataDir, confirm } = command;
   await checkEmptyDirectory(dataDir);
   const work = async (): Promise<number> => {
@@ -53,7 +57,7 @@ export async function recover(command: RecoverCommand, context: DataContext): Pr
     await context.writeOut(`\n${describeDataLoss(sources, newest)}\n`);
     const question = `Create a new cluster from ${newest.inspection.directory}?`;
     if (!(await confirm(question))) throw new DataError("canceled: no cluster was created");
-    const seed = await createSeed(newest, inspections, context);
+    const seed = await createSeed(newest, inspections, builtIn, context);
     const cluster = await createNodeDirectory(dataDir, seed, context);
     // The node may be in no config file. This lets it start with `--join`.
     const [address] = seed.members[0]!.addresses;
@@ -90,6 +94,7 @@ function checkSameCluster(sources: readonly Source[]): void {
 async function createSeed(
   { inspection, identity, start, last }: Source,
   all: readonly NodeInspection[],
+  builtIn: StateFormat,
   { fs }: DataContext,
 ): Promise<ClusterSeed> {
   const { nodeId } = identity;
@@ -98,13 +103,17 @@ async function createSeed(
   const revoked = all
     .filter(({ clusterId }) => clusterId === inspection.clusterId)
     .flatMap(({ revokedCertificates }) => revokedCertificates);
+  const format = await findFormat(fs, inspection, builtIn);
+  const [state, entries] = [start.snapshot && snapshotChunks(fs, inspection), getLogTail(start)];
   return {
     nodeId,
     members: [{ id: nodeId, addresses }],
     nextId: Math.max(old?.nextId ?? 0, nodeId + 1),
     revokedCertificates: [...new Set(revoked)],
-    last,
-    state: snapshotState(await machineAfter(start, inspection, identity, fs), false),
+    format,
+    ...(format.replay === undefined
+      ? { last: start.snapshot ?? { index: 0, term: 0 }, state, entries }
+      : { last, state: await format.replay(state, entries) }),
   };
 }
 
@@ -151,13 +160,13 @@ function describeDataLoss(sources: readonly Source[], { start, last }: Source): 
 }
 
 function describeNextSteps(
-  { clusterId, revision }: NewCluster,
+  cluster: NewCluster,
   id: number,
   dataDir: string,
   address = "HOST:PORT",
 ): string {
   return `
-Created the new cluster ${clusterId}, at revision ${revision}, with node ${id} as its only member.
+Created ${describeCluster(cluster)}, with node ${id} as its only member.
 1. Stop all nodes of the old cluster. If you have set clusterId, update it for all nodes and clients.
 2. Start node ${id} with its usual --certs DIR or secret or, without either, copy the old cluster.key to ${dataDir}:
      mprpc server -f NODES -i ${id} --data-dir ${dataDir}

@@ -8,15 +8,22 @@ import { formatBytes } from "../../lib/bytes.js";
 import type { SnapshotMeta } from "../../raft/core/types.js";
 import { storageIdBytes } from "../../raft/persister/identity.js";
 import { BackupReader } from "./backupReader.js";
-import { BackupWriter, type BackupSummary } from "./backupWriter.js";
+import { BackupWriter, type BackupFile } from "./backupWriter.js";
 import { ProgressBar } from "./progress.js";
-import { readState, withoutHistory } from "../../kvserver/offline/readState.js";
+import { readState } from "./readState.js";
+import type { StateFormat } from "./stateFormat.js";
 import { DataError, type DataContext } from "./context.js";
 
 const noStorageId = new Uint8Array(storageIdBytes);
 
+export interface BackupSummary extends BackupFile {
+  /** What the backup holds, such as "2 keys". */
+  readonly content: string;
+}
+
 /** The state to export. */
 export interface BackupSource {
+  readonly format: StateFormat;
   /** The last log entry included in the state. */
   readonly meta: SnapshotMeta;
   /** The certificate IDs of removed members. The rest of the member list is never backed up: it contains secrets. */
@@ -60,20 +67,13 @@ async function write(
   const progress = new ProgressBar(context, "backup", bytes);
   const writer = await BackupWriter.create(context.fs, path);
   try {
-    let keys = 0;
-    const visitor = withoutHistory(
-      (header) => {
-        writer.begin({ meta, storageId, throughLog }, source.revokedCertificates);
-        keys = header.keyCount;
-        return header;
-      },
-      (record) => writer.append(record),
-    );
-    await readState(chunks(progress), file, visitor, async () => {
+    writer.begin({ meta, storageId, throughLog }, source.revokedCertificates);
+    const sink = source.format.copy((part) => writer.append(part));
+    const content = await readState(chunks(progress), file, sink, async () => {
       progress.advance(0);
       await writer.flush();
     });
-    return await writer.finish(keys);
+    return { content, ...(await writer.finish()) };
   } finally {
     progress.clear();
     await writer.close();
@@ -109,7 +109,7 @@ export function describeBackup(
   { index, term }: SnapshotMeta,
   summary: BackupSummary,
 ): string {
-  const { keys, fileBytes, digest } = summary;
-  const what = `${keys} keys, ${formatBytes(fileBytes)}, as of entry ${index} (term ${term})`;
+  const { content, fileBytes, digest } = summary;
+  const what = `${content}, ${formatBytes(fileBytes)}, as of entry ${index} (term ${term})`;
   return `${file}: ${what}, sha256 ${digest}\n`;
 }

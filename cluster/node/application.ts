@@ -5,6 +5,7 @@ import type { NodeHandshakeOptions } from "../../raft/transport/nodeHello.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
 import type { RpcProvider } from "../../rpc/rpcProvider.js";
 import type { Handler } from "../admin/http/adminServer.js";
+import type { StateFormat } from "../backup/stateFormat.js";
 import type { ReplicaServer, ReplicaServerConfig } from "../replicaServer.js";
 import type { NodeSettings } from "../settings.js";
 import type { NodeSecurity } from "./nodeSecurity.js";
@@ -20,6 +21,8 @@ export interface Application<
   /** All members of a cluster must have the same name. */
   readonly name: string;
   createServer(config: ReplicaServerConfig<Settings["replica"]>): Server;
+  /** For scheduled backups. Default: that of a custom state machine. */
+  readonly stateFormat?: StateFormat;
   /** Returns a storage quota to agree on with the other members. */
   getDataLimit?(server: Server): NonNullable<NodeHandshakeOptions["dataLimit"]> & {
     retainMembers(ids: ReadonlySet<number>): void;

@@ -17,6 +17,7 @@ import { HealthService, ReflectionService } from "../../rpc/services/index.js";
 import { NodeAdmin, type NodeAdminConfig } from "../admin/nodeAdmin.js";
 import { createAuthenticator } from "../auth/accessPolicy.js";
 import { BackupSchedule } from "../backup/backupSchedule.js";
+import { createOpaqueFormat } from "../backup/opaqueFormat.js";
 import type { ReplicaServer } from "../replicaServer.js";
 import type { NodeSettings } from "../settings.js";
 import { knownVersion, type Application, type OpenPort } from "./application.js";
@@ -112,7 +113,10 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       );
     const security = new NodeSecurity(config);
     const address = await security.address();
-    const storage = await openNodeStorage(config, security.certificateId);
+    const storage = await openNodeStorage(
+      { ...config, application: application.name },
+      security.certificateId,
+    );
     const { persister, initialMembers: members } = storage;
     const cppCluster =
       settings.replica.commandCodec === "boost" ? await loadCppCluster(config) : null;
@@ -259,6 +263,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     if (cppCluster !== null) return;
     peers.start();
     this.#backups = new BackupSchedule({
+      format: application.stateFormat ?? createOpaqueFormat(application.name),
       options: settings.node,
       raft,
       persister: this.#persister,

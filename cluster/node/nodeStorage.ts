@@ -55,14 +55,14 @@ export interface NodeStorage {
 /**
  * @param certificateId the ID in the node's certificate.
  * @param overrides replaces the file system and the timers, for simulations.
- * @throws StorageError if the directory can't be used, ConfigError if it belongs to another cluster than `clusterId`.
+ * @throws StorageError if the directory can't be used or belongs to another application, ConfigError if it belongs to another cluster than `clusterId`.
  */
 export async function openNodeStorage(
-  config: StorageConfig,
+  config: StorageConfig & Pick<MemberState, "application">,
   certificateId: string | undefined,
   overrides: Partial<WalPersisterOptions> = {},
 ): Promise<NodeStorage> {
-  const { bootstrap, dataDir, newNode, settings, log } = config;
+  const { bootstrap, dataDir, newNode, settings, log, application } = config;
   const { id, members: listed } = bootstrap;
   const { fs = nodeFs } = overrides;
   const directory = path.join(dataDir, `node${id}`);
@@ -71,6 +71,7 @@ export async function openNodeStorage(
   const mode = getBootstrapMode(config);
   if (newNode === "rebuild") await quarantine(directory, log, fs);
   const stored = await readMemberState(directory, fs);
+  checkApplication(stored?.application, application, directory);
   const isRebuilding = await isQuarantined(directory, fs);
   const persister = await WalPersister.open(directory, {
     ...settings.storage,
@@ -100,8 +101,10 @@ export async function openNodeStorage(
       members = createCluster(
         withIdentities(listed, [{ id, publicKey: key.publicKey, certificateId }]),
       );
-    const save = (state: MemberState): Promise<void> => writeMemberFile(fs, file, state);
-    if (members !== stored?.members || isRebuilding) await save({ key, members });
+    const save = (state: MemberState): Promise<void> =>
+      writeMemberFile(fs, file, { ...state, application });
+    if (members !== stored?.members || application !== stored.application || isRebuilding)
+      await save({ key, members });
     await clearRebuildMarker(directory, fs);
     // A single node that may not bootstrap must not elect itself either.
     const initialMembers =
@@ -119,6 +122,16 @@ function getBootstrapMode({ bootstrap, newNode, settings }: StorageConfig): Boot
   const isJoining = members.members.length <= 1 && seeds.length > 0;
   if (isJoining || settings.node.clusterId) return "never";
   return newNode === "newCluster" ? "majority" : "all";
+}
+
+function checkApplication(
+  own: string | undefined,
+  name: string | undefined,
+  directory: string,
+): void {
+  if (own === undefined || own === name) return;
+  const problem = `the data belongs to the application "${own}", but this node runs "${name}": use another data directory`;
+  throw new StorageError("WRONG_NODE", problem, { file: directory });
 }
 
 function checkClusterId(

@@ -18,13 +18,13 @@ const proposerAt = 7;
 const sequenceAt = 13;
 const two32 = 2 ** 32;
 
-/** Thrown for a command written by a newer version. The node must stop, because skipping it would cause divergence. */
+/** Thrown for a command written by a newer version or another application. The node must stop, because skipping it would cause divergence. */
 export class UnknownCommandError extends Error {
   override readonly name = "UnknownCommandError";
   readonly code = "ERR_UNKNOWN_COMMAND";
 
   constructor(index: number, cause?: unknown) {
-    const advice = "written by a newer version; upgrade this node";
+    const advice = "written by a newer version (upgrade this node) or by another application";
     super(`cannot decode log entry ${index}: ${advice}`, { cause });
   }
 }

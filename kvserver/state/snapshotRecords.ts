@@ -1,4 +1,5 @@
 /** Encodes and decodes snapshot records. The format is described in `stateSnapshot.ts`. */
+import { SnapshotFormatError } from "../../cluster/replica/snapshotFormatError.js";
 import { getU32, joinHalves, putU32 } from "../../lib/bytes.js";
 import { replicated } from "../../proto/limits.js";
 import { clusterIdBytes } from "../../raft/core/clusterVersions.js";
@@ -10,12 +11,6 @@ import type { AccessRecord } from "./users/accessRecord.js";
 import type { LeaseRecord } from "./leases.js";
 import type { SessionRecord } from "./sessionTable.js";
 import { maxLeaseIdBytes } from "./sharedLeases.js";
-
-/** The data is not a snapshot, is truncated, or contains invalid values. */
-export class SnapshotFormatError extends Error {
-  override readonly name = "SnapshotFormatError";
-  readonly code = "ERR_SNAPSHOT_FORMAT";
-}
 
 export interface SnapshotHeader {
   readonly logTimeMs: number;
@@ -70,7 +65,9 @@ export function encodeHeader(header: SnapshotHeader): Uint8Array {
 /** @throws SnapshotFormatError */
 export function decodeHeader(bytes: Uint8Array): SnapshotHeader {
   if (Buffer.compare(bytes.subarray(0, magic.length), magic) !== 0)
-    throw new SnapshotFormatError("not a key-value snapshot");
+    throw new SnapshotFormatError(
+      "not a key-value snapshot: the data belongs to another application",
+    );
   const format = getU32(bytes, 8);
   if (format !== fileFormat) throw new SnapshotFormatError(describeUnsupportedFormat(format));
   const id = Uint8Array.from(bytes.subarray(40, 40 + clusterIdBytes));

@@ -3,6 +3,7 @@ import { allocateBytes } from "../../lib/freshBytes.js";
 import type { AccessRecord } from "./users/accessRecord.js";
 import type { LeaseRecord } from "./leases.js";
 import type { SessionRecord } from "./sessionTable.js";
+import { SnapshotFormatError } from "../../cluster/replica/snapshotFormatError.js";
 import {
   accessBodyBytes,
   accessHeadBytes,
@@ -16,7 +17,6 @@ import {
   readVersion,
   sessionBodyBytes,
   sessionHeadBytes,
-  SnapshotFormatError,
   versionBodyBytes,
   versionHeadBytes,
   type SnapshotHeader,

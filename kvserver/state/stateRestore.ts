@@ -1,12 +1,8 @@
 import { setImmediate } from "node:timers/promises";
 import { noBytes } from "../../lib/bytes.js";
 import type { Change } from "../mvcc/versionedStore.js";
-import {
-  check,
-  SnapshotFormatError,
-  type SnapshotHeader,
-  type VersionRecord,
-} from "./snapshotRecords.js";
+import { SnapshotFormatError } from "../../cluster/replica/snapshotFormatError.js";
+import { check, type SnapshotHeader, type VersionRecord } from "./snapshotRecords.js";
 import { KvStateMachine } from "./stateMachine.js";
 import { StateParser } from "./stateParser.js";
 

@@ -18,6 +18,8 @@ export interface MemberState {
   readonly key: MemberKey;
   /** The latest member list known to be committed, with the cluster ID. Null until the node belongs to a cluster. */
   readonly members: Members | null;
+  /** The name of the application that owns the data. Absent until a node has opened the directory. */
+  readonly application?: string | undefined;
 }
 
 export function getMemberFilePath(directory: string): string {
@@ -40,13 +42,14 @@ export async function readMemberFile(fs: StorageFs, file: string): Promise<Membe
   const [json = ""] = text.split("\n");
   if (text !== withChecksum(json))
     throw corruptionError("checksum mismatch in the member file", file, 0);
-  const { key, members } = JSON.parse(json) as { key: string; members: Members | null };
-  return { key: MemberKey.import(key), members };
+  const state = JSON.parse(json) as Omit<MemberState, "key"> & { key: string };
+  return { ...state, key: MemberKey.import(state.key) };
 }
 
 /** Replaces the file atomically and durably. */
 export function writeMemberFile(fs: StorageFs, file: string, state: MemberState): Promise<void> {
-  const text = withChecksum(JSON.stringify({ key: state.key.export(), members: state.members }));
+  const { key, members, application } = state;
+  const text = withChecksum(JSON.stringify({ key: key.export(), members, application }));
   return replaceFile(fs, file, (opened) => opened.write(Buffer.from(text), 0));
 }
 

@@ -1,6 +1,7 @@
 import type { Mutant } from "./mutant.js";
 
 const newCluster = "cluster/backup/newCluster.ts";
+const kvFormat = "kvserver/offline/kvFormat.ts";
 const layer = "backup";
 
 /** Restore and recovery, which start a new cluster from old data. */
@@ -26,7 +27,7 @@ export const restoreMutants: readonly Mutant[] = [
     name: "restored revision ignores the clock",
     breaks: "two restores of one backup reuse revisions and fencing tokens",
     layer,
-    file: newCluster,
+    file: kvFormat,
     from: "if (revision > old) return revision;",
     to: "if (revision > old) return old + fallbackRevisions;",
   },
@@ -34,7 +35,7 @@ export const restoreMutants: readonly Mutant[] = [
     name: "restore trusts a clock that is behind",
     breaks: "revisions decrease after a restore on a machine with a wrong clock",
     layer,
-    file: newCluster,
+    file: kvFormat,
     from: "if (revision > old) return revision;",
     to: "if (revision > 0) return revision;",
   },
@@ -42,7 +43,7 @@ export const restoreMutants: readonly Mutant[] = [
     name: "restore trusts a clock that is far ahead",
     breaks: "revisions become too large for sessions to store exactly",
     layer,
-    file: newCluster,
+    file: kvFormat,
     from: "revision > maxRevision - fallbackRevisions",
     to: "revision > maxRevision * 16",
   },
@@ -50,7 +51,7 @@ export const restoreMutants: readonly Mutant[] = [
     name: "restored history has a gap",
     breaks: "a watch resumes at a lost revision and silently misses events",
     layer,
-    file: newCluster,
+    file: kvFormat,
     from: "revision, changesFloor: revision }",
     to: "revision }",
   },

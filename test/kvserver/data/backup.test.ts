@@ -70,7 +70,8 @@ function readAsDocumented(backup: Uint8Array): {
     pairs.push(`${hex(key)}=${hex(value)}`);
     p = valueAt + value.length;
   }
-  expect(view.readBigUInt64LE(at + 16)).toBe(BigInt(pairs.length));
+  expect(view.readBigUInt64LE(at + 16)).toBe(0n);
+  expect(payload.readBigUInt64LE(32)).toBe(BigInt(pairs.length));
   return { index: view.readBigUInt64LE(32), flags: view.readUInt32LE(48), revoked, pairs };
 }
 
@@ -216,7 +217,7 @@ async function backupOf(
     writer.append(encodeVersion({ key, value, ...head }));
     await writer.flush();
   }
-  await writer.finish(pairs.length);
+  await writer.finish();
   await writer.close();
   return disk;
 }

@@ -4,6 +4,7 @@ import path from "node:path";
 import { describe, expect, test } from "vitest";
 import { BackupReader } from "../../../cluster/backup/backupReader.js";
 import { writeNewCluster, type NewCluster } from "../../../cluster/backup/newCluster.js";
+import { kvFormat } from "../../../kvserver/offline/kvFormat.js";
 import { encodeHeader } from "../../../kvserver/state/snapshotRecords.js";
 import { decodeClusterId, EntryType } from "../../../raft/core/clusterVersions.js";
 import { encodeMembers } from "../../../raft/core/members.js";
@@ -47,6 +48,7 @@ async function create(options: Options = {}): Promise<NewCluster & { warnings: s
     members: [{ id: 0, addresses: [] }],
     nextId: 1,
     revokedCertificates: [revoked],
+    format: kvFormat,
     last: { index: 7, term: 2 },
     state: [encodeHeader({ ...header, ...counts })],
   };

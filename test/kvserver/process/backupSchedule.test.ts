@@ -3,6 +3,7 @@ import path from "node:path";
 import { expect, test } from "vitest";
 import { silentLogger } from "../../../lib/logger.js";
 import { BackupSchedule } from "../../../cluster/backup/backupSchedule.js";
+import { kvFormat } from "../../../kvserver/offline/kvFormat.js";
 import { eventually } from "../../support/eventually.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { open } from "../../raft/persister/support.js";
@@ -18,6 +19,7 @@ test("a backup created while the clock was years ahead is replaced by the next o
   await server.waitForLeadership();
   const schedule = new BackupSchedule({
     options: { backupDir, maxBackups: 1 },
+    format: kvFormat,
     raft: server.raft,
     persister,
     maintenance: server.kvServer.maintenance,

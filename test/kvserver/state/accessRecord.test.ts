@@ -1,7 +1,7 @@
 /** Tests users and roles in snapshots. The state machine treats the access document as opaque. */
 import { expect, test } from "vitest";
 import { encodeAccess } from "../../../kvserver/state/log/entries.js";
-import { SnapshotFormatError } from "../../../kvserver/state/snapshotRecords.js";
+import { SnapshotFormatError } from "../../../cluster/replica/snapshotFormatError.js";
 import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";

@@ -1,10 +1,10 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import type { Op } from "../../../kvserver/state/cpp/boostOp.js";
+import { SnapshotFormatError } from "../../../cluster/replica/snapshotFormatError.js";
 import {
   headerBytes,
   sessionHeadBytes,
-  SnapshotFormatError,
   versionHeadBytes,
 } from "../../../kvserver/state/snapshotRecords.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";

@@ -1,4 +1,5 @@
 import { writeNewCluster, type ClusterSeed } from "../../../cluster/backup/newCluster.js";
+import { kvFormat } from "../../../kvserver/offline/kvFormat.js";
 import { getMemberFilePath, readMemberFile } from "../../../raft/transport/memberFile.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import type { History } from "./histories.js";
@@ -33,9 +34,11 @@ export async function restore(
   const [fs, path] = [disk.mount(), `${dataDir}/node0`];
   const members = setup.listed.map((at, id) => ({ id, addresses: [toAddress(at)] }));
   const seed = { ...backup, nodeId: 0, members, nextId: members.length, revokedCertificates: [] };
+  // The simulated nodes name no application.
+  const format = { ...kvFormat, application: undefined };
   const storage = { ...settings.storage, schedule: queueMicrotask, every: () => () => {} };
   const wallClock = (): number => wallClockStartMs + clock.now;
-  await writeNewCluster(path, seed, { fs, storage, wallClock, warn: () => {} });
+  await writeNewCluster(path, { ...seed, format }, { fs, storage, wallClock, warn: () => {} });
   const state = (await readMemberFile(fs, getMemberFilePath(path)))!;
   const directory = histories.open(0, state.key);
   const isRepeated = histories.all.some(({ ancestor }) => ancestor !== undefined);

@@ -2,19 +2,18 @@
 import type { Inspection } from "../../raft/persister/inspection.js";
 import { StorageError } from "../../raft/persister/disk/storageError.js";
 import { exitCodes } from "../../lib/commandLine.js";
-import type { VersionRecord } from "../state/snapshotRecords.js";
-import { ignoreRecords } from "../state/stateParser.js";
 import {
   describeCorruption,
   formatCorruption,
   isStartable,
   listCorruptions,
   type Corruption,
-} from "../../cluster/backup/corruption.js";
-import { inspectAll, newestSnapshot, whileLocked } from "../../cluster/backup/directory.js";
-import { readEntry } from "./formatEntry.js";
-import { KeyOrder, readState, snapshotChunks } from "./readState.js";
-import type { DataContext } from "../../cluster/backup/context.js";
+} from "./corruption.js";
+import { inspectAll, newestSnapshot, whileLocked } from "./directory.js";
+import { formatContent } from "./formatEntry.js";
+import { findFormat, readState, snapshotChunks } from "./readState.js";
+import type { StateFormat } from "./stateFormat.js";
+import type { DataContext } from "./context.js";
 
 interface Verdict {
   readonly good: boolean;
@@ -24,8 +23,8 @@ interface Verdict {
   /** Number of intact log entries. */
   readonly entries: number;
   readonly unreadableCommands: number;
-  /** Number of keys in the latest snapshot, or null if there is none. */
-  readonly keys: number | null;
+  /** A summary of the latest snapshot, such as "2 keys", or null if there is none. */
+  readonly snapshot: string | null;
   readonly tornBytes: number;
 }
 
@@ -33,51 +32,54 @@ interface Verdict {
 export async function verify(
   directory: string,
   json: boolean,
+  builtIn: StateFormat,
   context: DataContext,
 ): Promise<number> {
-  const verdict = await whileLocked(context, directory, () => verifyDirectory(directory, context));
+  const verdict = await whileLocked(context, directory, () =>
+    verifyDirectory(directory, builtIn, context),
+  );
   await context.writeOut(
     json ? `${JSON.stringify(verdict, null, 2)}\n` : asText(directory, verdict),
   );
   return verdict.good ? 0 : exitCodes.corrupt;
 }
 
-async function verifyDirectory(directory: string, context: DataContext): Promise<Verdict> {
+async function verifyDirectory(
+  directory: string,
+  builtIn: StateFormat,
+  context: DataContext,
+): Promise<Verdict> {
   const inspection = await inspectAll(context, directory, "verify");
   const { logs, torn } = inspection;
-  const keys = await countKeys(context, inspection);
+  const format = await findFormat(context.fs, inspection, builtIn);
+  const summary = await verifySnapshot(inspection, format, context);
   const corruptions = listCorruptions(inspection);
-  if (keys instanceof StorageError) corruptions.push(describeCorruption(keys, false));
+  if (summary instanceof StorageError) corruptions.push(describeCorruption(summary, false));
   const entries = logs.flatMap((log) => log.entries);
   return {
     good: corruptions.length === 0,
     startable: isStartable(inspection),
     corruptions,
     entries: entries.length,
-    unreadableCommands: entries.filter((entry) => readEntry(entry) === null).length,
-    keys: typeof keys === "number" ? keys : null,
+    unreadableCommands: entries.filter((entry) => formatContent(entry, format, true) === null)
+      .length,
+    snapshot: typeof summary === "string" ? summary : null,
     tornBytes: torn?.bytes ?? 0,
   };
 }
 
-/** Returns the latest snapshot's key count, the error if it is corrupt, or null if there is no snapshot. */
-async function countKeys(
-  { fs }: DataContext,
+/** Returns a summary of the latest snapshot, the error if it is corrupt, or null if there is no snapshot. */
+async function verifySnapshot(
   inspection: Inspection,
-): Promise<number | StorageError | null> {
+  format: StateFormat,
+  { fs }: DataContext,
+): Promise<string | StorageError | null> {
   const { identity } = inspection;
   const newest = newestSnapshot(inspection);
   if (newest === null || identity === null) return null;
-  const order = new KeyOrder();
-  let keys = 0;
-  const count = ({ key }: VersionRecord): void => {
-    order.check(key);
-    keys++;
-  };
+  const sink = format.copy(() => {});
   try {
-    const chunks = snapshotChunks(fs, newest, identity.storageId);
-    await readState(chunks, newest.file, { ...ignoreRecords, pair: count });
-    return keys;
+    return await readState(snapshotChunks(fs, inspection), newest.file, sink);
   } catch (error) {
     if (error instanceof StorageError) return error;
     throw error;
@@ -85,9 +87,9 @@ async function countKeys(
 }
 
 function asText(directory: string, verdict: Verdict): string {
-  const { good, corruptions, entries, unreadableCommands, keys, tornBytes } = verdict;
-  const snapshot = keys === null ? "no snapshot" : `a snapshot of ${keys} keys`;
-  const notes = [`${entries} entries, ${snapshot}`];
+  const { good, corruptions, entries, unreadableCommands, snapshot, tornBytes } = verdict;
+  const state = snapshot === null ? "no snapshot" : `a snapshot of ${snapshot}`;
+  const notes = [`${entries} entries, ${state}`];
   if (tornBytes > 0) {
     notes.push(`an incomplete final write of ${tornBytes} bytes, which was never acknowledged`);
   }
