@@ -172,9 +172,9 @@ async function readLog(
   if (start.snapshot !== null)
     throw new Error(`${directory} has a snapshot; the check requires an uncompacted log`);
   const keys = new Map<string, Uint8Array>();
-  for (const { command } of start.entries) {
+  for (const entry of start.entries) {
     try {
-      const { operation, key } = decodeBoostOp(command);
+      const { operation, key } = decodeBoostOp(entry.command);
       if (operation === "Put" || operation === "Append") keys.set(toLatin1(key), key);
     } catch {
       // Not a C++ command, or one that all nodes skip.

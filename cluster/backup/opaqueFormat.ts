@@ -35,7 +35,7 @@ export function createOpaqueFormat(application: string | undefined): StateFormat
         },
         finish() {
           const { name, applied } = sink.finish();
-          return `application ${JSON.stringify(name)} after ${applied} commands`;
+          return `state machine ${JSON.stringify(name)} after ${applied} commands`;
         },
       };
     },
@@ -43,9 +43,7 @@ export function createOpaqueFormat(application: string | undefined): StateFormat
       splitState(
         (bytes) => print(valueField(bytes, lengthsOnly)),
         ({ name, applied, failed }) =>
-          print(
-            `application=${escapeBytes(Buffer.from(name))} applied=${applied} failed=${failed}`,
-          ),
+          print(`name=${escapeBytes(Buffer.from(name))} applied=${applied} failed=${failed}`),
       ),
     formatCommand: (command, lengthsOnly) =>
       isOpaqueCommand(command)
@@ -56,7 +54,9 @@ export function createOpaqueFormat(application: string | undefined): StateFormat
 
 /** Returns the format of the state that starts with `chunk`: that of a custom state machine, or else `builtIn`. */
 export function selectFormat(chunk: Uint8Array, builtIn: StateFormat): StateFormat {
-  return hasMagic(chunk) ? createOpaqueFormat(decodeHeader(chunk)?.name) : builtIn;
+  if (!hasMagic(chunk)) return builtIn;
+  const header = decodeHeader(chunk);
+  return createOpaqueFormat(header === null ? undefined : `custom:${header.name}`);
 }
 
 export function isOpaqueCommand(command: Uint8Array): boolean {
