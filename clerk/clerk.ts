@@ -58,6 +58,8 @@ export interface ClerkSettings extends Overrides<ClerkOptions>, Security {
    * Default: `clusterId` in the config file; otherwise the first cluster that responds, and its later restores.
    */
   readonly clusterId?: string | undefined;
+  /** If false, the Clerk calls only the given nodes, and not the other members that they list. Default: true. */
+  readonly discover?: boolean | undefined;
   /** RPC channel options. `maxRequestBytes` also limits the combined size of a key and its value. */
   readonly rpc?: Overrides<RpcOptions> | undefined;
   /**
@@ -80,6 +82,7 @@ const rpcOptionNames = toOptionNames(rpcDefaults);
 const settingNames: OptionNames<ClerkSettings> = {
   ...toOptionNames(clerkDefaults),
   clusterId: true,
+  discover: "boolean",
   tls: true,
   secret: true,
   login: true,
@@ -187,7 +190,8 @@ export class Clerk extends Namespace {
           connectOverTcp(all, { ...rpc, ...security, credentials }, emit)
         );
       },
-      (address, isRemoved) => mayConnect(settings, address, isRemoved),
+      (address, isRemoved) =>
+        (isRemoved || settings.discover !== false) && mayConnect(settings, address, isRemoved),
       cluster,
     );
     const calls: Calls = new Calls(table, options, rpc, environment);
@@ -234,9 +238,9 @@ export class Clerk extends Namespace {
    * cluster or to none, which are queried without logging in.
    */
   async status(options: StatusOptions = {}): Promise<NodeStatus[]> {
-    checkOptions("status", options, statusOptionNames);
+    checkStatusOptions(options);
     const { node: id, probe = false } = options;
-    const waitMs = checkTimeout(options.timeoutMs ?? this.#calls.options.attemptTimeoutMs);
+    const waitMs = options.timeoutMs ?? this.#calls.options.attemptTimeoutMs;
     const timeoutMs = waitMs + (probe ? probeTimeoutMs : 0);
     const { table } = this.#calls;
     // Refresh the member list first, so that every member is queried. Best effort: some clusters don't support it.
@@ -295,6 +299,12 @@ export class Clerk extends Namespace {
       ...(await fetchStatus(outsider, timeoutMs, probe).finally(() => outsider.close())),
     };
   }
+}
+
+/** @throws ClerkError INVALID_ARGUMENT */
+export function checkStatusOptions(options: StatusOptions): void {
+  checkOptions("status", options, statusOptionNames);
+  checkTimeout(options.timeoutMs ?? 0);
 }
 
 function checkEventName(name: string): string {

@@ -151,10 +151,11 @@ export interface Store {
     done: RequestCallback<readonly number[]>,
   ): void;
 
-  /** Opens a session, whose writes are deduplicated by request ID. Idempotent. Fails with `notLeader` on a follower. */
+  /** Opens a session, whose writes are deduplicated by request ID. Idempotent. */
   openSession(
     clientId: Uint8Array,
     controller: MprpcController,
+    options: RequestOptions,
     done: RequestCallback<Outcome>,
   ): void;
 

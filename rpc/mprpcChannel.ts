@@ -52,11 +52,14 @@ export interface ChannelOptions extends Partial<RpcOptions> {
    * credentials, queued calls fail with UNAUTHENTICATED. Default: no authentication.
    */
   readonly credentials?: ChannelCredentials | undefined;
+  /** Opens each plaintext connection, which must then emit "connect". Default: `net.connect`. */
+  readonly createSocket?: ((address: ServerAddress) => Socket) | undefined;
 }
 
 export const channelOptionNames: OptionNames<ChannelOptions> = {
   tls: true,
   credentials: true,
+  createSocket: true,
   ...toOptionNames(rpcDefaults),
 };
 /** `id`, `nodeId` and `line` are ignored, so that a node of `MprpcConfig` can be passed directly. */
@@ -136,11 +139,11 @@ export class MprpcChannel implements RpcChannel {
   constructor(options: MprpcChannelOptions) {
     checkOptionNames("MprpcChannel", options, optionNames);
     checkOptionNames("tls", options.tls, clientTlsOptionNames);
-    const { tls, credentials, ...rest } = options;
+    const { tls, credentials, createSocket, ...rest } = options;
     const [addresses, limits] = takeAddresses(rest);
     this.#credentials = credentials;
     this.#options = resolveRpcOptions(limits);
-    this.#dialer = new Dialer(addresses, this.#options.connectTimeoutMs, tls);
+    this.#dialer = new Dialer(addresses, this.#options.connectTimeoutMs, tls, createSocket);
     this.#connectionOwner = {
       options: this.#options,
       hasCredentials: credentials !== undefined,

@@ -1,3 +1,4 @@
+import type { Socket } from "node:net";
 import { checkOptionNames, toOptionNames, type OptionNames } from "../lib/optionNames.js";
 import type { Interceptor } from "./api/interceptor.js";
 import { rpcDefaults, rpcLimits, resolveRpcOptions, type RpcOptions } from "./options.js";
@@ -133,6 +134,11 @@ export class RpcProvider {
    */
   run(host: string, port: number): Promise<Address> {
     return this.#listener.listen(host, port);
+  }
+
+  /** Serves a connection that was accepted elsewhere. It does not require `run`. */
+  accept(socket: Socket): void {
+    this.#listener.accept(socket);
   }
 
   /**

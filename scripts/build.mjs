@@ -7,7 +7,9 @@ import { createRequire } from "node:module";
 import path from "node:path";
 import { build } from "esbuild";
 
-const libraries = "adapters clerk cluster config kvserver lib proto raft rpc testing".split(" ");
+const libraries = "adapters clerk cluster config embed kvserver lib proto raft rpc testing".split(
+  " ",
+);
 /** Invocations of `mprpc gen`. `protos` names files in the proto/ directory of `cwd`. */
 const schemas = [
   {
@@ -69,6 +71,32 @@ function copyGenerated(target) {
 
 const holdsTypes = (file) => file.endsWith(".d.ts") || fs.statSync(file).isDirectory();
 
+const commonJsBundle = {
+  bundle: true,
+  packages: "external",
+  platform: "node",
+  format: "cjs",
+  // Jest supports neither `import()` nor `import.meta` in CommonJS.
+  supported: { "dynamic-import": false },
+  define: { "import.meta.url": "bundleUrl" },
+  banner: {
+    js: '"use strict";\nconst bundleUrl = require("node:url").pathToFileURL(__filename).href;',
+  },
+  logLevel: "warning",
+};
+
+/** Builds the script of an embedded node's worker thread. One file loads several times as fast as its modules. */
+async function buildNodeThread() {
+  const entryPoints = ["embed/worker/main.ts"];
+  await build({
+    ...commonJsBundle,
+    entryPoints,
+    outfile: "dist/cjs/nodeThread.js",
+    target: "es2023",
+  });
+  fs.writeFileSync("dist/cjs/package.json", '{ "type": "commonjs" }\n');
+}
+
 /**
  * Builds dist/cjs, which Node.js and Jest load for both `import` and `require`, so that `instanceof ClerkError` holds
  * in a program that mixes them. Bundlers use the ES modules in dist instead, through the "module" export condition.
@@ -85,19 +113,9 @@ async function buildEntryPoints() {
   await build({
     stdin: { contents: loaders.join("\n"), resolveDir: "." },
     outfile: bundle,
-    bundle: true,
-    packages: "external",
-    platform: "node",
-    format: "cjs",
-    // Jest supports neither `import()` nor `import.meta` in CommonJS.
-    supported: { "dynamic-import": false },
-    define: { "import.meta.url": "bundleUrl" },
-    banner: {
-      js: '"use strict";\nconst bundleUrl = require("node:url").pathToFileURL(__filename).href;',
-    },
-    logLevel: "warning",
+    ...commonJsBundle,
   });
-  fs.writeFileSync("dist/cjs/package.json", '{ "type": "commonjs" }\n');
+  await buildNodeThread();
 
   // Copy the declarations into dist/cjs, where package.json makes TypeScript treat them as CommonJS.
   for (const folder of libraries)
@@ -172,6 +190,7 @@ function checkFresh() {
 const steps = {
   package: buildPackage,
   gen: generate,
+  thread: buildNodeThread,
   ui: buildUi,
   tools: buildTools,
   "is-fresh": checkFresh,

@@ -244,7 +244,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     this.#provider.notifyService(this.#health);
     this.#provider.notifyService(new ReflectionService(this.#provider));
     // Listen first, so that a port conflict fails the startup before any peer is contacted.
-    await this.#provider.run(address, bootstrap.port);
+    if (bootstrap.port !== 0) await this.#provider.run(address, bootstrap.port);
     const createStub = (id: number): RaftPeer | null => {
       if (id === me || peers.directory.find(id) === undefined) return null;
       if (cppCluster === null) return peers.connect(id);

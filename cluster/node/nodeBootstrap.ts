@@ -8,6 +8,7 @@ export interface NodeBootstrap {
   readonly id: number;
   /** The listen address. */
   readonly host: string;
+  /** 0 for a node that opens no port. */
   readonly port: number;
   /** Addresses advertised to peers. If empty, peers use the last known address or the one in the config file. */
   readonly addresses: readonly string[];

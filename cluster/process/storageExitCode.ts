@@ -7,6 +7,7 @@ import { StorageError, type StorageErrorCode } from "../../raft/persister/disk/s
 /** This node was removed from the cluster. */
 export class RemovedError extends Error {
   override readonly name = "RemovedError";
+  readonly code = "REMOVED";
 
   constructor(node: number, dataDir: string) {
     const directory = path.join(dataDir, `node${node}`);

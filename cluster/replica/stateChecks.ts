@@ -15,6 +15,7 @@ type VoterHash = mprpc.maintenance.v1.VoterHash.$Properties;
 /** This node's data has diverged from the majority, so the node must stop serving it. */
 export class StateDivergedError extends Error {
   override readonly name = "StateDivergedError";
+  readonly code = "DIVERGED";
 
   constructor(index: number) {
     super(`this node's data has diverged from the majority at log entry ${index}`);

@@ -12,7 +12,7 @@ import { joinCluster, type JoinOptions } from "../../cluster/node/join.js";
 import { createBootstrap, type NodeBootstrap } from "../../cluster/node/nodeBootstrap.js";
 import { checkCanServe, checkHasOtherVoters } from "../../cluster/node/preflight.js";
 import { assertNotInUse } from "../../cluster/node/quarantine.js";
-import { StateDivergedError } from "../../cluster/replica/stateChecks.js";
+import { Supervisor } from "../../cluster/node/supervisor.js";
 import { storageExitCode } from "../../cluster/process/storageExitCode.js";
 import type { StartMode } from "../../cluster/node/nodeStorage.js";
 import { packageVersion } from "../../lib/version.js";
@@ -173,45 +173,22 @@ export class RunningNode {
   readonly #config: KvNodeConfig;
   readonly #id: number;
   readonly #log: Logger;
-  #node: KvNode;
-  #isStopping = false;
-  #wasRebuilt = false;
+  readonly #supervisor: Supervisor<KvNode["server"]>;
 
   constructor(node: KvNode, config: KvNodeConfig) {
-    this.#node = node;
     this.#config = config;
     this.#id = config.bootstrap.id;
     this.#log = config.log;
     this.ended = new Promise((resolve) => {
       this.#end = resolve;
     });
-    this.#watch(node);
-  }
-
-  #watch(node: KvNode): void {
-    node.onFailure = (error) => {
-      if (error instanceof StateDivergedError && !this.#wasRebuilt && !this.#isStopping)
-        void this.#rebuild(error);
-      else this.#failed(error);
-    };
-  }
-
-  /**
-   * Restarts the node as if with `--rebuild`. This happens at most once: a second divergence indicates a persistent
-   * fault such as bad memory, and repeated rebuilds would fill the disk with quarantined directories.
-   */
-  async #rebuild(cause: StateDivergedError): Promise<void> {
-    this.#wasRebuilt = true;
-    this.#printError(`is rebuilding from its peers: ${cause.message}`);
-    try {
-      await this.#node.stop();
-      if (this.#isStopping) return;
-      this.#node = await startKvNode({ ...this.#config, newNode: "rebuild" });
-      this.#watch(this.#node);
-      if (this.#isStopping) this.stop();
-    } catch (error) {
-      this.#failed(error as Error);
-    }
+    this.#supervisor = new Supervisor(node, {
+      rebuild: (cause) => {
+        this.#printError(`is rebuilding from its peers: ${cause.message}`);
+        return startKvNode({ ...config, newNode: "rebuild" });
+      },
+      onFailure: (error) => this.#failed(error),
+    });
   }
 
   #failed(error: Error): void {
@@ -222,12 +199,8 @@ export class RunningNode {
   /** Reports an address that the leader can't reach. Behind NAT, a node can't test its own address before it joins. */
   warnUnlessContacted(): void {
     setTimeout(() => {
-      if (
-        this.#isStopping ||
-        this.#node.raft.status().lastLogIndex > 0 ||
-        this.#node.raft.leaderHint > 0
-      )
-        return;
+      const { isStopping, node } = this.#supervisor;
+      if (isStopping || node.raft.status().lastLogIndex > 0 || node.raft.leaderHint > 0) return;
       const problem = `the leader has not connected to this node at ${this.#config.bootstrap.addresses.join(",")}, so it remains a learner`;
       const advice = `Check the firewall, restart the node with a reachable --advertise address, or run "mprpc member remove ${this.#id}"`;
       this.#log.warn({}, `${problem}. ${advice}`);
@@ -241,7 +214,7 @@ export class RunningNode {
       try {
         if (!(await file.refresh())) return;
         this.#log.info({}, `reloaded ${file.path}`);
-        if (!file.content.includes(before)) this.#node.reconnect();
+        if (!file.content.includes(before)) this.#supervisor.node.reconnect();
       } catch (error) {
         this.#log.error({}, `${getErrorMessage(error)}; keeping the previous content`);
       }
@@ -255,9 +228,8 @@ export class RunningNode {
 
   /** Starts a graceful shutdown. `ended` resolves when it is complete. */
   readonly stop = (): void => {
-    this.#isStopping = true;
     this.#log.info({}, `node ${this.#id} is stopping`);
-    this.#node.stop().then(
+    this.#supervisor.stop().then(
       () => this.#end(0),
       (error: unknown) => {
         this.#printError(`did not stop cleanly: ${getErrorMessage(error)}`);

@@ -265,6 +265,7 @@ export class ReplicatedStore implements Store {
   openSession(
     clientId: Uint8Array,
     controller: MprpcController,
+    requestOptions: RequestOptions,
     done: RequestCallback<Outcome>,
   ): void {
     const { raft, options } = this.#config;
@@ -275,8 +276,8 @@ export class ReplicatedStore implements Store {
       const text = "sessions are not supported in a cluster with C++ nodes (commandCodec=boost)";
       return done(RequestError.of("unsupported", text));
     }
-    if (!raft.getState().isLeader) return done(notLeaderError);
-    this.changeSession(SessionAction.open, clientId, controller, { redirects: true }, done);
+    if (requestOptions.redirects === true && !raft.getState().isLeader) return done(notLeaderError);
+    this.changeSession(SessionAction.open, clientId, controller, requestOptions, done);
   }
 
   /** Logs a Session entry, and calls `done` when this node has applied it. */

@@ -37,6 +37,7 @@ export class Dialer {
   readonly #addresses: () => readonly ServerAddress[];
   readonly #timeoutMs: number;
   readonly #tls: ClientTlsOptions | undefined;
+  readonly #createSocket: (address: ServerAddress) => Socket;
   readonly #context: CredentialsCache<SecureContext>;
   #current: ServerAddress | undefined;
   /** Addresses already tried in this round. */
@@ -51,7 +52,9 @@ export class Dialer {
     addresses: () => readonly ServerAddress[],
     timeoutMs: number,
     tls: ClientTlsOptions | undefined,
+    createSocket: (address: ServerAddress) => Socket = connectWithReadBuffer,
   ) {
+    this.#createSocket = createSocket;
     this.#addresses = addresses;
     this.#timeoutMs = timeoutMs;
     this.#tls = tls;
@@ -138,7 +141,7 @@ export class Dialer {
     const { address } = this;
     try {
       if (address === unknownAddress) throw new Error("no address to connect to");
-      if (tls === undefined) return connectWithReadBuffer({ ...address });
+      if (tls === undefined) return this.#createSocket({ ...address });
       const { rejectUnauthorized = true } = tls;
       const name = serverName(tls, address.host);
       const named = name === undefined ? {} : { servername: name };

@@ -131,7 +131,7 @@ export class Listener<C extends AcceptedConnection> {
     if (this.#server !== null) throw new Error("server is already listening");
     const server = createServer({ allowHalfOpen: true });
     this.#server = server;
-    server.on("connection", (socket) => this.#accept(socket));
+    server.on("connection", (socket) => this.accept(socket));
     const listened = listening(server, host, port);
     this.#listenEnded = listened.catch(() => {});
     try {
@@ -183,7 +183,7 @@ export class Listener<C extends AcceptedConnection> {
     if (server.listening) await new Promise((resolve) => server.close(resolve));
   }
 
-  #accept(socket: Socket): void {
+  accept(socket: Socket): void {
     while (this.#isFull && this.#evictUnauthenticated()) continue;
     if (this.#closing !== null || (this.#isFull && !this.#admitSurplus())) {
       // An unhandled socket error would crash the process.

@@ -34,15 +34,10 @@ import { maxRequestBytesInFlight, type ServiceParts } from "../../requests/servi
 
 type ReplyCallback = (response: unknown) => void;
 
-/** The Clerk finds the leader itself, and reads large ranges page by page. */
-const writeOptions: ResultOptions = {
-  redirects: true,
-  format: writeResultEntry,
-  // Leaves space for the framing of the results.
-  maxResultBytes: rpcDefaults.maxReplyBytes - 512 * KiB,
-};
-const readOptions: ResultOptions = { ...writeOptions, maxPageBytes: 512 * KiB };
-const valueOptions: ResultOptions = { ...readOptions, format: writeResultValue };
+/** Leaves space for the framing of the results. */
+const maxResultBytes = rpcDefaults.maxReplyBytes - 512 * KiB;
+/** The Clerk reads large ranges page by page. */
+const maxPageBytes = 512 * KiB;
 
 /** The front end for the `KeyValue` service. See proto/keyValue.proto. */
 export class KeyValueService implements RpcService {
@@ -55,8 +50,15 @@ export class KeyValueService implements RpcService {
   readonly maxRequestBytesInFlight = maxRequestBytesInFlight;
   readonly #parts: Pick<ServiceParts, "redirects" | "state">;
   readonly #store: Store;
+  readonly #writeOptions: ResultOptions;
+  readonly #readOptions: ResultOptions;
+  readonly #valueOptions: ResultOptions;
 
-  constructor(parts: Pick<ServiceParts, "redirects" | "state">, store: Store) {
+  /** @param redirects false for a Clerk that can reach only this node: see `RequestOptions`. */
+  constructor(parts: Pick<ServiceParts, "redirects" | "state">, store: Store, redirects = true) {
+    this.#writeOptions = { redirects, format: writeResultEntry, maxResultBytes };
+    this.#readOptions = { ...this.#writeOptions, maxPageBytes };
+    this.#valueOptions = { ...this.#readOptions, format: writeResultValue };
     this.#parts = parts;
     this.#store = store;
   }
@@ -91,7 +93,7 @@ export class KeyValueService implements RpcService {
   }
 
   #Write(request: ReceivedWrite, controller: MprpcController, done: ReplyCallback): void {
-    this.#store.txn(request, controller, writeOptions, (reply) => {
+    this.#store.txn(request, controller, this.#writeOptions, (reply) => {
       if (reply instanceof RequestError) return this.#fail(reply, controller, done);
       const { outcome, revision, results } = reply;
       done({ outcome, leader: 0, revision, results: results ?? none } satisfies KvReplyInit);
@@ -100,7 +102,8 @@ export class KeyValueService implements RpcService {
 
   #Read(request: ReadRequest, controller: MprpcController, done: ReplyCallback): void {
     const { valuesOnly = false } = request;
-    this.#store.range(request, controller, valuesOnly ? valueOptions : readOptions, (reply) => {
+    const options = valuesOnly ? this.#valueOptions : this.#readOptions;
+    this.#store.range(request, controller, options, (reply) => {
       if (reply instanceof RequestError) return this.#fail(reply, controller, done);
       const { outcome, revision, ageMs } = reply;
       const { machine } = this.#parts.state;
@@ -111,7 +114,7 @@ export class KeyValueService implements RpcService {
   }
 
   #KeepAlive(request: KeepAliveRequest, controller: MprpcController, done: ReplyCallback): void {
-    this.#store.keepAlive(request, controller, writeOptions, (ttlMs) => {
+    this.#store.keepAlive(request, controller, this.#writeOptions, (ttlMs) => {
       if (ttlMs instanceof RequestError) this.#fail(ttlMs, controller, done);
       else done({ outcome: Outcome.ok, leader: 0, ttlMs });
     });
@@ -122,7 +125,7 @@ export class KeyValueService implements RpcService {
     controller: MprpcController,
     done: ReplyCallback,
   ): void {
-    this.#store.openSession(request.client_id, controller, (outcome) => {
+    this.#store.openSession(request.client_id, controller, this.#writeOptions, (outcome) => {
       if (outcome instanceof RequestError) this.#fail(outcome, controller, done);
       else done({ outcome, leader: 0 });
     });

@@ -12,11 +12,12 @@
 import { randomBytes } from "node:crypto";
 import { readdir, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
+import { threadId } from "node:worker_threads";
 import { platform } from "../../../lib/platform.js";
 import { StorageError } from "./storageError.js";
 
-/** `lock.<pid>.<start time>.<boot>.<random>`. The file is empty, so it cannot be partially written. */
-const lockName = /^lock\.(\d+)\.([0-9a-z]+)\.([0-9a-z]+)\.[0-9a-f]+$/;
+/** `lock.<pid>.<start time>.<boot>.<random>[.<worker thread>]`. The file is empty, so it cannot be partially written. */
+const lockName = /^lock\.(\d+)\.([0-9a-z]+)\.([0-9a-z]+)\.[0-9a-f]+(?:\.(\d+))?$/;
 
 /**
  * @returns a function that releases the lock.
@@ -28,7 +29,8 @@ export async function lockDirectory(
 ): Promise<() => Promise<void>> {
   const boot = await system.bootId();
   const started = await system.getProcessStartTime(process.pid);
-  const own = `lock.${process.pid}.${started}.${boot}.${randomBytes(4).toString("hex")}`;
+  const thread = threadId === 0 ? "" : `.${threadId}`;
+  const own = `lock.${process.pid}.${started}.${boot}.${randomBytes(4).toString("hex")}${thread}`;
   const path = join(directory, own);
   await writeFile(path, "", { flag: "wx", mode: 0o600 });
   const release = (): Promise<void> => rm(path, { force: true });
@@ -47,4 +49,21 @@ export async function lockDirectory(
     throw error;
   }
   return release;
+}
+
+/**
+ * Removes the locks that an exited worker thread of this process has left in `parent` and its subdirectories. They would
+ * otherwise count as held until the process exits. Never rejects: a lock that remains is reported by the next attempt.
+ */
+export async function releaseLocksOfThread(parent: string, thread: number): Promise<void> {
+  for (const directory of [parent, ...(await list(parent)).map((name) => join(parent, name))])
+    for (const name of await list(directory)) {
+      const [, pid, , , holder] = lockName.exec(name) ?? [];
+      if (Number(pid) === process.pid && Number(holder) === thread)
+        await rm(join(directory, name)).catch(() => {});
+    }
+}
+
+function list(directory: string): Promise<string[]> {
+  return readdir(directory).catch(() => []);
 }

@@ -1,0 +1,157 @@
+import path from "node:path";
+import { canonicalAddress, parseAddress, wildcardHosts } from "../lib/address.js";
+import { ConfigError } from "../lib/configError.js";
+import { formatValue } from "../lib/errors.js";
+import type { Logger } from "../lib/logger.js";
+import { checkOptionNames, type OptionNames } from "../lib/optionNames.js";
+import type { ServerAddress } from "../rpc/client/dial.js";
+
+/** The options of a node that runs inside the application. Only `address` differs between the instances. */
+export interface EmbedOptions<Settings = Record<string, string | number | boolean>> {
+  /**
+   * A directory on a persistent disk, for this instance alone. It is created if necessary, and records which member the
+   * instance is.
+   */
+  readonly dataDir: string;
+  /**
+   * `host:port` at which the other instances and the `mprpc` commands reach this one. A host name is resolved for each
+   * connection. Requires `secret` or `certs`. Default: a single node that opens no port.
+   */
+  readonly address?: string | undefined;
+  /**
+   * The addresses of all instances in any order, including `address`. An instance with an empty `dataDir`:
+   *
+   * - takes the place of the member with its address, if any of `peers` belongs to a cluster that has one;
+   * - otherwise joins that cluster as a new member;
+   * - or creates a cluster with the others, once all of them are running and empty.
+   *
+   * Dropping an address does not remove the member: use `mprpc member remove`. Default: only `address`.
+   */
+  readonly peers?: readonly string[] | undefined;
+  /**
+   * Encrypts and authenticates all connections: a random string of at least 16 characters, the same on every instance.
+   * During a rotation, a list: the node presents the first entry, and accepts any.
+   */
+  readonly secret?: string | readonly string[] | undefined;
+  /** The directory with this node's certificate, created by `mprpc cert node`, instead of `secret`. */
+  readonly certs?: string | undefined;
+  /** `host:port` to listen on. Default: the port of `address` on all interfaces, or on loopback if `address` is. */
+  readonly listen?: string | undefined;
+  /**
+   * The settings of `mprpc server` (see its `--help`). `KV_*` environment variables are not read. Because the
+   * node shares its process, some defaults differ: the admin port is closed unless `adminPort` is set, `maxConnections`
+   * is 1024, and `maxDataBytes` is a quarter of the memory, up to 1 GiB.
+   */
+  readonly settings?:
+    { readonly [Name in keyof Settings]?: Settings[Name] | undefined } | undefined;
+  /** Receives the node's log, including the audit log: a pino logger, or `console`. Default: no output. */
+  readonly log?: Logger | undefined;
+  /** Aborting it closes the node. If the node is still starting, the promise rejects with the signal's reason. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** Validated options that can be sent to the worker thread. */
+export interface WorkerOptions {
+  readonly dataDir: string;
+  /** Null for a node without a port. */
+  readonly network: NetworkOptions | null;
+  readonly secret: string | readonly string[] | undefined;
+  readonly certs: string | undefined;
+  readonly settings: Readonly<Record<string, string>>;
+}
+
+export interface NetworkOptions {
+  /** Canonical, like `peers`. */
+  readonly address: string;
+  /** Sorted, and including `address`. */
+  readonly peers: readonly string[];
+  readonly listen: ServerAddress | undefined;
+}
+
+export const embedOptionNames: OptionNames<EmbedOptions> = {
+  dataDir: true,
+  address: true,
+  peers: true,
+  secret: true,
+  certs: true,
+  listen: true,
+  settings: true,
+  log: true,
+  signal: true,
+};
+
+/** Checks the options that need no I/O, and ignores unknown ones. @throws ConfigError */
+export function resolveOptions(options: EmbedOptions<object>): WorkerOptions {
+  const { dataDir, secret, certs, settings = {}, log } = options;
+  const levels = ["debug", "info", "warn", "error"] as const;
+  if (log !== undefined && levels.some((level) => typeof log?.[level] !== "function"))
+    throw new ConfigError("log", 0, `expected an object with the methods ${levels.join(", ")}`);
+  const entries = Object.entries(settings).filter(([, value]) => value !== undefined);
+  return {
+    dataDir: resolvePath("dataDir", dataDir),
+    network: resolveNetwork(options),
+    secret,
+    certs: certs === undefined ? undefined : resolvePath("certs", certs),
+    settings: Object.fromEntries(entries.map(([name, value]) => [name, String(value)])),
+  };
+}
+
+/** @throws ConfigError for an option that is not in `names`. */
+export function checkOptions(
+  owner: string,
+  options: unknown,
+  names: Parameters<typeof checkOptionNames>[2],
+): void {
+  checkOptionNames(owner, options ?? null, names, (text) => new ConfigError("options", 0, text));
+}
+
+function resolveNetwork(options: EmbedOptions<object>): NetworkOptions | null {
+  const { peers, secret, certs, listen } = options;
+  if (options.address === undefined) {
+    // With an unset environment variable, each instance would otherwise run a cluster of its own.
+    const [name] =
+      Object.entries({ peers, secret, certs, listen }).find(([, it]) => it !== undefined) ?? [];
+    if (name === undefined) return null;
+    const problem = `is required with the option "${name}": set it to the HOST:PORT at which the other instances reach this one`;
+    throw new ConfigError("address", 0, problem);
+  }
+  const address = normalize("address", options.address);
+  if (secret === undefined && certs === undefined) {
+    const problem = `is undefined, but a node with an address requires "secret" or "certs". Generate a secret with "openssl rand -hex 32", and give it to every instance`;
+    throw new ConfigError("secret", 0, problem);
+  }
+  if (peers !== undefined && !Array.isArray(peers))
+    throw new ConfigError("peers", 0, `expected an array of addresses, not ${formatValue(peers)}`);
+  const all = new Set((peers ?? [address]).map((peer: string) => normalize("peers", peer)));
+  if (!all.has(address)) {
+    const problem = `must include this instance's address, ${address}, but lists ${[...all].join(", ") || "nothing"}`;
+    throw new ConfigError("peers", 0, problem);
+  }
+  return {
+    address,
+    peers: [...all].sort(),
+    listen: listen === undefined ? undefined : parse("listen", listen),
+  };
+}
+
+function parse(option: string, text: unknown): ServerAddress {
+  const address = typeof text === "string" ? parseAddress(text.trim()) : null;
+  if (address !== null) return address;
+  throw new ConfigError(option, 0, `expected HOST:PORT, not ${formatValue(text)}`);
+}
+
+function normalize(option: string, text: unknown): string {
+  const { host, port } = parse(option, text);
+  if (!wildcardHosts.includes(host)) return canonicalAddress(host, port);
+  const problem = `other nodes can't connect to ${host}: use a host name or a routable address`;
+  throw new ConfigError(option, 0, problem);
+}
+
+function resolvePath(option: string, directory: unknown): string {
+  if (typeof directory === "string" && directory !== "") return path.resolve(directory);
+  throw new ConfigError(
+    option,
+    0,
+    `expected the path of a directory, not ${formatValue(directory)}`,
+  );
+}

@@ -1,0 +1,76 @@
+import type { Socket } from "node:net";
+import { Duplex } from "node:stream";
+import type { MessagePort } from "node:worker_threads";
+import type { RpcOptions } from "../rpc/options.js";
+
+/** For both ends of a port. The other thread can't vanish unnoticed, but it may block for any length of time. */
+export const localRpcOptions: Partial<RpcOptions> = {
+  keepaliveMs: 0,
+  idleTimeoutMs: 0,
+  clientIdleTimeoutMs: 0,
+  firstRequestTimeoutMs: 0,
+  frameTimeoutMs: 3_600_000,
+};
+
+/**
+ * Returns a connection to another thread, with the members of `Socket` that the RPC layer uses. It has no backpressure
+ * of its own: the limits on in-flight calls and the windows of streams bound what the port can queue.
+ */
+export function createPortSocket(port: MessagePort): Socket {
+  return new PortSocket(port) as unknown as Socket;
+}
+
+class PortSocket extends Duplex {
+  /** Nobody can eavesdrop, so passwords are accepted as on loopback. */
+  readonly remoteAddress = "127.0.0.1";
+  bytesRead = 0;
+  bytesWritten = 0;
+  readonly #port: MessagePort;
+
+  constructor(port: MessagePort) {
+    super();
+    this.#port = port;
+    port.on("message", (bytes: ArrayBuffer) => {
+      this.bytesRead += bytes.byteLength;
+      this.push(Buffer.from(bytes));
+    });
+    port.on("close", () => this.destroy());
+    process.nextTick(() => this.destroyed || this.emit("connect"));
+  }
+
+  override _read(): void {}
+
+  override _write(chunk: Buffer, _encoding: string, done: () => void): void {
+    // Copy the chunk, which is a view of a buffer that the caller reuses.
+    const { buffer } = new Uint8Array(chunk);
+    this.bytesWritten += chunk.length;
+    this.#port.postMessage(buffer, [buffer]);
+    done();
+  }
+
+  override _destroy(error: Error | null, done: (error: Error | null) => void): void {
+    this.#port.close();
+    done(error);
+  }
+
+  /** A closed port still delivers the messages that were posted before. */
+  destroySoon(): void {
+    this.destroy();
+  }
+
+  resetAndDestroy(): void {
+    this.destroy();
+  }
+
+  ref(): void {
+    this.#port.ref();
+  }
+
+  unref(): void {
+    this.#port.unref();
+  }
+
+  setNoDelay(): void {}
+
+  setKeepAlive(): void {}
+}

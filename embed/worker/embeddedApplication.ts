@@ -1,0 +1,23 @@
+import type { MprpcConfig } from "../../config/mprpcConfig.js";
+import type { Application } from "../../cluster/node/application.js";
+import type { ReplicaServer } from "../../cluster/replicaServer.js";
+import type { NodeSettings } from "../../cluster/settings.js";
+import type { RpcProvider } from "../../rpc/rpcProvider.js";
+
+/** What the worker thread needs to know about the application that it runs. */
+export interface EmbeddedApplication<
+  Server extends ReplicaServer = ReplicaServer,
+  Settings extends NodeSettings = NodeSettings,
+> {
+  /**
+   * A node with an empty directory restarts if it learns that it has another ID. `createServer` is then called again,
+   * after the previous server has stopped without applying anything.
+   */
+  readonly application: Application<Server, Settings>;
+  /** See `SettingsSchema.read`. */
+  readSettings(config: Pick<MprpcConfig, "fileName" | "options">): Settings;
+  /** Whether a diverged node is rebuilt from its peers. This requires that a new server starts with an empty state. */
+  readonly canRebuild: boolean;
+  /** Returns the provider that serves `NodeWorker.connect`. It is closed after the server has stopped. */
+  createLocalProvider?(server: Server, settings: Settings): RpcProvider;
+}

@@ -1,0 +1,271 @@
+import type { Socket } from "node:net";
+import { networkInterfaces } from "node:os";
+import { setTimeout as sleep } from "node:timers/promises";
+import { knownVersion } from "../../cluster/node/application.js";
+import { ClusterNode } from "../../cluster/node/clusterNode.js";
+import { joinCluster } from "../../cluster/node/join.js";
+import type { NodeBootstrap } from "../../cluster/node/nodeBootstrap.js";
+import { NodeSecurity } from "../../cluster/node/nodeSecurity.js";
+import type { StartMode } from "../../cluster/node/nodeStorage.js";
+import { Supervisor } from "../../cluster/node/supervisor.js";
+import type { NodeSettings } from "../../cluster/settings.js";
+import { parseAddress } from "../../lib/address.js";
+import { ConfigError } from "../../lib/configError.js";
+import { silentLogger, type Logger } from "../../lib/logger.js";
+import { isLoopbackHost } from "../../lib/loopback.js";
+import { packageVersion } from "../../lib/version.js";
+import { firstMembers } from "../../raft/core/members.js";
+import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
+import { NodeHandshake } from "../../raft/transport/nodeHandshake.js";
+import type { ServerAddress } from "../../rpc/client/dial.js";
+import type { RpcProvider } from "../../rpc/rpcProvider.js";
+import type { NetworkOptions, WorkerOptions } from "../options.js";
+import type { EmbeddedApplication } from "./embeddedApplication.js";
+import {
+  checkOneCluster,
+  checkStoredMember,
+  discardEmptyNode,
+  findClusters,
+  findOwnId,
+  readStoredMember,
+  type Sighting,
+} from "./identity.js";
+
+export interface InstanceOwner {
+  readonly log: Logger;
+  /** Called when the node's ID or its leader may have changed. */
+  onRole(id: number, leader: number | undefined): void;
+  onFailure(error: Error): void;
+}
+
+/** Interval between probes of the peers, which doubles with each round. */
+const minProbeMs = 100;
+const maxProbeMs = 2_000;
+/** Leaves most file descriptors to the application. */
+const defaultMaxConnections = 1_024;
+
+/**
+ * The node of one application instance. With an empty directory, it can't know its ID until it has reached a peer, which
+ * may start much later. It therefore runs under a provisional ID, its position in `peers`, until it has a cluster:
+ *
+ *     all peers are running and empty ───────────► they bootstrap a cluster with these IDs
+ *     a leader lists this address as member N ───► restart as N, which the leader admits like any empty member
+ *     a leader does not list this address ───────► join, and restart with the new ID
+ *
+ * A bootstrap needs every peer to be empty, so it can't fork a cluster that one of them belongs to.
+ */
+export class Instance {
+  readonly #options: WorkerOptions;
+  readonly #embedded: EmbeddedApplication;
+  readonly #owner: InstanceOwner;
+  readonly #settings: NodeSettings;
+  readonly #site: Pick<NodeBootstrap, "host" | "port" | "source">;
+  readonly #security: NodeSecurity;
+  readonly #others: readonly string[];
+  #supervisor: Supervisor | null = null;
+  #local: RpcProvider | undefined;
+  #isStopping = false;
+
+  /** @throws ConfigError */
+  constructor(options: WorkerOptions, embedded: EmbeddedApplication, owner: InstanceOwner) {
+    const { network } = options;
+    this.#options = options;
+    this.#embedded = embedded;
+    this.#owner = owner;
+    const settings = (this.#settings = readSettings(options, embedded));
+    const bootstrap = { ...getListenAddress(network), source: { name: "listen", line: 0 } };
+    this.#site = bootstrap;
+    this.#security = new NodeSecurity({ ...options, bootstrap, settings, log: silentLogger });
+    this.#others = network?.peers.filter((peer) => peer !== network.address) ?? [];
+  }
+
+  /** Undefined while the node restarts. */
+  get node(): ClusterNode | undefined {
+    const node = this.#supervisor?.node;
+    return node?.raft.isRunning === true ? node : undefined;
+  }
+
+  /** The directory stays locked until the thread exits: see `releaseLocksOfThread`. */
+  async start(): Promise<void> {
+    const { dataDir, network } = this.#options;
+    await nodeFs.makeDirectory(dataDir);
+    await nodeFs.lock(dataDir);
+    const stored = await readStoredMember(dataDir);
+    if (stored?.members) {
+      const { id, members } = stored;
+      checkStoredMember(id, members, this.#options);
+      // Check before listening, so that the instance that is already running survives the mistake.
+      if (members.members.length === 1) checkOneCluster(await this.#probe(), members.clusterId);
+      await this.#run(id);
+    } else {
+      const id = network?.peers.indexOf(network.address) ?? 0;
+      if (stored !== null && stored.id !== id) await discardEmptyNode(dataDir, stored.id);
+      const addresses = network?.peers.map((peer) => [peer]) ?? [[]];
+      await this.#run(id, firstMembers(addresses.map((it, at) => ({ id: at, addresses: it }))));
+    }
+    if (this.#others.length > 0)
+      this.#followPeers().catch((error: Error) => this.#owner.onFailure(error));
+  }
+
+  /** Serves a connection from the application's thread. While the node restarts, the client has to retry. */
+  accept(socket: Socket): void {
+    if (this.#local === undefined) socket.destroy();
+    else this.#local.accept(socket);
+  }
+
+  /** Does not wait for a start or a join in progress. Ending the thread interrupts it, which is as safe as a crash. */
+  async stop(): Promise<void> {
+    this.#isStopping = true;
+    await this.#supervisor?.stop();
+  }
+
+  /** @param listed the members with which the node may bootstrap a cluster. */
+  async #run(id: number, listed = firstMembers([])): Promise<void> {
+    const { log } = this.#owner;
+    const rebuild = (cause: Error): Promise<ClusterNode> => {
+      log.error({ node: id }, `node ${id} is rebuilding from its peers: ${cause.message}`);
+      return this.#startNode(id, firstMembers([]), "rebuild");
+    };
+    this.#supervisor = new Supervisor(await this.#startNode(id, listed, "join"), {
+      rebuild: this.#embedded.canRebuild ? rebuild : undefined,
+      onFailure: (error) => this.#owner.onFailure(error),
+    });
+  }
+
+  async #startNode(
+    id: number,
+    members: NodeBootstrap["members"],
+    newNode: StartMode,
+  ): Promise<ClusterNode> {
+    const { dataDir, network, secret, certs } = this.#options;
+    const [settings, { log }] = [this.#settings, this.#owner];
+    void this.#local?.close(0);
+    this.#local = undefined;
+    const addresses = network === null ? [] : [network.address];
+    const bootstrap = { ...this.#site, id, addresses, members, seeds: this.#seeds, nodes: [] };
+    const version = packageVersion();
+    const node = await ClusterNode.start(
+      { bootstrap, dataDir, newNode, clusterKey: null, secret, certs, settings, log, version },
+      this.#embedded.application,
+    );
+    this.#local = this.#embedded.createLocalProvider?.(node.server, settings);
+    const { raft } = node;
+    const { onSoftState } = raft;
+    const report = (): void =>
+      this.#owner.onRole(id, raft.leaderHint === 0 ? undefined : raft.leaderHint - 1);
+    raft.onSoftState = (state) => {
+      onSoftState(state);
+      report();
+    };
+    report();
+    log.info({ node: id, address: network?.address }, `node ${id} is serving`);
+    return node;
+  }
+
+  get #seeds(): ServerAddress[] {
+    return this.#others.map((address) => parseAddress(address)!);
+  }
+
+  /** Probes the peers until the node is in a cluster with other members. */
+  async #followPeers(): Promise<void> {
+    for (let waitMs = minProbeMs; !this.#isStopping; waitMs = Math.min(2 * waitMs, maxProbeMs)) {
+      const isAlone = (): boolean => {
+        const { clusterId, members = [] } = this.node?.raft.committedMembers ?? {};
+        return clusterId === undefined || members.length === 1;
+      };
+      if (!isAlone()) return;
+      const sightings = await this.#probe();
+      const raft = this.node?.raft;
+      if (raft !== undefined && isAlone() && !this.#isStopping) {
+        const { clusterId } = raft.committedMembers;
+        checkOneCluster(sightings, clusterId);
+        // Only a leader's list is current, and only a leader can admit this node.
+        const leader = sightings.find(({ list }) => list.leader === list.reported_by + 1);
+        if (clusterId === undefined && leader !== undefined) await this.#enter(raft.id, leader);
+      }
+      await sleep(waitMs);
+    }
+  }
+
+  async #probe(): Promise<Sighting[]> {
+    const { clientTls: tls, readRevocationList } = this.#security;
+    const { clusterId: expected } = this.#settings.node;
+    const handshake = new NodeHandshake({
+      key: null,
+      me: -1,
+      application: this.#embedded.application.name,
+      raft: { clusterVersion: 1, knownVersion, setSupportedVersion() {}, nodeConnected() {} },
+      onPeer({ certificateId = "" }) {
+        if (readRevocationList().has(certificateId)) throw new Error("revoked certificate");
+      },
+    });
+    const credentials = handshake.credentialsFor(null);
+    const sightings = await findClusters(this.#others, { credentials, ...(tls && { tls }) });
+    return sightings.filter(({ list }) => !expected || list.cluster_id === expected);
+  }
+
+  /** Restarts a node without a cluster under the ID that it has in the leader's cluster. */
+  async #enter(provisionalId: number, { list }: Sighting): Promise<void> {
+    const { dataDir, network } = this.#options;
+    const id = findOwnId(list, network!.address, this.#security.certificateId);
+    if (id === provisionalId) return;
+    await this.#supervisor!.stop();
+    // The node may have been admitted while it was stopping.
+    if ((await readStoredMember(dataDir))?.members) return this.#run(provisionalId);
+    await discardEmptyNode(dataDir, provisionalId);
+    return this.#run(id ?? (await this.#join()));
+  }
+
+  /** Returns the ID of the new member. */
+  async #join(): Promise<number> {
+    const { dataDir, network, secret, certs } = this.#options;
+    const { host, port } = this.#site;
+    const { application } = this.#embedded;
+    const [settings, { log }, version] = [this.#settings, this.#owner, packageVersion()];
+    const { bootstrap } = await joinCluster(
+      {
+        seeds: this.#seeds,
+        listen: { host, port },
+        advertise: [network!.address],
+        staysLearner: false,
+        replaces: undefined,
+      },
+      { application, dataDir, key: null, secret, certs, settings, version, log },
+    );
+    return bootstrap.id;
+  }
+}
+
+function readSettings(
+  { settings, network }: WorkerOptions,
+  embedded: EmbeddedApplication,
+): NodeSettings {
+  const values = { adminPort: "0", maxConnections: String(defaultMaxConnections), ...settings };
+  const options = new Map(
+    Object.entries(values).map(([name, value]) => [name, { value, line: 0 }]),
+  );
+  const result = embedded.readSettings({ fileName: "settings", options });
+  if (result.replica.commandCodec === "boost")
+    throw new ConfigError("settings", 0, "an embedded node can't run with commandCodec=boost");
+  const derived = Object.keys(settings).find(
+    (name) => name.endsWith("Port") && settings[name] === "-1",
+  );
+  if (network === null && derived !== undefined)
+    throw new ConfigError(
+      "settings",
+      0,
+      `${derived}=-1 requires an address: specify a port instead`,
+    );
+  return result;
+}
+
+/** The own host name may not resolve yet, or may resolve to an address that is not local, as in a container. */
+function getListenAddress(network: NetworkOptions | null): ServerAddress {
+  if (network === null) return { host: "127.0.0.1", port: 0 };
+  if (network.listen !== undefined) return network.listen;
+  const { host, port } = parseAddress(network.address)!;
+  if (isLoopbackHost(host)) return { host, port };
+  const interfaces = Object.values(networkInterfaces()).flat();
+  // "::" accepts IPv4 connections too.
+  return { host: interfaces.some((it) => it?.family === "IPv6") ? "::" : "0.0.0.0", port };
+}

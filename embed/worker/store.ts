@@ -1,0 +1,73 @@
+/** The key-value store in a worker thread. */
+import { createAuthenticator } from "../../cluster/auth/accessPolicy.js";
+import { RequestError } from "../../cluster/replica/requestError.js";
+import { KeyValueService } from "../../kvserver/api/native/keyValueService.js";
+import { kvApplication } from "../../kvserver/kvNode.js";
+import type { KvServer } from "../../kvserver/kvServer.js";
+import { readSettings, type Settings } from "../../kvserver/settings.js";
+import { UserPrincipal } from "../../kvserver/state/users/clients.js";
+import { MiB } from "../../lib/bytes.js";
+import { platform } from "../../lib/platform.js";
+import { ClusterMethods } from "../../proto/index.js";
+import type { RpcService } from "../../rpc/api/service.js";
+import { RpcProvider } from "../../rpc/rpcProvider.js";
+import { localRpcOptions } from "../portSocket.js";
+import type { EmbeddedApplication } from "./embeddedApplication.js";
+
+/** The default quota leaves most of the memory to the application. */
+const memoryShare = 1 / 4;
+const maxDefaultDataBytes = 1024 * MiB;
+/** After this long without the leader's member list, the node responds with its own. */
+const maxListMembersMs = 1_000;
+
+export const embeddedStore: EmbeddedApplication<KvServer, Settings> = {
+  application: kvApplication,
+  canRebuild: true,
+
+  readSettings(config) {
+    const settings = readSettings(config);
+    const share = Math.floor(platform.memoryBytes() * memoryShare);
+    const maxDataBytes = Math.min(share, maxDefaultDataBytes);
+    return { ...settings, replica: { maxDataBytes, ...settings.replica } };
+  },
+
+  createLocalProvider(server, { rpc }) {
+    const authenticate = createAuthenticator(server.access);
+    const provider = new RpcProvider({
+      ...rpc,
+      ...localRpcOptions,
+      authenticate(controller) {
+        // The application can read the data directory anyway.
+        controller.origin.principal ??= new UserPrincipal("root");
+        return authenticate(controller);
+      },
+    });
+    for (const service of server.services) {
+      if (service === server.cluster) provider.notifyService(forwardClusterService(server));
+      else if (service !== server.keyValue) provider.notifyService(service);
+    }
+    provider.notifyService(new KeyValueService(server, server.store, false));
+    return provider;
+  },
+};
+
+/** Returns a `Cluster` service whose calls are served by the leader. */
+function forwardClusterService({ cluster, store, forwarding, access }: KvServer): RpcService {
+  return {
+    descriptor: cluster.descriptor,
+    callMethod(method, controller, request, done) {
+      if (method.name === ClusterMethods.ListMembers.name) {
+        const caller = { credential: access.getCredential(controller), peer: controller.peer };
+        const own = cluster.ListMembers();
+        const reply = forwarding.callLeader(method, request, caller, maxListMembersMs);
+        reply.then(done, () => done(own));
+        return;
+      }
+      store.callLeader(method, request, controller, (reply) => {
+        if (!(reply instanceof RequestError)) return done(reply);
+        controller.setFailed(reply.message, reply.status);
+        done(null);
+      });
+    },
+  };
+}
