@@ -8,20 +8,24 @@ import { MprpcConfig } from "../config/index.js";
 import { kvFormat } from "../kvserver/offline/kvFormat.js";
 import { resolveDataDir } from "../kvserver/process/serverCommand.js";
 import { readSettings } from "../kvserver/settings.js";
+import { canonicalAddress, parseAddress, wildcardHosts } from "../lib/address.js";
 import { checkOperands, exitCodes, UsageError, type Command } from "../lib/commandLine.js";
 import { createDataContext, getExitCode } from "./data.js";
 
-const help = `Usage: mprpc restore FILE -f NODES [options]
+const help = `Usage: mprpc restore FILE (-f NODES | --peers LIST) [options]
 
-Creates a new cluster from a backup, by writing the data directory of node 0 in
-the config file NODES. Run it once, on the machine of node 0.
-The other nodes start empty and copy the data from node 0.
+Creates a new cluster from a backup, by writing the data directory of node 0.
+Run it once, on the machine of node 0. The other nodes start empty and copy the
+data from node 0.
 
 First stop all nodes of the old cluster, and move their data directories away on
 every machine. This command never overwrites data. If only one node has lost its
 data, use "mprpc server --rebuild" instead.
 
-  -f, --file NODES   the config file
+  -f, --file NODES   the config file of nodes that run as "mprpc server"
+  --peers LIST       for nodes that are embedded in an application: their
+                     "peers" option, as HOST:PORT,HOST:PORT,... Node 0 is the
+                     first in sorted order. "none": a node without an address
   -i, --id N         not supported: each run would create a separate cluster
   --data-dir DIR     parent of the nodes' data directories; node 0 uses
                      DIR/node0 (default: KV_DATA_DIR, or ./data)
@@ -33,6 +37,7 @@ error; 130 interrupted; 1 any other error.
 
 const flags = {
   file: { type: "string", short: "f" },
+  peers: { type: "string" },
   id: { type: "string", short: "i" },
   "data-dir": { type: "string" },
 } as const;
@@ -44,9 +49,9 @@ export const command: Command<typeof flags> = {
   async run(values, operands, terminal) {
     checkOperands("restore", ["FILE"], operands);
     const [file = ""] = operands;
-    const { file: configPath } = values;
-    if (configPath === undefined)
-      throw new UsageError("missing required option -f NODES (config file)");
+    const { file: configPath, peers } = values;
+    if ((configPath === undefined) === (peers === undefined))
+      throw new UsageError("pass either -f NODES (config file) or --peers LIST (embedded nodes)");
     if (values.id !== undefined)
       throw new UsageError(
         "restore has no -i, because each run creates a separate cluster: run it once, on the machine of node 0, " +
@@ -54,7 +59,11 @@ export const command: Command<typeof flags> = {
       );
     const dataDir = resolveDataDir(values["data-dir"], terminal.env);
     const context = createDataContext(terminal);
-    await context.writeOut(await restoreServers(file, dataDir, configPath, context));
+    await context.writeOut(
+      configPath === undefined
+        ? await restoreEmbedded(file, dataDir, parsePeers(peers!), context)
+        : await restoreServers(file, dataDir, configPath, context),
+    );
     return exitCodes.done;
   },
 };
@@ -83,6 +92,36 @@ async function restoreServers(
       : "Start node 0 and then the other nodes as usual, without --new-cluster. They copy the data from node 0,\n" +
         `   so don't restore them. To run all nodes on this machine: ${start}`,
   ]);
+}
+
+/** Returns the next steps. */
+async function restoreEmbedded(
+  file: string,
+  dataDir: string,
+  peers: readonly string[],
+  context: DataContext,
+): Promise<string> {
+  const lists = peers.length === 0 ? [[]] : peers.map((address) => [address]);
+  const members = lists.map((addresses, id) => ({ id, addresses }));
+  const cluster = await restore({ file, dataDir, members }, kvFormat, context);
+  const instance = peers.length === 0 ? "the application" : `the instance at ${peers[0]}`;
+  const others = `Start the other instances with an empty dataDir. They copy the data from node 0, so don't restore them.`;
+  return describeNextSteps(dataDir, cluster, [
+    `Start ${instance} with ${dataDir} as its dataDir. If you have set clusterId, update it.`,
+    ...(peers.length > 1 ? [others] : []),
+  ]);
+}
+
+/** Returns the addresses in the order in which embedded nodes assign IDs. */
+function parsePeers(list: string): string[] {
+  if (list === "none") return [];
+  const peers = list.split(",").map((text) => {
+    const address = parseAddress(text.trim());
+    if (address === null || wildcardHosts.includes(address.host))
+      throw new UsageError(`--peers: expected a reachable HOST:PORT, not "${text}"`);
+    return canonicalAddress(address.host, address.port);
+  });
+  return [...new Set(peers)].sort();
 }
 
 function describeNextSteps(dataDir: string, cluster: NewCluster, last: readonly string[]): string {

@@ -175,5 +175,7 @@ Created ${describeCluster(cluster)}, with node ${id} as its only member.
 3. Add each other node with an empty data directory. With its old directory, it remains in the old cluster.
      mprpc server --join ${address} --data-dir DIR
 4. With certificates, run "mprpc cert revoke" for each old node that will not return.
+For nodes that are embedded in an application, instead of steps 2 and 3: start the instance of node ${id} with
+${dataDir} as its dataDir, and the other instances with an empty dataDir. They join through their peers.
 `;
 }

@@ -318,6 +318,28 @@ describe("restore", () => {
     expect(verified.out).toMatch(/^good .* 0 entries, a snapshot of 1 keys/);
   });
 
+  test.each([
+    ["b:1, A:2,a:10,b:1", [["a:10"], ["a:2"], ["b:1"]], "Start the instance at a:10 with"],
+    ["none", [[]], "Start the application with"],
+  ])("with --peers %s, numbers the members as embedded nodes do", async (peers, lists, step) => {
+    const backup = path.join(dir, "b");
+    await writeFile(backup, (await backupOf([])).contents(file));
+    const argv = [backup, "--data-dir", path.join(dir, "data")];
+    for (const wrong of [
+      [],
+      ["--peers", "a"],
+      ["--peers", "0.0.0.0:1"],
+      ["--peers", peers, "-f", nodes],
+    ])
+      expect(await runInTerminal(restore, [...argv, ...wrong])).toMatchObject({ code: 2 });
+    expect((await runInTerminal(restore, [...argv, "--peers", peers])).out).toContain(step);
+    const persister = await openNode(0);
+    await persister.close();
+    expect(persister.recovered.snapshot!.members!.members).toMatchObject(
+      lists.map((addresses, id) => ({ id, addresses })),
+    );
+  });
+
   test("rejects -i, which would create a cluster on each machine", async () => {
     const { code, err } = await restoreBackup(await backupOf([]), ["-i", "1"]);
     expect(code).toBe(2);
