@@ -12,6 +12,8 @@ export abstract class NodeGroup<Node extends { readonly raft: Raft; stop(): Prom
   /** Timeout for leader election. With a connected quorum, an election completes much sooner. */
   protected readonly maxLeaderMs: number = 30_000;
   protected partition: ReadonlySet<number> = new Set();
+  /** The first failure of a node, which explains a missing leader. */
+  protected failure: Error | null = null;
   /** The latest start or stop of each node, used to serialize these operations. Never rejects. */
   readonly #changes: Promise<void>[];
   readonly #clients: { close(): unknown }[] = [];
@@ -35,6 +37,8 @@ export abstract class NodeGroup<Node extends { readonly raft: Raft; stop(): Prom
     while (performance.now() < until) {
       for (const [id, node] of this.slots.entries())
         if (node !== null && (await this.isLeader(node))) return id;
+      const hasQuorum = 2 * this.slots.filter(Boolean).length > this.slots.length;
+      if (!hasQuorum && this.failure !== null) throw this.failure;
       await sleep(pollMs);
     }
     throw new Error("the test cluster has no leader: too many nodes are stopped or partitioned");
@@ -59,11 +63,20 @@ export abstract class NodeGroup<Node extends { readonly raft: Raft; stop(): Prom
   }
 
   /**
+   * Stops a node abruptly: it transfers no leadership, and sends no further Raft message. Its pending writes may or may
+   * not take effect. Unlike a power loss, this loses nothing that the node has already written to its files.
+   */
+  async crash(id: number): Promise<void> {
+    this.checkId(id);
+    await Promise.all([this.slots[id]?.raft.stop(), this.stop(id)]);
+  }
+
+  /**
    * Partitions the given nodes from the rest of the cluster. They stay connected to each other, and clients can still
    * reach every node. A second call replaces the previous partition.
    */
   cutOff(...ids: readonly number[]): void {
-    for (const id of ids) this.#checkId(id);
+    for (const id of ids) this.checkId(id);
     this.partition = new Set(ids);
   }
 
@@ -99,7 +112,7 @@ export abstract class NodeGroup<Node extends { readonly raft: Raft; stop(): Prom
     this.#cleanups.push(cleanup);
   }
 
-  #checkId(id: number): void {
+  protected checkId(id: number): void {
     if (this.slots[id] === undefined)
       throw new RangeError(`unknown node ${id}: expected an ID from 0 to ${this.slots.length - 1}`);
   }
@@ -114,7 +127,7 @@ export abstract class NodeGroup<Node extends { readonly raft: Raft; stop(): Prom
   }
 
   async #change(id: number, change: () => Promise<void>): Promise<void> {
-    this.#checkId(id);
+    this.checkId(id);
     const changed = this.#changes[id]!.then(change);
     this.#changes[id] = changed.catch(() => {});
     return changed;

@@ -1,90 +1,23 @@
-import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
-import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Clerk, getInternals, type ClerkSettings } from "../clerk/clerk.js";
-import { formatConfigFile, MprpcConfig } from "../config/index.js";
-import { createBootstrap } from "../cluster/node/nodeBootstrap.js";
-import { startKvNode, type KvNode, type KvNodeConfig } from "../kvserver/kvNode.js";
+import { startKvNode, type KvNode } from "../kvserver/kvNode.js";
+import type { KvServer } from "../kvserver/kvServer.js";
 import { readSettings, type Settings } from "../kvserver/settings.js";
 import { encodeLeaseEntry } from "../kvserver/state/log/leaseEntry.js";
 import { formatValue } from "../lib/errors.js";
-import { freePorts } from "../lib/freePorts.js";
-import { silentLogger, type Logger } from "../lib/logger.js";
-import { checkOptionNames, type OptionNames } from "../lib/optionNames.js";
-import { packageVersion } from "../lib/version.js";
-import { ClusterKey } from "../raft/transport/clusterKey.js";
-import { PartitionablePeer } from "./partitionablePeer.js";
-import { NodeGroup } from "./nodeGroup.js";
-
-export interface TestClusterOptions {
-  /** Number of nodes. Default: 3. */
-  readonly nodes?: number;
-  /**
-   * Node settings, such as `{ minElectionTimeoutMs: 100, maxElectionTimeoutMs: 200 }`. See `mprpc server --help` for
-   * the full list.
-   */
-  readonly settings?: Readonly<Record<string, string | number>>;
-  /** Receives the nodes' log output. Default: nothing is logged. */
-  readonly log?: Logger;
-}
+import { LocalCluster, prepareCluster, type TestClusterOptions } from "./localCluster.js";
 
 /** Timestamps have 48 bits. This is about 4,400 years, and lets the clock keep running. */
 const maxLogTimeMs = 2 ** 47;
 
-const optionNames: OptionNames<TestClusterOptions> = { nodes: true, settings: true, log: true };
-
-/**
- * WAL segments are small because each node zero-fills two at startup. The disk reserve is disabled so that tests still
- * run on a nearly full disk.
- */
-export const defaultSettings = { segmentBytes: 1024 * 1024, diskReserveBytes: 0, adminPort: 0 };
-
-/**
- * Starts an in-process cluster for application tests. Resolves once a leader has been elected.
- *
- *     const cluster = await startTestCluster();
- *     await cluster.clerk().put("x", "1");
- *     await cluster.close();
- *
- * @throws ConfigError for an unknown or out-of-range setting; TypeError for an unknown option.
- */
-export function startTestCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
-  return TestCluster.create(options);
-}
-
-interface SharedNodeOptions {
-  readonly config: MprpcConfig;
-  readonly settings: Settings;
-  readonly dataDir: string;
-  readonly log: Logger;
-}
-
-/**
- * A cluster of real nodes that listen on loopback and store their data in a temporary directory. All nodes share the
- * test's process and event loop.
- */
-export class TestCluster extends NodeGroup<KvNode> {
-  readonly #common: SharedNodeOptions;
+/** A test cluster of the key-value store. */
+export class TestCluster extends LocalCluster<KvServer, Settings> {
   readonly #clerks: ReturnType<typeof getInternals>[] = [];
   /** The latest `advanceTime`, used to serialize them so that they add up. Never rejects. */
   #advanced = Promise.resolve();
 
-  protected constructor(common: SharedNodeOptions) {
-    super(common.config.nodes.length);
-    this.#common = common;
-    this.defer(() => rm(common.dataDir, { recursive: true, force: true }));
-  }
-
   static async create(options: TestClusterOptions): Promise<TestCluster> {
-    checkOptionNames("startTestCluster", options, optionNames);
-    const { nodes = 3, log = silentLogger } = options;
-    if (!Number.isInteger(nodes) || nodes < 1)
-      throw new RangeError(`nodes must be a positive integer, not ${nodes}`);
-    const config = await createConfigFile(nodes, { ...defaultSettings, ...options.settings });
-    const settings = readSettings(config);
-    const dataDir = await mkdtemp(path.join(tmpdir(), "mprpc-test-cluster-"));
-    return new TestCluster({ config, settings, dataDir, log }).bootstrap();
+    return new TestCluster(await prepareCluster(options, readSettings)).bootstrap();
   }
 
   /** Creates a `Clerk` that is closed automatically with the cluster. */
@@ -113,48 +46,11 @@ export class TestCluster extends NodeGroup<KvNode> {
     await advanced;
   }
 
-  /** Node addresses, indexed by node ID. */
-  get nodes(): readonly { readonly host: string; readonly port: number }[] {
-    return this.#common.config.nodes;
-  }
-
-  protected async nodeConfig(id: number): Promise<KvNodeConfig> {
-    const { config, ...common } = this.#common;
-    return {
-      ...common,
-      bootstrap: createBootstrap(config, id),
-      newNode: "join",
-      clusterKey: await ClusterKey.loadOrCreate(path.join(common.dataDir, "cluster.key")),
-      version: packageVersion(),
-      connect: (to, options) => new PartitionablePeer(options, () => this.isPartitioned(id, to)),
-    };
-  }
-
   protected async startNode(id: number): Promise<KvNode> {
     const node = await startKvNode(await this.nodeConfig(id));
     node.onFailure = (error) =>
       process.emitWarning(`node ${id} of the test cluster failed: ${error.message}`);
     return node;
-  }
-
-  /** Also waits for the cluster version upgrade, which enables all client features. */
-  protected override async isLeader(node: KvNode): Promise<boolean> {
-    return node.raft.clusterVersion >= node.raft.knownVersion && super.isLeader(node);
-  }
-
-  /** Starts all nodes, and waits for a leader. Closes the cluster on failure. */
-  protected async bootstrap(): Promise<this> {
-    try {
-      await Promise.all(this.nodes.map((_, id) => this.start(id)));
-      await this.#connected();
-      // Trigger an election without waiting for the timeout. Term 0 has no leader, so sender -1 is accepted.
-      this.slots[0]!.raft.timeoutNow({ type: "TimeoutNow", term: 0, from: -1 }, () => {});
-      await this.leader();
-      return this;
-    } catch (error) {
-      await this.close();
-      throw error;
-    }
   }
 
   /**
@@ -198,30 +94,4 @@ export class TestCluster extends NodeGroup<KvNode> {
       }
     }
   }
-
-  /** Waits until the cluster is bootstrapped, and node 0 has reached all of its peers. */
-  async #connected(): Promise<void> {
-    const { raft } = this.slots[0]!;
-    const until = performance.now() + this.maxLeaderMs;
-    while (performance.now() < until && raft.term === 0) {
-      if (this.slots.every((node) => !node!.raft.isJoining)) {
-        const problems = await Promise.all(this.nodes.map(async (_, id) => raft.probe(id)));
-        if (!problems.some(Boolean)) return;
-      }
-      await sleep(2);
-    }
-  }
-}
-
-/** @throws ConfigError for a malformed setting. */
-async function createConfigFile(
-  count: number,
-  settings: Readonly<Record<string, string | number>>,
-): Promise<MprpcConfig> {
-  const nodes = (await freePorts(count)).map((port) => ({ host: "127.0.0.1", port }));
-  const lines = Object.entries(settings).map(([key, value]) => `${key}=${value}\n`);
-  return MprpcConfig.parse(
-    formatConfigFile(nodes) + lines.join(""),
-    "settings of startTestCluster",
-  );
 }

@@ -70,10 +70,7 @@ export class ForwardingService extends Forwarding {
     const { term, command, unless_fenced_from } = request;
     if (this.#config.canForward(command))
       return this.#config.proposals.receive(member, term, command, unless_fenced_from);
-    throw new RpcError(
-      RpcStatus.INVALID_ARGUMENT,
-      "only the commands of clients can be forwarded",
-    );
+    throw new RpcError(RpcStatus.INVALID_ARGUMENT, "only the commands of clients can be forwarded");
   }
 
   override async Call(

@@ -17,8 +17,9 @@ export class StateDivergedError extends Error {
   override readonly name = "StateDivergedError";
   readonly code = "DIVERGED";
 
-  constructor(index: number) {
-    super(`this node's data has diverged from the majority at log entry ${index}`);
+  constructor(index: number, advice?: string) {
+    const problem = `this node's data has diverged from the majority at log entry ${index}`;
+    super(advice === undefined ? problem : `${problem}: ${advice}`);
   }
 }
 
@@ -26,7 +27,7 @@ export interface StateChecksConfig {
   readonly raft: Raft;
   readonly environment: Environment;
   readonly state: {
-    readonly machine: Pick<RawStateMachine, "hashPart" | "changeCount">;
+    readonly machine: RawStateMachine;
     readonly lastApplied: number;
   };
   readonly log: Logger;
@@ -35,6 +36,8 @@ export interface StateChecksConfig {
 
 /** Number of recent hashes retained. A follower with a larger lag is checked when it applies the logged results. */
 const hashesKept = 64;
+/** After this many rounds with too few hashes, a Check is given up: a restarted node may never have its hash. */
+const maxInconclusiveRounds = 5;
 
 /** The last Check that this node has applied. */
 interface LastCheck {
@@ -69,6 +72,7 @@ export class StateChecks {
   #agreedIndex = 0;
   /** Index of the last proposed Check. */
   #proposed = 0;
+  #inconclusiveRounds = 0;
   #cancel: (() => void) | null = null;
 
   constructor(config: StateChecksConfig) {
@@ -93,9 +97,11 @@ export class StateChecks {
 
   /** Applies a Check command. @throws StateDivergedError */
   applied(index: number, command: Uint8Array): void | Promise<void> {
-    const { from, compared_index, hashes } = decodeCheck(command);
-    this.#compare(compared_index, hashes);
-    const part = this.#config.state.machine.hashPart(from);
+    const { machine } = this.#config.state;
+    const { from, compared_index, hashes, hash_version } = decodeCheck(command);
+    if (hash_version !== (machine.hashVersion ?? 0)) return;
+    if (compared_index > 0) this.#compare(compared_index, hashes);
+    const part = machine.hashPart(from);
     if ("then" in part) return part.then((hashed) => this.#record(index, from, hashed));
     this.#record(index, from, part);
   }
@@ -116,7 +122,8 @@ export class StateChecks {
       ({ hash }) => known.filter((other) => other.hash === hash).length * 2 > hashes.length,
     )?.hash;
     const own = this.hashAt(index);
-    if (majority && own !== 0 && own !== majority) throw new StateDivergedError(index);
+    if (majority && own !== 0 && own !== majority)
+      throw new StateDivergedError(index, this.#config.state.machine.divergenceAdvice);
     const others = majority ? known.filter(({ hash }) => hash !== majority) : hashes;
     const differing = areEqual(known) ? [] : others.map(({ node }) => node!);
     this.#report(index, differing, majority !== undefined);
@@ -190,8 +197,11 @@ export class StateChecks {
   #collected(last: LastCheck, hashes: readonly VoterHash[]): void {
     const known = hashes.filter(({ hash }) => hash !== 0);
     const isEqual = areEqual(known);
-    // Too few responses to rule out a divergence, so retry in the next round.
-    if (isEqual && known.length * 2 <= hashes.length) return;
+    if (isEqual && known.length * 2 <= hashes.length) {
+      // Too few responses to rule out a divergence.
+      if (++this.#inconclusiveRounds > maxInconclusiveRounds) this.#propose(last.from, 0, []);
+      return;
+    }
     if (isEqual && known.length === hashes.length) this.#agreedIndex = last.index;
     const shouldReport = !isEqual || this.differing.length > 0;
     // After a mismatch, the same part is rechecked until all nodes agree.
@@ -200,8 +210,10 @@ export class StateChecks {
   }
 
   #propose(from: Uint8Array, compared_index: number, hashes: readonly VoterHash[]): void {
-    const { raft } = this.#config;
-    const check = { from, compared_index, hashes: [...hashes] };
+    const { raft, state } = this.#config;
+    const hash_version = state.machine.hashVersion ?? 0;
+    const check = { from, compared_index, hashes: [...hashes], hash_version };
+    this.#inconclusiveRounds = 0;
     this.#proposed = Math.max(0, raft.start(encodeCheck(check)).index);
   }
 }

@@ -11,6 +11,10 @@ export interface RawStateMachine<Output = unknown> {
   readonly logTimeMs: number;
   /** Increases with every change that `hashPart` can see. It is 0 in the initial state, which is never compared. */
   readonly changeCount: number;
+  /** Hashes are compared only among nodes with the same value. A 32-bit number. Default: 0. */
+  readonly hashVersion?: number;
+  /** Appended to the error that stops a diverged node. */
+  readonly divergenceAdvice?: string;
   /** Whether log compaction should use a "partial" snapshot now. */
   readonly prefersPartialSnapshot?: boolean;
 
@@ -68,7 +72,7 @@ export interface RawSnapshot {
 }
 
 export interface PartHash {
-  /** A nonzero 32-bit number, because 0 denotes an unknown hash. */
+  /** A 32-bit number; 0 if the hash is unknown. */
   readonly hash: number;
   /** The position after the hashed part; empty at the end of the state. */
   readonly next: Uint8Array;

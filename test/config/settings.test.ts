@@ -1,7 +1,6 @@
 import { describe, expect, test } from "vitest";
-import { nodeDefaults } from "../../cluster/options.js";
 import { ConfigError, environmentName, MprpcConfig } from "../../config/index.js";
-import { kvDefaults } from "../../kvserver/options.js";
+import { kvDefaults, kvNodeDefaults } from "../../kvserver/options.js";
 import { describeSettings, readSettings } from "../../kvserver/settings.js";
 import { raftDefaults } from "../../raft/options.js";
 import { storageDefaults } from "../../raft/persister/options.js";
@@ -60,7 +59,7 @@ describe("settings", () => {
       ...raftDefaults,
       ...storageDefaults,
       ...kvDefaults,
-      ...nodeDefaults,
+      ...kvNodeDefaults,
       v1User: "somebody",
       backupDir: "backups",
       clusterId: "0".repeat(32),
@@ -68,7 +67,7 @@ describe("settings", () => {
     };
     const help = describeSettings();
     const explained = Object.entries(all).filter(([key]) => help.includes(`  ${key}=`));
-    expect(explained).toHaveLength(38);
+    expect(explained).toHaveLength(39);
     expect(help).toContain("  heartbeatMs=25 (an integer from 1 to 60000)\n      Interval between");
     const groups = readSettings(list(...explained.map(([key, value]) => `${key}=${value}`)));
     expect(Object.assign({}, ...Object.values(groups))).toEqual(Object.fromEntries(explained));

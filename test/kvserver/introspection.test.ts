@@ -17,6 +17,7 @@ it("a node reports its health until it stops, and exposes its schema through ref
     "kvServerRpc",
     "KeyValue",
     "Access",
+    "KvMaintenance",
     "Cluster",
     "Maintenance",
     "Forwarding",

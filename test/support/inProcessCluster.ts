@@ -25,7 +25,9 @@ import { callUnary } from "../../rpc/api/stub.js";
 import type { MethodDescriptor } from "../../rpc/api/service.js";
 import { MprpcChannel, type MprpcChannelOptions } from "../../rpc/mprpcChannel.js";
 import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
-import { defaultSettings, TestCluster } from "../../testing/testCluster.js";
+import { defaultSettings } from "../../testing/localCluster.js";
+import type { Traffic } from "../../testing/partitionablePeer.js";
+import { TestCluster } from "../../testing/testCluster.js";
 import { freePorts } from "./freePorts.js";
 import { eventually, waitTimeoutMs } from "./eventually.js";
 
@@ -61,6 +63,7 @@ export interface InProcessOptions {
 
 /** The in-process harness: `TestCluster`, with more options and with access to the nodes and their services. */
 export class InProcessCluster extends TestCluster {
+  #raftPartition: ReadonlySet<number> | null = null;
   readonly dataDir: string;
   readonly nodesFile: string;
   readonly config: MprpcConfig;
@@ -274,5 +277,16 @@ export class InProcessCluster extends TestCluster {
       );
     await this.addCertificate("root");
     await writeIdentity(this.certs("anonymous"), certificateAuthority.ca);
+  }
+
+  /** Like `cutOff`, but forwarded requests still pass. */
+  cutOffRaft(...ids: readonly number[]): void {
+    this.cutOff(...ids);
+    this.#raftPartition = this.partition;
+  }
+
+  protected override drops(from: number, to: number, traffic: Traffic): boolean {
+    const passes = traffic === "other" && this.partition === this.#raftPartition;
+    return !passes && super.drops(from, to, traffic);
   }
 }

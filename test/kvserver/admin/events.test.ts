@@ -10,7 +10,7 @@ it("sends no events to a browser that disconnected during password verification"
     new Promise((resolve) => logins.push(() => resolve({ privileged: false })));
   const config = {
     health: { "/livez": () => "ok" },
-    access: { login, users: { isAuthEnabled: true }, getUserForStatus: () => unrestrictedUser },
+    access: { login, isAuthEnabled: true, getUserForStatus: () => unrestrictedUser },
     hostNames: () => new Set(),
     subscribe: () => {
       following++;

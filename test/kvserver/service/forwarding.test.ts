@@ -145,7 +145,7 @@ describe("a forwarded write is applied exactly once", () => {
   });
 
   test("if its reply is lost while the follower lags", async () => {
-    cluster.cutOff(follower);
+    cluster.cutOffRaft(follower);
     const { write, call } = await startWrite();
     await call.deliver();
     const held = holdPropose();
@@ -180,7 +180,7 @@ describe("a forwarded write is applied exactly once", () => {
   test.each(["the follower", "another node"])(
     "if the leader appends it but is replaced by %s",
     async (successor) => {
-      cluster.cutOff(leader);
+      cluster.cutOffRaft(leader);
       const { write, call } = await startWrite();
       (await call.deliver())();
       await elect(successor === "the follower" ? follower : third);
@@ -192,7 +192,7 @@ describe("a forwarded write is applied exactly once", () => {
   );
 
   test("if it is committed, and the follower learns of the next term first", async () => {
-    cluster.cutOff(follower);
+    cluster.cutOffRaft(follower);
     const write = clientOf(follower).txn(appendAndRead());
     await eventually("the commit", async () => (await readAt(third)) === "x");
     await elect(third);
@@ -203,7 +203,7 @@ describe("a forwarded write is applied exactly once", () => {
   test("if it is retried in its session at another node, which returns the same results", async () => {
     const clerkId = { clientId: key, requestId: 1 };
     const request = { ...clerkId, ...appendAndRead() };
-    cluster.cutOff(follower);
+    cluster.cutOffRaft(follower);
     const first = await clientOf(leader).txn(request);
     await clientOf(leader).txn({ operations: [{ key, value: bytes("later") }] });
     // One node has the outcome already, and the other finds it when it applies the duplicate.
@@ -215,7 +215,7 @@ describe("a forwarded write is applied exactly once", () => {
 });
 
 test("a write that a snapshot may contain fails as indeterminate, and is not repeated", async () => {
-  cluster.cutOff(follower);
+  cluster.cutOffRaft(follower);
   const write = clientOf(follower).txn(appendAndRead());
   await eventually("the commit", async () => (await readAt(third)) === "x");
   await elect(third);
@@ -244,7 +244,7 @@ test("a client that follows redirects is told when the node is not, or no longer
   await expect(clientOf(follower).txn(request, options)).rejects.toMatchObject({
     reason: "notLeader",
   });
-  cluster.cutOff(leader);
+  cluster.cutOffRaft(leader);
   const lost = clientOf(leader)
     .txn(request, options)
     .catch((error: unknown) => error);
@@ -262,7 +262,7 @@ describe("at a follower that lags", () => {
     ["a plain put", () => ({ operations: [{ key, value: bytes("x") }] })],
     ["a transaction", appendAndRead],
   ])("%s is denied if its permission has been revoked", async (_name, createRequest) => {
-    cluster.cutOff(follower);
+    cluster.cutOffRaft(follower);
     await setRoles([]);
     const held = holdPropose();
     const write = clientOf(follower, "ada").txn(createRequest());
@@ -275,7 +275,7 @@ describe("at a follower that lags", () => {
   test("a write is allowed if its permission has just been granted", async () => {
     await setRoles([]);
     await readAt(follower);
-    cluster.cutOff(follower);
+    cluster.cutOffRaft(follower);
     await setRoles(["ada"]);
     const write = clientOf(follower, "ada").txn(appendAndRead());
     cluster.reconnect();
@@ -284,7 +284,7 @@ describe("at a follower that lags", () => {
 
   test("a user cannot revoke or renew a lease that another user has just been granted", async () => {
     const lease = key;
-    cluster.cutOff(follower);
+    cluster.cutOffRaft(follower);
     const grant = { kind: OperationKind.grant, lease, ttlMs: 600_000 };
     await clientOf(leader, "ada").txn({ operations: [grant, { key, lease }] });
     const renew = (user: string) => {
@@ -319,7 +319,7 @@ test("a lagging follower does not forward a call without a certificate once acce
   const setAdmin = (admin: boolean) =>
     changeAccess(cluster, { set_user: { name: "root", admin }, allow_disable_auth: true });
   onTestFinished(() => setAdmin(true));
-  cluster.cutOff(follower);
+  cluster.cutOffRaft(follower);
   await setAdmin(false);
   const { store } = cluster.node(follower).server;
   const { controller } = new StoreClient(store, "", { encrypted: true });

@@ -1,0 +1,171 @@
+import { open, unlink } from "node:fs/promises";
+import path from "node:path";
+import { PassThrough } from "node:stream";
+import { headBytes, UnknownCommandError } from "../../cluster/replica/entries.js";
+import type {
+  PartHash,
+  RawSnapshot,
+  RawStateMachine,
+  SnapshotKind,
+} from "../../cluster/replica/stateMachine.js";
+import { KiB, MiB, noBytes } from "../../lib/bytes.js";
+import type { Persister } from "../../raft/persister/persister.js";
+import { toPostable, type Link, type MachineCalls } from "./link.js";
+
+export const commandKind = 16;
+/** Limit on the commands that have been sent but not applied. Each counts `commandOverheadBytes` extra. */
+const maxUnappliedBytes = 4 * MiB;
+const commandOverheadBytes = 256;
+const spoolChunkBytes = 256 * KiB;
+
+/**
+ * Stands in for the application's state machine on the node's thread. The link is ordered, so a command counts as applied
+ * once it is sent: every later snapshot, hash and read sees its effect. A busy application delays none of Raft's work.
+ */
+export class RemoteMachine implements RawStateMachine<number> {
+  readonly logTimeMs = 0;
+  readonly hashVersion: number;
+  readonly divergenceAdvice =
+    "make apply deterministic and snapshots complete, or change stateMachine.version if its code has changed. " +
+    "To copy the state from the other replicas, move the data directory away and restart";
+  changeCount = 0;
+  readonly #link: Link<MachineCalls>;
+  readonly #persister: Pick<Persister, "space">;
+  #commands: Uint8Array[] = [];
+  #indexes: number[] = [];
+  #callIds: number[] = [];
+  #unappliedBytes = 0;
+  /** The size of the latest snapshot, which is the best estimate for the next. */
+  #snapshotBytes = 0;
+  #writing = { id: 0, stream: new PassThrough() };
+  #reading: AsyncIterator<Uint8Array> | null = null;
+
+  constructor(link: Link<MachineCalls>, persister: Pick<Persister, "space">, hashVersion: number) {
+    this.#link = link;
+    this.#persister = persister;
+    this.hashVersion = hashVersion;
+  }
+
+  begin(command: Uint8Array, index: number, callId: number | null): number | Promise<number> {
+    if (command[0] !== commandKind) throw new UnknownCommandError(index);
+    this.#commands.push(command.subarray(headBytes));
+    this.#indexes.push(index);
+    this.#callIds.push(callId ?? 0);
+    this.changeCount++;
+    this.#unappliedBytes += command.length - headBytes + commandOverheadBytes;
+    return this.#unappliedBytes < maxUnappliedBytes ? 0 : this.flush().then(() => 0);
+  }
+
+  /** Sends the commands that `begin` has collected. Resolves when they are applied or the link is closed. */
+  async flush(): Promise<void> {
+    if (this.#commands.length === 0) return;
+    const bytes = toPostable(Buffer.concat(this.#commands));
+    const lengths = this.#commands.map(({ length }) => length);
+    const batch = { bytes, lengths, indexes: this.#indexes, callIds: this.#callIds };
+    [this.#commands, this.#indexes, this.#callIds] = [[], [], []];
+    // The application's thread reports its own failures.
+    await this.#link.call("apply", batch).catch(() => {});
+    this.#unappliedBytes -= bytes.length + lengths.length * commandOverheadBytes;
+  }
+
+  async hashPart(): Promise<PartHash> {
+    void this.flush();
+    return { hash: await this.#link.call("hash").catch(() => 0), next: noBytes };
+  }
+
+  getSnapshotBytes(): number {
+    return this.#snapshotBytes;
+  }
+
+  snapshot(kind: SnapshotKind): RawSnapshot {
+    void this.flush();
+    // Errors are reported to the reader, which may not have started yet.
+    const stream = new PassThrough().on("error", () => {});
+    const { id } = (this.#writing = { id: this.#writing.id + 1, stream });
+    this.#link.call("snapshot", id).then(
+      () => stream.end(),
+      (error: Error) => stream.destroy(error),
+    );
+    const chunks = kind === "backup" ? this.#spool(this.#measure(stream)) : this.#measure(stream);
+    let isOpen = true;
+    const close = (): void => {
+      isOpen = false;
+      stream.destroy();
+    };
+    return {
+      chunks: (async function* () {
+        try {
+          yield* chunks;
+        } finally {
+          close();
+        }
+      })(),
+      get isOpen() {
+        return isOpen;
+      },
+      close,
+    };
+  }
+
+  async restore(chunks: AsyncIterable<Uint8Array>): Promise<this> {
+    void this.flush();
+    const reading = (this.#reading = this.#measure(chunks));
+    try {
+      await this.#link.call("restore");
+    } finally {
+      await reading.return();
+    }
+    this.changeCount++;
+    return this;
+  }
+
+  async writeChunk(id: number, chunk: Uint8Array): Promise<boolean> {
+    const { stream } = this.#writing;
+    if (id !== this.#writing.id || stream.destroyed) return false;
+    if (!stream.write(chunk))
+      await new Promise<void>((resolve) => {
+        const done = (): void => {
+          stream.off("drain", done).off("close", done);
+          resolve();
+        };
+        stream.on("drain", done).on("close", done);
+      });
+    return !stream.destroyed;
+  }
+
+  async readChunk(): Promise<Uint8Array | null> {
+    const next = await this.#reading!.next();
+    return next.done === true ? null : toPostable(next.value);
+  }
+
+  async *#measure(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void> {
+    let bytes = 0;
+    for await (const chunk of chunks) {
+      bytes += chunk.length;
+      yield chunk;
+    }
+    this.#snapshotBytes = bytes;
+  }
+
+  /** Copies a backup to an unlinked file first, because no command is applied while the state is being read. */
+  async *#spool(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void> {
+    const name = path.join(this.#persister.space.directory, "backup.spool");
+    const file = await open(name, "w+", 0o600);
+    try {
+      await unlink(name);
+      for await (const chunk of chunks) {
+        if (this.#persister.space.isLow) throw new Error("backup aborted: the disk is nearly full");
+        await file.writeFile(chunk);
+      }
+      const buffer = new Uint8Array(spoolChunkBytes);
+      for (let at = 0; ;) {
+        const { bytesRead } = await file.read(buffer, 0, buffer.length, at);
+        if (bytesRead === 0) return;
+        at += bytesRead;
+        yield buffer.subarray(0, bytesRead);
+      }
+    } finally {
+      await file.close();
+    }
+  }
+}

@@ -1,0 +1,203 @@
+import { MessageChannel } from "node:worker_threads";
+import { json, type ValueCodec } from "../../clerk/codecs.js";
+import { listenToAbort, stopListeningToAbort } from "../../lib/abortListeners.js";
+import { formatBytes, MiB } from "../../lib/bytes.js";
+import { crc32c } from "../../lib/crc32c.js";
+import { formatValue, getErrorMessage } from "../../lib/errors.js";
+import { checkOptionNames, type OptionNames } from "../../lib/optionNames.js";
+import type { CustomMachine } from "./customServer.js";
+import { toPostable } from "./link.js";
+import { MachineRunner } from "./machineRunner.js";
+import { ReplicaError, type ReplicaErrorCode } from "./replicaError.js";
+import type { StateMachine } from "./stateMachine.js";
+
+export interface ReplicaCallOptions {
+  /** Deadline in ms, including elections and retries. Above 0; `Infinity` disables it. Default: 30,000. */
+  readonly timeoutMs?: number | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** The calls to a replicated state machine. They work on any replica, whether or not it is the leader. */
+export interface ReplicaCalls<Command, Result> {
+  /**
+   * Replicates a command, and resolves to what this replica's `apply` returned for it. The command is then durable on a
+   * majority. It is retried across leader changes, and applied exactly once. Concurrent commands are unordered.
+   * @param command at most 4 MiB when encoded. `apply` receives a decoded copy.
+   * @throws the error that `apply` threw, or a `ReplicaError`: see its `mayHaveHappened`.
+   */
+  propose(command: Command, options?: ReplicaCallOptions): Promise<Result>;
+
+  /**
+   * Resolves once the local state includes every command whose `propose` had resolved, on any replica, before this call.
+   * Reading the state right then, before any other `await`, is linearizable. Writes nothing to the log (Raft dissertation §6.4).
+   * @throws ReplicaError
+   */
+  readBarrier(options?: ReplicaCallOptions): Promise<void>;
+}
+
+interface Call {
+  /** The size of the command, or null for a read. */
+  readonly bytes: number | null;
+  readonly signal: AbortSignal | undefined;
+  readonly timer: NodeJS.Timeout | undefined;
+  resolve(result: unknown): void;
+  reject(error: unknown): void;
+  onAbort(): void;
+}
+
+const optionNames: OptionNames<ReplicaCallOptions> = { timeoutMs: true, signal: true };
+const defaultTimeoutMs = 30_000;
+const maxTimerMs = 2 ** 31 - 1;
+const maxCommandBytes = 4 * MiB;
+const maxPendingCalls = 65_536;
+const maxPendingBytes = 256 * MiB;
+
+/** The application's end of a replicated state machine. Pass `custom` to the node that is to replicate it. */
+export class ReplicatedMachine<Command, Result> implements ReplicaCalls<Command, Result> {
+  readonly stateMachine: StateMachine<Command, Result>;
+  readonly custom: CustomMachine;
+  readonly #codec: ValueCodec<Command>;
+  readonly #runner: MachineRunner<Command>;
+  readonly #calls = new Map<number, Call>();
+  #lastId = 0;
+  #pendingBytes = 0;
+  #closed: { readonly cause: Error | undefined } | null = null;
+
+  /**
+   * @param onFailure called if a method other than `apply` throws. The node must then be stopped.
+   * @throws TypeError if the state machine or the codec is malformed.
+   */
+  constructor(
+    machine: StateMachine<Command, Result>,
+    codec: ValueCodec<Command> = json(),
+    onFailure: (error: Error) => void,
+  ) {
+    checkMethods("stateMachine", machine, ["apply", "snapshot", "restore"]);
+    checkMethods("codec", codec, ["encode", "decode"]);
+    const { name = "default", version = "" } = machine;
+    if (typeof name !== "string" || !/^[\w.-]{1,64}$/.test(name))
+      throw new TypeError(`stateMachine.name must be 1 to 64 letters, digits or any of "._-"`);
+    const { port1, port2 } = new MessageChannel();
+    const hashVersion = crc32c(Buffer.from(`${typeof machine.hash} ${version}`));
+    this.custom = { name, hashVersion, port: port2 };
+    this.stateMachine = machine;
+    this.#codec = codec;
+    const outcomes = {
+      resolve: (id: number, result: unknown) => this.#take(id)?.resolve(result),
+      reject: (id: number, error: unknown) => this.#take(id)?.reject(error),
+      fail: (id: number, code: ReplicaErrorCode, text: string) => this.#fail(id, code, text),
+    };
+    this.#runner = new MachineRunner(port1, name, machine, codec, outcomes, (error) => {
+      this.close(error);
+      onFailure(error);
+    });
+    port1.on("close", () => this.close());
+  }
+
+  /** Resolves once the state on this node's disk has been loaded. Rejects with the reason if the replica stops first. */
+  async whenLoaded(): Promise<void> {
+    await this.#runner.link.call("whenLoaded").catch((error: unknown) => {
+      throw this.#closed?.cause ?? error;
+    });
+    await this.#runner.whenIdle();
+    if (this.#closed?.cause !== undefined) throw this.#closed.cause;
+  }
+
+  async propose(command: Command, options?: ReplicaCallOptions): Promise<Result> {
+    return this.#call("propose", this.#encode(command), options) as Promise<Result>;
+  }
+
+  async readBarrier(options?: ReplicaCallOptions): Promise<void> {
+    await this.#call("readBarrier", null, options);
+  }
+
+  /** Rejects the pending calls. The state machine receives no further calls. */
+  close(cause?: Error): void {
+    this.#closed = { cause: this.#closed?.cause ?? cause };
+    this.#runner.link.close();
+    for (const id of this.#calls.keys()) this.#fail(id, "CLOSED", this.#closedText, cause);
+  }
+
+  get #closedText(): string {
+    const cause = this.#closed?.cause;
+    return cause === undefined ? "the replica is closed" : `the replica failed: ${cause.message}`;
+  }
+
+  #encode(command: Command): Uint8Array {
+    let bytes: Uint8Array;
+    try {
+      const encoded = this.#codec.encode(command);
+      if (typeof encoded !== "string" && !ArrayBuffer.isView(encoded))
+        throw new TypeError(`the codec returned ${formatValue(encoded)}, not a string or bytes`);
+      bytes = typeof encoded === "string" ? Buffer.from(encoded) : encoded;
+    } catch (cause) {
+      throw invalidArgument(`cannot encode the command: ${getErrorMessage(cause)}`, cause);
+    }
+    if (bytes.length <= maxCommandBytes) return bytes;
+    const limit = formatBytes(maxCommandBytes);
+    throw invalidArgument(`command too large (${bytes.length} bytes, max ${limit}): split it`);
+  }
+
+  #call(
+    method: string,
+    command: Uint8Array | null,
+    options?: ReplicaCallOptions,
+  ): Promise<unknown> {
+    checkOptionNames(method, options, optionNames, invalidArgument);
+    const { timeoutMs = defaultTimeoutMs, signal } = options ?? {};
+    const bytes = command?.length ?? null;
+    if (typeof timeoutMs !== "number" || !(timeoutMs > 0))
+      throw invalidArgument(`timeoutMs must be greater than 0, not ${formatValue(timeoutMs)}`);
+    if (this.#closed !== null) throw new ReplicaError("CLOSED", this.#closedText, this.#closed);
+    if (signal?.aborted === true)
+      throw new ReplicaError("ABORTED", `${method} was aborted`, { cause: signal.reason });
+    if (this.#calls.size >= maxPendingCalls || this.#pendingBytes > maxPendingBytes)
+      throw new ReplicaError("OVERLOADED", "too many pending calls: wait for earlier ones");
+    const id = ++this.#lastId;
+    const expire = (): void => {
+      const why = "no leader or quorum is reachable, or the state machine is behind";
+      this.#fail(id, "TIMEOUT", `${method} timed out after ${timeoutMs} ms: ${why}`);
+    };
+    return new Promise((resolve, reject) => {
+      // If the event loop was blocked, the result may be waiting behind the timer.
+      const timer =
+        timeoutMs > maxTimerMs ? undefined : setTimeout(() => setImmediate(expire), timeoutMs);
+      const onAbort = (): void =>
+        this.#fail(id, "ABORTED", `${method} was aborted`, signal!.reason);
+      const call = { bytes, signal, timer, resolve, reject, onAbort };
+      if (signal !== undefined) listenToAbort(signal, call);
+      this.#calls.set(id, call);
+      this.#pendingBytes += bytes ?? 0;
+      if (command === null) this.#runner.link.notify("read", id);
+      else this.#runner.link.notify("propose", id, toPostable(command));
+    });
+  }
+
+  #take(id: number): Call | undefined {
+    const call = this.#calls.get(id);
+    if (call === undefined) return undefined;
+    this.#calls.delete(id);
+    this.#pendingBytes -= call.bytes ?? 0;
+    clearTimeout(call.timer);
+    if (call.signal !== undefined) stopListeningToAbort(call.signal, call);
+    return call;
+  }
+
+  #fail(id: number, code: ReplicaErrorCode, text: string, cause?: unknown): void {
+    const call = this.#take(id);
+    if (call === undefined) return;
+    this.#runner.link.notify("cancel", id);
+    const mayHaveHappened = call.bytes !== null && code !== "INVALID_ARGUMENT";
+    call.reject(new ReplicaError(code, text, { mayHaveHappened, ...(cause ? { cause } : {}) }));
+  }
+}
+
+function invalidArgument(message: string, cause?: unknown): ReplicaError {
+  return new ReplicaError("INVALID_ARGUMENT", message, cause === undefined ? {} : { cause });
+}
+
+function checkMethods(name: string, object: object, methods: readonly string[]): void {
+  const missing = methods.find((method) => typeof Object(object)[method] !== "function");
+  if (missing !== undefined)
+    throw new TypeError(`${name} must be an object with the methods ${methods.join(", ")}`);
+}

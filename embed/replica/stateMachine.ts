@@ -1,0 +1,53 @@
+import type { Readable } from "node:stream";
+
+/** Strings are encoded as UTF-8. */
+export type SnapshotChunk = string | Uint8Array;
+/** The whole state at once, or a generator or stream of its parts. */
+export type SnapshotData = SnapshotChunk | Iterable<SnapshotChunk> | AsyncIterable<SnapshotChunk>;
+
+/**
+ * State that every replica keeps in memory, and changes only by applying the same commands in the same order.
+ *
+ * The methods run in the thread that called `startReplica`, one at a time: if one returns a promise or a stream, the next
+ * waits for it. They must therefore not wait for `propose` or `readBarrier`. If a method other than `apply` throws, the
+ * replica stops with that error.
+ *
+ * Pass the state machine in its initial state. At every start, it is restored from the latest snapshot, if any, and all
+ * later commands are applied again.
+ */
+export interface StateMachine<Command = unknown, Result = unknown> {
+  /**
+   * Applies a committed command. The effect and the result must depend only on the state and the command: no clock,
+   * randomness or I/O.
+   *
+   * If it throws, `propose` rejects with that error and the replica continues with the next command. Nothing is rolled
+   * back, so validate before changing the state. A replica that throws where the majority does not has diverged, and
+   * stops.
+   * @param index the command's position in the log. It is unique and increasing, but not consecutive.
+   */
+  apply(command: Command, index: number): Result | Promise<Result>;
+
+  /** Serializes the state. No command is applied until the data has been written to the local disk. */
+  snapshot(): SnapshotData | Promise<SnapshotData>;
+
+  /**
+   * Replaces the whole state with the data of a snapshot, which another replica or an earlier version may have written.
+   * To read it at once, use `json`, `text` or `buffer` from `node:stream/consumers`.
+   */
+  restore(data: Readable): void | Promise<void>;
+
+  /**
+   * Summarizes the state, to detect nondeterminism: a replica whose hash differs from the majority's stops. It need not
+   * be short. Called up to once per `stateCheckMs` (default: 1 s), and only after commands have been applied.
+   */
+  hash?(): string | number | Uint8Array | Promise<string | number | Uint8Array>;
+
+  /** A replica cannot join a cluster, or restore a snapshot, with another name. 1 to 64 of `A-Za-z0-9._-`. Default: "default". */
+  readonly name?: string | undefined;
+
+  /**
+   * Hashes are compared only among replicas with the same version. Change it whenever new code would compute another
+   * `hash`, or throw for other commands, given the same log.
+   */
+  readonly version?: string | number | undefined;
+}

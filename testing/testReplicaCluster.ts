@@ -1,0 +1,100 @@
+import type { ValueCodec } from "../clerk/codecs.js";
+import { ClusterNode } from "../cluster/node/clusterNode.js";
+import type { NodeSettings } from "../cluster/settings.js";
+import {
+  createCustomApplication,
+  readCustomSettings,
+  type CustomServer,
+} from "../embed/replica/customServer.js";
+import { ReplicatedMachine, type ReplicaCalls } from "../embed/replica/replicatedMachine.js";
+import type { StateMachine } from "../embed/replica/stateMachine.js";
+import {
+  LocalCluster,
+  prepareCluster,
+  type SharedNodeOptions,
+  type TestClusterOptions,
+} from "./localCluster.js";
+
+type CommandOf<Machine extends StateMachine> = Parameters<Machine["apply"]>[0];
+type ResultOf<Machine extends StateMachine> = Awaited<ReturnType<Machine["apply"]>>;
+
+export interface TestReplicaClusterOptions<
+  Machine extends StateMachine,
+> extends TestClusterOptions {
+  /** Creates a state machine in its initial state. Called for every start of every node. */
+  readonly stateMachine: (id: number) => Machine;
+  /** Default: JSON. */
+  readonly codec?: ValueCodec<CommandOf<Machine>> | undefined;
+}
+
+/** One run of one node, from its start until it stops. */
+export interface TestReplica<Machine extends StateMachine> extends ReplicaCalls<
+  CommandOf<Machine>,
+  ResultOf<Machine>
+> {
+  readonly stateMachine: Machine;
+}
+
+/** A test cluster that replicates a state machine, as `startReplica` does. */
+export class TestReplicaCluster<Machine extends StateMachine> extends LocalCluster<
+  CustomServer,
+  NodeSettings
+> {
+  readonly #options: TestReplicaClusterOptions<Machine>;
+  readonly #replicas: ReplicatedMachine<unknown, unknown>[] = [];
+
+  private constructor(
+    common: SharedNodeOptions<NodeSettings>,
+    options: TestReplicaClusterOptions<Machine>,
+  ) {
+    super(common);
+    this.#options = options;
+  }
+
+  static async create<Machine extends StateMachine>(
+    options: TestReplicaClusterOptions<Machine>,
+  ): Promise<TestReplicaCluster<Machine>> {
+    if (typeof options.stateMachine !== "function")
+      throw new TypeError("stateMachine must be a function, because each node needs its own state");
+    const common = await prepareCluster(options, readCustomSettings);
+    return new TestReplicaCluster(common, options).bootstrap();
+  }
+
+  /** Returns the latest run of a node. Once that has stopped, its calls fail with CLOSED. */
+  replica(id: number): TestReplica<Machine> {
+    this.checkId(id);
+    return this.#replicas[id] as unknown as TestReplica<Machine>;
+  }
+
+  /**
+   * Stops all nodes and deletes their data. Idempotent.
+   * @throws the first failure of a node, such as a detected divergence or an exception from `restore`.
+   */
+  override async close(): Promise<void> {
+    await super.close();
+    if (this.failure !== null) throw this.failure;
+  }
+
+  protected async startNode(id: number): Promise<ClusterNode<CustomServer>> {
+    const { stateMachine, codec } = this.#options;
+    const config = await this.nodeConfig(id);
+    const fail = (cause: Error): void => {
+      this.failure ??= new Error(`node ${id} failed: ${cause.message}`, { cause });
+      replica.close(cause);
+      if (this.#replicas[id] === replica) this.crash(id).catch(() => {});
+    };
+    const replica = new ReplicatedMachine(stateMachine(id), codec, fail);
+    this.#replicas[id] = replica;
+    let node: ClusterNode<CustomServer> | undefined;
+    try {
+      node = await ClusterNode.start(config, createCustomApplication(replica.custom));
+      node.onFailure = fail;
+      await replica.whenLoaded();
+      return node;
+    } catch (error) {
+      replica.close();
+      await node?.stop();
+      throw error;
+    }
+  }
+}
