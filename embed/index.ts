@@ -7,3 +7,7 @@ export { StorageError } from "../raft/persister/disk/storageError.js";
 export { NodeClosedError, type NodeEvents } from "./nodeWorker.js";
 export type { EmbedOptions } from "./options.js";
 export { startNode, type EmbeddedNode, type StartNodeOptions } from "./startNode.js";
+export { ReplicaError, replicaErrorCodes, type ReplicaErrorCode } from "./replica/replicaError.js";
+export type { ReplicaCallOptions } from "./replica/replicatedMachine.js";
+export type { SnapshotChunk, SnapshotData, StateMachine } from "./replica/stateMachine.js";
+export { startReplica, type Replica, type StartReplicaOptions } from "./startReplica.js";

@@ -9,11 +9,11 @@ import type { NodeStatus } from "../proto/status.js";
 import { StorageError } from "../raft/persister/disk/storageError.js";
 import { RpcError } from "../rpc/api/status.js";
 import type { WorkerOptions } from "./options.js";
+import type { CustomMachine } from "./replica/link.js";
 
 /** The application to run. A custom state machine lives in the application's thread, behind `port`. */
 export type ApplicationSpec =
-  | { readonly kind: "kv" }
-  | { readonly kind: "custom"; readonly name: string; readonly port: MessagePort };
+  { readonly kind: "kv" } | ({ readonly kind: "custom" } & CustomMachine);
 
 export interface WorkerData {
   readonly options: WorkerOptions;

@@ -86,12 +86,11 @@ export class NodeWorker extends EventEmitter<NodeEvents> {
    * a subclass, it creates an instance of that class.
    */
   static async start<Options extends EmbedOptions<object>, Node extends NodeWorker>(
-    this: new (options: Options, application: ApplicationSpec) => Node,
+    this: new (options: Options) => Node,
     options: Options,
-    application: ApplicationSpec,
   ): Promise<Node> {
     options.signal?.throwIfAborted();
-    const node = new this(options, application);
+    const node = new this(options);
     await node.#started;
     return node;
   }
@@ -173,6 +172,15 @@ export class NodeWorker extends EventEmitter<NodeEvents> {
     return (this.#closing ??= this.#close());
   }
 
+  /** Called once the node is running. `start` waits for it. */
+  protected async load(): Promise<void> {}
+
+  /** Stops the node because of a failure in this thread. */
+  protected fail(error: Error): void {
+    this.#failure ??= error;
+    this.#post({ type: "close" });
+  }
+
   /** Called once: before the node is closed, while it still serves requests, or after it has failed. */
   protected async closeClients(_failure: Error | undefined): Promise<void> {}
 
@@ -210,10 +218,11 @@ export class NodeWorker extends EventEmitter<NodeEvents> {
   #onMessage(message: FromWorker): void {
     switch (message.type) {
       case "started":
-        if (this.#closing !== null) return;
-        this.#starting!.resolve(undefined);
-        this.#starting = null;
-        return;
+        // If loading fails, the thread exits, which rejects the start.
+        return void this.load().then(
+          () => this.#onStarted(),
+          () => {},
+        );
       case "role":
         this.#id = message.id;
         if (message.leader !== this.#leader) this.emit("leader", (this.#leader = message.leader));
@@ -232,6 +241,12 @@ export class NodeWorker extends EventEmitter<NodeEvents> {
         if (message.error !== undefined) this.#failure ??= decodeError(message.error);
         void this.#worker.terminate();
     }
+  }
+
+  #onStarted(): void {
+    if (this.#closing !== null || this.#failure !== undefined) return;
+    this.#starting!.resolve(undefined);
+    this.#starting = null;
   }
 
   #onExit(signal: AbortSignal | undefined): void {

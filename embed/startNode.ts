@@ -10,7 +10,6 @@ import { AccessMethods } from "../proto/index.js";
 import type { ChannelCredentials } from "../rpc/api/authentication.js";
 import { callUnary } from "../rpc/api/stub.js";
 import { MprpcChannel } from "../rpc/mprpcChannel.js";
-import type { ApplicationSpec } from "./messages.js";
 import { NodeWorker, type NodeClosedError } from "./nodeWorker.js";
 import { checkOptions, embedOptionNames, type EmbedOptions } from "./options.js";
 import { localRpcOptions } from "./portSocket.js";
@@ -59,7 +58,7 @@ const clerkOptionNames = {
 export async function startNode(options: StartNodeOptions): Promise<EmbeddedNode> {
   checkOptions("startNode", options, { ...embedOptionNames, clerk: true });
   checkOptions("clerk", options.clerk ?? {}, clerkOptionNames);
-  return EmbeddedNode.start(options, { kind: "kv" });
+  return EmbeddedNode.start(options);
 }
 
 /** A node of the key-value store that runs inside the application. See `startNode`. */
@@ -73,13 +72,13 @@ export class EmbeddedNode extends NodeWorker {
   readonly clerk: Clerk;
 
   /** Internal; use `startNode`. */
-  constructor(options: StartNodeOptions, application: ApplicationSpec) {
+  constructor(options: StartNodeOptions) {
     // Created first, so that an invalid option leaves no thread behind.
     const clerk = new LocalClerk(options, {
       connect: () => this.connect(),
       status: (query) => this.call("status", query),
     });
-    super(options, application);
+    super(options, { kind: "kv" });
     this.clerk = clerk;
   }
 

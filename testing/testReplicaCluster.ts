@@ -1,11 +1,8 @@
 import type { ValueCodec } from "../clerk/codecs.js";
 import { ClusterNode } from "../cluster/node/clusterNode.js";
 import type { NodeSettings } from "../cluster/settings.js";
-import {
-  createCustomApplication,
-  readCustomSettings,
-  type CustomServer,
-} from "../embed/replica/customServer.js";
+import { CustomApplication, readCustomSettings } from "../embed/replica/customApplication.js";
+import { type CustomServer } from "../embed/replica/customServer.js";
 import { ReplicatedMachine, type ReplicaCalls } from "../embed/replica/replicatedMachine.js";
 import type { StateMachine } from "../embed/replica/stateMachine.js";
 import {
@@ -66,6 +63,11 @@ export class TestReplicaCluster<Machine extends StateMachine> extends LocalClust
     return this.#replicas[id] as unknown as TestReplica<Machine>;
   }
 
+  override stop(id: number): Promise<void> {
+    this.#replicas[id]?.close();
+    return super.stop(id);
+  }
+
   /**
    * Stops all nodes and deletes their data. Idempotent.
    * @throws the first failure of a node, such as a detected divergence or an exception from `restore`.
@@ -87,7 +89,7 @@ export class TestReplicaCluster<Machine extends StateMachine> extends LocalClust
     this.#replicas[id] = replica;
     let node: ClusterNode<CustomServer> | undefined;
     try {
-      node = await ClusterNode.start(config, createCustomApplication(replica.custom));
+      node = await ClusterNode.start(config, new CustomApplication(replica.custom));
       node.onFailure = fail;
       await replica.whenLoaded();
       return node;

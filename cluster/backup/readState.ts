@@ -5,9 +5,10 @@ import type { StorageFs } from "../../raft/persister/disk/storageFs.js";
 import type { Inspection, StartingPoint } from "../../raft/persister/inspection.js";
 import { snapshotHeaderBytes } from "../../raft/persister/snapshot/snapshotFormat.js";
 import { FileSnapshotReader } from "../../raft/persister/snapshot/snapshotReader.js";
+import { isOpaqueCommand } from "../replica/opaqueState.js";
 import { SnapshotFormatError } from "../replica/snapshotFormatError.js";
 import { newestSnapshot, type NodeInspection } from "./directory.js";
-import { createOpaqueFormat, isOpaqueCommand, selectFormat } from "./opaqueFormat.js";
+import { createOpaqueFormat, selectFormat } from "./opaqueFormat.js";
 import type { Chunks, StateFormat, StateSink } from "./stateFormat.js";
 
 const readBytes = 256 * 1024;

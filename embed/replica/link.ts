@@ -2,6 +2,14 @@
 import type { MessagePort } from "node:worker_threads";
 import { getErrorMessage } from "../../lib/errors.js";
 
+/** How the node's thread reaches the application's state machine. */
+export interface CustomMachine {
+  readonly name: string;
+  /** See `RawStateMachine.hashVersion`. */
+  readonly hashVersion: number;
+  readonly port: MessagePort;
+}
+
 /** Committed commands, in log order. */
 export interface Batch {
   /** The concatenated commands. */
@@ -60,6 +68,8 @@ export class Link<Remote extends Methods<Remote>> {
     this.#getLocal = getLocal;
     port.on("message", (message: Message) => this.#receive(message));
     port.on("close", () => this.close());
+    // The node keeps the process alive.
+    port.unref();
   }
 
   get isClosed(): boolean {

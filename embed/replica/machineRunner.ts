@@ -3,11 +3,11 @@ import { setImmediate } from "node:timers/promises";
 import { isPromise } from "node:util/types";
 import type { MessagePort } from "node:worker_threads";
 import type { ValueCodec } from "../../clerk/codecs.js";
-import { KiB } from "../../lib/bytes.js";
+import { decodeOpaqueHeader, encodeOpaqueHeader } from "../../cluster/replica/opaqueState.js";
+import { KiB, noBytes } from "../../lib/bytes.js";
 import { crc32c } from "../../lib/crc32c.js";
 import { asError, formatValue } from "../../lib/errors.js";
 import { Link, toPostable, type Batch, type MachineCalls, type NodeCalls } from "./link.js";
-import { decodeStateHeader, encodeStateHeader, type StateHeader } from "./stateHeader.js";
 import type { SnapshotData, StateMachine } from "./stateMachine.js";
 
 /** Receives the outcomes of the calls that were made on this replica. */
@@ -26,7 +26,7 @@ export class MachineRunner<Command> implements MachineCalls {
   readonly #codec: ValueCodec<Command>;
   readonly #outcomes: CallOutcomes;
   readonly #onFailure: (error: Error) => void;
-  #header: StateHeader;
+  #header: { readonly name: string; applied: number; failed: number };
   #last: Promise<unknown> = Promise.resolve();
 
   constructor(
@@ -42,7 +42,7 @@ export class MachineRunner<Command> implements MachineCalls {
     this.#codec = codec;
     this.#outcomes = outcomes;
     this.#onFailure = onFailure;
-    this.#header = { name, appliedCount: 0, thrownCount: 0 };
+    this.#header = { name, applied: 0, failed: 0 };
   }
 
   /** Resolves when the steps that have been requested so far are done. */
@@ -57,12 +57,12 @@ export class MachineRunner<Command> implements MachineCalls {
         if (this.link.isClosed) return;
         // Copy the command, so that a state machine that retains it does not retain the batch.
         const encoded = Buffer.from(bytes.subarray(offset, (offset += length)));
-        this.#header.appliedCount++;
+        this.#header.applied++;
         try {
           const result = this.#machine.apply(this.#codec.decode(encoded), indexes[at]!);
           this.#outcomes.resolve(callIds[at]!, isThenable(result) ? await result : result);
         } catch (error) {
-          this.#header.thrownCount++;
+          this.#header.failed++;
           this.#outcomes.reject(callIds[at]!, error);
         }
       }
@@ -73,13 +73,13 @@ export class MachineRunner<Command> implements MachineCalls {
     return this.#enqueue("hash", async () => {
       const hash = this.#machine.hash === undefined ? "" : await this.#machine.hash();
       const own = toBytes(typeof hash === "number" ? String(hash) : hash);
-      return crc32c(own, 0, own.length, crc32c(encodeStateHeader(this.#header))) || 1;
+      return crc32c(own, 0, own.length, crc32c(encodeOpaqueHeader(this.#header))) || 1;
     });
   }
 
   snapshot(id: number): Promise<void> {
     return this.#enqueue("snapshot", async () => {
-      const header = encodeStateHeader(this.#header);
+      const header = encodeOpaqueHeader(this.#header);
       for await (const chunk of toChunks(header, await this.#machine.snapshot()))
         if (!(await this.link.call("writeChunk", id, toPostable(chunk)))) return;
     });
@@ -90,7 +90,10 @@ export class MachineRunner<Command> implements MachineCalls {
       // Let the caller of a barrier that has just passed read the old state, before `restore` may clear it.
       await setImmediate();
       const read = (): Promise<Uint8Array | null> => this.link.call("readChunk");
-      const { header, rest } = decodeStateHeader(await read(), this.#header.name);
+      const first = (await read()) ?? noBytes;
+      const header = decodeOpaqueHeader(first);
+      if (header === null) throw new Error("the snapshot is truncated");
+      const rest = first.subarray(header.bytes);
       const chunks = async function* (): AsyncGenerator<Uint8Array> {
         for (let chunk: Uint8Array | null = rest; chunk !== null; chunk = await read())
           yield Buffer.from(chunk.buffer, chunk.byteOffset, chunk.length);

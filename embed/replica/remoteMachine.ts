@@ -2,6 +2,7 @@ import { open, unlink } from "node:fs/promises";
 import path from "node:path";
 import { PassThrough } from "node:stream";
 import { headBytes, UnknownCommandError } from "../../cluster/replica/entries.js";
+import { isOpaqueCommand } from "../../cluster/replica/opaqueState.js";
 import type {
   PartHash,
   RawSnapshot,
@@ -12,7 +13,6 @@ import { KiB, MiB, noBytes } from "../../lib/bytes.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import { toPostable, type Link, type MachineCalls } from "./link.js";
 
-export const commandKind = 16;
 /** Limit on the commands that have been sent but not applied. Each counts `commandOverheadBytes` extra. */
 const maxUnappliedBytes = 4 * MiB;
 const commandOverheadBytes = 256;
@@ -29,6 +29,8 @@ export class RemoteMachine implements RawStateMachine<number> {
     "make apply deterministic and snapshots complete, or change stateMachine.version if its code has changed. " +
     "To copy the state from the other replicas, move the data directory away and restart";
   changeCount = 0;
+  /** Whether the application has been given a command or a snapshot, or has been asked for anything. */
+  isUsed = false;
   readonly #link: Link<MachineCalls>;
   readonly #persister: Pick<Persister, "space">;
   #commands: Uint8Array[] = [];
@@ -47,7 +49,7 @@ export class RemoteMachine implements RawStateMachine<number> {
   }
 
   begin(command: Uint8Array, index: number, callId: number | null): number | Promise<number> {
-    if (command[0] !== commandKind) throw new UnknownCommandError(index);
+    if (!isOpaqueCommand(command)) throw new UnknownCommandError(index);
     this.#commands.push(command.subarray(headBytes));
     this.#indexes.push(index);
     this.#callIds.push(callId ?? 0);
@@ -58,6 +60,7 @@ export class RemoteMachine implements RawStateMachine<number> {
 
   /** Sends the commands that `begin` has collected. Resolves when they are applied or the link is closed. */
   async flush(): Promise<void> {
+    this.isUsed = true;
     if (this.#commands.length === 0) return;
     const bytes = toPostable(Buffer.concat(this.#commands));
     const lengths = this.#commands.map(({ length }) => length);

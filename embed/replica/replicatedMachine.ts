@@ -5,8 +5,7 @@ import { formatBytes, MiB } from "../../lib/bytes.js";
 import { crc32c } from "../../lib/crc32c.js";
 import { formatValue, getErrorMessage } from "../../lib/errors.js";
 import { checkOptionNames, type OptionNames } from "../../lib/optionNames.js";
-import type { CustomMachine } from "./customServer.js";
-import { toPostable } from "./link.js";
+import { toPostable, type CustomMachine } from "./link.js";
 import { MachineRunner } from "./machineRunner.js";
 import { ReplicaError, type ReplicaErrorCode } from "./replicaError.js";
 import type { StateMachine } from "./stateMachine.js";
@@ -91,7 +90,6 @@ export class ReplicatedMachine<Command, Result> implements ReplicaCalls<Command,
       this.close(error);
       onFailure(error);
     });
-    port1.on("close", () => this.close());
   }
 
   /** Resolves once the state on this node's disk has been loaded. Rejects with the reason if the replica stops first. */

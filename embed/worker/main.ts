@@ -25,7 +25,9 @@ function post(message: FromWorker): void {
 
 async function loadApplication(spec: ApplicationSpec): Promise<EmbeddedApplication> {
   if (spec.kind === "kv") return (await import("./store.js")).embeddedStore;
-  throw new Error(`unknown application "${spec.name}"`);
+  const { CustomApplication, readCustomSettings } = await import("../replica/customApplication.js");
+  const application = new CustomApplication(spec);
+  return { application, readSettings: readCustomSettings, canRebuild: false };
 }
 
 function createLogger(queuedLines: Int32Array): Logger {

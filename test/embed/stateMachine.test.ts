@@ -193,7 +193,7 @@ describe("snapshots", () => {
           ).catch(() => {}),
       },
     ],
-    ['state machine "default", not "other"', { name: "other" }],
+    ['"custom:default", but this node runs "custom:other"', { name: "other" }],
   ])("that can't be restored fail the start: %s", async (text, change) => {
     let overrides = {};
     const stateMachine = () => Object.assign(new Journal(), overrides);
