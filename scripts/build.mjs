@@ -71,30 +71,25 @@ function copyGenerated(target) {
 
 const holdsTypes = (file) => file.endsWith(".d.ts") || fs.statSync(file).isDirectory();
 
-const commonJsBundle = {
-  bundle: true,
-  packages: "external",
-  platform: "node",
-  format: "cjs",
-  // Jest supports neither `import()` nor `import.meta` in CommonJS.
-  supported: { "dynamic-import": false },
-  define: { "import.meta.url": "bundleUrl" },
-  banner: {
-    js: '"use strict";\nconst bundleUrl = require("node:url").pathToFileURL(__filename).href;',
-  },
-  logLevel: "warning",
-};
-
-/** Builds the script of an embedded node's worker thread. One file loads several times as fast as its modules. */
+/**
+ * Builds the script of an embedded node's worker thread. A bundle loads several times as fast as its modules. V8 keeps
+ * the source text in memory, so whitespace is removed, and code that is imported lazily goes into separate chunks.
+ */
 async function buildNodeThread() {
-  const entryPoints = ["embed/worker/main.ts"];
+  fs.rmSync("dist/thread", { recursive: true, force: true });
   await build({
-    ...commonJsBundle,
-    entryPoints,
-    outfile: "dist/cjs/nodeThread.js",
+    entryPoints: ["embed/worker/main.ts"],
+    outdir: "dist/thread",
+    bundle: true,
+    splitting: true,
+    packages: "external",
+    platform: "node",
+    format: "esm",
     target: "es2023",
+    minifyWhitespace: true,
+    lineLimit: 200,
+    logLevel: "warning",
   });
-  fs.writeFileSync("dist/cjs/package.json", '{ "type": "commonjs" }\n');
 }
 
 /**
@@ -113,9 +108,19 @@ async function buildEntryPoints() {
   await build({
     stdin: { contents: loaders.join("\n"), resolveDir: "." },
     outfile: bundle,
-    ...commonJsBundle,
+    bundle: true,
+    packages: "external",
+    platform: "node",
+    format: "cjs",
+    // Jest supports neither `import()` nor `import.meta` in CommonJS.
+    supported: { "dynamic-import": false },
+    define: { "import.meta.url": "bundleUrl" },
+    banner: {
+      js: '"use strict";\nconst bundleUrl = require("node:url").pathToFileURL(__filename).href;',
+    },
+    logLevel: "warning",
   });
-  await buildNodeThread();
+  fs.writeFileSync("dist/cjs/package.json", '{ "type": "commonjs" }\n');
 
   // Copy the declarations into dist/cjs, where package.json makes TypeScript treat them as CommonJS.
   for (const folder of libraries)
@@ -160,6 +165,7 @@ async function buildPackage() {
   // Restore the executable bit after a clean build; npm sets it only on the first `npx mprpc`.
   fs.chmodSync("dist/cli/main.js", 0o755);
   await buildEntryPoints();
+  await buildNodeThread();
   await buildUi();
   fs.writeFileSync(
     licensesFile,

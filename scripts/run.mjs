@@ -16,6 +16,10 @@ const groups = {
     storage: [tool("bench/storage/main"), "the WAL, against better-sqlite3 and classic-level"],
     compare: [tool("bench/compare"), "this checkout against another one"],
     floor: [tool("bench/floor/main"), "sequential writes vs. a raw socket and fsync baseline"],
+    embedded: [
+      `npm run -s prepare && ${tool("bench/embedded/main")}`,
+      "start-up time, idle CPU and memory of an embedded node, and puts while its application blocks",
+    ],
     failover: [tool("bench/failover"), "write downtime after a leader failure"],
     members: [tool("bench/members"), "write downtime while nodes are replaced"],
     state: [tool("bench/kv/state"), "memory use and restart time, against etcd and Redis"],

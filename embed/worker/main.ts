@@ -1,4 +1,4 @@
-/** The entry point of the worker thread. scripts/build.mjs bundles it as dist/cjs/nodeThread.js. */
+/** The entry point of the worker thread. scripts/build.mjs bundles it as dist/thread/main.js. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { parentPort, workerData } from "node:worker_threads";
 import { silentLogger, type Logger } from "../../lib/logger.js";
