@@ -39,8 +39,8 @@ export interface EmbedOptions<Settings = Record<string, string | number | boolea
   readonly listen?: string | undefined;
   /**
    * The settings of `mprpc server` (see its `--help`). `KV_*` environment variables are not read. Because the
-   * node shares its process, some defaults differ: the admin port is closed unless `adminPort` is set, `maxConnections`
-   * is 1024, and `maxDataBytes` is a quarter of the memory, up to 1 GiB.
+   * node shares its process, some defaults differ: the admin port is closed unless `adminPort` is set, `heartbeatMs` is
+   * 100 unless `minElectionTimeoutMs` is set, `maxConnections` is 1024, and `maxDataBytes` is a quarter of the memory, up to 1 GiB.
    */
   readonly settings?:
     { readonly [Name in keyof Settings]?: Settings[Name] | undefined } | undefined;

@@ -71,9 +71,12 @@ function copyGenerated(target) {
 
 const holdsTypes = (file) => file.endsWith(".d.ts") || fs.statSync(file).isDirectory();
 
+/** V8 scans all source text and keeps it in memory. Names are kept, for stack traces. */
+const compact = { minifyWhitespace: true, lineLimit: 120 };
+
 /**
- * Builds the script of an embedded node's worker thread. A bundle loads several times as fast as its modules. V8 keeps
- * the source text in memory, so whitespace is removed, and code that is imported lazily goes into separate chunks.
+ * Builds the script of an embedded node's worker thread. A bundle loads several times as fast as its modules, and code
+ * that is imported lazily goes into separate chunks.
  */
 async function buildNodeThread() {
   fs.rmSync("dist/thread", { recursive: true, force: true });
@@ -86,8 +89,7 @@ async function buildNodeThread() {
     platform: "node",
     format: "esm",
     target: "es2023",
-    minifyWhitespace: true,
-    lineLimit: 200,
+    ...compact,
     logLevel: "warning",
   });
 }
@@ -112,6 +114,7 @@ async function buildEntryPoints() {
     packages: "external",
     platform: "node",
     format: "cjs",
+    ...compact,
     // Jest supports neither `import()` nor `import.meta` in CommonJS.
     supported: { "dynamic-import": false },
     define: { "import.meta.url": "bundleUrl" },

@@ -41,8 +41,17 @@ export interface InstanceOwner {
 /** Interval between probes of the peers, which doubles with each round. */
 const minProbeMs = 100;
 const maxProbeMs = 2_000;
-/** Leaves most file descriptors to the application. */
-const defaultMaxConnections = 1_024;
+/** See `EmbedOptions.settings`. */
+const defaultSettings = {
+  // The server's default, the node's port + 1000, may well be the application's own port.
+  adminPort: "0",
+  // Leaves most file descriptors to the application.
+  maxConnections: "1024",
+};
+/** Heartbeats account for most of the CPU time of an idle node. */
+const defaultHeartbeat = { heartbeatMs: "100" };
+/** See `announceCommits`. */
+const commitNoticeMs = 5;
 
 /**
  * The node of one application instance. With an empty directory, it can't know its ID until it has reached a peer, which
@@ -149,6 +158,7 @@ export class Instance {
       this.#embedded.application,
     );
     this.#local = this.#embedded.createLocalProvider?.(node.server, settings);
+    announceCommits(node);
     const { raft } = node;
     const { onSoftState } = raft;
     const report = (): void =>
@@ -236,11 +246,31 @@ export class Instance {
   }
 }
 
+/**
+ * Every instance watches its own node's state, so followers should not have to wait for a heartbeat to learn of a commit.
+ * The delay lets the next append carry the commit index instead, if there is one.
+ */
+function announceCommits({ raft, server }: ClusterNode): void {
+  let isScheduled = false;
+  const announce = (): void => {
+    isScheduled = false;
+    for (const { id } of raft.members.members) raft.notifyOnCommit(id, server.lastApplied);
+  };
+  const onApplied = server.onApplied.bind(server);
+  server.onApplied = (index, machine) => {
+    onApplied(index, machine);
+    if (isScheduled || raft.leaderHint !== raft.id + 1) return;
+    isScheduled = true;
+    setTimeout(announce, commitNoticeMs);
+  };
+}
+
 function readSettings(
   { settings, network }: WorkerOptions,
   embedded: EmbeddedApplication,
 ): NodeSettings {
-  const values = { adminPort: "0", maxConnections: String(defaultMaxConnections), ...settings };
+  const hasOwnTiming = Object.hasOwn(settings, "minElectionTimeoutMs");
+  const values = { ...defaultSettings, ...(!hasOwnTiming && defaultHeartbeat), ...settings };
   const options = new Map(
     Object.entries(values).map(([name, value]) => [name, { value, line: 0 }]),
   );

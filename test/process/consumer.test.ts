@@ -123,9 +123,10 @@ it("the package has what users need, and no sources, tests or examples", () => {
   const parts = new Set(names.map((name) => name.split("/").slice(0, 2).join("/")));
   const others = [...parts].filter((part) => !/^proto\/\w+\.proto$/.test(part));
   const files = ["CHANGELOG.md", "LICENSE", "README.md", "config/nodes.conf", "package.json"];
-  const directories = "adapters cjs cli clerk config kvserver lib proto raft rpc testing ui".split(
-    " ",
-  );
+  const directories =
+    "adapters cjs cli clerk cluster config embed kvserver lib proto raft rpc testing thread ui".split(
+      " ",
+    );
   const expected = [...files, ...directories.map((name) => `dist/${name}`)];
   expect(new Set(others)).toEqual(new Set(expected));
   expect(names.filter((name) => /(?<!\.d)\.ts$|\.test\./.test(name))).toEqual([]);
@@ -215,6 +216,49 @@ describe("the client and the test cluster", () => {
   });
 });
 
+describe("an embedded node", () => {
+  const body = `
+    const node = await startNode({ dataDir: "embedded" });
+    await node.clerk.put("a", "1");
+    const error = await startNode({ dataDir: "embedded" }).catch((thrown) => thrown);
+    const result = [await node.clerk.getString("a"), error instanceof StorageError].join();
+    await node.close();`;
+  const esm = `import { startNode, StorageError } from "mprpc-raft"; ${body} console.log(result);`;
+  const run = (...args: string[]) => execute(process.execPath, args, { cwd: dir });
+
+  it("ignores the application's flags and environment, prints nothing, and lets it exit", async () => {
+    const guard = 'if (!require("node:worker_threads").isMainThread) throw new Error("preloaded");';
+    await writeFile(path.join(dir, "preload.cjs"), guard);
+    const env = { NODE_OPTIONS: "--require ./preload.cjs", KV_HEARTBEAT_MS: "invalid" };
+    const args = ["--require", "./preload.cjs", "--input-type=module", "--eval", esm];
+    const output = await execute(process.execPath, args, { cwd: dir, env });
+    expect(output).toEqual({ stdout: "1,true\n", stderr: "" });
+  });
+
+  it("works under Jest", async ({ skip }) => {
+    skip(!hasTool("jest"));
+    const text = `const { startNode, StorageError } = require("mprpc-raft");
+      test("embeds", async () => { ${body} expect(result).toBe("1,true"); }, ${waitTimeoutMs});`;
+    await writeFile(path.join(dir, "embed.test.cjs"), text);
+    const { stderr } = await execute("jest", ["--testRegex=embed.test"], { cwd: dir });
+    expect(stderr).toContain("1 passed");
+  });
+
+  it.each(["cjs", "esm"] as const)(
+    "in a bundle (%s) works as an external, or names that flag",
+    async (format) => {
+      const contents = `import { startNode, StorageError } from "mprpc-raft";
+      (async () => { ${body} console.log(result); })();`;
+      const outfile = path.join(dir, "out", format === "cjs" ? "app.cjs" : "app.mjs");
+      const options = { stdin: { contents, resolveDir: dir }, outfile, format, bundle: true };
+      await build({ ...options, platform: "node", logLevel: "error" });
+      await expect(run(outfile)).rejects.toThrow("--external:mprpc-raft");
+      await build({ ...options, platform: "node", external: ["mprpc-raft"] });
+      expect((await run(outfile)).stdout).toBe("1,true\n");
+    },
+  );
+});
+
 it("only the generator needs protobufjs-cli", async () => {
   const [port] = await freePorts(1);
   await writeFile(path.join(dir, "nodes.conf"), `node0ip=127.0.0.1\nnode0port=${port}\n`);
@@ -285,7 +329,11 @@ it.each([
   const esm = `
     import { startTestCluster } from "mprpc-raft/testing";
     import { read } from "./library.cjs";
-    await read((await startTestCluster()).clerk());`;
+    import { startNode } from "mprpc-raft";
+    await read((await startTestCluster()).clerk());
+    await read((await startNode({ dataDir: "data", settings: { adminPort: 9000 } })).clerk);
+    // @ts-expect-error
+    await startNode({ dataDir: "data", settings: { adminPort: "9000" } });`;
   await writeFile(path.join(dir, "library.cts"), commonJs);
   await writeFile(path.join(dir, "application.mts"), esm);
   const options = `--noEmit --strict --target es2022 --types node --module ${module} --moduleResolution ${resolution}`;
