@@ -269,7 +269,7 @@ export class NodeWorker extends EventEmitter<NodeEvents> {
 /** @throws ConfigError if a bundler has moved this module out of its package. */
 function findWorkerFile(): URL {
   // A bundler that emits CommonJS leaves `import.meta.url` undefined.
-  const file = import.meta.url ? resolvePackageFile("dist/thread/main.js") : undefined;
+  const file = import.meta.url ? resolvePackageFile("dist/cjs/nodeThread.js") : undefined;
   if (file !== undefined && existsSync(file)) return file;
   const problem = `can't find the script of the node's worker thread. If the application is bundled, keep this package in node_modules and out of the bundle: with esbuild, add --external:mprpc-raft`;
   throw new ConfigError("mprpc-raft", 0, problem);

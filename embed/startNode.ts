@@ -24,7 +24,7 @@ export interface StartNodeOptions extends EmbedOptions<StoreSettings> {
   /** Options of `node.clerk`. */
   readonly clerk?:
     | (Partial<Pick<ClerkOptions, "timeoutMs" | "maxCallsInFlight" | "maxQueuedCalls">> & {
-        /** Once users exist, the Clerk acts as this user. Default: `root`, like any holder of the secret. */
+        /** Once users exist, the Clerk acts as this user. Default: `root`, which must then exist, as for any holder of the secret. */
         readonly login?: Login | undefined;
       })
     | undefined;

@@ -71,29 +71,6 @@ function copyGenerated(target) {
 
 const holdsTypes = (file) => file.endsWith(".d.ts") || fs.statSync(file).isDirectory();
 
-/** V8 scans all source text and keeps it in memory. Names are kept, for stack traces. */
-const compact = { minifyWhitespace: true, lineLimit: 120 };
-
-/**
- * Builds the script of an embedded node's worker thread. A bundle loads several times as fast as its modules, and code
- * that is imported lazily goes into separate chunks.
- */
-async function buildNodeThread() {
-  fs.rmSync("dist/thread", { recursive: true, force: true });
-  await build({
-    entryPoints: ["embed/worker/main.ts"],
-    outdir: "dist/thread",
-    bundle: true,
-    splitting: true,
-    packages: "external",
-    platform: "node",
-    format: "esm",
-    target: "es2023",
-    ...compact,
-    logLevel: "warning",
-  });
-}
-
 /**
  * Builds dist/cjs, which Node.js and Jest load for both `import` and `require`, so that `instanceof ClerkError` holds
  * in a program that mixes them. Bundlers use the ES modules in dist instead, through the "module" export condition.
@@ -105,8 +82,9 @@ async function buildEntryPoints() {
   fs.rmSync("dist/cjs", { recursive: true, force: true });
   // Wrap each entry point in a lazy loader, so that clients load neither server code nor optional peer dependencies.
   const loaders = entryPoints.map(
-    ([name, { module }]) => `exports["${name}"] = () => require("${module}");`,
+    ([name, { module }]) => `exports["${name}"] = () => require("${module.replace("dist/", "")}");`,
   );
+  loaders.push('exports.runNodeThread = () => require("./embed/worker/main.js");');
   await build({
     stdin: { contents: loaders.join("\n"), resolveDir: "." },
     outfile: bundle,
@@ -114,7 +92,10 @@ async function buildEntryPoints() {
     packages: "external",
     platform: "node",
     format: "cjs",
-    ...compact,
+    target: "es2023",
+    // V8 scans all source text and keeps it in memory. Names are kept, for stack traces.
+    minifyWhitespace: true,
+    lineLimit: 120,
     // Jest supports neither `import()` nor `import.meta` in CommonJS.
     supported: { "dynamic-import": false },
     define: { "import.meta.url": "bundleUrl" },
@@ -124,6 +105,7 @@ async function buildEntryPoints() {
     logLevel: "warning",
   });
   fs.writeFileSync("dist/cjs/package.json", '{ "type": "commonjs" }\n');
+  fs.writeFileSync("dist/cjs/nodeThread.js", 'require("./bundle.js").runNodeThread();\n');
 
   // Copy the declarations into dist/cjs, where package.json makes TypeScript treat them as CommonJS.
   for (const folder of libraries)
@@ -168,7 +150,6 @@ async function buildPackage() {
   // Restore the executable bit after a clean build; npm sets it only on the first `npx mprpc`.
   fs.chmodSync("dist/cli/main.js", 0o755);
   await buildEntryPoints();
-  await buildNodeThread();
   await buildUi();
   fs.writeFileSync(
     licensesFile,
@@ -199,7 +180,7 @@ function checkFresh() {
 const steps = {
   package: buildPackage,
   gen: generate,
-  thread: buildNodeThread,
+  cjs: buildEntryPoints,
   ui: buildUi,
   tools: buildTools,
   "is-fresh": checkFresh,

@@ -39,7 +39,7 @@ export const steps = {
     return { leaderChanges };
   },
 
-  async close(_: null): Promise<null> {
+  async close(): Promise<null> {
     await node.close();
     setImmediate(() => process.disconnect());
     return null;

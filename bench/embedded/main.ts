@@ -34,7 +34,7 @@ const blocking = { ms, blockMs: 1_000, periodMs: 1_300 };
 type Steps = typeof steps;
 type Application = <Step extends keyof Steps>(
   step: Step,
-  input: Parameters<Steps[Step]>[0],
+  ...input: Parameters<Steps[Step]>
 ) => Promise<Awaited<ReturnType<Steps[Step]>>>;
 
 async function forkApplication(): Promise<Application> {
@@ -42,7 +42,7 @@ async function forkApplication(): Promise<Application> {
   process.on("exit", () => child.kill());
   child.on("exit", (code) => code === 0 || process.exit(1));
   await once(child, "message");
-  return async (step, input) => {
+  return async (step, ...[input]) => {
     child.send({ step, input });
     return (await once(child, "message"))[0] as never;
   };
@@ -86,7 +86,7 @@ async function measurePuts(clerk: Clerk): Promise<string[]> {
 const root = await mkdtemp(path.join(tmpdir(), "mprpc-embedded-"));
 try {
   const [single] = await measureStart("single node", [{ dataDir: path.join(root, "single") }]);
-  await single!("close", null);
+  await single!("close");
 
   const peers = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
   const all = peers.map((address, at) => ({
@@ -96,7 +96,7 @@ try {
     secret,
   }));
   const applications = await measureStart("three new nodes", all);
-  await applications.pop()!("close", null);
+  await applications.pop()!("close");
   applications.push(...(await measureStart("restart of one of three", all.slice(-1))));
   console.log(`${markdownTable(footprint, 1)}\n`);
 
@@ -112,7 +112,7 @@ try {
   ];
   console.log(markdownTable(rows, 1));
   await clerk.close();
-  for (const run of applications) await run("close", null);
+  for (const run of applications) await run("close");
 } finally {
   await rm(root, { recursive: true, force: true });
 }

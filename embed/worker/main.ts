@@ -1,4 +1,4 @@
-/** The entry point of the worker thread. scripts/build.mjs bundles it as dist/thread/main.js. */
+/** The entry point of the worker thread. It runs from dist/cjs, also in tests: `node scripts/build.mjs cjs` updates that. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { parentPort, workerData } from "node:worker_threads";
 import { silentLogger, type Logger } from "../../lib/logger.js";

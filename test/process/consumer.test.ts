@@ -124,9 +124,7 @@ it("the package has what users need, and no sources, tests or examples", () => {
   const others = [...parts].filter((part) => !/^proto\/\w+\.proto$/.test(part));
   const files = ["CHANGELOG.md", "LICENSE", "README.md", "config/nodes.conf", "package.json"];
   const directories =
-    "adapters cjs cli clerk cluster config embed kvserver lib proto raft rpc testing thread ui".split(
-      " ",
-    );
+    "adapters cjs cli clerk cluster config embed kvserver lib proto raft rpc testing ui".split(" ");
   const expected = [...files, ...directories.map((name) => `dist/${name}`)];
   expect(new Set(others)).toEqual(new Set(expected));
   expect(names.filter((name) => /(?<!\.d)\.ts$|\.test\./.test(name))).toEqual([]);
@@ -224,7 +222,6 @@ describe("an embedded node", () => {
     const result = [await node.clerk.getString("a"), error instanceof StorageError].join();
     await node.close();`;
   const esm = `import { startNode, StorageError } from "mprpc-raft"; ${body} console.log(result);`;
-  const run = (...args: string[]) => execute(process.execPath, args, { cwd: dir });
 
   it("ignores the application's flags and environment, prints nothing, and lets it exit", async () => {
     const guard = 'if (!require("node:worker_threads").isMainThread) throw new Error("preloaded");';
@@ -252,9 +249,11 @@ describe("an embedded node", () => {
       const outfile = path.join(dir, "out", format === "cjs" ? "app.cjs" : "app.mjs");
       const options = { stdin: { contents, resolveDir: dir }, outfile, format, bundle: true };
       await build({ ...options, platform: "node", logLevel: "error" });
-      await expect(run(outfile)).rejects.toThrow("--external:mprpc-raft");
+      await expect(execute(process.execPath, [outfile], { cwd: dir })).rejects.toThrow(
+        "--external:mprpc-raft",
+      );
       await build({ ...options, platform: "node", external: ["mprpc-raft"] });
-      expect((await run(outfile)).stdout).toBe("1,true\n");
+      expect((await execute(process.execPath, [outfile], { cwd: dir })).stdout).toBe("1,true\n");
     },
   );
 });
