@@ -4,10 +4,9 @@ import { Outcome, type WatchRequest } from "../../proto/keyValue.js";
 import { watchRequestCodec } from "../../proto/keyValueCodecs.js";
 import type { StreamOutput, StreamSource } from "../../rpc/api/service.js";
 import type { RpcStatus } from "../../rpc/api/status.js";
-import type { MprpcController } from "../../rpc/mprpcController.js";
+import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
 import { encodeMessage } from "../../rpc/protobuf/byteWriter.js";
 import type { User } from "../state/users/users.js";
-import type { ResultMemory } from "../requests/resultMemory.js";
 import type { EncodedReply, WatchOptions } from "./events.js";
 
 /** Events buffered per watcher under backpressure, so that a short delay does not require reading them again. */
@@ -51,7 +50,11 @@ export interface WatchAccess {
   getUser(controller: MprpcController): User;
   hasBytesLeft(controller: MprpcController): boolean;
   chargeReply(bytes: number, controller: MprpcController): void;
-  readonly memory: Pick<ResultMemory, "isScarce" | "chargeUntilSent">;
+  /** See `ResultMemory`. */
+  readonly memory: {
+    isScarce(user: string): boolean;
+    chargeUntilSent(user: string, origin: CallOrigin, bytes: number): void;
+  };
 }
 
 /** The server side of one watch: its position in the history, and its output. */

@@ -1,6 +1,7 @@
 import { once } from "node:events";
 import type { Readable } from "node:stream";
 import { buffer, json } from "node:stream/consumers";
+import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { bytes } from "../../clerk/index.js";
 import type { StateMachine } from "../../embed/replica/stateMachine.js";
@@ -11,6 +12,7 @@ import { eventually } from "../support/eventually.js";
 class Journal implements StateMachine<string, number> {
   items: string[] = [];
   restores = 0;
+  snapshots = 0;
 
   apply(item: string): number {
     if (item === "invalid") throw new RangeError("invalid item");
@@ -18,6 +20,7 @@ class Journal implements StateMachine<string, number> {
   }
 
   snapshot(): ReturnType<StateMachine["snapshot"]> {
+    this.snapshots++;
     return JSON.stringify(this.items);
   }
 
@@ -138,6 +141,19 @@ describe("propose", () => {
   });
 });
 
+test("a barrier waits until an asynchronous apply has finished", async () => {
+  class SlowJournal extends Journal {
+    override apply(item: string): never {
+      return sleep(20).then(() => super.apply(item)) as never;
+    }
+  }
+  const { cluster, leader, follower, read } = await start({
+    stateMachine: (id) => (id === 0 ? new Journal() : new SlowJournal()),
+  });
+  await cluster.replica(0).propose("x");
+  for (const id of [follower, leader]) expect((await read(id)).items).toEqual(["x"]);
+});
+
 describe("snapshots", () => {
   /** Yields the live array item by item, which is consistent only if no command is applied meanwhile. */
   class StreamingJournal extends Journal {
@@ -167,6 +183,27 @@ describe("snapshots", () => {
     await cluster.crash(leader);
     await cluster.start(leader);
     expect(await read(leader)).toMatchObject({ items, restores: expect.toSatisfy(Boolean) });
+  });
+
+  test("fail the pending proposals of a replica that catches up from one, as indeterminate", async () => {
+    const { cluster, leader: other, follower } = await startJournals(frequentSnapshots);
+    await cluster.replica(follower).propose("first");
+    const others = ids
+      .filter((id) => id !== follower)
+      .map((id) => cluster.replica(id).stateMachine);
+    const before = others.map(({ snapshots }) => snapshots);
+    cluster.cutOff(follower);
+    const pending = cluster
+      .replica(follower)
+      .propose("x")
+      .catch((error: unknown) => error);
+    // A snapshot starts only when the previous one has been written and the log has been compacted.
+    await eventually("three snapshots on each", async () => {
+      await cluster.replica(other).propose("x".repeat(1_000));
+      return others.every(({ snapshots }, at) => snapshots >= before[at]! + 3);
+    });
+    cluster.reconnect();
+    expect(await pending).toMatchObject({ code: "RESULT_LOST", mayHaveHappened: true });
   });
 
   test("are loaded before a restarted node is handed to the application", async () => {

@@ -22,6 +22,7 @@ export interface Mutant extends Edit {
     | "backup"
     | "store"
     | "requests"
+    | "replica"
     | "watch"
     | "storage"
     | "rpc"

@@ -12,6 +12,7 @@ import type { Mutant } from "./mutant.js";
 import { operatorMutants } from "./operatorMutants.js";
 import { peerMutants } from "./peerMutants.js";
 import { readMutants } from "./readMutants.js";
+import { replicaMutants } from "./replicaMutants.js";
 import { requestMutants } from "./requestMutants.js";
 import { restoreMutants } from "./restoreMutants.js";
 import { rpcMutants } from "./rpcMutants.js";
@@ -35,6 +36,7 @@ export const mutants: readonly Mutant[] = [
   ...serverMutants,
   ...storeMutants,
   ...requestMutants,
+  ...replicaMutants,
   ...watchMutants,
   ...dataMutants,
   ...operatorMutants,

@@ -61,6 +61,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
       "test/kvserver/service/largeRequests.test.ts",
     ],
   },
+  replica: { seeds: [], scenarios: [], rules: ["test/embed/stateMachine.test.ts"] },
   watch: {
     seeds: ["test/kvserver/watch/seeds.test.ts"],
     scenarios: ["test/kvserver/watch/watch.test.ts"],
