@@ -71,9 +71,9 @@ export class Raft {
   readonly #log: Logger;
   readonly #clock: CoreClock;
   readonly #peers = new Map<number, RaftPeer>();
-  /** The member list last reported through `onMembers`. */
+  /** The latest and the committed member list, as last reported through `onMembers`. */
   #reportedMembers: Members | null = null;
-  #reportedIsCommitted = false;
+  #reportedCommitted: Members | null = null;
   #me = -1;
   #maxCommandBytes = 0;
   #recoveredCommitIndex = 0;
@@ -466,10 +466,7 @@ export class Raft {
 
   /** See `RaftCore.bootstrap`. */
   bootstrap(members: Members): void {
-    this.#input((core) => {
-      core.bootstrap(members);
-      this.#syncPeers();
-    });
+    this.#input((core) => core.bootstrap(members));
   }
 
   // --- Peer requests, already validated by `RaftService`
@@ -526,6 +523,8 @@ export class Raft {
     try {
       this.#tick();
       apply(this.#core);
+      // A committed removal must take effect before the next request, which may arrive before the drain.
+      this.#syncPeers();
     } catch (error) {
       this.#fail(error as Error);
     }
@@ -577,10 +576,11 @@ export class Raft {
   #syncPeers(): void {
     const { log } = this.#core;
     const { record } = log.configurations.newest.value;
-    const isCommitted = record.index <= log.commitIndex;
-    if (record === this.#reportedMembers && isCommitted === this.#reportedIsCommitted) return;
+    // A follower may commit one change while the next is already in its log.
+    const committed = this.committedMembers;
+    if (record === this.#reportedMembers && committed === this.#reportedCommitted) return;
     this.#reportedMembers = record;
-    this.#reportedIsCommitted = isCommitted;
+    this.#reportedCommitted = committed;
     const ids = new Set(record.members.map(({ id }) => id));
     for (const [id, peer] of this.#peers) if (!ids.has(id)) this.#removePeer(id, peer);
     for (const member of record.members) {
