@@ -52,7 +52,8 @@ const clerkOptionNames = {
  * `peers` and `secret`, and start the other instances with empty directories, in any order.
  *
  * @throws ConfigError for an invalid option, or one that contradicts the contents of `dataDir`.
- * @throws StorageError if `dataDir` is in use (`LOCKED`), unusable or corrupt.
+ * @throws StorageError if `dataDir` is in use (`LOCKED`), unusable or corrupt. If the other members have a quorum,
+ *   move a corrupt directory away and start again: the node then copies their data.
  * @throws RpcError UNAVAILABLE if the port can't be opened.
  */
 export async function startNode(options: StartNodeOptions): Promise<EmbeddedNode> {

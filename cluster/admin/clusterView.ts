@@ -17,6 +17,8 @@ import { Trends } from "./trends.js";
 export interface ClusterViewConfig {
   readonly replica: ObserverConfig;
   readonly meter: LoadMeter;
+  /** Without an admin port, nothing reads the view, so only the meter is updated. */
+  readonly isServed: boolean;
 }
 
 const periodMs = 5_000;
@@ -85,6 +87,7 @@ export class ClusterView {
       this.#measuredMs = startedMs;
       this.config.meter.advance();
     }
+    if (!this.config.isServed) return this.#schedulePoll(periodMs);
     const latest = await observe(this.config.replica);
     this.#isPolling = false;
     if (this.#isStopped) return;

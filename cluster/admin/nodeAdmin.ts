@@ -49,7 +49,7 @@ export class NodeAdmin {
     const meter = new LoadMeter({ raft, persister, provider, load, access, getActivity });
     replica.load = () => meter.report;
     this.#config = config;
-    this.view = new ClusterView({ replica, meter });
+    this.view = new ClusterView({ replica, meter, isServed: config.options.adminPort !== 0 });
     this.#metrics = new Metrics({ raft, replica, persister, provider, load, view: this.view });
   }
 

@@ -39,7 +39,7 @@ export interface InstanceOwner {
 }
 
 /** Interval between probes of the peers, which doubles with each round. */
-const minProbeMs = 100;
+const minProbeMs = 250;
 const maxProbeMs = 2_000;
 /** See `EmbedOptions.settings`. */
 const defaultSettings = {
@@ -151,7 +151,9 @@ export class Instance {
     void this.#local?.close(0);
     this.#local = undefined;
     const addresses = network === null ? [] : [network.address];
-    const bootstrap = { ...this.#site, id, addresses, members, seeds: this.#seeds, nodes: [] };
+    // A node that may bootstrap already probes its peers, as members.
+    const seeds = members.members.length > 0 ? [] : this.#seeds;
+    const bootstrap = { ...this.#site, id, addresses, members, seeds, nodes: [] };
     const version = packageVersion();
     const node = await ClusterNode.start(
       { bootstrap, dataDir, newNode, clusterKey: null, secret, certs, settings, log, version },
@@ -183,6 +185,8 @@ export class Instance {
         const { clusterId, members = [] } = this.node?.raft.committedMembers ?? {};
         return clusterId === undefined || members.length === 1;
       };
+      // Wait first, because a bootstrap needs no probe.
+      await sleep(waitMs);
       if (!isAlone()) return;
       const sightings = await this.#probe();
       const raft = this.node?.raft;
@@ -193,7 +197,6 @@ export class Instance {
         const leader = sightings.find(({ list }) => list.leader === list.reported_by + 1);
         if (clusterId === undefined && leader !== undefined) await this.#enter(raft.id, leader);
       }
-      await sleep(waitMs);
     }
   }
 

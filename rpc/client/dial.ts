@@ -29,6 +29,18 @@ export interface ServerAddress {
   readonly port: number;
 }
 
+/** Creating a context costs more than a handshake, so channels with the same options object share one. */
+const contextCaches = new WeakMap<ClientTlsOptions, CredentialsCache<SecureContext>>();
+
+function getContextCache(tls: ClientTlsOptions): CredentialsCache<SecureContext> {
+  const { credentials = {}, minVersion = defaultTlsMinVersion } = tls;
+  const cache =
+    contextCaches.get(tls) ??
+    new CredentialsCache(credentials, (loaded) => createSecureContext({ ...loaded, minVersion }));
+  contextCaches.set(tls, cache);
+  return cache;
+}
+
 /**
  * Opens plaintext or TLS connections to one server. Multiple addresses are tried in rounds, once each per round,
  * starting with the last one that succeeded.
@@ -38,7 +50,6 @@ export class Dialer {
   readonly #timeoutMs: number;
   readonly #tls: ClientTlsOptions | undefined;
   readonly #createSocket: (address: ServerAddress) => Socket;
-  readonly #context: CredentialsCache<SecureContext>;
   #current: ServerAddress | undefined;
   /** Addresses already tried in this round. */
   readonly #tried = new Set<string>();
@@ -58,10 +69,6 @@ export class Dialer {
     this.#addresses = addresses;
     this.#timeoutMs = timeoutMs;
     this.#tls = tls;
-    const minVersion = tls?.minVersion ?? defaultTlsMinVersion;
-    this.#context = new CredentialsCache(tls?.credentials ?? {}, (credentials) =>
-      createSecureContext({ ...credentials, minVersion }),
-    );
   }
 
   /** The most recently tried address, or the first candidate if there has been no attempt. */
@@ -145,7 +152,7 @@ export class Dialer {
       const { rejectUnauthorized = true } = tls;
       const name = serverName(tls, address.host);
       const named = name === undefined ? {} : { servername: name };
-      const secureContext = this.#currentContext();
+      const secureContext = this.#currentContext(getContextCache(tls));
       return connectTls({ ...address, ...named, rejectUnauthorized, secureContext });
     } catch (error) {
       return new Socket().destroy(asError(error));
@@ -153,14 +160,14 @@ export class Dialer {
   }
 
   /** Returns the TLS context, keeping the previous one if the new credentials are invalid. */
-  #currentContext(): SecureContext {
+  #currentContext(cache: CredentialsCache<SecureContext>): SecureContext {
     this.#staleHint = "";
     try {
-      return this.#context.refresh();
+      return cache.refresh();
     } catch (error) {
-      if (this.#context.current === null) throw error;
+      if (cache.current === null) throw error;
       this.#staleHint = ` (failed to reload credentials: ${getErrorMessage(error)})`;
-      return this.#context.current;
+      return cache.current;
     }
   }
 

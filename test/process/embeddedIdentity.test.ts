@@ -28,7 +28,7 @@ async function expectOneCluster(nodes: readonly EmbeddedNode[]): Promise<void> {
 describe("a single node grows into a cluster", () => {
   it.each([
     { position: 2, order: [0, 1, 2] },
-    { position: 1, order: [1, 2, 0] },
+    { position: 1, order: [1, 0, 2] },
     { position: 0, order: [2, 0, 1] },
   ])(
     "from position $position of the peers, started in the order $order",
