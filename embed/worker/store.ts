@@ -10,7 +10,9 @@ import { MiB } from "../../lib/bytes.js";
 import { platform } from "../../lib/platform.js";
 import { ClusterMethods } from "../../proto/index.js";
 import type { RpcService } from "../../rpc/api/service.js";
+import { RpcStatus } from "../../rpc/api/status.js";
 import { RpcProvider } from "../../rpc/rpcProvider.js";
+import { rejectCall } from "../../rpc/server/rejectCall.js";
 import { localRpcOptions } from "../portSocket.js";
 import type { EmbeddedApplication } from "./embeddedApplication.js";
 
@@ -46,10 +48,29 @@ export const embeddedStore: EmbeddedApplication<KvServer, Settings> = {
       if (service === server.cluster) provider.notifyService(forwardClusterService(server));
       else if (service !== server.keyValue) provider.notifyService(service);
     }
-    provider.notifyService(new KeyValueService(server, server.store, false));
+    provider.notifyService(new LocalKeyValueService(server));
     return provider;
   },
 };
+
+/** Forwards to the leader instead of redirecting. */
+class LocalKeyValueService extends KeyValueService {
+  readonly #server: KvServer;
+
+  constructor(server: KvServer) {
+    super(server, server.store, false);
+    this.#server = server;
+  }
+
+  /** Without a cluster, rejects the call instead of holding it, so that the Clerk's timeout can report the reason. */
+  override callMethod(...call: Parameters<KeyValueService["callMethod"]>): void {
+    const { raft } = this.#server;
+    if (raft.committedMembers.clusterId !== undefined) return super.callMethod(...call);
+    const [, controller, , done] = call;
+    const reason = this.#server.status.WaitingFor || "waiting for its peers";
+    rejectCall(controller, done, RpcStatus.UNAVAILABLE, `the node has no cluster yet: ${reason}`);
+  }
+}
 
 /** Returns a `Cluster` service whose calls are served by the leader. */
 function forwardClusterService({ cluster, store, forwarding, access }: KvServer): RpcService {

@@ -3,8 +3,9 @@ import { once } from "node:events";
 import { mkdir, rm } from "node:fs/promises";
 import path from "node:path";
 import { describe, expect, it } from "vitest";
-import { RemovedError, startNode, type EmbeddedNode } from "../../embed/index.js";
+import { RemovedError, startNode, type ClerkError, type EmbeddedNode } from "../../embed/index.js";
 import { planInstances, start, whenReady } from "../embed/instances.js";
+import { eventually } from "../support/eventually.js";
 import { tempDir } from "../support/tempDir.js";
 
 /** Creates a single node without a port that holds one key. Returns its cluster ID. */
@@ -90,6 +91,12 @@ it("a redeployment adds an instance, and members.replace accepts another", async
 it("an instance that is waiting for its peers can be closed, and restarted with other peers", async () => {
   const [a, b] = await planInstances(2);
   const waiting = await start(b!);
+  await eventually("a timeout that names the missing peer", () =>
+    waiting.clerk.put("x", "lost", { timeoutMs: 500 }).then(
+      () => false,
+      (error: ClerkError) => !error.mayHaveHappened && error.message.includes("waiting for node 0"),
+    ),
+  );
   const rejected = [waiting.ready(), waiting.clerk.put("x", "lost")].map((call) =>
     call.catch((error: unknown) => error),
   );
