@@ -2,14 +2,19 @@ import path from "node:path";
 import { onTestFinished } from "vitest";
 import { startNode, type EmbeddedNode, type StartNodeOptions } from "../../embed/index.js";
 import { freePorts } from "../../lib/freePorts.js";
+import { waitTimeoutMs } from "../support/eventually.js";
 import { tempDir } from "../support/tempDir.js";
 
 export const secret = "the secret of the embedded tests";
 
-/** Starts a node that is closed when the test finishes. */
+/** Starts a node that is closed when the test finishes. Set `EMBED_LOG` to print its log. */
 export async function start(options: StartNodeOptions): Promise<EmbeddedNode> {
   const log = process.env["EMBED_LOG"] === undefined ? undefined : console;
-  const node = await startNode({ log, ...options });
+  const node = await startNode({
+    log,
+    ...options,
+    clerk: { timeoutMs: waitTimeoutMs, ...options.clerk },
+  });
   onTestFinished(() => node.close());
   return node;
 }

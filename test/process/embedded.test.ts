@@ -9,7 +9,7 @@ import { Clerk, startNode, type Logger, type StartNodeOptions } from "../../embe
 import { freePorts } from "../../lib/freePorts.js";
 import { planInstances, secret, start, whenReady } from "../embed/instances.js";
 import { closeLater } from "../support/cleanup.js";
-import { eventually } from "../support/eventually.js";
+import { eventually, waitTimeoutMs } from "../support/eventually.js";
 import { root } from "../support/processCluster.js";
 import { execute, Subprocess } from "../support/subprocess.js";
 import { tempDir } from "../support/tempDir.js";
@@ -29,7 +29,7 @@ async function startApplication(options: StartNodeOptions): Promise<Subprocess> 
       await node.ready();
       console.log("ready");
       for (; isRunning; count++) {
-        await node.clerk.add("count", 1);
+        await node.clerk.add("count", 1, { timeoutMs: ${waitTimeoutMs} });
         await new Promise((resolve) => setTimeout(resolve, 20));
       }
       await node.close();
