@@ -25,7 +25,7 @@ export interface AppliedStateConfig<Machine = unknown> {
   readonly options: ReplicaOptions;
   readonly log: Logger;
   readonly environment: Pick<Environment, "now" | "setTimer">;
-  readonly proposals: Pick<Proposals, "take" | "applied" | "installed">;
+  readonly proposals: Pick<Proposals, "take" | "applied" | "installing">;
   /** Called whenever applying pauses: after a batch, and before an entry that takes several ticks. */
   readonly onProgress: () => void;
   /** Called for each Check command before it is marked as applied. Throwing stops the node. */
@@ -224,12 +224,12 @@ export class AppliedState<Machine extends RawStateMachine = RawStateMachine> {
       // and a failure stops the node.
       this.#machine = this.#factory.create();
       this.#lastApplied = 0;
+      this.#proposals.installing();
       const restored = await this.#factory.restore(readAll(reader));
       this.#machine = restored;
       this.#lastApplied = reader.meta.index;
       this.#lastTerm = reader.meta.term;
       this.#snapshots.restart();
-      this.#proposals.installed();
       this.onApplied(this.#lastApplied, restored);
       this.#log.info(
         { index: reader.meta.index, term: reader.meta.term, bytes: reader.size },

@@ -44,6 +44,7 @@ class Attempt implements Proposal {
   readonly term: number;
   /** The attempt's entry, if it has one, is at or before this index. */
   lastIndex = Infinity;
+  mayBeInSnapshot = false;
   readonly request: PendingRequest;
   readonly command: Uint8Array;
   readonly leaderOnly: boolean;
@@ -79,6 +80,11 @@ export interface ProposalsConfig {
 const leaderChanged = RequestError.of(
   "leaderChanged",
   "leadership was lost while the request was in flight: it may still take effect",
+);
+
+const resultLost = RequestError.of(
+  "unavailable",
+  "the node has caught up from a snapshot: the request may have taken effect",
 );
 
 /**
@@ -162,25 +168,32 @@ export class Proposals {
     this.#appliedTerm = term;
     this.#hasFenced = false;
     for (const attempt of this.#waitApplyCh.values()) {
-      if (attempt.term < term || attempt.lastIndex <= index) {
-        this.#waitApplyCh.delete(attempt);
-        this.#proposeLater(attempt);
-      } else if (attempt.lastIndex < Infinity) this.#hasFenced = true;
+      if (attempt.term < term || attempt.lastIndex <= index) this.#abandon(attempt);
+      else if (attempt.lastIndex < Infinity) this.#hasFenced = true;
     }
   }
 
   /** Called when the role, term or leader changes. */
   roleChanged(): void {
     const { isLeader, term } = this.#config.raft.getState();
-    for (const { request, leaderOnly, term: proposedIn } of this.#listAttempts())
+    const attempts = [...this.#waitApplyCh.values(), ...this.#waitingByIndex.values()];
+    for (const { request, leaderOnly, term: proposedIn } of attempts)
       if (leaderOnly && (!isLeader || proposedIn !== term)) request.finish(leaderChanged);
   }
 
-  /** Called when a snapshot has been installed. It may contain the entries of any attempts. */
-  installed(): void {
-    const text = "the node has caught up from a snapshot: the request may have taken effect";
-    for (const { request } of this.#listAttempts())
-      request.finish(RequestError.of("unavailable", text));
+  /**
+   * Called before a snapshot is loaded. It may contain the entry of any attempt so far, so none of them can be repeated.
+   * Their entries may also follow it: sending them again reveals the index up to which to wait.
+   */
+  installing(): void {
+    const { isLeader, term } = this.#config.raft.getState();
+    for (const attempt of this.#waitApplyCh.values()) {
+      attempt.mayBeInSnapshot = true;
+      if (isLeader || attempt.term !== term) continue;
+      const command = copyBytes(attempt.command);
+      setProposalId(command, this.#proposer, attempt.id);
+      this.#forward(attempt, command);
+    }
   }
 
   /** Handles `Forwarding.Propose`. */
@@ -202,8 +215,11 @@ export class Proposals {
     return index === lastIndex ? {} : { last_index: lastIndex };
   }
 
-  #listAttempts(): Attempt[] {
-    return [...this.#waitApplyCh.values(), ...this.#waitingByIndex.values()];
+  /** Ends an attempt whose entry this node has not applied, and never will. */
+  #abandon(attempt: Attempt): void {
+    this.#waitApplyCh.delete(attempt);
+    if (attempt.mayBeInSnapshot) attempt.request.finish(resultLost);
+    else this.#proposeLater(attempt);
   }
 
   /** Copies the command, because the log or a socket may still hold the previous attempt's. */
@@ -257,9 +273,9 @@ export class Proposals {
       const { last_index, reason, message } = reply;
       if (reason) return request.finish(RequestError.of(reason as RequestErrorReason, message!));
       if (!last_index) return;
+      if (last_index <= getLastApplied()) return this.#abandon(attempt);
       attempt.lastIndex = last_index;
       this.#hasFenced = true;
-      this.applied(getLastApplied(), this.#appliedTerm);
     };
     channel.callMethod(
       ForwardingMethods.Propose,

@@ -6,6 +6,7 @@ import { RequestError } from "../../cluster/replica/requestError.js";
 import type { ReplicaServerConfig } from "../../cluster/replicaServer.js";
 import { findConflict, nodeTables } from "../../cluster/settings.js";
 import { SettingsSchema } from "../../config/settings.js";
+import { KiB, MiB } from "../../lib/bytes.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { CustomServer, type ServerOwner } from "./customServer.js";
 import { Link, type CustomMachine, type MachineCalls, type NodeCalls } from "./link.js";
@@ -20,9 +21,16 @@ const schema = new SettingsSchema(nodeTables, (settings) =>
 export const readCustomSettings = schema.read.bind(schema);
 
 /**
+ * Limit on the proposals in flight, each of which counts `proposalOverheadBytes` extra. Copying, forwarding and retrying
+ * a whole burst at once would delay heartbeats.
+ */
+const maxInflightBytes = 4 * MiB;
+const proposalOverheadBytes = 2 * KiB;
+
+/**
  * The node's end of the link to a state machine. The application enforces the deadlines.
  *
- * A node without a cluster may be restarted with another server. Calls are therefore held until a server has applied
+ * A node without a cluster may be restarted with another server. Calls are therefore queued until a server has applied
  * something.
  */
 export class CustomApplication implements Application<CustomServer>, NodeCalls, ServerOwner {
@@ -31,8 +39,10 @@ export class CustomApplication implements Application<CustomServer>, NodeCalls, 
   readonly #custom: CustomMachine;
   readonly #link: Link<MachineCalls>;
   readonly #calls = new Map<number, MprpcController>();
-  /** Null once the server is final. */
-  #held: Map<number, () => void> | null = new Map();
+  /** The calls that have not been started, in order. */
+  readonly #queue = new Map<number, () => void>();
+  #inflightBytes = 0;
+  #isFinal = false;
   #server!: CustomServer;
 
   constructor(custom: CustomMachine) {
@@ -44,56 +54,34 @@ export class CustomApplication implements Application<CustomServer>, NodeCalls, 
 
   createServer(config: ReplicaServerConfig): CustomServer {
     if (this.#link.isClosed) throw new Error("the replica's ID has changed: start it again");
-    const machine = new RemoteMachine(this.#link, config.persister, this.#custom.hashVersion);
+    const getLag = (): number => config.raft.status().commitIndex - this.#server.lastApplied;
+    const machine = new RemoteMachine(this.#link, config, this.#custom.hashVersion, getLag);
     return (this.#server = new CustomServer(config, machine, this));
   }
 
   onProgress(): void {
-    const held = this.#held;
-    this.#held = null;
-    if (held !== null) for (const start of held.values()) start();
+    this.#isFinal = true;
+    this.#startQueued();
   }
 
   onStop(): void {
+    if (this.#isFinal) this.#queue.clear();
     // Don't wait for the application, whose `apply` may never return.
     if (this.#server.machine.isUsed) this.#link.close();
   }
 
   propose(callId: number, bytes: Uint8Array): void {
-    const again = (): void => this.propose(callId, bytes);
-    if (this.#held !== null) return void this.#held.set(callId, again);
-    const request = this.#addRequest(callId, (error) => {
-      // These are certain to have had no effect, and may succeed later.
-      if (error.reason === "overloaded" || error.reason === "diskFull")
-        return this.#retry(callId, again);
-      // The application learns of a shutdown separately, with its cause.
-      if (!this.#server.raft.isRunning) return;
-      const failure = error.mayHaveHappened ? "RESULT_LOST" : "INVALID_ARGUMENT";
-      this.#link.notify("settle", callId, failure, error.message);
-    });
-    const command = withHead(opaqueKind, 0, bytes.length);
-    command.set(bytes, headBytes);
-    const applied = (): void => request.finish(null);
-    const proposal = { request, command, leaderOnly: false, output: callId, applied };
-    this.#server.proposals.propose(proposal);
+    this.#queue.set(callId, () => this.#propose(callId, bytes));
+    this.#startQueued();
   }
 
   read(callId: number): void {
-    const again = (): void => this.read(callId);
-    if (this.#held !== null) return void this.#held.set(callId, again);
-    const request = this.#addRequest(callId);
-    this.#server.reads.whenRecent(0, (ageMs) => {
-      if (request.isFinished) return;
-      request.finish(null);
-      if (ageMs < 0) return this.#retry(callId, again);
-      this.readCount++;
-      void this.#server.machine.flush();
-      this.#link.notify("settle", callId, null, "");
-    });
+    if (this.#isFinal) this.#read(callId);
+    else this.#queue.set(callId, () => this.#read(callId));
   }
 
   cancel(callId: number): void {
-    this.#held?.delete(callId);
+    this.#queue.delete(callId);
     this.#calls.get(callId)?.startCancel();
   }
 
@@ -111,20 +99,70 @@ export class CustomApplication implements Application<CustomServer>, NodeCalls, 
     return this.#server.machine.readChunk();
   }
 
-  /** @param failed is not called if the application has canceled the call. */
-  #addRequest(callId: number, failed?: (error: RequestError) => void): PendingRequest<null> {
+  readonly #startQueued = (): void => {
+    if (!this.#isFinal || this.#inflightBytes >= maxInflightBytes) return;
+    for (const [callId, start] of this.#queue) {
+      this.#queue.delete(callId);
+      start();
+      if (this.#inflightBytes >= maxInflightBytes) return;
+    }
+  };
+
+  #propose(callId: number, bytes: Uint8Array): void {
+    const weight = bytes.length + proposalOverheadBytes;
+    const request = this.#addRequest(callId, weight, (error) => {
+      // These are certain to have had no effect, and may succeed later.
+      if (error.reason === "overloaded" || error.reason === "diskFull")
+        return this.#retry(callId, weight, () => this.#propose(callId, bytes));
+      // The application learns of a shutdown separately, with its cause.
+      if (!this.#server.raft.isRunning) return;
+      const failure = error.mayHaveHappened ? "RESULT_LOST" : "INVALID_ARGUMENT";
+      this.#link.notify("settle", callId, failure, error.message);
+    });
+    const command = withHead(opaqueKind, 0, bytes.length);
+    command.set(bytes, headBytes);
+    const applied = (): void => request.finish(null);
+    const proposal = { request, command, leaderOnly: false, output: callId, applied };
+    this.#server.proposals.propose(proposal);
+  }
+
+  #read(callId: number): void {
+    const request = this.#addRequest(callId, 0);
+    this.#server.reads.whenRecent(0, (ageMs) => {
+      if (request.isFinished) return;
+      request.finish(null);
+      if (ageMs < 0) return this.#retry(callId, 0, () => this.#read(callId));
+      this.readCount++;
+      void this.#server.machine.flush();
+      this.#link.notify("settle", callId, null, "");
+    });
+  }
+
+  /**
+   * @param weight counts toward `maxInflightBytes` until the request finishes.
+   * @param failed is not called if the application has canceled the call.
+   */
+  #addRequest(
+    callId: number,
+    weight: number,
+    failed?: (error: RequestError) => void,
+  ): PendingRequest<null> {
     const controller = new MprpcController();
     this.#calls.set(callId, controller);
+    this.#inflightBytes += weight;
     const request = this.#server.requests.add<null>(controller, (reply) => {
       this.#calls.delete(callId);
+      this.#inflightBytes -= weight;
+      // Deferred, so that a retry keeps its place.
+      if (this.#queue.size > 0) queueMicrotask(this.#startQueued);
       if (reply instanceof RequestError && !controller.isCanceled()) failed?.(reply);
     });
     request.timeLeftMs = Infinity;
     return request;
   }
 
-  #retry(callId: number, attempt: () => void): void {
-    const wait = this.#addRequest(callId);
+  #retry(callId: number, weight: number, attempt: () => void): void {
+    const wait = this.#addRequest(callId, weight);
     this.#server.requests.retry(wait, () => {
       wait.finish(null);
       if (!wait.controller.isCanceled()) attempt();

@@ -18,6 +18,8 @@ export interface CallOutcomes {
 }
 
 const chunkBytes = 256 * KiB;
+/** A backlog of commands is applied in slices of this length, so that the application stays responsive. */
+const maxSliceMs = 10;
 
 /** Runs a state machine in the application's thread, one step at a time, as the node directs. */
 export class MachineRunner<Command> implements MachineCalls {
@@ -28,6 +30,8 @@ export class MachineRunner<Command> implements MachineCalls {
   readonly #onFailure: (error: Error) => void;
   #header: { readonly name: string; applied: number; failed: number };
   #last: Promise<unknown> = Promise.resolve();
+  /** The next step waits for the callers of barriers to read the state, because it may leave it inconsistent for a while. */
+  #callersResumed: Promise<null> | null = null;
 
   constructor(
     port: MessagePort,
@@ -53,7 +57,12 @@ export class MachineRunner<Command> implements MachineCalls {
   apply({ bytes, lengths, indexes, callIds }: Batch): Promise<void> {
     return this.#enqueue("apply", async () => {
       let offset = 0;
+      let yieldAtMs = performance.now() + maxSliceMs;
       for (const [at, length] of lengths.entries()) {
+        if (performance.now() > yieldAtMs) {
+          await setImmediate();
+          yieldAtMs = performance.now() + maxSliceMs;
+        }
         if (this.link.isClosed) return;
         // Copy the command, so that a state machine that retains it does not retain the batch.
         const encoded = Buffer.from(bytes.subarray(offset, (offset += length)));
@@ -87,8 +96,6 @@ export class MachineRunner<Command> implements MachineCalls {
 
   restore(): Promise<void> {
     return this.#enqueue("restore", async () => {
-      // Let the caller of a barrier that has just passed read the old state, before `restore` may clear it.
-      await setImmediate();
       const read = (): Promise<Uint8Array | null> => this.link.call("readChunk");
       const first = (await read()) ?? noBytes;
       const header = decodeOpaqueHeader(first);
@@ -98,7 +105,8 @@ export class MachineRunner<Command> implements MachineCalls {
         for (let chunk: Uint8Array | null = rest; chunk !== null; chunk = await read())
           yield Buffer.from(chunk.buffer, chunk.byteOffset, chunk.length);
       };
-      const data = Readable.from(chunks(), { objectMode: false });
+      // The stream fails if the replica stops, which must not crash an application that only pipes it.
+      const data = Readable.from(chunks(), { objectMode: false }).on("error", () => {});
       try {
         await this.#machine.restore(data);
         if (!data.readableEnded && !(await isAtEnd(data)))
@@ -114,11 +122,13 @@ export class MachineRunner<Command> implements MachineCalls {
     this.#last = this.#last.then(() => {
       if (failure === null) this.#outcomes.resolve(callId, undefined);
       else this.#outcomes.fail(callId, failure, text);
+      this.#callersResumed ??= setImmediate().then(() => (this.#callersResumed = null));
     });
   }
 
   #enqueue<T>(method: string, step: () => Promise<T>): Promise<T> {
-    const result = this.#last.then(() => {
+    const result = this.#last.then(async () => {
+      if (this.#callersResumed !== null) await this.#callersResumed;
       if (this.link.isClosed) throw new Error("the replica has stopped");
       return step();
     });
@@ -142,7 +152,7 @@ async function isAtEnd(data: Readable): Promise<boolean> {
   return (await data[Symbol.asyncIterator]().next()).done === true;
 }
 
-function toBytes(chunk: unknown): Uint8Array {
+export function toBytes(chunk: unknown): Uint8Array {
   if (typeof chunk === "string") return Buffer.from(chunk);
   if (ArrayBuffer.isView(chunk))
     return new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength);

@@ -1,6 +1,7 @@
 import { open, unlink } from "node:fs/promises";
 import path from "node:path";
 import { PassThrough } from "node:stream";
+import { replicaDefaults } from "../../cluster/options.js";
 import { headBytes, UnknownCommandError } from "../../cluster/replica/entries.js";
 import { isOpaqueCommand } from "../../cluster/replica/opaqueState.js";
 import type {
@@ -9,14 +10,16 @@ import type {
   RawStateMachine,
   SnapshotKind,
 } from "../../cluster/replica/stateMachine.js";
+import type { ReplicaServerConfig } from "../../cluster/replicaServer.js";
 import { KiB, MiB, noBytes } from "../../lib/bytes.js";
-import type { Persister } from "../../raft/persister/persister.js";
 import { toPostable, type Link, type MachineCalls } from "./link.js";
 
 /** Limit on the commands that have been sent but not applied. Each counts `commandOverheadBytes` extra. */
 const maxUnappliedBytes = 4 * MiB;
 const commandOverheadBytes = 256;
 const spoolChunkBytes = 256 * KiB;
+/** A Check that is at most this many entries behind the commit index is never skipped. */
+const maxCheckLag = 8;
 
 /**
  * Stands in for the application's state machine on the node's thread. The link is ordered, so a command counts as applied
@@ -32,7 +35,9 @@ export class RemoteMachine implements RawStateMachine<number> {
   /** Whether the application has been given a command or a snapshot, or has been asked for anything. */
   isUsed = false;
   readonly #link: Link<MachineCalls>;
-  readonly #persister: Pick<Persister, "space">;
+  readonly #config: ReplicaServerConfig;
+  readonly #getLag: () => number;
+  #hashedAtMs = -Infinity;
   #commands: Uint8Array[] = [];
   #indexes: number[] = [];
   #callIds: number[] = [];
@@ -40,11 +45,18 @@ export class RemoteMachine implements RawStateMachine<number> {
   /** The size of the latest snapshot, which is the best estimate for the next. */
   #snapshotBytes = 0;
   #writing = { id: 0, stream: new PassThrough() };
-  #reading: AsyncIterator<Uint8Array> | null = null;
+  #reading: { chunks: AsyncIterator<Uint8Array>; fail(error: unknown): void } | null = null;
 
-  constructor(link: Link<MachineCalls>, persister: Pick<Persister, "space">, hashVersion: number) {
+  /** @param getLag returns the number of committed entries that have not been applied. */
+  constructor(
+    link: Link<MachineCalls>,
+    config: ReplicaServerConfig,
+    hashVersion: number,
+    getLag: () => number,
+  ) {
     this.#link = link;
-    this.#persister = persister;
+    this.#config = config;
+    this.#getLag = getLag;
     this.hashVersion = hashVersion;
   }
 
@@ -71,9 +83,15 @@ export class RemoteMachine implements RawStateMachine<number> {
     this.#unappliedBytes -= bytes.length + lengths.length * commandOverheadBytes;
   }
 
+  /** A log can hold hours of Checks, and each hashes the whole state. A replica that is catching up skips most of them. */
   async hashPart(): Promise<PartHash> {
+    const { stateCheckMs = replicaDefaults.stateCheckMs } = this.#config.options ?? {};
+    if (performance.now() - this.#hashedAtMs < stateCheckMs / 2 && this.#getLag() > maxCheckLag)
+      return { hash: 0, next: noBytes };
     void this.flush();
-    return { hash: await this.#link.call("hash").catch(() => 0), next: noBytes };
+    const hash = await this.#link.call("hash").catch(() => 0);
+    this.#hashedAtMs = performance.now();
+    return { hash, next: noBytes };
   }
 
   getSnapshotBytes(): number {
@@ -112,12 +130,13 @@ export class RemoteMachine implements RawStateMachine<number> {
 
   async restore(chunks: AsyncIterable<Uint8Array>): Promise<this> {
     void this.flush();
-    const reading = (this.#reading = this.#measure(chunks));
-    try {
-      await this.#link.call("restore");
-    } finally {
-      await reading.return();
-    }
+    const measured = this.#measure(chunks);
+    await new Promise((resolve, fail) => {
+      this.#reading = { chunks: measured, fail };
+      // As in `flush`, a closed link is not a failure of the node.
+      this.#link.call("restore").then(resolve, resolve);
+    });
+    await measured.return();
     this.changeCount++;
     return this;
   }
@@ -136,9 +155,14 @@ export class RemoteMachine implements RawStateMachine<number> {
     return !stream.destroyed;
   }
 
-  async readChunk(): Promise<Uint8Array | null> {
-    const next = await this.#reading!.next();
-    return next.done === true ? null : toPostable(next.value);
+  /** A read error stops the node. The application doesn't get it, because its `restore` might ignore it. */
+  readChunk(): Promise<Uint8Array | null> {
+    const { chunks, fail } = this.#reading!;
+    return new Promise((resolve) => {
+      chunks
+        .next()
+        .then((next) => resolve(next.done === true ? null : toPostable(next.value)), fail);
+    });
   }
 
   async *#measure(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void> {
@@ -152,12 +176,13 @@ export class RemoteMachine implements RawStateMachine<number> {
 
   /** Copies a backup to an unlinked file first, because no command is applied while the state is being read. */
   async *#spool(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void> {
-    const name = path.join(this.#persister.space.directory, "backup.spool");
+    const { persister } = this.#config;
+    const name = path.join(persister.space.directory, "backup.spool");
     const file = await open(name, "w+", 0o600);
     try {
       await unlink(name);
       for await (const chunk of chunks) {
-        if (this.#persister.space.isLow) throw new Error("backup aborted: the disk is nearly full");
+        if (persister.space.isLow) throw new Error("backup aborted: the disk is nearly full");
         await file.writeFile(chunk);
       }
       const buffer = new Uint8Array(spoolChunkBytes);

@@ -7,7 +7,7 @@ export const replicaErrorCodes = {
   ABORTED: "ABORTED",
   /** Too many calls are pending on this replica. */
   OVERLOADED: "OVERLOADED",
-  /** The replica has caught up from a snapshot, which does not tell the results of the commands in it. */
+  /** The replica has caught up from a snapshot that may contain the command. A snapshot holds no results. */
   RESULT_LOST: "RESULT_LOST",
   /** The replica was closed or has failed. */
   CLOSED: "CLOSED",

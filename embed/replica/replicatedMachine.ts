@@ -6,7 +6,7 @@ import { crc32c } from "../../lib/crc32c.js";
 import { formatValue, getErrorMessage } from "../../lib/errors.js";
 import { checkOptionNames, type OptionNames } from "../../lib/optionNames.js";
 import { toPostable, type CustomMachine } from "./link.js";
-import { MachineRunner } from "./machineRunner.js";
+import { MachineRunner, toBytes } from "./machineRunner.js";
 import { ReplicaError, type ReplicaErrorCode } from "./replicaError.js";
 import type { StateMachine } from "./stateMachine.js";
 
@@ -124,10 +124,7 @@ export class ReplicatedMachine<Command, Result> implements ReplicaCalls<Command,
   #encode(command: Command): Uint8Array {
     let bytes: Uint8Array;
     try {
-      const encoded = this.#codec.encode(command);
-      if (typeof encoded !== "string" && !ArrayBuffer.isView(encoded))
-        throw new TypeError(`the codec returned ${formatValue(encoded)}, not a string or bytes`);
-      bytes = typeof encoded === "string" ? Buffer.from(encoded) : encoded;
+      bytes = toBytes(this.#codec.encode(command));
     } catch (cause) {
       throw invalidArgument(`cannot encode the command: ${getErrorMessage(cause)}`, cause);
     }

@@ -23,6 +23,8 @@ export interface StateMachine<Command = unknown, Result = unknown> {
    * If it throws, `propose` rejects with that error and the replica continues with the next command. Nothing is rolled
    * back, so validate before changing the state. A replica that throws where the majority does not has diverged, and
    * stops.
+   *
+   * The result is not copied, and later commands may be applied before the caller sees it: don't return mutable state.
    * @param index the command's position in the log. It is unique and increasing, but not consecutive.
    */
   apply(command: Command, index: number): Result | Promise<Result>;

@@ -64,6 +64,18 @@ test("a single replica keeps its state, and a failed restore rejects the start a
   expect(await again.replica.propose(1)).toBe(51);
 });
 
+test("aborting the start during a restore rejects with the signal's reason", async () => {
+  const dataDir = tempDir();
+  const { replica } = await start({ dataDir });
+  for (let count = 0; count < 50; count++) await replica.propose(1);
+  await replica.close();
+
+  const abort = new AbortController();
+  const restore = (): Promise<void> => new Promise(() => abort.abort("shutting down"));
+  const stuck = Object.assign(new Counter(), { restore });
+  await expect(start({ dataDir, signal: abort.signal }, stuck)).rejects.toBe("shutting down");
+});
+
 test("a failure of the state machine is an error event, and the cause of later rejections", async () => {
   const counter = new Counter();
   counter.snapshot = () => {

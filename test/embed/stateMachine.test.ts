@@ -1,5 +1,5 @@
 import { once } from "node:events";
-import type { Readable } from "node:stream";
+import { PassThrough, type Readable } from "node:stream";
 import { buffer, json } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, onTestFinished, test } from "vitest";
@@ -75,6 +75,19 @@ describe("propose", () => {
       expect(journal.items).toHaveLength(items.length);
       expect(positions.map((position) => journal.items[position - 1])).toEqual(items);
     }
+  });
+
+  test("queues a burst instead of flooding the log, so that the rest can still be aborted", async () => {
+    const { cluster, read } = await start({ nodes: 1, stateMachine: () => new Journal() });
+    const replica = cluster.replica(0);
+    const abort = new AbortController();
+    const proposeMany = (item: string, signal?: AbortSignal) =>
+      Array.from({ length: 3_000 }, () => replica.propose(item, { signal }));
+    const burst = [...proposeMany("first"), ...proposeMany("aborted", abort.signal)];
+    abort.abort();
+    await Promise.allSettled(burst);
+    expect(await replica.propose("last")).toBe(3_001);
+    expect((await read(0)).items).not.toContain("aborted");
   });
 
   test("waits out a partition, on a former leader too", async () => {
@@ -154,6 +167,46 @@ test("a barrier waits until an asynchronous apply has finished", async () => {
   for (const id of [follower, leader]) expect((await read(id)).items).toEqual(["x"]);
 });
 
+test("a barrier's caller does not see a later asynchronous apply half done", async () => {
+  const stateMachine = () => ({
+    isTorn: false,
+    async apply(_command: string) {
+      this.isTorn = true;
+      await sleep(5);
+      this.isTorn = false;
+    },
+    snapshot: () => "",
+    restore() {},
+  });
+  const { cluster } = await start({ nodes: 1, stateMachine });
+  const replica = cluster.replica(0);
+  const proposals: Promise<void>[] = [];
+  const reads: Promise<boolean>[] = [];
+  for (let count = 0; count < 10; count++) {
+    proposals.push(replica.propose("x"), replica.propose("y"));
+    reads.push(replica.readBarrier().then(() => replica.stateMachine.isTorn));
+    await sleep(2);
+  }
+  await Promise.all(proposals);
+  expect(await Promise.all(reads)).not.toContain(true);
+});
+
+test("a backlog of slow commands does not monopolize the event loop", async () => {
+  let hasYielded = false;
+  const stateMachine = () => ({
+    apply(_command: string) {
+      setImmediate(() => (hasYielded = true));
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2);
+      return hasYielded;
+    },
+    snapshot: () => "",
+    restore() {},
+  });
+  const { cluster } = await start({ nodes: 1, stateMachine });
+  const results = Array.from({ length: 30 }, () => cluster.replica(0).propose("x"));
+  expect(await Promise.all(results)).toContain(true);
+});
+
 describe("snapshots", () => {
   /** Yields the live array item by item, which is consistent only if no command is applied meanwhile. */
   class StreamingJournal extends Journal {
@@ -185,25 +238,30 @@ describe("snapshots", () => {
     expect(await read(leader)).toMatchObject({ items, restores: expect.toSatisfy(Boolean) });
   });
 
-  test("fail the pending proposals of a replica that catches up from one, as indeterminate", async () => {
-    const { cluster, leader: other, follower } = await startJournals(frequentSnapshots);
-    await cluster.replica(follower).propose("first");
+  test("fail only those pending proposals of a lagging replica that they contain, as indeterminate", async () => {
+    const { cluster, leader, follower, read } = await startJournals(frequentSnapshots);
+    const replica = cluster.replica(follower);
+    await replica.propose("first");
+    // The follower can still forward, but receives no entries.
+    let isLagging = true;
+    Object.assign(cluster, { drops: (_from: number, to: number) => isLagging && to === follower });
+    const contained = replica.propose("contained").catch((error: unknown) => error);
+    await eventually("the commit", async () => (await read(leader)).items.includes("contained"));
     const others = ids
       .filter((id) => id !== follower)
       .map((id) => cluster.replica(id).stateMachine);
     const before = others.map(({ snapshots }) => snapshots);
-    cluster.cutOff(follower);
-    const pending = cluster
-      .replica(follower)
-      .propose("x")
-      .catch((error: unknown) => error);
     // A snapshot starts only when the previous one has been written and the log has been compacted.
     await eventually("three snapshots on each", async () => {
-      await cluster.replica(other).propose("x".repeat(1_000));
+      await cluster.replica(leader).propose("x".repeat(1_000));
       return others.every(({ snapshots }, at) => snapshots >= before[at]! + 3);
     });
-    cluster.reconnect();
-    expect(await pending).toMatchObject({ code: "RESULT_LOST", mayHaveHappened: true });
+    // No further snapshot completes.
+    for (const other of others) Object.assign(other, { snapshot: () => new Promise(() => {}) });
+    const later = replica.propose("later");
+    isLagging = false;
+    expect(await contained).toMatchObject({ code: "RESULT_LOST", mayHaveHappened: true });
+    expect(await later).toBe(replica.stateMachine.items.indexOf("later") + 1);
   });
 
   test("are loaded before a restarted node is handed to the application", async () => {
@@ -239,6 +297,29 @@ describe("snapshots", () => {
     await cluster.stop(0);
     overrides = change;
     await expect(cluster.start(0)).rejects.toThrow(text);
+  });
+
+  test("can be interrupted by a stop, also if restore ignores the stream's errors", async () => {
+    let onRestore = (_data: Readable): void => {};
+    const stateMachine = () => ({
+      apply(_command: string) {},
+      snapshot: () => new Uint8Array(2 ** 20),
+      async restore(data: Readable) {
+        onRestore(data);
+        await buffer(data.pipe(new PassThrough()));
+      },
+    });
+    const { cluster } = await start({ nodes: 1, stateMachine, settings: frequentSnapshots });
+    const stopped: Promise<void>[] = [];
+    onRestore = () => stopped.push(cluster.stop(0));
+    await eventually("a restore", async () => {
+      await cluster.replica(0).propose("x");
+      await cluster.stop(0);
+      await cluster.start(0).catch(() => {});
+      return stopped.length > 0;
+    });
+    await Promise.all(stopped);
+    await cluster.close();
   });
 
   test("stop the replica if they fail, instead of letting the log grow", async () => {
@@ -280,6 +361,30 @@ describe("hash checks", () => {
       snapshot: () => "",
       restore() {},
     })));
+
+  test("are not all repeated when the log is replayed", async () => {
+    const stateMachine = () => ({
+      hashes: 0,
+      apply(_command: string) {},
+      snapshot: () => "",
+      restore() {},
+      hash() {
+        this.hashes++;
+        return 0;
+      },
+    });
+    const { cluster, leader, follower, read } = await start({
+      stateMachine,
+      settings: frequentChecks,
+    });
+    await eventually("hash checks", async () => {
+      await cluster.replica(leader).propose("x");
+      return cluster.replica(follower).stateMachine.hashes >= 25;
+    });
+    await cluster.stop(follower);
+    await cluster.start(follower);
+    expect((await read(follower)).hashes).toBeLessThan(20);
+  });
 
   test("allow a rolling upgrade to another hash, and resume afterwards", async () => {
     let version = 1;

@@ -61,7 +61,7 @@ function appliedState(): AppliedState<KvStateMachine> {
     options: kvDefaults,
     log: silentLogger,
     environment: realEnvironment,
-    proposals: { take: () => undefined, applied() {}, installed() {} },
+    proposals: { take: () => undefined, applied() {}, installing() {} },
     factory: createKvFactory(),
     onProgress() {},
     onCheck() {},

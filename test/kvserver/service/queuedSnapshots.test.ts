@@ -34,7 +34,7 @@ beforeEach(async () => {
     options: kvDefaults,
     log: silentLogger,
     environment: realEnvironment,
-    proposals: { take: () => undefined, applied() {}, installed() {} },
+    proposals: { take: () => undefined, applied() {}, installing() {} },
     factory: createKvFactory(),
     onProgress() {},
     onCheck() {},
