@@ -291,6 +291,7 @@ function describeStart(
   const join = `mprpc server --join ${seeds.join(",")} --listen ${addresses[0]}`;
   return (
     `Node ${id} was added to the cluster. To start it, run on the new machine:\n` +
-    `  ${join} --data-dir DIR${credentialFlags}\n`
+    `  ${join} --data-dir DIR${credentialFlags}\n` +
+    `For an embedded node, start the application at ${addresses[0]} with an empty dataDir instead.\n`
   );
 }

@@ -108,6 +108,7 @@ describe("a membership change", () => {
     expect(out).toBe(`The cluster tolerates 1 failure now, and 1 afterwards.
 Node 3 was added to the cluster. To start it, run on the new machine:
   mprpc server --join node:29016,node:29017,node:29018 --listen node:4 --data-dir DIR --cluster-key FILE
+For an embedded node, start the application at node:4 with an empty dataDir instead.
 `);
   });
 
