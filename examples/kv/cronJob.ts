@@ -5,8 +5,11 @@ export interface CronJob {
   readonly name: string;
   /** Interval between runs. Runs are aligned to the Unix epoch, so 3,600,000 means on the hour. */
   readonly everyMs: number;
-  /** Must return promptly when `signal` is aborted, because another process then takes over the job. */
-  readonly run: (signal: AbortSignal) => Promise<void>;
+  /**
+   * Called at most once for each `tick`, the scheduled time. Must return promptly when `signal` is aborted, because
+   * another process then takes over the job.
+   */
+  readonly run: (signal: AbortSignal, tick: Date) => Promise<void>;
 }
 
 const dayMs = 86_400_000;
@@ -53,6 +56,6 @@ async function runWhileHeld(
     // semantics, record it after the job.
     const recorded = await clerk.transaction().holding(lock).put(key, `${last}`).commit();
     if (!recorded.ok) return;
-    await job.run(signal);
+    await job.run(signal, new Date(last - (last % job.everyMs)));
   }
 }

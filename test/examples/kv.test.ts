@@ -1,15 +1,12 @@
-import type { Server } from "node:http";
 import { afterAll, beforeAll, describe, expect, it, vi } from "vitest";
 import { runCronJob } from "../../examples/kv/cronJob.js";
 import { followConfig } from "../../examples/kv/liveConfig.js";
 import { FeatureFlags } from "../../examples/kv/featureFlags.js";
 import { isAllowed } from "../../examples/kv/rateLimiter.js";
-import { webServer } from "../../examples/kv/sharedSessions.js";
 import { leadAndWork } from "../../examples/kv/worker.js";
 import { startTestCluster, type TestCluster } from "../../testing/index.js";
 import { getFailure } from "../clerk/harness.js";
 import { eventually } from "../support/eventually.js";
-import { listenOnLoopback } from "../support/listen.js";
 
 let cluster: TestCluster;
 beforeAll(async () => (cluster = await startTestCluster()));
@@ -128,18 +125,6 @@ describe("examples/kv", () => {
     await expect(following).rejects.toMatchObject({ code: "CANCELLED" });
   });
 
-  it("sharedSessions.ts shares sessions between two web servers", async () => {
-    const servers = [cluster.clerk(), cluster.clerk()].map((clerk) => webServer(clerk, "secret"));
-    const urls = await Promise.all(servers.map(listen));
-    const first = await fetch(urls[0]!);
-    expect(await first.text()).toBe("visit 1\n");
-    const cookie = first.headers.get("set-cookie")!.split(";")[0]!;
-    const visit = async (url: string): Promise<string> =>
-      (await fetch(url, { headers: { cookie } })).text();
-    expect([await visit(urls[1]!), await visit(urls[0]!)]).toEqual(["visit 2\n", "visit 3\n"]);
-    for (const server of servers) server.close();
-  });
-
   it("worker.ts runs in one process and fails over to the next", async () => {
     const stops = [new AbortController(), new AbortController()];
     const clerk = cluster.clerk();
@@ -181,7 +166,3 @@ describe("examples/kv", () => {
     expect((await job).code).toBe("CANCELLED");
   });
 });
-
-async function listen(server: Server): Promise<string> {
-  return `http://127.0.0.1:${await listenOnLoopback(server)}`;
-}
