@@ -68,12 +68,15 @@ test("a node that is still starting shuts down gracefully, even as PID 1 of a co
 
 test("the manifests type-check against the Kubernetes API", async () => {
   // Unlike the Kubernetes JSON schema, the compiler also reports unknown fields.
-  const lines = (await manifests()).map(
+  const guide = await readFile(path.join(root, "docs/guides/embedding.md"), "utf8");
+  const embedded = parseAllDocuments(/^```yaml\n(.*?)^```$/ms.exec(guide)![1]!);
+  const all = [...(await manifests()), ...embedded.map((document) => document.toJS() as Manifest)];
+  const lines = all.map(
     (manifest, i) =>
       `import type { I${manifest.kind} as T${i} } from "kubernetes-models/${manifest.apiVersion}/${manifest.kind}";\n` +
       `export const m${i}: T${i} = ${JSON.stringify(manifest)};`,
   );
-  expect(lines).toHaveLength(3);
+  expect(lines).toHaveLength(6);
   const directory = path.join(root, "node_modules/.cache", path.basename(dir));
   const file = path.join(directory, "manifests.ts");
   await mkdir(directory, { recursive: true });

@@ -106,7 +106,31 @@ async function callByHand(port: number, words: string): Promise<string> {
   return (await execute(process.execPath, command, { timeout: waitTimeoutMs })).stdout;
 }
 
-it("Raft with a custom state machine", async () => {
+it("the embedded store and the state machine", async () => {
+  const [port] = await freePorts(1);
+  const code = snippet("Embedding", "ts")
+    .replace(/\["app-1.*?\]/, `["127.0.0.1:${port}"]`)
+    .replace("process.env.ADDRESS", "peers[0]")
+    .replace("process.env.KV_SECRET", `"${"secret".repeat(3)}"`);
+  expect(await runTyped(code)).toBe("");
+  expect(await runTyped(snippet("Replicating a state machine", "ts"))).toBe("5\n");
+});
+
+it("the first program in docs/guides/embedding.md runs, and the second compiles", async () => {
+  const page = await readFile(path.join(root, "docs/guides/embedding.md"), "utf8");
+  const [alone, cluster] = page.split("\n## Growing to three instances\n");
+  const code = blocks(alone!, "ts").replace(`"data"`, `"alone"`);
+  expect(await runTyped(code)).toBe(blocks(alone!, "text"));
+  await writeFile(path.join(dir, "cluster.ts"), blocks(cluster!, "ts"));
+  await compile("cluster.ts");
+});
+
+it("the code in docs/guides/state-machines.md prints the documented output", async () => {
+  const page = await readFile(path.join(root, "docs/guides/state-machines.md"), "utf8");
+  expect(await runTyped(blocks(page, "ts"))).toBe(blocks(page, "text"));
+});
+
+it("the Raft class", async () => {
   const [port] = await freePorts(1);
   const page = await readFile(path.join(root, "docs/guides/raft.md"), "utf8");
   const code = blocks(page, "ts").replace("7101", `${port}`);
