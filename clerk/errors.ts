@@ -29,8 +29,8 @@ export const clerkErrorCodes = {
   COMPACTED: "revision has been compacted",
   /** The requested revision is newer than the store's current revision. */
   FUTURE_REVISION: "revision is in the future",
-  /** The operation is unavailable in C++-compatible mode or at the current cluster version. */
-  NOT_SUPPORTED: "not supported by all nodes of the cluster",
+  /** The operation is unavailable in C++-compatible mode, at the current cluster version, or with a custom state machine. */
+  NOT_SUPPORTED: "not supported by the cluster",
   /** The queue already holds `maxQueuedCalls` calls. */
   QUEUE_FULL: "call queue is full",
   /** The user lacks the required permission, or the client has not authenticated. */

@@ -8,6 +8,7 @@ import {
   type Command,
   type Terminal,
 } from "../lib/commandLine.js";
+import { ClerkError } from "../clerk/errors.js";
 import { getErrorMessage } from "../lib/errors.js";
 import { clusterFlags, clusterHelp, withClerk } from "./openClerk.js";
 
@@ -89,7 +90,7 @@ interface Phase {
   readonly latency: RecordableHistogram;
 }
 
-/** Runs `plan.count` calls. Failures are counted and do not abort the run. */
+/** Runs `plan.count` calls. Failures are counted, and abort the run only if no call can succeed. */
 async function measure(
   name: string,
   plan: Plan,
@@ -108,6 +109,7 @@ async function measure(
         await call(started++);
         latency.record(Math.max(1, Math.round((performance.now() - startedAt) * 1_000)));
       } catch (error) {
+        if (error instanceof ClerkError && error.code === "NOT_SUPPORTED") throw error;
         failures++;
         firstFailure ??= getErrorMessage(error);
       }

@@ -38,8 +38,8 @@ npm install @peculiar/x509 reflect-metadata
                      directory also gets a copy of the config file, nodes.conf
   node DIR --new NAME [--host HOST]
                      issue a certificate in DIR/NAME for a node that will join
-                     later. etcd clients require HOST to match the address that
-                     they connect to
+                     later, or for an embedded node. etcd clients require HOST
+                     to match the address that they connect to
   client DIR NAME    issue a certificate, valid for one year, for the user NAME,
                      in DIR/NAME
   revoke DIR ID|NAME add the certificate of a removed node to ${revocationListFile} in DIR
@@ -121,7 +121,8 @@ async function init(context: CertContext): Promise<string> {
   if (values.file !== undefined) MprpcConfig.loadFile(values.file);
   await writeCa(directory, await (await importCa()).create());
   const created = `Created ${file} and ca.key. Keep ca.key on this machine`;
-  if (values.file === undefined) return `${created}. Next: mprpc cert node ${directory} -f NODES`;
+  if (values.file === undefined)
+    return `${created}. Next: mprpc cert node ${directory} -f NODES\nFor each embedded node instead: mprpc cert node ${directory} --new NAME`;
   const issued = [await issueNodes(context), await issueClient({ ...context, name: "root" })];
   return [created, ...issued].join("\n");
 }
@@ -173,7 +174,7 @@ async function issueNewNode({ directory, name, values }: CertContext): Promise<s
   if (host === null)
     throw new UsageError(`invalid --host ${values.host}: expected a hostname or IP address`);
   const issued = await issueNode(directory, getIdentityDirectory(directory, name), host);
-  return `${issued}\nCopy it to the new machine, then run: mprpc server --join HOST:PORT --certs ${name}`;
+  return `${issued}\nCopy it to the new machine, then run: mprpc server --join HOST:PORT --certs ${name}\nFor an embedded node, pass the directory as the "certs" option`;
 }
 
 /**

@@ -1,10 +1,11 @@
 /** `mprpc doctor`: diagnoses cluster problems and suggests fixes. */
-import type { ClerkSettings } from "../clerk/clerk.js";
+import type { ClerkSettings, NodeStatus } from "../clerk/clerk.js";
 import type { Finding } from "../cluster/admin/types.js";
 import { diagnose, type Verdict } from "../cluster/admin/diagnosis/diagnosis.js";
 import { checkOperands, exitCodes, type Command } from "../lib/commandLine.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
 import { clusterFlags, clusterHelp, parseTimeout, withClerk } from "./openClerk.js";
+import { formatIdentity } from "./status.js";
 
 const help = `Usage: mprpc doctor [options]
 
@@ -38,11 +39,9 @@ export function doctorCommand(settings: ClerkSettings): Command<typeof flags> {
     run(values, operands, terminal) {
       checkOperands("doctor", [], operands);
       return withClerk(values, terminal, settings, async (clerk) => {
-        const verdict = diagnose(
-          await clerk.status({ ...parseTimeout(values), probe: true }),
-          Date.now(),
-        );
-        const text = values.json === true ? `${printableJson(verdict)}\n` : report(verdict);
+        const nodes = await clerk.status({ ...parseTimeout(values), probe: true });
+        const verdict = diagnose(nodes, Date.now());
+        const text = values.json === true ? `${printableJson(verdict)}\n` : report(verdict, nodes);
         await terminal.writeOut(escapeControls(text, "\n"));
         const isWell = verdict.severity === "ok" || verdict.severity === "notice";
         return isWell ? exitCodes.done : exitCodes.failed;
@@ -51,8 +50,8 @@ export function doctorCommand(settings: ClerkSettings): Command<typeof flags> {
   };
 }
 
-function report({ clusterId, sentence, findings }: Verdict): string {
-  const cluster = clusterId && `Cluster ID: ${clusterId}\n`;
+function report({ clusterId, sentence, findings }: Verdict, nodes: readonly NodeStatus[]): string {
+  const cluster = formatIdentity(clusterId, nodes);
   return [`${cluster}${sentence}\n`, ...findings.map(paragraph)].join("\n");
 }
 

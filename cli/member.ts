@@ -15,6 +15,7 @@ import { ClerkError } from "../clerk/errors.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
 import { fetchClusterState, forecast, summarize, type PlannedChange } from "./member/forecast.js";
 import { Cluster_Stub } from "../proto/index.js";
+import { getDeployment } from "../proto/status.js";
 import { finishRemoval } from "./member/removal.js";
 import {
   channelsTo,
@@ -36,8 +37,9 @@ Lists and changes the members of a running cluster.
       certificate ID
   add HOST:PORT [--learner]
       add a member, which becomes a voter once it has caught up. A node started
-      with "mprpc server --join" adds itself; this command registers it in
-      advance. --learner: the node replicates all data but does not vote
+      with "mprpc server --join", or an embedded node, adds itself; this command
+      registers it in advance. --learner: the node replicates all data but does
+      not vote
   promote ID
       promote a learner to voter once it has caught up
   remove ID [--force]
@@ -232,7 +234,9 @@ async function change(
     (certs === undefined && !usesSecret) ||
     now.reachability.nodes.some(({ status }) => status?.Insecure);
   const added = after.members.find((member) => member.id === addedId);
-  if (added?.reachable === false) {
+  const { stateMachine, isEmbedded } = getDeployment(now.reachability.nodes);
+  if (added?.reachable === false && isEmbedded) await print(describeEmbeddedStart(added, after));
+  else if (added?.reachable === false) {
     const credentialFlags = [
       usesClusterKey ? " --cluster-key FILE" : "",
       usesSecret ? " --secret-file FILE" : "",
@@ -242,7 +246,15 @@ async function change(
   } else await print(`${summarize(await fetchClusterState(clerk, {}, after))}\n`);
   if (removed === undefined) return exitCodes.done;
   const { timeoutMs = clerkDefaults.timeoutMs } = parseTimeout(values);
-  const removal = { member: removed, list: after, certs, usesClusterKey, usesSecret, timeoutMs };
+  const removal = {
+    member: removed,
+    list: after,
+    certs,
+    usesClusterKey,
+    usesSecret,
+    timeoutMs,
+    isStore: stateMachine === null,
+  };
   await print(
     `\n${await finishRemoval({ ...removal, fetchList: (from, known) => context.fetchList(from, known, context) })}`,
   );
@@ -278,6 +290,17 @@ async function waitForChange(
       terminal.writeErr(`${clearLine}node ${added.id} is ${added.behind ?? "some"} entries behind`);
     await sleep(pollMs);
   }
+}
+
+function describeEmbeddedStart({ id, addresses }: ClusterMember, { members }: MemberList): string {
+  const replaced = members.find((each) => each.id === id)?.replaces;
+  const peers = new Set(
+    members.flatMap((each) => (each.id === replaced ? [] : (each.addresses[0] ?? []))),
+  );
+  return (
+    `Node ${id} was added to the cluster. Start the new instance with an empty dataDir and:\n` +
+    `  address: ${JSON.stringify(addresses[0])}, peers: ${JSON.stringify([...peers])}\n`
+  );
 }
 
 function describeStart(

@@ -7,16 +7,19 @@ import { formatBytes } from "../lib/bytes.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
 import { clusterFlags, clusterHelp, parseTimeout, withClerk } from "./openClerk.js";
 import { formatTable } from "../lib/table.js";
-import { briefFields, isBrief } from "../proto/status.js";
+import { briefFields, getDeployment, getStateMachineName, isBrief } from "../proto/status.js";
 
 const help = `Usage: mprpc status [options]
 
 Prints each node's role, term, log position, revision, key count, data size,
 session count, software version and cluster version, followed by the cluster ID
-and a health summary. A version of "1 of 2" means that the node supports cluster
-version 2 and is waiting for the other nodes to be upgraded. "tls" shows the
-days until the node's certificate and its CA certificate expire, "secret" if it
-uses a shared secret instead, and "plain" if it accepts connections without TLS.
+and a health summary. For a custom state machine, it prints the name and the
+size of the last snapshot instead of the store's figures.
+
+A version of "1 of 2" means that the node supports cluster version 2 and is
+waiting for the other nodes to be upgraded. "tls" shows the days until the
+node's certificate and its CA certificate expire, "secret" if it uses a shared
+secret instead, and "plain" if it accepts connections without TLS.
 "-" marks a value that the node did not report.
 Run "mprpc doctor" for a detailed diagnosis.
 
@@ -63,59 +66,80 @@ export function jsonLines(nodes: readonly NodeStatus[]): string {
 
 function omitUnreported(node: NodeStatus): object {
   const { status } = node;
-  if (status === null || !isBrief(status)) return node;
-  return { ...node, status: Object.fromEntries(briefFields.map((name) => [name, status[name]])) };
+  if (status === null) return node;
+  if (isBrief(status))
+    return { ...node, status: Object.fromEntries(briefFields.map((name) => [name, status[name]])) };
+  if (getStateMachineName(status.Application) === null) return node;
+  const Load = status.Load && omitStoreFields(status.Load);
+  return { ...node, status: { ...omitStoreFields(status), Load } };
 }
 
-const columns = [
-  "node",
-  "address",
-  "role",
-  "term",
-  "commit",
-  "applied",
-  "log",
-  "revision",
-  "keys",
-  "data",
-  "sessions",
-  "software",
-  "version",
-  "tls",
-];
+function omitStoreFields(fields: object): object {
+  const isForStore = /Keys|Sessions|Revision|History|DataBytes|Leases|Watch/;
+  return Object.fromEntries(Object.entries(fields).filter(([name]) => !isForStore.test(name)));
+}
+
+type Columns = Readonly<Record<string, (status: ServerStatus) => string | number>>;
+
+const logColumns: Columns = {
+  role: (status) => status.Role,
+  term: (status) => status.Term,
+  commit: (status) => status.CommitIndex,
+  applied: (status) => status.LastApplied,
+  log: (status) => status.LastLogIndex,
+};
+const storeColumns: Columns = {
+  revision: (status) => status.Revision,
+  keys: (status) => status.Keys,
+  data: (status) => formatBytes(status.DataBytes),
+  sessions: (status) => status.Sessions,
+};
+const customColumns: Columns = {
+  snapshot: ({ SnapshotBytes }) => (SnapshotBytes > 0 ? formatBytes(SnapshotBytes) : "-"),
+};
+const nodeColumns: Columns = {
+  software: (status) => status.Version || "-",
+  version: formatVersion,
+  tls: formatTls,
+};
+const briefColumns = new Set(["role", "term", "software"]);
 
 /** Formats a table with one row per node, annotated with its problems, followed by the health summary. */
 export function formatStatus(nodes: readonly NodeStatus[]): string {
   const { clusterId, sentence, findings } = diagnose(nodes, Date.now());
+  const { stateMachine } = getDeployment(nodes);
   const notes = nodes.map(({ id, problem, status }) => {
     if (status?.ClusterId && status.ClusterId !== clusterId)
       return `belongs to cluster ${status.ClusterId}`;
     if (status?.WaitingFor) return status.WaitingFor;
-    if (status !== null && isBrief(status)) return "details require permission to read all keys";
+    if (status !== null && isBrief(status))
+      return `details require ${stateMachine === null ? "permission to read all keys" : "a client certificate"}`;
     return problem ?? findings.find(({ node }) => node === id)?.what ?? null;
   });
   const more = findings.length === 0 ? "" : "Run mprpc doctor for causes and fixes.\n";
-  const cluster = clusterId && `Cluster ID: ${clusterId}\n`;
-  return `${formatTable(columns, nodes.map(row), notes)}\n${cluster}${sentence}\n${more}`;
+  const columns = {
+    ...logColumns,
+    ...(stateMachine === null ? storeColumns : customColumns),
+    ...nodeColumns,
+  };
+  const rows = nodes.map((node) => formatRow(node, columns));
+  const table = formatTable(["node", "address", ...Object.keys(columns)], rows, notes);
+  return `${table}\n${formatIdentity(clusterId, nodes)}${sentence}\n${more}`;
 }
 
-function row({ id, address, status, cppRole }: NodeStatus): readonly string[] {
+/** Formats the lines that say which cluster this is. */
+export function formatIdentity(clusterId: string, nodes: readonly NodeStatus[]): string {
+  const { stateMachine } = getDeployment(nodes);
+  const machine = stateMachine === null ? "" : `State machine: ${stateMachine}\n`;
+  return `${clusterId && `Cluster ID: ${clusterId}\n`}${machine}`;
+}
+
+function formatRow({ id, address, status, cppRole }: NodeStatus, columns: Columns): string[] {
   if (status === null) return [String(id), address, cppRole ?? ""];
-  const { Role, Term, CommitIndex, LastApplied, LastLogIndex, Revision, Keys, Sessions } = status;
-  const software = status.Version || "-";
-  if (isBrief(status)) {
-    const known: Record<string, string> = {
-      node: String(id),
-      address,
-      role: Role,
-      term: String(Term),
-      software,
-    };
-    return columns.map((name) => known[name] ?? "-");
-  }
-  const log = [Role, Term, CommitIndex, LastApplied, LastLogIndex].map(String);
-  const data = [String(Revision), String(Keys), formatBytes(status.DataBytes), String(Sessions)];
-  return [String(id), address, ...log, ...data, software, formatVersion(status), formatTls(status)];
+  const cells = Object.entries(columns).map(([name, get]) =>
+    isBrief(status) && !briefColumns.has(name) ? "-" : String(get(status)),
+  );
+  return [String(id), address, ...cells];
 }
 
 /** Formats the "tls" column: days until expiry, such as "364/3649 d", or "plain", or both, or "secret". */

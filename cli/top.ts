@@ -1,10 +1,12 @@
 /** `mprpc top`: shows a cluster's busiest clients and keys. */
+import { setTimeout as sleep } from "node:timers/promises";
 import type { Clerk } from "../clerk/clerk.js";
 import { clerkDefaults } from "../clerk/options.js";
 import { exitCodes, checkOperands, type Command } from "../lib/commandLine.js";
 import { formatBytes } from "../lib/bytes.js";
 import { escapeBytes, escapeControls, printableJson } from "../lib/escape.js";
 import { KvMaintenance_Stub, mprpc } from "../proto/index.js";
+import { getDeployment, type NodeStatus } from "../proto/status.js";
 import type { MprpcChannel } from "../rpc/mprpcChannel.js";
 import { channelsTo, clusterFlags, clusterHelp, parseTimeout, withClerk } from "./openClerk.js";
 import { formatTable } from "../lib/table.js";
@@ -15,6 +17,7 @@ Shows the clients and keys with the highest request rates. On a terminal, the
 display refreshes until Ctrl-C; otherwise it is printed once. Each connection
 counts as one client, and a range request counts toward its first key. If
 authentication is enabled, this command requires administrator permissions.
+For a custom state machine, it shows each node's rates instead of keys.
 
 ${clusterHelp}
   --once             print once and exit
@@ -36,6 +39,12 @@ const samplingMs = 1_000;
 const maxLines = 10;
 const clearScreen = "\x1b[H\x1b[2J";
 
+interface BusyKey {
+  readonly key: string;
+  readonly readsPerS: number;
+  readonly writesPerS: number;
+}
+
 interface Top {
   readonly clients: readonly {
     readonly client: string;
@@ -44,10 +53,14 @@ interface Top {
     readonly requestsPerS: number;
     readonly bytesPerS: number;
   }[];
-  readonly keys: readonly {
-    readonly key: string;
+  /** Only for the key-value store. */
+  readonly keys?: readonly BusyKey[];
+  /** Only for a custom state machine, whose calls come from inside each process. The leader counts all proposals. */
+  readonly nodes?: readonly {
+    readonly node: number;
+    readonly proposalsPerS: number;
+    readonly appliedPerS: number;
     readonly readsPerS: number;
-    readonly writesPerS: number;
   }[];
   /** Nodes whose clients or keys are missing from these lists. */
   readonly missingNodes: readonly number[];
@@ -90,8 +103,7 @@ async function sample(
   );
   const responses = await Promise.allSettled(counting);
   const counted = responses.flatMap((each) => (each.status === "fulfilled" ? each.value.keys : []));
-  if (responses.every(({ status }) => status === "rejected")) await counting[0];
-  const keys = new Map<string, Top["keys"][number]>();
+  const keys = new Map<string, BusyKey>();
   for (const each of counted) {
     const { key, reads_per_s, writes_per_s } = mprpc.kv.v1.BusyKey.create(each);
     const name = escapeBytes(key);
@@ -100,9 +112,13 @@ async function sample(
     keys.set(name, { key: name, ...sum });
   }
   const nodes = await clerk.status({ timeoutMs: waitMs });
+  const isStore = getDeployment(nodes).stateMachine === null;
+  if (isStore && responses.every(({ status }) => status === "rejected")) await counting[0];
+  // The store's nodes respond only after sampling.
+  if (!isStore) await sleep(samplingMs);
   const missingNodes = [...channels.keys()].filter(
     (id, index) =>
-      responses[index]!.status === "rejected" ||
+      (isStore && responses[index]!.status === "rejected") ||
       !nodes.find((node) => node.id === id)?.status?.Load,
   );
   const clients = nodes.flatMap(({ id: node, status }) =>
@@ -114,16 +130,23 @@ async function sample(
       bytesPerS: BytesPerS,
     })),
   );
+  const busyKeys = [...keys.values()].sort(
+    (a, b) => b.readsPerS + b.writesPerS - a.readsPerS - a.writesPerS,
+  );
   return {
     clients: clients.sort((a, b) => b.requestsPerS - a.requestsPerS).slice(0, maxLines),
-    keys: [...keys.values()]
-      .sort((a, b) => b.readsPerS + b.writesPerS - a.readsPerS - a.writesPerS)
-      .slice(0, maxLines),
+    ...(isStore ? { keys: busyKeys.slice(0, maxLines) } : { nodes: nodes.flatMap(getRates) }),
     missingNodes,
   };
 }
 
-function format({ clients, keys, missingNodes }: Top): string {
+function getRates({ id: node, status }: NodeStatus): NonNullable<Top["nodes"]> {
+  if (!status?.Load) return [];
+  const { WritesPerS, AppliedPerS, ReadsPerS } = status.Load;
+  return [{ node, proposalsPerS: WritesPerS, appliedPerS: AppliedPerS, readsPerS: ReadsPerS }];
+}
+
+function format({ clients, keys = [], nodes, missingNodes }: Top): string {
   const clientRows = clients.map(({ client, user, node, requestsPerS, bytesPerS }) => [
     rate(requestsPerS),
     formatBytes(bytesPerS),
@@ -137,9 +160,16 @@ function format({ clients, keys, missingNodes }: Top): string {
     key,
   ]);
   const busyClients = formatTable(["requests/s", "bytes/s", "node", "client", "user"], clientRows);
-  const busyKeys = formatTable(["reads/s", "writes/s", "key"], keyRows);
+  const nodeRows = nodes?.map(({ node, proposalsPerS, appliedPerS, readsPerS }) => [
+    String(node),
+    ...[proposalsPerS, appliedPerS, readsPerS].map(rate),
+  ]);
+  const rates =
+    nodeRows === undefined
+      ? formatTable(["reads/s", "writes/s", "key"], keyRows)
+      : formatTable(["node", "proposals/s", "applied/s", "reads/s"], nodeRows);
   const gaps = missingNodes.map((id) => `\nIncomplete: node ${id} did not report its load.`);
-  return `${busyClients}\n${busyKeys}${gaps.join("")}${gaps.length > 0 ? "\n" : ""}`;
+  return `${busyClients}\n${rates}${gaps.join("")}${gaps.length > 0 ? "\n" : ""}`;
 }
 
 function rate(perS: number): string {

@@ -27,7 +27,7 @@ import type { RawStateMachine, StateMachineFactory } from "./replica/stateMachin
 type Status = mprpc.maintenance.v1.StatusReply.$Properties;
 
 export interface ReplicaServerConfig<Options = ReplicaOptions> extends Partial<
-  Pick<NodeReports, "version" | "security" | "waitingFor">
+  Pick<NodeReports, "version" | "application" | "isEmbedded" | "security" | "waitingFor">
 > {
   /** The server installs its own `onSoftState` handler on this instance. */
   readonly raft: Raft;
@@ -129,6 +129,9 @@ export abstract class ReplicaServer<
     this.forwarding = new ForwardingService(this);
     this.maintenance = new MaintenanceService(this, {
       version: config.version ?? "",
+      application: config.application ?? "",
+      isEmbedded: config.isEmbedded ?? false,
+      startedMs: environment.now(),
       security: config.security ?? (() => unprotected),
       waitingFor: config.waitingFor ?? (() => ""),
       load: () => this.load(),
@@ -210,6 +213,6 @@ export abstract class ReplicaServer<
   /** Called whenever applying pauses: after a batch, and before an entry that takes several ticks. */
   protected onProgress(): void {
     const { putTimes } = this.raft;
-    if (putTimes.waitsFor(this.lastApplied)) putTimes.applied(this.environment.now());
+    if (putTimes.waitsFor(this.state.lastCompleted)) putTimes.applied(this.environment.now());
   }
 }

@@ -43,6 +43,13 @@ groups:
         annotations:
           summary: Node {{ $labels.member }} is lagging behind the leader or can't reach it.
 
+      - alert: MprpcStateMachineBehind
+        expr: max by (job, member) (mprpc_finding{finding=~"apply-slow|apply-stuck"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: The custom state machine of node {{ $labels.member }} is stuck, or too slow for the rate of commands.
+
       - alert: MprpcLinksBroken
         expr: max by (job) (mprpc_finding{finding=~"links-broken|clusters-differ"}) > 0
         for: 1m
@@ -71,7 +78,7 @@ groups:
         annotations:
           summary: Storage is full or nearly full. At the limit, writes that add data are rejected.
 
-      # No "for" clause: the finding clears once the divergent nodes are rebuilt, but the alert must still fire.
+      # No "for" clause: the finding clears once the divergent nodes are rebuilt or have stopped, but the alert must still fire.
       - alert: MprpcReplicasDiverged
         expr: max by (job) (mprpc_finding{finding="replicas-differ"}) > 0
         labels: { severity: critical }

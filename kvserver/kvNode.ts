@@ -1,6 +1,6 @@
 import type { Application } from "../cluster/node/application.js";
 import { ClusterNode, type NodeConfig } from "../cluster/node/clusterNode.js";
-import { createAdminRoutes } from "./api/admin/routes.js";
+import { extendAdmin } from "./api/admin/routes.js";
 import { KvServer } from "./kvServer.js";
 import { kvFormat } from "./offline/kvFormat.js";
 import { mixedNoop } from "./requests/mixedCluster.js";
@@ -19,7 +19,7 @@ export const kvApplication: Application<KvServer, Settings> = {
   stateFormat: kvFormat,
   createServer: (config) => new KvServer(config),
   getDataLimit: ({ dataLimit }) => dataLimit,
-  createAdminRoutes,
+  extendAdmin,
   cpp: { noop: mixedNoop, isCommand: isBoostOp },
   extraPort: {
     setting: "etcdPort",

@@ -78,6 +78,8 @@ export const briefFields = [
   "ProcessId",
   "Voters",
   "ClusterId",
+  "Application",
+  "Embedded",
 ] as const;
 
 /**
@@ -86,6 +88,27 @@ export const briefFields = [
  */
 export function isBrief({ KnownVersion }: ServerStatus): boolean {
   return KnownVersion === 0;
+}
+
+/** The start of `Application` for a custom state machine. The store's name has no colon. */
+export const customPrefix = "custom:";
+
+/** Returns the name of the custom state machine that a node runs, or null for the key-value store. */
+export function getStateMachineName(application: string): string | null {
+  return application.startsWith(customPrefix) ? application.slice(customPrefix.length) : null;
+}
+
+/** How a cluster is run, which determines the figures and the advice that apply to it. */
+export interface Deployment {
+  /** Null for the key-value store, and if no node has responded. */
+  readonly stateMachine: string | null;
+  readonly isEmbedded: boolean;
+}
+
+export function getDeployment(nodes: readonly Pick<NodeStatus, "status">[]): Deployment {
+  const application = nodes.find(({ status }) => status !== null)?.status?.Application ?? "";
+  const isEmbedded = nodes.some(({ status }) => status?.Embedded);
+  return { stateMachine: getStateMachineName(application), isEmbedded };
 }
 
 /** Converts the reply to a plain object. */

@@ -1,6 +1,7 @@
 import type { Socket } from "node:net";
 import { checkOptionNames, toOptionNames, type OptionNames } from "../lib/optionNames.js";
 import type { Interceptor } from "./api/interceptor.js";
+import type { RpcError } from "./api/status.js";
 import { rpcDefaults, rpcLimits, resolveRpcOptions, type RpcOptions } from "./options.js";
 import { SharedLimits, type Authenticator } from "./server/admission.js";
 import type { ProviderContext } from "./server/callRunner.js";
@@ -28,6 +29,8 @@ export interface RpcProviderOptions extends Partial<RpcOptions> {
   readonly interceptors?: readonly Interceptor[];
   /** Classifies each caller before its request is read. Default: no caller needs to authenticate. */
   readonly authenticate?: Authenticator;
+  /** Returns the error for a call to a service that is not registered, or null for UNIMPLEMENTED. Not used for gRPC. */
+  readonly rejectUnknownService?: (name: string) => RpcError | null;
   /**
    * Another provider whose `maxConnections`, `maxTotalCallsInFlight`, `maxTotalRequestBytes` and budget for
    * unauthenticated callers also cover this provider's clients.
@@ -40,6 +43,7 @@ const optionNames: OptionNames<RpcProviderOptions> = {
   tls: true,
   interceptors: true,
   authenticate: true,
+  rejectUnknownService: true,
   sharesLimitsWith: true,
   ...toOptionNames(rpcDefaults),
 };
@@ -76,6 +80,7 @@ export class RpcProvider {
       methods: new MethodTable(),
       limits: providerOptions.sharesLimitsWith?.shared.limits ?? new SharedLimits(options),
       authenticate: providerOptions.authenticate ?? null,
+      rejectUnknownService: providerOptions.rejectUnknownService,
       load: { rejected: 0 },
       onError,
       tls,

@@ -79,7 +79,7 @@ export class TestReplicaCluster<Machine extends StateMachine> extends LocalClust
 
   protected async startNode(id: number): Promise<ClusterNode<CustomServer>> {
     const { stateMachine, codec } = this.#options;
-    const config = await this.nodeConfig(id);
+    const config = { ...(await this.nodeConfig(id)), isEmbedded: true };
     const fail = (cause: Error): void => {
       this.failure ??= new Error(`node ${id} failed: ${cause.message}`, { cause });
       replica.close(cause);

@@ -14,15 +14,20 @@ const views = [
 ];
 
 function App() {
-  const { view, parameters } = useRoute();
+  const route = useRoute();
   const live = useLive();
   useTabTitle(live);
+  const stateMachine = live.overview?.stateMachine;
+  const isCustom = typeof stateMachine === "string";
+  // The store's tabs appear once the node has said that it runs the store.
+  const tabs = stateMachine === null ? views : views.slice(0, 1);
+  const view = isCustom ? "" : route.view;
   useSearchKey();
   return (
     <>
       <header>
         <nav>
-          {views.map(({ name, title }) => (
+          {tabs.map(({ name, title }) => (
             <a key={name} href={`#${name}`} aria-current={name === view ? "page" : undefined}>
               {title}
               {name === "" && hasTrouble(live) && <span class="mark" title="Needs attention" />}
@@ -30,6 +35,7 @@ function App() {
           ))}
         </nav>
         <span class="quiet">
+          {isCustom && `State machine “${stateMachine}”, `}
           {live.overview !== null && `node ${live.overview.node}`}
           {live.overview?.clusterId && (
             <span class="cluster"> of cluster {live.overview.clusterId}</span>
@@ -38,7 +44,7 @@ function App() {
       </header>
       <main>
         {view === "keys" ? (
-          <Keys parameters={parameters} />
+          <Keys parameters={route.parameters} />
         ) : view === "locks" ? (
           <Locks />
         ) : (

@@ -239,14 +239,17 @@ export class Attempts {
   /** Handles a probe result: the node's protocol version and leadership, or a failure. */
   #probed(node: KnownNode, reply: NodeReply | null, failure: AttemptFailure | null): void {
     if (failure !== null && getRemedy(failure) === "nextNode") this.#leader.failed(node);
+    // A node with a custom state machine rejects the probe, but still serves membership changes.
+    const lacksStore =
+      failure?.status === RpcStatus.FAILED_PRECONDITION && node.stub.protocolVersion === 2;
     const waiting = this.#probes.waitingFor(node);
     // Calls that are requeued for this node during the loop wait for the next probe.
     for (let left = waiting.size; left > 0; left--) {
       const call = waiting.shift();
       if (call === null) return;
       call.reached ||= failure?.sent ?? true;
-      if (reply === null) this.#failed(call, { ...failure!, sent: false });
-      else if (reply.outcome === Outcome.wrongLeader && !call.isForAnyNode)
+      if (reply === null && !lacksStore) this.#failed(call, { ...failure!, sent: false });
+      else if (reply?.outcome === Outcome.wrongLeader && !call.isForAnyNode)
         this.#wrongLeader(call, reply.leader);
       else if (node.stub.protocolVersion === 0) this.#failed(call, unknownProtocolVersion);
       else this.next(call);

@@ -260,16 +260,17 @@ function callError(
   cause?: unknown,
 ): ClerkError {
   const { mayHaveHappened } = call;
-  const explanation = `${outcome(call)}${failure === null ? "" : `; ${failure}`}`;
+  const explanation = `${outcome(call, code)}${failure === null ? "" : `; ${failure}`}`;
   return withoutStack(() => {
     const reason = cause ?? (failure === null ? undefined : new Error(failure));
     return new ClerkError(code, explanation, { mayHaveHappened, cause: reason });
   });
 }
 
-function outcome(call: Call): string {
+function outcome(call: Call, code: ClerkErrorCode): string {
   const { name, mayHaveHappened } = call;
-  if (!call.isWrite) return `the ${name} received no response`;
+  if (!call.isWrite)
+    return `the ${name} ${code === "NOT_SUPPORTED" ? "failed" : "received no response"}`;
   if (mayHaveHappened) return `the ${name} may have been applied`;
   return `the ${name} was not applied`;
 }

@@ -18,6 +18,8 @@ export interface Removal {
   /** Whether the cluster accepts unencrypted connections, which the cluster key admits. */
   readonly usesClusterKey: boolean;
   readonly usesSecret?: boolean;
+  /** Only the key-value store has users and an etcd port. Default: true. */
+  readonly isStore?: boolean;
   readonly timeoutMs: number;
   /** Asks a member directly for its own list, and rejects the certificates that `known` revokes. */
   readonly fetchList: (from: ClusterMember, known: MemberList) => Promise<MemberList>;
@@ -28,11 +30,13 @@ export interface Removal {
  * @throws Error if none of them confirms the removal.
  */
 export async function finishRemoval(removal: Removal): Promise<string> {
-  const { member, list } = removal;
+  const { member, list, isStore = true } = removal;
   const { id, certificateId } = member;
   const steps = [
-    "Its disk has a copy of all data and all password hashes, and it has seen the passwords and tokens of the users " +
-      "who logged in to it. If the machine may be compromised, change these and any secrets in the data.",
+    !isStore
+      ? "Its disk has a copy of the whole state. If the machine may be compromised, change any secrets in it."
+      : "Its disk has a copy of all data and all password hashes, and it has seen the passwords and tokens of the users " +
+        "who logged in to it. If the machine may be compromised, change these and any secrets in the data.",
   ];
   if (removal.usesClusterKey)
     steps.push(
@@ -63,7 +67,7 @@ export async function finishRemoval(removal: Removal): Promise<string> {
       `no other member confirms the removal of node ${id}: turn it off, and run the command again`,
     );
   const saved = await saveRevocation(removal);
-  const headline = `Node ${id} was removed. All etcd tokens are now invalid, so etcd clients must log in again.`;
+  const headline = `Node ${id} was removed.${isStore ? " All etcd tokens are now invalid, so etcd clients must log in again." : ""}`;
   const state =
     unconfirmed.length === 0
       ? "All members have committed the removal."

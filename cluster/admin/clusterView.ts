@@ -109,7 +109,7 @@ export class ClusterView {
       put: getLatency(load, "total"),
       stages: getStages(load),
       writesPerS: load?.WritesPerS ?? -1,
-      readsPerS: sumLoad(nodes, "ReadsPerS"),
+      readsPerS: sumReadsPerS(nodes),
       syncP99Ms: load?.SyncP99Ms ?? 0,
     });
     if (this.points.length > maxPoints) this.points.shift();
@@ -125,9 +125,6 @@ export function getLatency(load: LoadStatus | null, stage: StageName | "total"):
   return found === undefined ? zeroLatency : { p50Ms: found.P50Ms, p99Ms: found.P99Ms };
 }
 
-export function sumLoad(
-  nodes: readonly NodeStatus[],
-  rate: "ReadsPerS" | "WatchEventsPerS" | "Watchers",
-): number {
-  return nodes.reduce((sum, { status }) => sum + (status?.Load?.[rate] ?? 0), 0);
+export function sumReadsPerS(nodes: readonly NodeStatus[]): number {
+  return nodes.reduce((sum, { status }) => sum + (status?.Load?.ReadsPerS ?? 0), 0);
 }

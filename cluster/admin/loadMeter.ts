@@ -16,7 +16,6 @@ export interface Activity {
   readonly readCount: number;
   /** Absent if the server has no watches. */
   readonly watches?: {
-    readonly eventCount: number;
     readonly watchers: readonly unknown[];
     /** Longest stall first. */
     readonly stalledWatchers: readonly {
@@ -33,6 +32,7 @@ export interface LoadMeterConfig {
   readonly load: () => ProviderLoad;
   readonly access: Pick<AccessPolicy, "getUserForOrigin">;
   readonly getActivity: () => Activity;
+  readonly getIndexes: () => { readonly committed: number; readonly applied: number };
 }
 
 /** A point-in-time sample of the node's counters. */
@@ -41,13 +41,14 @@ interface Counts {
   readonly busyTime: EventLoopUtilization;
   readonly reads: number;
   readonly writes: number;
+  readonly committed: number;
+  readonly applied: number;
   readonly rejected: number;
-  readonly watchEvents: number;
   readonly calls: ReadonlyMap<CallOrigin, { readonly calls: number; readonly bytes: number }>;
 }
 
 const clientsShown = 10;
-const electionsMs = 10 * 60_000;
+const sampledMs = 10 * 60_000;
 const stages = ["queue", "disk", "network", "apply", "total"] as const;
 
 /** Periodically derives rates and quantiles from the node's counters. The request path only increments the counters. */
@@ -57,8 +58,13 @@ export class LoadMeter {
   readonly #syncs: HistogramWindow;
   #last: Counts;
   #beforeLast: Counts;
-  /** Samples of the Raft term over the last ten minutes, oldest first. */
-  readonly #terms: { readonly atMs: number; readonly term: number }[] = [];
+  /** Samples of the last ten minutes, oldest first. */
+  readonly #samples: {
+    readonly atMs: number;
+    readonly term: number;
+    readonly committed: number;
+  }[] = [];
+  readonly #startedMs = Date.now();
   #report: LoadReport = {};
 
   constructor(config: LoadMeterConfig) {
@@ -92,8 +98,10 @@ export class LoadMeter {
     const clients = this.#clientsSince(before, now, seconds);
     const sum = (name: "CallsPerS" | "BytesPerS"): number =>
       clients.reduce((total, client) => total + client[name], 0);
+    this.#addSample(now);
+    const waiting = this.#samples.find(({ committed }) => committed > now.applied);
     this.#report = {
-      StartedMs: Math.round(performance.timeOrigin),
+      StartedMs: this.#startedMs,
       MemoryBytes: process.memoryUsage.rss(),
       // Utilization is unreliable over less than a second.
       Busy: seconds < 1 ? 0 : busy,
@@ -108,7 +116,6 @@ export class LoadMeter {
       StalledWatcherPeer: stalledWatchers[0]?.controller.peer ?? "",
       ReadsPerS: (now.reads - before.reads) / seconds,
       WritesPerS: (now.writes - before.writes) / seconds,
-      WatchEventsPerS: (now.watchEvents - before.watchEvents) / seconds,
       RejectedPerS: (now.rejected - before.rejected) / seconds,
       Stages: this.#stages.map(([Name, times]) => ({
         Name,
@@ -118,19 +125,20 @@ export class LoadMeter {
       Clients: clients.slice(0, clientsShown),
       AllCallsPerS: sum("CallsPerS"),
       AllBytesPerS: sum("BytesPerS"),
-      Elections: this.#electionsUntil(now.atMs),
+      Elections: this.#samples.at(-1)!.term - this.#samples[0]!.term,
+      ApplyLagMs: Math.round(now.atMs - (waiting ?? now).atMs),
+      AppliedPerS: Math.max(0, now.applied - before.applied) / seconds,
     };
     for (const [, times] of this.#stages) times.advance();
     this.#syncs.advance();
   }
 
-  #electionsUntil(atMs: number): number {
+  #addSample({ atMs, committed }: Counts): void {
     const { term } = this.#config.raft;
     // A new node jumps from term 0 to the cluster's current term; don't count that as elections.
-    if (this.#terms[0]?.term === 0) this.#terms.length = 0;
-    this.#terms.push({ atMs, term });
-    while (this.#terms[0]!.atMs < atMs - electionsMs) this.#terms.shift();
-    return term - this.#terms[0]!.term;
+    if (this.#samples[0]?.term === 0) this.#samples.length = 0;
+    this.#samples.push({ atMs, term, committed });
+    while (this.#samples[0]!.atMs < atMs - sampledMs) this.#samples.shift();
   }
 
   /** Returns per-client rates, busiest first. */
@@ -155,7 +163,7 @@ export class LoadMeter {
 
   #count(): Counts {
     const { raft } = this.#config;
-    const { readCount, watches } = this.#config.getActivity();
+    const { readCount } = this.#config.getActivity();
     const load = this.#config.load();
     const gets = load.methods.find(({ method }) => method.name === "Get");
     const clients = load.clients.filter(
@@ -163,12 +171,12 @@ export class LoadMeter {
     );
     return {
       atMs: performance.now(),
+      ...this.#config.getIndexes(),
       busyTime: performance.eventLoopUtilization(),
       reads: readCount + (gets?.ended[RpcStatus.OK] ?? 0),
       // Excludes rejections due to user rate limits or the storage quota, which don't indicate overload.
       rejected: load.rejected + raft.putTimes.rejectedCount,
       writes: raft.putTimes.commandCount,
-      watchEvents: watches?.eventCount ?? 0,
       calls: new Map(
         clients.map(({ origin, calls, receivedBytes, sentBytes }) => [
           origin,

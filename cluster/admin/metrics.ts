@@ -1,6 +1,5 @@
 import type { Metric, Registry } from "prom-client";
 import { bucketLimitsMs, type Histogram } from "../../lib/measure.js";
-import { replicated } from "../../proto/limits.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import { getVoterIds } from "../../raft/core/members.js";
 import type { Raft } from "../../raft/raft.js";
@@ -17,12 +16,13 @@ export interface MetricsConfig {
   readonly provider: RpcProvider;
   readonly load: () => ProviderLoad;
   readonly view: ClusterView;
+  readonly extension: { getMetrics(): MetricFamily[] } | undefined;
 }
 
 type Labels = Readonly<Record<string, string>>;
 type Value = readonly [value: number, labels?: Labels];
 
-interface Family {
+export interface MetricFamily {
   readonly type: "counter" | "gauge" | "histogram";
   readonly name: string;
   readonly help: string;
@@ -45,7 +45,7 @@ const limitsShown = bucketLimitsMs.flatMap((ms, bucket) =>
 export class Metrics {
   readonly #config: MetricsConfig;
   #registry: Promise<Registry> | null = null;
-  #families = new Map<string, Family>();
+  #families = new Map<string, MetricFamily>();
 
   constructor(config: MetricsConfig) {
     this.#config = config;
@@ -69,18 +69,18 @@ export class Metrics {
     return registry;
   }
 
-  #collect(): Family[] {
+  #collect(): MetricFamily[] {
     return [
       ...this.#requestMetrics(),
       ...this.#raftMetrics(),
-      ...this.#storeMetrics(),
+      ...this.#storageMetrics(),
       ...this.#clusterMetrics(),
+      ...(this.#config.extension?.getMetrics() ?? []),
     ];
   }
 
-  #requestMetrics(): Family[] {
-    const { raft, provider, load, replica, persister } = this.#config;
-    const { watches } = replica.getActivity();
+  #requestMetrics(): MetricFamily[] {
+    const { raft, provider, load, persister } = this.#config;
     const { putTimes } = raft;
     const { methods, receivedBytes, sentBytes } = load();
     const requests = methods.flatMap(({ method, ended }) =>
@@ -94,11 +94,11 @@ export class Metrics {
     );
     return [
       histogram(
-        "mprpc_put_seconds",
+        "mprpc_write_seconds",
         "Write latency from arrival to apply, sampled on the leader.",
         [[putTimes.total, {}]],
       ),
-      histogram("mprpc_put_stage_seconds", "Write latency by stage.", [
+      histogram("mprpc_write_stage_seconds", "Write latency by stage.", [
         [putTimes.queue, { stage: "queue" }],
         [putTimes.disk, { stage: "disk" }],
         [putTimes.network, { stage: "network" }],
@@ -112,15 +112,6 @@ export class Metrics {
         receivedBytes,
       ]),
       counter("mprpc_sent_bytes_total", "Total bytes sent to clients and peers.", [sentBytes]),
-      counter("mprpc_watch_events_total", "Total number of watch events sent.", [
-        watches?.eventCount ?? 0,
-      ]),
-      gauge("mprpc_watchers", "Number of watchers on this node.", [watches?.watchers.length ?? 0]),
-      gauge(
-        "mprpc_watchers_stalled",
-        "Number of watchers whose clients have stopped reading events.",
-        [watches?.stalledWatchers.length ?? 0],
-      ),
       gauge("mprpc_connections", "Number of open client connections.", [provider.clients]),
       gauge("mprpc_connections_limit", "Maximum number of client connections.", [
         provider.maxConnections,
@@ -128,7 +119,7 @@ export class Metrics {
     ];
   }
 
-  #raftMetrics(): Family[] {
+  #raftMetrics(): MetricFamily[] {
     const { raft, replica } = this.#config;
     const { role, term, commitIndex, lastLogIndex, followers } = raft.status();
     const behind = followers.map(({ id, matchIndex }): Value => [
@@ -144,7 +135,9 @@ export class Metrics {
       ]),
       gauge("mprpc_term", "Current Raft term.", [term]),
       gauge("mprpc_commit_index", "Index of the last committed log entry.", [commitIndex]),
-      gauge("mprpc_applied_index", "Index of the last applied log entry.", [replica.lastApplied]),
+      gauge("mprpc_applied_index", "Index of the last applied log entry.", [
+        replica.state.lastCompleted,
+      ]),
       gauge(
         "mprpc_member_lag_entries",
         "Replication lag of each member, in log entries. Reported only by the leader.",
@@ -153,7 +146,7 @@ export class Metrics {
     ];
   }
 
-  #storeMetrics(): Family[] {
+  #storageMetrics(): MetricFamily[] {
     const { replica, persister } = this.#config;
     const status = withDefaults(replica.status);
     const { CertificateExpiresAtMs, CaExpiresAtMs } = status;
@@ -163,26 +156,9 @@ export class Metrics {
     ] as const;
     const { freeBytes, isLow } = persister.space;
     return [
-      gauge("mprpc_keys", "Number of keys in the store.", [status.Keys]),
-      gauge("mprpc_data_bytes", "Memory used by the stored data.", [status.DataBytes]),
-      gauge("mprpc_data_limit_bytes", "Storage quota, above which writes are rejected.", [
-        status.MaxDataBytes,
+      gauge("mprpc_snapshot_bytes", "Estimated size of a snapshot of the state.", [
+        status.SnapshotBytes,
       ]),
-      gauge("mprpc_history_bytes", "Memory used by previous versions of keys.", [
-        status.HistoryBytes,
-      ]),
-      gauge(
-        "mprpc_history_limit_bytes",
-        "History size above which the oldest revisions are compacted.",
-        [replicated.maxHistoryBytes],
-      ),
-      gauge("mprpc_sessions", "Number of client sessions.", [status.Sessions]),
-      gauge(
-        "mprpc_sessions_limit",
-        "Session count above which the least recently used session is evicted.",
-        [replicated.maxSessions],
-      ),
-      gauge("mprpc_leases", "Number of leases held by clients.", [status.Leases]),
       gauge("mprpc_log_bytes", "Size of the WAL on disk.", [persister.logBytes]),
       gauge(
         "mprpc_disk_free_bytes",
@@ -205,7 +181,7 @@ export class Metrics {
   }
 
   /** Metrics derived from the diagnosis, which the admin UI and `mprpc doctor` also show. */
-  #clusterMetrics(): Family[] {
+  #clusterMetrics(): MetricFamily[] {
     const { findings, faultTolerance } = this.#config.view.verdict("full");
     return [
       gauge("mprpc_voters", "Number of voting members.", [
@@ -228,7 +204,7 @@ export class Metrics {
   }
 }
 
-function gauge(name: string, help: string, ...values: Value[]): Family {
+export function gauge(name: string, help: string, ...values: Value[]): MetricFamily {
   return {
     type: "gauge",
     name,
@@ -237,7 +213,7 @@ function gauge(name: string, help: string, ...values: Value[]): Family {
   };
 }
 
-function counter(name: string, help: string, ...values: Value[]): Family {
+export function counter(name: string, help: string, ...values: Value[]): MetricFamily {
   return { ...gauge(name, help, ...values), type: "counter" };
 }
 
@@ -245,7 +221,7 @@ function histogram(
   name: string,
   help: string,
   all: readonly (readonly [times: Histogram, labels: Labels])[],
-): Family {
+): MetricFamily {
   const values = all.flatMap(([{ buckets, sumMs, count }, labels]) => {
     let sum = 0;
     let next = 0;

@@ -4,6 +4,7 @@ import { formatAddress, parseAddress } from "../../lib/address.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
 import { isLoopback } from "../../lib/loopback.js";
+import type { NodeStatus, ServerStatus } from "../../proto/status.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import { ThrottledLog } from "../../raft/transport/throttledLog.js";
@@ -14,10 +15,21 @@ import type { ReplicaServer } from "../replicaServer.js";
 import { AdminServer, type Handler } from "./http/adminServer.js";
 import { buildOverview } from "./http/overview.js";
 import { LoadMeter, type Activity } from "./loadMeter.js";
-import type { Forecasts, Series, TimelineResponse } from "./types.js";
+import type { Figure, Forecasts, Series, TimelineResponse } from "./types.js";
 import { ClusterView } from "./clusterView.js";
 import { HttpError } from "./http/httpAuth.js";
-import { Metrics } from "./metrics.js";
+import { isStuck } from "./diagnosis/stateMachine.js";
+import { Metrics, type MetricFamily } from "./metrics.js";
+import { withDefaults } from "./observer.js";
+
+/** What an application adds to the admin port. */
+export interface AdminExtension {
+  /** By path. */
+  readonly routes: Record<string, Handler>;
+  getMetrics(): MetricFamily[];
+  /** Replaces the figures about the log. `status` is the leader's if possible. */
+  getUsage(status: ServerStatus, nodes: readonly NodeStatus[]): Figure[];
+}
 
 export interface NodeAdminConfig {
   readonly options: Partial<NodeOptions>;
@@ -30,8 +42,7 @@ export interface NodeAdminConfig {
   /** Returns request statistics aggregated over all of the node's ports. */
   readonly load: () => ProviderLoad;
   readonly security: Pick<NodeSecurity, "files" | "isProtected" | "exposesDataAt">;
-  /** The application's own routes. */
-  readonly routes: Record<string, Handler>;
+  readonly extension: AdminExtension | undefined;
   readonly log: Logger;
 }
 
@@ -43,14 +54,34 @@ export class NodeAdmin {
   #server: AdminServer | null = null;
 
   constructor(config: NodeAdminConfig) {
-    const { raft, replica, persister, provider, load } = config;
+    const { raft, replica, persister, provider, load, extension } = config;
     const { access } = replica;
     const getActivity = (): Activity => replica.getActivity();
-    const meter = new LoadMeter({ raft, persister, provider, load, access, getActivity });
+    const getIndexes = () => ({
+      committed: raft.status().commitIndex,
+      applied: replica.state.lastCompleted,
+    });
+    const meter = new LoadMeter({
+      raft,
+      persister,
+      provider,
+      load,
+      access,
+      getActivity,
+      getIndexes,
+    });
     replica.load = () => meter.report;
     this.#config = config;
     this.view = new ClusterView({ replica, meter, isServed: config.options.adminPort !== 0 });
-    this.#metrics = new Metrics({ raft, replica, persister, provider, load, view: this.view });
+    this.#metrics = new Metrics({
+      raft,
+      replica,
+      persister,
+      provider,
+      load,
+      view: this.view,
+      extension,
+    });
   }
 
   /** The admin port, or null if the admin server is not listening. */
@@ -60,7 +91,7 @@ export class NodeAdmin {
 
   /** Opens the admin port. On failure, the node logs a warning and runs without the admin server. */
   async listen(): Promise<void> {
-    const { options, log, security, replica, raft } = this.#config;
+    const { options, log, security, replica, raft, extension } = this.#config;
     const { files, isProtected } = security;
     const { adminHost, adminPort } = { ...nodeDefaults, ...options };
     const warnings = new ThrottledLog((fields, text) => log.warn(fields, text));
@@ -85,7 +116,7 @@ export class NodeAdmin {
           routes: this.#routes(),
           subscribe: (visitor, send) => {
             const sendNow = (): void =>
-              send(buildOverview(this.view, visitor.statusDetail ?? "brief"));
+              send(buildOverview(this.view, visitor.statusDetail ?? "brief", extension));
             sendNow();
             return this.view.subscribe(sendNow);
           },
@@ -111,10 +142,12 @@ export class NodeAdmin {
 
   #routes(): Record<string, Handler> {
     const { view } = this;
+    const { extension } = this.#config;
     return {
-      ...this.#config.routes,
+      ...extension?.routes,
       "/metrics": requireFullStatus(() => this.#metrics.text()),
-      "/api/overview": (_, { statusDetail }) => buildOverview(view, statusDetail ?? "brief"),
+      "/api/overview": (_, { statusDetail }) =>
+        buildOverview(view, statusDetail ?? "brief", extension),
       "/api/series": requireFullStatus((): Series => ({ points: view.points })),
       "/api/timeline": requireFullStatus((): TimelineResponse => ({
         events: view.timeline.events,
@@ -138,7 +171,9 @@ export class NodeAdmin {
         ? "the node is loading its state"
         : raft.leaderHint === 0
           ? "the node has no leader"
-          : null;
+          : isStuck(withDefaults(replica.status))
+            ? "the state machine is stuck"
+            : null;
     if (problem !== null) throw new HttpError(503, problem);
     return "ok";
   }

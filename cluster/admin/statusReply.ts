@@ -23,6 +23,11 @@ export interface PortSecurity {
 export interface NodeReports {
   /** The software version. */
   readonly version: string;
+  /** See `Application.name`. */
+  readonly application: string;
+  readonly isEmbedded: boolean;
+  /** When the node started, by the environment's clock. */
+  readonly startedMs: number;
   /** Returns the port's TLS state. */
   readonly security: () => PortSecurity;
   /** Returns why the node does not belong to a cluster yet: see `StatusReply.WaitingFor`. */
@@ -58,18 +63,20 @@ export async function statusReply(
   return redactStatus({ ...fullStatus(parts, reports), Links }, detail);
 }
 
-function briefStatus({ raft }: ReplicaParts, { version }: NodeReports): Reply {
+function briefStatus({ raft }: ReplicaParts, reports: NodeReports): Reply {
   const { role, term, leader } = raft.status();
   return {
     NodeId: raft.id,
     Role: role,
     Term: term,
     LeaderHint: leader + 1,
-    Version: version,
+    Version: reports.version,
     ClockMs: Date.now(),
     ProcessId: process.pid,
     Voters: getVoterIds(raft.members),
     ClusterId: raft.committedMembers.clusterId ?? "",
+    Application: reports.application,
+    Embedded: reports.isEmbedded,
   };
 }
 
@@ -87,10 +94,11 @@ export function fullStatus(parts: ReplicaParts, reports: NodeReports): Reply {
     ...briefStatus(parts, reports),
     ...reports.describeState(),
     CommitIndex: state.commitIndex,
-    LastApplied: parts.state.lastApplied,
+    LastApplied: parts.state.lastCompleted,
     LastLogIndex: state.lastLogIndex,
     SnapshotIndex: state.snapshotIndex,
-    UptimeMs: Math.ceil(performance.now()),
+    SnapshotBytes: Math.round(parts.state.machine.getSnapshotBytes("full")),
+    UptimeMs: Math.ceil(parts.environment.now() - reports.startedMs),
     LogBytes: persister.logBytes,
     LogSyncs: persister.logSyncs,
     // `freeBytes` is Infinity if the free space is unknown.

@@ -29,7 +29,6 @@ export class Trends {
       this.#add(`disk ${id}`, { atMs, value: status.DiskFreeBytes });
       if (status.Role !== "leader") continue;
       this.#add("data", { atMs, value: status.MaxDataBytes - status.DataBytes });
-      this.#add("revision", { atMs, value: status.Revision });
     }
   }
 
@@ -47,8 +46,8 @@ export class Trends {
         forecasts.push(this.#diskForecast(id, status, atMs));
     }
     const leader = findLeader(nodes)?.status;
-    if (leader)
-      forecasts.push(this.#dataForecast(leader, atMs), this.#historyForecast(leader, atMs));
+    // A custom state machine has no quota.
+    if (leader && leader.MaxDataBytes > 0) forecasts.push(this.#dataForecast(leader, atMs));
     const ahead = forecasts.filter((forecast) => forecast.atMs === null || forecast.atMs > atMs);
     return [
       ...findings.filter(hasOccurred).map(({ what, why, remedy }) => ({ what, atMs, why, remedy })),
@@ -71,25 +70,6 @@ export class Trends {
       atMs: this.#zeroAt("data", nowMs),
       why: `${formatBytes(DataBytes)} of ${formatBytes(MaxDataBytes)} used`,
       remedy: "Delete keys, or raise maxDataBytes on all nodes",
-    };
-  }
-
-  /**
-   * Reports the time span of the history. It has no exhaustion date, because old revisions are compacted automatically.
-   */
-  #historyForecast({ HistoryFloor, HistoryBytes }: ServerStatus, nowMs: number): Forecast {
-    const samples = this.#samples.get("revision") ?? [];
-    const oldest = samples.findLast(({ value }) => value <= HistoryFloor);
-    const reach =
-      oldest === undefined || HistoryFloor <= 1
-        ? "all changes since this node started sampling"
-        : `about the last ${Math.round((nowMs - oldest.atMs) / 60_000)} minutes`;
-    return {
-      what: "Old revisions are compacted",
-      atMs: null,
-      why: `the history uses ${formatBytes(HistoryBytes)} and covers ${reach}`,
-      remedy:
-        "No action is required. A watcher that falls behind the retained history must resynchronize",
     };
   }
 
@@ -121,7 +101,7 @@ function hasOccurred({ id, severity }: Finding): boolean {
 function certificateForecast(id: number, status: ServerStatus): Forecast[] {
   const { CertificateExpiresAtMs, CaExpiresAtMs } = status;
   if (CertificateExpiresAtMs === 0) return [];
-  const remedy = getRenewalAdvice(id);
+  const remedy = getRenewalAdvice(id, status.Embedded);
   const why = "node certificates are valid for one year, CA certificates for ten";
   return [
     { what: `The certificate of node ${id} expires`, atMs: CertificateExpiresAtMs, why, remedy },

@@ -1,22 +1,17 @@
 /**
- * JSON responses of the admin API, used by the admin UI and other clients. Keys and values are strings with
- * non-printable bytes escaped. Keys that serve as request parameters are also provided in base64url.
- * Timestamps are milliseconds since the Unix epoch. A number is -1 if unknown,
- * and a latency is 0 if nothing was measured.
+ * JSON responses of the admin API, used by the admin UI and other clients. Timestamps are milliseconds since the Unix
+ * epoch. A number is -1 if unknown, and a latency is 0 if nothing was measured.
  *
- * | path                              | response                                    |
- * | --------------------------------- | ------------------------------------------- |
- * | `/api/overview`                   | `Overview`                                  |
- * | `/api/series`                     | `Series`                                    |
- * | `/api/keys?prefix=P&after=K`      | `KeyPage`; P and K in base64url, or omitted |
- * | `/api/key?key=K`                  | `KeyView`, or status 404                    |
- * | `/api/leases`                     | `LeaseList`                                 |
- * | `/api/timeline`                   | `TimelineResponse`                          |
- * | `/api/forecast`                   | `Forecasts`                                 |
- * | `/api/events`                     | server-sent events, each with an `Overview` |
+ * | path            | response                                    |
+ * | --------------- | ------------------------------------------- |
+ * | `/api/overview` | `Overview`                                  |
+ * | `/api/series`   | `Series`                                    |
+ * | `/api/timeline` | `TimelineResponse`                          |
+ * | `/api/forecast` | `Forecasts`                                 |
+ * | `/api/events`   | server-sent events, each with an `Overview` |
  *
- * The series, the timeline and the forecasts require read permission for all keys.
- * A failed request returns an HTTP status of 400 or higher and an `ApiError`.
+ * The series, the timeline and the forecasts require the full status: see `StatusDetail`. A failed request returns an
+ * HTTP status of 400 or higher and an `ApiError`. The key-value store adds the paths in kvserver/api/admin/types.ts.
  */
 
 export type Severity = "ok" | "notice" | "warning" | "critical";
@@ -54,10 +49,21 @@ export interface NodeView {
   lagEntries: number;
   /** Empty until the node has reported its status. The numeric fields below are -1 until then. */
   version: string;
+  /** Committed entries that the node's state machine has not applied yet. */
+  unappliedEntries: number;
   startedMs: number;
   syncP99Ms: number;
   diskFreeBytes: number;
+  /** Of the whole process, which includes the application if the node is embedded. */
   memoryBytes: number;
+}
+
+/** A size or a count, with its limit if it has one. */
+export interface Figure {
+  name: string;
+  value: number;
+  max?: number;
+  isBytes?: boolean;
 }
 
 export interface Overview {
@@ -66,9 +72,11 @@ export interface Overview {
   node: number;
   /** ID of that node's cluster; empty until it belongs to one. */
   clusterId: string;
+  /** The name of the custom state machine, or null for the key-value store. */
+  stateMachine: string | null;
   leader: number | null;
   term: number;
-  /** True if the user may not read all keys. Sizes, counts and latencies are then unknown. */
+  /** True if the user may see only the brief status. Sizes, counts and latencies are then unknown. */
   isBrief: boolean;
   verdict: Severity;
   /** One-line health summary, such as "Healthy. Tolerates 1 node failure." */
@@ -77,21 +85,11 @@ export interface Overview {
   faultTolerance: number;
   findings: Finding[];
   nodes: NodeView[];
-  rates: { readsPerS: number; writesPerS: number; watchEventsPerS: number };
+  rates: { readsPerS: number; writesPerS: number };
   stages: Stage[];
   put: Latency;
-  store: {
-    revision: number;
-    keys: number;
-    dataBytes: number;
-    maxDataBytes: number;
-    historyBytes: number;
-    leases: number;
-    watchers: number;
-    sessions: number;
-    connections: number;
-    maxConnections: number;
-  };
+  /** Empty if `isBrief`. */
+  usage: Figure[];
 }
 
 export interface Point {
@@ -106,78 +104,6 @@ export interface Point {
 /** The last 15 minutes at 5 s resolution, oldest first. */
 export interface Series {
   points: Point[];
-}
-
-export type KeyEntry =
-  /** `keys` counts the keys that the user may read. With `hasMore`, counting stopped there. */
-  | { kind: "prefix"; name: string; prefixBase64: string; keys: number; hasMore: boolean }
-  | { kind: "key"; name: string; keyBase64: string; revision: number };
-
-/** One level of the key hierarchy, with `/` as the delimiter. */
-export interface KeyPage {
-  prefix: string;
-  entries: KeyEntry[];
-  /** Pagination cursor to pass as `after`; null on the last page. */
-  afterBase64: string | null;
-  /** The ranges that the user may read, each with a prefix that contains it. Null if the user may read all keys. */
-  readableRanges: { name: string; prefixBase64: string }[] | null;
-}
-
-export interface KeyVersion {
-  revision: number;
-  /** Null if the key was deleted at this revision. */
-  value: string | null;
-  isTruncated: boolean;
-}
-
-export interface KeyView {
-  key: string;
-  value: string;
-  valueBytes: number;
-  /** Whether `value` has been truncated. */
-  isTruncated: boolean;
-  revision: number;
-  createRevision: number;
-  version: number;
-  /** Null unless the key has its own TTL. */
-  ttlMs: number | null;
-  /** The lease ID in hexadecimal. */
-  lease: string | null;
-  /** The versions of this key that have not been compacted, newest first. Null if the node cannot serve them now. */
-  history: KeyVersion[] | null;
-  /** Revisions below this one have been compacted. */
-  historyFloor: number;
-}
-
-export interface LeaseView {
-  id: string;
-  /** Empty if the lease was granted without authentication. */
-  owner: string;
-  ttlMs: number;
-  /** Remaining TTL. On a follower, it is an estimate. */
-  leftMs: number;
-  /** Up to 20 attached keys, excluding those of `locks`. */
-  keys: string[];
-  /** The locks that the lease holds or waits for. `waiting` counts all contenders but the first. */
-  locks: { name: string; isHeld: boolean; waiting: number }[];
-}
-
-export interface WatcherView {
-  peer: string;
-  user: string;
-  ranges: string[];
-  lagRevisions: number;
-}
-
-export interface LeaseList {
-  /** Up to 1000 leases, oldest first. */
-  leases: LeaseView[];
-  /** Number of newer leases omitted from `leases`. */
-  omittedCount: number;
-  /** Watchers on the node that served this response. */
-  watchers: WatcherView[];
-  /** True for an administrator. Other users see only their own leases and watchers. */
-  showsAll: boolean;
 }
 
 export interface TimelineEvent {

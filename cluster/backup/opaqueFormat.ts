@@ -1,3 +1,4 @@
+import { customPrefix } from "../../proto/status.js";
 import { escapeBytes } from "../../lib/escape.js";
 import { getLogTime, headBytes } from "../replica/entries.js";
 import {
@@ -44,7 +45,7 @@ export function createOpaqueFormat(application: string | undefined): StateFormat
 export function selectFormat(chunk: Uint8Array, builtIn: StateFormat): StateFormat {
   if (!isOpaqueState(chunk)) return builtIn;
   const header = decodeOpaqueHeader(chunk);
-  return createOpaqueFormat(header === null ? undefined : `custom:${header.name}`);
+  return createOpaqueFormat(header === null ? undefined : customPrefix + header.name);
 }
 
 /** Separates the header from the application's bytes. */

@@ -2,9 +2,10 @@ import type { Logger } from "../../lib/logger.js";
 import { nativeVersion } from "../../raft/core/clusterVersions.js";
 import type { RaftConfig } from "../../raft/raftConfig.js";
 import type { NodeHandshakeOptions } from "../../raft/transport/nodeHello.js";
+import type { RpcError } from "../../rpc/api/status.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
 import type { RpcProvider } from "../../rpc/rpcProvider.js";
-import type { Handler } from "../admin/http/adminServer.js";
+import type { AdminExtension } from "../admin/nodeAdmin.js";
 import type { StateFormat } from "../backup/stateFormat.js";
 import type { ReplicaServer, ReplicaServerConfig } from "../replicaServer.js";
 import type { NodeSettings } from "../settings.js";
@@ -27,8 +28,10 @@ export interface Application<
   getDataLimit?(server: Server): NonNullable<NodeHandshakeOptions["dataLimit"]> & {
     retainMembers(ids: ReadonlySet<number>): void;
   };
-  /** Returns additional routes for the admin port, by path. */
-  createAdminRoutes?(server: Server): Record<string, Handler>;
+  /** Returns what the application adds to the admin port. */
+  extendAdmin?(server: Server): AdminExtension;
+  /** See `RpcProviderOptions.rejectUnknownService`. */
+  rejectUnknownService?(name: string): RpcError | null;
   /** A second port for clients. */
   readonly extraPort?: ExtraPort<Server, Settings>;
   /** Required for `commandCodec=boost`: the commands that C++ nodes can decode, and one without effect. */

@@ -14,7 +14,7 @@ import { rpcDefaults } from "../../rpc/options.js";
 import { RpcProvider, type ProviderLoad } from "../../rpc/rpcProvider.js";
 import { traceService } from "../../rpc/tracing.js";
 import { HealthService, ReflectionService } from "../../rpc/services/index.js";
-import { NodeAdmin, type NodeAdminConfig } from "../admin/nodeAdmin.js";
+import { NodeAdmin, type AdminExtension } from "../admin/nodeAdmin.js";
 import { createAuthenticator } from "../auth/accessPolicy.js";
 import { BackupSchedule } from "../backup/backupSchedule.js";
 import { createOpaqueFormat } from "../backup/opaqueFormat.js";
@@ -47,6 +47,8 @@ export interface NodeConfig<Settings extends NodeSettings = NodeSettings> extend
   /** Audit log for administrative changes and denied requests. Default: `log`. */
   readonly audit?: Logger;
   readonly version: string;
+  /** Whether the node runs inside an application, which changes the advice for operators. Default: false. */
+  readonly isEmbedded?: boolean;
   /** Creates the stub for a peer. Default: a `RaftRpcUtil`. */
   readonly connect?: (node: number, options: RaftRpcUtilOptions) => RaftPeer;
 }
@@ -136,6 +138,8 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       log,
       audit: config.audit ?? log,
       version,
+      application: application.name,
+      isEmbedded: config.isEmbedded ?? false,
       security: () => security.status(),
       // A node in C++-compatible mode serves without a cluster ID.
       waitingFor: (): string =>
@@ -148,6 +152,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       ...settings.rpc,
       maxConnections: getMaxConnections(settings, log),
       authenticate: createAuthenticator(server.access),
+      rejectUnknownService: (name) => application.rejectUnknownService?.(name) ?? null,
       onError: createCallErrorLogger(log, "RPC handler failed"),
     });
     const node: ClusterNode<Server> = new ClusterNode(raft, server, provider, persister);
@@ -271,7 +276,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       log,
     });
     // The admin server is disabled in clusters with C++ nodes, which can't report their status.
-    await this.#openAdmin(config, security, application.createAdminRoutes?.(this.server) ?? {});
+    await this.#openAdmin(config, security, application.extendAdmin?.(this.server));
     if (application.extraPort?.isEnabled(settings) !== true) return;
     this.#extraPort = await application.extraPort.open({
       server: this.server,
@@ -300,14 +305,14 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
   async #openAdmin(
     { bootstrap, settings, log }: NodeConfig,
     security: NodeSecurity,
-    routes: NodeAdminConfig["routes"],
+    extension: AdminExtension | undefined,
   ): Promise<void> {
     this.#admin = new NodeAdmin({
       options: settings.node,
       port: bootstrap.port,
       raft: this.raft,
       replica: this.server,
-      routes,
+      extension,
       persister: this.#persister,
       provider: this.#provider,
       load: () => this.#load,

@@ -90,6 +90,11 @@ export class AppliedState<Machine extends RawStateMachine = RawStateMachine> {
     return this.#lastApplied;
   }
 
+  /** `lastApplied` without the commands that are still pending: see `RawStateMachine.completedIndex`. */
+  get lastCompleted(): number {
+    return Math.min(this.#lastApplied, this.#machine.completedIndex ?? this.#lastApplied);
+  }
+
   /** True while an entry is partly applied. The machine defines what can be read then. */
   get isApplying(): boolean {
     return this.#isApplying;

@@ -15,6 +15,11 @@ export interface RawStateMachine<Output = unknown> {
   readonly hashVersion?: number;
   /** Appended to the error that stops a diverged node. */
   readonly divergenceAdvice?: string;
+  /**
+   * For a machine that finishes commands after `begin` has returned: the index up to which it has, or undefined if none
+   * is pending. Only reported to operators.
+   */
+  readonly completedIndex?: number | undefined;
   /** Whether log compaction should use a "partial" snapshot now. */
   readonly prefersPartialSnapshot?: boolean;
 

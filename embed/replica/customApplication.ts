@@ -7,6 +7,8 @@ import type { ReplicaServerConfig } from "../../cluster/replicaServer.js";
 import { findConflict, nodeTables } from "../../cluster/settings.js";
 import { SettingsSchema } from "../../config/settings.js";
 import { KiB, MiB } from "../../lib/bytes.js";
+import { customPrefix } from "../../proto/status.js";
+import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { CustomServer, type ServerOwner } from "./customServer.js";
 import { Link, type CustomMachine, type MachineCalls, type NodeCalls } from "./link.js";
@@ -19,6 +21,8 @@ const schema = new SettingsSchema(nodeTables, (settings) =>
 );
 /** Reads and validates a replica's settings: see `SettingsSchema.read`. */
 export const readCustomSettings = schema.read.bind(schema);
+
+const storeServices = new Set(["KeyValue", "KvMaintenance", "Access", "kvServerRpc"]);
 
 /**
  * Limit on the proposals in flight, each of which counts `proposalOverheadBytes` extra. Copying, forwarding and retrying
@@ -46,8 +50,7 @@ export class CustomApplication implements Application<CustomServer>, NodeCalls, 
   #server!: CustomServer;
 
   constructor(custom: CustomMachine) {
-    // The store's name has no colon.
-    this.name = `custom:${custom.name}`;
+    this.name = customPrefix + custom.name;
     this.#custom = custom;
     this.#link = new Link(custom.port, () => this);
   }
@@ -55,8 +58,15 @@ export class CustomApplication implements Application<CustomServer>, NodeCalls, 
   createServer(config: ReplicaServerConfig): CustomServer {
     if (this.#link.isClosed) throw new Error("the replica's ID has changed: start it again");
     const getLag = (): number => config.raft.status().commitIndex - this.#server.lastApplied;
-    const machine = new RemoteMachine(this.#link, config, this.#custom.hashVersion, getLag);
+    const machine = new RemoteMachine(this.#link, config, this.#custom, getLag);
     return (this.#server = new CustomServer(config, machine, this));
+  }
+
+  /** A Clerk would try the other nodes after UNIMPLEMENTED, until its deadline. */
+  rejectUnknownService(name: string): RpcError | null {
+    if (!storeServices.has(name)) return null;
+    const text = `this cluster runs the state machine "${this.#custom.name}", not the key-value store`;
+    return new RpcError(RpcStatus.FAILED_PRECONDITION, text);
   }
 
   onProgress(): void {

@@ -48,8 +48,8 @@ export class CustomServer extends ReplicaServer<RemoteMachine> {
   }
 
   protected override onProgress(): void {
-    super.onProgress();
-    void this.machine.flush();
+    // The write latency includes `apply`.
+    void this.machine.flush().then(() => super.onProgress());
     this.#owner.onProgress();
   }
 

@@ -8,6 +8,8 @@ export interface CustomMachine {
   /** See `RawStateMachine.hashVersion`. */
   readonly hashVersion: number;
   readonly port: MessagePort;
+  /** The index of the last command that `apply` has finished, in shared memory so that a blocked thread can't hide it. */
+  readonly progress: Float64Array;
 }
 
 /** Committed commands, in log order. */

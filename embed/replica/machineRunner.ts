@@ -7,7 +7,14 @@ import { decodeOpaqueHeader, encodeOpaqueHeader } from "../../cluster/replica/op
 import { KiB, noBytes } from "../../lib/bytes.js";
 import { crc32c } from "../../lib/crc32c.js";
 import { asError, formatValue } from "../../lib/errors.js";
-import { Link, toPostable, type Batch, type MachineCalls, type NodeCalls } from "./link.js";
+import {
+  Link,
+  toPostable,
+  type Batch,
+  type CustomMachine,
+  type MachineCalls,
+  type NodeCalls,
+} from "./link.js";
 import type { SnapshotData, StateMachine } from "./stateMachine.js";
 
 /** Receives the outcomes of the calls that were made on this replica. */
@@ -27,6 +34,7 @@ export class MachineRunner<Command> implements MachineCalls {
   readonly #machine: StateMachine<Command>;
   readonly #codec: ValueCodec<Command>;
   readonly #outcomes: CallOutcomes;
+  readonly #progress: Float64Array;
   readonly #onFailure: (error: Error) => void;
   #header: { readonly name: string; applied: number; failed: number };
   #last: Promise<unknown> = Promise.resolve();
@@ -35,7 +43,7 @@ export class MachineRunner<Command> implements MachineCalls {
 
   constructor(
     port: MessagePort,
-    name: string,
+    { name, progress }: CustomMachine,
     machine: StateMachine<Command>,
     codec: ValueCodec<Command>,
     outcomes: CallOutcomes,
@@ -43,6 +51,7 @@ export class MachineRunner<Command> implements MachineCalls {
   ) {
     this.link = new Link(port, () => this);
     this.#machine = machine;
+    this.#progress = progress;
     this.#codec = codec;
     this.#outcomes = outcomes;
     this.#onFailure = onFailure;
@@ -74,6 +83,7 @@ export class MachineRunner<Command> implements MachineCalls {
           this.#header.failed++;
           this.#outcomes.reject(callIds[at]!, error);
         }
+        this.#progress[0] = indexes[at]!;
       }
     });
   }

@@ -12,7 +12,7 @@ import type {
 } from "../../cluster/replica/stateMachine.js";
 import type { ReplicaServerConfig } from "../../cluster/replicaServer.js";
 import { KiB, MiB, noBytes } from "../../lib/bytes.js";
-import { toPostable, type Link, type MachineCalls } from "./link.js";
+import { toPostable, type CustomMachine, type Link, type MachineCalls } from "./link.js";
 
 /** Limit on the commands that have been sent but not applied. Each counts `commandOverheadBytes` extra. */
 const maxUnappliedBytes = 4 * MiB;
@@ -38,6 +38,12 @@ export class RemoteMachine implements RawStateMachine<number> {
   readonly #config: ReplicaServerConfig;
   readonly #getLag: () => number;
   #hashedAtMs = -Infinity;
+  readonly #progress: Float64Array;
+  /** The index of the last command given to `begin`. */
+  #lastIndex = 0;
+  /** The last index at which no command was pending. Unlike `#progress`, it covers snapshots and Raft's own entries. */
+  #idleIndex = 0;
+  #flushed: Promise<void> = Promise.resolve();
   #commands: Uint8Array[] = [];
   #indexes: number[] = [];
   #callIds: number[] = [];
@@ -51,17 +57,25 @@ export class RemoteMachine implements RawStateMachine<number> {
   constructor(
     link: Link<MachineCalls>,
     config: ReplicaServerConfig,
-    hashVersion: number,
+    custom: CustomMachine,
     getLag: () => number,
   ) {
     this.#link = link;
     this.#config = config;
     this.#getLag = getLag;
-    this.hashVersion = hashVersion;
+    this.hashVersion = custom.hashVersion;
+    this.#progress = custom.progress;
+  }
+
+  get completedIndex(): number | undefined {
+    const finished = this.#progress[0]!;
+    return finished < this.#lastIndex ? Math.max(finished, this.#idleIndex) : undefined;
   }
 
   begin(command: Uint8Array, index: number, callId: number | null): number | Promise<number> {
     if (!isOpaqueCommand(command)) throw new UnknownCommandError(index);
+    if (this.completedIndex === undefined) this.#idleIndex = index - 1;
+    this.#lastIndex = index;
     this.#commands.push(command.subarray(headBytes));
     this.#indexes.push(index);
     this.#callIds.push(callId ?? 0);
@@ -70,10 +84,14 @@ export class RemoteMachine implements RawStateMachine<number> {
     return this.#unappliedBytes < maxUnappliedBytes ? 0 : this.flush().then(() => 0);
   }
 
-  /** Sends the commands that `begin` has collected. Resolves when they are applied or the link is closed. */
-  async flush(): Promise<void> {
+  /** Sends the commands that `begin` has collected. Resolves when all are applied or the link is closed. */
+  flush(): Promise<void> {
     this.isUsed = true;
-    if (this.#commands.length === 0) return;
+    if (this.#commands.length > 0) this.#flushed = this.#send();
+    return this.#flushed;
+  }
+
+  async #send(): Promise<void> {
     const bytes = toPostable(Buffer.concat(this.#commands));
     const lengths = this.#commands.map(({ length }) => length);
     const batch = { bytes, lengths, indexes: this.#indexes, callIds: this.#callIds };

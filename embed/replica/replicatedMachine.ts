@@ -78,7 +78,8 @@ export class ReplicatedMachine<Command, Result> implements ReplicaCalls<Command,
       throw new TypeError(`stateMachine.name must be 1 to 64 letters, digits or any of "._-"`);
     const { port1, port2 } = new MessageChannel();
     const hashVersion = crc32c(Buffer.from(`${typeof machine.hash} ${version}`));
-    this.custom = { name, hashVersion, port: port2 };
+    const progress = new Float64Array(new SharedArrayBuffer(8));
+    this.custom = { name, hashVersion, port: port2, progress };
     this.stateMachine = machine;
     this.#codec = codec;
     const outcomes = {
@@ -86,7 +87,7 @@ export class ReplicatedMachine<Command, Result> implements ReplicaCalls<Command,
       reject: (id: number, error: unknown) => this.#take(id)?.reject(error),
       fail: (id: number, code: ReplicaErrorCode, text: string) => this.#fail(id, code, text),
     };
-    this.#runner = new MachineRunner(port1, name, machine, codec, outcomes, (error) => {
+    this.#runner = new MachineRunner(port1, this.custom, machine, codec, outcomes, (error) => {
       this.close(error);
       onFailure(error);
     });

@@ -154,9 +154,9 @@ export class Instance {
     // A node that may bootstrap already probes its peers, as members.
     const seeds = members.members.length > 0 ? [] : this.#seeds;
     const bootstrap = { ...this.#site, id, addresses, members, seeds, nodes: [] };
-    const version = packageVersion();
+    const fixed = { version: packageVersion(), clusterKey: null, isEmbedded: true };
     const node = await ClusterNode.start(
-      { bootstrap, dataDir, newNode, clusterKey: null, secret, certs, settings, log, version },
+      { ...fixed, bootstrap, dataDir, newNode, secret, certs, settings, log },
       this.#embedded.application,
     );
     this.#local = this.#embedded.createLocalProvider?.(node.server, settings);

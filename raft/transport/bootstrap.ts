@@ -95,7 +95,7 @@ function findOwnCluster({ self, clusterId }: Situation, all: readonly Report[]):
   const isKnown = reports.some(({ members }) => members?.members.some(({ id }) => id === self.id));
   const next = isKnown
     ? `waiting for its leader to admit this node${self.isCppCompatible ? ", which requires --rebuild unless the cluster is migrating right now" : " at its recorded address"}`
-    : `node ${self.id} is not one of its members: add it with "mprpc server --join"`;
+    : `node ${self.id} is not one of its members: add it with "mprpc server --join" (an embedded node joins by itself)`;
   return `found an existing cluster (${[...new Set(names)].sort().join(", ")}): ${next}`;
 }
 
@@ -144,13 +144,13 @@ function findDisagreement(
     return `only one of nodes ${self.id} and ${peer.id} has data: run the other one with commandCodec=boost until it has caught up`;
   const [ours, theirs] = [formatNodes(listed.members), formatNodes(members.members)];
   if (ours !== theirs)
-    return `the config files differ: node ${self.id} lists ${ours}, node ${peer.id} lists ${theirs}`;
+    return `the initial member lists differ: node ${self.id} lists ${ours}, node ${peer.id} lists ${theirs}`;
   // Keys are compared instead of addresses, because nodes may know each other under different names.
   const other = listed.members.find(
     ({ publicKey }, at) => publicKey !== undefined && publicKey !== members.members[at]!.publicKey,
   );
   if (other === undefined || !comparesKeys) return null;
-  return `node ${peer.id} has not reached the same node ${other.id} as this node: check that all machines have the same config file`;
+  return `node ${peer.id} has not reached the same node ${other.id} as this node: check that all machines have the same config file or peers option`;
 }
 
 function formatNodes(members: readonly Member[]): string {

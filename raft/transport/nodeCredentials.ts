@@ -105,5 +105,5 @@ export class NodeCredentials implements ChannelCredentials {
 }
 
 export function describeWrongNode(expected: number, found: number): string {
-  return `expected node ${expected} at this address but found node ${found}: check that all machines have the same config file`;
+  return `expected node ${expected} at this address but found node ${found}: check that all machines have the same config file or peers option`;
 }

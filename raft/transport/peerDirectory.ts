@@ -224,7 +224,7 @@ export const uninitialized = "does not belong to a cluster yet";
 
 export function describeClusterMismatch(theirs: string, ours: string): string {
   const advice =
-    'To move a node to the other cluster, stop it, delete its data directory, and start it with "--join"';
+    'To move a node to the other cluster, stop it, delete its data directory, and start it with "--join" or, if it is embedded, with that cluster\'s peers';
   return `the nodes belong to different clusters, ${theirs} and ${ours}. ${advice}`;
 }
 
@@ -241,7 +241,7 @@ function describeWrongKey(id: number): string {
 }
 
 function describeUnknownMember(id: number): string {
-  return `node ${id} is not a known member: add a new node with "mprpc server --join"`;
+  return `node ${id} is not a known member: add a new node with "mprpc server --join", or embed it with an empty dataDir`;
 }
 
 function merge(first: readonly string[] = [], then: readonly string[] = []): readonly string[] {

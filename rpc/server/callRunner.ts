@@ -39,6 +39,7 @@ export interface ProviderContext {
   readonly methods: MethodTable;
   readonly limits: SharedLimits;
   readonly authenticate: Authenticator | null;
+  readonly rejectUnknownService?: ((name: string) => RpcError | null) | undefined;
   /** `rejected` counts the calls rejected by the provider's limits; it excludes rejections by services. */
   readonly load: { rejected: number };
   readonly onError: (error: Error, context: ServerErrorContext) => void;

@@ -239,10 +239,16 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
 
   #unknownMethod(header: RequestHeader): RpcError {
     const { serviceName, methodName } = header;
-    const text = this.#context.methods.hasService(serviceName)
-      ? `service ${serviceName} has no method ${methodName}`
-      : `unknown service ${serviceName}`;
-    return new RpcError(RpcStatus.UNIMPLEMENTED, text);
+    const { methods, rejectUnknownService } = this.#context;
+    if (methods.hasService(serviceName))
+      return new RpcError(
+        RpcStatus.UNIMPLEMENTED,
+        `service ${serviceName} has no method ${methodName}`,
+      );
+    return (
+      rejectUnknownService?.(serviceName) ??
+      new RpcError(RpcStatus.UNIMPLEMENTED, `unknown service ${serviceName}`)
+    );
   }
 
   #start(

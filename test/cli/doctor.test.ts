@@ -136,7 +136,10 @@ describe("a cluster without TLS", () => {
     await cluster.stopAll();
     await startEmpty(cluster, 0, cluster.nodes.slice(0, 2));
     for (const id of [1, 2]) await startEmpty(cluster, id, cluster.nodes);
-    const texts = ["the config files differ: node 0 lists nodes 0, 1,", "Use the same config file"];
+    const texts = [
+      "the initial member lists differ: node 0 lists nodes 0, 1,",
+      "Use the same config file",
+    ];
     await expectDiagnosis(cluster.nodes, texts);
   });
 

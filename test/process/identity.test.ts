@@ -80,10 +80,10 @@ test("nodes with different config files do not bootstrap two clusters, even with
   await writeFile(short, formatConfigFile(cluster.nodes.slice(0, 3)));
   cluster.configFiles.push(short, short);
   for (const id of [0, 2]) cluster.start(id, ["--new-cluster"]);
-  for (const id of [0, 2]) await cluster.logs(id, "the config files differ");
+  for (const id of [0, 2]) await cluster.logs(id, "the initial member lists differ");
   // Nodes 0 and 1 are a majority of their file, and nodes 2, 3 and 4 of theirs.
   for (const id of [1, 3, 4]) cluster.start(id, ["--new-cluster"]);
-  for (const id of [1, 3, 4]) await cluster.logs(id, "the config files differ");
+  for (const id of [1, 3, 4]) await cluster.logs(id, "the initial member lists differ");
   for (const id of cluster.nodes.keys()) expect(await getClusterId(cluster, id)).toBeUndefined();
 
   cluster.configFiles.length = 0;

@@ -1,5 +1,5 @@
 /** Fixture keys, locks and watchers. Some contain XSS payloads. */
-import type { KeyEntry, KeyPage, KeyView, LeaseList } from "../../cluster/admin/types.js";
+import type { KeyEntry, KeyPage, KeyView, LeaseList } from "../../kvserver/api/admin/types.js";
 
 const script = `<script>document.title="taken"</script><img src=x onerror='document.title="taken"'>`;
 

@@ -47,6 +47,15 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
     expect(warnings).toEqual([]);
   });
 
+  test("shows a custom state machine's name and backlog, and none of the store's views", async () => {
+    const { page } = await openPage(browser, `${address}/stuckStateMachine/#keys`);
+    await page.getByText("State machine “counter”").waitFor();
+    await page.getByRole("cell", { name: "4,711" }).waitFor();
+    expect(await page.getByRole("navigation").getByRole("link").allTextContents()).toEqual([
+      "Health",
+    ]);
+  });
+
   test("lists unreachable nodes, even without a leader", async () => {
     const { page } = await openPage(browser, `${address}/noLeader/`);
     await page.getByRole("heading", { name: "no leader" }).waitFor();

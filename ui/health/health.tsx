@@ -36,7 +36,7 @@ function Details({ overview }: { readonly overview: Overview }) {
     <>
       <Load overview={overview} events={timeline?.events ?? []} />
       <div class="columns">
-        <Usage store={overview.store} />
+        <Usage figures={overview.usage} />
         <ForecastList overview={overview} />
         <RecentEvents overview={overview} timeline={timeline} />
       </div>

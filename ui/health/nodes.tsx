@@ -4,11 +4,22 @@ import { Table } from "../table.js";
 
 export function Nodes({ overview }: { readonly overview: Overview }) {
   const { nodes, nowMs, findings } = overview;
+  const isCustom = overview.stateMachine !== null;
   return (
     <section class="nodes">
       <h2>Nodes</h2>
       <Table
-        columns={["Node", "Role", "Lag", "Fsync p99", "Disk free", "Memory", "Uptime", "Version"]}
+        columns={[
+          "Node",
+          "Role",
+          "Lag",
+          ...(isCustom ? ["Unapplied"] : []),
+          "Fsync p99",
+          "Disk free",
+          "Process memory",
+          "Uptime",
+          "Version",
+        ]}
         rows={nodes.map((node) => ({
           key: `${node.id}`,
           hasTrouble: !node.reachable,
@@ -19,6 +30,7 @@ export function Nodes({ overview }: { readonly overview: Overview }) {
             />,
             !node.reachable ? "unreachable" : node.role,
             count(node.lagEntries),
+            ...(isCustom ? [count(node.unappliedEntries)] : []),
             latency(node.syncP99Ms),
             bytes(node.diskFreeBytes),
             bytes(node.memoryBytes),

@@ -1,35 +1,24 @@
-import type { Overview } from "../../cluster/admin/types.js";
+import type { Figure } from "../../cluster/admin/types.js";
 import { bytes, count } from "../format.js";
 
 /** Fraction of a limit at which usage is highlighted. */
 const nearlyFull = 0.9;
 
-export function Usage({ store }: { readonly store: Overview["store"] }) {
+export function Usage({ figures }: { readonly figures: readonly Figure[] }) {
   return (
     <section>
       <h2>Usage</h2>
       <dl>
-        <Figure name="Data" value={store.dataBytes} max={store.maxDataBytes} text={bytes} />
-        <Figure name="History" value={store.historyBytes} text={bytes} />
-        <Figure name="Keys" value={store.keys} />
-        <Figure name="Revision" value={store.revision} />
-        <Figure name="Connections" value={store.connections} max={store.maxConnections} />
-        <Figure name="Sessions" value={store.sessions} />
-        <Figure name="Leases" value={store.leases} />
-        <Figure name="Watchers" value={store.watchers} />
+        {figures.map((figure) => (
+          <FigureItem key={figure.name} {...figure} />
+        ))}
       </dl>
     </section>
   );
 }
 
-interface FigureProps {
-  readonly name: string;
-  readonly value: number;
-  readonly max?: number;
-  readonly text?: (value: number) => string;
-}
-
-function Figure({ name, value, max, text = count }: FigureProps) {
+function FigureItem({ name, value, max, isBytes = false }: Figure) {
+  const text = isBytes ? bytes : count;
   const share = max === undefined || max <= 0 ? 0 : Math.min(1, value / max);
   return (
     <div class={share >= nearlyFull ? "trouble" : ""}>

@@ -1,4 +1,4 @@
-import type { KeyVersion, KeyView } from "../../cluster/admin/types.js";
+import type { KeyVersion, KeyView } from "../../kvserver/api/admin/types.js";
 import { bytes, count, counted, span } from "../format.js";
 import { usePolled } from "../api.js";
 

@@ -1,4 +1,4 @@
-import type { KeyEntry, KeyPage } from "../../cluster/admin/types.js";
+import type { KeyEntry, KeyPage } from "../../kvserver/api/admin/types.js";
 import { count, counted } from "../format.js";
 import { usePolled } from "../api.js";
 import { linkTo } from "../route.js";

@@ -1,4 +1,4 @@
-import type { LeaseList, LeaseView } from "../../cluster/admin/types.js";
+import type { LeaseList, LeaseView } from "../../kvserver/api/admin/types.js";
 import { count, span } from "../format.js";
 import { usePolled } from "../api.js";
 import { Table } from "../table.js";

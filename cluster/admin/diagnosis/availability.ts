@@ -1,5 +1,10 @@
 /** Findings about connectivity and leadership, based only on what the nodes have reported. */
-import { isBrief, type NodeStatusReply, type NodeStatus } from "../../../proto/status.js";
+import {
+  getDeployment,
+  isBrief,
+  type NodeStatusReply,
+  type NodeStatus,
+} from "../../../proto/status.js";
 import type { Finding } from "../types.js";
 import { describeExpired } from "./certificates.js";
 import { findCause } from "./connectionErrors.js";
@@ -117,7 +122,7 @@ function describeNoLeader(
       ...finding,
       why: `no data on ${formatNodes(joining)}. An uninitialized node does not vote until it has caught up with a leader, and the remaining voters can't form a quorum of ${quorum}`,
       remedy:
-        'Start the voters that have data, and check that each node uses its own data directory (--data-dir). A rebuilt node keeps its old data in node*.broken-*; if that is lost too, see "Recovering from quorum loss" in docs/guides/backup.md. Do not delete any data directory',
+        'Start the voters that have data, and check that each node uses its own data directory. A rebuilt node keeps its old data in node*.broken-*; if that is lost too, see "Recovering from quorum loss" in docs/guides/backup.md. Do not delete any data directory',
     };
   if (reachability.getFaultTolerance(voters).max < 0)
     return {
@@ -152,7 +157,8 @@ function describeSilentNode(
       why: `the node is running, but connecting to it failed: ${cause.problem}`,
       remedy: cause.advice,
     };
-  if (/certificate has expired/.test(cause.problem)) return describeExpired(node);
+  const { isEmbedded } = getDeployment(reports);
+  if (/certificate has expired/.test(cause.problem)) return describeExpired(node, isEmbedded);
   const isConfirmed = peerProblems.length > 0;
   const down = {
     ...finding,
@@ -173,15 +179,21 @@ function describeSilentNode(
     };
   const steps = [
     advice,
-    'If the process has exited, check its exit code and last log line (docs/guides/cluster.md, "Exit codes"), then restart it',
+    isEmbedded
+      ? `If the application has exited, or its node has stopped with an "error" event, check the application's log, then restart it`
+      : 'If the process has exited, check its exit code and last log line (docs/guides/cluster.md, "Exit codes"), then restart it',
   ];
-  const directory = guessDataDirectory(node, reports);
+  const directory = isEmbedded ? null : guessDataDirectory(node, reports);
   if (directory !== null)
     steps.push(
       `Expected data directory: ${directory}. Node logs: ${describeLogLocation(directory)}`,
     );
   if (isConfirmed && hasLeader)
-    steps.push("If the machine is permanently lost, replace the node (docs/guides/members.md)");
+    steps.push(
+      isEmbedded
+        ? `If the instance is permanently lost, start one at the same address with an empty dataDir, or run "mprpc member remove ${node}"`
+        : "If the machine is permanently lost, replace the node (docs/guides/members.md)",
+    );
   return { ...down, remedy: steps.join(". ") };
 }
 

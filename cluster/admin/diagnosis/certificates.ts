@@ -7,39 +7,41 @@ const dayMs = 24 * 3600 * 1000;
 export const caRotationAdvice = 'Rotate the CA by following the three steps in "mprpc cert --help"';
 
 /** Returns operator instructions for renewing a node's certificate. */
-export function getRenewalAdvice(node: number): string {
+export function getRenewalAdvice(node: number, isEmbedded: boolean): string {
+  if (isEmbedded)
+    return `Run "mprpc cert node DIR --new NAME", where DIR contains ca.key and NAME is the name with which the certificate of node ${node} was issued. Copy DIR/NAME to the "certs" directory of that instance. No restart is required`;
   return `Run "mprpc cert node DIR -f NODES -i ${node}", where DIR contains ca.key and NODES is the config file. Copy DIR/node${node} to that node. No restart is required`;
 }
 
 /** Reports an expired certificate that was detected through connection errors. */
-export function describeExpired(node: number): Finding {
+export function describeExpired(node: number, isEmbedded: boolean): Finding {
   const what = `The certificate of node ${node} has expired`;
-  const remedy = `Check the clocks first ("date -u"): clock skew can make a valid certificate look expired. ${getRenewalAdvice(node)}`;
+  const remedy = `Check the clocks first ("date -u"): clock skew can make a valid certificate look expired. ${getRenewalAdvice(node, isEmbedded)}`;
   return certificateFinding(node, "critical", what, remedy);
 }
 
 export function certificateFindings({ id, status }: NodeStatusReply, nowMs: number): Finding[] {
-  const { CertificateExpiresAtMs, CaExpiresAtMs, Insecure, UsesSecret } = status;
+  const { CertificateExpiresAtMs, CaExpiresAtMs, Insecure, UsesSecret, Embedded } = status;
   if (CertificateExpiresAtMs === 0)
-    return Insecure || UsesSecret || isBrief(status) ? [] : [describeUnreadable(id)];
+    return Insecure || UsesSecret || isBrief(status) ? [] : [describeUnreadable(id, Embedded)];
   const isOwn = CertificateExpiresAtMs <= CaExpiresAtMs;
   const days = (Math.min(CertificateExpiresAtMs, CaExpiresAtMs) - nowMs) / dayMs;
   if (days >= 30) return [];
   const what = isOwn ? `The certificate of node ${id}` : `A CA certificate of node ${id} (ca.crt)`;
-  const remedy = isOwn ? getRenewalAdvice(id) : caRotationAdvice;
+  const remedy = isOwn ? getRenewalAdvice(id, Embedded) : caRotationAdvice;
   if (days < 0) return [certificateFinding(id, "critical", `${what} has expired`, remedy)];
   const severity = days < 7 ? "warning" : "notice";
   return [certificateFinding(id, severity, `${what} expires in ${Math.floor(days)} days`, remedy)];
 }
 
-function describeUnreadable(node: number): Finding {
+function describeUnreadable(node: number, isEmbedded: boolean): Finding {
   return {
     id: "certificate-unreadable",
     severity: "warning",
     node,
     what: `The certificate files of node ${node} are missing or invalid`,
     why: "the node keeps using the previously loaded certificate until it expires, but would fail to restart",
-    remedy: getRenewalAdvice(node),
+    remedy: getRenewalAdvice(node, isEmbedded),
   };
 }
 

@@ -11,7 +11,7 @@ export interface ConnectionCause {
 }
 
 export const sameConfigAdvice =
-  "Use the same config file on all nodes, and a unique ID (-i) for each";
+  "Use the same config file on all nodes, and a unique ID (-i) for each. Embedded nodes need the same peers option, and a unique address and dataDir";
 
 /** Ordered from most to least specific. */
 const causes: readonly ConnectionCause[] = [
@@ -62,7 +62,7 @@ const causes: readonly ConnectionCause[] = [
     pattern: /member key/,
     isRejection: true,
     advice:
-      "The node runs from a data directory that the cluster does not know, such as an old copy. Check --data-dir. If its current directory is lost, move this one away and restart the node",
+      "The node runs from a data directory that the cluster does not know, such as an old copy. Check its path. If the current directory is lost, move this one away and restart the node",
   },
   {
     pattern: /different clusters|belongs to cluster/,
@@ -83,14 +83,14 @@ const causes: readonly ConnectionCause[] = [
     isRejection: true,
     advice:
       "If the cluster uses TLS, pass --certs DIR or set KV_CERTS; for a shared secret, --secret-file FILE or KV_SECRET. Otherwise check that the port is correct",
-    peerAdvice: "Enable TLS (--certs or a secret) on all nodes, or disable it on all nodes",
+    peerAdvice: "Enable TLS (certificates or a secret) on all nodes, or disable it on all nodes",
   },
   {
     pattern: /does the server speak TLS/,
     isRejection: true,
     advice:
       "If the cluster does not use TLS, omit --certs and unset KV_CERTS, and likewise --secret-file and KV_SECRET. Otherwise check that the port is correct",
-    peerAdvice: "Enable TLS (--certs or a secret) on all nodes, or disable it on all nodes",
+    peerAdvice: "Enable TLS (certificates or a secret) on all nodes, or disable it on all nodes",
   },
   {
     pattern: /upgrade its binary|handshake version mismatch/,
@@ -104,7 +104,7 @@ const causes: readonly ConnectionCause[] = [
       "Use the same cluster key on all nodes: compare their cluster.key files (--cluster-key)",
   },
   {
-    pattern: /config file|are both node|is not a known member/,
+    pattern: /config file|member lists differ|are both node|is not a known member/,
     isRejection: true,
     advice: sameConfigAdvice,
   },

@@ -1,4 +1,5 @@
 import {
+  getDeployment,
   isBrief,
   type NodeStatusReply,
   type NodeStatus,
@@ -13,6 +14,7 @@ import { diskFindings } from "./disks.js";
 import { floodFindings } from "./flood.js";
 import { clusterFindings, groupByCluster, waitingFindings } from "./identity.js";
 import { maxLagEntries, Reachability, type FaultTolerance } from "./reachability.js";
+import { stateMachineFindings } from "./stateMachine.js";
 import { versionFindings } from "./versions.js";
 import { watcherFindings } from "./watchers.js";
 
@@ -75,6 +77,7 @@ export function diagnose(allNodes: readonly NodeStatus[], nowMs: number): Verdic
       ...certificateFindings(report, nowMs),
       ...connectionFindings(report),
       ...backupFindings(report),
+      ...stateMachineFindings(report),
       ...watcherFindings(report),
     ]),
     ...followerFindings(reports),
@@ -136,6 +139,7 @@ function permissionFindings(reports: readonly NodeStatusReply[]): Finding[] {
   const brief = reports.filter(({ status }) => isBrief(status)).map(({ id }) => id);
   if (brief.length === 0) return [];
   const isPartial = brief.length < reports.length;
+  const hasUsers = getDeployment(reports).stateMachine === null;
   return [
     {
       id: "status-denied",
@@ -143,10 +147,12 @@ function permissionFindings(reports: readonly NodeStatusReply[]): Finding[] {
       what: isPartial
         ? `This client is not authorized to view the status of ${formatNodes(brief)}`
         : "This client is not authorized to view the cluster status",
-      why: "the detailed status requires read permission for all keys; other clients see only which node is the leader",
+      why: `the detailed status requires ${hasUsers ? "read permission for all keys" : "a client certificate"}; other clients see only which node is the leader`,
       remedy: isPartial
         ? "The other nodes accept this client's credentials, so check the system clock and ca.crt on the nodes that reject them"
-        : "Authenticate as a user with read permission for all keys (--login or --certs)",
+        : hasUsers
+          ? "Authenticate as a user with read permission for all keys (--login or --certs)"
+          : 'Pass --certs with a directory from "mprpc cert client"',
     },
   ];
 }
@@ -266,13 +272,31 @@ function divergenceFindings(reports: readonly NodeStatusReply[]): Finding[] {
   if (nodes.length === 0) return [];
   const isMinority = nodes.length <= (newest!.status.Voters.length - 1) / 2;
   const names = nodes.join(", ");
+  const finding = {
+    id: "replicas-differ",
+    severity: isMinority ? "warning" : "critical",
+    what: isMinority
+      ? `The data on node ${names} has diverged`
+      : `Nodes ${names} have inconsistent data`,
+  } as const;
+  if (getDeployment(reports).stateMachine !== null) {
+    const outcome = isMinority
+      ? "its state differs from the majority, so it stops"
+      : "no majority agrees, so the correct state is unknown, and all nodes keep running";
+    const repair = isMinority
+      ? `Then move the dataDir of node ${names} away and restart it, so that it copies the state from its peers`
+      : "Then start any stopped nodes. If there is still no majority, back up the node with the correct state, and restore the cluster from it (docs/guides/backup.md)";
+    return [
+      {
+        ...finding,
+        why: `${outcome}. Usually "apply" is not deterministic, a snapshot omits state, or the nodes run different code`,
+        remedy: `Fix the state machine, and change its "version" whenever its behavior changes. ${repair}`,
+      },
+    ];
+  }
   return [
     {
-      id: "replicas-differ",
-      severity: isMinority ? "warning" : "critical",
-      what: isMinority
-        ? `The data on node ${names} has diverged`
-        : `Nodes ${names} have inconsistent data`,
+      ...finding,
       why: isMinority
         ? "its state differs from the majority, which indicates a bug or memory corruption"
         : "no majority agrees, so the correct state is unknown. No data was modified",

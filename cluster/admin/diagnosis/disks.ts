@@ -23,14 +23,15 @@ function describeFullDisk(
 ): Finding {
   const all = reports.every((report) => report.status.DiskIsLow);
   const affectsClients = all || status.Role === "leader";
-  const { Directory } = status;
+  const { Directory, Embedded } = status;
+  const logs = Directory && !Embedded ? `. Node logs: ${describeLogLocation(Directory)}` : "";
   return {
     id: "disk-full",
     severity: affectsClients ? "critical" : "warning",
     node: id,
     what: `The disk of node ${id} is full`,
     why: `only ${formatBytes(status.DiskFreeBytes)} free, which is below diskReserveBytes. ${affectsClients ? "The cluster rejects writes" : "The node can't become the leader"} until space is freed`,
-    remedy: `Free up space on the volume containing ${Directory || "the data directory"}, or expand it. No restart is required${Directory && `. Node logs: ${describeLogLocation(Directory)}`}`,
+    remedy: `Free up space on the volume containing ${Directory || "the data directory"}, or expand it. No restart is required${logs}`,
   };
 }
 

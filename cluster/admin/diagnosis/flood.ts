@@ -1,5 +1,5 @@
 import { getPeerHost } from "../../../lib/address.js";
-import type { LoadStatus, NodeStatusReply } from "../../../proto/status.js";
+import { getDeployment, type LoadStatus, type NodeStatusReply } from "../../../proto/status.js";
 import { formatBytes } from "../../../lib/bytes.js";
 import type { Finding } from "../types.js";
 
@@ -50,7 +50,9 @@ export function floodFindings(reports: readonly NodeStatusReply[]): Finding[] {
       what: `Node ${id} is overloaded`,
       why: isHidden ? state : `${state}, and no single client dominates the load`,
       remedy:
-        'Identify the busiest clients (mprpc top), or spread reads across the other nodes (docs/guides/data-model.md, "Reads")',
+        getDeployment(reports).stateMachine !== null
+          ? "Propose fewer commands, for example by combining several into one, or give the instance more CPU"
+          : 'Identify the busiest clients (mprpc top), or spread reads across the other nodes (docs/guides/data-model.md, "Reads")',
     }));
   const { name, user, connections, callsPerS, bytesPerS, busiest } = client;
   const rate = `${count(callsPerS)} requests and ${formatBytes(bytesPerS)} per second`;

@@ -7,15 +7,15 @@ import type { Reachability } from "./reachability.js";
 
 /** Remedies by `StatusReply.WaitingFor`; see raft/transport/bootstrap.ts. The first match applies. */
 const waitingRemedies: readonly (readonly [RegExp, string])[] = [
-  [/config file/, sameConfigAdvice],
+  [/config file|member lists differ/, sameConfigAdvice],
   [/same certificate/, 'Give each node its own directory from "mprpc cert node"'],
   [
     /is not one of its members/,
-    'Stop the node, and start it with "--join HOST:PORT" instead of "-i", and with a new certificate if the cluster uses TLS',
+    'Stop the node, and start it with "--join HOST:PORT" instead of "-i", and with a new certificate if the cluster uses TLS. An embedded node joins by itself once it reaches the leader',
   ],
   [
     /to bootstrap a new cluster|^waiting for node/,
-    "Start all nodes of the config file, and resolve any connection errors between them",
+    "Start all of the initial members, and resolve any connection errors between them",
   ],
   [
     /commandCodec=boost|has data/,
@@ -58,7 +58,7 @@ export function clusterFindings(groups: ReturnType<typeof groupByCluster>): Find
       what: "The nodes belong to different clusters",
       why: `${parts.join("; ")}. They reject each other, but a new client may connect to either. This happens if a node is left over from before a restore, or has bootstrapped a new cluster after losing its data`,
       remedy:
-        "Decide which cluster has the data that you need; it may be the smaller one. Stop the other nodes, move their data directories away, and start them with --set clusterId=ID of the cluster that you keep",
+        "Decide which cluster has the data that you need; it may be the smaller one. Stop the other nodes, move their data directories away, and start them with the clusterId setting of the cluster that you keep",
     },
   ];
 }

@@ -1,12 +1,17 @@
-import type { NodeStatus } from "../../../proto/status.js";
+import { getStateMachineName, type NodeStatus, type ServerStatus } from "../../../proto/status.js";
 import type { Member } from "../../../raft/core/members.js";
 import type { StatusDetail } from "../../auth/accessPolicy.js";
-import { getLatency, getStages, sumLoad, type ClusterView } from "../clusterView.js";
+import { getLatency, getStages, sumReadsPerS, type ClusterView } from "../clusterView.js";
 import { diagnose } from "../diagnosis/diagnosis.js";
+import type { AdminExtension } from "../nodeAdmin.js";
 import { findLeader, type Observation } from "../observer.js";
-import type { NodeView, Overview } from "../types.js";
+import type { Figure, NodeView, Overview } from "../types.js";
 
-export function buildOverview(view: ClusterView, detail: StatusDetail): Overview {
+export function buildOverview(
+  view: ClusterView,
+  detail: StatusDetail,
+  extension?: Pick<AdminExtension, "getUsage">,
+): Overview {
   const { raft } = view.config.replica;
   const latest = view.getLatest(detail);
   const { nodes, atMs } = latest;
@@ -16,10 +21,14 @@ export function buildOverview(view: ClusterView, detail: StatusDetail): Overview
   const isBrief = detail === "brief";
   const status = isBrief ? null : (leader?.status ?? own);
   const load = leader?.status?.Load ?? null;
+  const { Connections = -1, MaxConnections = -1 } = own?.Load ?? {};
+  const connections = { name: "Connections", value: Connections, max: MaxConnections };
+  const { getUsage = getLogUsage } = extension ?? {};
   return {
     nowMs: atMs,
     node: raft.id,
     clusterId: raft.committedMembers.clusterId ?? "",
+    stateMachine: getStateMachineName(view.config.replica.status.Application ?? ""),
     leader: leader?.id ?? null,
     term: raft.term,
     isBrief,
@@ -29,25 +38,21 @@ export function buildOverview(view: ClusterView, detail: StatusDetail): Overview
     findings: [...findings],
     nodes: raft.members.members.map((member) => toNodeView(member, latest, leader, raft.id)),
     rates: {
-      readsPerS: isBrief ? -1 : sumLoad(nodes, "ReadsPerS"),
+      readsPerS: isBrief ? -1 : sumReadsPerS(nodes),
       writesPerS: load?.WritesPerS ?? -1,
-      watchEventsPerS: isBrief ? -1 : sumLoad(nodes, "WatchEventsPerS"),
     },
     stages: getStages(load),
     put: getLatency(load, "total"),
-    store: {
-      revision: status?.Revision ?? -1,
-      keys: status?.Keys ?? -1,
-      dataBytes: status?.DataBytes ?? -1,
-      maxDataBytes: status?.MaxDataBytes ?? -1,
-      historyBytes: status?.HistoryBytes ?? -1,
-      leases: status?.Leases ?? -1,
-      watchers: isBrief ? -1 : sumLoad(nodes, "Watchers"),
-      sessions: status?.Sessions ?? -1,
-      connections: own?.Load?.Connections ?? -1,
-      maxConnections: own?.Load?.MaxConnections ?? -1,
-    },
+    usage: status === null ? [] : [...getUsage(status, nodes), connections],
   };
+}
+
+function getLogUsage({ CommitIndex, LogBytes, SnapshotBytes }: ServerStatus): Figure[] {
+  return [
+    { name: "Commit index", value: CommitIndex },
+    { name: "Log on disk", value: LogBytes, isBytes: true },
+    { name: "Last snapshot", value: SnapshotBytes || -1, isBytes: true },
+  ];
 }
 
 function toNodeView(
@@ -70,6 +75,7 @@ function toNodeView(
     reachable: status !== null && peer?.Reachable !== false,
     lagEntries: id === leader?.id ? 0 : lagEntries,
     version: status?.Version ?? "",
+    unappliedEntries: load === null ? -1 : status!.CommitIndex - status!.LastApplied,
     startedMs: status?.UptimeMs ? atMs - status.UptimeMs : -1,
     syncP99Ms: load?.SyncP99Ms ?? -1,
     diskFreeBytes: status?.DiskIsLow || status?.DiskFreeBytes ? status.DiskFreeBytes : -1,

@@ -20,7 +20,7 @@ import type { User } from "../../state/users/users.js";
 import { type EncodedResult, type Store, type StoreReply } from "../../store.js";
 import { nativeWatchOptions, type EncodedReply } from "../../watch/events.js";
 import { HttpError } from "../../../cluster/admin/http/httpAuth.js";
-import type { KeyEntry, KeyPage, KeyVersion, KeyView } from "../../../cluster/admin/types.js";
+import type { KeyEntry, KeyPage, KeyVersion, KeyView } from "./types.js";
 
 export interface StoreCaller {
   readonly user: User;

@@ -7,7 +7,7 @@ import { isQueueKey } from "../../../proto/waitQueue.js";
 import type { User } from "../../state/users/users.js";
 import type { KvServer } from "../../kvServer.js";
 import { type LeaseInfo, type LeaseListing, type Store } from "../../store.js";
-import type { LeaseList, LeaseView, WatcherView } from "../../../cluster/admin/types.js";
+import type { LeaseList, LeaseView, WatcherView } from "./types.js";
 import { formatRange, readRanges, toDisplayText, type StoreCaller } from "./keys.js";
 
 type Server = Pick<KvServer, "store" | "watches" | "access">;

@@ -1,11 +1,12 @@
-import type { Handler } from "../../../cluster/admin/http/adminServer.js";
 import type { HttpCaller } from "../../../cluster/admin/http/httpAuth.js";
+import type { AdminExtension } from "../../../cluster/admin/nodeAdmin.js";
 import type { KvServer } from "../../kvServer.js";
+import { getStoreMetrics, getStoreUsage } from "./figures.js";
 import { getKeyView, listKeys, type StoreCaller } from "./keys.js";
 import { listLeases } from "./leases.js";
 
-/** The routes through which the admin UI browses the store. */
-export function createAdminRoutes(server: KvServer): Record<string, Handler> {
+/** The store's figures, and the routes through which the admin UI browses it. */
+export function extendAdmin(server: KvServer): AdminExtension {
   const { store, access } = server;
   const identify = ({ controller }: HttpCaller): StoreCaller => ({
     controller,
@@ -13,12 +14,13 @@ export function createAdminRoutes(server: KvServer): Record<string, Handler> {
       return access.getUser(controller);
     },
   });
-  return {
+  const routes: AdminExtension["routes"] = {
     "/api/leases": (_, caller) => listLeases(server, identify(caller)),
     "/api/keys": (query, caller) =>
       listKeys(store, identify(caller), getBytes(query, "prefix"), getBytes(query, "after")),
     "/api/key": (query, caller) => getKeyView(store, identify(caller), getBytes(query, "key")),
   };
+  return { routes, getMetrics: () => getStoreMetrics(server), getUsage: getStoreUsage };
 }
 
 function getBytes(query: URLSearchParams, name: string): Buffer {

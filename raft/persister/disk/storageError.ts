@@ -83,7 +83,8 @@ export function systemError(cause: unknown, doing: string, file: string): Storag
 
 /** Corruption cannot be repaired locally, but the other nodes have a copy of the data. */
 export const corruptionAdvice =
-  "start the node with --rebuild while all other nodes are running, to resync its data from them. " +
+  "start the node with --rebuild while all other nodes are running, to resync its data from them " +
+  "(for an embedded node, move its dataDir away instead). " +
   "A single-node cluster must be restored from a backup: see mprpc restore";
 
 export function corruptionError(explanation: string, file: string, offset: number): StorageError {

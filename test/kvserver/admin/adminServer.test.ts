@@ -2,7 +2,8 @@ import { text as readText } from "node:stream/consumers";
 import { once } from "node:events";
 import { request as httpRequest, type IncomingMessage } from "node:http";
 import { afterAll, beforeAll, expect, it } from "vitest";
-import type { KeyPage, KeyView, LeaseList, Overview } from "../../../cluster/admin/types.js";
+import type { Overview } from "../../../cluster/admin/types.js";
+import type { KeyPage, KeyView, LeaseList } from "../../../kvserver/api/admin/types.js";
 import { freePorts } from "../../support/freePorts.js";
 import { AccessMethods } from "../../../proto/index.js";
 import { callUnary } from "../../../rpc/api/stub.js";
@@ -147,8 +148,8 @@ it("exposes Prometheus metrics", async () => {
   await cluster.clerk().put("measured", "1");
   const { text } = await get("/metrics");
   for (const line of [
-    /^mprpc_put_seconds_count [1-9]/m,
-    /^mprpc_put_stage_seconds_bucket\{stage="disk",le="0.001"\} \d/m,
+    /^mprpc_write_seconds_count [1-9]/m,
+    /^mprpc_write_stage_seconds_bucket\{stage="disk",le="0.001"\} \d/m,
     /^mprpc_log_sync_seconds_sum \d+\.\d/m,
     /^mprpc_requests_total\{method="KeyValue\.Write",status="OK"\} [1-9]/m,
     /^mprpc_is_leader 1$/m,

@@ -1,5 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
-import type { KeyPage, KeyView, LeaseList, Overview } from "../../../cluster/admin/types.js";
+import type { Overview } from "../../../cluster/admin/types.js";
+import type { KeyPage, KeyView, LeaseList } from "../../../kvserver/api/admin/types.js";
 import { AccessMethods } from "../../../proto/index.js";
 import { OperationKind } from "../../../proto/keyValue.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
@@ -112,16 +113,18 @@ describe("with access control enabled", () => {
   });
 
   it("sizes and counts require read permission for all keys", async () => {
-    const { store } = await eventually("the keys to be counted", async () => {
-      const overview = await admin.json<Overview>("/api/overview", "reader");
-      return overview.store.keys > 2_000 && overview;
+    const figures = await eventually("the keys to be counted", async () => {
+      const { usage } = await admin.json<Overview>("/api/overview", "reader");
+      const values = new Map(usage.map(({ name, value }) => [name, value]));
+      return values.get("Keys")! > 2_000 && values;
     });
-    expect(store.dataBytes).toBeGreaterThan(0);
+    expect(figures.get("Data")).toBeGreaterThan(0);
     const brief = await admin.json<Overview>("/api/overview", "app");
     expect(brief).toMatchObject({ isBrief: true, leader: 0, nodes: [{ diskFreeBytes: -1 }] });
-    expect(new Set(Object.values({ ...brief.store, ...brief.rates }))).toEqual(new Set([-1]));
+    expect(brief.usage).toEqual([]);
+    expect(new Set(Object.values(brief.rates))).toEqual(new Set([-1]));
     const events = (await admin.get("/api/events", "app")).body!.getReader();
-    expect(Buffer.from((await events.read()).value ?? []).toString()).toContain('"keys":-1');
+    expect(Buffer.from((await events.read()).value ?? []).toString()).toContain('"usage":[]');
     await events.cancel();
     for (const path of ["/metrics", "/api/series", "/api/timeline", "/api/forecast"]) {
       const responses = await Promise.all(["", "app", "reader"].map((u) => admin.get(path, u)));

@@ -51,6 +51,7 @@ it("counts requests from etcd clients", async () => {
 function createMeter(
   raft = { putTimes: new PutTimes(), term: 0 },
   persister = { syncTimes: new Histogram(), syncingMs: 0 },
+  indexes = { committed: 0, applied: 0 },
 ): LoadMeter {
   const provider = new RpcProvider();
   return new LoadMeter({
@@ -60,8 +61,22 @@ function createMeter(
     load: () => provider.load,
     access: { getUserForOrigin: () => unrestrictedUser },
     getActivity: () => ({ readCount: 0 }),
+    getIndexes: () => indexes,
   });
 }
+
+it("reports an apply lag only for entries that were already committed at an earlier sample", async () => {
+  const indexes = { committed: 10, applied: 5 };
+  const meter = createMeter(undefined, undefined, indexes);
+  await new Promise((resolve) => setTimeout(resolve, 5));
+  meter.advance();
+  expect(meter.report.ApplyLagMs).toBeGreaterThan(0);
+  expect(meter.report.AppliedPerS).toBe(0);
+  Object.assign(indexes, { committed: 20, applied: 10 });
+  meter.advance();
+  expect(meter.report.ApplyLagMs).toBe(0);
+  expect(meter.report.AppliedPerS).toBeGreaterThan(0);
+});
 
 it("reports one slow fsync as the median only if no other has completed", () => {
   const persister = { syncTimes: new Histogram(), syncingMs: 300 };

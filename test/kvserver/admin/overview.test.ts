@@ -8,7 +8,9 @@ import { createStatuses } from "./status.js";
 function createOverview(nodes: readonly NodeStatus[]) {
   const members = nodes.map(({ id, address }) => ({ id, addresses: [address], role: "voter" }));
   const view = {
-    config: { replica: { raft: { id: 1, term: 1, members: { members }, committedMembers: {} } } },
+    config: {
+      replica: { status: {}, raft: { id: 1, term: 1, members: { members }, committedMembers: {} } },
+    },
     getLatest: () => ({ atMs: 100_000, nodes }),
   };
   return buildOverview(view as unknown as ClusterView, "admin");

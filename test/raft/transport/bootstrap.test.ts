@@ -66,7 +66,7 @@ describe("a new cluster", () => {
   });
 
   test.each<[string, Report]>([
-    ["the config files differ", report(2, view(5, all))],
+    ["the initial member lists differ", report(2, view(5, all))],
     [
       "not reached the same node 1",
       report(2, view(3, [all[0]!, peer(1, { publicKey: "x" }), all[2]!])),

@@ -182,7 +182,7 @@ describe("the handshake rejects", () => {
   test("a server that is not the expected member", async () => {
     const { port, node } = await startNode();
     expect(await call(port, 0, 2)).toBe(
-      `UNAUTHENTICATED: authenticating with 127.0.0.1:${port}: expected node 2 at this address but found node 1: check that all machines have the same config file`,
+      `UNAUTHENTICATED: authenticating with 127.0.0.1:${port}: expected node 2 at this address but found node 1: check that all machines have the same config file or peers option`,
     );
     expect(node.callers).toEqual([]);
   });

@@ -1,0 +1,82 @@
+/**
+ * The store's responses on the admin port; see also cluster/admin/types.ts. Keys and values are strings with
+ * non-printable bytes escaped. Keys that serve as request parameters are also provided in base64url.
+ *
+ * | path                         | response                                    |
+ * | ---------------------------- | ------------------------------------------- |
+ * | `/api/keys?prefix=P&after=K` | `KeyPage`; P and K in base64url, or omitted |
+ * | `/api/key?key=K`             | `KeyView`, or status 404                    |
+ * | `/api/leases`                | `LeaseList`                                 |
+ */
+
+export type KeyEntry =
+  /** `keys` counts the keys that the user may read. With `hasMore`, counting stopped there. */
+  | { kind: "prefix"; name: string; prefixBase64: string; keys: number; hasMore: boolean }
+  | { kind: "key"; name: string; keyBase64: string; revision: number };
+
+/** One level of the key hierarchy, with `/` as the delimiter. */
+export interface KeyPage {
+  prefix: string;
+  entries: KeyEntry[];
+  /** Pagination cursor to pass as `after`; null on the last page. */
+  afterBase64: string | null;
+  /** The ranges that the user may read, each with a prefix that contains it. Null if the user may read all keys. */
+  readableRanges: { name: string; prefixBase64: string }[] | null;
+}
+
+export interface KeyVersion {
+  revision: number;
+  /** Null if the key was deleted at this revision. */
+  value: string | null;
+  isTruncated: boolean;
+}
+
+export interface KeyView {
+  key: string;
+  value: string;
+  valueBytes: number;
+  /** Whether `value` has been truncated. */
+  isTruncated: boolean;
+  revision: number;
+  createRevision: number;
+  version: number;
+  /** Null unless the key has its own TTL. */
+  ttlMs: number | null;
+  /** The lease ID in hexadecimal. */
+  lease: string | null;
+  /** The versions of this key that have not been compacted, newest first. Null if the node cannot serve them now. */
+  history: KeyVersion[] | null;
+  /** Revisions below this one have been compacted. */
+  historyFloor: number;
+}
+
+export interface LeaseView {
+  id: string;
+  /** Empty if the lease was granted without authentication. */
+  owner: string;
+  ttlMs: number;
+  /** Remaining TTL. On a follower, it is an estimate. */
+  leftMs: number;
+  /** Up to 20 attached keys, excluding those of `locks`. */
+  keys: string[];
+  /** The locks that the lease holds or waits for. `waiting` counts all contenders but the first. */
+  locks: { name: string; isHeld: boolean; waiting: number }[];
+}
+
+export interface WatcherView {
+  peer: string;
+  user: string;
+  ranges: string[];
+  lagRevisions: number;
+}
+
+export interface LeaseList {
+  /** Up to 1000 leases, oldest first. */
+  leases: LeaseView[];
+  /** Number of newer leases omitted from `leases`. */
+  omittedCount: number;
+  /** Watchers on the node that served this response. */
+  watchers: WatcherView[];
+  /** True for an administrator. Other users see only their own leases and watchers. */
+  showsAll: boolean;
+}
