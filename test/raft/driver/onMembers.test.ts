@@ -1,8 +1,9 @@
 import { expect, onTestFinished, test } from "vitest";
 import { realEnvironment } from "../../../lib/environment.js";
 import { ApplyChan } from "../../../raft/applyChan.js";
+import { EntryType } from "../../../raft/core/clusterVersions.js";
 import { encodeMembers, firstMembers } from "../../../raft/core/members.js";
-import { EntryType, type LogEntry } from "../../../raft/core/types.js";
+import type { LogEntry } from "../../../raft/core/types.js";
 import { raftDefaults } from "../../../raft/options.js";
 import { Raft } from "../../../raft/raft.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
