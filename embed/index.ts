@@ -1,5 +1,5 @@
 export * from "../clerk/index.js";
-export { RemovedError } from "../cluster/process/storageExitCode.js";
+export { RemovedError } from "../cluster/node/removedError.js";
 export { StateDivergedError } from "../cluster/replica/stateChecks.js";
 export { ConfigError } from "../lib/configError.js";
 export type { Logger } from "../lib/logger.js";

@@ -1,6 +1,6 @@
 /** What the application's thread and the node's thread send each other. */
 import type { MessagePort } from "node:worker_threads";
-import { RemovedError } from "../cluster/process/storageExitCode.js";
+import { RemovedError } from "../cluster/node/removedError.js";
 import { StateDivergedError } from "../cluster/replica/stateChecks.js";
 import { ConfigError } from "../lib/configError.js";
 import { asError } from "../lib/errors.js";

@@ -1,6 +1,6 @@
-import type { Activity } from "../cluster/admin/loadMeter.js";
+import type { Activity } from "../cluster/maintenance/loadMeter.js";
 import { hasHead } from "../cluster/replica/entries.js";
-import { RequestError } from "../cluster/replica/requestError.js";
+import { RequestError } from "../cluster/requestError.js";
 import type { StateMachineFactory } from "../cluster/replica/stateMachine.js";
 import { ReplicaServer, type ReplicaServerConfig } from "../cluster/replicaServer.js";
 import { silentLogger, type Logger } from "../lib/logger.js";

@@ -2,7 +2,7 @@
  * The one interface through which front ends reach the key-value store. They translate requests and errors; validation,
  * permissions, limits, deadlines and forwarding happen behind it, in the same order for all of them.
  */
-import { type RequestCallback } from "../cluster/replica/requestError.js";
+import { type RequestCallback } from "../cluster/requestError.js";
 import type {
   KeepAliveRequest,
   Outcome,

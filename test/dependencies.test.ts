@@ -1,4 +1,5 @@
-import { readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
+import path from "node:path";
 import { expect, test } from "vitest";
 
 test("package.json pins an exact version of each dependency", () => {
@@ -10,3 +11,33 @@ test("package.json pins an exact version of each dependency", () => {
   expect(versions.length).toBeGreaterThan(0);
   expect(versions.filter(([, version]) => !/^\d+\.\d+\.\d+$/.test(version))).toEqual([]);
 });
+
+/** Maps each file or folder directly in `root` to the others that it imports, types included. */
+function readImports(root: string): Map<string, Set<string>> {
+  const imports = new Map<string, Set<string>>();
+  const getPart = (file: string): string => file.split(/[/.]/)[0]!;
+  for (const file of readdirSync(root, { recursive: true, encoding: "utf8" })) {
+    if (!file.endsWith(".ts")) continue;
+    const parts = imports.get(getPart(file)) ?? new Set();
+    imports.set(getPart(file), parts);
+    const source = readFileSync(path.join(root, file), "utf8");
+    for (const [, specifier] of source.matchAll(/(?:from |import\()"(\.[^"]+)"/g)) {
+      const part = getPart(path.join(path.dirname(file), specifier!));
+      if (part !== "" && part !== getPart(file)) parts.add(part);
+    }
+  }
+  return imports;
+}
+
+test.each(["cluster", "kvserver"])(
+  "the folders of %s import each other in one direction",
+  (root) => {
+    const imports = readImports(root);
+    const visit = (part: string, chain: string[]): void => {
+      expect(chain, `import cycle: ${[...chain, part].join(" -> ")}`).not.toContain(part);
+      for (const next of imports.get(part) ?? []) visit(next, [...chain, part]);
+    };
+    expect(imports.size).toBeGreaterThan(5);
+    for (const part of imports.keys()) visit(part, []);
+  },
+);

@@ -1,9 +1,9 @@
 import type { LoadStatus, NodeStatus } from "../../proto/status.js";
 import type { StatusDetail } from "../auth/accessPolicy.js";
-import { redactStatus } from "./statusReply.js";
+import { redactStatus } from "../maintenance/statusReply.js";
 import type { Latency, Point, Stage, StageName } from "./types.js";
 import { diagnose, type Verdict } from "./diagnosis/diagnosis.js";
-import type { LoadMeter } from "./loadMeter.js";
+import type { LoadMeter } from "../maintenance/loadMeter.js";
 import {
   findLeader,
   observe,

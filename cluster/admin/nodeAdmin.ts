@@ -9,12 +9,12 @@ import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import { ThrottledLog } from "../../raft/transport/throttledLog.js";
 import type { ProviderLoad, RpcProvider } from "../../rpc/rpcProvider.js";
-import type { NodeSecurity } from "../node/nodeSecurity.js";
+import type { TlsFiles } from "../../rpc/tls/tlsFiles.js";
 import { nodeDefaults, type NodeOptions } from "../options.js";
 import type { ReplicaServer } from "../replicaServer.js";
 import { AdminServer, type Handler } from "./http/adminServer.js";
 import { buildOverview } from "./http/overview.js";
-import { LoadMeter, type Activity } from "./loadMeter.js";
+import { LoadMeter, type Activity } from "../maintenance/loadMeter.js";
 import type { Figure, Forecasts, Series, TimelineResponse } from "./types.js";
 import { ClusterView } from "./clusterView.js";
 import { HttpError } from "./http/httpAuth.js";
@@ -41,7 +41,11 @@ export interface NodeAdminConfig {
   readonly provider: RpcProvider;
   /** Returns request statistics aggregated over all of the node's ports. */
   readonly load: () => ProviderLoad;
-  readonly security: Pick<NodeSecurity, "files" | "isProtected" | "exposesDataAt">;
+  readonly security: {
+    readonly files: TlsFiles | null;
+    readonly isProtected: boolean;
+    exposesDataAt(address: string): boolean;
+  };
   readonly extension: AdminExtension | undefined;
   readonly log: Logger;
 }

@@ -3,7 +3,7 @@ import type { PeerIdentity, Principal } from "../../rpc/api/peerIdentity.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
 import type { Authenticator } from "../../rpc/server/admission.js";
 import { anyNodeName, getCertificateNodeIds } from "../../rpc/tls/tlsDirectory.js";
-import { RequestError } from "../replica/requestError.js";
+import { RequestError } from "../requestError.js";
 
 /**
  * How much of a node's status a client may see, on any port:

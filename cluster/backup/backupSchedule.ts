@@ -7,11 +7,12 @@ import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import { nodeDefaults, type NodeOptions } from "../options.js";
+import { formatFileTimestamp } from "../storage/fileTimestamp.js";
 import type { DataContext } from "./context.js";
 import type { StateFormat } from "./stateFormat.js";
 import { writeBackup } from "./writeBackup.js";
 import { hasLeader } from "../replica/linearizableReads.js";
-import type { MaintenanceService } from "../admin/maintenanceService.js";
+import type { MaintenanceService } from "../maintenance/maintenanceService.js";
 
 export interface BackupScheduleConfig {
   readonly options: Partial<NodeOptions>;
@@ -134,11 +135,6 @@ export class BackupSchedule {
     const isInFuture = ({ atMs }: { readonly atMs: number }): boolean => atMs > nowMs;
     return [...backups.filter(isInFuture), ...backups.filter((backup) => !isInFuture(backup))];
   }
-}
-
-/** Formats the current time for use in a file name, such as 20270131T100000Z. */
-export function formatFileTimestamp(): string {
-  return new Date().toISOString().replaceAll(/[-:]|\.\d+/g, "");
 }
 
 /** Creates a context that discards progress output. */

@@ -9,7 +9,7 @@ import { getVoterIds } from "../../raft/core/members.js";
 import type { SnapshotMeta } from "../../raft/core/types.js";
 import type { Identity } from "../../raft/persister/identity.js";
 import type { StartingPoint } from "../../raft/persister/inspection.js";
-import { writeJoined } from "../node/joinedFile.js";
+import { writeJoined } from "../storage/joinedFile.js";
 import { DataError, type DataContext } from "./context.js";
 import { inspectAll, membersAfter, whileLocked, type NodeInspection } from "./directory.js";
 import { describeCluster, type ClusterSeed, type NewCluster } from "./newCluster.js";

@@ -2,7 +2,7 @@
 import path from "node:path";
 import { withFile } from "../../raft/persister/disk/storageFs.js";
 import type { StorageOptions } from "../../raft/persister/options.js";
-import { isQuarantined } from "../node/quarantine.js";
+import { isQuarantined } from "../storage/quarantine.js";
 import { SnapshotFormatError } from "../replica/snapshotFormatError.js";
 import { BackupError, backupHeaderBytes } from "./backupFormat.js";
 import { BackupReader } from "./backupReader.js";

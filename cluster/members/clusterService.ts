@@ -13,7 +13,7 @@ import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { requireAdmin, type ReplicaParts } from "../replica/replicaParts.js";
-import { notLeaderError, preconditionError } from "../replica/requestError.js";
+import { notLeaderError, preconditionError } from "../requestError.js";
 import { addMember, promoteMember, removeMember, type NewMember } from "./plan.js";
 import { delay } from "../../lib/environment.js";
 

@@ -1,7 +1,7 @@
 import { wildcardHosts, parseAddress } from "../../lib/address.js";
 import type { Member, Members } from "../../raft/core/members.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
-import { preconditionError } from "../replica/requestError.js";
+import { preconditionError } from "../requestError.js";
 
 export interface NewMember {
   readonly addresses: readonly string[];

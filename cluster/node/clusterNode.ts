@@ -23,8 +23,8 @@ import type { NodeSettings } from "../settings.js";
 import { knownVersion, type Application, type OpenPort } from "./application.js";
 import { NodeSecurity } from "./nodeSecurity.js";
 import { openNodeStorage, type NodeStorage, type StorageConfig } from "./nodeStorage.js";
-import { RemovedError } from "../process/storageExitCode.js";
 import { platform } from "../../lib/platform.js";
+import { RemovedError } from "./removedError.js";
 
 /** Default of `maxRequestBytes` in a cluster with C++ nodes. */
 const maxCppRequestBytes = 32 * 1024 * 1024 - 64 * 1024;

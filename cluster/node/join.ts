@@ -27,11 +27,11 @@ import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { defaultNodePort } from "../options.js";
 import type { NodeSettings } from "../settings.js";
 import { knownVersion, type Application } from "./application.js";
-import { readJoined, writeJoined, type JoinState } from "./joinedFile.js";
+import { readJoined, writeJoined, type JoinState } from "../storage/joinedFile.js";
 import type { NodeBootstrap } from "./nodeBootstrap.js";
 import { NodeSecurity } from "./nodeSecurity.js";
 import { checkCanServe } from "./preflight.js";
-import { assertNotInUse, readMemberState } from "./quarantine.js";
+import { assertNotInUse, readMemberState } from "../storage/quarantine.js";
 
 export interface JoinOptions {
   /** Addresses of one or more existing members. */

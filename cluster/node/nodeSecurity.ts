@@ -15,7 +15,7 @@ import {
   tlsDirectory,
 } from "../../rpc/tls/tlsDirectory.js";
 import type { ClientTlsOptions, ServerTlsOptions } from "../../rpc/tls/tlsOptions.js";
-import type { PortSecurity } from "../admin/statusReply.js";
+import type { PortSecurity } from "../maintenance/statusReply.js";
 import type { NodeSettings } from "../settings.js";
 import type { NodeBootstrap } from "./nodeBootstrap.js";
 

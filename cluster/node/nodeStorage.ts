@@ -23,7 +23,12 @@ import { MemberKey } from "../../raft/transport/memberKey.js";
 import type { Logger } from "../../lib/logger.js";
 import type { NodeSettings } from "../settings.js";
 import type { NodeBootstrap } from "./nodeBootstrap.js";
-import { clearRebuildMarker, isQuarantined, quarantine, readMemberState } from "./quarantine.js";
+import {
+  clearRebuildMarker,
+  isQuarantined,
+  quarantine,
+  readMemberState,
+} from "../storage/quarantine.js";
 
 /**
  * Startup mode for a node with an empty data directory.

@@ -14,7 +14,7 @@ import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
 import { inspect, membersAfter } from "../backup/directory.js";
 import type { Application } from "./application.js";
 import { NodeSecurity, type NodeSecurityOptions } from "./nodeSecurity.js";
-import { readMemberState } from "./quarantine.js";
+import { readMemberState } from "../storage/quarantine.js";
 import type { NodeBootstrap } from "./nodeBootstrap.js";
 
 /**

@@ -1,21 +1,8 @@
-import { StateDivergedError } from "../replica/stateChecks.js";
-import path from "node:path";
+import { RemovedError } from "../node/removedError.js";
 import { exitCodes } from "../../lib/commandLine.js";
 import { UnknownVersionError } from "../../raft/core/clusterVersions.js";
 import { StorageError, type StorageErrorCode } from "../../raft/persister/disk/storageError.js";
-
-/** This node was removed from the cluster. */
-export class RemovedError extends Error {
-  override readonly name = "RemovedError";
-  readonly code = "REMOVED";
-
-  constructor(node: number, dataDir: string) {
-    const directory = path.join(dataDir, `node${node}`);
-    super(
-      `node ${node} was removed from the cluster, or replaced by another data directory, according to its peers. Keep ${directory} until "mprpc member list" shows that the cluster is healthy without it. To use the machine again, join as a new node: run "mprpc server --join", or start the embedded node with an empty dataDir`,
-    );
-  }
-}
+import { StateDivergedError } from "../replica/stateChecks.js";
 
 const exitCodeByStorageError: Readonly<Record<StorageErrorCode, number>> = {
   LOCKED: exitCodes.directory,

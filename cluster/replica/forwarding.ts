@@ -7,7 +7,7 @@ import { callUnary } from "../../rpc/api/stub.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { encodeMessage } from "../../rpc/protobuf/byteWriter.js";
 import type { ReplicaParts } from "./replicaParts.js";
-import { notLeaderError } from "./requestError.js";
+import { notLeaderError } from "../requestError.js";
 
 type ForwardedCall = Decoded<mprpc.forwarding.v1.ForwardedCall.$Properties>;
 

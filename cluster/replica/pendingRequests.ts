@@ -1,6 +1,6 @@
 import type { Environment, Timer } from "../../lib/environment.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { canceledError, RequestError, type RequestCallback } from "./requestError.js";
+import { canceledError, RequestError, type RequestCallback } from "../requestError.js";
 
 /** Interval at which requests are checked for timeouts and cancellation. */
 const sweepMs = 100;

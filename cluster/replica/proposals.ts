@@ -15,7 +15,7 @@ import {
   notLeaderError,
   RequestError,
   type RequestErrorReason,
-} from "./requestError.js";
+} from "../requestError.js";
 import { WaitApplyCh } from "./waitApplyCh.js";
 
 type ProposeReply = mprpc.forwarding.v1.ProposeReply.$Properties;

@@ -11,7 +11,7 @@ import type { LogClock } from "./logClock.js";
 import type { PendingRequests } from "./pendingRequests.js";
 import type { Proposals } from "./proposals.js";
 import type { Redirects } from "./redirects.js";
-import { notLeaderError } from "./requestError.js";
+import { notLeaderError } from "../requestError.js";
 import type { StateChecks } from "./stateChecks.js";
 import type { RawStateMachine } from "./stateMachine.js";
 

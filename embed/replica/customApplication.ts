@@ -2,7 +2,7 @@ import type { Application } from "../../cluster/node/application.js";
 import { headBytes, withHead } from "../../cluster/replica/entries.js";
 import { opaqueKind } from "../../cluster/replica/opaqueState.js";
 import type { PendingRequest } from "../../cluster/replica/pendingRequests.js";
-import { RequestError } from "../../cluster/replica/requestError.js";
+import { RequestError } from "../../cluster/requestError.js";
 import type { ReplicaServerConfig } from "../../cluster/replicaServer.js";
 import { findConflict, nodeTables } from "../../cluster/settings.js";
 import { SettingsSchema } from "../../config/settings.js";

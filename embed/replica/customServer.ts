@@ -1,4 +1,4 @@
-import type { Activity } from "../../cluster/admin/loadMeter.js";
+import type { Activity } from "../../cluster/maintenance/loadMeter.js";
 import { createPolicyWithoutUsers, type AccessPolicy } from "../../cluster/auth/accessPolicy.js";
 import { replicaDefaults } from "../../cluster/options.js";
 import { isOpaqueCommand } from "../../cluster/replica/opaqueState.js";

@@ -4,7 +4,7 @@
  */
 import { readdir, rename, rm } from "node:fs/promises";
 import path from "node:path";
-import { readMemberState } from "../../cluster/node/quarantine.js";
+import { readMemberState } from "../../cluster/storage/quarantine.js";
 import { canonicalAddress, parseAddress } from "../../lib/address.js";
 import { ConfigError } from "../../lib/configError.js";
 import { Cluster_Stub, type mprpc } from "../../proto/index.js";

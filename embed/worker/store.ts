@@ -1,6 +1,6 @@
 /** The key-value store in a worker thread. */
 import { createAuthenticator } from "../../cluster/auth/accessPolicy.js";
-import { RequestError } from "../../cluster/replica/requestError.js";
+import { RequestError } from "../../cluster/requestError.js";
 import { KeyValueService } from "../../kvserver/api/native/keyValueService.js";
 import { kvApplication } from "../../kvserver/kvNode.js";
 import type { KvServer } from "../../kvserver/kvServer.js";

@@ -8,7 +8,7 @@ import { runCronJob } from "../kv/cronJob.js";
 
 declare module "express-session" {
   interface SessionData {
-    visits: number;
+    visits?: number;
   }
 }
 

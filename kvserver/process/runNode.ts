@@ -11,7 +11,7 @@ import type { ServerAddress } from "../../rpc/client/dial.js";
 import { joinCluster, type JoinOptions } from "../../cluster/node/join.js";
 import { createBootstrap, type NodeBootstrap } from "../../cluster/node/nodeBootstrap.js";
 import { checkCanServe, checkHasOtherVoters } from "../../cluster/node/preflight.js";
-import { assertNotInUse } from "../../cluster/node/quarantine.js";
+import { assertNotInUse } from "../../cluster/storage/quarantine.js";
 import { Supervisor } from "../../cluster/node/supervisor.js";
 import { storageExitCode } from "../../cluster/process/storageExitCode.js";
 import type { StartMode } from "../../cluster/node/nodeStorage.js";

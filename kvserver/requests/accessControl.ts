@@ -1,5 +1,5 @@
 import { wrongLoginText, type AccessPolicy } from "../../cluster/auth/accessPolicy.js";
-import { RequestError, unavailable } from "../../cluster/replica/requestError.js";
+import { RequestError, unavailable } from "../../cluster/requestError.js";
 import type { RaftEnvironment } from "../../lib/environment.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import type { WatchRequest } from "../../proto/keyValue.js";

@@ -2,7 +2,7 @@ import { Outcome, type KeepAliveReply, type KeepAliveRequest } from "../../proto
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { encodeLeaseEntry } from "../state/log/leaseEntry.js";
 import type { ServiceParts } from "./serviceParts.js";
-import type { RequestError } from "../../cluster/replica/requestError.js";
+import type { RequestError } from "../../cluster/requestError.js";
 
 export type KeepAlivesConfig = Pick<
   ServiceParts,

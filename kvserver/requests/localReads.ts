@@ -12,7 +12,7 @@ import { readLeases } from "./leaseReads.js";
 import type { PendingRequest } from "../../cluster/replica/pendingRequests.js";
 import { minTrackedBytes, type Reservation, type ResultMemory } from "./resultMemory.js";
 import type { ServiceParts } from "./serviceParts.js";
-import { RequestError } from "../../cluster/replica/requestError.js";
+import { RequestError } from "../../cluster/requestError.js";
 
 type LocalReadsConfig = Pick<
   ServiceParts,

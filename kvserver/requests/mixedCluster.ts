@@ -8,7 +8,7 @@ import { OperationKind, type Txn, type WriteRequest } from "../../proto/keyValue
 import { createOperation } from "../../proto/writeRequestCodec.js";
 import { SessionAction } from "../state/log/entries.js";
 import type { KvOptions } from "../options.js";
-import { RequestError } from "../../cluster/replica/requestError.js";
+import { RequestError } from "../../cluster/requestError.js";
 import { encodeBoostOp, maxCommandBytes, OpCodecError, type Op } from "../state/cpp/boostOp.js";
 import { toPlainRequestId } from "../state/cpp/incarnations.js";
 

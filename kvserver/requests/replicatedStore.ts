@@ -1,8 +1,4 @@
-import {
-  notLeaderError,
-  RequestError,
-  type RequestCallback,
-} from "../../cluster/replica/requestError.js";
+import { notLeaderError, RequestError, type RequestCallback } from "../../cluster/requestError.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import { bytesPerRequest, getScheduler } from "../../lib/scheduler.js";
 import {

@@ -1,7 +1,9 @@
 import type { ForwardingService } from "../../cluster/replica/forwarding.js";
 import type { ReplicaParts } from "../../cluster/replica/replicaParts.js";
+import type { mprpc } from "../../proto/index.js";
 import type { KvOptions } from "../options.js";
 import type { KvStateMachine } from "../state/stateMachine.js";
+import type { Store } from "../store.js";
 import type { WatchHub } from "../watch/watchHub.js";
 import type { AccessControl } from "./accessControl.js";
 import type { BusyKeys } from "./busyKeys.js";
@@ -17,6 +19,13 @@ export interface ServiceParts extends ReplicaParts<KvStateMachine> {
   readonly busyKeys: BusyKeys;
   readonly watches: WatchHub;
   readonly forwarding: ForwardingService;
+}
+
+/** The parts of a `KvServer` that the front ends on other ports use. */
+export interface FrontEndParts extends ServiceParts {
+  readonly store: Store;
+  readonly status: mprpc.maintenance.v1.StatusReply.$Properties;
+  readonly lastApplied: number;
 }
 
 /**

@@ -8,7 +8,7 @@ import type { StreamSource } from "../../rpc/api/service.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { unrestrictedUser } from "../state/users/users.js";
-import type { RequestError } from "../../cluster/replica/requestError.js";
+import type { RequestError } from "../../cluster/requestError.js";
 import type { KvOptions } from "../options.js";
 import { hasLeader, type LinearizableReads } from "../../cluster/replica/linearizableReads.js";
 import { noAccessRecord, type AccessRecord } from "../state/users/accessRecord.js";

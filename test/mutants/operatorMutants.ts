@@ -2,7 +2,7 @@ import type { Mutant } from "./mutant.js";
 
 const plan = "cluster/members/plan.ts";
 const stateChecks = "cluster/replica/stateChecks.ts";
-const maintenance = "cluster/admin/maintenanceService.ts";
+const maintenance = "cluster/maintenance/maintenanceService.ts";
 const writeBackup = "cluster/backup/writeBackup.ts";
 const layer = "members";
 

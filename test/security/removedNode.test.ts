@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { UserPrincipal } from "../../kvserver/state/users/clients.js";
 import { KVDescriptor } from "../../kvserver/api/etcd/gen/services.js";
 import { Tokens } from "../../kvserver/api/etcd/tokens.js";
-import { quarantine, readMemberState } from "../../cluster/node/quarantine.js";
+import { quarantine, readMemberState } from "../../cluster/storage/quarantine.js";
 import { silentLogger } from "../../lib/logger.js";
 import { Access_Stub, Maintenance_Stub, raftRpc_Stub } from "../../proto/index.js";
 import type { Members } from "../../raft/core/members.js";

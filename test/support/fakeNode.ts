@@ -11,7 +11,7 @@ import type {
   WatchStream,
   NodeReply,
 } from "../../clerk/calls/serverNode.js";
-import type { RequestError } from "../../cluster/replica/requestError.js";
+import type { RequestError } from "../../cluster/requestError.js";
 import { noBytes } from "../../lib/bytes.js";
 import {
   OperationKind,

@@ -3,9 +3,9 @@ import { withDefaults } from "../../../cluster/admin/observer.js";
 import type { Figure } from "../../../cluster/admin/types.js";
 import { replicated } from "../../../proto/limits.js";
 import type { NodeStatus, ServerStatus } from "../../../proto/status.js";
-import type { KvServer } from "../../kvServer.js";
+import type { FrontEndParts } from "../../requests/serviceParts.js";
 
-export function getStoreMetrics(server: KvServer): MetricFamily[] {
+export function getStoreMetrics(server: FrontEndParts): MetricFamily[] {
   const { watches } = server;
   const status = withDefaults(server.status);
   return [

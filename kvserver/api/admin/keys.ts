@@ -1,5 +1,5 @@
 import { setImmediate as nextTick } from "node:timers/promises";
-import { toPromise } from "../../../cluster/replica/requestError.js";
+import { toPromise } from "../../../cluster/requestError.js";
 import { equalBytes, KiB, noBytes, toHex } from "../../../lib/bytes.js";
 import { escapeBytes, escapeControls } from "../../../lib/escape.js";
 import {

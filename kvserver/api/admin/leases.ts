@@ -1,16 +1,16 @@
-import { toPromise } from "../../../cluster/replica/requestError.js";
+import { toPromise } from "../../../cluster/requestError.js";
 import { equalBytes, toHex, toLatin1 } from "../../../lib/bytes.js";
 import { prefixRange, SortBy, type Range } from "../../../proto/keyValue.js";
 import { decodeEntries } from "../../../proto/keyValueCodecs.js";
 import { createRead } from "../../../proto/keyValueParts.js";
 import { isQueueKey } from "../../../proto/waitQueue.js";
+import type { FrontEndParts } from "../../requests/serviceParts.js";
 import type { User } from "../../state/users/users.js";
-import type { KvServer } from "../../kvServer.js";
 import { type LeaseInfo, type LeaseListing, type Store } from "../../store.js";
 import type { LeaseList, LeaseView, WatcherView } from "./types.js";
 import { formatRange, readRanges, toDisplayText, type StoreCaller } from "./keys.js";
 
-type Server = Pick<KvServer, "store" | "watches" | "access">;
+type Server = Pick<FrontEndParts, "store" | "watches" | "access">;
 
 const query = { maxLeases: 1_000, maxKeysPerLease: 20, stale: true };
 const maxWatchers = 1_000;

@@ -1,12 +1,12 @@
 import type { HttpCaller } from "../../../cluster/admin/http/httpAuth.js";
 import type { AdminExtension } from "../../../cluster/admin/nodeAdmin.js";
-import type { KvServer } from "../../kvServer.js";
+import type { FrontEndParts } from "../../requests/serviceParts.js";
 import { getStoreMetrics, getStoreUsage } from "./figures.js";
 import { getKeyView, listKeys, type StoreCaller } from "./keys.js";
 import { listLeases } from "./leases.js";
 
 /** The store's figures, and the routes through which the admin UI browses it. */
-export function extendAdmin(server: KvServer): AdminExtension {
+export function extendAdmin(server: FrontEndParts): AdminExtension {
   const { store, access } = server;
   const identify = ({ controller }: HttpCaller): StoreCaller => ({
     controller,

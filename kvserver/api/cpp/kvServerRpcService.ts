@@ -2,7 +2,7 @@ import {
   notLeaderError,
   RequestError,
   type RequestCallback,
-} from "../../../cluster/replica/requestError.js";
+} from "../../../cluster/requestError.js";
 import { noBytes } from "../../../lib/bytes.js";
 import { varintBytes } from "../../../lib/varint.js";
 import { Err, errBytes, writeReply } from "../../../proto/err.js";

@@ -1,4 +1,4 @@
-import { canceledError, toPromise } from "../../../cluster/replica/requestError.js";
+import { canceledError, toPromise } from "../../../cluster/requestError.js";
 import { equalBytes, noBytes, toLatin1 } from "../../../lib/bytes.js";
 import { KvMaintenanceMethods } from "../../../proto/index.js";
 import { probeTimeoutMs } from "../../../proto/limits.js";

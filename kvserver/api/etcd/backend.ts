@@ -7,7 +7,7 @@ import { tag } from "../../../rpc/api/handCodec.js";
 import type { MethodDescriptor } from "../../../rpc/api/service.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import { ByteWriter, encodeMessage } from "../../../rpc/protobuf/byteWriter.js";
-import type { KvServer } from "../../kvServer.js";
+import type { FrontEndParts } from "../../requests/serviceParts.js";
 import type { Store, StoreReply } from "../../store.js";
 import { toMemberId, toReadRequest } from "./convert.js";
 import { callStore } from "./errors.js";
@@ -17,13 +17,13 @@ import type { Response } from "./wrapService.js";
 
 /** What the etcd services share: the store, the node's state and the response header. */
 export class Backend {
-  readonly kvServer: Pick<KvServer, "access" | "options" | "dataLimit" | "lastApplied">;
+  readonly kvServer: Pick<FrontEndParts, "access" | "options" | "dataLimit" | "lastApplied">;
   readonly store: Store;
   readonly raft: Raft;
   /** The cluster ID, and its encoding together with the member ID, for one history ID. */
   #ids = { history: noBytes, clusterId: 0n, encoded: noBytes };
 
-  constructor(raft: Raft, kvServer: KvServer) {
+  constructor(raft: Raft, kvServer: FrontEndParts) {
     this.kvServer = kvServer;
     this.store = kvServer.store;
     this.raft = raft;

@@ -1,5 +1,5 @@
 /** etcd's `Lock` and `Election` services, which run a `WaitQueue` over this node's store. */
-import { RequestError } from "../../../cluster/replica/requestError.js";
+import { RequestError } from "../../../cluster/requestError.js";
 import { noBytes } from "../../../lib/bytes.js";
 import {
   OperationKind,

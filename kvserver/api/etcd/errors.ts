@@ -3,7 +3,7 @@ import {
   RequestError,
   type RequestCallback,
   type RequestErrorReason,
-} from "../../../cluster/replica/requestError.js";
+} from "../../../cluster/requestError.js";
 import { Outcome } from "../../../proto/keyValue.js";
 import { RpcError, RpcStatus, statusName, withoutStack } from "../../../rpc/api/status.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";

@@ -9,9 +9,9 @@ import { GrpcServer } from "../../../rpc/grpc/index.js";
 import type { RpcOptions } from "../../../rpc/options.js";
 import { traceService } from "../../../rpc/tracing.js";
 import { RpcProvider } from "../../../rpc/rpcProvider.js";
-import type { KvServer } from "../../kvServer.js";
 import { kvNodeDefaults, type KvNodeOptions } from "../../options.js";
 import type { NodeSecurity } from "../../../cluster/node/nodeSecurity.js";
+import type { FrontEndParts } from "../../requests/serviceParts.js";
 import { AuthService } from "./authService.js";
 import { Backend } from "./backend.js";
 import { ClusterService } from "./clusterService.js";
@@ -31,7 +31,7 @@ export interface EtcdPortConfig {
   readonly security: Pick<NodeSecurity, "certificateTls" | "exposesDataAt">;
   readonly log: Logger;
   readonly raft: Raft;
-  readonly kvServer: KvServer;
+  readonly kvServer: FrontEndParts;
   readonly getSecret: () => string | undefined;
   /** The node's main port. */
   readonly nodePort: number;

@@ -1,4 +1,4 @@
-import type { RequestCallback } from "../../../cluster/replica/requestError.js";
+import type { RequestCallback } from "../../../cluster/requestError.js";
 import { OperationKind, Outcome, type KvOperation, type Txn } from "../../../proto/keyValue.js";
 import { none } from "../../../proto/keyValueParts.js";
 import { createOperation } from "../../../proto/writeRequestCodec.js";

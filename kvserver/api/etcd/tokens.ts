@@ -1,4 +1,4 @@
-import { unavailable } from "../../../cluster/replica/requestError.js";
+import { unavailable } from "../../../cluster/requestError.js";
 import { toHex, toLatin1 } from "../../../lib/bytes.js";
 import { computeMac, isSameMac } from "../../../raft/transport/secrets.js";
 import type { Principal } from "../../../rpc/api/peerIdentity.js";

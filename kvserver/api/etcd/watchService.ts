@@ -1,4 +1,4 @@
-import { RequestError } from "../../../cluster/replica/requestError.js";
+import { RequestError } from "../../../cluster/requestError.js";
 import { equalBytes, noBytes } from "../../../lib/bytes.js";
 import { Fifo } from "../../../lib/fifo.js";
 import { endOfKeys, Outcome } from "../../../proto/keyValue.js";

@@ -1,4 +1,4 @@
-import { preconditionError } from "../../../cluster/replica/requestError.js";
+import { preconditionError } from "../../../cluster/requestError.js";
 import { equalBytes } from "../../../lib/bytes.js";
 import type { Decoded } from "../../../proto/decoded.js";
 import type { mprpc } from "../../../proto/index.js";

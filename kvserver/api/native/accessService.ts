@@ -1,6 +1,6 @@
 import { wrongLoginText } from "../../../cluster/auth/accessPolicy.js";
 import { requireAdmin } from "../../../cluster/replica/replicaParts.js";
-import { preconditionError, toPromise } from "../../../cluster/replica/requestError.js";
+import { preconditionError, toPromise } from "../../../cluster/requestError.js";
 import { Access, type mprpc } from "../../../proto/index.js";
 import { Outcome } from "../../../proto/keyValue.js";
 import { RpcError, RpcStatus } from "../../../rpc/api/status.js";

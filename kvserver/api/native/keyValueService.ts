@@ -1,4 +1,4 @@
-import { RequestError } from "../../../cluster/replica/requestError.js";
+import { RequestError } from "../../../cluster/requestError.js";
 import { KiB, noBytes } from "../../../lib/bytes.js";
 import { FailureCodec, KeyValueDescriptor, type OpenSessionRequest } from "../../../proto/index.js";
 import {

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { RequestError } from "../../../cluster/replica/requestError.js";
+import { RequestError } from "../../../cluster/requestError.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
 import { tooLarge } from "../../../rpc/frames/framing.js";
 import { getFailure, knownHarness, openedHarness } from "../harness.js";

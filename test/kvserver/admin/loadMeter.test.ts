@@ -1,7 +1,7 @@
 import { expect, it } from "vitest";
 import { unrestrictedUser } from "../../../kvserver/state/users/users.js";
 import { KVDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
-import { LoadMeter } from "../../../cluster/admin/loadMeter.js";
+import { LoadMeter } from "../../../cluster/maintenance/loadMeter.js";
 import { Histogram } from "../../../lib/measure.js";
 import type { LoadStatus } from "../../../proto/status.js";
 import { PutTimes } from "../../../raft/driver/putTimes.js";

@@ -10,7 +10,7 @@ import {
   test,
   vi,
 } from "vitest";
-import { toPromise } from "../../../cluster/replica/requestError.js";
+import { toPromise } from "../../../cluster/requestError.js";
 import { encodeAccess, writeKind } from "../../../kvserver/state/log/entries.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { toLatin1 } from "../../../lib/bytes.js";

@@ -1,4 +1,4 @@
-import { toPromise } from "../../../cluster/replica/requestError.js";
+import { toPromise } from "../../../cluster/requestError.js";
 import { UserPrincipal } from "../../../kvserver/state/users/clients.js";
 import { type ResultOptions, type Store, type StoreReply } from "../../../kvserver/store.js";
 import { toLatin1 } from "../../../lib/bytes.js";

@@ -6,7 +6,7 @@ import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { BackupSnapshot } from "../replica/appliedState.js";
 import type { ReplicaParts } from "../replica/replicaParts.js";
-import { unavailable } from "../replica/requestError.js";
+import { unavailable } from "../requestError.js";
 import type { RawSnapshot } from "../replica/stateMachine.js";
 import { delay } from "../../lib/environment.js";
 import { fullStatus, statusReply, type NodeReports } from "./statusReply.js";

@@ -18,7 +18,7 @@ import {
   type MemberState,
 } from "../../raft/transport/memberFile.js";
 import { MemberKey } from "../../raft/transport/memberKey.js";
-import { formatFileTimestamp } from "../backup/backupSchedule.js";
+import { formatFileTimestamp } from "./fileTimestamp.js";
 
 /** Quarantines a data directory by renaming it, so that a new one can be created. Nothing is deleted. */
 export async function quarantine(directory: string, log: Logger, fs = nodeFs): Promise<void> {
