@@ -27,3 +27,25 @@ test.each(["README.md", "test/README.md", ...pages])(
     expect(missing).toEqual([]);
   },
 );
+
+/** Returns the anchors that GitHub generates for a page's headings. */
+function getAnchors(page: string): string[] {
+  return [...readFileSync(page, "utf8").matchAll(/^#+ (.*)$/gm)].map(([, heading]) =>
+    heading!
+      .toLowerCase()
+      .replaceAll(/[^\w -]/g, "")
+      .replaceAll(" ", "-"),
+  );
+}
+
+test.each(["README.md", "test/README.md", ...pages])(
+  "%s links only to headings that exist",
+  (page) => {
+    const links = [...readFileSync(page, "utf8").matchAll(/\]\(([^)#:\s]+\.md)?#([^)]*)\)/g)];
+    const dead = links.filter(([, file, anchor]) => {
+      const target = file === undefined ? page : path.join(path.dirname(page), file);
+      return !getAnchors(target).includes(anchor!);
+    });
+    expect(dead.map(([link]) => link)).toEqual([]);
+  },
+);
