@@ -10,12 +10,11 @@ import { toMemberId, toNumber, toReadRequest } from "./convert.js";
 import { callStore, etcdError, toEtcdError, unsupported } from "./errors.js";
 import { etcdserverpb as pb } from "./gen/messages.js";
 import { Maintenance } from "./gen/services.js";
+import { etcdClusterVersion, etcdVersion } from "./version.js";
 
 const { AlarmType, AlarmRequest } = pb;
 const { AlarmAction } = AlarmRequest;
 
-/** The etcd version reported to clients, which use it for feature detection. */
-const apiVersion = "3.5.21";
 /** The hash of an empty store. Nonzero, because clients treat 0 as a missing hash. */
 const emptyHash = 1;
 /** Polling interval while waiting for a leadership transfer to complete. */
@@ -38,8 +37,8 @@ export class MaintenanceService extends Maintenance {
     const showsSizes = kvServer.access.getUser(controller).read.isAll;
     return {
       header: this.#backend.header(),
-      version: apiVersion,
-      storageVersion: "3.5.0",
+      version: etcdVersion,
+      storageVersion: etcdClusterVersion,
       dbSize: showsSizes ? BigInt(dataBytes + historyBytes) : 0n,
       dbSizeInUse: showsSizes ? BigInt(dataBytes) : 0n,
       leader: BigInt(raft.leaderHint),
