@@ -12,10 +12,11 @@ test("package.json pins an exact version of each dependency", () => {
   expect(versions.filter(([, version]) => !/^\d+\.\d+\.\d+$/.test(version))).toEqual([]);
 });
 
+const getPart = (file: string): string => file.split(/[/.]/)[0]!;
+
 /** Maps each file or folder directly in `root` to the others that it imports, types included. */
 function readImports(root: string): Map<string, Set<string>> {
   const imports = new Map<string, Set<string>>();
-  const getPart = (file: string): string => file.split(/[/.]/)[0]!;
   for (const file of readdirSync(root, { recursive: true, encoding: "utf8" })) {
     if (!file.endsWith(".ts")) continue;
     const parts = imports.get(getPart(file)) ?? new Set();

@@ -4,7 +4,6 @@ import { formatAddress, parseAddress } from "../../lib/address.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
 import { isLoopback } from "../../lib/loopback.js";
-import type { NodeStatus, ServerStatus } from "../../proto/status.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import { ThrottledLog } from "../../raft/transport/throttledLog.js";
@@ -12,24 +11,16 @@ import type { ProviderLoad, RpcProvider } from "../../rpc/rpcProvider.js";
 import type { TlsFiles } from "../../rpc/tls/tlsFiles.js";
 import { nodeDefaults, type NodeOptions } from "../options.js";
 import type { ReplicaServer } from "../replicaServer.js";
+import type { AdminExtension } from "./extension.js";
 import { AdminServer, type Handler } from "./http/adminServer.js";
 import { buildOverview } from "./http/overview.js";
 import { LoadMeter, type Activity } from "../maintenance/loadMeter.js";
-import type { Figure, Forecasts, Series, TimelineResponse } from "./types.js";
+import type { Forecasts, Series, TimelineResponse } from "./types.js";
 import { ClusterView } from "./clusterView.js";
 import { HttpError } from "./http/httpAuth.js";
 import { isStuck } from "./diagnosis/stateMachine.js";
-import { Metrics, type MetricFamily } from "./metrics.js";
+import { Metrics } from "./metrics.js";
 import { withDefaults } from "./observer.js";
-
-/** What an application adds to the admin port. */
-export interface AdminExtension {
-  /** By path. */
-  readonly routes: Record<string, Handler>;
-  getMetrics(): MetricFamily[];
-  /** Replaces the figures about the log. `status` is the leader's if possible. */
-  getUsage(status: ServerStatus, nodes: readonly NodeStatus[]): Figure[];
-}
 
 export interface NodeAdminConfig {
   readonly options: Partial<NodeOptions>;

@@ -5,7 +5,7 @@ import type { NodeHandshakeOptions } from "../../raft/transport/nodeHello.js";
 import type { RpcError } from "../../rpc/api/status.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
 import type { RpcProvider } from "../../rpc/rpcProvider.js";
-import type { AdminExtension } from "../admin/nodeAdmin.js";
+import type { AdminExtension } from "../admin/extension.js";
 import type { StateFormat } from "../backup/stateFormat.js";
 import type { ReplicaServer, ReplicaServerConfig } from "../replicaServer.js";
 import type { NodeSettings } from "../settings.js";

@@ -51,7 +51,7 @@ export class RemoteMachine implements RawStateMachine<number> {
   /** The size of the latest snapshot, which is the best estimate for the next. */
   #snapshotBytes = 0;
   #writing = { id: 0, stream: new PassThrough() };
-  #reading: { chunks: AsyncIterator<Uint8Array>; fail(error: unknown): void } | null = null;
+  #reading: { chunks: AsyncIterator<Uint8Array>; fail: (error: unknown) => void } | null = null;
 
   /** @param getLag returns the number of committed entries that have not been applied. */
   constructor(

@@ -110,6 +110,11 @@ describe("a cluster with a custom state machine", () => {
   });
 });
 
+const behind = (ApplyLagMs: number, AppliedPerS: number) => ({
+  LastApplied: 3,
+  Load: { ApplyLagMs, AppliedPerS },
+});
+
 describe("the diagnosis", () => {
   const custom = { Application: "custom:gate", Embedded: true, LastApplied: 10, MaxDataBytes: 0 };
   const find = (...nodes: (object | string)[]) => {
@@ -118,10 +123,6 @@ describe("the diagnosis", () => {
   };
 
   test("tells a stuck state machine from a slow one", () => {
-    const behind = (ApplyLagMs: number, AppliedPerS: number) => ({
-      LastApplied: 3,
-      Load: { ApplyLagMs, AppliedPerS },
-    });
     expect(find(behind(0, 0), behind(10_000, 2), behind(10_000, 0))).toMatchObject([
       { id: "apply-stuck", severity: "critical", node: 2 },
       { id: "apply-slow", severity: "warning", node: 1 },

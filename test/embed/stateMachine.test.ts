@@ -167,18 +167,19 @@ test("a barrier waits until an asynchronous apply has finished", async () => {
   for (const id of [follower, leader]) expect((await read(id)).items).toEqual(["x"]);
 });
 
+const createTearing = () => ({
+  isTorn: false,
+  async apply(_command: string) {
+    this.isTorn = true;
+    await sleep(5);
+    this.isTorn = false;
+  },
+  snapshot: () => "",
+  restore() {},
+});
+
 test("a barrier's caller does not see a later asynchronous apply half done", async () => {
-  const stateMachine = () => ({
-    isTorn: false,
-    async apply(_command: string) {
-      this.isTorn = true;
-      await sleep(5);
-      this.isTorn = false;
-    },
-    snapshot: () => "",
-    restore() {},
-  });
-  const { cluster } = await start({ nodes: 1, stateMachine });
+  const { cluster } = await start({ nodes: 1, stateMachine: createTearing });
   const replica = cluster.replica(0);
   const proposals: Promise<void>[] = [];
   const reads: Promise<boolean>[] = [];
@@ -300,12 +301,12 @@ describe("snapshots", () => {
   });
 
   test("can be interrupted by a stop, also if restore ignores the stream's errors", async () => {
-    let onRestore = (_data: Readable): void => {};
+    let onRestore: (() => void) | undefined;
     const stateMachine = () => ({
       apply(_command: string) {},
       snapshot: () => new Uint8Array(2 ** 20),
       async restore(data: Readable) {
-        onRestore(data);
+        onRestore?.();
         await buffer(data.pipe(new PassThrough()));
       },
     });
@@ -319,7 +320,7 @@ describe("snapshots", () => {
       return stopped.length > 0;
     });
     await Promise.all(stopped);
-    await cluster.close();
+    await expect(cluster.close()).resolves.toBeUndefined();
   });
 
   test("stop the replica if they fail, instead of letting the log grow", async () => {
@@ -349,6 +350,17 @@ async function expectDivergence(stateMachine: (id: number) => StateMachine<strin
   await expect(cluster.close()).rejects.toThrow(/node 2 failed: .*diverged.*deterministic/);
 }
 
+const createHashCounter = () => ({
+  hashes: 0,
+  apply(_command: string) {},
+  snapshot: () => "",
+  restore() {},
+  hash() {
+    this.hashes++;
+    return 0;
+  },
+});
+
 describe("hash checks", () => {
   test("stop a replica whose state differs from the majority's", () =>
     expectDivergence((id) => Object.assign(new Journal(), { items: id === 2 ? ["extra"] : [] })));
@@ -363,18 +375,8 @@ describe("hash checks", () => {
     })));
 
   test("are not all repeated when the log is replayed", async () => {
-    const stateMachine = () => ({
-      hashes: 0,
-      apply(_command: string) {},
-      snapshot: () => "",
-      restore() {},
-      hash() {
-        this.hashes++;
-        return 0;
-      },
-    });
     const { cluster, leader, follower, read } = await start({
-      stateMachine,
+      stateMachine: createHashCounter,
       settings: frequentChecks,
     });
     await eventually("hash checks", async () => {

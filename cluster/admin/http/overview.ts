@@ -3,7 +3,7 @@ import type { Member } from "../../../raft/core/members.js";
 import type { StatusDetail } from "../../auth/accessPolicy.js";
 import { getLatency, getStages, sumReadsPerS, type ClusterView } from "../clusterView.js";
 import { diagnose } from "../diagnosis/diagnosis.js";
-import type { AdminExtension } from "../nodeAdmin.js";
+import type { AdminExtension } from "../extension.js";
 import { findLeader, type Observation } from "../observer.js";
 import type { Figure, NodeView, Overview } from "../types.js";
 

@@ -1,5 +1,5 @@
+import type { AdminExtension } from "../../../cluster/admin/extension.js";
 import type { HttpCaller } from "../../../cluster/admin/http/httpAuth.js";
-import type { AdminExtension } from "../../../cluster/admin/nodeAdmin.js";
 import type { FrontEndParts } from "../../requests/serviceParts.js";
 import { getStoreMetrics, getStoreUsage } from "./figures.js";
 import { getKeyView, listKeys, type StoreCaller } from "./keys.js";
