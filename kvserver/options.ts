@@ -64,6 +64,9 @@ export function resolveKvOptions(overrides: Partial<KvOptions>): KvOptions {
   return { ...kvDefaults, ...wholeLog, ...overrides };
 }
 
+const file = (help: string) =>
+  text("", "a path of 1 to 4096 characters", (path) => path.length <= 4096, help);
+
 export const kvNodeTable = {
   ...nodeTable,
   etcdPort: integer(
@@ -73,7 +76,14 @@ export const kvNodeTable = {
     "Port of the etcd API (etcd itself uses 2379). -1 selects the node's port + 2000, and 0 disables it.",
   ),
   etcdHost: listenHost(
-    "Listen address of the etcd API. A non-loopback address requires a node certificate or insecure=true.",
+    "Listen address of the etcd API. A non-loopback address requires etcdCertFile, a node certificate or insecure=true.",
+  ),
+  etcdCertFile: file(
+    "PEM certificate of the etcd API, from any CA. It is reloaded when it changes. Default: the node's certificate.",
+  ),
+  etcdKeyFile: file("PEM private key for etcdCertFile."),
+  etcdTrustedCaFile: file(
+    "PEM certificates of the CAs that issue client certificates for the etcd API, with etcdCertFile. A certificate's common name is its user.",
   ),
 };
 

@@ -1,10 +1,22 @@
 /** The key-value server's settings. */
 import { findConflict, nodeTables } from "../cluster/settings.js";
-import { SettingsSchema, type SettingValues } from "../config/settings.js";
-import { kvDefaults, kvNodeTable, kvTable } from "./options.js";
+import { SettingsSchema, type Conflict, type SettingValues } from "../config/settings.js";
+import { kvDefaults, kvNodeTable, kvTable, type KvNodeOptions } from "./options.js";
 
 const tables = { ...nodeTables, replica: kvTable, node: kvNodeTable };
-const schema = new SettingsSchema(tables, (values) => findConflict(values, kvDefaults.maxKeyBytes));
+const schema = new SettingsSchema(
+  tables,
+  (values) => findConflict(values, kvDefaults.maxKeyBytes) ?? findEtcdConflict(values.node),
+);
+
+function findEtcdConflict(node: Partial<KvNodeOptions>): Conflict | undefined {
+  const { etcdCertFile, etcdKeyFile, etcdTrustedCaFile } = node;
+  if (!etcdCertFile !== !etcdKeyFile)
+    return [["etcdCertFile", "etcdKeyFile"], "etcdCertFile and etcdKeyFile must be set together"];
+  if (etcdTrustedCaFile && !etcdCertFile)
+    return [["etcdTrustedCaFile"], "etcdTrustedCaFile requires etcdCertFile and etcdKeyFile"];
+  return undefined;
+}
 
 export type Settings = SettingValues<typeof tables>;
 /** Reads and validates the server's settings: see `SettingsSchema.read`. */

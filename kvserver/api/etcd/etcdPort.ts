@@ -16,6 +16,7 @@ import { AuthService } from "./authService.js";
 import { Backend } from "./backend.js";
 import { ClusterService } from "./clusterService.js";
 import { ElectionService, LockService } from "./concurrency.js";
+import { loadEtcdTls } from "./etcdTls.js";
 import { KvService } from "./kvService.js";
 import { LeaseService } from "./leaseService.js";
 import { MaintenanceService } from "./maintenanceService.js";
@@ -51,7 +52,7 @@ export async function openEtcdPort(config: EtcdPortConfig): Promise<EtcdPort> {
   const { host, port } = await resolveEtcdAddress(options, config.nodePort, security);
   const tokens = new Tokens(config.getSecret);
   const backend = new Backend(raft, kvServer);
-  const tls = security.certificateTls;
+  const tls = loadEtcdTls(options) ?? security.certificateTls;
   const scheme = tls === undefined ? "http" : "https";
   // Assumes that all nodes use the same `etcdPort` setting.
   const getClientUrl = (peerAddress: string): string => {
@@ -86,7 +87,7 @@ export async function openEtcdPort(config: EtcdPortConfig): Promise<EtcdPort> {
 
 /**
  * Resolves the IP address and port of the etcd API for a node whose main port is `nodePort`.
- * @throws ConfigError if the address would expose the data to the network without TLS.
+ * @throws ConfigError if `etcdCertFile` is unusable, or if the address would expose the data to the network without TLS.
  */
 export async function resolveEtcdAddress(
   options: Partial<KvNodeOptions>,
@@ -95,9 +96,10 @@ export async function resolveEtcdAddress(
 ): Promise<{ host: string; port: number }> {
   const { etcdHost } = { ...kvNodeDefaults, ...options };
   const { address: host } = await lookup(etcdHost);
-  if (security.exposesDataAt(host)) {
+  if (loadEtcdTls(options) === undefined && security.exposesDataAt(host)) {
     const problem = "anyone on that network could read and modify the data";
-    const advice = "configure a certificate for the node (etcd clients can't use a shared secret)";
+    const advice =
+      "set etcdCertFile and etcdKeyFile, or give the node a certificate (etcd clients can't use a shared secret)";
     throw new ConfigError("etcdHost", 0, `${problem}; ${advice}`);
   }
   return { host, port: getEtcdPort(options, nodePort) };

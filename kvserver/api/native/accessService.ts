@@ -11,7 +11,6 @@ import type { ServiceParts } from "../../requests/serviceParts.js";
 import { unpackOutcome, type PackedOutcome } from "../../state/packedOutcome.js";
 import { applyAccessChange, type ChangeRequest } from "./accessChange.js";
 import { decodeDocument, type Secret } from "../../state/users/accessDocument.js";
-import { getCertificateUser } from "../../state/users/clients.js";
 import { Users } from "../../state/users/users.js";
 
 /** Implements the `Access` service: see proto/access.proto. */
@@ -102,12 +101,17 @@ export class AccessService extends Access {
   }
 
   /** Prevents a lockout: while access control is enabled, at least one administrator must be able to log in. */
-  #checkAdministrators(after: Users, request: ChangeRequest, { origin }: MprpcController): void {
-    const canDisableAuth = request.allow_disable_auth || !this.#config.access.users.isAuthEnabled;
+  #checkAdministrators(after: Users, request: ChangeRequest, controller: MprpcController): void {
+    const { access } = this.#config;
+    const canDisableAuth = request.allow_disable_auth || !access.users.isAuthEnabled;
     if (canDisableAuth && !after.isAuthEnabled) return;
-    const sender = after.find(getCertificateUser(origin.identity));
-    if (after.haveAdministratorWithSecret || sender?.isAdmin === true) return;
-    throw preconditionError("at least one administrator must have a password or a token");
+    if (after.haveAdministratorWithSecret) return;
+    // Unlike the connection's certificate, the credential is also known for a forwarded request.
+    const sender = access.decodeCredential(access.getCredential(controller));
+    if (sender?.secretId === null && after.find(sender.name)?.isAdmin === true) return;
+    throw preconditionError(
+      "at least one administrator must have a password or a token, or send this change with a client certificate",
+    );
   }
 }
 

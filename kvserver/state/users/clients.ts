@@ -121,7 +121,7 @@ export function resolveCredential(credential: Uint8Array, users: Users): User {
 }
 
 /** Returns the common name of a client certificate, or "" unless it has exactly one. */
-export function getCertificateUser(identity: PeerIdentity | undefined): string {
+function getCertificateUser(identity: PeerIdentity | undefined): string {
   if (!isClientCertificate(identity)) return "";
   const names = identity!.subject.split("\n").filter((line) => line.startsWith("CN="));
   return names.length === 1 ? names[0]!.slice(3) : "";

@@ -6,37 +6,16 @@ import { toHex } from "../../../lib/bytes.js";
 import { eventually } from "../../support/eventually.js";
 import { freePorts } from "../../support/freePorts.js";
 import { Caller } from "./caller.js";
+import { environment, etcdctl } from "./etcdctl.js";
 import { RealEtcd } from "./realEtcd.js";
 import { InProcessCluster } from "../../support/inProcessCluster.js";
 import { addUser, changeAccess, startSecured } from "../../support/access.js";
 import { hasTool } from "../../support/tools.js";
-import { execute } from "../../support/subprocess.js";
 
 /** A `LockResponse` or a `CampaignResponse`. */
 interface Won {
   readonly key: string;
   readonly leader?: Won;
-}
-
-function environment(endpoints: string): NodeJS.ProcessEnv {
-  return {
-    ...process.env,
-    ETCDCTL_API: "3",
-    ETCDCTL_ENDPOINTS: endpoints,
-    // On a busy machine, an etcd login may exceed the default timeout of 5 s.
-    ETCDCTL_COMMAND_TIMEOUT: "60s",
-    ETCDCTL_DIAL_TIMEOUT: "60s",
-  };
-}
-
-/** Runs etcdctl and returns its stdout and stderr, without the client's log lines. */
-async function etcdctl(endpoints: string, command: string): Promise<string> {
-  const options = { env: environment(endpoints) };
-  const output = await execute("etcdctl", command.split(" "), options).catch(
-    (error: { stdout: string; stderr: string }) => error,
-  );
-  const lines = `${output.stdout}${output.stderr}`.split("\n");
-  return lines.filter((line) => !line.startsWith("{")).join("\n");
 }
 
 describe.skipIf(!hasTool("etcdctl", "version") || !hasTool("etcd"))("etcdctl", () => {
