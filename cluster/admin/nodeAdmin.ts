@@ -7,6 +7,7 @@ import { isLoopback } from "../../lib/loopback.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import { ThrottledLog } from "../../raft/transport/throttledLog.js";
+import { HttpError } from "../../rpc/http/httpError.js";
 import type { ProviderLoad, RpcProvider } from "../../rpc/rpcProvider.js";
 import type { TlsFiles } from "../../rpc/tls/tlsFiles.js";
 import { nodeDefaults, type NodeOptions } from "../options.js";
@@ -17,7 +18,7 @@ import { buildOverview } from "./http/overview.js";
 import { LoadMeter, type Activity } from "../maintenance/loadMeter.js";
 import type { Forecasts, Series, TimelineResponse } from "./types.js";
 import { ClusterView } from "./clusterView.js";
-import { HttpError } from "./http/httpAuth.js";
+import { requireFullStatus } from "./http/httpAuth.js";
 import { isStuck } from "./diagnosis/stateMachine.js";
 import { Metrics } from "./metrics.js";
 import { withDefaults } from "./observer.js";
@@ -45,7 +46,7 @@ export interface NodeAdminConfig {
 export class NodeAdmin {
   readonly view: ClusterView;
   readonly #config: NodeAdminConfig;
-  readonly #metrics: Metrics;
+  readonly metrics: Metrics;
   #server: AdminServer | null = null;
 
   constructor(config: NodeAdminConfig) {
@@ -68,7 +69,7 @@ export class NodeAdmin {
     replica.load = () => meter.report;
     this.#config = config;
     this.view = new ClusterView({ replica, meter, isServed: config.options.adminPort !== 0 });
-    this.#metrics = new Metrics({
+    this.metrics = new Metrics({
       raft,
       replica,
       persister,
@@ -140,14 +141,14 @@ export class NodeAdmin {
     const { extension } = this.#config;
     return {
       ...extension?.routes,
-      "/metrics": requireFullStatus(() => this.#metrics.text()),
+      "/metrics": withFullStatus(() => this.metrics.text()),
       "/api/overview": (_, { statusDetail }) =>
         buildOverview(view, statusDetail ?? "brief", extension),
-      "/api/series": requireFullStatus((): Series => ({ points: view.points })),
-      "/api/timeline": requireFullStatus((): TimelineResponse => ({
+      "/api/series": withFullStatus((): Series => ({ points: view.points })),
+      "/api/timeline": withFullStatus((): TimelineResponse => ({
         events: view.timeline.events,
       })),
-      "/api/forecast": requireFullStatus((): Forecasts => ({
+      "/api/forecast": withFullStatus((): Forecasts => ({
         forecasts: view.trends.forecasts(view.getLatest("full"), view.verdict("full").findings),
       })),
     };
@@ -182,10 +183,9 @@ export class NodeAdmin {
   }
 }
 
-/** Guards a response that is derived from the full status of the nodes. */
-function requireFullStatus(respond: () => unknown): Handler {
+function withFullStatus(respond: () => unknown): Handler {
   return (_, { statusDetail }) => {
-    if (statusDetail === "full" || statusDetail === "admin") return respond();
-    throw new HttpError(403, "the detailed status requires read permission for all keys");
+    requireFullStatus(statusDetail);
+    return respond();
   };
 }

@@ -55,6 +55,8 @@ export interface ExtraPort<Server, Settings> {
     readonly security: NodeSecurity;
     /** Returns the membership secret, from which the members can derive shared keys. */
     readonly getSecret: () => string | undefined;
+    /** Returns the node's metrics in the Prometheus text format. */
+    readonly getMetrics: () => Promise<string>;
     readonly log: Logger;
   }): Promise<OpenPort>;
 }

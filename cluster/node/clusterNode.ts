@@ -286,6 +286,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       nodeProvider: this.#provider,
       security,
       getSecret: () => peers.directory.secret,
+      getMetrics: () => this.#admin!.metrics.text(),
       log,
     });
   }

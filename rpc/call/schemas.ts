@@ -1,8 +1,8 @@
-import protobuf from "protobufjs";
-import descriptor from "protobufjs/ext/descriptor.js";
+import type protobuf from "protobufjs";
 import { getErrorMessage } from "../../lib/errors.js";
 import { getFullName, loadSchema, SchemaError } from "../gen/schema.js";
 import { RpcError, RpcStatus, type MprpcChannel } from "../index.js";
+import { parseSchema } from "../protobuf/parseSchema.js";
 import { Reflection_Stub } from "../services/index.js";
 import { findService, type ServiceSchema } from "./dynamicMethod.js";
 
@@ -64,22 +64,9 @@ async function awaitReflection<T>(reply: Promise<T>): Promise<T> {
 
 function parse(fileDescriptorSet: Uint8Array): protobuf.Root {
   try {
-    const { file } = descriptor.FileDescriptorSet.decode(fileDescriptorSet);
-    for (const { package: name, messageType } of file) {
-      if (name === "google.protobuf") renameValueFields(messageType ?? []);
-    }
-    return protobuf.Root.fromDescriptor({ file }, { keepCase: true });
+    return parseSchema(fileDescriptorSet);
   } catch (error) {
     const why = getErrorMessage(error);
     throw new SchemaError(`failed to read server schema: ${why}`, { cause: error });
   }
-}
-
-/**
- * The protobufjs JSON mapping expects camelCase field names in google.protobuf.Value (`stringValue`, not
- * `string_value`). Otherwise every value in a google.protobuf.Struct would become null.
- */
-function renameValueFields(messages: readonly descriptor.IDescriptorProto[]): void {
-  const value = messages.find(({ name }) => name === "Value");
-  for (const field of value?.field ?? []) field.name = protobuf.util.camelCase(field.name ?? "");
 }

@@ -38,6 +38,14 @@ export interface GrpcCallOwner extends ServerCallOwner {
   report(call: GrpcCall, error: unknown): void;
 }
 
+/** Discards the rest of a rejected request. */
+export const ignored: Http2StreamOwner = {
+  onData() {},
+  onEnd() {},
+  onReady() {},
+  onReset() {},
+};
+
 /** Transport state of one gRPC call: reassembles its requests and sends its replies. */
 export class GrpcCall
   extends ServerCall

@@ -3,6 +3,8 @@ import { RpcError, RpcStatus } from "../api/status.js";
 import { Fifo } from "../../lib/fifo.js";
 import { IdleTimer, type IdleTimerOwner } from "../connection/idleTimer.js";
 import { isSystemError } from "../connection/systemError.js";
+import { acceptHttp } from "../http/http1Connection.js";
+import type { GatewayConnection, HttpGateway } from "../http/httpGateway.js";
 import { acceptHttp2 } from "../http2/http2Connection.js";
 import { MprpcController, type CallOrigin } from "../mprpcController.js";
 import { rpcLimits, type RpcOptions } from "../options.js";
@@ -18,7 +20,7 @@ import {
 import type { AcceptedConnection, ClientLoad } from "../server/listener.js";
 import type { RegisteredMethod } from "../server/methodTable.js";
 import { shuttingDown, tooMuchMemory } from "../server/serverErrors.js";
-import { GrpcCall, type GrpcCallOwner } from "./grpcCall.js";
+import { GrpcCall, ignored, type GrpcCallOwner } from "./grpcCall.js";
 import {
   readHead,
   replyHeaders,
@@ -36,6 +38,7 @@ import {
 } from "./transport.js";
 
 export interface GrpcConnectionOwner extends ProviderContext {
+  readonly http: HttpGateway | undefined;
   onConnectionClosed(connection: GrpcConnection): void;
 }
 
@@ -51,14 +54,6 @@ interface WaitingRequest {
 const maxUnauthenticatedStreams = unauthenticatedLimits.maxCalls + unauthenticatedLimits.maxStreams;
 
 const noHeaders: HeaderList = [];
-
-/** Discards the rest of a rejected request. */
-const ignored: Http2StreamOwner = {
-  onData() {},
-  onEnd() {},
-  onReady() {},
-  onReset() {},
-};
 
 /** Drains a non-gRPC request, as web servers do, then responds with an explanatory HTTP error. */
 function rejectAfterBody(stream: Http2Stream, { status, text }: HttpRejection): Http2StreamOwner {
@@ -92,7 +87,9 @@ export class GrpcConnection
   readonly #socket: Socket;
   readonly #peer: string;
   readonly #origin: CallOrigin;
-  readonly #http2: Http2Connection;
+  #http2: Http2Connection;
+  /** Serves the requests that are not gRPC. Null until the first one. */
+  #gateway: GatewayConnection | null = null;
   readonly #account: Account;
   readonly runner: CallRunner;
   readonly #idle: IdleTimer;
@@ -112,7 +109,7 @@ export class GrpcConnection
     this.#peer = `${socket.remoteAddress ?? "?"}:${socket.remotePort ?? 0}`;
     this.#origin = {
       ...createOrigin(socket, this.#peer),
-      whenFlushed: (callback) => this.runner.afterReplies(() => this.#http2.whenFlushed(callback)),
+      whenFlushed: (callback) => this.runner.afterReplies(() => this.#whenFlushed(callback)),
     };
     const account = new Account(owner.limits, owner.authenticate, () => {
       this.#http2.destroy();
@@ -130,8 +127,16 @@ export class GrpcConnection
       maxStreams: options.maxCallsInFlight + options.maxStreams + rpcLimits.maxWaitingCalls,
       windowBytes: options.streamWindowBytes,
     };
-    this.#http2 = acceptHttp2(socket, this, limits);
+    this.#http2 =
+      owner.http === undefined
+        ? acceptHttp2(socket, this, limits)
+        : acceptHttp(socket, this, limits, (chosen) => (this.#http2 = chosen));
     account.open(this.#origin);
+  }
+
+  #whenFlushed(callback: () => void): void {
+    if (this.#gateway === null) this.#http2.whenFlushed(callback);
+    else this.#gateway.afterReplies(() => this.#http2.whenFlushed(callback));
   }
 
   end(): void {
@@ -184,7 +189,12 @@ export class GrpcConnection
       else stream.reset(Http2Error.REFUSED_STREAM);
       return ignored;
     }
-    if (rejection !== null) return rejectAfterBody(stream, rejection);
+    if (rejection !== null) {
+      this.#gateway ??= this.#owner.http?.open(this, this.#owner, this.#peer) ?? null;
+      return (
+        this.#gateway?.onRequest(stream, headers, controller) ?? rejectAfterBody(stream, rejection)
+      );
+    }
     const offered = this.#find(path);
     if (offered === null) {
       const error = new RpcError(RpcStatus.UNIMPLEMENTED, `unknown method ${path}`);
@@ -291,7 +301,7 @@ export class GrpcConnection
   }
 
   get outputOverLimit(): boolean {
-    return this.#http2.outputFull;
+    return this.#http2.outputFull || this.#gateway?.outputFull === true;
   }
 
   onDrain(): void {

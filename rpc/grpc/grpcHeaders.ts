@@ -43,6 +43,7 @@ export function readHead(headers: HeaderList): RequestHead {
   let path = "";
   let timeoutMs = Infinity;
   let rejection: HttpRejection | null = unsupportedMediaType;
+  let methodRejection: HttpRejection | null = null;
   let hasMetadata = false;
   let bytes = 0;
   for (let i = 0; i < headers.length; i += 2) {
@@ -59,9 +60,9 @@ export function readHead(headers: HeaderList): RequestHead {
         if (isGrpc(value)) rejection = null;
         break;
       case ":method":
-        if (value === "POST") break;
-        rejection = value === "HEAD" ? headNotAllowed : methodNotAllowed;
-        return { path, timeoutMs, metadata: noMetadata, bytes, rejection };
+        if (value !== "POST")
+          methodRejection = value === "HEAD" ? headNotAllowed : methodNotAllowed;
+        break;
       default:
         hasMetadata ||= isMetadata(headers[i]!);
     }
@@ -70,7 +71,7 @@ export function readHead(headers: HeaderList): RequestHead {
   const metadata = hasMetadata
     ? new LazyMetadata(() => (entries ??= readMetadata(headers)))
     : noMetadata;
-  return { path, timeoutMs, metadata, bytes, rejection };
+  return { path, timeoutMs, metadata, bytes, rejection: methodRejection ?? rejection };
 }
 
 /** `application/grpc`, `application/grpc+proto`, or either with parameters. */
@@ -107,7 +108,7 @@ const httpHeaders: ReadonlySet<string> = new Set([
 ]);
 
 /** Returns true if the header is reserved by neither HTTP nor gRPC. */
-function isMetadata(name: string): boolean {
+export function isMetadata(name: string): boolean {
   return !name.startsWith(":") && !name.startsWith("grpc-") && !httpHeaders.has(name);
 }
 

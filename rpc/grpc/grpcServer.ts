@@ -1,4 +1,5 @@
 import { checkOptionNames, type OptionNames } from "../../lib/optionNames.js";
+import type { HttpGateway } from "../http/httpGateway.js";
 import { rpcLimits } from "../options.js";
 import type { RpcProvider } from "../rpcProvider.js";
 import { Listener, type Address } from "../server/listener.js";
@@ -8,9 +9,11 @@ import { GrpcConnection, type GrpcConnectionOwner } from "./grpcConnection.js";
 export interface GrpcServerOptions {
   /** Default: the provider's TLS options. `null` selects cleartext HTTP/2 with prior knowledge (h2c). */
   readonly tls?: ServerTlsOptions | null;
+  /** Also serves JSON over HTTP/1.1 and HTTP/2 on the same port. Default: only gRPC. */
+  readonly http?: HttpGateway;
 }
 
-const optionNames: OptionNames<GrpcServerOptions> = { tls: true };
+const optionNames: OptionNames<GrpcServerOptions> = { tls: true, http: true };
 
 /**
  * Serves an `RpcProvider`'s services to gRPC clients on a separate port. The provider's interceptors, limits and
@@ -22,11 +25,12 @@ export class GrpcServer {
   /** @throws Error for invalid TLS credentials. */
   constructor(provider: RpcProvider, options: GrpcServerOptions = {}) {
     checkOptionNames("GrpcServer", options, optionNames);
-    const { tls } = options;
+    const { tls, http } = options;
     checkOptionNames("tls", tls ?? undefined, serverTlsOptionNames);
     const { shared } = provider;
     const owner: GrpcConnectionOwner = {
       ...shared,
+      http,
       onConnectionClosed: (connection) => this.#listener.remove(connection),
     };
     this.#listener = new Listener(
@@ -38,7 +42,8 @@ export class GrpcServer {
         onError: shared.onError,
       },
       tls === undefined ? shared.tls : tls,
-      ["h2"],
+      // HTTP/2 is preferred, because a gRPC client may offer both.
+      http === undefined ? ["h2"] : ["h2", "http/1.1"],
     );
     shared.listeners.push(this.#listener);
   }

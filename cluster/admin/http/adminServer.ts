@@ -6,15 +6,11 @@ import type { AddressInfo } from "node:net";
 import { extname } from "node:path";
 import { getErrorMessage } from "../../../lib/errors.js";
 import { resolvePackageFile } from "../../../lib/version.js";
+import { rejectCrossSite, rejectUnknownHost } from "../../../rpc/http/crossSite.js";
+import { HttpError } from "../../../rpc/http/httpError.js";
 import type { TlsFiles } from "../../../rpc/tls/tlsFiles.js";
 import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
-import {
-  HttpError,
-  rejectCrossSite,
-  identifyCaller,
-  type HttpAuthConfig,
-  type HttpCaller,
-} from "./httpAuth.js";
+import { identifyCaller, type HttpAuthConfig, type HttpCaller } from "./httpAuth.js";
 import { limitConnections } from "./limitConnections.js";
 
 /** Handles requests for one path. A string result is sent as plain text, anything else as JSON. */
@@ -141,7 +137,8 @@ export class AdminServer {
     const { pathname, searchParams } = new URL(`http://localhost/${path}`);
     const { health, routes, hostNames } = this.#config;
     if (Object.hasOwn(health, pathname)) return send(response, 200, `${health[pathname]!()}\n`);
-    rejectCrossSite(request, hostNames());
+    rejectUnknownHost(request.headers, hostNames());
+    rejectCrossSite(request.headers);
     const visitor = await identifyCaller(request, response, this.#config);
     if (visitor.statusDetail === null)
       throw new HttpError(401, visitor.user.rejection?.message ?? "authentication required");

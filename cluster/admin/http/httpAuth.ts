@@ -1,8 +1,8 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
-import { isIP } from "node:net";
 import { TLSSocket } from "node:tls";
 import { isLoopback } from "../../../lib/loopback.js";
 import { peerIdentity, type Principal } from "../../../rpc/api/peerIdentity.js";
+import { HttpError } from "../../../rpc/http/httpError.js";
 import { MprpcController, type CallOrigin } from "../../../rpc/mprpcController.js";
 import {
   wrongLoginText,
@@ -10,16 +10,6 @@ import {
   type Caller,
   type StatusDetail,
 } from "../../auth/accessPolicy.js";
-
-/** An error that is returned to the client with the given HTTP status. */
-export class HttpError extends Error {
-  readonly status: number;
-
-  constructor(status: number, text: string) {
-    super(text);
-    this.status = status;
-  }
-}
 
 export interface HttpAuthConfig {
   readonly access: AccessPolicy;
@@ -38,28 +28,10 @@ export interface HttpCaller {
   readonly statusDetail: StatusDetail | null;
 }
 
-/**
- * Rejects cross-site requests. Without this check, any web site could use the operator's browser to reach addresses on
- * loopback or a private network. @throws HttpError
- */
-export function rejectCrossSite(request: IncomingMessage, hostNames: ReadonlySet<string>): void {
-  const { host = "", origin, "sec-fetch-site": site, "sec-fetch-mode": mode } = request.headers;
-  // Guard against DNS rebinding: accept only IP addresses and known host names.
-  const name = host
-    .replace(/:\d+$/, "")
-    .replace(/^\[(.*)\]$/, "$1")
-    .toLowerCase();
-  if (isIP(name) === 0 && name !== "localhost" && !hostNames.has(name))
-    throw new HttpError(
-      421,
-      `unknown host name "${name}": use the IP address, or a host name from the member list`,
-    );
-  const isFromHere = site === undefined || site === "same-origin" || site === "none";
-  // Cross-site navigation is safe, because the linking site can't read the response.
-  if (!isFromHere && mode !== "navigate")
-    throw new HttpError(403, "cross-site requests are not allowed");
-  if (origin !== undefined && origin.replace(/^https?:\/\//, "") !== host)
-    throw new HttpError(403, "cross-site requests are not allowed");
+/** Guards a response that is derived from the full status of the nodes. @throws HttpError */
+export function requireFullStatus(statusDetail: StatusDetail | null): void {
+  if (statusDetail !== "full" && statusDetail !== "admin")
+    throw new HttpError(403, "the detailed status requires read permission for all keys");
 }
 
 /** Authenticates a request by client certificate or HTTP Basic credentials. */
@@ -98,7 +70,8 @@ export async function identifyCaller(
   };
 }
 
-async function authenticateBasic(
+/** Returns undefined if there are no Basic credentials. @throws HttpError if they are wrong. */
+export async function authenticateBasic(
   authorization: string | undefined,
   access: HttpAuthConfig["access"],
   peer: string,

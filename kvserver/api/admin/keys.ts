@@ -19,7 +19,7 @@ import { toAsyncIterable } from "../../../rpc/streams/streamSource.js";
 import type { User } from "../../state/users/users.js";
 import { type EncodedResult, type Store, type StoreReply } from "../../store.js";
 import { nativeWatchOptions, type EncodedReply } from "../../watch/events.js";
-import { HttpError } from "../../../cluster/admin/http/httpAuth.js";
+import { HttpError } from "../../../rpc/http/httpError.js";
 import type { KeyEntry, KeyPage, KeyVersion, KeyView } from "./types.js";
 
 export interface StoreCaller {

@@ -5,7 +5,7 @@ import { ConfigError } from "../../../lib/configError.js";
 import type { Logger } from "../../../lib/logger.js";
 import type { Raft } from "../../../raft/raft.js";
 import { createCallErrorLogger } from "../../../raft/transport/throttledLog.js";
-import { GrpcServer } from "../../../rpc/grpc/index.js";
+import { GrpcServer, HttpGateway } from "../../../rpc/grpc/index.js";
 import type { RpcOptions } from "../../../rpc/options.js";
 import { traceService } from "../../../rpc/tracing.js";
 import { RpcProvider } from "../../../rpc/rpcProvider.js";
@@ -17,6 +17,8 @@ import { Backend } from "./backend.js";
 import { ClusterService } from "./clusterService.js";
 import { ElectionService, LockService } from "./concurrency.js";
 import { loadEtcdTls } from "./etcdTls.js";
+import { createHttpPages } from "./httpPages.js";
+import { httpRoutes } from "./httpRoutes.js";
 import { KvService } from "./kvService.js";
 import { LeaseService } from "./leaseService.js";
 import { MaintenanceService } from "./maintenanceService.js";
@@ -34,6 +36,7 @@ export interface EtcdPortConfig {
   readonly raft: Raft;
   readonly kvServer: FrontEndParts;
   readonly getSecret: () => string | undefined;
+  readonly getMetrics: () => Promise<string>;
   /** The node's main port. */
   readonly nodePort: number;
 }
@@ -79,7 +82,8 @@ export async function openEtcdPort(config: EtcdPortConfig): Promise<EtcdPort> {
     new ElectionService(backend),
   ];
   for (const service of services) provider.notifyService(traceService(wrapService(service, raft)));
-  const server = new GrpcServer(provider);
+  const pages = createHttpPages(backend, config.getMetrics);
+  const server = new GrpcServer(provider, { http: new HttpGateway({ routes: httpRoutes, pages }) });
   await server.listen(host, port);
   log.info({ node: raft.id, url: `${scheme}://${formatAddress(host, port)}` }, "serving etcd API");
   return { provider, server };

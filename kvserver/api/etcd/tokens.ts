@@ -90,7 +90,7 @@ export function createEtcdAuthenticator(
     const { origin, metadata } = controller;
     const token = metadata.find(({ key }) => key === "token" || key === "authorization");
     if (token !== undefined) {
-      const principal = tokens.verify(toLatin1(token.value));
+      const principal = tokens.verify(toLatin1(token.value).replace(/^Bearer /i, ""));
       if (principal !== null) controller.origin = { ...origin, principal };
       // As in etcd, an invalid token does not fall back to the client's certificate.
       else if (access.users.isAuthEnabled)

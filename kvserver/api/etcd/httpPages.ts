@@ -1,0 +1,122 @@
+/** etcd's HTTP endpoints besides the JSON gateway: its version, health checks and metrics. */
+import { authenticateBasic, requireFullStatus } from "../../../cluster/admin/http/httpAuth.js";
+import { toLatin1 } from "../../../lib/bytes.js";
+import { getErrorMessage } from "../../../lib/errors.js";
+import { none } from "../../../proto/keyValueParts.js";
+import { findMember } from "../../../raft/core/members.js";
+import { HttpError } from "../../../rpc/http/httpError.js";
+import type { HttpPage } from "../../../rpc/http/httpGateway.js";
+import type { MprpcController } from "../../../rpc/mprpcController.js";
+import type { Backend } from "./backend.js";
+import { toReadRequest } from "./convert.js";
+import { callStore } from "./errors.js";
+import { etcdserverpb as pb } from "./gen/messages.js";
+import { keyValueFormat } from "./responses.js";
+import { etcdClusterVersion, etcdVersion } from "./version.js";
+
+/** Returns what is wrong, or null. */
+type Check = (controller: MprpcController) => Promise<string | null> | string | null;
+
+/** Only the metrics require authentication, so that load balancers and the kubelet can use the rest. */
+export function createHttpPages(
+  backend: Backend,
+  getMetrics: () => Promise<string>,
+): Record<string, HttpPage> {
+  const { raft } = backend;
+  const serializable_read: Check = (controller) => checkRead(backend, true, controller);
+  return {
+    "/version": () => ({
+      etcdserver: etcdVersion,
+      etcdcluster: etcdClusterVersion,
+      storage: etcdClusterVersion,
+    }),
+    "/health": (query, controller) => getHealth(backend, query, controller),
+    ...createProbePages("/livez", { serializable_read }),
+    ...createProbePages("/readyz", {
+      data_corruption: () =>
+        listAlarmNames(backend).includes("CORRUPT") ? "alarm activated: CORRUPT" : null,
+      serializable_read,
+      linearizable_read: (controller) => checkRead(backend, false, controller),
+      non_learner: () =>
+        findMember(raft.committedMembers, raft.id)?.role === "learner"
+          ? "this member is a learner"
+          : null,
+    }),
+    "/metrics": async (_, controller) => {
+      await authorizeMetrics(backend, controller);
+      return getMetrics();
+    },
+  };
+}
+
+async function getHealth(backend: Backend, query: URLSearchParams, controller: MprpcController) {
+  const alarm = listAlarmNames(backend).find((name) => !query.getAll("exclude").includes(name));
+  if (alarm !== undefined) throw unhealthy(`ALARM ${alarm}`);
+  const isSerializable = query.get("serializable") === "true";
+  if (!isSerializable && backend.raft.leaderHint === 0) throw unhealthy("RAFT NO LEADER");
+  const problem = await checkRead(backend, isSerializable, controller);
+  if (problem !== null) throw unhealthy(`RANGE ERROR:${problem}`);
+  return { health: "true", reason: "" };
+}
+
+function unhealthy(reason: string): HttpError {
+  return new HttpError(503, JSON.stringify({ health: "false", reason }));
+}
+
+/** Creates a page in the format of Kubernetes' probes that runs all checks, and one below it for each check. */
+function createProbePages(path: string, checks: Record<string, Check>): Record<string, HttpPage> {
+  const run = async (names: string[], query: URLSearchParams, controller: MprpcController) => {
+    let [report, isOk] = ["", true];
+    for (const name of names) {
+      const problem = await checks[name]!(controller);
+      report += problem === null ? `[+]${name} ok\n` : `[-]${name} failed: ${problem}\n`;
+      isOk &&= problem === null;
+    }
+    if (!isOk) throw new HttpError(503, report);
+    return `${query.has("verbose") ? report : ""}ok\n`;
+  };
+  const names = Object.keys(checks);
+  const pages: Record<string, HttpPage> = {};
+  pages[path] = (query, controller) => {
+    const included = names.filter((name) => !query.getAll("exclude").includes(name));
+    return run(included, query, controller);
+  };
+  for (const name of names)
+    pages[`${path}/${name}`] = (query, controller) => run([name], query, controller);
+  return pages;
+}
+
+function listAlarmNames(backend: Backend): string[] {
+  const isFull = backend.store.getStatus().dataBytes >= backend.kvServer.dataLimit.maxBytes;
+  return isFull ? [pb.AlarmType[pb.AlarmType.NOSPACE]] : [];
+}
+
+/** Reads no keys, as the node itself. */
+async function checkRead(backend: Backend, isSerializable: boolean, controller: MprpcController) {
+  controller.origin = { protocolVersion: 2, peer: "this node", principal: { privileged: true } };
+  const read = toReadRequest(none, 0, isSerializable);
+  try {
+    await callStore(controller, (done) =>
+      backend.store.range(read, controller, { format: keyValueFormat }, done),
+    );
+    return null;
+  } catch (error) {
+    return getErrorMessage(error);
+  }
+}
+
+/** Applies the rule of the admin port. Prometheus can't renew a token, so a password is accepted too. */
+async function authorizeMetrics({ kvServer }: Backend, { origin, metadata }: MprpcController) {
+  const header = metadata.find(({ key }) => key === "authorization");
+  const login = await authenticateBasic(
+    header && toLatin1(header.value),
+    kvServer.access,
+    origin.peer,
+  );
+  const user = kvServer.access.getUserForStatus({
+    ...origin,
+    principal: login ?? origin.principal,
+  });
+  if (user.rejection !== null) throw new HttpError(401, user.rejection.message);
+  requireFullStatus(user.statusDetail);
+}

@@ -1,0 +1,286 @@
+/**
+ * Presents an HTTP/1.1 connection as an HTTP/2 connection with one stream at a time, so that everything above the
+ * transport is the same for both.
+ */
+import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
+import type { Socket } from "node:net";
+import { TLSSocket } from "node:tls";
+import { Fifo } from "../../lib/fifo.js";
+import { bytesPerRequest } from "../../lib/scheduler.js";
+import { scheduler } from "../connection/threadScheduler.js";
+import type {
+  HeaderList,
+  Http2Connection,
+  Http2ConnectionOwner,
+  Http2Limits,
+  Http2Stream,
+  Http2StreamOwner,
+} from "../grpc/transport.js";
+import { acceptHttp2 } from "../http2/http2Connection.js";
+import { maxTransferMs } from "../options.js";
+import type { ByteWriter } from "../protobuf/byteWriter.js";
+import { FirstBytes } from "../tls/firstBytes.js";
+
+/** Node parses all pipelined requests at once. A client with more than this many is disconnected. */
+const maxPipelinedRequests = 64;
+/** Parsing and responding with `node:http` takes about as long as this many gRPC requests. */
+const requestCost = 16;
+
+/**
+ * Serves the version of HTTP that the client speaks: as negotiated by TLS, or else as its first bytes show. Returns a
+ * connection without streams if that is not known yet, and passes the real one to `onChosen` later.
+ */
+export function acceptHttp(
+  socket: Socket,
+  owner: Http2ConnectionOwner,
+  limits: Http2Limits,
+  onChosen: (connection: Http2Connection) => void,
+): Http2Connection {
+  const accept = (isHttp1: boolean): Http2Connection =>
+    isHttp1 ? new Http1Connection(socket, owner, limits) : acceptHttp2(socket, owner, limits);
+  if (socket instanceof TLSSocket) return accept(socket.alpnProtocol !== "h2");
+  const onClose = (): void => owner.onClosed(null);
+  socket.on("error", () => {}).on("close", onClose);
+  const first = new FirstBytes(socket, 0, (bytes) => {
+    socket.off("close", onClose);
+    first.unshift();
+    // HTTP/2 starts with "PRI". It also has the better error messages for clients that speak neither.
+    onChosen(accept(/^(?!PR)[A-Z]{2}/.test(bytes.toString("latin1", 0, 2))));
+  });
+  const destroy = (): void => void socket.destroy();
+  return { outputFull: false, streams: 0, whenFlushed: (done) => done(), end: destroy, destroy };
+}
+
+const connections = new WeakMap<Socket, Http1Connection>();
+/** By header size limit. They only parse: the listener accepts connections, so that its limits apply. */
+const parsers = new Map<number, Server>();
+
+function getParser(maxHeaderSize: number): Server {
+  let parser = parsers.get(maxHeaderSize);
+  if (parser === undefined) {
+    // The connection's owner closes it when it is idle, or slow to send a request's headers.
+    parser = createServer({ maxHeaderSize, keepAliveTimeout: 0 }, (request, response) =>
+      connections.get(request.socket)!.onRequest(request, response),
+    );
+    parsers.set(maxHeaderSize, parser);
+  }
+  return parser;
+}
+
+class Http1Connection implements Http2Connection {
+  /** The next request starts only once the previous response has been sent. */
+  readonly outputFull = false;
+  readonly limits: Http2Limits;
+  readonly #socket: Socket;
+  readonly #owner: Http2ConnectionOwner;
+  /** The request in progress, followed by the pipelined ones. */
+  readonly #exchanges = new Fifo<Exchange>();
+  #isEnding = false;
+  #error: Error | null = null;
+
+  constructor(socket: Socket, owner: Http2ConnectionOwner, limits: Http2Limits) {
+    this.#socket = socket;
+    this.#owner = owner;
+    this.limits = limits;
+    // HTTP/1.1 has no pings to detect a dead client on an idle stream.
+    socket.setNoDelay().setKeepAlive(limits.keepaliveMs > 0, limits.keepaliveMs);
+    socket.on("close", () => {
+      while (this.#exchanges.length > 0) this.#exchanges.shift()!.onClosed();
+      owner.onClosed(this.#error);
+    });
+    connections.set(socket, this);
+    getParser(limits.maxHeaderBytes).emit("connection", socket);
+  }
+
+  get streams(): number {
+    return Math.min(1, this.#exchanges.length);
+  }
+
+  get isEnding(): boolean {
+    return this.#isEnding;
+  }
+
+  onRequest(request: IncomingMessage, response: ServerResponse): void {
+    if (this.#socket.destroyed) return;
+    if (this.#exchanges.length > maxPipelinedRequests)
+      return this.destroy(new Error(`more than ${maxPipelinedRequests} pipelined HTTP requests`));
+    this.#exchanges.push(new Exchange(this, request, response));
+    if (this.#exchanges.length === 1) this.#startNext();
+  }
+
+  /** Called once a response has been sent and its request has been read. */
+  onExchangeDone(): void {
+    this.#exchanges.shift();
+    if (this.#isEnding) this.#socket.destroySoon();
+    else if (this.#exchanges.length > 0) this.#startNext();
+  }
+
+  #startNext(): void {
+    const start = (): void => {
+      if (!this.#socket.destroyed) this.#exchanges.first!.start(this.#owner);
+      scheduler.spend(requestCost);
+    };
+    if (scheduler.spend(0)) start();
+    else scheduler.wait(start);
+  }
+
+  whenFlushed(callback: () => void): void {
+    if (this.#exchanges.length === 0) callback();
+    else this.#exchanges.first!.whenFlushed(callback);
+  }
+
+  end(): void {
+    this.#isEnding = true;
+    if (this.#exchanges.length === 0) this.destroy();
+  }
+
+  destroy(error: Error | null = null): void {
+    this.#error ??= error;
+    this.#socket.destroy();
+  }
+}
+
+/** One request and its response. HTTP/1.1 clients do not read trailers, so none are sent. */
+class Exchange implements Http2Stream {
+  readonly #connection: Http1Connection;
+  readonly #request: IncomingMessage;
+  readonly #response: ServerResponse;
+  /** Null before the request has started, and once the response has ended. */
+  #owner: Http2StreamOwner | null = null;
+  #hasEnded = false;
+  #unconsumedBytes = 0;
+  #unsentBytes = 0;
+  #flushCallbacks: (() => void)[] = [];
+  #slowReaderTimer: NodeJS.Timeout | undefined;
+  #slowSenderTimer: NodeJS.Timeout | undefined;
+
+  constructor(connection: Http1Connection, request: IncomingMessage, response: ServerResponse) {
+    this.#connection = connection;
+    this.#request = request;
+    this.#response = response;
+  }
+
+  start(connectionOwner: Http2ConnectionOwner): void {
+    const [request, response] = [this.#request, this.#response];
+    let openSides = 2;
+    const onSideDone = (): void => {
+      if (--openSides > 0) return;
+      this.#stop();
+      this.#connection.onExchangeDone();
+    };
+    response.on("drain", () => this.#owner?.onReady()).on("finish", onSideDone);
+    request.on("data", (chunk: Buffer) => this.#onData(chunk));
+    request.on("end", () => {
+      this.#owner?.onEnd();
+      onSideDone();
+    });
+    const owner = connectionOwner.onRequest(this, toHeaderList(request));
+    if (!this.#hasEnded) this.#owner = owner;
+  }
+
+  #onData(chunk: Buffer): void {
+    if (this.#owner !== null) this.#unconsumedBytes += chunk.length;
+    this.#owner?.onData(chunk, 0, chunk.length);
+    const hasTime = scheduler.spend(Math.ceil(chunk.length / bytesPerRequest));
+    if (hasTime && this.#unconsumedBytes < this.#connection.limits.windowBytes) return;
+    this.#request.pause();
+    if (!hasTime) scheduler.wait(() => this.consume(0));
+  }
+
+  consume(bytes: number): void {
+    this.#unconsumedBytes -= bytes;
+    if (this.#unconsumedBytes < this.#connection.limits.windowBytes) this.#request.resume();
+  }
+
+  get ready(): boolean {
+    return !this.#response.writableNeedDrain;
+  }
+
+  respond(headers: HeaderList): void {
+    if (this.#hasEnded) return;
+    const [, status, ...fields] = headers;
+    if (this.#connection.isEnding) fields.push("connection", "close");
+    this.#response.writeHead(Number(status), fields);
+  }
+
+  send(body: ByteWriter): void {
+    if (this.#hasEnded) return;
+    const bytes = body.finish();
+    this.#response.write(bytes, this.#trackWrite(bytes.length));
+  }
+
+  end(trailers: HeaderList): void {
+    if (this.#hasEnded) return;
+    if (!this.#response.headersSent) this.respond(trailers);
+    this.#hasEnded = true;
+    this.#owner = null;
+    this.#response.end(this.#trackWrite(1));
+    // Discard the rest of the request. If the connection closed instead, the client might not see the response.
+    this.consume(this.#unconsumedBytes);
+    if (this.#request.complete) return;
+    const { frameTimeoutMs } = this.#connection.limits;
+    this.#slowSenderTimer = setTimeout(() => this.reset(), frameTimeoutMs).unref();
+  }
+
+  reply(headers: HeaderList, body: ByteWriter, trailers: HeaderList): void {
+    this.respond(headers);
+    this.send(body);
+    this.end(trailers);
+  }
+
+  reset(): void {
+    this.#connection.destroy();
+  }
+
+  whenFlushed(callback: () => void): void {
+    if (this.#unsentBytes === 0) callback();
+    else this.#flushCallbacks.push(callback);
+  }
+
+  onClosed(): void {
+    const owner = this.#owner;
+    this.#hasEnded = true;
+    this.#owner = null;
+    owner?.onReset();
+    this.#stop();
+  }
+
+  /** Returns the callback for a write of `bytes`. */
+  #trackWrite(bytes: number): () => void {
+    const addUnsent = (change: number): void => {
+      this.#unsentBytes += change;
+      if (this.#unsentBytes <= 0) this.#onFlushed();
+      else if (change < 0 || this.#slowReaderTimer === undefined) this.#watchReader();
+    };
+    addUnsent(bytes);
+    return () => addUnsent(-bytes);
+  }
+
+  #watchReader(): void {
+    const ms = this.#connection.limits.slowReaderTimeoutMs;
+    const onTimeout = (): void =>
+      this.#connection.destroy(new Error(`client has not read its response for ${ms} ms`));
+    clearTimeout(this.#slowReaderTimer);
+    this.#slowReaderTimer = setTimeout(onTimeout, ms + maxTransferMs(this.#unsentBytes)).unref();
+  }
+
+  #onFlushed(): void {
+    clearTimeout(this.#slowReaderTimer);
+    this.#slowReaderTimer = undefined;
+    for (const callback of this.#flushCallbacks.splice(0)) callback();
+  }
+
+  #stop(): void {
+    clearTimeout(this.#slowSenderTimer);
+    this.#unsentBytes = 0;
+    this.#onFlushed();
+  }
+}
+
+/** Omits the content type, so that no request is taken for gRPC, which requires HTTP/2. */
+function toHeaderList({ method, url, headers }: IncomingMessage): HeaderList {
+  const list = [":method", method!, ":path", url!];
+  for (const [name, value] of Object.entries(headers))
+    if (name !== "content-type") list.push(name === "host" ? ":authority" : name, String(value));
+  return list;
+}

@@ -1,0 +1,32 @@
+import { RpcStatus } from "../api/status.js";
+
+/** An error that is returned to the client with the given HTTP status. */
+export class HttpError extends Error {
+  readonly status: number;
+
+  constructor(status: number, text: string) {
+    super(text);
+    this.status = status;
+  }
+}
+
+/** The HTTP status of each call status, as specified for `google.rpc.Code`. */
+export const httpStatuses: Readonly<Record<RpcStatus, number>> = {
+  [RpcStatus.OK]: 200,
+  [RpcStatus.CANCELLED]: 499,
+  [RpcStatus.UNKNOWN]: 500,
+  [RpcStatus.INVALID_ARGUMENT]: 400,
+  [RpcStatus.DEADLINE_EXCEEDED]: 504,
+  [RpcStatus.NOT_FOUND]: 404,
+  [RpcStatus.ALREADY_EXISTS]: 409,
+  [RpcStatus.PERMISSION_DENIED]: 403,
+  [RpcStatus.RESOURCE_EXHAUSTED]: 429,
+  [RpcStatus.FAILED_PRECONDITION]: 400,
+  [RpcStatus.ABORTED]: 409,
+  [RpcStatus.OUT_OF_RANGE]: 400,
+  [RpcStatus.UNIMPLEMENTED]: 501,
+  [RpcStatus.INTERNAL]: 500,
+  [RpcStatus.UNAVAILABLE]: 503,
+  [RpcStatus.DATA_LOSS]: 500,
+  [RpcStatus.UNAUTHENTICATED]: 401,
+};

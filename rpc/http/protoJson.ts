@@ -1,0 +1,135 @@
+/** Translates between protobuf's wire format and its JSON mapping, which protobufjs implements. */
+import protobuf from "protobufjs";
+import protojson from "protobufjs/ext/protojson.js";
+import { KiB } from "../../lib/bytes.js";
+import type { Job } from "../../lib/scheduler.js";
+import type { ServiceDescriptor } from "../api/service.js";
+import { parseSchema } from "../protobuf/parseSchema.js";
+
+/** A message of up to this size is translated in one step. */
+export const bytesPerStep = 8 * KiB;
+/** The maximum size of a field's tag plus its length or numeric value. */
+const maxFieldHeadBytes = 15;
+const lengthDelimited = 2;
+
+export interface MessageTypes {
+  readonly request: protobuf.Type;
+  readonly response: protobuf.Type;
+}
+
+const services = new WeakMap<ServiceDescriptor, protobuf.Service>();
+
+/** Returns null if the service is not generated, and therefore has no schema. */
+export function findMessageTypes(service: ServiceDescriptor, method: string): MessageTypes | null {
+  if (!services.has(service)) {
+    const { schema, fullName } = service;
+    if (schema === undefined) return null;
+    const root = parseSchema(schema).resolveAll();
+    useDeclaredNames(root);
+    services.set(service, root.lookupService(`.${fullName}`));
+  }
+  const { resolvedRequestType, resolvedResponseType } = services.get(service)!.methods[method]!;
+  return { request: resolvedRequestType!, response: resolvedResponseType! };
+}
+
+/** protobufjs writes a field's `jsonName` and reads either name, so swapping them makes it write `range_end`. */
+function useDeclaredNames(namespace: protobuf.NamespaceBase): void {
+  if (namespace instanceof protobuf.Type)
+    for (const field of namespace.fieldsArray)
+      Object.assign(field, { jsonName: field.protoName, protoName: field.jsonName });
+  for (const nested of namespace.nestedArray)
+    if (nested instanceof protobuf.Namespace) useDeclaredNames(nested);
+}
+
+/**
+ * Returns the wire format of a message in JSON. Unknown fields and enum names are ignored.
+ * @throws Error if `text` is not a valid message.
+ */
+export function* encodeFromJson(type: protobuf.Type, text: string): Job<Uint8Array> {
+  const isLarge = text.length > bytesPerStep;
+  const json: unknown = JSON.parse(text);
+  if (isLarge) yield;
+  const message = protojson.fromJson(type, json, { ignoreUnknownFields: true });
+  if (isLarge) yield;
+  return type.encode(message).finish();
+}
+
+/**
+ * Yields the JSON of the next `size` bytes of `input` in pieces. A large message is split at its fields, because its
+ * JSON may take seconds to produce and exceed the maximum length of a string. Like every encoder, the sender must have
+ * written the elements of a repeated field consecutively.
+ */
+export function* decodeToJson(type: protobuf.Type, input: Parts, size: number): Generator<string> {
+  if (size <= bytesPerStep || type.fullName.startsWith(".google.protobuf.")) {
+    yield stringify(type, input.take(size));
+    return;
+  }
+  const otherFields: Uint8Array[] = [];
+  let previous: protobuf.Field | undefined;
+  const closePrevious = (): string => (previous?.repeated === true ? "]" : "");
+  for (const end = input.position + size; input.position < end;) {
+    const head = protobuf.Reader.create(input.peek(maxFieldHeadBytes));
+    const tag = head.uint32();
+    const length = (tag & 7) === lengthDelimited ? head.uint32() : (head.skipType(tag & 7), 0);
+    const field = type.fieldsById[tag >>> 3];
+    if (field === undefined || !isWrittenSeparately(field, length)) {
+      otherFields.push(input.take(head.pos + length));
+      continue;
+    }
+    input.take(head.pos);
+    const name = `"${field.jsonName}":${field.repeated ? "[" : ""}`;
+    yield field === previous ? "," : `${previous ? `${closePrevious()},` : "{"}${name}`;
+    previous = field;
+    if (field.type === "bytes") yield `"${input.take(length).toString("base64")}"`;
+    else yield* decodeToJson(field.resolvedType as protobuf.Type, input, length);
+  }
+  const others = stringify(type, Buffer.concat(otherFields));
+  if (previous === undefined) yield others;
+  else yield `${closePrevious()}${others === "{}" ? "" : ","}${others.slice(1)}`;
+}
+
+function isWrittenSeparately(field: protobuf.Field, length: number): boolean {
+  if (field.map) return false;
+  // An empty value is usually omitted.
+  if (field.type === "bytes") return field.repeated || length > 0;
+  return field.resolvedType instanceof protobuf.Type;
+}
+
+function stringify(type: protobuf.Type, bytes: Uint8Array): string {
+  return protojson.toJsonString(type, type.decode(bytes));
+}
+
+/** Reads from a sequence of buffers without joining them. */
+export class Parts {
+  /** Bytes taken so far. */
+  position = 0;
+  readonly #parts: readonly Uint8Array[];
+  #index = 0;
+  #offset = 0;
+
+  constructor(parts: readonly Uint8Array[]) {
+    this.#parts = parts;
+  }
+
+  /** Returns the next `count` bytes, or as many as are left. */
+  peek(count: number): Buffer {
+    const pieces: Buffer[] = [];
+    let [index, offset, missing] = [this.#index, this.#offset, count];
+    for (; missing > 0 && index < this.#parts.length; index++, offset = 0) {
+      const { buffer, byteOffset, length } = this.#parts[index]!;
+      const size = Math.min(missing, length - offset);
+      pieces.push(Buffer.from(buffer, byteOffset + offset, size));
+      missing -= size;
+    }
+    return pieces.length === 1 ? pieces[0]! : Buffer.concat(pieces);
+  }
+
+  take(count: number): Buffer {
+    const bytes = this.peek(count);
+    this.position += count;
+    this.#offset += count;
+    while (this.#offset >= (this.#parts[this.#index]?.length ?? Infinity))
+      this.#offset -= this.#parts[this.#index++]!.length;
+    return bytes;
+  }
+}
