@@ -9,7 +9,7 @@ const clusters = [
   "test/cli/{doctor,kvCluster,member}.test.ts",
   "test/clerk/identity.test.ts",
   "test/kvserver/service/survival.test.ts",
-  "test/kvserver/etcd/{certificates,etcdctl,gateway,likeEtcd,limits,watches}.test.ts",
+  "test/kvserver/etcd/{certificates,etcdctl,gateway,httpPages,likeEtcd,limits,watches}.test.ts",
 ];
 const files: Readonly<Record<string, string[]>> = {
   test: all,

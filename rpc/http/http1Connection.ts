@@ -17,12 +17,12 @@ import type {
   Http2StreamOwner,
 } from "../grpc/transport.js";
 import { acceptHttp2 } from "../http2/http2Connection.js";
-import { maxTransferMs } from "../options.js";
+import { maxTransferMs, rpcLimits } from "../options.js";
 import type { ByteWriter } from "../protobuf/byteWriter.js";
 import { FirstBytes } from "../tls/firstBytes.js";
 
-/** Node parses all pipelined requests at once. A client with more than this many is disconnected. */
-const maxPipelinedRequests = 64;
+/** Node buffers pipelined requests before they can be admitted. A client with more than this many is disconnected. */
+const maxPipelinedRequests = 4;
 /** Parsing and responding with `node:http` takes about as long as this many gRPC requests. */
 const requestCost = 16;
 
@@ -62,6 +62,7 @@ function getParser(maxHeaderSize: number): Server {
     parser = createServer({ maxHeaderSize, keepAliveTimeout: 0 }, (request, response) =>
       connections.get(request.socket)!.onRequest(request, response),
     );
+    parser.maxHeadersCount = rpcLimits.maxHeaderEntries + 1;
     parsers.set(maxHeaderSize, parser);
   }
   return parser;
@@ -104,6 +105,9 @@ class Http1Connection implements Http2Connection {
     if (this.#socket.destroyed) return;
     if (this.#exchanges.length > maxPipelinedRequests)
       return this.destroy(new Error(`more than ${maxPipelinedRequests} pipelined HTTP requests`));
+    // Node drops excess headers silently, so a web site could hide its origin behind them.
+    if (request.rawHeaders.length > 2 * rpcLimits.maxHeaderEntries)
+      return this.destroy(new Error(`more than ${rpcLimits.maxHeaderEntries} HTTP headers`));
     this.#exchanges.push(new Exchange(this, request, response));
     if (this.#exchanges.length === 1) this.#startNext();
   }

@@ -8,9 +8,10 @@ import { Gatherer } from "../frames/gatherer.js";
 import type { GrpcCall, GrpcCallOwner } from "../grpc/grpcCall.js";
 import { prefixBytes } from "../grpc/messageFrames.js";
 import type { Http2Stream } from "../grpc/transport.js";
+import { bytesPerField } from "../server/decodeRequest.js";
 import { undecodable } from "../server/serverErrors.js";
 import { JsonSplitter } from "./jsonSplitter.js";
-import { encodeFromJson } from "./protoJson.js";
+import { bytesPerStep, encodeFromJson } from "./protoJson.js";
 
 /** Size limits apply to the wire format. Base64 takes four bytes of JSON for three. */
 const wireBytesPerJsonByte = 3 / 4;
@@ -120,8 +121,10 @@ export class JsonRequests implements FrameProgress {
     while (this.#input.length > 0 && !this.#isStopped) {
       const chunk = this.#input.take();
       const first = this.framesRead;
-      for (const text of this.#splitter.push(chunk)) {
+      for (const { text, fields } of this.#splitter.push(chunk)) {
         if (this.framesRead > first) yield;
+        // A large object stays in memory for several steps, both parsed and encoded.
+        if (text.length > bytesPerStep) this.#hold(this.#heldBytes + 2 * fields * bytesPerField);
         if (this.#isStopped) return;
         if (this.framesRead++ > 0 && !this.#isStream) throw undecodable("expected one JSON object");
         scheduler.spend(Math.floor(text.length / bytesPerRequest));

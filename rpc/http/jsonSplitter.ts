@@ -26,7 +26,7 @@ export class JsonSplitter {
   /** Length so far of the current number or keyword. */
   #tokenBytes = 0;
   /** Start and end offsets in `#object` of the tokens that may be unsafe integers. */
-  #longTokens: [start: number, end: number][] = [];
+  readonly #longTokens: [start: number, end: number][] = [];
 
   /** @param checkSize returns the error for an object of this size, or null. */
   constructor(maxFields: number, checkSize: (bytes: number) => RpcError | null) {
@@ -40,11 +40,11 @@ export class JsonSplitter {
   }
 
   /**
-   * Yields the text of each object that `chunk` completes. Long integers are quoted, because `JSON.parse` would round
+   * Yields each object that `chunk` completes. Long integers are quoted, because `JSON.parse` would round
    * them.
    * @throws RpcError if the body has anything but objects, or one exceeds a limit.
    */
-  *push(chunk: Buffer): Generator<string> {
+  *push(chunk: Buffer): Generator<{ text: string; fields: number }> {
     for (let start = 0; start < chunk.length;) {
       if (this.#depth === 0 && chunk[start] !== openBrace) {
         if (chunk[start++]! > space!) throw undecodable("expected a JSON object");
@@ -54,7 +54,7 @@ export class JsonSplitter {
       const error = this.#checkSize(this.#object.length + end - start);
       if (error !== null) throw error;
       this.#object.append(chunk, start, end, 0);
-      if (this.#depth === 0) yield this.#takeText();
+      if (this.#depth === 0) yield { fields: this.#fields, text: this.#takeText() };
       start = end;
     }
   }
@@ -98,15 +98,18 @@ export class JsonSplitter {
   #takeText(): string {
     const bytes = this.#object.take();
     if (!isUtf8(bytes)) throw undecodable("JSON is not valid UTF-8");
+    const longTokens = this.#longTokens.splice(0);
+    this.#fields = 0;
+    if (longTokens.length === 0) return bytes.toString();
+    // In Latin-1, the offsets of characters are those of bytes.
+    const original = bytes.toString("latin1");
     let [text, from] = ["", 0];
-    for (const [start, end] of this.#longTokens) {
-      const token = bytes.toString("latin1", start, end);
+    for (const [start, end] of longTokens) {
+      const token = original.slice(start, end);
       if (!/^-?\d+$/.test(token)) continue;
-      text += `${bytes.toString("utf8", from, start)}"${token}"`;
+      text += `${original.slice(from, start)}"${token}"`;
       from = end;
     }
-    this.#longTokens = [];
-    this.#fields = 0;
-    return text + bytes.toString("utf8", from);
+    return Buffer.from(text + original.slice(from), "latin1").toString();
   }
 }

@@ -1,9 +1,10 @@
 /** Translates between protobuf's wire format and its JSON mapping, which protobufjs implements. */
 import protobuf from "protobufjs";
 import protojson from "protobufjs/ext/protojson.js";
-import { KiB } from "../../lib/bytes.js";
+import { KiB, noBytes } from "../../lib/bytes.js";
 import type { Job } from "../../lib/scheduler.js";
 import type { ServiceDescriptor } from "../api/service.js";
+import { ByteWriter } from "../protobuf/byteWriter.js";
 import { parseSchema } from "../protobuf/parseSchema.js";
 
 /** A message of up to this size is translated in one step. */
@@ -46,12 +47,55 @@ function useDeclaredNames(namespace: protobuf.NamespaceBase): void {
  * @throws Error if `text` is not a valid message.
  */
 export function* encodeFromJson(type: protobuf.Type, text: string): Job<Uint8Array> {
-  const isLarge = text.length > bytesPerStep;
   const json: unknown = JSON.parse(text);
-  if (isLarge) yield;
-  const message = protojson.fromJson(type, json, { ignoreUnknownFields: true });
-  if (isLarge) yield;
-  return type.encode(message).finish();
+  if (text.length <= bytesPerStep) return encode(type, json);
+  const parts: Uint8Array[] = [];
+  yield;
+  yield* encodeInSteps(type, json, parts);
+  return Buffer.concat(parts);
+}
+
+function encode(type: protobuf.Type, json: unknown): Uint8Array {
+  return type.encode(protojson.fromJson(type, json, { ignoreUnknownFields: true })).finish();
+}
+
+/** Appends a large message to `parts` and returns its size. In one step, protobufjs could take over a second. */
+function* encodeInSteps(type: protobuf.Type, json: unknown, parts: Uint8Array[]): Job<number> {
+  const add = (part: Uint8Array): number => (parts.push(part), part.length);
+  const isObject = typeof json === "object" && json !== null && !Array.isArray(json);
+  if (!isObject || isWellKnown(type)) return add(encode(type, json));
+  // What protobufjs checks and encodes: the other fields, and empty stand-ins for those that are encoded here.
+  const outline: Record<string, unknown> = {};
+  const separate: [protobuf.Field, unknown[]][] = [];
+  for (const field of type.fieldsArray)
+    for (const name of new Set([field.jsonName, field.protoName])) {
+      if (!Object.hasOwn(json, name)) continue;
+      const value: unknown = (outline[name] = Reflect.get(json, name));
+      if (value === null || !isSeparable(field) || field.repeated !== Array.isArray(value)) continue;
+      outline[name] = field.repeated ? [] : field.type === "bytes" ? "" : {};
+      separate.push([field, field.repeated ? (value as unknown[]) : [value]]);
+    }
+  const message = protojson.fromJson(type, outline, { ignoreUnknownFields: true });
+  for (const [field] of separate) Reflect.deleteProperty(message, field.name);
+  let size = add(type.encode(message).finish());
+  for (const [{ id, fullName, resolvedType }, values] of separate)
+    for (const value of values) {
+      const head = parts.push(noBytes) - 1;
+      const length =
+        resolvedType instanceof protobuf.Type
+          ? yield* encodeInSteps(resolvedType, value, parts)
+          : add(decodeBase64(value, fullName));
+      parts[head] = new ByteWriter(maxFieldHeadBytes).tag(id, lengthDelimited).uint32(length).view();
+      size += parts[head].length + length;
+      if (parts.length % 64 < 2 || length > bytesPerStep) yield;
+    }
+  return size;
+}
+
+/** Accepts both alphabets, with or without padding. */
+function decodeBase64(value: unknown, field: string): Buffer {
+  if (typeof value === "string" && /^[\w+/-]*={0,2}$/.test(value)) return Buffer.from(value, "base64");
+  throw new Error(`${field}: expected a base64 string`);
 }
 
 /**
@@ -60,7 +104,7 @@ export function* encodeFromJson(type: protobuf.Type, text: string): Job<Uint8Arr
  * written the elements of a repeated field consecutively.
  */
 export function* decodeToJson(type: protobuf.Type, input: Parts, size: number): Generator<string> {
-  if (size <= bytesPerStep || type.fullName.startsWith(".google.protobuf.")) {
+  if (size <= bytesPerStep || isWellKnown(type)) {
     yield stringify(type, input.take(size));
     return;
   }
@@ -72,7 +116,8 @@ export function* decodeToJson(type: protobuf.Type, input: Parts, size: number): 
     const tag = head.uint32();
     const length = (tag & 7) === lengthDelimited ? head.uint32() : (head.skipType(tag & 7), 0);
     const field = type.fieldsById[tag >>> 3];
-    if (field === undefined || !isWrittenSeparately(field, length)) {
+    // Whether an empty value is omitted depends on its field.
+    if (field === undefined || !isSeparable(field) || (length === 0 && !field.repeated)) {
       otherFields.push(input.take(head.pos + length));
       continue;
     }
@@ -88,11 +133,15 @@ export function* decodeToJson(type: protobuf.Type, input: Parts, size: number): 
   else yield `${closePrevious()}${others === "{}" ? "" : ","}${others.slice(1)}`;
 }
 
-function isWrittenSeparately(field: protobuf.Field, length: number): boolean {
-  if (field.map) return false;
-  // An empty value is usually omitted.
-  if (field.type === "bytes") return field.repeated || length > 0;
-  return field.resolvedType instanceof protobuf.Type;
+/** True for the fields at which a large message is split. */
+function isSeparable({ map, type, resolvedType }: protobuf.Field): boolean {
+  if (map) return false;
+  return resolvedType instanceof protobuf.Type ? !isWellKnown(resolvedType) : type === "bytes";
+}
+
+/** These types have JSON mappings of their own. */
+function isWellKnown(type: protobuf.Type): boolean {
+  return type.fullName.startsWith(".google.protobuf.");
 }
 
 function stringify(type: protobuf.Type, bytes: Uint8Array): string {

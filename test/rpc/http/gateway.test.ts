@@ -1,0 +1,349 @@
+import { once } from "node:events";
+import { credentials } from "@grpc/grpc-js";
+import { describe, expect, test } from "vitest";
+import type { etcdserverpb as pb } from "../../../kvserver/api/etcd/gen/messages.js";
+import { KV, KVMethods, Watch } from "../../../kvserver/api/etcd/gen/services.js";
+import { HttpError, HttpGateway, type HttpPage } from "../../../rpc/grpc/index.js";
+import {
+  RpcError,
+  RpcStatus,
+  type MprpcController,
+  type RpcProviderOptions,
+} from "../../../rpc/index.js";
+import { hasOpenssl } from "../../support/certificates.js";
+import { sharePki } from "../../support/fixtures.js";
+import { openHttp, requestHttp, type HttpOptions } from "../../support/httpClient.js";
+import { GrpcClient, startGrpc } from "../grpc/support.js";
+import { bytes, closeLater, deferred, rawClient, settled, text, until } from "../support.js";
+
+type Handler<Req, Res> = (request: Req, controller: MprpcController) => Res;
+
+/** etcd's schema serves as an example, because it has bytes, 64-bit integers, enums and recursive messages. */
+class TestKv extends KV {
+  range: Handler<pb.RangeRequest, object | Promise<object>> = ({ key, limit }) => ({
+    kvs: [{ key }],
+    count: limit,
+  });
+
+  override Range(request: pb.RangeRequest, controller: MprpcController) {
+    return this.range(request, controller);
+  }
+}
+
+class TestWatch extends Watch {
+  watch: Handler<AsyncIterable<pb.WatchRequest>, AsyncIterable<object>> = async function* (all) {
+    for await (const request of all) yield { watch_id: request.cancel_request?.watch_id };
+  };
+
+  override Watch(requests: AsyncIterable<pb.WatchRequest>, controller: MprpcController) {
+    return this.watch(requests, controller);
+  }
+}
+
+async function start(options: RpcProviderOptions = {}, pages: Record<string, HttpPage> = {}) {
+  const routes = { "/range": "etcdserverpb.KV/Range", "/watch": "etcdserverpb.Watch/Watch" };
+  const grpc = { http: new HttpGateway({ routes, pages }) };
+  const running = await startGrpc({ ...options, grpc }, new TestKv());
+  const watches = new TestWatch();
+  running.provider.notifyService(watches);
+  const { clients, unauthenticated } = running.provider.shared.limits;
+  const getHeldBytes = (): number => clients.bytes + unauthenticated.bytes;
+  const url = `${options.tls ? "https" : "http"}://127.0.0.1:${running.port}`;
+  return { ...running, watches, url, getHeldBytes };
+}
+
+function waitForCancel(controller: MprpcController): Promise<object> {
+  return once(controller.abortSignal, "abort");
+}
+
+const cancel = (id: number): string => `{"cancel_request":{"watch_id":${id}}}`;
+const toBase64 = (value: Uint8Array): string => Buffer.from(value).toString("base64");
+const postHead = (path: string, length: number): string =>
+  `POST ${path} HTTP/1.1\r\nHost: a\r\nContent-Length: ${length}\r\n\r\n`;
+
+describe.each([1, 2] as const)("HTTP/%i", (version) => {
+  async function post(url: string, body: string | Buffer, options: HttpOptions = {}) {
+    const response = await requestHttp(url, { version, body, ...options });
+    return { ...response, json: JSON.parse(response.text) as Record<string, unknown> };
+  }
+
+  function open(url: string, body: string | null = null) {
+    const exchange = openHttp(url, { version, body });
+    closeLater(exchange.abort);
+    return exchange;
+  }
+
+  test("calls a method by its route or its gRPC path, without rounding integers", async () => {
+    const { url, provider } = await start();
+    const body = '{"x":"\\\\\\"}1234567890123456789","key":"-_8","limit":-9223372036854775807 }';
+    for (const path of ["/range?ignored", "/etcdserverpb.KV/Range"])
+      expect((await post(url + path, body)).text).toBe(
+        '{"kvs":[{"key":"+/8="}],"count":"-9223372036854775807"}',
+      );
+    expect((await post(`${url}/range`, "")).json).toEqual({ kvs: [{}] });
+    expect(provider.load.methods[0]!.ended[RpcStatus.OK]).toBe(3);
+  });
+
+  test("passes metadata in both directions, and maps errors to HTTP statuses", async () => {
+    const { url, service } = await start();
+    service.range = (_, controller) => {
+      controller.replyMetadata = controller.metadata.filter(({ key }) => key.startsWith("a"));
+      throw new RpcError(RpcStatus.NOT_FOUND, "100 % naïve");
+    };
+    const headers = { "Grpc-Metadata-A": "1", Authorization: "2" };
+    expect(await post(`${url}/range`, "{}", { headers })).toMatchObject({
+      status: 404,
+      headers: { "grpc-metadata-a": "1", "grpc-metadata-authorization": "2" },
+      json: { code: 5, message: "100 % naïve", error: "100 % naïve" },
+    });
+    expect((await post(`${url}/__proto__`, "{}")).status).toBe(404);
+    expect((await post(`${url}/range`, "{}", { method: "PUT" })).status).toBe(501);
+  });
+
+  test("cancels a call at its deadline, or when the client disconnects", async () => {
+    const { url, service, getHeldBytes } = await start();
+    const controllers: MprpcController[] = [];
+    service.range = (_, controller) => (controllers.push(controller), waitForCancel(controller));
+    const headers = { "grpc-timeout": "10m" };
+    expect((await post(`${url}/range`, "{}", { headers })).status).toBe(504);
+    const exchange = open(`${url}/range`, "{}");
+    await until(() => controllers.length === 2, "the second call");
+    exchange.abort();
+    await until(() => controllers.every((each) => each.isCanceled()), "the cancellation");
+    await until(() => getHeldBytes() === 0, "the release of the requests");
+  });
+
+  test.each([
+    ["{", "unexpected end"],
+    ["[]", "expected a JSON object"],
+    ["{}{}", "expected one JSON object"],
+    ['{"key":}', "JSON"],
+    ['{"limit":"x"}', "invalid integer"],
+    ['{"limit":9223372036854775808}', "out of range"],
+    [`{"x":${"[".repeat(100_000)}`, "nested more than"],
+    [`{"x":[${"0,".repeat(2000)}0]}`, "maxRequestFields"],
+    [`{${"1234567890123456 ".repeat(10)}}`, "expected a comma"],
+    [Buffer.from('{"x":"\xff"}', "latin1"), "UTF-8"],
+  ])("rejects malformed body %#", async (body, problem) => {
+    const { url, getHeldBytes, errors } = await start({ maxRequestFields: 1000 });
+    const { status, json } = await post(`${url}/range`, body);
+    expect([status, json["message"]]).toEqual([400, expect.stringContaining(problem)]);
+    expect([getHeldBytes(), errors]).toEqual([0, []]);
+  });
+
+  test("rejects a body at the caller's size limit, before it is complete", async () => {
+    const anonymous = new RpcError(RpcStatus.UNAUTHENTICATED, "log in first");
+    const { url } = await start({
+      maxRequestBytes: 300_000,
+      authenticate: ({ metadata }) => (metadata.some(({ key }) => key === "a") ? "a" : anonymous),
+    });
+    const getStatus = async (length: number, headers = {}): Promise<number> => {
+      const exchange = openHttp(`${url}/range`, { version, body: null, headers });
+      closeLater(exchange.abort);
+      exchange.output.write(`{"key":"${"A".repeat(length)}`);
+      return (await exchange.response).status;
+    };
+    expect([await getStatus(6000), await getStatus(400_000, { a: "1" })]).toEqual([401, 429]);
+    const body = `{"key":"${"A".repeat(399_000)}"}`;
+    expect((await post(`${url}/range`, body, { headers: { a: "1" } })).status).toBe(200);
+  });
+
+  test("charges incomplete bodies to the server's memory limit", async () => {
+    const { url, getHeldBytes } = await start({ maxTotalRequestBytes: 150_000 });
+    const [first, second] = [open(`${url}/range`), open(`${url}/watch`)];
+    first.output.write(`{"key":"${"A".repeat(100_000)}`);
+    await until(() => getHeldBytes() > 100_000, "the first body");
+    second.output.write(`{"key":"${"A".repeat(100_000)}`);
+    expect(await second.readLine()).toContain("maxTotalRequestBytes");
+    first.abort();
+    await until(() => getHeldBytes() === 0, "the release of the bodies");
+  });
+
+  test("charges a body for the memory that it takes once it is parsed", async () => {
+    const { url } = await start({ maxTotalRequestBytes: 150_000 });
+    const { json } = await post(`${url}/range`, `{"x":[${"{},".repeat(5000)}{}]}`);
+    expect(json["message"]).toContain("maxTotalRequestBytes");
+  });
+
+  test("fails a request whose body stalls", async () => {
+    const { url } = await start({ frameTimeoutMs: 20 });
+    const [unary, stream] = [open(`${url}/range`), open(`${url}/watch`)];
+    stream.output.write("{");
+    expect([(await unary.response).status, (await stream.response).status]).toEqual([504, 504]);
+  });
+
+  test("streams in both directions, however the objects are split, until an error", async () => {
+    const { url } = await start();
+    const { output, readLine } = open(`${url}/watch`);
+    for (const character of `${cancel(1)}\n ${cancel(Number.MAX_SAFE_INTEGER)}`)
+      await new Promise((resolve) => output.write(character, resolve));
+    expect(await readLine()).toBe('{"result":{"watch_id":"1"}}');
+    expect(await readLine()).toBe('{"result":{"watch_id":"9007199254740991"}}');
+    output.write("x");
+    expect(JSON.parse((await readLine())!)).toMatchObject({ error: { code: 3, grpc_code: 3 } });
+    expect(await readLine()).toBeUndefined();
+  });
+
+  test("applies backpressure to both sides of a stream", async () => {
+    const { url, watches, getHeldBytes } = await start();
+    const [count, value] = [400, Buffer.alloc(100_000)];
+    let sent = 0;
+    watches.watch = async function* (requests) {
+      for await (const _ of requests) yield (sent++, { events: [{ kv: { value } }] });
+    };
+    const request = `{"create_request":{"key":"${"A".repeat(10_000)}"}}`;
+    const { response, readLine } = open(`${url}/watch`, request.repeat(count));
+    await response;
+    for (let before = -1; sent > before; await settled()) before = sent;
+    expect(sent).toBeLessThan(count / 2);
+    expect(getHeldBytes()).toBeLessThan(500_000);
+    let received = 0;
+    while ((await readLine()) !== undefined) received++;
+    expect(received).toBe(count);
+  });
+
+  test("translates a large reply in pieces, and reports when it has been sent", async () => {
+    const { url, service } = await start();
+    const kvs = Array.from({ length: 3000 }, (_, at) => ({
+      key: bytes(`${at}`),
+      version: 1n,
+      value: Buffer.alloc(at % 1000 === 1 ? 2_000_000 : 10, at),
+    }));
+    const flushed = deferred();
+    service.range = (_, { origin }) => {
+      setImmediate(() => origin.whenFlushed!(flushed.resolve));
+      return { header: {}, kvs, more: true };
+    };
+    const expected = kvs.map(({ key, value }) => ({
+      key: toBase64(key),
+      version: "1",
+      value: toBase64(value),
+    }));
+    expect((await post(`${url}/range`, "")).json).toEqual({ header: {}, kvs: expected, more: true });
+    await flushed.promise;
+  });
+
+  test("releases a large reply when its client disconnects", async () => {
+    const { url, service } = await start({ maxReplyBytes: 50_000_000 });
+    let isFlushed = false;
+    const kv = { value: Buffer.alloc(1_000_000) };
+    service.range = (_, { origin }) => {
+      setImmediate(() => origin.whenFlushed!(() => (isFlushed = true)));
+      return { kvs: Array.from({ length: 40 }, () => kv) };
+    };
+    const exchange = open(`${url}/range`, "");
+    await exchange.response;
+    await settled();
+    expect(isFlushed).toBe(false);
+    exchange.abort();
+    await until(() => isFlushed, "the release of the reply");
+  });
+
+  test("serves pages, and hides their unexpected errors", async () => {
+    const { url, errors } = await start(
+      {},
+      {
+        "/echo": (query) => query.get("text") ?? { empty: true },
+        "/busy": () => Promise.reject(new HttpError(503, "busy")),
+        "/broken": () => Promise.reject(new Error("secret")),
+      },
+    );
+    const get = async (path: string, method = "GET"): Promise<string> => {
+      const response = await requestHttp(url + path, { version, method });
+      return `${response.status} ${response.text}`;
+    };
+    expect(await get("/echo?text=%C3%A9")).toBe("200 é");
+    expect(await get("/echo")).toBe('200 {"empty":true}');
+    expect(await get("/echo", "HEAD")).toBe("200 ");
+    expect(await get("/echo", "DELETE")).toMatch(/^405/);
+    expect(await get("/busy")).toBe("503 busy\n");
+    expect(await get("/broken")).toBe("500 internal error\n");
+    expect(errors).toMatchObject([{ message: "secret" }]);
+  });
+
+  test("rejects web sites, but not other clients that use any host name or content type", async () => {
+    const { url } = await start();
+    const getStatus = async (headers: Record<string, string>): Promise<number> =>
+      (await requestHttp(`${url}/range`, { version, body: "{}", headers })).status;
+    const host = { [version === 1 ? "host" : ":authority"]: "kv.example" };
+    expect(await getStatus({ ...host, "content-type": "application/x-www-form-urlencoded" })).toBe(200);
+    expect(await getStatus({ "sec-fetch-mode": "cors" })).toBe(200);
+    expect(await getStatus({ "sec-fetch-site": "cross-site" })).toBe(403);
+    expect(await getStatus({ origin: "null", "sec-fetch-mode": "navigate" })).toBe(403);
+    expect(await getStatus({ origin: "http://evil.example" })).toBe(403);
+    expect(await getStatus({ ...host, origin: "http://kv.example" })).toBe(421);
+  });
+
+  test("completes calls when the server closes, and ends streams with an error", async () => {
+    const { url, server, service } = await start();
+    const [started, release] = [deferred(), deferred()];
+    service.range = () => (started.resolve(), release.promise.then(() => ({ more: true })));
+    const [call, stream] = [post(`${url}/range`, ""), open(`${url}/watch`)];
+    stream.output.write(cancel(1));
+    await Promise.all([started.promise, stream.readLine()]);
+    const closed = server.close(100);
+    release.resolve();
+    expect((await call).json).toEqual({ more: true });
+    expect(await stream.readLine()).toContain("shutting down");
+    await closed;
+  });
+});
+
+describe("an HTTP/1.1 connection", () => {
+  test("serves pipelined requests in order, also after a rejected body", async () => {
+    const client = await rawClient((await start()).port);
+    const bodies = ['{"limit":1}', "x".repeat(200_000), '{"limit":3}'];
+    client.send(bytes(bodies.map((body) => postHead("/range", body.length) + body).join("")));
+    await until(() => text(client.received).includes('"3"'), "the last response");
+    expect(text(client.received)).toMatch(/200 OK.*"1".*400 Bad.*200 OK.*"3"/s);
+  });
+
+  test.each([
+    ["sends nothing", "", { firstRequestTimeoutMs: 20 }],
+    ["never completes its headers", "POST /range HTTP/1.1\r\nHo", { firstRequestTimeoutMs: 20 }],
+    ["never completes its body", `${postHead("/range", 9)}{`, { frameTimeoutMs: 20 }],
+    ["is idle", postHead("/range", 0), { clientIdleTimeoutMs: 20 }],
+    ["sends oversized headers", `GET / HTTP/1.1\r\nA: ${"a".repeat(20_000)}`, {}],
+    ["sends too many headers", `GET / HTTP/1.1\r\nHost: a\r\n${"A:\r\n".repeat(2000)}\r\n`, {}],
+    ["sends garbage", "GET \0\r\n\r\n", {}],
+    ["pipelines too many requests", postHead("/range", 0).repeat(1000), {}],
+  ])("is closed if the client %s", async (_, request, options) => {
+    const { port, server, getHeldBytes } = await start(options);
+    const client = await rawClient(port);
+    client.send(bytes(request));
+    await client.ended();
+    await until(() => server.connections + getHeldBytes() === 0, "the release of the connection");
+  });
+
+  test("is closed if the client does not read", async () => {
+    const { url, watches, errors } = await start({ slowReaderTimeoutMs: 20 });
+    watches.watch = async function* () {
+      for (;;) yield { cancel_reason: "a".repeat(4000) };
+    };
+    closeLater(openHttp(`${url}/watch`, { body: "" }).abort);
+    await until(() => errors.length > 0, "the timeout");
+    expect(errors[0]!.message).toContain("has not read");
+  });
+
+  test("counts toward maxConnections before its protocol is known", async () => {
+    const { port, server } = await start({ maxConnections: 1 });
+    await rawClient(port);
+    await until(() => server.connections === 1, "the first connection");
+    expect(await (await rawClient(port)).ended()).toBe("RST");
+  });
+});
+
+describe.runIf(hasOpenssl)("TLS", () => {
+  const pki = sharePki();
+
+  test("serves both versions of HTTP and gRPC on one port, with the client's identity", async () => {
+    const { url, port, service } = await start({ tls: pki.mutualTls() });
+    service.range = (_, { origin }) => ({ more: origin.identity!.subject.endsWith("CN=alice") });
+    const tls = { ca: pki.testCa.root.cert, key: pki.alice.key, cert: pki.alice.cert };
+    for (const version of [1, 2] as const)
+      expect((await requestHttp(`${url}/range`, { version, tls, body: "" })).text).toBe('{"more":true}');
+    const secrets = credentials.createSsl(tls.ca, tls.key, tls.cert);
+    const { message } = await new GrpcClient(port, "etcdserverpb.KV", secrets).call(KVMethods.Range, {});
+    expect(message).toMatchObject({ more: true });
+  });
+});
