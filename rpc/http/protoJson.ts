@@ -71,7 +71,8 @@ function* encodeInSteps(type: protobuf.Type, json: unknown, parts: Uint8Array[])
     for (const name of new Set([field.jsonName, field.protoName])) {
       if (!Object.hasOwn(json, name)) continue;
       const value: unknown = (outline[name] = Reflect.get(json, name));
-      if (value === null || !isSeparable(field) || field.repeated !== Array.isArray(value)) continue;
+      if (value === null || !isSeparable(field) || field.repeated !== Array.isArray(value))
+        continue;
       outline[name] = field.repeated ? [] : field.type === "bytes" ? "" : {};
       separate.push([field, field.repeated ? (value as unknown[]) : [value]]);
     }
@@ -85,7 +86,10 @@ function* encodeInSteps(type: protobuf.Type, json: unknown, parts: Uint8Array[])
         resolvedType instanceof protobuf.Type
           ? yield* encodeInSteps(resolvedType, value, parts)
           : add(decodeBase64(value, fullName));
-      parts[head] = new ByteWriter(maxFieldHeadBytes).tag(id, lengthDelimited).uint32(length).view();
+      parts[head] = new ByteWriter(maxFieldHeadBytes)
+        .tag(id, lengthDelimited)
+        .uint32(length)
+        .view();
       size += parts[head].length + length;
       if (parts.length % 64 < 2 || length > bytesPerStep) yield;
     }
@@ -94,7 +98,8 @@ function* encodeInSteps(type: protobuf.Type, json: unknown, parts: Uint8Array[])
 
 /** Accepts both alphabets, with or without padding. */
 function decodeBase64(value: unknown, field: string): Buffer {
-  if (typeof value === "string" && /^[\w+/-]*={0,2}$/.test(value)) return Buffer.from(value, "base64");
+  if (typeof value === "string" && /^[\w+/-]*={0,2}$/.test(value))
+    return Buffer.from(value, "base64");
   throw new Error(`${field}: expected a base64 string`);
 }
 

@@ -37,7 +37,9 @@ test("without a quorum, a node is live but not ready", async () => {
   );
   expect(await send("/health?serializable=true")).toBe('200 {"health":"true","reason":""}');
   expect(await send("/livez")).toBe("200 ok");
-  expect(await send("/readyz")).toMatch(/^503 .*\[\+]serializable_read ok\n\[-]linearizable_read f/s);
+  expect(await send("/readyz")).toMatch(
+    /^503 .*\[\+]serializable_read ok\n\[-]linearizable_read f/s,
+  );
   expect(await send("/readyz?exclude=linearizable_read")).toBe("200 ok");
 });
 

@@ -18,6 +18,10 @@ import { bytes, closeLater, deferred, rawClient, settled, text, until } from "..
 
 type Handler<Req, Res> = (request: Req, controller: MprpcController) => Res;
 
+function notCalled(): never {
+  throw new Error("unexpected call");
+}
+
 /** etcd's schema serves as an example, because it has bytes, 64-bit integers, enums and recursive messages. */
 class TestKv extends KV {
   range: Handler<pb.RangeRequest, object | Promise<object>> = ({ key, limit }) => ({
@@ -28,6 +32,12 @@ class TestKv extends KV {
   override Range(request: pb.RangeRequest, controller: MprpcController) {
     return this.range(request, controller);
   }
+
+  override RangeStream = notCalled;
+  override Put = notCalled;
+  override DeleteRange = notCalled;
+  override Txn = notCalled;
+  override Compact = notCalled;
 }
 
 class TestWatch extends Watch {
@@ -219,7 +229,11 @@ describe.each([1, 2] as const)("HTTP/%i", (version) => {
       version: "1",
       value: toBase64(value),
     }));
-    expect((await post(`${url}/range`, "")).json).toEqual({ header: {}, kvs: expected, more: true });
+    expect((await post(`${url}/range`, "")).json).toEqual({
+      header: {},
+      kvs: expected,
+      more: true,
+    });
     await flushed.promise;
   });
 
@@ -266,7 +280,9 @@ describe.each([1, 2] as const)("HTTP/%i", (version) => {
     const getStatus = async (headers: Record<string, string>): Promise<number> =>
       (await requestHttp(`${url}/range`, { version, body: "{}", headers })).status;
     const host = { [version === 1 ? "host" : ":authority"]: "kv.example" };
-    expect(await getStatus({ ...host, "content-type": "application/x-www-form-urlencoded" })).toBe(200);
+    expect(await getStatus({ ...host, "content-type": "application/x-www-form-urlencoded" })).toBe(
+      200,
+    );
     expect(await getStatus({ "sec-fetch-mode": "cors" })).toBe(200);
     expect(await getStatus({ "sec-fetch-site": "cross-site" })).toBe(403);
     expect(await getStatus({ origin: "null", "sec-fetch-mode": "navigate" })).toBe(403);
@@ -312,7 +328,8 @@ describe("an HTTP/1.1 connection", () => {
     const client = await rawClient(port);
     client.send(bytes(request));
     await client.ended();
-    await until(() => server.connections + getHeldBytes() === 0, "the release of the connection");
+    await until(() => server.connections === 0, "the release of the connection");
+    expect(getHeldBytes()).toBe(0);
   });
 
   test("is closed if the client does not read", async () => {
@@ -341,9 +358,14 @@ describe.runIf(hasOpenssl)("TLS", () => {
     service.range = (_, { origin }) => ({ more: origin.identity!.subject.endsWith("CN=alice") });
     const tls = { ca: pki.testCa.root.cert, key: pki.alice.key, cert: pki.alice.cert };
     for (const version of [1, 2] as const)
-      expect((await requestHttp(`${url}/range`, { version, tls, body: "" })).text).toBe('{"more":true}');
+      expect((await requestHttp(`${url}/range`, { version, tls, body: "" })).text).toBe(
+        '{"more":true}',
+      );
     const secrets = credentials.createSsl(tls.ca, tls.key, tls.cert);
-    const { message } = await new GrpcClient(port, "etcdserverpb.KV", secrets).call(KVMethods.Range, {});
+    const { message } = await new GrpcClient(port, "etcdserverpb.KV", secrets).call(
+      KVMethods.Range,
+      {},
+    );
     expect(message).toMatchObject({ more: true });
   });
 });

@@ -19,7 +19,9 @@ const optional = { requiredKeys: [] };
 const { txn } = fc.letrec((tie) => ({
   txn: fc.record(
     {
-      compare: fc.array(fc.record({ key, target: fc.constantFrom("MOD", 1, "?"), value: key }, optional)),
+      compare: fc.array(
+        fc.record({ key, target: fc.constantFrom("MOD", 1, "?"), value: key }, optional),
+      ),
       success: fc.array(tie("operation"), { maxLength: 3 }),
       unknown: fc.jsonValue({ maxDepth: 1 }),
     },
@@ -42,7 +44,8 @@ test("both directions agree with protobufjs", () => {
       expect(protojson.toJson(type, type.decode(bytes))).toEqual(expected);
 
       const parts = [];
-      for (let at = 0; at < bytes.length; at += partBytes) parts.push(bytes.subarray(at, at + partBytes));
+      for (let at = 0; at < bytes.length; at += partBytes)
+        parts.push(bytes.subarray(at, at + partBytes));
       const text = [...decodeToJson(type, new Parts(parts), bytes.length)].join("");
       expect(JSON.parse(text)).toEqual(expected);
     }),
