@@ -8,6 +8,7 @@ const clusters = [
   "test/{process,security,ui}/**/*.test.ts",
   "test/cli/{doctor,kvCluster,member}.test.ts",
   "test/clerk/identity.test.ts",
+  "test/rpc/http/gateway.test.ts",
   "test/kvserver/service/survival.test.ts",
   "test/kvserver/etcd/{certificates,etcdctl,gateway,httpPages,likeEtcd,limits,watches}.test.ts",
 ];
