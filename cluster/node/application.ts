@@ -2,6 +2,7 @@ import type { Logger } from "../../lib/logger.js";
 import { nativeVersion } from "../../raft/core/clusterVersions.js";
 import type { RaftConfig } from "../../raft/raftConfig.js";
 import type { NodeHandshakeOptions } from "../../raft/transport/nodeHello.js";
+import type { RpcService } from "../../rpc/api/service.js";
 import type { RpcError } from "../../rpc/api/status.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
 import type { RpcProvider } from "../../rpc/rpcProvider.js";
@@ -52,6 +53,8 @@ export interface ExtraPort<Server, Settings> {
     readonly settings: Settings;
     readonly nodePort: number;
     readonly nodeProvider: RpcProvider;
+    /** The node's gRPC health service. */
+    readonly health: RpcService;
     readonly security: NodeSecurity;
     /** Returns the membership secret, from which the members can derive shared keys. */
     readonly getSecret: () => string | undefined;

@@ -284,6 +284,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       settings,
       nodePort: bootstrap.port,
       nodeProvider: this.#provider,
+      health: this.#health,
       security,
       getSecret: () => peers.directory.secret,
       getMetrics: () => this.#admin!.metrics.text(),

@@ -1,3 +1,4 @@
+import { noBytes } from "../../lib/bytes.js";
 import { getScheduler, type Job, type Scheduler } from "../../lib/scheduler.js";
 import { OperationKind, Outcome, type RangeRead, type Txn } from "../../proto/keyValue.js";
 import { none } from "../../proto/keyValueParts.js";
@@ -74,9 +75,10 @@ export class LocalReads {
     }
     access.chargeReply(bytes, controller);
     this.#memory.chargeUntilSent(name, controller.origin, bytes);
-    const count = read.withCount && found !== undefined ? 1 : 0;
+    const entryCount = found === undefined ? 0 : 1;
+    const count = read.withCount ? entryCount : 0;
     const chunks = output.take();
-    return [{ chunks, count, more: false, succeeded: false, results: none, revision }];
+    return [{ chunks, count, more: false, entryCount, nextKey: noBytes, succeeded: false, results: none, revision }];
   }
 
   run(read: LocalRead): void {

@@ -101,9 +101,10 @@ export class Evaluation {
     for (const operation of operations) {
       const result = yield* this.#runOne(operation);
       const { count = 0, more = false, succeeded = false, results: nested = none } = result;
+      const { entryCount = 0, nextKey = noBytes } = result;
       const seen = this.#hasChanged ? revision + 1 : revision;
       const chunks = output?.take() ?? none;
-      results.push({ chunks, count, more, succeeded, results: nested, revision: seen });
+      results.push({ chunks, count, more, entryCount, nextKey, succeeded, results: nested, revision: seen });
       this.cost.addKeys(0, 1);
       if (this.cost.endsStep()) yield;
     }

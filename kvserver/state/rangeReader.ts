@@ -1,4 +1,5 @@
 import { noBytes } from "../../lib/bytes.js";
+import { copyBytes } from "../../lib/freshBytes.js";
 import { bytesPerKey, keysPerStep, sortInSteps, type Job } from "../../lib/scheduler.js";
 import {
   SortBy,
@@ -9,7 +10,7 @@ import {
 } from "../../proto/keyValue.js";
 import type { Cursor } from "../mvcc/versionedStore.js";
 import type { Cost } from "./cost.js";
-import { retainEntry, toEntry, type KeyValueState, type Output } from "./results.js";
+import { retainEntry, toEntry, type EncodedResult, type KeyValueState, type Output } from "./results.js";
 import type { StagedWrites } from "./stagedWrites.js";
 
 export interface RangeReaderConfig {
@@ -100,7 +101,7 @@ export class RangeReader {
     read: RangeRead,
     staged: StagedWrites | null,
     kind: OperationKind,
-  ): Job<{ count: number; more: boolean }> {
+  ): Job<Partial<EncodedResult> & { count: number }> {
     const isCounted = read.countOnly || read.withCount;
     // A read without a limit visits every key anyway.
     const isPartial = read.countOnly || read.limit > 0;
@@ -109,6 +110,7 @@ export class RangeReader {
     const order = orders[read.sortBy];
     const unsorted: KvEntry[] = [];
     let [count, taken, more] = [0, 0, false];
+    let nextKey = noBytes;
     const visit = (entry: KvEntry): boolean => {
       count++;
       if (read.countOnly || more || !isWithinBounds(entry, read)) return true;
@@ -116,6 +118,7 @@ export class RangeReader {
       else if (read.limit > 0 && taken === read.limit) more = true;
       else if (this.#add(entry, read, kind)) taken++;
       else more = true;
+      if (more) nextKey = copyBytes(entry.key);
       return !more || (isCounted && counted === null);
     };
     yield* this.scan(read, staged, visit, read.reverse && order === null);
@@ -123,7 +126,7 @@ export class RangeReader {
       more = read.limit > 0 && unsorted.length > read.limit;
       yield* this.#addSorted(unsorted, order, read, kind);
     }
-    return { count: isCounted ? (counted ?? count) : 0, more };
+    return { count: isCounted ? (counted ?? count) : 0, more, entryCount: taken, nextKey };
   }
 
   #open(range: Range, reverse: boolean): Cursor<KvEntry> {

@@ -21,6 +21,9 @@ export interface EncodedResult {
   readonly chunks: readonly Uint8Array[];
   readonly count: number;
   readonly more: boolean;
+  /** For a read in key order: the number of entries in `chunks`, and with `more` the first key that was left out. */
+  readonly entryCount: number;
+  readonly nextKey: Uint8Array;
   readonly succeeded: boolean;
   readonly results: readonly EncodedResult[];
   /** The store's revision as the next operation sees it: the transaction's own once anything has been modified. */

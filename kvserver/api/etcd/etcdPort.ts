@@ -5,6 +5,7 @@ import { ConfigError } from "../../../lib/configError.js";
 import type { Logger } from "../../../lib/logger.js";
 import type { Raft } from "../../../raft/raft.js";
 import { createCallErrorLogger } from "../../../raft/transport/throttledLog.js";
+import type { RpcService } from "../../../rpc/api/service.js";
 import { GrpcServer, HttpGateway } from "../../../rpc/grpc/index.js";
 import type { RpcOptions } from "../../../rpc/options.js";
 import { traceService } from "../../../rpc/tracing.js";
@@ -31,6 +32,7 @@ export interface EtcdPortConfig {
   readonly rpc: Partial<RpcOptions>;
   /** The provider on the node's main port. Both ports share its limits on connections, calls and memory. */
   readonly nodeProvider: RpcProvider;
+  readonly health: RpcService;
   readonly security: Pick<NodeSecurity, "certificateTls" | "exposesDataAt">;
   readonly log: Logger;
   readonly raft: Raft;
@@ -82,6 +84,7 @@ export async function openEtcdPort(config: EtcdPortConfig): Promise<EtcdPort> {
     new ElectionService(backend),
   ];
   for (const service of services) provider.notifyService(traceService(wrapService(service, raft)));
+  provider.notifyService(config.health);
   const pages = createHttpPages(backend, config.getMetrics);
   const server = new GrpcServer(provider, { http: new HttpGateway({ routes: httpRoutes, pages }) });
   await server.listen(host, port);

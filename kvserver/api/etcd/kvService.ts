@@ -2,8 +2,7 @@ import type { RequestCallback } from "../../../cluster/requestError.js";
 import { OperationKind, Outcome, type KvOperation, type Txn } from "../../../proto/keyValue.js";
 import { none } from "../../../proto/keyValueParts.js";
 import { createOperation } from "../../../proto/writeRequestCodec.js";
-import type { MethodDescriptor, RpcService } from "../../../rpc/api/service.js";
-import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
+import type { MethodDescriptor, RpcService, StreamSource } from "../../../rpc/api/service.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import type { ResultOptions, StoreReply } from "../../store.js";
 import type { Backend } from "./backend.js";
@@ -11,6 +10,7 @@ import { toNumber, toReadRequest } from "./convert.js";
 import { etcdError, findError } from "./errors.js";
 import type { etcdserverpb as pb } from "./gen/messages.js";
 import { KVDescriptor } from "./gen/services.js";
+import { RangeStream } from "./rangeStream.js";
 import { toDelete, toPut, toRead, toTxn } from "./requests.js";
 import { keyValueFormat, writeResult, writeTxnResult } from "./responses.js";
 import type { Response } from "./wrapService.js";
@@ -20,7 +20,7 @@ type Done = (response: Response | null) => void;
 const linearizable: ResultOptions = { format: keyValueFormat };
 const serializable: ResultOptions = { format: keyValueFormat, stale: true };
 
-/** Implements etcd's `KV` service. Each request is one call to the store, and allocates no promise. */
+/** Implements etcd's `KV` service. Each unary request is one call to the store, and allocates no promise. */
 export class KvService implements RpcService {
   readonly descriptor = KVDescriptor;
   readonly #backend: Backend;
@@ -52,9 +52,8 @@ export class KvService implements RpcService {
     }
   }
 
-  /** Only the latest etcd versions have `RangeStream`, and clients work without it. */
-  callStream({ name }: MethodDescriptor): never {
-    throw new RpcError(RpcStatus.UNIMPLEMENTED, `unknown method ${name}`);
+  callStream(_method: unknown, controller: MprpcController, request: unknown): StreamSource {
+    return new RangeStream(this.#backend, controller, request as pb.RangeRequest);
   }
 
   #range(request: pb.RangeRequest, controller: MprpcController, done: Done): void {

@@ -1,10 +1,11 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { MiB, noBytes } from "../../../lib/bytes.js";
+import { KiB, MiB, noBytes } from "../../../lib/bytes.js";
 import { crc32c } from "../../../lib/crc32c.js";
-import { endOfKeys, keyAfter } from "../../../proto/keyValue.js";
+import { endOfKeys } from "../../../proto/keyValue.js";
 import { createRead } from "../../../proto/keyValueParts.js";
+import { findMember } from "../../../raft/core/members.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
-import { type EntryFormat, type StoreReply } from "../../store.js";
+import type { ResultOptions, StoreReply } from "../../store.js";
 import type { Backend } from "./backend.js";
 import { toMemberId, toNumber, toReadRequest } from "./convert.js";
 import { callStore, etcdError, toEtcdError, unsupported } from "./errors.js";
@@ -17,6 +18,14 @@ const { AlarmAction } = AlarmRequest;
 
 /** The hash of an empty store. Nonzero, because clients treat 0 as a missing hash. */
 const emptyHash = 1;
+/** Reduces each key to its checksums. */
+const hashOptions: ResultOptions = {
+  format: ({ key, value, modRevision }, writer) =>
+    void writer.fixed32(crc32c(key)).fixed32(crc32c(value)).fixed64(modRevision),
+  maxPageBytes: 4 * MiB,
+};
+/** The size of an empty store. Clients divide by the size, so it is never 0. */
+const minDbBytes = 4 * KiB;
 /** Polling interval while waiting for a leadership transfer to complete. */
 const pollMs = 5;
 
@@ -35,12 +44,18 @@ export class MaintenanceService extends Maintenance {
     const { commitIndex } = raft.status();
     const { dataBytes, historyBytes } = store.getStatus();
     const showsSizes = kvServer.access.getUser(controller).read.isAll;
+    // There is nothing to defragment, so all of it is in use.
+    const dbSize = BigInt(minDbBytes + (showsSizes ? dataBytes + historyBytes : 0));
     return {
       header: this.#backend.header(),
       version: etcdVersion,
       storageVersion: etcdClusterVersion,
-      dbSize: showsSizes ? BigInt(dataBytes + historyBytes) : 0n,
-      dbSizeInUse: showsSizes ? BigInt(dataBytes) : 0n,
+      dbSize,
+      dbSizeInUse: dbSize,
+      dbSizeQuota: BigInt(kvServer.dataLimit.maxBytes),
+      isLearner: findMember(raft.committedMembers, raft.id)?.role === "learner",
+      errors: raft.leaderHint === 0 ? [etcdError("noLeader").message] : [],
+      downgradeInfo: {},
       leader: BigInt(raft.leaderHint),
       raftIndex: BigInt(commitIndex),
       raftTerm: BigInt(raft.term),
@@ -71,23 +86,22 @@ export class MaintenanceService extends Maintenance {
   override async HashKV(request: pb.HashKVRequest, controller: MprpcController) {
     await this.#requireAdmin("HashKV", controller);
     let revision = Math.max(0, toNumber(request.revision));
-    let [hash, lastKey] = [emptyHash, noBytes];
-    // The store may restart a read, so the format only emits each entry's checksum.
-    const format: EntryFormat = ({ key, value, modRevision }, writer) => {
-      lastKey = Buffer.from(key);
-      writer.fixed32(crc32c(key)).fixed32(crc32c(value)).fixed64(modRevision);
-    };
-    for (let from = noBytes, more = true; more; from = keyAfter(lastKey)) {
+    let hash = emptyHash;
+    for (let from = noBytes, more = true; more;) {
       const read = toReadRequest([createRead(from, endOfKeys)], revision);
       const reply = await callStore<StoreReply>(controller, (done) =>
-        this.#backend.store.range(read, controller, { format, maxPageBytes: 4 * MiB }, done),
+        this.#backend.store.range(read, controller, hashOptions, done),
       );
       for (const chunk of reply.results![0]!.chunks) hash = crc32c(chunk, 0, chunk.length, hash);
       ({ revision } = reply);
-      ({ more } = reply.results![0]!);
+      ({ more, nextKey: from } = reply.results![0]!);
     }
-    const compact_revision = BigInt(this.#backend.store.getStatus().oldestRevision);
-    return { header: this.#backend.header(), hash, compact_revision };
+    return {
+      header: this.#backend.header(),
+      hash,
+      compact_revision: BigInt(this.#backend.store.getStatus().compactedRevision || -1),
+      hash_revision: BigInt(revision),
+    };
   }
 
   override Snapshot(): never {

@@ -124,6 +124,7 @@ export class WatchStream implements StreamSource {
   }
 
   #create(request: pb.WatchCreateRequest): void {
+    if (request.start_revision < 0n) return this.#reject(etcdError("compacted").message);
     // Copy the bounds, so that the watch does not retain the receive buffer.
     const key = Uint8Array.from(request.key.length === 0 ? [0] : request.key);
     const range = toRange(key, Uint8Array.from(request.range_end));

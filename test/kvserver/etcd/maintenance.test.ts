@@ -9,6 +9,7 @@ import {
   MaintenanceDescriptor,
 } from "../../../kvserver/api/etcd/gen/services.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
+import { HealthDescriptor } from "../../../rpc/services/gen/services.js";
 import type { Caller, Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 
@@ -17,12 +18,34 @@ const ports = shareEtcdPorts(1, { maxDataBytes });
 
 const call: Caller["call"] = (...request) => ports.callers[0]!.call(...request);
 
+test("Status reports a size and the quota for an empty store", async () => {
+  expect(await call(MaintenanceDescriptor, "Status", {})).toMatchObject({
+    reply: { dbSize: 4096, dbSizeInUse: 4096, dbSizeQuota: maxDataBytes, downgradeInfo: {} },
+  });
+});
+
 test("LeaseLeases lists the leases that exist, including those of Clerks", async () => {
   await ports.cluster.clerk().lease();
   for (const ID of [1n, 2n]) await call(LeaseDescriptor, "LeaseGrant", { ID, TTL: 1000n });
   await call(LeaseDescriptor, "LeaseRevoke", { ID: 1n });
   const response = await call(LeaseDescriptor, "LeaseLeases", {});
   expect(response).toHaveProperty("reply.leases", [{ ID: expect.any(Number) }, { ID: 2 }]);
+});
+
+test("the gRPC health service reports that the node is serving", async () => {
+  expect(await call(HealthDescriptor, "Check", {})).toEqual({ reply: { status: 1 } });
+});
+
+test("HashKV reports the revision that it hashed and the last compaction", async () => {
+  const put = await call(KVDescriptor, "Put", { key: Buffer.from("hashed") });
+  const { revision } = (put as { reply: { header: { revision: number } } }).reply.header;
+  await call(KVDescriptor, "DeleteRange", { key: Buffer.from("hashed") });
+  const hash = (at: number) => call(MaintenanceDescriptor, "HashKV", { revision: BigInt(at) });
+  const latest = { hash_revision: revision + 1, compact_revision: -1 };
+  expect(await hash(0)).toMatchObject({ reply: latest });
+  await call(KVDescriptor, "Compact", { revision: BigInt(revision) });
+  const past = { hash_revision: revision, compact_revision: revision };
+  expect(await hash(revision)).toMatchObject({ reply: past });
 });
 
 test("Defragment succeeds as a no-op", async () => {
@@ -66,7 +89,6 @@ test("locks and elections work on a full store", async () => {
 });
 
 test.each([
-  ["RangeStream", KVDescriptor, "unknown method RangeStream"],
   ["MemberUpdate", ClusterDescriptor, "nodes announce their address changes"],
   ["Snapshot", MaintenanceDescriptor, "mprpc backup"],
   ["Downgrade", MaintenanceDescriptor, "docs/upgrading.md"],

@@ -93,6 +93,13 @@ test("a slow client is notified that its start revision is compacted", async () 
   expect(client.read()).toEqual([created(4), canceled, progress(4)]);
 });
 
+test("a watch from a negative revision is rejected as compacted", async () => {
+  const client = new Client();
+  await client.request({ create_request: { key, start_revision: -1n } });
+  const cancel_reason = "etcdserver: mvcc: required revision has been compacted";
+  expect(client.read()).toEqual([{ ...created(1), watch_id: -1, canceled: true, cancel_reason }]);
+});
+
 test.each([
   { progress_notify: true, notices: [{ header: { revision: 2 }, watch_id: 7 }] },
   { progress_notify: false, notices: [] },

@@ -1,0 +1,137 @@
+import { MiB } from "../../../lib/bytes.js";
+import { OperationKind, SortBy, type RangeRead } from "../../../proto/keyValue.js";
+import { tag } from "../../../rpc/api/handCodec.js";
+import type { StreamOutput, StreamSource } from "../../../rpc/api/service.js";
+import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
+import type { MprpcController } from "../../../rpc/mprpcController.js";
+import type { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import type { EncodedResult, ResultOptions, StoreReply } from "../../store.js";
+import type { Backend } from "./backend.js";
+import { toReadRequest } from "./convert.js";
+import { findError } from "./errors.js";
+import { etcdserverpb as pb } from "./gen/messages.js";
+import { toRead } from "./requests.js";
+import { keyValueFormat, writeResult } from "./responses.js";
+
+/** As in etcd, the first chunk is small, so that the client can start to process keys early. */
+const maxFirstChunkKeys = 10;
+/** Well below the 4 MiB that gRPC clients accept by default. A chunk with a single key may be larger. */
+const chunkOptions: ResultOptions = { format: keyValueFormat, maxPageBytes: MiB };
+
+/**
+ * One `RangeStream` call. Merging its chunks yields the response to the same `Range`: each has the next keys, and only
+ * the last has the header, `more` and `count`.
+ *
+ * A chunk is read only when it can be sent, at the revision of the first. Nothing is pinned in between, so a slow client
+ * holds no history, and its stream fails if that revision is compacted.
+ */
+export class RangeStream implements StreamSource {
+  readonly #backend: Backend;
+  readonly #controller: MprpcController;
+  readonly #isSerializable: boolean;
+  /** The part of the request that has not been sent. */
+  #rest: RangeRead;
+  #output: StreamOutput | null = null;
+  /** The store's revision at the first read, or 0 before it. */
+  #headerRevision = 0;
+  #sentCount = 0;
+  /** True during a read, and after the stream has ended. */
+  #isBusy = false;
+
+  /** @throws RpcError if the request is invalid, or has an option that etcd does not stream. */
+  constructor(backend: Backend, controller: MprpcController, request: pb.RangeRequest) {
+    this.#backend = backend;
+    this.#controller = controller;
+    this.#isSerializable = request.serializable;
+    this.#rest = toRead(request);
+    checkStreamable(request);
+  }
+
+  start(output: StreamOutput): void {
+    this.#output = output;
+    this.onReady();
+  }
+
+  onReady(): void {
+    if (this.#isBusy || !this.#output!.ready) return;
+    const rest = this.#rest;
+    // A sort target without a sort order is accepted. It takes all keys to sort them.
+    if (rest.countOnly || rest.sortBy !== SortBy.key) return this.#readAtOnce();
+    const isFirst = this.#headerRevision === 0;
+    const limit = isFirst ? Math.min(rest.limit || Infinity, maxFirstChunkKeys) : rest.limit;
+    this.#read({ ...rest, limit, withCount: false }, (chunk) => this.#sendChunk(chunk));
+  }
+
+  onStopped(): void {
+    this.#isBusy = true;
+    this.#output!.end();
+  }
+
+  #readAtOnce(): void {
+    this.#read(this.#rest, (result) => {
+      const more = result.more || this.#sentCount > 0;
+      this.#finish({ ...result, more, count: this.#sentCount + result.count });
+    });
+  }
+
+  #sendChunk(chunk: EncodedResult): void {
+    const { entryCount, nextKey } = chunk;
+    const { limit, revision } = this.#rest;
+    this.#sentCount += entryCount;
+    if (!chunk.more) return this.#finish({ ...chunk, count: this.#sentCount });
+    this.#rest = {
+      ...this.#rest,
+      key: nextKey,
+      limit: limit === 0 ? 0 : limit - entryCount,
+      revision: revision || this.#headerRevision,
+      // The keys beyond the limit are only counted.
+      countOnly: entryCount === limit,
+    };
+    this.#send({ ...chunk, more: false }, false);
+    this.#isBusy = false;
+    this.onReady();
+  }
+
+  /** `done` must send the result before it returns, so that it counts toward `maxResultBytes` until it has left. */
+  #read(read: RangeRead, done: (result: EncodedResult) => void): void {
+    const controller = this.#controller;
+    this.#isBusy = true;
+    // This node has the revision of the first read, so later ones need no barrier.
+    const request = toReadRequest([read], 0, this.#isSerializable || this.#headerRevision > 0);
+    this.#backend.store.range(request, controller, chunkOptions, (reply) => {
+      const error = findError(reply, controller);
+      if (error !== null) {
+        controller.setThrown(error);
+        return this.onStopped();
+      }
+      const { revision, results } = reply as StoreReply;
+      this.#headerRevision ||= revision;
+      done(results![0]!);
+    });
+  }
+
+  #finish(result: EncodedResult): void {
+    this.#send(result, true);
+    this.onStopped();
+  }
+
+  #send(result: EncodedResult, isLast: boolean): void {
+    const bytes = result.chunks.reduce((sum, chunk) => sum + chunk.length, 0);
+    this.#output!.send((writer: ByteWriter) => {
+      writer.uint32(tag.bytes1).fork(bytes);
+      if (isLast) this.#backend.writeHeader(writer, this.#headerRevision);
+      writeResult(writer, OperationKind.read, result);
+      writer.ldelim();
+    });
+  }
+}
+
+function checkStreamable(request: pb.RangeRequest): void {
+  const { SortOrder, SortTarget } = pb.RangeRequest;
+  const { sort_order: order, sort_target: target } = request;
+  if (order === SortOrder.DESCEND || (order === SortOrder.ASCEND && target !== SortTarget.KEY))
+    throw new RpcError(RpcStatus.UNIMPLEMENTED, "RangeStream does not support custom sort orders");
+  const { min_mod_revision, max_mod_revision, min_create_revision, max_create_revision } = request;
+  if (min_mod_revision || max_mod_revision || min_create_revision || max_create_revision)
+    throw new RpcError(RpcStatus.UNIMPLEMENTED, "RangeStream does not support revision filters");
+}
