@@ -1,11 +1,12 @@
 /** `mprpc data`: inspects and exports the data directory of a stopped node. */
+import { statSync } from "node:fs";
 import { performance } from "node:perf_hooks";
 import { BackupError } from "../cluster/backup/backupFormat.js";
 import { dump } from "../cluster/backup/dump.js";
 import { exportState } from "../cluster/backup/exportState.js";
 import { list } from "../cluster/backup/list.js";
 import { recover } from "../cluster/backup/recover.js";
-import { verify } from "../cluster/backup/verify.js";
+import { verify, verifyBackup } from "../cluster/backup/verify.js";
 import { Interrupted, type DataContext } from "../cluster/backup/context.js";
 import { storageExitCode } from "../cluster/process/storageExitCode.js";
 import { kvFormat } from "../kvserver/offline/kvFormat.js";
@@ -37,6 +38,8 @@ modified, but it is locked, so the node can't start until the command exits.
       custom state machine's snapshot
   verify DIR [--json]
       verify all checksums, and that the files are consistent with each other
+  verify FILE [--json]
+      verify a backup, including one from "etcdctl snapshot save"
   export DIR FILE [--through-log] [--force]
       write a backup from the latest snapshot, which holds only committed data.
       --through-log: also apply all later log entries; the most recent may be
@@ -127,7 +130,10 @@ function runOne(
 ): Promise<number> {
   const json = values.json === true;
   if (name === "list") return list(first, json, context);
-  if (name === "verify") return verify(first, json, kvFormat, context);
+  if (name === "verify") {
+    const isFile = statSync(first, { throwIfNoEntry: false })?.isFile() === true;
+    return (isFile ? verifyBackup : verify)(first, json, kvFormat, context);
+  }
   if (name === "dump") {
     const { from, to, keys = false, state = false } = values;
     if (state && (from !== undefined || to !== undefined))

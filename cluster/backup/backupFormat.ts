@@ -2,10 +2,11 @@
  * The backup file format: a state machine's state as of one log entry, independent of any node.
  * docs/reference/storage.md documents every field.
  *
- *     header (64) | blocks: length (4), crc (4), payload | trailer (64)
+ *     header (64) | blocks: length (4), crc (4), payload | zeros | trailer (32) | SHA-256 of all that (32)
  *
  * The first payload is the revoked certificate IDs, as a JSON array. The others, concatenated, are the state in snapshot
  * encoding: see `StateFormat.copy`. The CRCs are chained, which detects missing, duplicated and reordered blocks.
+ * The zeros align the digest to 512 bytes, because `etcdctl snapshot save` accepts only files that end that way.
  */
 import type { SnapshotMeta } from "../../raft/core/types.js";
 import { getU32, getU64, putU32, putU64 } from "../../lib/bytes.js";
@@ -14,13 +15,17 @@ import { describeUnsupportedFormat, fileFormat } from "../../raft/persister/file
 import { storageIdBytes } from "../../raft/persister/identity.js";
 
 export const backupHeaderBytes = 64;
-export const backupTrailerBytes = 64;
+export const digestBytes = 32;
+/** Includes the digest. */
+export const backupTrailerBytes = 32 + digestBytes;
 export const blockHeadBytes = 8;
 export const maxBlockPayloadBytes = 256 * 1024;
-const digestBytes = 32;
+const digestAlignmentBytes = 512;
 
 const MAGIC = Buffer.from("KVBACKUP", "latin1");
 const END_MAGIC = Buffer.from("KVBKEND\0", "latin1");
+/** The magic number of bbolt, etcd's database, which follows a 16-byte page header. */
+const ETCD_MAGIC = 0xed0cdaed;
 const HEADER_CRC_AT = 60;
 const throughLogFlag = 1;
 
@@ -39,20 +44,20 @@ export class BackupError extends Error {
   }
 }
 
-const corruptBackupAdvice = "nothing was restored: use another copy of the backup";
+const corruptBackupAdvice = "use another copy of the backup";
 
 export interface BackupHeader {
   /** The last log entry included in the backup. */
   readonly meta: SnapshotMeta;
-  /** Storage ID of the source data directory. */
-  readonly storageId: Uint8Array;
+  /** Storage ID of the source data directory. Default: zeros, for a backup from a running node. */
+  readonly storageId?: Uint8Array;
   /** True if the backup includes the log's tail, which may contain uncommitted entries. */
-  readonly throughLog: boolean;
+  readonly throughLog?: boolean;
 }
 
 export interface BackupTrailer {
   readonly payloadBytes: number;
-  /** SHA-256 of everything before the trailer. */
+  /** SHA-256 of everything before it. */
   readonly digest: Uint8Array;
 }
 
@@ -62,7 +67,7 @@ export function encodeBackupHeader(header: BackupHeader): Uint8Array {
   bytes.set(MAGIC);
   putU32(bytes, 8, fileFormat);
   putU32(bytes, 12, maxBlockPayloadBytes);
-  bytes.set(storageId, 16);
+  if (storageId !== undefined) bytes.set(storageId, 16);
   putU64(bytes, 32, meta.index);
   putU64(bytes, 40, meta.term);
   putU32(bytes, 48, throughLog ? throughLogFlag : 0);
@@ -78,6 +83,11 @@ export function headerCrc(header: Uint8Array): number {
 /** @throws BackupError. */
 export function decodeBackupHeader(bytes: Uint8Array, file: string): BackupHeader {
   if (Buffer.compare(bytes.subarray(0, MAGIC.length), MAGIC) !== 0) {
+    if (bytes.length === backupHeaderBytes && getU32(bytes, 16) === ETCD_MAGIC) {
+      const advice =
+        'restore it with "etcdutl snapshot restore", start that etcd, and copy its data with "mprpc import --from-etcd"';
+      throw new BackupError("this is a snapshot of etcd, not a backup file", file, 0, advice);
+    }
     throw new BackupError(
       "not a backup file",
       file,
@@ -124,16 +134,19 @@ export function blockCrc(block: Uint8Array, crcBefore: number): number {
   return crc32c(block, blockHeadBytes, block.length, crc32c(block, 0, 4, crcBefore));
 }
 
-export function encodeBackupTrailer(trailer: BackupTrailer, crcBefore: number): Uint8Array {
-  const bytes = new Uint8Array(backupTrailerBytes);
-  bytes.set(END_MAGIC, 8);
-  putU64(bytes, 24, trailer.payloadBytes);
-  bytes.set(trailer.digest, 32);
-  putU32(bytes, 4, blockCrc(bytes, crcBefore));
+/** Returns the zeros and the trailer, up to the digest. @param offset the end of the last block. */
+export function encodeBackupEnd(offset: number, payloadBytes: number, crcBefore: number): Uint8Array {
+  const trailerBytes = backupTrailerBytes - digestBytes;
+  const digestAt = Math.ceil((offset + trailerBytes) / digestAlignmentBytes) * digestAlignmentBytes;
+  const bytes = new Uint8Array(digestAt - offset);
+  const trailer = bytes.subarray(-trailerBytes);
+  trailer.set(END_MAGIC, 8);
+  putU64(trailer, 24, payloadBytes);
+  putU32(trailer, 4, blockCrc(trailer, crcBefore));
   return bytes;
 }
 
-/** @throws BackupError. Does not verify the checksum: see `checkBackupTrailer`. */
+/** @throws BackupError. Does not verify the checksums. */
 export function decodeBackupTrailer(
   bytes: Uint8Array,
   file: string,
@@ -154,15 +167,4 @@ export function decodeBackupTrailer(
     throw new BackupError("payload length exceeds 2^53", file, offset + 24);
   }
   return trailer;
-}
-
-/** @throws BackupError if the trailer's CRC, chained from the last block, does not match. */
-export function checkBackupTrailer(
-  bytes: Uint8Array,
-  crcBefore: number,
-  file: string,
-  offset: number,
-): void {
-  if (getU32(bytes, 4) === blockCrc(bytes, crcBefore)) return;
-  throw new BackupError("trailer checksum mismatch", file, offset);
 }

@@ -1,5 +1,5 @@
 import { createHash } from "node:crypto";
-import { getU32 } from "../../lib/bytes.js";
+import { equalBytes, getU32 } from "../../lib/bytes.js";
 import { readPart, type StorageFile, type StorageFs } from "../../raft/persister/disk/storageFs.js";
 import {
   BackupError,
@@ -8,10 +8,11 @@ import {
   blockCrc,
   blockHeadBytes,
   maxBlockPayloadBytes,
-  checkBackupTrailer,
   decodeBackupHeader,
   decodeBackupTrailer,
   decodeRevokedCertificates,
+  digestBytes,
+  encodeBackupEnd,
   headerCrc,
   type BackupHeader,
   type BackupTrailer,
@@ -66,7 +67,7 @@ export class BackupReader {
     let crc = headerCrc(this.#rawHeader);
     let at = backupHeaderBytes;
     let bytes = 0;
-    while (at < this.#trailerAt) {
+    while (bytes < this.trailer.payloadBytes) {
       const block = await this.#readBlock(at, crc);
       hash.update(block);
       crc = getU32(block, 4);
@@ -74,15 +75,13 @@ export class BackupReader {
       if (at > backupHeaderBytes) yield block.subarray(blockHeadBytes);
       at += block.length;
     }
-    const trailer = await readPart(this.#file, this.#trailerAt, backupTrailerBytes);
-    checkBackupTrailer(trailer, crc, this.#file.path, this.#trailerAt);
-    const isSame = Buffer.compare(hash.digest(), this.trailer.digest) === 0;
-    if (isSame && bytes === this.trailer.payloadBytes) return;
-    throw new BackupError(
-      "content does not match the trailer",
-      this.#file.path,
-      this.#trailerAt + 16,
-    );
+    const end = encodeBackupEnd(at, bytes, crc);
+    const isIntact =
+      at + end.length + digestBytes === this.fileBytes &&
+      equalBytes(await readPart(this.#file, at, end.length), end);
+    if (!isIntact) throw new BackupError("invalid trailer", this.#file.path, at);
+    if (!equalBytes(hash.update(end).digest(), this.trailer.digest))
+      throw new BackupError("content does not match its digest", this.#file.path, at + end.length);
   }
 
   close(): Promise<void> {

@@ -1,10 +1,9 @@
 import { createHash } from "node:crypto";
-import { dataSync, type StorageFile, type StorageFs } from "../../raft/persister/disk/storageFs.js";
 import {
   blockHeadBytes,
   maxBlockPayloadBytes,
   encodeBackupHeader,
-  encodeBackupTrailer,
+  encodeBackupEnd,
   encodeRevokedCertificates,
   headerCrc,
   sealBlock,
@@ -17,27 +16,17 @@ export interface BackupFile {
   readonly digest: string;
 }
 
-/** Writes a backup file. `begin` and `append` buffer blocks in memory, and `flush` writes the complete ones. */
+/** Encodes a backup file, for a disk or a stream. `append` buffers blocks in memory, and `take` returns the complete ones. */
 export class BackupWriter {
-  readonly #file: StorageFile;
   readonly #hash = createHash("sha256");
-  #crc = 0;
+  #crc: number;
   #payloadBytes = 0;
-  #written = 0;
+  #fileBytes = 0;
   #block = new Uint8Array(blockHeadBytes + maxBlockPayloadBytes);
   #used = blockHeadBytes;
-  #waiting: Uint8Array[] = [];
+  readonly #waiting: Uint8Array[] = [];
 
-  private constructor(file: StorageFile) {
-    this.#file = file;
-  }
-
-  static async create(fs: StorageFs, path: string): Promise<BackupWriter> {
-    return new BackupWriter(await fs.open(path, "create"));
-  }
-
-  /** Must be called exactly once, before `append`. */
-  begin(header: BackupHeader, revokedCertificates: readonly string[]): void {
+  constructor(header: BackupHeader, revokedCertificates: readonly string[]) {
     const bytes = encodeBackupHeader(header);
     this.#crc = headerCrc(bytes);
     this.#add(bytes);
@@ -57,28 +46,18 @@ export class BackupWriter {
     }
   }
 
-  async flush(): Promise<void> {
-    const waiting = this.#waiting;
-    this.#waiting = [];
-    for (const bytes of waiting) {
-      await this.#file.write(bytes, this.#written);
-      this.#written += bytes.length;
-    }
+  /** Returns the parts of the file that have been completed since the last call. */
+  take(): Uint8Array[] {
+    return this.#waiting.splice(0);
   }
 
-  /** Writes the remaining blocks and the trailer, then fsyncs. */
-  async finish(): Promise<BackupFile> {
+  /** Completes the file. Call `take` once more afterwards. */
+  finish(): BackupFile {
     this.#endBlock();
+    this.#add(encodeBackupEnd(this.#fileBytes, this.#payloadBytes, this.#crc));
     const digest = this.#hash.digest();
-    const payloadBytes = this.#payloadBytes;
-    this.#waiting.push(encodeBackupTrailer({ payloadBytes, digest }, this.#crc));
-    await this.flush();
-    await dataSync(this.#file);
-    return { fileBytes: this.#written, digest: digest.toString("hex") };
-  }
-
-  close(): Promise<void> {
-    return this.#file.close();
+    this.#waiting.push(digest);
+    return { fileBytes: this.#fileBytes + digest.length, digest: digest.toString("hex") };
   }
 
   #endBlock(): void {
@@ -92,6 +71,7 @@ export class BackupWriter {
 
   #add(bytes: Uint8Array): void {
     this.#hash.update(bytes);
+    this.#fileBytes += bytes.length;
     this.#waiting.push(bytes);
   }
 }

@@ -1,16 +1,11 @@
 /** `mprpc restore`: creates a new cluster from a backup. See docs/guides/backup.md. */
 import path from "node:path";
-import { withFile } from "../../raft/persister/disk/storageFs.js";
 import type { StorageOptions } from "../../raft/persister/options.js";
 import { isQuarantined } from "../storage/quarantine.js";
-import { SnapshotFormatError } from "../replica/snapshotFormatError.js";
-import { BackupError, backupHeaderBytes } from "./backupFormat.js";
-import { BackupReader } from "./backupReader.js";
 import { DataError, type DataContext } from "./context.js";
 import type { ClusterSeed, NewCluster } from "./newCluster.js";
 import { checkEmptyDirectory, createNodeDirectory } from "./newDirectory.js";
-import { selectFormat } from "./opaqueFormat.js";
-import { ProgressBar } from "./progress.js";
+import { readBackup } from "./readBackup.js";
 import type { StateFormat } from "./stateFormat.js";
 
 export interface RestoreCommand {
@@ -34,21 +29,10 @@ export async function restore(
     if (await isQuarantined(directory))
       throw new DataError(`${directory}.rebuilding belongs to the old cluster: move it away first`);
   }
-  const size = await withFile(context.fs, file, "read", (opened) => opened.size());
-  const progress = new ProgressBar(context, "restore", size);
-  const backup = await BackupReader.open(progress.watch(context.fs), file);
-  try {
+  return readBackup(file, "restore", builtIn, context, (backup, format) => {
     const { header, revokedCertificates } = backup;
-    const { value: first } = await backup.payloads().next();
-    const format = first === undefined ? builtIn : selectFormat(first, builtIn);
     const data = { revokedCertificates, format, last: header.meta, state: backup.payloads() };
     const seed = { nodeId: 0, members, nextId: members.length, ...data };
-    return await createNodeDirectory(dataDir, seed, context, storage);
-  } catch (error) {
-    if (!(error instanceof SnapshotFormatError)) throw error;
-    throw new BackupError(error.message, file, backupHeaderBytes);
-  } finally {
-    progress.clear();
-    await backup.close();
-  }
+    return createNodeDirectory(dataDir, seed, context, storage);
+  });
 }

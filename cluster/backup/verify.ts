@@ -1,6 +1,7 @@
 /** `mprpc data verify`: checks every checksum, and that the files are consistent with each other. */
 import type { Inspection } from "../../raft/persister/inspection.js";
 import { StorageError } from "../../raft/persister/disk/storageError.js";
+import { toHex } from "../../lib/bytes.js";
 import { exitCodes } from "../../lib/commandLine.js";
 import {
   describeCorruption,
@@ -11,9 +12,11 @@ import {
 } from "./corruption.js";
 import { inspectAll, newestSnapshot, whileLocked } from "./directory.js";
 import { formatContent } from "./formatEntry.js";
+import { readBackup } from "./readBackup.js";
 import { findFormat, readState, snapshotChunks } from "./readState.js";
 import type { StateFormat } from "./stateFormat.js";
 import type { DataContext } from "./context.js";
+import { describeBackup } from "./writeBackup.js";
 
 interface Verdict {
   readonly good: boolean;
@@ -42,6 +45,27 @@ export async function verify(
     json ? `${JSON.stringify(verdict, null, 2)}\n` : asText(directory, verdict),
   );
   return verdict.good ? 0 : exitCodes.corrupt;
+}
+
+/** Checks a backup file as a restore would. Resolves to the exit code. @throws BackupError if it is corrupt. */
+export function verifyBackup(
+  file: string,
+  json: boolean,
+  builtIn: StateFormat,
+  context: DataContext,
+): Promise<number> {
+  return readBackup(file, "verify", builtIn, context, async (backup, format) => {
+    const sink = format.copy(() => {});
+    for await (const payload of backup.payloads()) sink.push(payload);
+    const { header, trailer, fileBytes } = backup;
+    const summary = { content: sink.finish(), fileBytes, digest: toHex(trailer.digest) };
+    await context.writeOut(
+      json
+        ? `${JSON.stringify({ good: true, ...summary, ...header.meta }, null, 2)}\n`
+        : `good    ${describeBackup(file, header.meta, summary)}`,
+    );
+    return exitCodes.done;
+  });
 }
 
 async function verifyDirectory(

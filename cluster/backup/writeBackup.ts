@@ -6,7 +6,8 @@
 import { basename, dirname, resolve } from "node:path";
 import { formatBytes } from "../../lib/bytes.js";
 import type { SnapshotMeta } from "../../raft/core/types.js";
-import { storageIdBytes } from "../../raft/persister/identity.js";
+import { dataSync } from "../../raft/persister/disk/storageFs.js";
+import type { BackupHeader } from "./backupFormat.js";
 import { BackupReader } from "./backupReader.js";
 import { BackupWriter, type BackupFile } from "./backupWriter.js";
 import { ProgressBar } from "./progress.js";
@@ -14,24 +15,16 @@ import { readState } from "./readState.js";
 import type { StateFormat } from "./stateFormat.js";
 import { DataError, type DataContext } from "./context.js";
 
-const noStorageId = new Uint8Array(storageIdBytes);
-
 export interface BackupSummary extends BackupFile {
   /** What the backup holds, such as "2 keys". */
   readonly content: string;
 }
 
 /** The state to export. */
-export interface BackupSource {
+export interface BackupSource extends BackupHeader {
   readonly format: StateFormat;
-  /** The last log entry included in the state. */
-  readonly meta: SnapshotMeta;
   /** The certificate IDs of removed members. The rest of the member list is never backed up: it contains secrets. */
   readonly revokedCertificates: readonly string[];
-  /** Storage ID of the source data directory. Defaults to zeros, for a backup from a running node. */
-  readonly storageId?: Uint8Array;
-  /** True if the state includes the log's tail, which may contain uncommitted entries. */
-  readonly throughLog?: boolean;
   /** The file name to report if the state is malformed. */
   readonly file: string;
   /** Estimated total size, for the progress bar. */
@@ -63,20 +56,30 @@ async function write(
   path: string,
   context: DataContext,
 ): Promise<BackupSummary> {
-  const { meta, storageId = noStorageId, throughLog = false, file, bytes, chunks } = source;
+  const { file, bytes, chunks } = source;
   const progress = new ProgressBar(context, "backup", bytes);
-  const writer = await BackupWriter.create(context.fs, path);
+  const writer = new BackupWriter(source, source.revokedCertificates);
+  const output = await context.fs.open(path, "create");
+  let offset = 0;
+  const flush = async (): Promise<void> => {
+    for (const part of writer.take()) {
+      await output.write(part, offset);
+      offset += part.length;
+    }
+  };
   try {
-    writer.begin({ meta, storageId, throughLog }, source.revokedCertificates);
     const sink = source.format.copy((part) => writer.append(part));
     const content = await readState(chunks(progress), file, sink, async () => {
       progress.advance(0);
-      await writer.flush();
+      await flush();
     });
-    return { content, ...(await writer.finish()) };
+    const summary = { content, ...writer.finish() };
+    await flush();
+    await dataSync(output);
+    return summary;
   } finally {
     progress.clear();
-    await writer.close();
+    await output.close();
   }
 }
 

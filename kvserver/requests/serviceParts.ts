@@ -1,3 +1,4 @@
+import type { MaintenanceService } from "../../cluster/maintenance/maintenanceService.js";
 import type { ForwardingService } from "../../cluster/replica/forwarding.js";
 import type { ReplicaParts } from "../../cluster/replica/replicaParts.js";
 import type { mprpc } from "../../proto/index.js";
@@ -24,6 +25,7 @@ export interface ServiceParts extends ReplicaParts<KvStateMachine> {
 /** The parts of a `KvServer` that the front ends on other ports use. */
 export interface FrontEndParts extends ServiceParts {
   readonly store: Store;
+  readonly maintenance: MaintenanceService;
   readonly status: mprpc.maintenance.v1.StatusReply.$Properties;
   readonly lastApplied: number;
 }

@@ -17,7 +17,7 @@ import type { Response } from "./wrapService.js";
 
 /** What the etcd services share: the store, the node's state and the response header. */
 export class Backend {
-  readonly kvServer: Pick<FrontEndParts, "access" | "options" | "dataLimit" | "lastApplied">;
+  readonly kvServer: Pick<FrontEndParts, "access" | "options" | "dataLimit" | "lastApplied" | "maintenance">;
   readonly store: Store;
   readonly raft: Raft;
   /** The cluster ID, and its encoding together with the member ID, for one history ID. */

@@ -1,4 +1,6 @@
 import { setTimeout as sleep } from "node:timers/promises";
+import { BackupWriter } from "../../../cluster/backup/backupWriter.js";
+import { RequestError } from "../../../cluster/requestError.js";
 import { KiB, MiB, noBytes } from "../../../lib/bytes.js";
 import { crc32c } from "../../../lib/crc32c.js";
 import { endOfKeys } from "../../../proto/keyValue.js";
@@ -104,8 +106,36 @@ export class MaintenanceService extends Maintenance {
     };
   }
 
-  override Snapshot(): never {
-    throw unsupported("snapshots in etcd's format; use mprpc backup instead");
+  /** Streams a backup file. As in etcd, a node without a leader sends the state that it has. */
+  override async *Snapshot(_request: object, controller: MprpcController) {
+    const parts = this.#backend.kvServer.maintenance.Backup({ allow_stale: true }, controller);
+    let writer: BackupWriter | undefined;
+    let leftBytes = 0;
+    const toResponse = (blob: Uint8Array, remainingBytes: number) => ({
+      blob,
+      remaining_bytes: BigInt(remainingBytes),
+      version: etcdClusterVersion,
+    });
+    try {
+      for await (const { start, state } of parts) {
+        if (start) {
+          const meta = { index: start.index!, term: start.term! };
+          writer = new BackupWriter({ meta }, start.revoked_certificates!);
+          leftBytes = start.bytes!;
+        }
+        writer!.append(state!);
+        // The size is an estimate, and 0 would mean that only the digest follows.
+        leftBytes = Math.max(1, leftBytes - state!.length);
+        for (const blob of writer!.take()) yield toResponse(blob, leftBytes);
+      }
+    } catch (error) {
+      throw error instanceof RequestError ? toEtcdError(error, controller) : error;
+    }
+    writer!.finish();
+    const blobs = writer!.take();
+    const digest = blobs.pop()!;
+    yield toResponse(Buffer.concat(blobs), 0);
+    yield toResponse(digest, 0);
   }
 
   /** As in etcd, responds only after the target has become the leader. */

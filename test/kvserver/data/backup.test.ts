@@ -46,12 +46,15 @@ function readAsDocumented(backup: Uint8Array): {
     payloads.push(view.subarray(at + 8, end));
     at = end;
   }
-  crc = crc32c(view, at + 8, at + 64, crc32c(view, at, at + 4, crc));
+  const trailerAt = view.length - 64;
+  expect(hex(view.subarray(at, trailerAt))).toMatch(/^(00){0,511}$/);
+  expect(view.length % 512).toBe(32);
+  at = trailerAt;
+  crc = crc32c(view, at + 8, at + 32, crc32c(view, at, at + 4, crc));
   expect(view.readUInt32LE(at + 4)).toBe(crc);
   expect(view.subarray(at + 8, at + 16).toString()).toBe("KVBKEND\0");
-  const digest = createHash("sha256").update(view.subarray(0, at)).digest();
-  expect(hex(view.subarray(at + 32, at + 64))).toBe(hex(digest));
-  expect(view.length).toBe(at + 64);
+  const digest = createHash("sha256").update(view.subarray(0, -32)).digest();
+  expect(hex(view.subarray(-32))).toBe(hex(digest));
   expect(view.readBigUInt64LE(at + 24)).toBe(BigInt(Buffer.concat(payloads).length));
   const revoked: unknown = JSON.parse(payloads[0]!.toString());
   const payload = Buffer.concat(payloads.slice(1));
@@ -197,13 +200,11 @@ function interruptedAt(nth: number): CommandOverrides {
   return { signal };
 }
 
-async function backupOf(
+function backupOf(
   pairs: readonly (readonly [Uint8Array, Uint8Array])[],
-): Promise<MemoryDisk> {
+): MemoryDisk {
   const disk = new MemoryDisk();
-  const header = { meta: { index: 7, term: 2 }, storageId: new Uint8Array(16), throughLog: false };
-  const writer = await BackupWriter.create(disk.mount(), file);
-  writer.begin(header, ["ab".repeat(16)]);
+  const writer = new BackupWriter({ meta: { index: 7, term: 2 } }, ["ab".repeat(16)]);
   const counts = { sessionCount: 0, keyCount: pairs.length, leaseCount: 0, changeCount: 0 };
   const history = {
     clusterVersion: firstVersion,
@@ -213,12 +214,9 @@ async function backupOf(
   };
   writer.append(encodeHeader({ logTimeMs: 0, hasAccess: false, ...counts, ...history }));
   const head = { createRevision: 2, modRevision: 3, version: 2, reference: 0 };
-  for (const [key, value] of pairs) {
-    writer.append(encodeVersion({ key, value, ...head }));
-    await writer.flush();
-  }
-  await writer.finish();
-  await writer.close();
+  for (const [key, value] of pairs) writer.append(encodeVersion({ key, value, ...head }));
+  writer.finish();
+  disk.replace(file, Buffer.concat(writer.take()));
   return disk;
 }
 
@@ -231,7 +229,7 @@ async function readAll(disk: MemoryDisk): Promise<Uint8Array> {
 
 describe("a backup", () => {
   test("is rejected after any bit flip or truncation", async () => {
-    const disk = await backupOf([
+    const disk = backupOf([
       [bytes("a"), bytes("1")],
       [bytes("b"), bytes("22")],
     ]);
@@ -253,7 +251,7 @@ describe("a backup", () => {
 
   test("holds values larger than its blocks", async () => {
     const value = new Uint8Array(700_000).map((_, i) => i);
-    const disk = await backupOf([
+    const disk = backupOf([
       [bytes("a"), value],
       [bytes("b"), value],
     ]);
@@ -293,7 +291,7 @@ describe("restore", () => {
   }
 
   test("writes node 0 as the only voter of a new cluster, which continues the backup's log", async () => {
-    const { code, out, err } = await restoreBackup(await backupOf([[bytes("a"), bytes("1")]]));
+    const { code, out, err } = await restoreBackup(backupOf([[bytes("a"), bytes("1")]]));
     expect({ code, err }).toEqual({ code: 0, err: "" });
     expect(await created()).toEqual(["node0"]);
     const [, clusterId, revision] = /new cluster (\w{32}), at revision (\d+)/.exec(out)!;
@@ -323,7 +321,7 @@ describe("restore", () => {
     ["none", [[]], "Start the application with"],
   ])("with --peers %s, numbers the members as embedded nodes do", async (peers, lists, step) => {
     const backup = path.join(dir, "b");
-    await writeFile(backup, (await backupOf([])).contents(file));
+    await writeFile(backup, (backupOf([])).contents(file));
     const argv = [backup, "--data-dir", path.join(dir, "data")];
     for (const wrong of [
       [],
@@ -341,7 +339,7 @@ describe("restore", () => {
   });
 
   test("rejects -i, which would create a cluster on each machine", async () => {
-    const { code, err } = await restoreBackup(await backupOf([]), ["-i", "1"]);
+    const { code, err } = await restoreBackup(backupOf([]), ["-i", "1"]);
     expect(code).toBe(2);
     expect(err).toContain("run it once, on the machine of node 0");
     expect(await created()).toEqual([]);
@@ -349,7 +347,7 @@ describe("restore", () => {
 
   test("tells the operator to update a pinned cluster ID", async () => {
     const env = { KV_CLUSTER_ID: "1".repeat(32) };
-    const { out } = await restoreBackup(await backupOf([]), [], { env });
+    const { out } = await restoreBackup(backupOf([]), [], { env });
     expect(out).toContain(`Set clusterId=${/new cluster (\w{32})/.exec(out)![1]} `);
   });
 
@@ -395,7 +393,7 @@ describe("restore", () => {
   });
 
   test.each([1, 2, 3, 4])("rejects format %i of pre-release builds", async (format) => {
-    const disk = await backupOf([]);
+    const disk = backupOf([]);
     const backup = Buffer.from(disk.contents(file));
     backup.writeUInt32LE(format, 8);
     backup.writeUInt32LE(crc32c(backup, 0, 60), 60);
@@ -407,7 +405,7 @@ describe("restore", () => {
   });
 
   test("writes nothing while any node has old data", async () => {
-    const disk = await backupOf([]);
+    const disk = backupOf([]);
     await mkdir(path.join(dir, "data", "node1"), { recursive: true });
     await writeFile(path.join(dir, "data", "node1", "precious"), "");
     const { code, err } = await restoreBackup(disk);
@@ -427,7 +425,7 @@ describe("restore", () => {
       bytes(`key${String(i).padStart(2, "0")}`),
       new Uint8Array(30_000).fill(i),
     ]);
-    const disk = await backupOf(pairs as [Uint8Array, Uint8Array][]);
+    const disk = backupOf(pairs as [Uint8Array, Uint8Array][]);
     const whole = disk.contents(file);
     for (const at of [3, 20, 100, 600_000, whole.length - 70, whole.length - 1]) {
       const changed = whole.slice();
@@ -441,15 +439,28 @@ describe("restore", () => {
     }
   });
 
+  test("accepts the same files as data verify", async () => {
+    const verify = async (disk: MemoryDisk): Promise<CommandResult> => {
+      await writeFile(path.join(dir, "b"), disk.contents(file));
+      return run(null, ["verify", path.join(dir, "b")], { fs: nodeFs });
+    };
+    const one = [bytes("k"), bytes("1")] as const;
+    const disk = backupOf([one]);
+    expect((await verify(disk)).out).toMatch(/^good .* 1 keys, .* as of entry 7/);
+    disk.edit(file, (contents) => flip(contents, contents.length - 1));
+    for (const corrupt of [disk, backupOf([one, one])])
+      expect(await verify(corrupt)).toMatchObject({ code: 65, out: "" });
+  });
+
   test("rejects unsorted keys", async () => {
     const one = [bytes("k"), bytes("1")] as const;
-    const { code, err } = await restoreBackup(await backupOf([one, one]));
+    const { code, err } = await restoreBackup(backupOf([one, one]));
     expect(code).toBe(65);
     expect(err).toContain("keys out of order");
   });
 
   test("leaves no directory when it is interrupted at any point", async () => {
-    const disk = await backupOf([[bytes("a"), bytes("1")]]);
+    const disk = backupOf([[bytes("a"), bytes("1")]]);
     for (let polls = 1; ; polls++) {
       const outcome = await restoreBackup(disk, [], interruptedAt(polls));
       if (outcome.code === 0) break;
@@ -460,7 +471,7 @@ describe("restore", () => {
   });
 
   test("rejects a C++-compatible config", async () => {
-    const outcome = await restoreBackup(await backupOf([]), [], {
+    const outcome = await restoreBackup(backupOf([]), [], {
       env: { KV_COMMAND_CODEC: "boost" },
     });
     expect(outcome.code).toBe(1);

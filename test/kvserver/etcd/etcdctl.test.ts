@@ -1,6 +1,9 @@
 import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
+import path from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { command as data } from "../../../cli/data.js";
+import { command as restore } from "../../../cli/restore.js";
 import { ElectionDescriptor, LockDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
 import { toHex } from "../../../lib/bytes.js";
 import { eventually } from "../../support/eventually.js";
@@ -10,6 +13,9 @@ import { environment, etcdctl } from "./etcdctl.js";
 import { RealEtcd } from "./realEtcd.js";
 import { InProcessCluster } from "../../support/inProcessCluster.js";
 import { addUser, changeAccess, startSecured } from "../../support/access.js";
+import { closeAfterTest, startNodes } from "../../support/fixtures.js";
+import { tempDir } from "../../support/tempDir.js";
+import { runInTerminal } from "../../support/terminal.js";
 import { hasTool } from "../../support/tools.js";
 
 /** A `LockResponse` or a `CampaignResponse`. */
@@ -99,6 +105,40 @@ describe.skipIf(!hasTool("etcdctl", "version") || !hasTool("etcd"))("etcdctl", (
       expect(await eventually(`${key} to be copied`, () => clerk.getString(key))).toBe("value");
     }
     mirror.kill();
+  });
+
+  test("mirrors all keys back to etcd, without their leases", async () => {
+    const own = cluster.etcdAddresses[0]!;
+    const [, lease] = (await etcdctl(own, "lease grant 1000")).split(" ");
+    await etcdctl(own, `put back/1 value --lease=${lease}`);
+    const args = ["make-mirror", etcd.address, "--prefix=back/"];
+    const mirror = spawn("etcdctl", args, { env: environment(own), stdio: "ignore" });
+    onTestFinished(() => void mirror.kill());
+    const caller = closeAfterTest(new Caller(etcd.address));
+    await caller.untilThere("back/1");
+    await etcdctl(own, "put back/2 value");
+    await caller.untilThere("back/2");
+    expect(await etcdctl(etcd.address, "get back/1 -w fields")).toContain('"Lease" : 0\n');
+  });
+
+  test("saves a snapshot that mprpc verifies and restores", async () => {
+    const [file, dataDir] = [path.join(tempDir(), "snapshot.db"), tempDir()];
+    const value = "v".repeat(600_000);
+    await cluster.clerk().put("saved", value);
+    const follower = cluster.etcdAddresses[await cluster.follower()]!;
+    expect(await etcdctl(follower, `snapshot save ${file}`)).toContain("Snapshot saved");
+    expect(await runInTerminal(data, ["verify", file])).toMatchObject({ code: 0 });
+    const argv = [file, "--peers", "127.0.0.1:1", "--data-dir", dataDir];
+    expect(await runInTerminal(restore, argv)).toMatchObject({ code: 0 });
+    const restored = await startNodes(1, {}, { dataDir });
+    expect(await restored.getString("saved")).toBe(value);
+  });
+
+  test("saves a snapshot of etcd, for which mprpc restore points to mprpc import", async () => {
+    const file = path.join(tempDir(), "snapshot.db");
+    await etcdctl(etcd.address, `snapshot save ${file}`);
+    const { err } = await runInTerminal(restore, [file, "--peers=none", "--data-dir", tempDir()]);
+    expect(err).toMatch(/snapshot of etcd.*mprpc import --from-etcd/);
   });
 
   test("holds a lock while a command runs", async () => {
@@ -218,6 +258,7 @@ describe.skipIf(!hasTool("etcdctl", "version"))("etcdctl with server-only TLS", 
     await run("user grant-role root root");
     expect(await run("auth enable")).toBe("Authentication Enabled\n");
     expect(await run("get greeting")).toContain("user name is empty");
+    expect(await run(`snapshot save ${path.join(tempDir(), "db")}`)).toContain("user name is empty");
     expect(await run("--user root:secret get greeting")).toBe("greeting\nhello\n");
   });
 });

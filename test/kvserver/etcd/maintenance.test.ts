@@ -90,7 +90,6 @@ test("locks and elections work on a full store", async () => {
 
 test.each([
   ["MemberUpdate", ClusterDescriptor, "nodes announce their address changes"],
-  ["Snapshot", MaintenanceDescriptor, "mprpc backup"],
   ["Downgrade", MaintenanceDescriptor, "docs/upgrading.md"],
 ] as const)("%s is rejected as UNIMPLEMENTED", async (method, service, hint) => {
   expect(await call(service, method, {})).toEqual({
