@@ -15,6 +15,9 @@ import { createDataContext, getExitCode } from "./data.js";
 const help = `Usage: mprpc restore FILE (-f NODES | --peers LIST) [options]
 
 Creates a new cluster from a backup, by writing the data directory of node 0.
+The backup may come from "mprpc backup", or from "etcdctl snapshot save" against
+one of these nodes. For etcd's own data, see "mprpc import".
+
 Run it once, on the machine of node 0. The other nodes start empty and copy the
 data from node 0.
 

@@ -14,6 +14,8 @@ const rejections = {
   storageFull: RpcStatus.RESOURCE_EXHAUSTED,
   /** The leader's disk is nearly full. A later attempt may succeed, with another leader. */
   diskFull: RpcStatus.RESOURCE_EXHAUSTED,
+  /** An administrator has declared the data corrupt. */
+  corrupt: RpcStatus.FAILED_PRECONDITION,
   /** The cluster's current state or mode does not allow the request. */
   unsupported: RpcStatus.FAILED_PRECONDITION,
   /** This node cannot serve the request, and the client finds the leader itself or the leader may be a C++ node. */

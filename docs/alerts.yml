@@ -72,11 +72,11 @@ groups:
           summary: The disk of node {{ $labels.member }} is slow.
 
       - alert: MprpcDataFull
-        expr: max by (job) (mprpc_finding{finding="data-full"}) > 0
+        expr: max by (job) (mprpc_finding{finding=~"data-full|alarm-raised"}) > 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: Storage is full or nearly full. At the limit, writes that add data are rejected.
+          summary: Storage is full or nearly full, or an etcd alarm is raised. Writes that add data are rejected, or soon will be.
 
       # No "for" clause: the finding clears once the divergent nodes are rebuilt or have stopped, but the alert must still fire.
       - alert: MprpcReplicasDiverged

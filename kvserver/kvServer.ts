@@ -14,6 +14,7 @@ import { KeyValueService } from "./api/native/keyValueService.js";
 import { KvMaintenanceService } from "./api/native/kvMaintenanceService.js";
 import { resolveKvOptions, type KvOptions } from "./options.js";
 import { AccessControl } from "./requests/accessControl.js";
+import { checkAlarm, findAlarm } from "./requests/alarms.js";
 import { BusyKeys } from "./requests/busyKeys.js";
 import { DataLimit } from "./requests/dataLimit.js";
 import { LeaseExpiry } from "./requests/expiry.js";
@@ -117,6 +118,11 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
   }
 
   protected override admit(command: Uint8Array): RequestError | null {
+    const alarm = findAlarm(this.raft.members);
+    if (alarm !== undefined && command[0] === writeKind) {
+      const rejection = checkAlarm(alarm, decodeWrite(command), this.machine.data);
+      if (rejection !== null) return rejection;
+    }
     const full = this.#checkQuota(command);
     return full === null ? null : RequestError.of("storageFull", full);
   }
@@ -135,6 +141,7 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
       HistoryBytes: data.historyBytes,
       DataBytes: dataBytes,
       MaxDataBytes: this.dataLimit.maxBytes,
+      Alarm: findAlarm(this.raft.committedMembers) ?? "",
       Leases: leases.sharedCount,
       KeysWithTtl: leases.privateCount,
     };

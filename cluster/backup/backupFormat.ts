@@ -135,7 +135,11 @@ export function blockCrc(block: Uint8Array, crcBefore: number): number {
 }
 
 /** Returns the zeros and the trailer, up to the digest. @param offset the end of the last block. */
-export function encodeBackupEnd(offset: number, payloadBytes: number, crcBefore: number): Uint8Array {
+export function encodeBackupEnd(
+  offset: number,
+  payloadBytes: number,
+  crcBefore: number,
+): Uint8Array {
   const trailerBytes = backupTrailerBytes - digestBytes;
   const digestAt = Math.ceil((offset + trailerBytes) / digestAlignmentBytes) * digestAlignmentBytes;
   const bytes = new Uint8Array(digestAt - offset);

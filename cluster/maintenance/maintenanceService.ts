@@ -78,7 +78,7 @@ export class MaintenanceService extends Maintenance {
   }
 
   override async *Backup(
-    { allow_stale }: mprpc.maintenance.v1.BackupRequest,
+    { allow_stale }: Pick<mprpc.maintenance.v1.BackupRequest, "allow_stale">,
     controller: MprpcController,
   ): AsyncGenerator<mprpc.maintenance.v1.BackupPart.$Properties, void, undefined> {
     const { access, audit } = this.#config;

@@ -14,7 +14,7 @@ import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { requireAdmin, type ReplicaParts } from "../replica/replicaParts.js";
 import { notLeaderError, preconditionError } from "../requestError.js";
-import { addMember, promoteMember, removeMember, type NewMember } from "./plan.js";
+import { addMember, promoteMember, removeMember, updateMember, type NewMember } from "./plan.js";
 import { delay } from "../../lib/environment.js";
 
 type MemberList = mprpc.cluster.v1.MemberList.$Properties;
@@ -80,7 +80,7 @@ export class ClusterService extends Cluster {
       replaces: replaces > 0 ? replaces - 1 : undefined,
     };
     let id = -1;
-    const members = await this.#change("AddMember", controller, (now) => {
+    const members = await this.change("AddMember", controller, (now) => {
       if (node?.isAdmitted === false)
         throw new RpcError(RpcStatus.UNAUTHENTICATED, notAdmittedText);
       const added = addMember(now, wanted);
@@ -98,7 +98,15 @@ export class ClusterService extends Cluster {
     controller: MprpcController,
   ): Promise<MemberList> {
     await requireAdmin(this.#config, "PromoteMember", controller);
-    return this.#change("PromoteMember", controller, (now) => promoteMember(now, id));
+    return this.change("PromoteMember", controller, (now) => promoteMember(now, id));
+  }
+
+  override async UpdateMember(
+    { id, addresses }: mprpc.cluster.v1.UpdateMemberRequest,
+    controller: MprpcController,
+  ): Promise<MemberList> {
+    await requireAdmin(this.#config, "UpdateMember", controller);
+    return this.change("UpdateMember", controller, (now) => updateMember(now, id, addresses));
   }
 
   override async RemoveMember(
@@ -108,7 +116,7 @@ export class ClusterService extends Cluster {
     await requireAdmin(this.#config, "RemoveMember", controller);
     const isResponsive = (member: number): boolean => this.#isResponsive(member);
     await this.#waitForOtherVoters(id);
-    return this.#change("RemoveMember", controller, (now) =>
+    return this.change("RemoveMember", controller, (now) =>
       removeMember(now, id, isResponsive, force),
     );
   }
@@ -124,8 +132,8 @@ export class ClusterService extends Cluster {
     await this.#waitAsLeader(raft.term, () => isDone() || environment.now() > until);
   }
 
-  /** Proposes the configuration returned by `planned`, and resolves once it is committed. */
-  async #change(
+  /** Proposes the configuration returned by `planned`, and resolves once it is committed. Checks no permissions. */
+  async change(
     method: string,
     controller: MprpcController,
     planned: (now: Members) => Members,
@@ -144,7 +152,7 @@ export class ClusterService extends Cluster {
     if (next === now) return this.ListMembers();
     const { name: user } = access.getUserForOrigin(controller.origin);
     const ids = next.members.map(({ id }) => id);
-    const fields = { user, peer: controller.peer, method, members: ids };
+    const fields = { user, peer: controller.peer, method, members: ids, alarms: next.alarms };
     audit.changed(fields, "cluster membership changed");
     return this.ListMembers();
   }

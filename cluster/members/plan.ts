@@ -28,13 +28,10 @@ export function addMember(current: Members, wanted: NewMember): { id: number; ne
   const duplicate = current.members.find((member) => member.publicKey === publicKey);
   if (publicKey !== undefined && duplicate !== undefined)
     return { id: duplicate.id, next: current };
-  if (addresses.length === 0) throw preconditionError("member requires at least one address");
-  for (const address of addresses) checkAddress(address);
+  checkAddresses(addresses);
   checkCertificate(current, certificateId);
   const old = replaces === undefined ? undefined : requireMember(current, replaces);
-  const existing = current.members.find(
-    (member) => member !== old && member.addresses.some((address) => addresses.includes(address)),
-  );
+  const existing = findAtAddress(current, addresses, old);
   const isFree = publicKey === undefined || existing?.publicKey === undefined;
   if (existing !== undefined && (existing.role !== "learner" || !isFree))
     throw addressInUseError(existing);
@@ -58,6 +55,15 @@ export function promoteMember(current: Members, id: number): Members {
   const member = requireMember(current, id);
   if (member.role === "voter" || member.becomesVoter === true) return current;
   return withChanged(current, member, { ...member, becomesVoter: true });
+}
+
+export function updateMember(current: Members, id: number, addresses: readonly string[]): Members {
+  const member = requireMember(current, id);
+  checkAddresses(addresses);
+  const owner = findAtAddress(current, addresses, member);
+  if (owner !== undefined) throw addressInUseError(owner);
+  if (String(addresses) === String(member.addresses)) return current;
+  return withChanged(current, member, { ...member, addresses });
 }
 
 /**
@@ -116,12 +122,26 @@ function withChanged(current: Members, member: Member, changed: Member): Members
   return { ...current, members: current.members.map((each) => (each === member ? changed : each)) };
 }
 
-function checkAddress(address: string): void {
-  const host = parseAddress(address)?.host;
-  if (host === undefined)
-    throw preconditionError(`invalid address ${JSON.stringify(address)}: expected HOST:PORT`);
-  if (wildcardHosts.includes(host))
-    throw preconditionError(`other nodes can't connect to ${address}: use a routable address`);
+function findAtAddress(
+  { members }: Members,
+  addresses: readonly string[],
+  except: Member | undefined,
+): Member | undefined {
+  return members.find(
+    (member) =>
+      member !== except && member.addresses.some((address) => addresses.includes(address)),
+  );
+}
+
+function checkAddresses(addresses: readonly string[]): void {
+  if (addresses.length === 0) throw preconditionError("member requires at least one address");
+  for (const address of addresses) {
+    const host = parseAddress(address)?.host;
+    if (host === undefined)
+      throw preconditionError(`invalid address ${JSON.stringify(address)}: expected HOST:PORT`);
+    if (wildcardHosts.includes(host))
+      throw preconditionError(`other nodes can't connect to ${address}: use a routable address`);
+  }
 }
 
 function checkCertificate(current: Members, certificateId: string | undefined): void {

@@ -56,7 +56,14 @@ export function* readLeases(
     if (!(error instanceof TxnFailure)) throw error;
     return { ...reply, outcome: error.outcome, results: none };
   }
-  const result = { chunks: output.take(), count: cost.keys, more: false, entryCount: 0, nextKey: noBytes, succeeded: false };
+  const result = {
+    chunks: output.take(),
+    count: cost.keys,
+    more: false,
+    entryCount: 0,
+    nextKey: noBytes,
+    succeeded: false,
+  };
   return { ...reply, outcome: Outcome.ok, results: [{ ...result, results: none, revision }] };
 }
 

@@ -78,7 +78,18 @@ export class LocalReads {
     const entryCount = found === undefined ? 0 : 1;
     const count = read.withCount ? entryCount : 0;
     const chunks = output.take();
-    return [{ chunks, count, more: false, entryCount, nextKey: noBytes, succeeded: false, results: none, revision }];
+    return [
+      {
+        chunks,
+        count,
+        more: false,
+        entryCount,
+        nextKey: noBytes,
+        succeeded: false,
+        results: none,
+        revision,
+      },
+    ];
   }
 
   run(read: LocalRead): void {

@@ -104,7 +104,16 @@ export class Evaluation {
       const { entryCount = 0, nextKey = noBytes } = result;
       const seen = this.#hasChanged ? revision + 1 : revision;
       const chunks = output?.take() ?? none;
-      results.push({ chunks, count, more, entryCount, nextKey, succeeded, results: nested, revision: seen });
+      results.push({
+        chunks,
+        count,
+        more,
+        entryCount,
+        nextKey,
+        succeeded,
+        results: nested,
+        revision: seen,
+      });
       this.cost.addKeys(0, 1);
       if (this.cost.endsStep()) yield;
     }

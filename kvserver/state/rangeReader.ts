@@ -10,7 +10,13 @@ import {
 } from "../../proto/keyValue.js";
 import type { Cursor } from "../mvcc/versionedStore.js";
 import type { Cost } from "./cost.js";
-import { retainEntry, toEntry, type EncodedResult, type KeyValueState, type Output } from "./results.js";
+import {
+  retainEntry,
+  toEntry,
+  type EncodedResult,
+  type KeyValueState,
+  type Output,
+} from "./results.js";
 import type { StagedWrites } from "./stagedWrites.js";
 
 export interface RangeReaderConfig {

@@ -23,6 +23,13 @@ export interface Member {
   readonly replaces?: number;
 }
 
+/** A condition that an administrator has declared for the whole cluster. The application decides its effect. */
+export interface Alarm {
+  readonly type: string;
+  /** Tells alarms of the same type apart. It is chosen by the administrator, and need not be a member's ID. */
+  readonly source: string;
+}
+
 /** The member list of a cluster. It is encoded as JSON in the log, in snapshots and in handshakes. */
 export interface Members {
   /** The index of the log entry that contains this record, or 0 for the initial members. */
@@ -41,6 +48,8 @@ export interface Members {
   readonly generation?: number;
   /** The certificate IDs of removed members, oldest first. */
   readonly revokedCertificates?: readonly string[];
+  /** The raised alarms, oldest first. Like the members, they are not carried over to a restored cluster. */
+  readonly alarms?: readonly Alarm[];
   /**
    * The membership secrets, newest first. A new one is added whenever a member key is revoked, by an entry that the
    * key's owner never receives. Knowing a node's newest secret thus proves membership to it, however far it lags. Never

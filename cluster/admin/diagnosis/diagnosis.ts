@@ -243,7 +243,15 @@ function followerFindings(reports: readonly NodeStatusReply[]): Finding[] {
 function dataFindings(reports: readonly NodeStatusReply[]): Finding[] {
   const findings: Finding[] = [];
   const leader = reports.find(({ status }) => status.Role === "leader") ?? reports[0];
-  const { DataBytes = 0, MaxDataBytes = 0 } = leader?.status ?? {};
+  const { DataBytes = 0, MaxDataBytes = 0, Alarm = "" } = leader?.status ?? {};
+  if (Alarm !== "")
+    findings.push({
+      id: "alarm-raised",
+      severity: "critical",
+      what: `The ${Alarm} alarm is raised: ${Alarm === "CORRUPT" ? "all writes" : "puts and new leases"} are rejected`,
+      why: "an administrator or a tool raised it through the etcd API, and the audit log names the user. It stays until it is cleared, even across restarts. Reads still work",
+      remedy: 'Once its cause is resolved, run "etcdctl alarm disarm"',
+    });
   if (MaxDataBytes > 0 && DataBytes >= nearlyFull * MaxDataBytes) {
     const isFull = DataBytes >= MaxDataBytes;
     const usage = `${formatBytes(DataBytes)} of ${formatBytes(MaxDataBytes)}`;

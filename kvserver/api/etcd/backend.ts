@@ -11,13 +11,16 @@ import type { FrontEndParts } from "../../requests/serviceParts.js";
 import type { Store, StoreReply } from "../../store.js";
 import { toMemberId, toReadRequest } from "./convert.js";
 import { callStore } from "./errors.js";
-import type { etcdserverpb } from "./gen/messages.js";
+import { etcdserverpb } from "./gen/messages.js";
 import { keyValueFormat } from "./responses.js";
 import type { Response } from "./wrapService.js";
 
 /** What the etcd services share: the store, the node's state and the response header. */
 export class Backend {
-  readonly kvServer: Pick<FrontEndParts, "access" | "options" | "dataLimit" | "lastApplied" | "maintenance">;
+  readonly kvServer: Pick<
+    FrontEndParts,
+    "access" | "options" | "dataLimit" | "lastApplied" | "maintenance"
+  >;
   readonly store: Store;
   readonly raft: Raft;
   /** The cluster ID, and its encoding together with the member ID, for one history ID. */
@@ -62,6 +65,18 @@ export class Backend {
     const encoded = writer.field(tag.varint2, this.raft.id + 1).finish();
     this.#ids = { history, clusterId, encoded };
     return this.#ids;
+  }
+
+  /** Returns the alarms that an administrator has raised, and NOSPACE while the storage quota is exceeded. */
+  listAlarms(): { memberID: bigint; alarm: etcdserverpb.AlarmType }[] {
+    const { alarms = [] } = this.raft.committedMembers;
+    const own = { type: "NOSPACE", source: `${toMemberId(this.raft.id)}` };
+    const isListed = alarms.some(({ type, source }) => type === own.type && source === own.source);
+    const isFull = this.store.getStatus().dataBytes >= this.kvServer.dataLimit.maxBytes;
+    return (isFull && !isListed ? [...alarms, own] : alarms).map(({ type, source }) => ({
+      memberID: BigInt(source),
+      alarm: etcdserverpb.AlarmType[type as keyof typeof etcdserverpb.AlarmType],
+    }));
   }
 
   /** Waits until this node has applied every acknowledged write. Runs as the node, because logins need it too. */

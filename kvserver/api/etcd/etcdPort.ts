@@ -64,6 +64,8 @@ export async function openEtcdPort(config: EtcdPortConfig): Promise<EtcdPort> {
     const peer = parseAddress(peerAddress)!;
     return `${scheme}://${formatAddress(peer.host, getEtcdPort(options, peer.port))}`;
   };
+  const getPeerUrl = (address: string): string =>
+    `${security.certificateTls === undefined ? "http" : "https"}://${address}`;
   const provider = new RpcProvider({
     ...rpc,
     // The store limits the results. A reply adds only their framing.
@@ -77,7 +79,7 @@ export async function openEtcdPort(config: EtcdPortConfig): Promise<EtcdPort> {
     new KvService(backend),
     new WatchService(backend),
     new LeaseService(backend),
-    new ClusterService(backend, getClientUrl),
+    new ClusterService(backend, { getPeerUrl, getClientUrl }),
     new MaintenanceService(backend),
     new AuthService(backend, tokens),
     new LockService(backend),

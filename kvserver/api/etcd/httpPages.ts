@@ -87,8 +87,7 @@ function createProbePages(path: string, checks: Record<string, Check>): Record<s
 }
 
 function listAlarmNames(backend: Backend): string[] {
-  const isFull = backend.store.getStatus().dataBytes >= backend.kvServer.dataLimit.maxBytes;
-  return isFull ? [pb.AlarmType[pb.AlarmType.NOSPACE]] : [];
+  return backend.listAlarms().map(({ alarm }) => pb.AlarmType[alarm]);
 }
 
 /** Reads no keys, as the node itself. */

@@ -3,13 +3,14 @@ import { BackupWriter } from "../../../cluster/backup/backupWriter.js";
 import { RequestError } from "../../../cluster/requestError.js";
 import { KiB, MiB, noBytes } from "../../../lib/bytes.js";
 import { crc32c } from "../../../lib/crc32c.js";
+import { KvMaintenanceMethods } from "../../../proto/index.js";
 import { endOfKeys } from "../../../proto/keyValue.js";
 import { createRead } from "../../../proto/keyValueParts.js";
 import { findMember } from "../../../raft/core/members.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import type { ResultOptions, StoreReply } from "../../store.js";
 import type { Backend } from "./backend.js";
-import { toMemberId, toNumber, toReadRequest } from "./convert.js";
+import { toNumber, toReadRequest } from "./convert.js";
 import { callStore, etcdError, toEtcdError, unsupported } from "./errors.js";
 import { etcdserverpb as pb } from "./gen/messages.js";
 import { Maintenance } from "./gen/services.js";
@@ -46,6 +47,9 @@ export class MaintenanceService extends Maintenance {
     const { commitIndex } = raft.status();
     const { dataBytes, historyBytes } = store.getStatus();
     const showsSizes = kvServer.access.getUser(controller).read.isAll;
+    const alarms = this.#backend
+      .listAlarms()
+      .map(({ memberID, alarm }) => `memberID:${memberID} alarm:${AlarmType[alarm]}`);
     // There is nothing to defragment, so all of it is in use.
     const dbSize = BigInt(minDbBytes + (showsSizes ? dataBytes + historyBytes : 0));
     return {
@@ -56,7 +60,7 @@ export class MaintenanceService extends Maintenance {
       dbSizeInUse: dbSize,
       dbSizeQuota: BigInt(kvServer.dataLimit.maxBytes),
       isLearner: findMember(raft.committedMembers, raft.id)?.role === "learner",
-      errors: raft.leaderHint === 0 ? [etcdError("noLeader").message] : [],
+      errors: raft.leaderHint === 0 ? [etcdError("noLeader").message, ...alarms] : alarms,
       downgradeInfo: {},
       leader: BigInt(raft.leaderHint),
       raftIndex: BigInt(commitIndex),
@@ -65,14 +69,21 @@ export class MaintenanceService extends Maintenance {
     };
   }
 
-  /** Only the NOSPACE alarm is supported. It clears automatically when space is freed. */
-  override Alarm({ action, memberID }: pb.AlarmRequest) {
-    const { raft, store, kvServer } = this.#backend;
-    if (action === AlarmAction.ACTIVATE) throw unsupported("activating an alarm manually");
-    const own = toMemberId(raft.id);
-    const isFull = store.getStatus().dataBytes >= kvServer.dataLimit.maxBytes;
-    const isRaised = isFull && (memberID === 0n || memberID === own);
-    return { alarms: isRaised ? [{ memberID: own, alarm: AlarmType.NOSPACE }] : [] };
+  /** Responds with the alarms that were listed, raised or cleared. That of the quota clears only when space is freed. */
+  override async Alarm({ action, memberID, alarm }: pb.AlarmRequest, controller: MprpcController) {
+    const backend = this.#backend;
+    await backend.catchUp();
+    let alarms = backend.listAlarms().filter((each) => each.alarm === (alarm || each.alarm));
+    if (action !== AlarmAction.GET) {
+      const is_raised = action === AlarmAction.ACTIVATE && alarm !== AlarmType.NONE;
+      const request = { type: AlarmType[alarm] ?? "", source: `${memberID}`, is_raised };
+      await backend.callLeader(KvMaintenanceMethods.SetAlarm, request, controller);
+      await backend.catchUp();
+      alarms = is_raised
+        ? [{ memberID, alarm }]
+        : alarms.filter((each) => each.memberID === memberID && each.alarm === alarm);
+    }
+    return { header: backend.header(), alarms };
   }
 
   /** A no-op: the store has no database file to defragment. */

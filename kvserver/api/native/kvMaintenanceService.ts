@@ -1,9 +1,14 @@
+import type { ClusterService } from "../../../cluster/members/clusterService.js";
 import { requireMember } from "../../../cluster/replica/forwarding.js";
+import { requireAdmin } from "../../../cluster/replica/replicaParts.js";
 import { KvMaintenance, type mprpc } from "../../../proto/index.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
+import { setAlarm } from "../../requests/alarms.js";
 import type { ServiceParts } from "../../requests/serviceParts.js";
 
-type Parts = Pick<ServiceParts, "access" | "busyKeys">;
+type Parts = Pick<ServiceParts, "access" | "busyKeys" | "reads"> & {
+  readonly cluster: ClusterService;
+};
 
 /** Implements the `KvMaintenance` service: see proto/keyValue.proto. */
 export class KvMaintenanceService extends KvMaintenance {
@@ -23,6 +28,17 @@ export class KvMaintenanceService extends KvMaintenance {
     const rejection = this.#parts.access.authorizeAdmin("BusyKeys", controller);
     if (rejection !== null) throw rejection;
     return { keys: await this.#parts.busyKeys.count() };
+  }
+
+  override async SetAlarm(
+    request: mprpc.kv.v1.SetAlarmRequest,
+    controller: MprpcController,
+  ): Promise<object> {
+    await requireAdmin(this.#parts, "SetAlarm", controller);
+    await this.#parts.cluster.change("SetAlarm", controller, (now) =>
+      setAlarm(now, request, request.is_raised),
+    );
+    return {};
   }
 
   override FindHeldSessions(

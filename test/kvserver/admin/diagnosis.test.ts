@@ -172,6 +172,7 @@ it("prints the data and log locations, and the full certificate command", () => 
 });
 
 it("detects exhausted limits, lagging nodes, and nodes that the leader can't reach", () => {
+  expect(findingsIn(3, { Alarm: "NOSPACE" })).toEqual(["critical alarm-raised"]);
   expect(findingsIn(3, { DataBytes: 850 })).toEqual(["warning data-full"]);
   expect(findingsIn(3, { DataBytes: 1000 })).toEqual(["critical data-full"]);
   expect(findingsIn(3, {}, { Load: { Connections: 90 } })).toEqual(["warning connections-full 1"]);

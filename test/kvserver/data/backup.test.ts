@@ -200,9 +200,7 @@ function interruptedAt(nth: number): CommandOverrides {
   return { signal };
 }
 
-function backupOf(
-  pairs: readonly (readonly [Uint8Array, Uint8Array])[],
-): MemoryDisk {
+function backupOf(pairs: readonly (readonly [Uint8Array, Uint8Array])[]): MemoryDisk {
   const disk = new MemoryDisk();
   const writer = new BackupWriter({ meta: { index: 7, term: 2 } }, ["ab".repeat(16)]);
   const counts = { sessionCount: 0, keyCount: pairs.length, leaseCount: 0, changeCount: 0 };
@@ -321,7 +319,7 @@ describe("restore", () => {
     ["none", [[]], "Start the application with"],
   ])("with --peers %s, numbers the members as embedded nodes do", async (peers, lists, step) => {
     const backup = path.join(dir, "b");
-    await writeFile(backup, (backupOf([])).contents(file));
+    await writeFile(backup, backupOf([]).contents(file));
     const argv = [backup, "--data-dir", path.join(dir, "data")];
     for (const wrong of [
       [],

@@ -258,7 +258,9 @@ describe.skipIf(!hasTool("etcdctl", "version"))("etcdctl with server-only TLS", 
     await run("user grant-role root root");
     expect(await run("auth enable")).toBe("Authentication Enabled\n");
     expect(await run("get greeting")).toContain("user name is empty");
-    expect(await run(`snapshot save ${path.join(tempDir(), "db")}`)).toContain("user name is empty");
+    expect(await run(`snapshot save ${path.join(tempDir(), "db")}`)).toContain(
+      "user name is empty",
+    );
     expect(await run("--user root:secret get greeting")).toBe("greeting\nhello\n");
   });
 });

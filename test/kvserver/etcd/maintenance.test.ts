@@ -56,16 +56,17 @@ test("the NOSPACE alarm is active while the store is full", async () => {
   const alarms = (): Promise<Outcome> => call(MaintenanceDescriptor, "Alarm", {});
   const putAnother = (): Promise<Outcome> => call(KVDescriptor, "Put", { key: Buffer.from("b") });
   const key = Buffer.from("a");
-  expect(await alarms()).toEqual({ reply: {} });
+  const header = { revision: expect.any(Number) as number };
+  expect(await alarms()).toEqual({ reply: { header } });
   await call(KVDescriptor, "Put", { key, value: Buffer.alloc(maxDataBytes) });
   expect(await putAnother()).toEqual({
     status: RpcStatus.RESOURCE_EXHAUSTED,
     text: "etcdserver: mvcc: database space exceeded",
   });
   const alarm = etcdserverpb.AlarmType.NOSPACE;
-  expect(await alarms()).toEqual({ reply: { alarms: [{ memberID: 1, alarm }] } });
+  expect(await alarms()).toEqual({ reply: { header, alarms: [{ memberID: 1, alarm }] } });
   await call(KVDescriptor, "DeleteRange", { key });
-  expect(await alarms()).toEqual({ reply: {} });
+  expect(await alarms()).toEqual({ reply: { header } });
   expect(await putAnother()).toHaveProperty("reply");
 });
 
@@ -88,12 +89,16 @@ test("locks and elections work on a full store", async () => {
   await call(KVDescriptor, "DeleteRange", { key });
 });
 
-test.each([
-  ["MemberUpdate", ClusterDescriptor, "nodes announce their address changes"],
-  ["Downgrade", MaintenanceDescriptor, "docs/upgrading.md"],
-] as const)("%s is rejected as UNIMPLEMENTED", async (method, service, hint) => {
-  expect(await call(service, method, {})).toEqual({
+test("the last voter can't be removed", async () => {
+  expect(await call(ClusterDescriptor, "MemberRemove", { ID: 1n })).toEqual({
+    status: RpcStatus.FAILED_PRECONDITION,
+    text: "etcdserver: re-configuration failed due to not enough started members",
+  });
+});
+
+test("Downgrade is rejected as UNIMPLEMENTED", async () => {
+  expect(await call(MaintenanceDescriptor, "Downgrade", {})).toEqual({
     status: RpcStatus.UNIMPLEMENTED,
-    text: expect.stringContaining(hint),
+    text: expect.stringContaining("docs/upgrading.md") as string,
   });
 });

@@ -7,6 +7,7 @@ import {
 } from "../../../kvserver/api/etcd/gen/services.js";
 import type { Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
+import { eventually } from "../../support/eventually.js";
 import { steadyLeader } from "../../support/inProcessCluster.js";
 
 /** Node 0 is the initial leader. An etcd member ID is the node ID plus 1. */
@@ -32,13 +33,43 @@ test("clients are not directed to a new member that has not started", async () =
   expect(reply.members).toEqual([...started, added]);
 });
 
-test("MemberPromote promotes a learner once it has caught up", async () => {
-  const clerk = ports.cluster.clerk({ attemptTimeoutMs: 60_000 });
-  const learner = async (): Promise<unknown> => (await clerk.members.list()).members[3];
-  expect(await learner()).toMatchObject({ role: "learner", becomesVoter: false });
-  expect(await sendRequest("MemberPromote", { ID: 4n })).toHaveProperty("reply");
-  expect(await learner()).toMatchObject({ role: "learner", becomesVoter: true });
+test("MemberAdd and MemberUpdate reject URLs that are invalid or in use", async () => {
+  const exists = { status: 9, text: "etcdserver: Peer URLs already exists" };
+  const invalid = { status: 3, text: "etcdserver: given member URLs are invalid" };
+  for (const method of ["MemberAdd", "MemberUpdate"]) {
+    expect(await sendRequest(method, { ID: 1n, peerURLs })).toEqual(exists);
+    expect(await sendRequest(method, { ID: 1n, peerURLs: ["127.0.0.1:2"] })).toEqual(invalid);
+  }
+});
+
+test("MemberUpdate changes the URLs of a member that has not started", async () => {
+  const moved = { ID: 4, peerURLs: ["http://127.0.0.1:2"], isLearner: true };
+  const updated = await sendRequest("MemberUpdate", { ID: 4n, peerURLs: moved.peerURLs });
+  expect(updated).toHaveProperty("reply.members.3", moved);
+  expect(await sendRequest("MemberList", { linearizable: true })).toEqual(updated);
+});
+
+test("MemberPromote is rejected for a voter, and for a learner that has not caught up", async () => {
+  const text = "etcdserver: can only promote a learner member";
+  expect(await sendRequest("MemberPromote", { ID: 2n })).toEqual({ status: 9, text });
+  const notReady = { status: 9, text: `${text} which is in sync with leader` };
+  expect(await sendRequest("MemberPromote", { ID: 4n })).toEqual(notReady);
   expect(await sendRequest("MemberPromote", { ID: 9n })).toEqual(notFound);
+});
+
+test("MemberPromote responds once the learner is a voter", async () => {
+  const { raft } = ports.cluster.node(0);
+  const members = raft.members.members.map((member) =>
+    member.id === 2 ? { ...member, role: "learner" as const } : member,
+  );
+  raft.changeMembers({ ...raft.members, members });
+  await eventually("node 2 to report that it is a learner", async () => {
+    const outcome = await ports.callers[2]!.call(MaintenanceDescriptor, "Status", {});
+    return "isLearner" in (outcome as { reply: object }).reply;
+  });
+  const promoted = await sendRequest("MemberPromote", { ID: 3n });
+  expect(promoted).toHaveProperty("reply.members.2.name", "node2");
+  expect(promoted).not.toHaveProperty("reply.members.2.isLearner");
 });
 
 test("MoveLeader is rejected on a follower and for a non-voting target", async () => {
@@ -69,4 +100,9 @@ test("MoveLeader returns only once the target is the leader", async () => {
   ports.cluster.reconnect();
   expect(await moved).toHaveProperty("reply");
   expect(await caller.call(MaintenanceDescriptor, "Status", {})).toHaveProperty("reply.leader", 2);
+});
+
+test("MemberRemove does not list the voter that it has removed", async () => {
+  const removed = await sendRequest("MemberRemove", { ID: 3n });
+  expect(removed).toMatchObject({ reply: { members: [{ ID: 1 }, { ID: 2 }] } });
 });
