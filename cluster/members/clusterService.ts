@@ -153,7 +153,10 @@ export class ClusterService extends Cluster {
     const { name: user } = access.getUserForOrigin(controller.origin);
     const ids = next.members.map(({ id }) => id);
     const fields = { user, peer: controller.peer, method, members: ids, alarms: next.alarms };
-    audit.changed(fields, "cluster membership changed");
+    audit.changed(
+      fields,
+      next.alarms === now.alarms ? "cluster membership changed" : "alarms changed",
+    );
     return this.ListMembers();
   }
 

@@ -122,11 +122,6 @@ export class MaintenanceService extends Maintenance {
     const parts = this.#backend.kvServer.maintenance.Backup({ allow_stale: true }, controller);
     let writer: BackupWriter | undefined;
     let leftBytes = 0;
-    const toResponse = (blob: Uint8Array, remainingBytes: number) => ({
-      blob,
-      remaining_bytes: BigInt(remainingBytes),
-      version: etcdClusterVersion,
-    });
     try {
       for await (const { start, state } of parts) {
         if (start) {
@@ -137,7 +132,7 @@ export class MaintenanceService extends Maintenance {
         writer!.append(state!);
         // The size is an estimate, and 0 would mean that only the digest follows.
         leftBytes = Math.max(1, leftBytes - state!.length);
-        for (const blob of writer!.take()) yield toResponse(blob, leftBytes);
+        for (const blob of writer!.take()) yield toSnapshotResponse(blob, leftBytes);
       }
     } catch (error) {
       throw error instanceof RequestError ? toEtcdError(error, controller) : error;
@@ -145,8 +140,8 @@ export class MaintenanceService extends Maintenance {
     writer!.finish();
     const blobs = writer!.take();
     const digest = blobs.pop()!;
-    yield toResponse(Buffer.concat(blobs), 0);
-    yield toResponse(digest, 0);
+    yield toSnapshotResponse(Buffer.concat(blobs), 0);
+    yield toSnapshotResponse(digest, 0);
   }
 
   /** As in etcd, responds only after the target has become the leader. */
@@ -179,4 +174,8 @@ export class MaintenanceService extends Maintenance {
     const rejection = this.#backend.kvServer.access.authorizeAdmin(method, controller);
     if (rejection !== null) throw toEtcdError(rejection, controller);
   }
+}
+
+function toSnapshotResponse(blob: Uint8Array, remainingBytes: number) {
+  return { blob, remaining_bytes: BigInt(remainingBytes), version: etcdClusterVersion };
 }
