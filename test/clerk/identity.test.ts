@@ -1,3 +1,4 @@
+import { writeFileSync } from "node:fs";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { describe, expect, it } from "vitest";
@@ -271,7 +272,8 @@ describe("a removed node", () => {
       [`${revoked} # node 2\n`, `certificate ${revoked} is revoked by ${join(tls, "revoked.txt")}`],
       ["garbage\n", "revoked.txt:1: expected a certificate ID"],
     ] as const) {
-      await writeFile(join(tls, "revoked.txt"), text);
+      // A connection attempt must not see the file missing or truncated.
+      writeFileSync(join(tls, "revoked.txt"), text);
       await eventually(problem, async () =>
         (await getFailure(clerk.get("x", short))).message.includes(problem),
       );

@@ -3,6 +3,7 @@ import type { Readable } from "node:stream";
 import { text } from "node:stream/consumers";
 import { expect, onTestFinished, test } from "vitest";
 import { ConfigError, startReplica, type EmbedOptions } from "../../embed/index.js";
+import { eventually } from "../support/eventually.js";
 import { tempDir } from "../support/tempDir.js";
 import { planInstances } from "./instances.js";
 
@@ -62,6 +63,20 @@ test("a single replica keeps its state, and a failed restore rejects the start a
   const again = await start({ dataDir });
   expect(again.counter.value).toBeGreaterThan(0);
   expect(await again.replica.propose(1)).toBe(51);
+});
+
+test("close does not wait for a snapshot that never finishes", async () => {
+  let isStuck = false;
+  const snapshot = (): Promise<string> => new Promise(() => (isStuck = true));
+  const { replica } = await start(
+    { dataDir: tempDir() },
+    Object.assign(new Counter(), { snapshot }),
+  );
+  await eventually("a snapshot", async () => {
+    replica.propose(1).catch(() => {});
+    return isStuck;
+  });
+  await expect(replica.close()).resolves.toBeUndefined();
 });
 
 test("aborting the start during a restore rejects with the signal's reason", async () => {

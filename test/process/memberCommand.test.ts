@@ -52,5 +52,5 @@ test("promoting a learner waits until it is a voter", async () => {
     "The cluster tolerates 1 failure now, and 1 afterwards.\n" +
       "4 of 4 voters are reachable: the cluster tolerates 1 failure.\n",
   );
-  expect(await member("remove", "0")).toContain("3 of 3 voters are reachable");
+  expect(await member("remove", "0", "--yes")).toContain("3 of 3 voters are reachable");
 });

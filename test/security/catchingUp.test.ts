@@ -72,7 +72,7 @@ test("nothing is forwarded to or from a removed node that has not heard of its r
   const forward = (from: number, to: number): Promise<unknown> =>
     callUnary(cluster.node(from).raft.channelTo(to)!, ForwardingMethods.Call, { service, method });
   await eventually("node 2 to forward a call", () => forward(2, 0).catch(() => false));
-  cluster.cutOff(2);
+  cluster.cutOffRaft(2);
   await cluster.clerk().members.remove(2);
   await eventually(
     "the removal",

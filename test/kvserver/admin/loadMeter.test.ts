@@ -67,7 +67,7 @@ function createMeter(
 
 it("reports an apply lag only for entries that were already committed at an earlier sample", async () => {
   const indexes = { committed: 10, applied: 5 };
-  const meter = createMeter(undefined, undefined, indexes);
+  const meter = createMeter({ putTimes: new PutTimes(), term: 1 }, undefined, indexes);
   await new Promise((resolve) => setTimeout(resolve, 5));
   meter.advance();
   expect(meter.report.ApplyLagMs).toBeGreaterThan(0);
