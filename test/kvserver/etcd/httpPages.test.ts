@@ -28,6 +28,20 @@ test("every route names a method", async () => {
   expect(await send("/version")).toMatch(/^200 {"etcdserver":"3\.\d+\.\d+","etcdcluster":"3\./);
 });
 
+test("an alarm fails the health checks, unless it is excluded", async () => {
+  const { send } = await start(1);
+  await send("/v3/maintenance/alarm", { action: "ACTIVATE", memberID: 1, alarm: "CORRUPT" });
+  expect(await send("/health")).toBe('503 {"health":"false","reason":"ALARM CORRUPT"}');
+  expect(await send("/health?exclude=CORRUPT")).toMatch(/^200/);
+  expect(await send("/readyz")).toMatch(/^503 \[-]data_corruption failed/);
+  expect(await send("/livez")).toBe("200 ok");
+});
+
+test("a snapshot is streamed as lines of JSON", async () => {
+  const { send } = await start(1);
+  expect(await send("/v3/maintenance/snapshot", {})).toMatch(/^200 ({"result":.*"blob":.*\n?)+$/);
+});
+
 test("without a quorum, a node is live but not ready", async () => {
   const { cluster, send } = await start(2, { requestTimeoutMs: 200 });
   await eventually("the node to be ready", async () => (await send("/readyz")) === "200 ok");
