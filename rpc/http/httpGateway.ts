@@ -8,6 +8,7 @@ import type { HeaderList, Http2Stream, Http2StreamOwner } from "../grpc/transpor
 import type { MprpcController } from "../mprpcController.js";
 import type { ProviderContext } from "../server/callRunner.js";
 import { rejectCrossSite, rejectUnknownHost } from "./crossSite.js";
+import { DrainingStream } from "./drainingStream.js";
 import { HttpError, httpStatuses } from "./httpError.js";
 import {
   formatError,
@@ -20,6 +21,9 @@ import {
   type JsonCallOwner,
 } from "./jsonCall.js";
 import { findMessageTypes } from "./protoJson.js";
+
+/** Request headers by name. */
+type Fields = Readonly<Record<string, string>>;
 
 /** Pending requests for pages, per connection. */
 const maxPendingPages = 16;
@@ -115,7 +119,15 @@ export class GatewayConnection implements JsonCallOwner {
     headers: HeaderList,
     controller: MprpcController,
   ): Http2StreamOwner {
-    const fields: Record<string, string | undefined> = Object.fromEntries(toPairs(headers));
+    const fields: Fields = Object.fromEntries(toPairs(headers));
+    // A body of unknown length may be a stream that never ends.
+    if (fields["content-length"] === undefined) return this.#route(stream, fields, controller);
+    const draining = new DrainingStream(stream, this.#provider.options.frameTimeoutMs);
+    draining.owner = this.#route(draining, fields, controller);
+    return draining;
+  }
+
+  #route(stream: Http2Stream, fields: Fields, controller: MprpcController): Http2StreamOwner {
     const method = fields[":method"];
     const [, path = "", query] = /^([^?]*)\??(.*)/s.exec(fields[":path"] ?? "")!;
     const fail = (error: unknown): void => this.#sendError(stream, method, error);
@@ -125,7 +137,7 @@ export class GatewayConnection implements JsonCallOwner {
       // Other clients may use any host name. Browsers send their origin with every POST.
       if (fields.origin !== undefined) rejectUnknownHost(site, new Set());
       const page = this.#gateway.pages.get(path);
-      if (page === undefined) return this.#call(stream, method, path, headers);
+      if (page === undefined) return this.#call(stream, method, path, fields);
       if (method !== "GET" && method !== "HEAD") throw new HttpError(405, `use GET for ${path}`);
       if (this.#pendingPages >= maxPendingPages)
         throw new HttpError(429, `more than ${maxPendingPages} concurrent GET requests`);
@@ -137,12 +149,7 @@ export class GatewayConnection implements JsonCallOwner {
     }
   }
 
-  #call(
-    stream: Http2Stream,
-    method: string | undefined,
-    path: string,
-    headers: HeaderList,
-  ): JsonCall {
+  #call(stream: Http2Stream, method: string | undefined, path: string, fields: Fields): JsonCall {
     const route = this.#gateway.routes.get(path);
     const grpcPath = route === undefined ? path : `/${route}`;
     const offered = this.#provider.methods.findPath(grpcPath);
@@ -151,7 +158,7 @@ export class GatewayConnection implements JsonCallOwner {
       throw new RpcError(RpcStatus.NOT_FOUND, `not found: ${path}`);
     if (method !== "POST") throw new RpcError(RpcStatus.UNIMPLEMENTED, `use POST for ${path}`);
     const grpcHeaders = [":path", grpcPath, "content-type", "application/grpc"];
-    for (const [name, value] of toPairs(headers)) {
+    for (const [name, value] of Object.entries(fields)) {
       const key = name.startsWith(metadataPrefix) ? name.slice(metadataPrefix.length) : name;
       if (!key.startsWith(":") && key !== "content-type") grpcHeaders.push(key, value);
     }

@@ -6,6 +6,7 @@ import { rpcLimits } from "../options.js";
 import type { ByteWriter } from "../protobuf/byteWriter.js";
 import {
   maxFrameBytes,
+  Flag,
   frameHeader,
   FrameType,
   defaultWindowBytes,
@@ -130,7 +131,9 @@ export class Sender {
   headers(response: OutgoingResponse, list: HeaderList, endStream: boolean): void {
     const block = encodedHeaders(list);
     const writer = this.#connection.open(this.#owner.streams === 1);
-    if (this.#firstBlock) {
+    // Older Go clients reject an empty HEADERS frame.
+    if (list.length === 0) frameHeader(writer, FrameType.DATA, Flag.END_STREAM, response.id, 0);
+    else if (this.#firstBlock) {
       // A client that lowered its header table size expects a size update. This server never uses the dynamic table, so
       // a single update to 0 covers all later changes.
       this.#firstBlock = false;

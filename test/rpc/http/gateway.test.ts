@@ -175,6 +175,16 @@ describe.each([1, 2] as const)("HTTP/%i", (version) => {
     expect(json["message"]).toContain("maxTotalRequestBytes");
   });
 
+  test("lets the client finish sending a body that has been rejected", async () => {
+    const { url, provider } = await start();
+    const body = Buffer.alloc(500_000, "x");
+    const headers = { "content-length": `${body.length}` };
+    const { response, abort } = openHttp(`${url}/range`, { version, body, headers });
+    closeLater(abort);
+    expect((await response).status).toBe(400);
+    await until(() => provider.load.receivedBytes > body.length, "the rest of the body");
+  });
+
   test("fails a request whose body stalls", async () => {
     const { url } = await start({ frameTimeoutMs: 20 });
     const [unary, stream] = [open(`${url}/range`), open(`${url}/watch`)];

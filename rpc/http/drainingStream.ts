@@ -1,0 +1,81 @@
+import { ignored } from "../grpc/grpcCall.js";
+import type { HeaderList, Http2Error, Http2Stream, Http2StreamOwner } from "../grpc/transport.js";
+import type { ByteWriter } from "../protobuf/byteWriter.js";
+
+/**
+ * Delays the end of an early response until the rest of the request has been discarded. HTTP/2 would otherwise reset
+ * the stream, and curl reports that instead of the response.
+ */
+export class DrainingStream implements Http2Stream, Http2StreamOwner {
+  owner = ignored;
+  readonly #stream: Http2Stream;
+  readonly #timeoutMs: number;
+  #unconsumedBytes = 0;
+  #isRequestOpen = true;
+  /** Non-null once the owner has ended the response. */
+  #trailers: HeaderList | null = null;
+  #timer: NodeJS.Timeout | undefined;
+
+  /** @param timeoutMs the maximum delay. */
+  constructor(stream: Http2Stream, timeoutMs: number) {
+    this.#stream = stream;
+    this.#timeoutMs = timeoutMs;
+  }
+
+  onData(bytes: Buffer, start: number, end: number): void {
+    this.#unconsumedBytes += end - start;
+    if (this.#trailers === null) this.owner.onData(bytes, start, end);
+    else this.consume(this.#unconsumedBytes);
+  }
+
+  onEnd(): void {
+    this.#isRequestOpen = false;
+    clearTimeout(this.#timer);
+    if (this.#trailers === null) this.owner.onEnd();
+    else this.#stream.end(this.#trailers);
+  }
+
+  onReady(): void {
+    this.owner.onReady();
+  }
+
+  onReset(): void {
+    this.#isRequestOpen = false;
+    clearTimeout(this.#timer);
+    this.owner.onReset();
+  }
+
+  get ready(): boolean {
+    return this.#stream.ready;
+  }
+
+  respond(headers: HeaderList): void {
+    this.#stream.respond(headers);
+  }
+
+  send(body: ByteWriter): void {
+    this.#stream.send(body);
+  }
+
+  end(trailers: HeaderList): void {
+    if (!this.#isRequestOpen) return this.#stream.end(trailers);
+    this.#trailers = trailers;
+    this.#timer ??= setTimeout(() => this.#stream.end(trailers), this.#timeoutMs).unref();
+    this.consume(this.#unconsumedBytes);
+  }
+
+  reply(headers: HeaderList, body: ByteWriter, trailers: HeaderList): void {
+    this.respond(headers);
+    this.send(body);
+    this.end(trailers);
+  }
+
+  consume(bytes: number): void {
+    this.#unconsumedBytes -= bytes;
+    this.#stream.consume(bytes);
+  }
+
+  reset(code: Http2Error): void {
+    this.#stream.reset(code);
+  }
+}
