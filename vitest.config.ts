@@ -6,7 +6,7 @@ const withoutTimers = ["test/sim/{servers,labs/kv}/*.test.ts"];
 /** The slow tests: they inject faults into whole clusters, attack them, or drive a browser or etcd's programs. */
 const clusters = [
   "test/{process,security,ui}/**/*.test.ts",
-  "test/cli/{doctor,kvCluster,member}.test.ts",
+  "test/cli/{doctor,import,kvCluster,member}.test.ts",
   "test/clerk/identity.test.ts",
   "test/rpc/http/gateway.test.ts",
   "test/kvserver/service/survival.test.ts",

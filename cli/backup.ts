@@ -150,7 +150,7 @@ async function toBackupSource(
     meta: { index, term },
     revokedCertificates: revoked_certificates,
     file: name,
-    bytes,
+    size: bytes,
     async *chunks(progress) {
       let crc = 0;
       let part: typeof first.value | undefined = first.value;

@@ -15,6 +15,7 @@ export const commands: Readonly<Record<string, string>> = {
   backup: "back up a running cluster",
   restore: "create a new cluster from a backup",
   data: "inspect and repair the data of stopped nodes",
+  import: "copy an etcd cluster to a backup",
   migrate: "migrate and verify the data of a C++ cluster",
   gen: "generate messages, services and stubs from .proto files",
   call: "list, describe and call the services of any mprpc server",

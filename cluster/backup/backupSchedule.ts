@@ -98,6 +98,7 @@ export class BackupSchedule {
       const file = join(backupDir, `node${raft.id}-${formatFileTimestamp()}.backup`);
       const source = {
         ...state,
+        size: state.bytes,
         format,
         file: "the state of this node",
         chunks: () => state.chunks,

@@ -56,7 +56,7 @@ function snapshotSource(
     revokedCertificates,
     storageId,
     file: newest.file,
-    bytes: newest.size ?? 0,
+    size: newest.size ?? 0,
     chunks: (progress) => snapshotChunks(progress.watch(context.fs), inspection),
   };
 }
@@ -82,7 +82,7 @@ function logSource(
     storageId: identity.storageId,
     throughLog: true,
     file: directory,
-    bytes: newestSnapshot(inspection)?.size ?? 0,
+    size: newestSnapshot(inspection)?.size ?? 0,
     async *chunks(progress) {
       const fs = progress.watch(context.fs);
       yield* await format.replay!(

@@ -10,17 +10,22 @@ const barColumns = 24;
 export class ProgressBar {
   readonly #context: DataContext;
   readonly #label: string;
-  readonly #totalBytes: number;
+  readonly #total: number;
+  readonly #format: (amount: number) => string;
   readonly #startedAt: number;
   #nextAt: number;
-  #bytes = 0;
+  #done = 0;
   #isShown = false;
 
-  /** @param label the name of the operation, such as "verify" or "export". */
-  constructor(context: DataContext, label: string, totalBytes: number) {
+  /**
+   * @param label the name of the operation, such as "verify" or "export".
+   * @param unit what is counted, such as "keys". Default: bytes.
+   */
+  constructor(context: DataContext, label: string, total: number, unit?: string) {
+    this.#format = unit === undefined ? formatBytes : (count) => `${Math.round(count)} ${unit}`;
     this.#context = context;
     this.#label = label;
-    this.#totalBytes = totalBytes;
+    this.#total = total;
     this.#startedAt = context.now();
     this.#nextAt = this.#startedAt + this.#interval;
   }
@@ -42,10 +47,10 @@ export class ProgressBar {
     };
   }
 
-  /** Adds `bytes` to the progress. @throws Interrupted after Ctrl-C. */
-  advance(bytes: number): void {
+  /** Adds `amount` to the progress. @throws Interrupted after Ctrl-C. */
+  advance(amount: number): void {
     if (this.#context.signal.aborted) throw new Interrupted();
-    this.#bytes += bytes;
+    this.#done += amount;
     const now = this.#context.now();
     if (now < this.#nextAt) return;
     this.#nextAt = now + this.#interval;
@@ -65,13 +70,13 @@ export class ProgressBar {
   }
 
   #line(seconds: number): string {
-    const part = this.#totalBytes === 0 ? 1 : Math.min(1, this.#bytes / this.#totalBytes);
+    const part = this.#total === 0 ? 1 : Math.min(1, this.#done / this.#total);
     const full = Math.round(part * barColumns);
     const bar = this.#context.stderrIsTty
       ? ` [${"#".repeat(full)}${" ".repeat(barColumns - full)}]`
       : "";
     const percent = `${Math.floor(part * 100)}%`.padStart(5);
-    const amount = `${formatBytes(this.#bytes)} of ${formatBytes(this.#totalBytes)}`;
-    return `${this.#label}${bar}${percent}  ${amount}, ${formatBytes(this.#bytes / seconds)}/s`;
+    const amount = `${this.#format(this.#done)} of ${this.#format(this.#total)}`;
+    return `${this.#label}${bar}${percent}  ${amount}, ${this.#format(this.#done / seconds)}/s`;
   }
 }

@@ -6,6 +6,7 @@ import { command as cert } from "../../cli/cert.js";
 import { command as data } from "../../cli/data.js";
 import { command as doctor } from "../../cli/doctor.js";
 import { command as gen } from "../../cli/gen.js";
+import { command as importCommand } from "../../cli/import.js";
 import { command as kv } from "../../cli/kv.js";
 import { command as member } from "../../cli/member.js";
 import { command as migrate } from "../../cli/migrate.js";
@@ -28,6 +29,7 @@ const commands = {
   restore,
   bench,
   data,
+  import: importCommand,
   migrate,
   gen,
   call,

@@ -176,12 +176,10 @@ export class AuthService extends Auth {
     controller: MprpcController,
   ) {
     if (!request.perm) throw etcdError("permissionNotGiven");
-    const { permType, key, range_end } = request.perm as authpb.Permission;
-    const range = toGrantedRange(key, range_end);
-    const grant = { ...range, read: permType !== Type.WRITE, write: permType !== Type.READ };
+    const grant = toRangeGrant(request.perm as authpb.Permission);
     return this.#change(controller, (document) => {
       const role = getRole(document, request.name);
-      const others = getRangeGrants(role).filter((each) => compareRanges(each, range) !== 0);
+      const others = getRangeGrants(role).filter((each) => compareRanges(each, grant) !== 0);
       const grants = [...others, grant].sort(compareRanges);
       return { set_role: withRangeGrants(role, grants), sets_range_grants: true };
     });
@@ -257,6 +255,11 @@ function getRole({ roles }: AccessDocument, name: string): Role {
   const found = roles.find((role) => role.name === name);
   if (found === undefined) throw etcdError("roleNotFound");
   return found;
+}
+
+export function toRangeGrant({ permType, key, range_end }: authpb.Permission): RangeGrant {
+  const range = toGrantedRange(key, range_end);
+  return { ...range, read: permType !== Type.WRITE, write: permType !== Type.READ };
 }
 
 function toGrantedRange(key: Uint8Array, end: Uint8Array): Range {

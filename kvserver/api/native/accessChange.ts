@@ -38,6 +38,11 @@ export function applyAccessChange(
   changeRoles(roles, users, request);
   changeUsers(users, request);
   changeSecrets(users, request, secret);
+  return encodeAccess(roles, users);
+}
+
+/** Encodes an access document. @throws RpcError if a name or a reference is invalid, or a limit is exceeded. */
+export function encodeAccess(roles: Roles, users: UserEntries): Uint8Array {
   for (const role of roles.values()) checkName("role", role.name);
   for (const user of users.values()) checkUser(user, roles);
   const encoded = encodeDocument({ roles: [...roles.values()], users: [...users.values()] });
@@ -101,8 +106,7 @@ function checkUser(user: UserEntry, roles: Roles): void {
 
 function checkName(what: string, name: string): void {
   if (namePattern.test(name)) return;
-  const text = `${what} name must consist of 1 to ${replicated.maxUserNameBytes} letters, digits, or . _ @ -`;
+  const quoted = JSON.stringify(name.slice(0, 2 * replicated.maxUserNameBytes));
+  const text = `${what} name ${quoted} must consist of 1 to ${replicated.maxUserNameBytes} letters, digits, or . _ @ -`;
   throw new RpcError(RpcStatus.INVALID_ARGUMENT, text);
 }
-
-/** Creates the error for a request that conflicts with the current state. */

@@ -17,9 +17,12 @@ export class RealEtcd {
     this.#directory = directory;
   }
 
-  static async start(): Promise<RealEtcd> {
+  /** @param extra more flags, by name. With `cert-file`, clients must use TLS. */
+  static async start(extra: Readonly<Record<string, string>> = {}): Promise<RealEtcd> {
     const directory = await mkdtemp(path.join(tmpdir(), "etcd-test-"));
-    const [client, peer] = (await freePorts(2)).map((port) => `http://127.0.0.1:${port}`);
+    const [clientPort, peerPort] = await freePorts(2);
+    const client = `${"cert-file" in extra ? "https" : "http"}://127.0.0.1:${clientPort}`;
+    const peer = `http://127.0.0.1:${peerPort}`;
     const flags = {
       "data-dir": directory,
       "listen-client-urls": client,
@@ -28,10 +31,11 @@ export class RealEtcd {
       "initial-advertise-peer-urls": peer,
       "initial-cluster": `default=${peer}`,
       "log-level": "error",
+      ...extra,
     };
     const args = Object.entries(flags).map(([name, value]) => `--${name}=${value}`);
     const child = spawn("etcd", args, { stdio: "ignore" });
-    return new RealEtcd(new URL(client!).host, child, directory);
+    return new RealEtcd(new URL(client).host, child, directory);
   }
 
   async stop(): Promise<void> {
