@@ -10,7 +10,7 @@ const clusters = [
   "test/clerk/identity.test.ts",
   "test/rpc/http/gateway.test.ts",
   "test/kvserver/service/survival.test.ts",
-  "test/kvserver/etcd/{certificates,etcdctl,gateway,httpPages,likeEtcd,limits,rangeStream,watches}.test.ts",
+  "test/kvserver/etcd/{certificates,etcdctl,gateway,httpPages,leaderCheck,likeEtcd,limits,methods,rangeStream,watches}.test.ts",
 ];
 const files: Readonly<Record<string, string[]>> = {
   test: all,

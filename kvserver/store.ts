@@ -14,6 +14,7 @@ import type { Init } from "../proto/keyValueCodecs.js";
 import type { MethodDescriptor, StreamSource } from "../rpc/api/service.js";
 import type { MprpcController } from "../rpc/mprpcController.js";
 import type { EncodedResult, EntryFormat } from "./state/results.js";
+import type { User } from "./state/users/users.js";
 import type { WatchOptions } from "./watch/events.js";
 
 export type { EncodedResult, EntryFormat };
@@ -32,7 +33,7 @@ export interface ResultOptions extends RequestOptions {
   readonly maxResultBytes?: number;
   /** `range` only: truncate the results at this size and set `more`, instead of failing at `maxResultBytes`. */
   readonly maxPageBytes?: number;
-  /** `txn` only: if the transaction cannot write, serve it from this node's state, however old. */
+  /** `readLeases`, and a `txn` that cannot write: serve the request from this node's state, however old. */
   readonly stale?: boolean;
 }
 
@@ -50,8 +51,21 @@ export interface StoreReply {
   readonly ageMs: number;
 }
 
+/** The rule for a call that is not about keys, such as a status query. */
+export interface Authorization {
+  /** For errors and the audit log. */
+  readonly method: string;
+  /** Whether an authenticated user may make the call. Administrators always may. */
+  readonly allows: (user: User) => boolean;
+  /**
+   * How current the node's state must be. "linearizable" needs a quorum. "recent" is the same while the node has a
+   * leader, and accepts any state otherwise. "local" is like "recent" for a denial, and allows a call without waiting.
+   */
+  readonly consistency: "local" | "recent" | "linearizable";
+}
+
 export interface LeaseQuery {
-  /** Null for an entry per lease that the user may use, in grant order and with only `lease` set. */
+  /** Null for an entry per lease, in grant order and with only `lease` set. The user must be allowed to read their keys. */
   readonly id: Uint8Array | null;
   /** Adds an entry per key of lease `id`, unordered and with only `key` set. The user must be allowed to read all. */
   readonly withKeys: boolean;
@@ -115,6 +129,9 @@ export interface Store {
   /** Checks no permissions. */
   getStatus(): StoreStatus;
 
+  /** Calls `done` with null if the caller may proceed. */
+  authorize(rule: Authorization, controller: MprpcController, done: RequestCallback<null>): void;
+
   /**
    * Executes a transaction atomically. One that can write becomes one log entry and is applied at most once, even
    * without a session. The callback runs when this node has applied it.
@@ -159,7 +176,7 @@ export interface Store {
     done: RequestCallback<Outcome>,
   ): void;
 
-  /** Reads one lease or lists them all, linearizably. The reply has one result. */
+  /** Reads one lease or lists them all. The reply has one result. */
   readLeases(
     query: LeaseQuery,
     controller: MprpcController,

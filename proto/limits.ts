@@ -21,6 +21,8 @@ export const replicated = {
    * as do keys created by the same write with the same deadline.
    */
   maxExpiredKeysPerEntry: 1000,
+  /** Keys that are checked in one step for a request that uses leases which its user did not grant. */
+  maxCheckedLeaseKeys: 4096,
   maxClientIdBytes: 256,
   /** Maximum size of a user name, and so of a session's owner. */
   maxUserNameBytes: 64,

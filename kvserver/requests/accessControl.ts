@@ -6,7 +6,6 @@ import type { WatchRequest } from "../../proto/keyValue.js";
 import type { Raft } from "../../raft/raft.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
 import type { AppliedState } from "../../cluster/replica/appliedState.js";
-import { hasLeader } from "../../cluster/replica/linearizableReads.js";
 import type { KvStateMachine } from "../state/stateMachine.js";
 import {
   decodeCredential,
@@ -48,7 +47,7 @@ const loadingUser = createDeniedUser("unavailable", loadingText);
  * rate limits.
  *
  * Every check uses the latest applied users and roles, so a change takes effect on the next request, even on existing
- * connections.
+ * connections. On a node without a leader they may be outdated, but no more so than the data that they protect.
  */
 export class AccessControl implements AccessPolicy {
   readonly #config: AccessControlConfig;
@@ -131,14 +130,6 @@ export class AccessControl implements AccessPolicy {
       this.#config.audit.denied("denied", fields, text);
     }
     return rejection;
-  }
-
-  authorizeRead(check: AccessCheck, controller: MprpcController): RequestError | null {
-    if (this.isUnrestricted(controller)) return null;
-    // Without a leader, the local permissions may be arbitrarily stale.
-    if (!hasLeader(this.#config.raft))
-      return RequestError.of("unavailable", "the node has lost contact with the leader");
-    return this.check("Read", check, controller);
   }
 
   authorizeWatch({ ranges }: WatchRequest, controller: MprpcController): RequestError | null {

@@ -38,20 +38,21 @@ export function* readLeases(
     output.add(entry, OperationKind.read);
     output.reserve(cost.bytes);
   };
+  function* visitKeys(handle: number, visit: (key: Uint8Array) => void): Job {
+    for (const key of leases.getKeys(handle, data)) {
+      if (!user.read.includes({ key, end: noBytes })) throw TxnFailure.of(Outcome.denied);
+      visit(key);
+      if (cost.endsStep()) yield;
+    }
+  }
   try {
     if (id === null)
       for (const each of leases.allShared()) {
-        const owner = leases.getOwner(each);
-        if (!user.isAdmin && owner !== "" && owner !== user.name) cost.addKeys(1);
-        else add({ ...noEntry, lease: leases.getId(each) });
+        if (!user.read.isAll) yield* visitKeys(each, () => cost.addKeys(1));
+        add({ ...noEntry, lease: leases.getId(each) });
         if (cost.endsStep()) yield;
       }
-    if (lease !== 0 && withKeys)
-      for (const key of leases.getKeys(lease, data)) {
-        if (!user.read.includes({ key, end: noBytes })) throw TxnFailure.of(Outcome.denied);
-        add({ ...noEntry, key });
-        if (cost.endsStep()) yield;
-      }
+    if (lease !== 0 && withKeys) yield* visitKeys(lease, (key) => add({ ...noEntry, key }));
   } catch (error) {
     if (!(error instanceof TxnFailure)) throw error;
     return { ...reply, outcome: error.outcome, results: none };

@@ -133,7 +133,7 @@ export class LocalReads {
         request.finish(reply);
       else
         request.finish(
-          RequestError.of("denied", `user "${user.name}" may not read all keys of the lease`),
+          RequestError.of("denied", `user "${user.name}" may not read all keys of a lease`),
         );
       reservation.releaseWhenSent();
     };
@@ -159,7 +159,7 @@ export class LocalReads {
     if (state.lastApplied === 0) return this.#runLater(read, reservation);
     // A read that has waited must not see writes that follow the revocation of its permission.
     if (check !== undefined && !access.wouldAllow(check, request.controller))
-      return request.finish(access.authorizeRead(check, request.controller)!);
+      return request.finish(access.check("Read", check, request.controller)!);
     const { machine } = state;
     const { data } = machine;
     const revision = read.revision === 0 ? data.revision : read.revision;

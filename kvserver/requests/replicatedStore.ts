@@ -1,3 +1,4 @@
+import { hasLeader } from "../../cluster/replica/linearizableReads.js";
 import { notLeaderError, RequestError, type RequestCallback } from "../../cluster/requestError.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import { bytesPerRequest, getScheduler } from "../../lib/scheduler.js";
@@ -31,6 +32,7 @@ import {
 } from "../state/packedOutcome.js";
 import { Output } from "../state/results.js";
 import type {
+  Authorization,
   LeaseListing,
   LeaseListingRequest,
   LeaseQuery,
@@ -127,6 +129,24 @@ export class ReplicatedStore implements Store {
     };
   }
 
+  authorize(
+    { method, allows, consistency }: Authorization,
+    controller: MprpcController,
+    done: RequestCallback<null>,
+  ): void {
+    const { access, requests } = this.#config;
+    const check: AccessCheck = (user) =>
+      allows(user) ? null : { permission: "admin", target: method };
+    if (consistency === "local" && access.wouldAllow(check, controller)) return done(null);
+    const request = requests.add(controller, done);
+    const decide = (): void => {
+      // The request that follows is charged to the rate limit.
+      if (access.wouldAllow(check, controller) || this.#isAllowed(method, check, 0, request))
+        request.finish(null);
+    };
+    this.#barrier(true, 0, request, { isBestEffort: consistency !== "linearizable" }, decide);
+  }
+
   txn(
     init: Init<WriteRequest>,
     controller: MprpcController,
@@ -143,7 +163,7 @@ export class ReplicatedStore implements Store {
     const invalid = checkWrite(txn, this.#config.options.maxKeyBytes);
     if (invalid !== null) return done(RequestError.of("invalid", invalid));
     const request = requests.add(controller, done);
-    const check: AccessCheck = (user) => checkTxn(txn, user, state.machine.leases);
+    const check: AccessCheck = (user) => checkTxn(txn, user, state.machine);
     if (!canWrite(txn)) {
       const consistency = { stale: options.stale === true, anyNode: false, maxAgeMs: 0 };
       const serve = this.#pace(txn.encoded.length / bytesPerRequest, request, () => {
@@ -224,7 +244,8 @@ export class ReplicatedStore implements Store {
     done: RequestCallback<LeaseReply>,
   ): void {
     const request = this.#config.requests.add(controller, done);
-    this.#barrier(options.redirects !== true, 0, request, options, () => {
+    const consistency = { stale: options.stale === true, anyNode: false, maxAgeMs: 0, revision: 0 };
+    this.#whenReadable(consistency, request, options, () => {
       if (this.#mayRead(() => null, none, request))
         this.#localReads.readLeases(query, request, options);
     });
@@ -350,14 +371,16 @@ export class ReplicatedStore implements Store {
     else requests.retry(request, () => this.#whenLoaded(request, serve));
   }
 
+  /** With `isBestEffort`, a node that has no leader serves the request instead of waiting for one. */
   #barrier(
     isForAnyNode: boolean,
     maxAgeMs: number,
     request: PendingRequest,
-    options: RequestOptions,
+    options: RequestOptions & { readonly isBestEffort?: boolean },
     serve: (ageMs: number) => void,
   ): void {
-    const { reads, requests } = this.#config;
+    const { raft, reads, requests } = this.#config;
+    if (options.isBestEffort === true && !hasLeader(raft)) return serve(0);
     if (this.#barrierWaits === maxBarrierWaits)
       return request.finish(
         RequestError.of("overloaded", "too many requests are waiting for the log"),
@@ -418,7 +441,7 @@ export class ReplicatedStore implements Store {
     request: PendingRequest,
   ): boolean {
     const { access, busyKeys } = this.#config;
-    const rejection = access.authorizeRead(check, request.controller);
+    const rejection = access.check("Read", check, request.controller);
     if (rejection !== null) request.finish(rejection);
     else busyKeys.add("reads", ranges);
     return rejection === null;
@@ -546,7 +569,7 @@ export class ReplicatedStore implements Store {
   #explainDenial(txn: ReceivedWrite, controller: MprpcController): RequestError {
     const { access, state } = this.#config;
     const check: AccessCheck = (user) =>
-      checkTxn(txn, user, state.machine.leases) ?? {
+      checkTxn(txn, user, state.machine) ?? {
         permission: "write",
         target: "a key that the request affects",
       };
@@ -568,7 +591,8 @@ export class ReplicatedStore implements Store {
       else requests.retry(request, () => this.#keepAlive(message, request, options));
     };
     if (raft.getState().isLeader) {
-      const check: AccessCheck = (user) => checkLeases(message.leases, user, state.machine.leases);
+      const check: AccessCheck = (user) =>
+        message.queryOnly ? null : checkLeases(message.leases, user, state.machine);
       return this.#whenCurrent(request, options, () => {
         if (this.#isAllowed("KeepAlive", check, 0, request)) keepAlives.call(message, received);
       });

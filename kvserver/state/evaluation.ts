@@ -223,11 +223,10 @@ export class Evaluation {
     const { state, writer } = this.#config;
     const lease = writer === null ? 0 : state.leases.find(id);
     if (lease !== 0) this.cost.addKeys(state.leases.keyCount(lease), 0);
-    // Revoking deletes the keys, and the resulting revision reveals whether they had been overwritten.
-    if (lease !== 0 && !(writer!.write.isAll && writer!.read.isAll))
+    // Revoking deletes the keys, so even the lease's owner must be allowed to write them.
+    if (lease !== 0 && !writer!.write.isAll)
       for (const key of state.leases.getKeys(lease, state.data)) {
-        const range = { key, end: noBytes };
-        failIf(!writer!.write.includes(range) || !writer!.read.includes(range), Outcome.denied);
+        failIf(!writer!.write.includes({ key, end: noBytes }), Outcome.denied);
         this.cost.addKeys(0, 1 + key.length / bytesPerKey);
         if (this.cost.endsStep()) yield;
       }

@@ -206,7 +206,7 @@ export class KvStateMachine implements RawStateMachine<Output> {
     const { clientId, requestId, firstUnfinished } = request;
     const known = this.sessions.admit(clientId, requestId, firstUnfinished, user.sessionOwner);
     if (known !== null) return known;
-    if (!user.isAdmin && checkTxn(request, user, this.leases) !== null)
+    if (!user.isAdmin && checkTxn(request, user, this) !== null)
       return this.#commitWrite(Outcome.denied);
     const evaluation = new Evaluation({
       state: this,

@@ -7,7 +7,6 @@ import type { Raft } from "../../raft/raft.js";
 import type { StreamSource } from "../../rpc/api/service.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { unrestrictedUser } from "../state/users/users.js";
 import type { RequestError } from "../../cluster/requestError.js";
 import type { KvOptions } from "../options.js";
 import { hasLeader, type LinearizableReads } from "../../cluster/replica/linearizableReads.js";
@@ -41,7 +40,7 @@ const maxLeaderlessMs = 3_000;
 const tickMs = 1_000;
 const ticksPerProgress = 5;
 
-export const noLeaderText = "the node has lost contact with the leader";
+const noLeaderText = "the node has lost contact with the leader";
 const noWatchesText =
   "watches are not supported in C++-compatible mode (see docs/guides/migrating-from-cpp.md)";
 
@@ -86,6 +85,7 @@ export class WatchHub implements WatcherOwner {
   /** Total number of events delivered to watchers since startup. */
   eventCount = 0;
   readonly #config: WatchHubConfig;
+  readonly #startedMs: number;
   readonly #watchers = new Set<Watcher>();
   /** Watches that can't start yet, with the time at which they began waiting. */
   readonly #waiting = new Map<Watcher, number>();
@@ -124,6 +124,7 @@ export class WatchHub implements WatcherOwner {
 
   constructor(config: WatchHubConfig) {
     this.#config = config;
+    this.#startedMs = config.environment.now();
   }
 
   get watchers(): readonly Watcher[] {
@@ -307,13 +308,13 @@ export class WatchHub implements WatcherOwner {
     const reject = (text: string, status: RpcStatus = RpcStatus.UNAVAILABLE): void => {
       if (isOverdue) watcher.fail(status, text);
     };
-    // Without a leader, the local permissions may be arbitrarily stale.
-    if ((requiresLeader || watcher.user !== unrestrictedUser) && !hasLeader(raft))
-      return reject(noLeaderText);
+    if (requiresLeader && !hasLeader(raft)) return reject(noLeaderText);
     if (!this.#isAuthorized)
       return waitsForStart ? undefined : reject("the node is loading its state");
-    // A watch at the current revision should not report the changes that a restarted node replays.
-    if (from === 0 && !reads.hasCaughtUp && !(isOverdue && waitsForStart)) {
+    // A watch at the current revision should not report the changes that a restarted node replays. But a node that is
+    // still without a leader well after its start may never catch up.
+    const isCutOff = environment.now() - this.#startedMs >= maxBeginMs && !hasLeader(raft);
+    if (from === 0 && !reads.hasCaughtUp && !(waitsForStart && (isOverdue || isCutOff))) {
       this.#awaitLog();
       return reject("the node is catching up");
     }

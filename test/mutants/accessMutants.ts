@@ -42,18 +42,18 @@ export const accessMutants: readonly Mutant[] = [
   },
   {
     name: "delete without read permission",
-    breaks: "a write-only client can enumerate keys by deleting them",
+    breaks: "a write-only client can read values by deleting them",
     layer,
     file: "kvserver/state/log/operationRules.ts",
-    from: "({ writes: range, reads: range })",
-    to: "({ writes: range })",
+    from: "reads: range.previous ? range : undefined",
+    to: "reads: undefined",
   },
   {
     name: "lease revocation not authorized",
     breaks: "a client can revoke a lease and thereby delete keys that it cannot write",
     layer,
     file: "kvserver/state/evaluation.ts",
-    from: "failIf(!writer!.write.includes(range) || !writer!.read.includes(range), Outcome.denied);",
+    from: "failIf(!writer!.write.includes({ key, end: noBytes }), Outcome.denied);",
     to: "",
   },
   {
@@ -179,10 +179,10 @@ export const accessMutants: readonly Mutant[] = [
   },
   {
     name: "session created by a read-only user",
-    breaks: "a user without write permission creates sessions and log entries with empty writes",
+    breaks: "a user without write permission creates sessions",
     layer,
     file: permissionsFile,
-    from: "(canWrite(txn) ? checkWriter(user) : null)",
+    from: "(createsSession ? checkWriter(user) : null)",
     to: "null",
   },
   {

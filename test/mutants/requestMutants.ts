@@ -57,7 +57,7 @@ export const requestMutants: readonly Mutant[] = [
     breaks: "a lagging follower lets a user write after the permission was revoked",
     layer,
     file: "kvserver/state/stateMachine.ts",
-    from: "!user.isAdmin && checkTxn(request, user, this.leases) !== null",
+    from: "!user.isAdmin && checkTxn(request, user, this) !== null",
     to: "false",
   },
   {
@@ -78,11 +78,19 @@ export const requestMutants: readonly Mutant[] = [
   },
   {
     name: "lease owner not checked",
-    breaks: "a user can renew and revoke another user's lease",
+    breaks: "a user can renew and revoke another user's lease that has no keys",
     layer,
     file: "kvserver/state/users/permissions.ts",
-    from: 'owner === "" || owner === user.name',
-    to: "true",
+    from: 'leases.getOwner(lease) === "" ?',
+    to: "true ?",
+  },
+  {
+    name: "lease keys not checked",
+    breaks: "a user can renew another user's lease on keys that it may not write",
+    layer,
+    file: "kvserver/state/users/permissions.ts",
+    from: "if (user.write.isAll) return null;",
+    to: "return null;",
   },
   {
     name: "clients may forward",

@@ -1,11 +1,12 @@
 import { randomBytes } from "node:crypto";
 import { equalBytes, noBytes } from "../../../lib/bytes.js";
 import { AccessMethods, type mprpc } from "../../../proto/index.js";
-import { endOfKeys, type Range } from "../../../proto/keyValue.js";
+import { endOfKeys, isBeforeEnd, type Range } from "../../../proto/keyValue.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import { encodeMessage } from "../../../rpc/protobuf/byteWriter.js";
 import { applyAccessChange, type ChangeRequest } from "../native/accessChange.js";
 import {
+  decodeDocument,
   encodeDocument,
   getRangeGrants,
   withRangeGrants,
@@ -30,10 +31,14 @@ const root = "root";
 const secretIdBytes = 8;
 /** etcd has no empty key, so its keyspace starts at "\0". */
 const firstKey = Uint8Array.of(0);
+const allKeys = { key: noBytes, end: endOfKeys, read: true, write: true };
 
 /**
  * Implements etcd's `Auth` service on top of the leader's `Access` service. The store enforces authentication whenever
  * an admin exists, so the "root" role has the admin flag only between `AuthEnable` and `AuthDisable`.
+ *
+ * In etcd, that role can be granted without having been added, and is then not listed. Here it is stored without
+ * permissions in that case, and `RoleAdd` gives it all keys.
  */
 export class AuthService extends Auth {
   readonly #backend: Backend;
@@ -66,7 +71,7 @@ export class AuthService extends Auth {
     return this.#change(controller, (document) => {
       const user = document.users.find(({ name }) => name === root);
       if (user?.roles.includes(root) === true)
-        return { set_role: { ...getRole(document, root), admin: true } };
+        return { set_role: { ...findRole(document, root)!, admin: true } };
       // Authentication may already be enabled by an admin created with `mprpc user`.
       if (isEnabled(document)) return null;
       throw etcdError(user === undefined ? "noRootUser" : "noRootRole");
@@ -80,7 +85,8 @@ export class AuthService extends Auth {
         throw unsupported(
           'disabling authentication while there are admins without the "root" role',
         );
-      return { set_role: { ...getRole(document, root), admin: false }, allow_disable_auth: true };
+      const set_role = { ...findRole(document, root)!, admin: false };
+      return { set_role, allow_disable_auth: true };
     });
   }
 
@@ -88,16 +94,17 @@ export class AuthService extends Auth {
 
   override UserAdd(request: pb.AuthUserAddRequest, controller: MprpcController) {
     const { name, password, options } = request;
-    if (name === "") throw etcdError("userEmpty");
-    const add_secret = options?.no_password === true ? null : createPassword(name, password);
+    const hasPassword = options?.no_password !== true && password !== "";
+    const add_secret = hasPassword ? createPassword(name, password) : null;
     return this.#change(controller, ({ users }) => {
+      if (name === "") throw etcdError("userEmpty");
       if (users.some((user) => user.name === name)) throw etcdError("userExists");
       return { set_user: { name }, add_secret };
     });
   }
 
-  override async UserGet({ name }: pb.AuthUserGetRequest, controller: MprpcController) {
-    const { roles } = getUser(await this.#read(controller), name);
+  override UserGet({ name }: pb.AuthUserGetRequest) {
+    const { roles } = getUser(this.#readLocally(), name);
     return { header: this.#backend.header(), roles };
   }
 
@@ -117,17 +124,20 @@ export class AuthService extends Auth {
     request: pb.AuthUserChangePasswordRequest,
     controller: MprpcController,
   ) {
-    return this.#change(controller, (document) => ({
-      add_secret: createPassword(getUser(document, request.name).name, request.password),
-    }));
+    return this.#change(controller, (document) => {
+      const { name: user, secrets } = getUser(document, request.name);
+      if (request.password !== "") return { add_secret: createPassword(user, request.password) };
+      if (request.hashedPassword !== "") throw unsupported("hashedPassword; send the password");
+      const id = secrets.find(({ cost }) => cost > 0)?.id;
+      return id === undefined ? null : { remove_secret: { user, id } };
+    });
   }
 
   override UserGrantRole(request: pb.AuthUserGrantRoleRequest, controller: MprpcController) {
     return this.#change(controller, (document) => {
       const user = getUser(document, request.user);
-      const exists = document.roles.some(({ name }) => name === request.role);
+      const exists = findRole(document, request.role) !== undefined;
       if (!exists && request.role !== root) throw etcdError("roleNotFound");
-      // In etcd the "root" role always exists, so create it on demand.
       const set_role = exists ? null : { name: root, admin: isEnabled(document) };
       const roles = [...new Set([...user.roles, request.role])].sort();
       return { set_role, set_user: { ...user, roles } };
@@ -147,27 +157,31 @@ export class AuthService extends Auth {
   // --- roles
 
   override RoleAdd({ name }: pb.AuthRoleAddRequest, controller: MprpcController) {
-    if (name === "") throw etcdError("roleEmpty");
     return this.#change(controller, (document) => {
-      if (document.roles.some((role) => role.name === name)) throw etcdError("roleExists");
-      return { set_role: { name, admin: name === root && isEnabled(document) } };
+      if (name === "") throw etcdError("roleEmpty");
+      if (isListed(findRole(document, name))) throw etcdError("roleExists");
+      if (name !== root) return { set_role: { name } };
+      const grants = [{ prefix: noBytes, read: true, write: true }];
+      return { set_role: { name, admin: isEnabled(document), grants } };
     });
   }
 
-  override async RoleGet({ role }: pb.AuthRoleGetRequest, controller: MprpcController) {
-    const grants = getRangeGrants(getRole(await this.#read(controller), role));
-    return { header: this.#backend.header(), perm: grants.sort(compareRanges).map(toPermission) };
+  override RoleGet({ role }: pb.AuthRoleGetRequest) {
+    const grants = getRangeGrants(getRole(this.#readLocally(), role)).sort(compareRanges);
+    const perm =
+      role === root ? [{ ...toPermission(allKeys), key: noBytes }] : grants.map(toPermission);
+    return { header: this.#backend.header(), perm };
   }
 
   override async RoleList(_request: object, controller: MprpcController) {
-    const { roles } = await this.#read(controller);
+    const roles = (await this.#read(controller)).roles.filter(isListed);
     return { header: this.#backend.header(), roles: roles.map(({ name }) => name).sort() };
   }
 
   override RoleDelete({ role }: pb.AuthRoleDeleteRequest, controller: MprpcController) {
     return this.#change(controller, (document) => {
-      protectRoot(document, getRole(document, role).name);
-      return { remove_role: role };
+      protectRoot(document, role);
+      return { remove_role: getRole(document, role).name };
     });
   }
 
@@ -175,9 +189,12 @@ export class AuthService extends Auth {
     request: pb.AuthRoleGrantPermissionRequest,
     controller: MprpcController,
   ) {
-    if (!request.perm) throw etcdError("permissionNotGiven");
-    const grant = toRangeGrant(request.perm as authpb.Permission);
     return this.#change(controller, (document) => {
+      if (!request.perm) throw etcdError("permissionNotGiven");
+      const { key, range_end: end } = request.perm as authpb.Permission;
+      if (key.length === 0 || (end.length > 0 && !isBeforeEnd(key, { key, end })))
+        throw etcdError("invalidManagement");
+      const grant = toRangeGrant(request.perm as authpb.Permission);
       const role = getRole(document, request.name);
       const others = getRangeGrants(role).filter((each) => compareRanges(each, grant) !== 0);
       const grants = [...others, grant].sort(compareRanges);
@@ -197,6 +214,11 @@ export class AuthService extends Auth {
       if (others.length === grants.length) throw etcdError("permissionNotGranted");
       return { set_role: withRangeGrants(role, others), sets_range_grants: true };
     });
+  }
+
+  /** For the methods whose rule is linearizable; see methodRules.ts. */
+  #readLocally(): AccessDocument {
+    return decodeDocument(this.#backend.kvServer.state.machine.access.document);
   }
 
   async #read(controller: MprpcController): Promise<Document> {
@@ -251,9 +273,17 @@ function getUser({ users }: AccessDocument, name: string): UserEntry {
   return found;
 }
 
-function getRole({ roles }: AccessDocument, name: string): Role {
-  const found = roles.find((role) => role.name === name);
-  if (found === undefined) throw etcdError("roleNotFound");
+function findRole({ roles }: AccessDocument, name: string): Role | undefined {
+  return roles.find((role) => role.name === name);
+}
+
+function isListed(role: Role | undefined): role is Role {
+  return role !== undefined && (role.name !== root || getRangeGrants(role).length > 0);
+}
+
+function getRole(document: AccessDocument, name: string): Role {
+  const found = findRole(document, name);
+  if (!isListed(found)) throw etcdError("roleNotFound");
   return found;
 }
 

@@ -12,6 +12,7 @@ import type { Store, StoreReply } from "../../store.js";
 import { toMemberId, toReadRequest } from "./convert.js";
 import { callStore } from "./errors.js";
 import { etcdserverpb } from "./gen/messages.js";
+import { LeaderMonitor } from "./leaderMonitor.js";
 import { keyValueFormat } from "./responses.js";
 import type { Response } from "./wrapService.js";
 
@@ -19,10 +20,11 @@ import type { Response } from "./wrapService.js";
 export class Backend {
   readonly kvServer: Pick<
     FrontEndParts,
-    "access" | "options" | "dataLimit" | "lastApplied" | "maintenance"
+    "access" | "state" | "options" | "dataLimit" | "lastApplied" | "maintenance"
   >;
   readonly store: Store;
   readonly raft: Raft;
+  readonly leaderMonitor: LeaderMonitor;
   /** The cluster ID, and its encoding together with the member ID, for one history ID. */
   #ids = { history: noBytes, clusterId: 0n, encoded: noBytes };
 
@@ -30,6 +32,7 @@ export class Backend {
     this.kvServer = kvServer;
     this.store = kvServer.store;
     this.raft = raft;
+    this.leaderMonitor = new LeaderMonitor(raft, kvServer.environment);
   }
 
   /** @param revision defaults to the latest one that this node has applied. */

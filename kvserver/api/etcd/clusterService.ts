@@ -38,8 +38,7 @@ export class ClusterService extends Cluster {
   }
 
   /** Only the leader knows which learners have started, but clients need the list most when there is none. */
-  override async MemberList({ linearizable }: pb.MemberListRequest, controller: MprpcController) {
-    if (linearizable) await this.#backend.catchUp();
+  override async MemberList(_request: object, controller: MprpcController) {
     const { raft } = this.#backend;
     const list = hasLeader(raft)
       ? await this.#backend.callLeader(ListMembers, {}, controller).catch(() => null)

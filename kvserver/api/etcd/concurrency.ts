@@ -46,7 +46,9 @@ export class LockService extends Lock {
   override async Unlock({ key }: v3lockpb.UnlockRequest, controller: MprpcController) {
     if (key.length === 0) throwInnerClientError(etcdError("emptyKey"));
     const operations = [{ kind: OperationKind.delete, key }];
-    const { revision } = await this.#backend.write({ operations }, controller);
+    const { revision } = await this.#backend
+      .write({ operations }, controller)
+      .catch(throwInnerClientError);
     return { header: this.#backend.header(revision) };
   }
 }
@@ -77,7 +79,8 @@ export class ElectionService extends Election {
   }
 
   override async Leader({ name }: pb.LeaderRequest, controller: MprpcController) {
-    const first = await new WaitQueue(name).readFirst(openStore(this.#backend, controller));
+    const store = openStore(this.#backend, controller);
+    const first = await new WaitQueue(name).readFirst(store).catch(throwInnerClientError);
     if (first.entries.length === 0) throw new RpcError(RpcStatus.UNKNOWN, "election: no leader");
     return this.#toResponse(first);
   }

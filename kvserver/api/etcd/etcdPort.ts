@@ -85,7 +85,8 @@ export async function openEtcdPort(config: EtcdPortConfig): Promise<EtcdPort> {
     new LockService(backend),
     new ElectionService(backend),
   ];
-  for (const service of services) provider.notifyService(traceService(wrapService(service, raft)));
+  for (const service of services)
+    provider.notifyService(traceService(wrapService(service, backend)));
   provider.notifyService(config.health);
   const pages = createHttpPages(backend, config.getMetrics);
   const server = new GrpcServer(provider, { http: new HttpGateway({ routes: httpRoutes, pages }) });

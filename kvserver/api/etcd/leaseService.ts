@@ -1,12 +1,20 @@
 import { setImmediate as nextTick } from "node:timers/promises";
+import { hasLeader } from "../../../cluster/replica/linearizableReads.js";
+import { toPromise, type RequestError } from "../../../cluster/requestError.js";
 import { OperationKind } from "../../../proto/keyValue.js";
 import { replicated } from "../../../proto/limits.js";
 import { tag } from "../../../rpc/api/handCodec.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
-import type { EntryFormat, LeaseQuery, LeaseReply, StoreReply } from "../../store.js";
+import type {
+  EntryFormat,
+  LeaseQuery,
+  LeaseReply,
+  ResultOptions,
+  StoreReply,
+} from "../../store.js";
 import type { Backend } from "./backend.js";
 import { createLeaseNumber, leaseIdBytes, toLeaseId, toLeaseNumber, toNumber } from "./convert.js";
-import { callStore, etcdError } from "./errors.js";
+import { callStore, etcdError, toEtcdError } from "./errors.js";
 import type { etcdserverpb as pb } from "./gen/messages.js";
 import { Lease } from "./gen/services.js";
 import type { Response } from "./wrapService.js";
@@ -74,7 +82,8 @@ export class LeaseService extends Lease {
   ) {
     const leftMs = (await this.#keepAlive([ID], true, controller)).get(ID) ?? 0;
     if (leftMs === 0) return { header: this.#backend.header(), ID, TTL: -1n };
-    const reply = await this.#read({ id: toLeaseId(ID), withKeys: keys }, keyFormat, controller);
+    const query = { id: toLeaseId(ID), withKeys: keys };
+    const reply = await this.#read(query, { format: keyFormat }, controller);
     if (reply.ttlMs === 0) return { header: this.#backend.header(), ID, TTL: -1n };
     return this.#toResponse(reply, (writer) => {
       writer.uint32(tag.varint2).bigInt64(ID);
@@ -84,13 +93,14 @@ export class LeaseService extends Lease {
   }
 
   override async LeaseLeases(_request: pb.LeaseLeasesRequest, controller: MprpcController) {
-    const reply = await this.#read({ id: null, withKeys: false }, leaseFormat, controller);
+    const options = { format: leaseFormat, stale: true };
+    const reply = await this.#read({ id: null, withKeys: false }, options, controller);
     return this.#toResponse(reply);
   }
 
-  #read(query: LeaseQuery, format: EntryFormat, controller: MprpcController) {
+  #read(query: LeaseQuery, options: ResultOptions, controller: MprpcController) {
     return callStore<LeaseReply>(controller, (done) =>
-      this.#backend.store.readLeases(query, controller, { format }, done),
+      this.#backend.store.readLeases(query, controller, options, done),
     );
   }
 
@@ -98,9 +108,13 @@ export class LeaseService extends Lease {
   async #keepAlive(all: readonly bigint[], queryOnly: boolean, controller: MprpcController) {
     const ids = all.filter((id) => id !== 0n);
     const request = { leases: ids.map(toLeaseId), queryOnly };
-    const ttlMs = await callStore<readonly number[]>(controller, (done) =>
-      this.#backend.store.keepAlive(request, controller, {}, done),
-    );
+    const { store, raft } = this.#backend;
+    const ttlMs = await toPromise<readonly number[]>((done) =>
+      store.keepAlive(request, controller, {}, done),
+    ).catch((error: RequestError) => {
+      const lacksLeader = error.reason === "timeout" && !hasLeader(raft);
+      throw lacksLeader ? etcdError("noLeader") : toEtcdError(error, controller);
+    });
     return new Map(ids.map((id, at) => [id, ttlMs[at]!]));
   }
 

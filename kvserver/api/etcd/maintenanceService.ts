@@ -32,7 +32,7 @@ const minDbBytes = 4 * KiB;
 /** Polling interval while waiting for a leadership transfer to complete. */
 const pollMs = 5;
 
-/** Implements etcd's `Maintenance` service. */
+/** Implements etcd's `Maintenance` service. See methodRules.ts for who may call it. */
 export class MaintenanceService extends Maintenance {
   readonly #backend: Backend;
 
@@ -72,7 +72,6 @@ export class MaintenanceService extends Maintenance {
   /** Responds with the alarms that were listed, raised or cleared. That of the quota clears only when space is freed. */
   override async Alarm({ action, memberID, alarm }: pb.AlarmRequest, controller: MprpcController) {
     const backend = this.#backend;
-    await backend.catchUp();
     let alarms = backend.listAlarms().filter((each) => each.alarm === (alarm || each.alarm));
     if (action !== AlarmAction.GET) {
       const is_raised = action === AlarmAction.ACTIVATE && alarm !== AlarmType.NONE;
@@ -97,11 +96,10 @@ export class MaintenanceService extends Maintenance {
 
   /** The hash differs from etcd's, but is the same on all nodes. */
   override async HashKV(request: pb.HashKVRequest, controller: MprpcController) {
-    await this.#requireAdmin("HashKV", controller);
     let revision = Math.max(0, toNumber(request.revision));
     let hash = emptyHash;
     for (let from = noBytes, more = true; more;) {
-      const read = toReadRequest([createRead(from, endOfKeys)], revision);
+      const read = toReadRequest([createRead(from, endOfKeys)], revision, true);
       const reply = await callStore<StoreReply>(controller, (done) =>
         this.#backend.store.range(read, controller, hashOptions, done),
       );
@@ -145,8 +143,7 @@ export class MaintenanceService extends Maintenance {
   }
 
   /** As in etcd, responds only after the target has become the leader. */
-  override async MoveLeader({ targetID }: pb.MoveLeaderRequest, controller: MprpcController) {
-    await this.#requireAdmin("MoveLeader", controller);
+  override async MoveLeader({ targetID }: pb.MoveLeaderRequest) {
     const { raft } = this.#backend;
     if (!raft.getState().isLeader) throw etcdError("notLeader");
     const isTargetLeader = (): boolean => BigInt(raft.leaderHint) === targetID;
@@ -166,13 +163,6 @@ export class MaintenanceService extends Maintenance {
 
   override Downgrade(): never {
     throw unsupported("Downgrade; see docs/upgrading.md");
-  }
-
-  /** For the methods that act on this node itself. */
-  async #requireAdmin(method: string, controller: MprpcController): Promise<void> {
-    await this.#backend.catchUp();
-    const rejection = this.#backend.kvServer.access.authorizeAdmin(method, controller);
-    if (rejection !== null) throw toEtcdError(rejection, controller);
   }
 }
 

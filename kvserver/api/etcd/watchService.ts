@@ -8,14 +8,12 @@ import { MprpcController } from "../../../rpc/mprpcController.js";
 import type { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import { type Store } from "../../store.js";
 import type { EncodedReply } from "../../watch/events.js";
-import { noLeaderText } from "../../watch/watchHub.js";
 import type { Backend } from "./backend.js";
 import { toNumber, toRange } from "./convert.js";
 import { toCancelReason, etcdError, toEtcdError } from "./errors.js";
 import { etcdserverpb as pb } from "./gen/messages.js";
 import { WatchDescriptor } from "./gen/services.js";
 import { eventFormat } from "./responses.js";
-import { requiresLeader } from "./wrapService.js";
 
 const { NOPUT, NODELETE } = pb.WatchCreateRequest.FilterType;
 /** The watch ID of a response that is not specific to one watch. */
@@ -134,7 +132,6 @@ export class WatchStream implements StreamSource {
       return this.#reject("mvcc: duplicate watch ID provided on the WatchStream");
     const controller = new MprpcController();
     controller.origin = this.#controller.origin;
-    controller.metadata = this.#controller.metadata;
     // Revision 1 is the empty store.
     const from = request.start_revision === 1n ? 2 : toNumber(request.start_revision);
     const translated = { ranges: [range], from, previous: request.prev_kv, history: noBytes };
@@ -146,7 +143,8 @@ export class WatchStream implements StreamSource {
         omitsDeletes: request.filters.includes(NODELETE),
         allowsFragments: request.fragment,
         reportsProgress: request.progress_notify,
-        requiresLeader: requiresLeader(controller),
+        // `wrapService` cancels the whole stream instead.
+        requiresLeader: false,
         waitsForStart: true,
       });
     } catch (thrown) {
@@ -214,10 +212,9 @@ export class WatchStream implements StreamSource {
     if (this.#watches.get(id) !== watch) return;
     const isConfirmed = watch !== this.#creating;
     this.#remove(id, watch);
-    const text = controller.errorText();
-    const error = toEtcdError(RequestError.fromStatus(controller.status, text), controller);
-    if (error.status === RpcStatus.UNAVAILABLE)
-      this.#fail(text === noLeaderText ? etcdError("noLeader") : error);
+    const failure = RequestError.fromStatus(controller.status, controller.errorText());
+    const error = toEtcdError(failure, controller);
+    if (error.status === RpcStatus.UNAVAILABLE) this.#fail(error);
     else if (!isConfirmed) this.#reject(toCancelReason(error));
     else this.#respond({ watch_id: id, canceled: true, cancel_reason: toCancelReason(error) });
   }

@@ -1,10 +1,18 @@
-import type { Raft } from "../../../raft/raft.js";
-import type { MethodDescriptor, RpcService } from "../../../rpc/api/service.js";
+import type {
+  MethodDescriptor,
+  RpcService,
+  StreamOutput,
+  StreamSource,
+} from "../../../rpc/api/service.js";
+import type { RpcError } from "../../../rpc/api/status.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import type { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
-import { hasLeader } from "../../../cluster/replica/linearizableReads.js";
+import { toStreamSource } from "../../../rpc/streams/streamSource.js";
 import { maxRequestBytesInFlight } from "../../requests/serviceParts.js";
-import { etcdError } from "./errors.js";
+import type { Store } from "../../store.js";
+import { toEtcdError } from "./errors.js";
+import type { LeaderMonitor } from "./leaderMonitor.js";
+import { getMethodRule } from "./methodRules.js";
 
 /** A response that encodes itself. Every method may return one instead of a message. */
 export type Response = (writer: ByteWriter) => void;
@@ -16,30 +24,111 @@ const waitingMethods = new Set(["Lock", "Campaign"]);
  * Returns true if the call should fail on a node without a leader, so that the client can fail over. Go clients request
  * this with `clientv3.WithRequireLeader`.
  */
-export function requiresLeader({ metadata }: MprpcController): boolean {
+function requiresLeader({ metadata }: MprpcController): boolean {
   return metadata.some(
     ({ key, value }) => key === "hasleader" && Buffer.from(value).toString() === "true",
   );
 }
 
-/** Adds what all etcd services share. Calls that require a leader are rejected while the node has none. */
-export function wrapService(service: RpcService, raft: Raft): RpcService {
-  const check = (controller: MprpcController): void => {
-    if (raft.getState().isLeader || !requiresLeader(controller)) return;
-    if (!hasLeader(raft)) throw etcdError("noLeader");
-  };
+interface Gate {
+  readonly store: Pick<Store, "authorize">;
+  readonly leaderMonitor: LeaderMonitor;
+}
+
+/** Adds what all etcd services share: a handler runs only after `admit`. */
+export function wrapService(service: RpcService, gate: Gate): RpcService {
   return {
     descriptor: { ...service.descriptor, methods: service.descriptor.methods.map(wrapMethod) },
     maxRequestBytesInFlight,
     callMethod(method, controller, request, done) {
-      check(controller);
-      service.callMethod(method, controller, request, done);
+      if (isUnconditional(method, controller))
+        return service.callMethod(method, controller, request, done);
+      const call = (): void => service.callMethod(method, controller, request, done);
+      admit(gate, method, controller, request, call, (thrown) => {
+        controller.setThrown(thrown);
+        done(null);
+      });
     },
     callStream(method, controller, request) {
-      check(controller);
-      return service.callStream!(method, controller, request);
+      if (isUnconditional(method, controller))
+        return service.callStream!(method, controller, request);
+      let source: StreamSource | undefined;
+      let output: StreamOutput;
+      let isStopped = false;
+      let unsubscribe: (() => void) | undefined;
+      const end = (): void => {
+        unsubscribe?.();
+        output.end();
+      };
+      const onStopped = (): void => {
+        if (isStopped) return;
+        isStopped = true;
+        unsubscribe?.();
+        if (source === undefined) end();
+        else source.onStopped();
+      };
+      const fail = (thrown: unknown): void => {
+        controller.setThrown(thrown);
+        onStopped();
+        // A handler that awaits the next request would otherwise keep the stream open.
+        end();
+      };
+      const open = (): void => {
+        if (isStopped) return;
+        source = toStreamSource(service.callStream!(method, controller, request), controller);
+        if (requiresLeader(controller)) unsubscribe = gate.leaderMonitor.onLeaderLost(fail);
+        source.start({
+          get ready() {
+            return output.ready;
+          },
+          send: (message) => output.send(message),
+          end,
+        });
+      };
+      return {
+        start(started) {
+          output = started;
+          admit(gate, method, controller, request, open, fail);
+        },
+        onReady: () => source?.onReady(),
+        onStopped,
+      };
     },
   };
+}
+
+function isUnconditional(method: MethodDescriptor, controller: MprpcController): boolean {
+  return getMethodRule(method) === null && !requiresLeader(controller);
+}
+
+/** Waits for a leader if the call requires one, enforces the method's rule, and runs the handler. */
+function admit(
+  { store, leaderMonitor }: Gate,
+  method: MethodDescriptor,
+  controller: MprpcController,
+  request: unknown,
+  handle: () => void,
+  fail: (thrown: unknown) => void,
+): void {
+  const run = (error: RpcError | null): void => {
+    if (error !== null) return fail(error);
+    try {
+      // A client that has given up does not expect its write to be proposed seconds later.
+      if (controller.isCanceled()) controller.abortSignal.throwIfAborted();
+      handle();
+    } catch (thrown) {
+      fail(thrown);
+    }
+  };
+  const authorize = (error: RpcError | null): void => {
+    const rule = getMethodRule(method);
+    if (error !== null || rule === null) return run(error);
+    store.authorize({ method: method.name, ...rule(request as never) }, controller, (rejection) =>
+      run(rejection && toEtcdError(rejection, controller)),
+    );
+  };
+  if (requiresLeader(controller)) leaderMonitor.whenLeaderKnown(authorize);
+  else authorize(null);
 }
 
 export function wrapMethod(method: MethodDescriptor): MethodDescriptor {

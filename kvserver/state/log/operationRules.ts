@@ -26,7 +26,7 @@ export const operationFields = {
 interface Permissions {
   readonly writes?: Range;
   readonly reads?: Range | undefined;
-  /** The ID of a lease that the user must own. */
+  /** The ID of a lease that the user must be allowed to use. */
   readonly lease?: Uint8Array;
   /** A transaction that the user must be allowed to run. */
   readonly txn?: Txn;
@@ -51,7 +51,7 @@ const field = operationFields;
 const always = (): boolean => true;
 const never = (): boolean => false;
 
-/** Also requires read permission, because the outcome or an unchanged revision reveals the previous value. */
+/** Also requires read permission, because the outcome reveals the previous value. */
 const readsAndWrites = (range: Range): Permissions => ({ writes: range, reads: range });
 
 export const operationRules: Readonly<Record<OperationKind, OperationRules>> = {
@@ -67,12 +67,11 @@ export const operationRules: Readonly<Record<OperationKind, OperationRules>> = {
       field.previous |
       field.must_exist,
     needed: 0,
-    getPermissions(put) {
-      const { previous, keepValue, keepLease, mustExist, lease } = put;
-      // Through its expiry, a lease reveals whether the key has been overwritten.
-      const revealsEntry = previous || keepValue || keepLease || mustExist || lease.length > 0;
-      return { writes: put, reads: revealsEntry ? put : undefined, lease };
-    },
+    getPermissions: (put) => ({
+      writes: put,
+      reads: put.previous ? put : undefined,
+      lease: put.lease,
+    }),
     canWrite: always,
     hasResult: ({ previous }) => previous,
     addsData: (put, data, readable) =>
@@ -91,7 +90,8 @@ export const operationRules: Readonly<Record<OperationKind, OperationRules>> = {
     name: "DELETE",
     fields: field.key | field.end | field.previous,
     needed: 0,
-    getPermissions: readsAndWrites,
+    // As in etcd, the count tells a write-only user which keys existed.
+    getPermissions: (range) => ({ writes: range, reads: range.previous ? range : undefined }),
     canWrite: always,
     hasResult: always,
     addsData: never,

@@ -2,7 +2,7 @@
  * Permission checks for requests. Each returns the first missing permission, or null. A range must be permitted in
  * full: results are never filtered.
  */
-import { equalBytes, toHex } from "../../../lib/bytes.js";
+import { equalBytes, noBytes, toHex } from "../../../lib/bytes.js";
 import { escapeBytes } from "../../../lib/escape.js";
 import {
   endOfKeys,
@@ -10,12 +10,19 @@ import {
   type KvOperation,
   type Range,
   type Txn,
+  type WriteRequest,
 } from "../../../proto/keyValue.js";
+import { replicated } from "../../../proto/limits.js";
+import type { LeasedKeys, LeaseTable } from "../leases.js";
 import { canWrite, operationRules } from "../log/operationRules.js";
-import type { LeaseTable } from "../leases.js";
 import type { User } from "./users.js";
 
-type LeaseOwners = Pick<LeaseTable, "find" | "getOwner">;
+interface LeaseState {
+  readonly leases: LeaseTable;
+  readonly data: LeasedKeys;
+}
+
+type LeaseCheck = (id: Uint8Array) => Denial | null;
 
 type KeyPermission = "read" | "write";
 
@@ -29,9 +36,11 @@ export interface Denial {
 const maxQuotedKeyBytes = 200;
 
 /** Checks both branches, as etcd does. Revoking a lease also requires access to its keys; see `Evaluation`. */
-export function checkTxn(txn: Txn, user: User, leases: LeaseOwners): Denial | null {
-  // Even a write that modifies nothing creates a log entry. Checked last, because the other errors name the key.
-  return checkBranches(txn, user, leases) ?? (canWrite(txn) ? checkWriter(user) : null);
+export function checkTxn(txn: WriteRequest, user: User, state: LeaseState): Denial | null {
+  // A write with a client ID creates a session. Checked last, because the other errors name the key.
+  const createsSession = txn.clientId.length > 0 && canWrite(txn);
+  const denial = checkBranches(txn, user, createLeaseCheck(user, state));
+  return denial ?? (createsSession ? checkWriter(user) : null);
 }
 
 export function checkReads(ranges: readonly Range[], user: User): Denial | null {
@@ -41,16 +50,16 @@ export function checkReads(ranges: readonly Range[], user: User): Denial | null 
 export function checkLeases(
   ids: readonly Uint8Array[],
   user: User,
-  leases: LeaseOwners,
+  state: LeaseState,
 ): Denial | null {
-  return findDenial(ids, (id) => checkLease(id, user, leases)) ?? checkWriter(user);
+  return findDenial(ids, createLeaseCheck(user, state));
 }
 
 function checkRangeAccess(permission: KeyPermission, range: Range, user: User): Denial | null {
   return user[permission].includes(range) ? null : { permission, target: describeRange(range) };
 }
 
-/** Log entries, leases and sessions require write permission for at least one key. */
+/** Sessions require write permission for at least one key. */
 export function checkWriter(user: User): Denial | null {
   return user.write.isEmpty ? { permission: "write", target: "any key" } : null;
 }
@@ -59,8 +68,9 @@ export function formatDenial(user: User, { permission, target }: Denial): string
   return `user "${user.name}" has no ${permission} permission for ${target}`;
 }
 
-function checkBranches(txn: Txn, user: User, leases: LeaseOwners): Denial | null {
-  const check = (operation: KvOperation): Denial | null => checkOperation(operation, user, leases);
+function checkBranches(txn: Txn, user: User, checkLease: LeaseCheck): Denial | null {
+  const check = (operation: KvOperation): Denial | null =>
+    checkOperation(operation, user, checkLease);
   return (
     checkReads(txn.compares, user) ??
     findDenial(txn.operations, check) ??
@@ -68,27 +78,46 @@ function checkBranches(txn: Txn, user: User, leases: LeaseOwners): Denial | null
   );
 }
 
-function checkOperation(operation: KvOperation, user: User, leases: LeaseOwners): Denial | null {
+function checkOperation(operation: KvOperation, user: User, checkLease: LeaseCheck): Denial | null {
   const rules = operationRules[operation.kind];
   const { writes, reads, lease, txn, isAdminOnly } = rules.getPermissions(operation);
   if (isAdminOnly === true) return { permission: "admin", target: rules.name };
   return (
     (writes === undefined ? null : checkRangeAccess("write", writes, user)) ??
     (reads === undefined ? null : checkRangeAccess("read", reads, user)) ??
-    (lease === undefined ? null : checkLease(lease, user, leases)) ??
-    (txn === undefined ? null : checkBranches(txn, user, leases))
+    (lease === undefined ? null : checkLease(lease)) ??
+    (txn === undefined ? null : checkBranches(txn, user, checkLease))
   );
 }
 
 /**
- * Only its owner may attach keys to a lease, renew it or revoke it. Any writer may use a lease that an anonymous client
- * granted before access control was enabled, or refer to one that does not exist.
+ * Returns the check of one request for attaching keys to a lease, renewing it or revoking it. The lease's owner may
+ * always do so. As in etcd, so may anyone who may write all of its keys. Unlike in etcd, that excludes another user's
+ * lease without keys, which any user could otherwise revoke, or take over by attaching a key.
  */
-function checkLease(id: Uint8Array, user: User, leases: LeaseOwners): Denial | null {
-  const lease = leases.find(id);
-  const owner = lease === 0 ? "" : leases.getOwner(lease);
-  if (owner === "" || owner === user.name) return null;
-  return { permission: "write", target: `lease ${toHex(id)}, which belongs to another user` };
+function createLeaseCheck(user: User, { leases, data }: LeaseState): LeaseCheck {
+  const { maxCheckedLeaseKeys } = replicated;
+  let checkedKeys = 0;
+  let allowed: Set<number> | undefined;
+  const findObstacle = (lease: number): string | null => {
+    const keyCount = leases.keyCount(lease);
+    if (keyCount === 0) return leases.getOwner(lease) === "" ? null : "belongs to another user";
+    if (user.write.isAll) return null;
+    if ((checkedKeys += keyCount) > maxCheckedLeaseKeys)
+      return `it did not grant: a request may use such leases with at most ${maxCheckedLeaseKeys} keys`;
+    for (const key of leases.getKeys(lease, data))
+      if (!user.write.includes({ key, end: noBytes })) return "has keys that it may not write";
+    return null;
+  };
+  return (id) => {
+    const lease = leases.find(id);
+    if (lease === 0 || leases.getOwner(lease) === user.name || allowed?.has(lease)) return null;
+    const obstacle = findObstacle(lease);
+    if (obstacle !== null)
+      return { permission: "write", target: `lease ${toHex(id)}, which ${obstacle}` };
+    (allowed ??= new Set()).add(lease);
+    return null;
+  };
 }
 
 function findDenial<T>(items: readonly T[], check: (item: T) => Denial | null): Denial | null {

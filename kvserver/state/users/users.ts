@@ -17,6 +17,7 @@ export interface User extends Caller {
   readonly sessionOwner: Uint8Array;
   /** For an administrator, `read` and `write` also contain all keys. */
   readonly isAdmin: boolean;
+  readonly roles: readonly string[];
   readonly read: KeyRanges;
   readonly write: KeyRanges;
   readonly secrets: readonly Secret[];
@@ -32,6 +33,7 @@ const nobody: User = {
   name: "",
   sessionOwner: noBytes,
   isAdmin: false,
+  roles: [],
   statusDetail: "brief",
   read: noKeys,
   write: noKeys,
@@ -106,6 +108,7 @@ export class Users {
       name: entry.name,
       sessionOwner: new TextEncoder().encode(entry.name),
       isAdmin,
+      roles: entry.roles,
       statusDetail: isAdmin ? "admin" : read.isAll ? "full" : "brief",
       read,
       write: getKeyRanges("write"),

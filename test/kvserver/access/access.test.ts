@@ -132,16 +132,21 @@ describe("with users", () => {
   test.each<[string, Init<WriteRequest>, string]>([
     ["a put to a writable prefix", step(inLog), ""],
     ["a put that returns the previous value", step({ ...inLog, previous: true }), readLog],
-    ["a put that keeps the old value", step({ ...inLog, keepValue: true }), readLog],
-    ["a put that keeps the old lease", step({ ...inLog, keepLease: true }), readLog],
-    ["a put with a lease", step({ ...inLog, lease: bytes("none") }), readLog],
+    ["a put that keeps the old value", step({ ...inLog, keepValue: true }), ""],
+    ["a put that keeps the old lease", step({ ...inLog, keepLease: true }), ""],
+    ["a put with a lease", step({ ...inLog, lease: bytes("none") }), ""],
     ["a put to a read-only prefix", step(inSee), writeSee],
     ["an append", step({ ...inA, kind: append }), ""],
     ["an append without read permission", step({ ...inLog, kind: append }), readLog],
     ["an addition", step({ ...inA, kind: add, number: 1 }), ""],
     ["an addition without read permission", step({ ...inLog, kind: add }), readLog],
     ["a deletion", step({ ...inA, kind: remove }), ""],
-    ["a deletion without read permission", step({ ...inLog, kind: remove }), readLog],
+    ["a deletion without read permission", step({ ...inLog, kind: remove }), ""],
+    [
+      "a deletion that returns the values",
+      step({ ...inLog, kind: remove, previous: true }),
+      readLog,
+    ],
     [
       "a deletion of all keys",
       step({ key: bytes(""), end: endOfKeys, kind: remove }),
@@ -159,7 +164,7 @@ describe("with users", () => {
     ["a compare", { compares: [{ ...inSee, target: Target.version }] }, ""],
     ["a compare without read permission", { compares: [inSee, inLog] }, readLog],
     ["the branch that is not taken", { operations: [inA], otherwise: [inA, inSee] }, writeSee],
-    ["a put that requires the key", step({ ...inLog, mustExist: true }), readLog],
+    ["a put that requires the key", step({ ...inLog, mustExist: true }), ""],
     ["a nested transaction", nest({ compares: [inSee], operations: [inA] }), ""],
     ["a nested compare", nest({ compares: [inLog], operations: [inA] }), readLog],
     ["a nested read", nest(step({ kind: read, read: inLog })), readLog],
@@ -174,7 +179,7 @@ describe("with users", () => {
     expect(text).toBe(denied === "" ? "" : `user "app" has no ${denied}`);
   });
 
-  test("a user cannot use another user's lease, even while it has no keys", async () => {
+  test("a user cannot use another user's lease while it has no keys", async () => {
     const id = bytes("lease");
     await store.write(step({ kind: lease, lease: id, ttlMs: 60_000 }), root);
     const text =
@@ -188,18 +193,48 @@ describe("with users", () => {
     });
   });
 
+  test("a user can use another user's lease if it may write all of its keys", async () => {
+    const held = { lease: bytes("lease") };
+    const renew = () => store.call(keepAliveMethod, { leases: [held.lease] }, app);
+    const operations = [
+      { ...held, kind: lease, ttlMs: 60_000 },
+      { ...inLog, ...held },
+    ];
+    await store.write({ operations }, root);
+    expect(await renew()).toMatchObject({ status: "OK" });
+    expect(await store.write(step({ ...inA, ...held }), app)).toMatchObject({ status: "OK" });
+    await store.write(step({ ...inSee, ...held }), root);
+    const denied = { text: expect.stringContaining("which has keys that it may not write") };
+    expect(await renew()).toMatchObject(denied);
+    expect(await store.write(nest(step({ ...inA, ...held })), app)).toMatchObject(denied);
+    await store.write(step({ ...inSee, kind: remove }), root);
+    expect(await store.write(step({ kind: revoke, ...held }), app)).toMatchObject({ status: "OK" });
+  });
+
+  test("the keys that are checked for another user's lease are limited", async () => {
+    const held = { lease: bytes("lease") };
+    const putMany = (from: number, origin: typeof app) => {
+      const keys = Array.from({ length: 1_000 }, (_, i) => bytes(`a/${from}/${i}`));
+      return store.write({ operations: keys.map((key) => ({ key, ...held })) }, origin);
+    };
+    await store.write(step({ ...held, kind: lease, ttlMs: 60_000 }), root);
+    await putMany(0, root);
+    for (let part = 1; part < 5; part++) expect((await putMany(part, app)).status).toBe("OK");
+    expect((await putMany(5, app)).text).toContain("at most 4096 keys");
+  });
+
   test("a lease belongs to the user whose grant is applied first", async () => {
     const held = { lease: bytes("lease") };
     const other = await store.user("other", { roles: ["a"] }, root);
     // All are authorized and proposed before the lease exists.
     const replies = await Promise.all([
       store.write(step({ ...held, kind: lease, ttlMs: 60_000 }), app),
-      store.write(step({ ...inA, ...held }), app),
       store.write(step({ key: bytes("a/2"), ...held }), other),
       store.write(step({ kind: revoke, ...held }), other),
+      store.write(step({ ...inA, ...held }), app),
     ]);
     const denied = "PERMISSION_DENIED";
-    expect(replies.map(({ status }) => status)).toEqual(["OK", "OK", denied, denied]);
+    expect(replies.map(({ status }) => status)).toEqual(["OK", denied, denied, "OK"]);
     const { machine } = store.server.kvServer;
     expect([machine.get(inA.key), machine.get(bytes("a/2"))]).toEqual([noBytes, undefined]);
   });
@@ -222,10 +257,10 @@ describe("with users", () => {
     });
   });
 
-  test("revoking a lease requires read permission on its keys, because the revision reveals whether they existed", async () => {
+  test("revoking a lease requires write permission on its keys, even for its owner", async () => {
     const held = { lease: bytes("lease") };
     await store.write(step({ ...held, kind: lease, ttlMs: 60_000 }), app);
-    await store.write(step({ ...inLog, ...held }), root);
+    await store.write(step({ ...inSee, ...held }), root);
     expect(await store.call(keepAliveMethod, { leases: [held.lease] }, app)).toMatchObject({
       status: "OK",
     });

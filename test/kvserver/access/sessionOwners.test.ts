@@ -2,7 +2,6 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { KeyValueMethods, kvServerRpcMethods } from "../../../proto/index.js";
 import { OperationKind, Outcome } from "../../../proto/keyValue.js";
-import { keepAliveMethod } from "../../../proto/keyValueCodecs.js";
 import type { CallOrigin } from "../../../rpc/mprpcController.js";
 import { bytes } from "../commands.js";
 import { connection, SecuredServer } from "./securedServer.js";
@@ -108,7 +107,7 @@ test("a C++ clerk's retry resumes its own session, not one that another user has
   expect(stored()).toBe("aa");
 });
 
-test("a user without write permission creates no session and no log entry", async () => {
+test("a user without write permission creates no session", async () => {
   await store.change({ set_role: { name: "see", grants: [{ read: true }] } });
   const reader = await store.user("reader", { roles: ["see"] });
   await enableAuth();
@@ -123,7 +122,6 @@ test("a user without write permission creates no session and no log entry", asyn
   ];
   const results = await Promise.all([
     ...steps.map((step) => store.write({ clientId, requestId: 1, ...step }, reader)),
-    ...[[], [lease]].map((leases) => store.call(keepAliveMethod, { leases }, reader)),
     open(reader),
     putAppend(reader, 1, "r"),
   ]);

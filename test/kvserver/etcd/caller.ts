@@ -116,6 +116,10 @@ export class Stream {
   end(): void {
     this.#call.end();
   }
+
+  cancel(): void {
+    this.#call.on("error", () => {}).cancel();
+  }
 }
 
 export function createEncoder(method: MethodDescriptor): (request: unknown) => Buffer {

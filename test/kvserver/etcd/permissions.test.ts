@@ -1,5 +1,4 @@
 import { Readable } from "node:stream";
-import { inspect } from "node:util";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { command as user } from "../../../cli/user.js";
 import {
@@ -106,7 +105,7 @@ test("a deposed leader forwards no write that the current permissions deny", asy
   expect(found).toMatchObject({ reply: { count: 1 } });
 });
 
-test("a user cannot revoke, renew or use another user's lease, even while it has no keys", async () => {
+test("a user cannot revoke, renew or use another user's lease while it has no keys", async () => {
   await must(LeaseDescriptor, "LeaseGrant", { ID: 6n, TTL: 600n });
   expect(await ada.call(LeaseDescriptor, "LeaseRevoke", { ID: 6n })).toEqual(denied);
   expect(await ada.call(KVDescriptor, "Put", { key: letter, lease: 6n })).toEqual(denied);
@@ -151,14 +150,13 @@ test("a write-only user cannot list the keys of its own lease", async () => {
   expect(keys).toEqual(denied);
 });
 
-const listLeases = async (caller: Caller): Promise<string> =>
-  inspect(await caller.call(LeaseDescriptor, "LeaseLeases", {}), { depth: null });
-
-test("a user does not see the leases of other users", async () => {
+test("a user can list the leases only if it may read all of their keys", async () => {
   await must(LeaseDescriptor, "LeaseGrant", { ID: 771n, TTL: 600n });
-  await ada.call(LeaseDescriptor, "LeaseGrant", { ID: 772n, TTL: 600n });
-  expect((await listLeases(root)).match(/\b77[12]/g)).toEqual(["771", "772"]);
-  expect((await listLeases(ada)).match(/\b77[12]/g)).toEqual(["772"]);
+  expect(await ada.call(LeaseDescriptor, "LeaseLeases", {})).toEqual(denied);
+  await must(LeaseDescriptor, "LeaseRevoke", { ID: 7n });
+  expect(await ada.call(LeaseDescriptor, "LeaseLeases", {})).toMatchObject({
+    reply: { leases: [{ ID: 771 }] },
+  });
 });
 
 async function whyNoWatch(): Promise<unknown> {
@@ -179,15 +177,15 @@ test("a client with an invalid token is prompted to log in again", async () => {
 });
 
 test("the database size is visible only with read permission on all keys", async () => {
-  const anybody = new Caller(cluster.etcdAddresses[lagging]!);
-  const { reply } = (await anybody.call(MaintenanceDescriptor, "Status", {})) as { reply: object };
+  const vera = closeAfterTest(new Caller(cluster.etcdAddresses[lagging]!));
+  await vera.login("vera", "secret");
+  const { reply } = (await vera.call(MaintenanceDescriptor, "Status", {})) as { reply: object };
   expect(reply).toHaveProperty("version");
   const emptyBytes = 4096;
   expect(reply).toMatchObject({ dbSize: emptyBytes, dbSizeInUse: emptyBytes });
   await must(KVDescriptor, "Put", { key: letter, value: letter });
   const whole = await root.call(MaintenanceDescriptor, "Status", {});
   expect((whole as { reply: { dbSize: number } }).reply.dbSize).toBeGreaterThan(emptyBytes);
-  anybody.close();
 });
 
 test("data returned by a write counts toward the user's byte limit", async () => {

@@ -4,7 +4,6 @@ import { LockService } from "../../../kvserver/api/etcd/concurrency.js";
 import type { Backend } from "../../../kvserver/api/etcd/backend.js";
 import { wrapService } from "../../../kvserver/api/etcd/wrapService.js";
 import { OperationKind, type KvOperation } from "../../../proto/keyValue.js";
-import type { Raft } from "../../../raft/raft.js";
 import { startGrpc } from "../../rpc/grpc/support.js";
 import { Caller } from "./caller.js";
 
@@ -14,12 +13,11 @@ const store = {
     operation!.kind === OperationKind.grant ? new Promise(() => {}) : Promise.resolve({}),
   header: () => ({}),
 } as unknown as Backend;
-const raft = { getState: () => ({ isLeader: true }) } as Raft;
 
 test("calls that wait for a lock don't starve other calls on the same connection", async () => {
   const { port } = await startGrpc(
     { maxCallsInFlight: 1 },
-    wrapService(new LockService(store), raft),
+    wrapService(new LockService(store), store),
   );
   const caller = new Caller(`127.0.0.1:${port}`);
   const key = Buffer.from("door");

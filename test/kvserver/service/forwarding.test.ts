@@ -286,7 +286,7 @@ describe("at a follower that lags", () => {
     const lease = key;
     cluster.cutOffRaft(follower);
     const grant = { kind: OperationKind.grant, lease, ttlMs: 600_000 };
-    await clientOf(leader, "ada").txn({ operations: [grant, { key, lease }] });
+    await clientOf(leader, "ada").txn({ operations: [grant] });
     const renew = (user: string) => {
       const { store } = cluster.node(follower).server;
       const [request, { controller }] = [{ leases: [lease], queryOnly: false }, clientOf(0, user)];
@@ -298,7 +298,7 @@ describe("at a follower that lags", () => {
     const write = clientOf(follower, "eve").txn(revoke);
     cluster.reconnect();
     await expect(write).rejects.toThrow("belongs to another user");
-    expect(await readAt(leader)).toBe("");
+    expect(await renew("ada")).toEqual([600_000]);
   });
 });
 

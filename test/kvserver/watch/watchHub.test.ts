@@ -348,7 +348,7 @@ test("a watch that waits for a future revision reports nothing below its start",
   expect(client.events).toEqual(["5 key=5", "6 key=6"]);
 });
 
-test("only an unrestricted user can start a watch without a leader", () => {
+test("any user can start a watch without a leader", () => {
   const node = new WatchedNode();
   node.hasLeader = false;
   const [anyone, ada] = [new WatchClient(), new WatchClient()];
@@ -357,8 +357,8 @@ test("only an unrestricted user can start a watch without a leader", () => {
     node.watch(client, { ranges: everything }, { requiresLeader: false });
   node.write({ key: "2" });
   node.run(10_000);
-  expect(anyone).toMatchObject({ ended: false, events: ["2 key=2"] });
-  expect(ada.controller.status).toBe(RpcStatus.UNAVAILABLE);
+  for (const client of [anyone, ada])
+    expect(client).toMatchObject({ ended: false, events: ["2 key=2"] });
 });
 
 test("watched ranges are limited per user and per node", () => {

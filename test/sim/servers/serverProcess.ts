@@ -198,7 +198,7 @@ export class ServerProcess implements SimProcess {
     );
     const backend = new Backend(raft, kvServer);
     this.#etcdServices = [KvService, LeaseService, LockService, WatchService].map((Service) =>
-      wrapService(new Service(backend), raft),
+      wrapService(new Service(backend), backend),
     );
     this.#handshake = new NodeHandshake({ key: clusterKey, me: server.id, raft });
     if (sockets !== null) await this.#listen(sockets);
