@@ -11,7 +11,7 @@ import { Prng } from "../../support/prng.js";
 import { hasTool } from "../../support/tools.js";
 import { Caller, type Outcome, type Stream } from "./caller.js";
 import { leases, RandomRequests, type RandomRequest } from "./randomRequests.js";
-import { RealEtcd } from "./realEtcd.js";
+import { getEtcdVersion, RealEtcd } from "./realEtcd.js";
 import { InProcessCluster } from "../../support/inProcessCluster.js";
 
 const seed = Number(process.env.ETCD_SEED ?? 1);
@@ -27,6 +27,7 @@ describe.skipIf(!hasTool("etcd"))("etcd clients", () => {
   const random = new RandomRequests(new Prng(seed));
 
   beforeAll(async () => {
+    console.log(`comparing with etcd ${getEtcdVersion()}`);
     [etcd, cluster] = await Promise.all([
       RealEtcd.start(),
       InProcessCluster.start(3, {}, { etcd: true }),
