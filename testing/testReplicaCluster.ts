@@ -73,6 +73,8 @@ export class TestReplicaCluster<Machine extends StateMachine> extends LocalClust
    * @throws the first failure of a node, such as a detected divergence or an exception from `restore`.
    */
   override async close(): Promise<void> {
+    // A node does not stop while it waits for a state machine's snapshot.
+    for (const replica of this.#replicas) replica?.close();
     await super.close();
     if (this.failure !== null) throw this.failure;
   }

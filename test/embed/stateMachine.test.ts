@@ -300,6 +300,21 @@ describe("snapshots", () => {
     await expect(cluster.start(0)).rejects.toThrow(text);
   });
 
+  test("that never finish do not prevent the cluster from closing", async () => {
+    let isStuck = false;
+    const snapshot = (): Promise<string> => new Promise(() => (isStuck = true));
+    const stateMachine = () => Object.assign(new Journal(), { snapshot });
+    const { cluster } = await start({ nodes: 1, stateMachine, settings: frequentSnapshots });
+    await eventually("a snapshot", async () => {
+      cluster
+        .replica(0)
+        .propose("x")
+        .catch(() => {});
+      return isStuck;
+    });
+    await expect(cluster.close()).resolves.toBeUndefined();
+  });
+
   test("can be interrupted by a stop, also if restore ignores the stream's errors", async () => {
     let onRestore: (() => void) | undefined;
     const stateMachine = () => ({
