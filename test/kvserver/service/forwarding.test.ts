@@ -31,7 +31,8 @@ let key: Uint8Array;
 let tests = 0;
 
 beforeAll(async () => {
-  const settings = { ...steadyLeader, requestTimeoutMs: waitTimeoutMs };
+  // A hash check would extend the leader's log unnoticed, and the candidate in `elect` could then lose.
+  const settings = { ...steadyLeader, requestTimeoutMs: waitTimeoutMs, stateCheckMs: 0 };
   cluster = await startSecured(3, settings);
   for (const name of ["ada", "eve"]) await addUser(cluster, name, [{ read: true, write: true }]);
 });
@@ -112,7 +113,6 @@ test("a nested transaction at a follower is one log entry, and is visible there 
   const { results } = await client.txn({ operations: [{ kind: OperationKind.txn, txn }] });
   expect(results).toMatchObject([{ succeeded: false, results: [{}] }]);
   expect(await client.get(toLatin1(key), { stale: true })).toBe("x");
-  // The leader also logs hash checks.
   expect(start.mock.calls.filter(([command]) => command[0] === writeKind)).toHaveLength(1);
 });
 
