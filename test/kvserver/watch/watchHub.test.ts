@@ -147,6 +147,16 @@ test("a watch from the current revision ignores entries that a node replays afte
   expect(now!.events).toEqual(["12 key=new"]);
 });
 
+test("a node that has long been without a leader starts a watch without catching up", () => {
+  const node = new WatchedNode();
+  node.hasCaughtUp = node.hasLeader = false;
+  node.run(10_000);
+  const client = new WatchClient();
+  node.watch(client, { ranges: everything }, { requiresLeader: false, waitsForStart: true });
+  node.run();
+  expect(client.replies).toHaveLength(1);
+});
+
 test("a watch from a future revision waits a bounded time for the node to catch up", () => {
   const node = new WatchedNode();
   const near = watching(node, { ranges: everything, from: 4 });
