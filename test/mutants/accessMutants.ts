@@ -57,6 +57,14 @@ export const accessMutants: readonly Mutant[] = [
     to: "",
   },
   {
+    name: "lease keys not checked",
+    breaks: "a user can renew another user's lease on keys that it may not write",
+    layer,
+    file: permissionsFile,
+    from: "if (user.write.isAll) return null;",
+    to: "return null;",
+  },
+  {
     name: "range allowed by its first key",
     breaks: "only the start key of a range is checked against the client's permissions",
     layer,

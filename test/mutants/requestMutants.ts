@@ -85,14 +85,6 @@ export const requestMutants: readonly Mutant[] = [
     to: "true ?",
   },
   {
-    name: "lease keys not checked",
-    breaks: "a user can renew another user's lease on keys that it may not write",
-    layer,
-    file: "kvserver/state/users/permissions.ts",
-    from: "if (user.write.isAll) return null;",
-    to: "return null;",
-  },
-  {
     name: "clients may forward",
     breaks: "a client can propose a write with any user's credential",
     layer,

@@ -6,7 +6,6 @@ import type { MprpcController } from "../../../rpc/mprpcController.js";
 import { encodeMessage } from "../../../rpc/protobuf/byteWriter.js";
 import { applyAccessChange, type ChangeRequest } from "../native/accessChange.js";
 import {
-  decodeDocument,
   encodeDocument,
   getRangeGrants,
   withRangeGrants,
@@ -103,9 +102,11 @@ export class AuthService extends Auth {
     });
   }
 
+  /** Like `RoleGet`, reads this node's users, which are current once the call has been authorized. */
   override UserGet({ name }: pb.AuthUserGetRequest) {
-    const { roles } = getUser(this.#readLocally(), name);
-    return { header: this.#backend.header(), roles };
+    const user = this.#backend.kvServer.access.users.find(name);
+    if (user === undefined) throw etcdError("userNotFound");
+    return { header: this.#backend.header(), roles: [...user.roles] };
   }
 
   override async UserList(_request: object, controller: MprpcController) {
@@ -167,7 +168,9 @@ export class AuthService extends Auth {
   }
 
   override RoleGet({ role }: pb.AuthRoleGetRequest) {
-    const grants = getRangeGrants(getRole(this.#readLocally(), role)).sort(compareRanges);
+    const found = this.#backend.kvServer.access.users.findRole(role);
+    if (!isListed(found)) throw etcdError("roleNotFound");
+    const grants = getRangeGrants(found).sort(compareRanges);
     const perm =
       role === root ? [{ ...toPermission(allKeys), key: noBytes }] : grants.map(toPermission);
     return { header: this.#backend.header(), perm };
@@ -214,11 +217,6 @@ export class AuthService extends Auth {
       if (others.length === grants.length) throw etcdError("permissionNotGranted");
       return { set_role: withRangeGrants(role, others), sets_range_grants: true };
     });
-  }
-
-  /** For the methods whose rule is linearizable; see methodRules.ts. */
-  #readLocally(): AccessDocument {
-    return decodeDocument(this.#backend.kvServer.state.machine.access.document);
   }
 
   async #read(controller: MprpcController): Promise<Document> {

@@ -20,7 +20,7 @@ import type { Response } from "./wrapService.js";
 export class Backend {
   readonly kvServer: Pick<
     FrontEndParts,
-    "access" | "state" | "options" | "dataLimit" | "lastApplied" | "maintenance"
+    "access" | "options" | "dataLimit" | "lastApplied" | "maintenance"
   >;
   readonly store: Store;
   readonly raft: Raft;

@@ -83,6 +83,10 @@ export class Users {
     return user;
   }
 
+  findRole(name: string): Role | undefined {
+    return this.#roles.get(name);
+  }
+
   /** Whether at least one administrator has a password or a token. */
   get haveAdministratorWithSecret(): boolean {
     return [...this.#entries.values()].some(
