@@ -32,7 +32,7 @@ let tests = 0;
 
 beforeAll(async () => {
   // A hash check would extend the leader's log unnoticed, and the candidate in `elect` could then lose.
-  const settings = { ...steadyLeader, requestTimeoutMs: waitTimeoutMs, stateCheckMs: 0 };
+  const settings = { ...steadyLeader, requestTimeoutMs: waitTimeoutMs, stateCheckMs: 3_600_000 };
   cluster = await startSecured(3, settings);
   for (const name of ["ada", "eve"]) await addUser(cluster, name, [{ read: true, write: true }]);
 });
