@@ -93,9 +93,9 @@ export type TransactionResult<Reads, OtherwiseReads> =
  *       .commit();
  *     if (!done.ok) // "stock" was modified concurrently.
  *
- * Operations execute in order: a read sees earlier writes, but not later ones. A transaction is limited to 1,024
- * checks and 1,024 operations and, unless it only reads, to 16 MiB of results. Each `commit` executes a separate
- * transaction.
+ * Operations execute in order: a read sees earlier writes, but not later ones. A transaction is limited to 8,192
+ * checks and operations in total and 16 MiB of results, or to 1,024 reads if it has nothing else. Each `commit` executes
+ * a separate transaction.
  */
 export class Transaction<
   In,

@@ -43,6 +43,7 @@ import {
   writeRangeRead,
   type Init,
 } from "./keyValueParts.js";
+import { replicated } from "./limits.js";
 import { writeRequestCodec } from "./writeRequestCodec.js";
 
 export type { Init } from "./keyValueParts.js";
@@ -94,7 +95,8 @@ function readResult(reader: MessageReader): Result {
     if (field === tag.bytes1) entries.push(readPart(reader, readEntry));
     else if (field === tag.varint2) count = reader.int64();
     else if (field === tag.varint3) more = reader.bool();
-    else if (field === tag.bytes4) results = add(results, readPart(reader, readResult), "results");
+    else if (field === tag.bytes4)
+      results = add(results, readPart(reader, readResult), "results", replicated.maxTxnItems);
     else if (field === tag.varint5) succeeded = reader.bool();
     else reader.skipType(field & 7);
   }
@@ -132,7 +134,8 @@ function readKvReply(reader: MessageReader, isReadReply: boolean): KvReply {
     if (field === tag.varint1) outcome = reader.int32() as Outcome;
     else if (field === tag.varint2) leader = reader.int32();
     else if (field === tag.varint3) revision = reader.int64();
-    else if (field === tag.bytes4) results = add(results, readPart(reader, readResult), "results");
+    else if (field === tag.bytes4)
+      results = add(results, readPart(reader, readResult), "results", replicated.maxTxnItems);
     else if (field === tag.varint5 && isReadReply) ageMs = reader.int64();
     else if (field === tag.bytes6 && isReadReply) history = reader.plainBytes();
     else reader.skipType(field & 7);

@@ -58,11 +58,15 @@ export function readPart<T>(reader: MessageReader, read: (reader: MessageReader)
   return part;
 }
 
-/** Appends an item to a repeated field, enforcing `maxRequestItems`. */
-export function add<T>(items: readonly T[], item: T, name: string): readonly T[] {
+/** Appends an item to a repeated field. @throws RangeError if it has `maxItems` already. */
+export function add<T>(
+  items: readonly T[],
+  item: T,
+  name: string,
+  maxItems: number = replicated.maxRequestItems,
+): readonly T[] {
   if (items.length === 0) return [item];
-  if (items.length >= replicated.maxRequestItems)
-    throw new RangeError(`more than ${replicated.maxRequestItems} ${name}`);
+  if (items.length >= maxItems) throw new RangeError(`more than ${maxItems} ${name}`);
   (items as T[]).push(item);
   return items;
 }

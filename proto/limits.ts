@@ -28,7 +28,7 @@ export const replicated = {
   maxUserNameBytes: 64,
   /** Maximum session name size: the client ID plus, for protocol v1, a per-process suffix. */
   maxSessionNameBytes: 256 + 19,
-  /** Maximum number of comparisons, operations, ranges or leases in one list of a `KeyValue` request. */
+  /** Maximum number of reads, ranges or leases in a `KeyValue` request. */
   maxRequestItems: 1024,
   /** Maximum number of comparisons and operations in a transaction, including nested ones. */
   maxTxnItems: 8192,

@@ -152,14 +152,20 @@ const decoded = { items: 0, depth: 0 };
 
 /** Reads a field that `Txn` and `WriteRequest` have in common. */
 function readTxnField(txn: Mutable<Txn>, field: number, reader: MessageReader): void {
-  if (++decoded.items > replicated.maxTxnItems)
-    throw new RangeError(`more than ${replicated.maxTxnItems} compares and operations`);
+  const { maxTxnItems } = replicated;
+  if (++decoded.items > maxTxnItems)
+    throw new RangeError(`more than ${maxTxnItems} compares and operations`);
   if (field === tag.bytes4)
-    txn.compares = add(txn.compares, readPart(reader, readCompare), "compares");
+    txn.compares = add(txn.compares, readPart(reader, readCompare), "compares", maxTxnItems);
   else if (field === tag.bytes5)
-    txn.operations = add(txn.operations, readPart(reader, readOperation), "operations");
+    txn.operations = add(
+      txn.operations,
+      readPart(reader, readOperation),
+      "operations",
+      maxTxnItems,
+    );
   else if (field === tag.bytes6)
-    txn.otherwise = add(txn.otherwise, readPart(reader, readOperation), "operations");
+    txn.otherwise = add(txn.otherwise, readPart(reader, readOperation), "operations", maxTxnItems);
   else rejectUnknownField(field, "the request");
 }
 

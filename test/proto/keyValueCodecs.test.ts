@@ -224,8 +224,6 @@ test("a decoded WriteRequest owns its bytes, even when decoded from within a log
 });
 
 test.each([
-  ["operations", writeRequestCodec, "2a00"],
-  ["compares", writeRequestCodec, "2200"],
   ["reads", readRequestCodec, "0a00"],
   ["ranges", watchRequestCodec, "0a00"],
   ["leases", keepAliveRequestCodec, "0a00"],
@@ -248,6 +246,17 @@ test("rejects transactions that are nested too deeply, in either branch", () => 
   // Neither the failed request nor a sibling counts towards the depth.
   expect(decodeTxn({ ...deepest, operations: deepest.otherwise })).toBeNull();
 });
+
+test.each(["compares", "operations", "otherwise"])(
+  "%s may use the whole limit of a transaction",
+  (list) => {
+    const most = Array.from({ length: replicated.maxTxnItems }, () => ({}));
+    expect(decodeTxn({ [list]: most })).toBeNull();
+    expect(decodeTxn({ [list]: [...most, {}] })).toContain(
+      "more than 8192 compares and operations",
+    );
+  },
+);
 
 test("counts nested comparisons and operations towards one limit", () => {
   const half = Array.from({ length: 511 }, () => ({}));

@@ -20,9 +20,6 @@ import { etcdserverpb as pb } from "./gen/messages.js";
 const { SortOrder, SortTarget } = pb.RangeRequest;
 const { CompareResult, CompareTarget } = pb.Compare;
 
-/** etcd's default for `--max-txn-ops`. A nested transaction may use what its parents have left. */
-const maxTxnOperations = 128;
-
 const sortOrders: Readonly<Record<number, SortBy>> = {
   [SortTarget.KEY]: SortBy.key,
   [SortTarget.VERSION]: SortBy.version,
@@ -86,18 +83,18 @@ export function toTxn(request: pb.TxnRequest): { txn: Txn; stale: boolean } {
   const putKeys = new Set<string>();
   let items = 0;
 
-  function translate({ compare, success, failure }: typeof request, maxCount: number): Txn {
-    const count = Math.max(compare.length, success.length, failure.length);
+  function translate({ compare, success, failure }: typeof request, depth: number): Txn {
     items += compare.length + success.length + failure.length;
-    if (count > maxCount || items > replicated.maxTxnItems) throw etcdError("tooManyOperations");
+    if (depth > replicated.maxTxnDepth || items > replicated.maxTxnItems)
+      throw etcdError("tooManyOperations");
     return {
       compares: (compare as pb.Compare[]).map(toCompare),
-      operations: success.map((each) => toOperation(each, maxCount - count)),
-      otherwise: failure.map((each) => toOperation(each, maxCount - count)),
+      operations: success.map((each) => toOperation(each, depth)),
+      otherwise: failure.map((each) => toOperation(each, depth)),
     };
   }
 
-  function toOperation(op: pb.RequestOp.$Properties, maxCount: number): KvOperation {
+  function toOperation(op: pb.RequestOp.$Properties, depth: number): KvOperation {
     if (op.request_put) {
       const put = toPut(op.request_put as pb.PutRequest);
       putKeys.add(toLatin1(put.key));
@@ -109,11 +106,11 @@ export function toTxn(request: pb.TxnRequest): { txn: Txn; stale: boolean } {
       return { ...createOperation(OperationKind.read), read };
     }
     if (!op.request_txn) throw etcdError("keyNotFound");
-    const txn = translate(op.request_txn as typeof request, maxCount);
+    const txn = translate(op.request_txn as typeof request, depth + 1);
     return { ...createOperation(OperationKind.txn), txn };
   }
 
-  const txn = translate(request, maxTxnOperations);
+  const txn = translate(request, 0);
   const sortedKeys = [...putKeys].sort();
   checkOverlaps(txn.operations, sortedKeys);
   checkOverlaps(txn.otherwise, sortedKeys);

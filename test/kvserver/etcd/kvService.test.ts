@@ -58,6 +58,15 @@ describe("at a follower", () => {
     expect(writes).toHaveLength(10);
   });
 
+  test("one branch may have all operations of a transaction", async () => {
+    const success = times(8192, (n) => put(`many/${n}`));
+    expect(getReply(await call(KVDescriptor, "Txn", { success })).responses).toHaveLength(8192);
+    expect(await call(KVDescriptor, "Txn", { success, failure: [put("a")] })).toEqual({
+      status: 3,
+      text: "etcdserver: too many operations in txn request",
+    });
+  });
+
   test("writes return results that are larger than a request or a Clerk's reply", async () => {
     const value = Buffer.alloc(1024 * 1024, "v");
     await Promise.all(
@@ -169,6 +178,13 @@ describe("the validation of a transaction", () => {
     [[nest([put("a")]), nest([remove("a")])]],
   ])("accepts what etcd accepts (%#)", (operations) => {
     expect(() => validate(operations)).not.toThrow();
+  });
+
+  test("limits the depth", () => {
+    const nestDeeply = (depth: number): object[] =>
+      depth === 0 ? [] : [nest(nestDeeply(depth - 1))];
+    expect(() => validate(nestDeeply(32))).not.toThrow();
+    expect(() => validate(nestDeeply(33))).toThrow("too many operations in txn request");
   });
 
   test("limits the total number of operations, however they are nested", () => {
