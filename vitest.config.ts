@@ -19,6 +19,8 @@ const files: Readonly<Record<string, string[]>> = {
   clusters,
   /** Interop with C++ nodes. Requires a C++ compiler; see `npm run test:interop`. */
   interop: ["test/interop/**/*.interop.ts"],
+  /** Other people's programs for etcd, against a cluster; see `npm run test:ecosystem`. */
+  ecosystem: ["test/ecosystem/*.ecosystem.ts"],
   /** Nodes in network namespaces. Requires `unshare --net`; see `npm run soak -- network`. */
   netns: ["test/process/network/*.netns.ts"],
 };

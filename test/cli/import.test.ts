@@ -1,3 +1,4 @@
+import { execFileSync } from "node:child_process";
 import { copyFile, readdir, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
@@ -10,7 +11,7 @@ import {
 } from "../../kvserver/api/etcd/gen/services.js";
 import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
 import { Caller } from "../kvserver/etcd/caller.js";
-import { etcdctl } from "../kvserver/etcd/etcdctl.js";
+import { environment, etcdctl } from "../kvserver/etcd/etcdctl.js";
 import { RealEtcd } from "../kvserver/etcd/realEtcd.js";
 import { hasOpenssl } from "../support/certificates.js";
 import { eventually } from "../support/eventually.js";
@@ -158,6 +159,25 @@ describe.skipIf(!hasEtcd)("mprpc import", () => {
     const rehearsal = await runImport(etcd.address, ["--allow-writes"], { duringCopy });
     expect(rehearsal).toMatchObject({ code: 0, err: expect.stringContaining("lacks 1 change\n") });
     expect((await (await startRestored(rehearsal.file)).list()).kvs).toEqual(kvs);
+  });
+
+  test("expires a key whose lease ended before it could be read", async () => {
+    const etcd = await startEtcd();
+    await etcd.call("LeaseGrant", { ID: 1n, TTL: 1000n });
+    await etcd.put("leased", "", 1n);
+    await etcd.put("plain", "");
+    // The clock is first read after the leases have been listed.
+    let isRevoked = false;
+    const now = (): number => {
+      const env = environment(etcd.address);
+      if (!isRevoked) execFileSync("etcdctl", ["lease", "revoke", "1"], { env });
+      isRevoked = true;
+      return 0;
+    };
+    const { out, file } = await runImport(etcd.address, [], { now });
+    expect(out).toContain("2 keys, 0 leases");
+    const restored = await startRestored(file);
+    await eventually("the key to expire", async () => (await restored.list()).kvs.length === 1);
   });
 
   test("creates no file unless the copy is complete and equal to the source", async () => {

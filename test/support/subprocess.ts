@@ -5,7 +5,7 @@ import { eventually } from "./eventually.js";
 
 export const execute = promisify(execFile);
 
-/** A Node.js process whose output is captured. It is killed when the test finishes. */
+/** A process, by default of Node.js, whose output is captured. It is killed when the test finishes. */
 export class Subprocess {
   readonly child: ChildProcess;
   /** Resolves after all output has arrived; null if a signal terminated the process. */
@@ -13,8 +13,8 @@ export class Subprocess {
   out = "";
   err = "";
 
-  constructor(args: readonly string[], options: SpawnOptions = {}) {
-    this.child = spawn(process.execPath, args, options);
+  constructor(args: readonly string[], options: SpawnOptions = {}, program = process.execPath) {
+    this.child = spawn(program, args, options);
     this.child.stdout!.setEncoding("utf8").on("data", (text: string) => (this.out += text));
     this.child.stderr!.setEncoding("utf8").on("data", (text: string) => (this.err += text));
     this.exitCode = new Promise((resolve) => this.child.once("close", resolve));
