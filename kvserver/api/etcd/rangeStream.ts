@@ -20,7 +20,8 @@ const chunkOptions: ResultOptions = { format: keyValueFormat, maxPageBytes: MiB 
 
 /**
  * One `RangeStream` call. Merging its chunks yields the response to the same `Range`: each has the next keys, and only
- * the last has the header, `more` and `count`.
+ * the last has the header, `more` and `count`. These must arrive with the last keys, not after them: Kubernetes stops
+ * reading when it has `limit` keys.
  *
  * A chunk is read only when it can be sent, at the revision of the first. Nothing is pinned in between, so a slow client
  * holds no history, and its stream fails if that revision is compacted.
@@ -35,6 +36,8 @@ export class RangeStream implements StreamSource {
   /** The store's revision at the first read, or 0 before it. */
   #headerRevision = 0;
   #sentCount = 0;
+  /** The number of keys in the range. The first read counts them, if a limit may keep some from being sent. */
+  #totalCount: number | null = null;
   /** True during a read, and after the stream has ended. */
   #isBusy = false;
 
@@ -56,10 +59,15 @@ export class RangeStream implements StreamSource {
     if (this.#isBusy || !this.#output!.ready) return;
     const rest = this.#rest;
     // A sort target without a sort order is accepted. It takes all keys to sort them.
-    if (rest.countOnly || rest.sortBy !== SortBy.key) return this.#readAtOnce();
+    if (rest.countOnly || rest.sortBy !== SortBy.key)
+      return this.#read(rest, (result) => this.#finish(result));
     const isFirst = this.#headerRevision === 0;
     const limit = isFirst ? Math.min(rest.limit || Infinity, maxFirstChunkKeys) : rest.limit;
-    this.#read({ ...rest, limit, withCount: false }, (chunk) => this.#sendChunk(chunk));
+    const withCount = isFirst && rest.limit > 0;
+    this.#read({ ...rest, limit, withCount }, (chunk) => {
+      if (withCount) this.#totalCount = chunk.count;
+      this.#sendChunk(chunk);
+    });
   }
 
   onStopped(): void {
@@ -67,27 +75,19 @@ export class RangeStream implements StreamSource {
     this.#output!.end();
   }
 
-  #readAtOnce(): void {
-    this.#read(this.#rest, (result) => {
-      const more = result.more || this.#sentCount > 0;
-      this.#finish({ ...result, more, count: this.#sentCount + result.count });
-    });
-  }
-
   #sendChunk(chunk: EncodedResult): void {
     const { entryCount, nextKey } = chunk;
     const { limit, revision } = this.#rest;
     this.#sentCount += entryCount;
-    if (!chunk.more) return this.#finish({ ...chunk, count: this.#sentCount });
+    if (!chunk.more || entryCount === limit)
+      return this.#finish({ ...chunk, count: this.#totalCount ?? this.#sentCount });
     this.#rest = {
       ...this.#rest,
       key: nextKey,
       limit: limit === 0 ? 0 : limit - entryCount,
       revision: revision || this.#headerRevision,
-      // The keys beyond the limit are only counted.
-      countOnly: entryCount === limit,
     };
-    this.#send({ ...chunk, more: false }, false);
+    this.#send({ ...chunk, more: false, count: 0 }, false);
     this.#isBusy = false;
     this.onReady();
   }

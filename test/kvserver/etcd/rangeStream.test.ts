@@ -71,6 +71,8 @@ test.each([
   const chunks = await readChunks(open(request));
   for (const chunk of chunks.slice(0, -1)) expect(Object.keys(chunk)).toEqual(["kvs"]);
   const kvs = chunks.flatMap((chunk) => chunk.kvs ?? []);
+  // Kubernetes takes the revision and the count from the chunk that completes its page.
+  expect("kvs" in chunks.at(-1)!).toBe(kvs.length > 0);
   const reply = { ...chunks.at(-1), ...(kvs.length > 0 && { kvs }) };
   expect({ reply }).toEqual(await call("Range", request));
 });
