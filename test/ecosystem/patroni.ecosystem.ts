@@ -11,7 +11,10 @@ import { createCluster, hasProgram, startCluster, startNode } from "./support.js
 
 const isInstalled = [
   hasProgram("patroni --version", "the Debian packages patroni and python3-etcd"),
-  hasProgram("postgres --version", "postgresql, and add /usr/lib/postgresql/*/bin to the PATH"),
+  hasProgram(
+    "pg_controldata --version",
+    "postgresql, and add /usr/lib/postgresql/*/bin to the PATH",
+  ),
 ].every(Boolean);
 
 /** The lowest TTL of the leader key that Patroni accepts. */
