@@ -8,7 +8,8 @@ const clusters = [
   "test/{process,security,ui}/**/*.test.ts",
   "test/cli/{doctor,import,kvCluster,member}.test.ts",
   "test/clerk/identity.test.ts",
-  "test/rpc/http/gateway.test.ts",
+  "test/embed/{operating,stateMachine}.test.ts",
+  "test/rpc/{gen/imports,http/gateway}.test.ts",
   "test/kvserver/service/survival.test.ts",
   "test/kvserver/etcd/{certificates,etcdctl,gateway,httpPages,leaderCheck,likeEtcd,limits,methods,rangeStream,watches}.test.ts",
 ];
