@@ -193,9 +193,12 @@ describe("a cluster with a shared secret", () => {
     };
     await cluster.clerk({ secret }).put("x", "1");
     await run(user, "set", "root", "--admin", "--token", path.join(cluster.dataDir, "root.login"));
-    expect((await run(status)).match(/ secret$/gm)).toHaveLength(3);
-    const diagnosis = await runInTerminal(doctor, ["-f", cluster.nodesFile, "--secret-file", file]);
-    expect(diagnosis.out).toMatch(/healthy/i);
+    // A busy machine causes findings, such as a slow disk, which follow the last column.
+    expect((await run(status)).match(/^\d .* secret\b/gm)).toHaveLength(3);
+    const diagnosis = await eventually("a healthy cluster", async () => {
+      const result = await runInTerminal(doctor, ["-f", cluster.nodesFile, "--secret-file", file]);
+      return /healthy/i.test(result.out) && result;
+    });
     expect(diagnosis.out).not.toMatch(/certificate/i);
     await run(backup, path.join(cluster.dataDir, "backup.db"));
     expect(await run(call, `${host}:${cluster.nodes[0]!.port}`, "list")).toContain("Maintenance");

@@ -34,12 +34,13 @@ export interface Denial {
 
 /** Longer keys are truncated in error messages. */
 const maxQuotedKeyBytes = 200;
+const forbiddenKeys = "has keys that it may not write";
 
 /** Checks both branches, as etcd does. Revoking a lease also requires access to its keys; see `Evaluation`. */
 export function checkTxn(txn: WriteRequest, user: User, state: LeaseState): Denial | null {
   // A write with a client ID creates a session. Checked last, because the other errors name the key.
   const createsSession = txn.clientId.length > 0 && canWrite(txn);
-  const denial = checkBranches(txn, user, createLeaseCheck(user, state));
+  const denial = checkBranches(txn, user, createLeaseCheck(user, state, false));
   return denial ?? (createsSession ? checkWriter(user) : null);
 }
 
@@ -52,7 +53,7 @@ export function checkLeases(
   user: User,
   state: LeaseState,
 ): Denial | null {
-  return findDenial(ids, createLeaseCheck(user, state));
+  return findDenial(ids, createLeaseCheck(user, state, true));
 }
 
 function checkRangeAccess(permission: KeyPermission, range: Range, user: User): Denial | null {
@@ -91,28 +92,39 @@ function checkOperation(operation: KvOperation, user: User, checkLease: LeaseChe
 }
 
 /**
- * Returns the check of one request for attaching keys to a lease, renewing it or revoking it. The lease's owner may
- * always do so. As in etcd, so may anyone who may write all of its keys. Unlike in etcd, that excludes another user's
- * lease without keys, which any user could otherwise revoke, or take over by attaching a key.
+ * Returns the check of one request for attaching keys to a lease, renewing it or revoking it. As in etcd, the user must
+ * be allowed to write all of its keys, so a user who loses that permission also loses its locks. There are two differences:
+ *
+ * - A lease without keys is reserved for its owner. Any user could otherwise revoke it, or take it over by attaching a key.
+ * - The cost is bounded. The owner's keys are therefore checked only in renewals, and only as far as the bound allows.
  */
-function createLeaseCheck(user: User, { leases, data }: LeaseState): LeaseCheck {
+function createLeaseCheck(
+  user: User,
+  { leases, data }: LeaseState,
+  isRenewal: boolean,
+): LeaseCheck {
   const { maxCheckedLeaseKeys } = replicated;
   let checkedKeys = 0;
   let allowed: Set<number> | undefined;
-  const findObstacle = (lease: number): string | null => {
+  const findObstacle = (lease: number, isOwner: boolean): string | null => {
     const keyCount = leases.keyCount(lease);
-    if (keyCount === 0) return leases.getOwner(lease) === "" ? null : "belongs to another user";
+    if (keyCount === 0)
+      return isOwner || leases.getOwner(lease) === "" ? null : "belongs to another user";
     if (user.write.isAll) return null;
-    if ((checkedKeys += keyCount) > maxCheckedLeaseKeys)
+    if ((checkedKeys += keyCount) > maxCheckedLeaseKeys) {
+      if (isOwner) return user.write.isEmpty ? forbiddenKeys : null;
       return `it did not grant: a request may use such leases with at most ${maxCheckedLeaseKeys} keys`;
+    }
     for (const key of leases.getKeys(lease, data))
-      if (!user.write.includes({ key, end: noBytes })) return "has keys that it may not write";
+      if (!user.write.includes({ key, end: noBytes })) return forbiddenKeys;
     return null;
   };
   return (id) => {
     const lease = leases.find(id);
-    if (lease === 0 || leases.getOwner(lease) === user.name || allowed?.has(lease)) return null;
-    const obstacle = findObstacle(lease);
+    if (lease === 0 || allowed?.has(lease)) return null;
+    const isOwner = leases.getOwner(lease) === user.name;
+    if (isOwner && !isRenewal) return null;
+    const obstacle = findObstacle(lease, isOwner);
     if (obstacle !== null)
       return { permission: "write", target: `lease ${toHex(id)}, which ${obstacle}` };
     (allowed ??= new Set()).add(lease);

@@ -257,12 +257,12 @@ describe("with users", () => {
     });
   });
 
-  test("revoking a lease requires write permission on its keys, even for its owner", async () => {
+  test("renewing or revoking a lease requires write permission on its keys, even for its owner", async () => {
     const held = { lease: bytes("lease") };
     await store.write(step({ ...held, kind: lease, ttlMs: 60_000 }), app);
     await store.write(step({ ...inSee, ...held }), root);
     expect(await store.call(keepAliveMethod, { leases: [held.lease] }, app)).toMatchObject({
-      status: "OK",
+      status: "PERMISSION_DENIED",
     });
     expect(await store.write(step({ kind: revoke, ...held }), app)).toMatchObject({
       status: "PERMISSION_DENIED",

@@ -139,7 +139,7 @@ export const methodCases: Readonly<Record<string, MethodCase>> = {
   "Put with its own lease of foreign keys": {
     ...write(attach, admins()),
     lease: mixed,
-    own: [{ quorum: users(), documented: "can always renew it and attach keys" }, waitsFirst],
+    own: [{ quorum: users(), documented: "can always attach keys" }, waitsFirst],
   },
   "Put that requires a leader": {
     request: own!,
