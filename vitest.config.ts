@@ -1,5 +1,8 @@
 import { defineConfig } from "vitest/config";
 
+// Node parses this file whenever a process starts, which can take 100 ms. The tests trust only their own CAs.
+delete process.env["NODE_EXTRA_CA_CERTS"];
+
 const all = ["test/**/*.test.ts"];
 /** The server simulation replaces its process's global timers. */
 const withoutTimers = ["test/sim/{servers,labs/kv}/*.test.ts"];
@@ -8,10 +11,10 @@ const clusters = [
   "test/{process,security,ui}/**/*.test.ts",
   "test/cli/{doctor,import,kvCluster,member}.test.ts",
   "test/clerk/identity.test.ts",
-  "test/embed/{operating,stateMachine}.test.ts",
-  "test/rpc/{gen/imports,http/gateway}.test.ts",
+  "test/embed/{operating,startReplica,stateMachine}.test.ts",
+  "test/rpc/{gen/fullNames,gen/imports,gen/int64,http/gateway}.test.ts",
   "test/kvserver/service/survival.test.ts",
-  "test/kvserver/etcd/{certificates,etcdctl,gateway,httpPages,leaderCheck,likeEtcd,limits,methods,rangeStream,watches}.test.ts",
+  "test/kvserver/etcd/{certificates,etcdctl,gateway,httpPages,leaderCheck,likeEtcd,limits,methods,permissions,rangeStream,watches}.test.ts",
 ];
 const files: Readonly<Record<string, string[]>> = {
   test: all,
