@@ -67,11 +67,9 @@ test("a single replica keeps its state, and a failed restore rejects the start a
 
 test("close does not wait for a snapshot that never finishes", async () => {
   let isStuck = false;
-  const snapshot = (): Promise<string> => new Promise(() => (isStuck = true));
-  const { replica } = await start(
-    { dataDir: tempDir() },
-    Object.assign(new Counter(), { snapshot }),
-  );
+  const { replica, counter } = await start({ dataDir: tempDir() });
+  // Only now, because the start may wait for a first snapshot.
+  Object.assign(counter, { snapshot: () => new Promise(() => (isStuck = true)) });
   await eventually("a snapshot", async () => {
     replica.propose(1).catch(() => {});
     return isStuck;

@@ -302,9 +302,15 @@ describe("snapshots", () => {
 
   test("that never finish do not prevent the cluster from closing", async () => {
     let isStuck = false;
-    const snapshot = (): Promise<string> => new Promise(() => (isStuck = true));
-    const stateMachine = () => Object.assign(new Journal(), { snapshot });
-    const { cluster } = await start({ nodes: 1, stateMachine, settings: frequentSnapshots });
+    const { cluster } = await start({
+      nodes: 1,
+      stateMachine: () => new Journal(),
+      settings: frequentSnapshots,
+    });
+    // Only now, because the start may wait for a first snapshot.
+    Object.assign(cluster.replica(0).stateMachine, {
+      snapshot: () => new Promise(() => (isStuck = true)),
+    });
     await eventually("a snapshot", async () => {
       cluster
         .replica(0)
