@@ -7,6 +7,7 @@ import {
   duration,
   getDefaults,
   integer,
+  optionalPath,
   text,
   type OptionValues,
 } from "../lib/options.js";
@@ -80,10 +81,7 @@ export const nodeTable = {
   adminHost: listenHost(
     "Listen address of the admin UI. A non-loopback address requires a node certificate or insecure=true.",
   ),
-  backupDir: text(
-    "",
-    "a path of 1 to 4096 characters",
-    (path) => path.length <= 4096,
+  backupDir: optionalPath(
     "Directory for scheduled backups. Every node with this setting writes backups; to use a single node, set KV_BACKUP_DIR on that node only.",
   ),
   backupIntervalMinutes: integer(24 * 60, 1, 366 * 24 * 60, "Interval between scheduled backups."),

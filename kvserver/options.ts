@@ -1,6 +1,6 @@
 import { listenHost, nodeTable, replicaTable } from "../cluster/options.js";
 import { KiB, MiB, TiB } from "../lib/bytes.js";
-import { getDefaults, integer, text, type OptionValues } from "../lib/options.js";
+import { getDefaults, integer, optionalPath, text, type OptionValues } from "../lib/options.js";
 
 /** Options of `KvServer`, which does not validate them. */
 export const kvTable = {
@@ -64,9 +64,6 @@ export function resolveKvOptions(overrides: Partial<KvOptions>): KvOptions {
   return { ...kvDefaults, ...wholeLog, ...overrides };
 }
 
-const file = (help: string) =>
-  text("", "a path of 1 to 4096 characters", (path) => path.length <= 4096, help);
-
 export const kvNodeTable = {
   ...nodeTable,
   etcdPort: integer(
@@ -78,11 +75,11 @@ export const kvNodeTable = {
   etcdHost: listenHost(
     "Listen address of the etcd API. A non-loopback address requires etcdCertFile, a node certificate or insecure=true.",
   ),
-  etcdCertFile: file(
+  etcdCertFile: optionalPath(
     "PEM certificate of the etcd API, from any CA. It is reloaded when it changes. Default: the node's certificate.",
   ),
-  etcdKeyFile: file("PEM private key for etcdCertFile."),
-  etcdTrustedCaFile: file(
+  etcdKeyFile: optionalPath("PEM private key for etcdCertFile."),
+  etcdTrustedCaFile: optionalPath(
     "PEM certificates of the CAs that issue client certificates for the etcd API, with etcdCertFile. A certificate's common name is its user.",
   ),
 };

@@ -44,3 +44,11 @@ function escapeOne(character: string): string {
   const code = character.charCodeAt(0).toString(16);
   return code.length > 2 ? `\\u${code.padStart(4, "0")}` : `\\x${code.padStart(2, "0")}`;
 }
+
+const maxQuotedKeyBytes = 200;
+
+/** Quotes a key for an error message, escaped and truncated. */
+export function quoteKey(key: Uint8Array): string {
+  const ellipsis = key.length > maxQuotedKeyBytes ? "..." : "";
+  return `"${escapeBytes(key.subarray(0, maxQuotedKeyBytes))}${ellipsis}"`;
+}

@@ -74,6 +74,11 @@ export function text(
   return { default: initial, expected, isValid, description: help };
 }
 
+/** A file or directory that is unset by default. */
+export function optionalPath(help: string): Option<string> {
+  return text("", "a path of 1 to 4096 characters", (path) => path.length <= 4096, help);
+}
+
 export function describeInvalid(name: string, option: Option<unknown>, value: unknown): string {
   return `${name} is ${String(value)}; it must be ${option.expected}`;
 }

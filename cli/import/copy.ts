@@ -18,7 +18,7 @@ import {
 import type { AccessDocument } from "../../kvserver/state/users/accessDocument.js";
 import { realEnvironment } from "../../lib/environment.js";
 import { getErrorMessage } from "../../lib/errors.js";
-import { escapeBytes } from "../../lib/escape.js";
+import { quoteKey } from "../../lib/escape.js";
 import { replicated } from "../../proto/limits.js";
 import { firstVersion, nativeVersion } from "../../raft/core/clusterVersions.js";
 import type { EtcdClient } from "./etcdClient.js";
@@ -47,7 +47,6 @@ export interface Inventory {
 /** The reference of a private lease that is already due: see `LeaseSnapshot.referenceTo`. */
 const expiredLease = 1;
 const secretIdBytes = 8;
-const maxQuotedKeyBytes = 200;
 
 /** @param passwords by user name. */
 export async function readInventory(
@@ -149,6 +148,5 @@ function encodePair(pair: mvccpb.KeyValue, reference: number): Uint8Array {
 }
 
 export function describeKey(key: Uint8Array): string {
-  const ellipsis = key.length > maxQuotedKeyBytes ? "..." : "";
-  return `key "${escapeBytes(key.subarray(0, maxQuotedKeyBytes))}${ellipsis}"`;
+  return `key ${quoteKey(key)}`;
 }

@@ -3,7 +3,7 @@
  * full: results are never filtered.
  */
 import { equalBytes, noBytes, toHex } from "../../../lib/bytes.js";
-import { escapeBytes } from "../../../lib/escape.js";
+import { quoteKey } from "../../../lib/escape.js";
 import {
   endOfKeys,
   isPrefixRange,
@@ -33,7 +33,6 @@ export interface Denial {
 }
 
 /** Longer keys are truncated in error messages. */
-const maxQuotedKeyBytes = 200;
 const forbiddenKeys = "has keys that it may not write";
 
 /** Checks both branches, as etcd does. Revoking a lease also requires access to its keys; see `Evaluation`. */
@@ -145,9 +144,4 @@ function describeRange({ key, end }: Range): string {
   if (isPrefixRange({ key, end })) return `all keys with prefix ${quoteKey(key)}`;
   const to = equalBytes(end, endOfKeys) ? "" : ` to ${quoteKey(end)}`;
   return `all keys from ${quoteKey(key)}${to}`;
-}
-
-function quoteKey(key: Uint8Array): string {
-  const ellipsis = key.length > maxQuotedKeyBytes ? "..." : "";
-  return `"${escapeBytes(key.subarray(0, maxQuotedKeyBytes))}${ellipsis}"`;
 }
