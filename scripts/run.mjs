@@ -7,6 +7,11 @@ const vitest = (variable, value, command) =>
 
 const groups = {
   bench: {
+    etcd: [tool("bench/etcd/main"), "etcd's own benchmark program, against etcd"],
+    large: [
+      tool("bench/etcd/large"),
+      "disk writes, memory and restarts with gigabytes, against etcd",
+    ],
     kv: [tool("bench/kv/main"), "put and get throughput and latency, against etcd and Redis"],
     data: [
       tool("bench/data/main", "--initial-old-space-size=256"),
@@ -22,9 +27,7 @@ const groups = {
     ],
     failover: [tool("bench/failover"), "write downtime after a leader failure"],
     members: [tool("bench/members"), "write downtime while nodes are replaced"],
-    state: [tool("bench/kv/state"), "memory use and restart time, against etcd and Redis"],
     snapshot: [tool("bench/snapshot/main"), "write latency during a snapshot of a million keys"],
-    growth: [tool("bench/kv/growth"), "throughput with a thousand and a million keys"],
     connections: [tool("bench/kv/connections"), "ten thousand connections, against etcd"],
     slow: [tool("bench/kv/slow"), "throughput with a slow or paused follower"],
     overload: [tool("bench/overload"), "behavior under sustained overload"],

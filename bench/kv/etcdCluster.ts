@@ -7,7 +7,7 @@ import { issueCertificates, openAll } from "./certificates.js";
 import { EtcdClient } from "./etcdClient.js";
 import { connectLeanly } from "./leanEtcdClient.js";
 import { ManagedProcess, eventually, maxRestartMs, restartPollMs } from "./processes.js";
-import type { Caller, Processes, Target } from "./target.js";
+import type { Caller, EtcdTarget, Processes } from "./target.js";
 
 interface Member {
   readonly url: string;
@@ -15,20 +15,22 @@ interface Member {
 }
 
 /** An etcd cluster on loopback with default settings, accessed through `LeanEtcdClient`. */
-export class EtcdCluster implements Target {
+export class EtcdCluster implements EtcdTarget {
   readonly name: string;
   readonly #file: string;
   readonly #size: number;
   readonly #tls: boolean;
+  readonly #flags: Readonly<Record<string, string>>;
   #dir = "";
   #members: Member[] = [];
   #killed: readonly Member[] = [];
 
-  constructor(file: string, size: number, tls = false) {
+  constructor(file: string, size: number, tls = false, flags: Record<string, string> = {}) {
     this.name = tls ? "etcd-tls" : "etcd";
     this.#file = file;
     this.#size = size;
     this.#tls = tls;
+    this.#flags = flags;
   }
 
   async start(): Promise<void> {
@@ -55,6 +57,7 @@ export class EtcdCluster implements Target {
         "initial-advertise-peer-urls": peer,
         "initial-cluster": all,
         "initial-cluster-state": "new",
+        ...this.#flags,
         ...(this.#tls && tlsFlags(path.join(this.#dir, `node${id}`))),
       };
       const executable = new ManagedProcess(this.#file, flags);
@@ -76,6 +79,11 @@ export class EtcdCluster implements Target {
   /** `host:port`. */
   async leaderAddress(): Promise<string> {
     return new URL((await eventually(() => this.#leader())).url).host;
+  }
+
+  async endpoints(): Promise<string[]> {
+    const all = this.#members.map(({ url }) => new URL(url).host);
+    return [...new Set([await this.leaderAddress(), ...all])];
   }
 
   async processes(): Promise<Processes> {

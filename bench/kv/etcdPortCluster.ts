@@ -1,10 +1,15 @@
+import type { ClerkNode } from "mprpc-raft/clerk";
 import { formatAddress } from "../../lib/address.js";
 import { connectLeanly } from "./leanEtcdClient.js";
 import { MprpcCluster } from "./mprpcCluster.js";
-import type { Caller } from "./target.js";
+import type { Caller, EtcdTarget } from "./target.js";
+
+function toEtcdAddress({ host, port }: ClerkNode): string {
+  return formatAddress(host, port + 2000);
+}
 
 /** An mprpc-raft cluster that is accessed through its etcd-compatible API. */
-export class EtcdPortCluster extends MprpcCluster {
+export class EtcdPortCluster extends MprpcCluster implements EtcdTarget {
   override readonly name = "etcd-port";
 
   constructor(size: number) {
@@ -16,7 +21,10 @@ export class EtcdPortCluster extends MprpcCluster {
   }
 
   override async leaderAddress(): Promise<string> {
-    const { host, port } = await this.leaderNode();
-    return formatAddress(host, port + 2000);
+    return toEtcdAddress(await this.leaderNode());
+  }
+
+  async endpoints(): Promise<string[]> {
+    return [...new Set([await this.leaderAddress(), ...this.nodes.map(toEtcdAddress)])];
   }
 }

@@ -1,4 +1,5 @@
 import { randomBytes } from "node:crypto";
+import { existsSync } from "node:fs";
 import path from "node:path";
 import { Clerk, type ClerkNode, type ServerStatus } from "mprpc-raft/clerk";
 import { formatAddress } from "../../lib/address.js";
@@ -56,6 +57,10 @@ export class MprpcCluster implements Target {
     return formatAddress(host, port);
   }
 
+  protected get nodes(): readonly ClerkNode[] {
+    return this.#cluster!.nodes;
+  }
+
   protected async leaderNode(): Promise<ClerkNode> {
     const nodes = await this.#clerk!.status();
     const leader = nodes.findIndex(({ status }) => status?.Role === "leader");
@@ -92,15 +97,19 @@ export class MprpcCluster implements Target {
     const leader = nodes.find(({ status }) => status?.Role === "leader");
     this.#committed = leader?.status?.CommitIndex ?? 0;
     const ids = nodes.map(({ id }) => id);
-    this.#killed =
-      which === "all"
-        ? ids
-        : (this.#size === 1 ? ids : ids.filter((id) => id !== leader?.id)).slice(0, 1);
+    this.#killed = which === "all" ? ids : ids.filter((id) => id !== leader?.id).slice(0, 1);
     await Promise.all(this.#killed.map((id) => this.#cluster!.stop(id, "SIGKILL")));
   }
 
+  /** Kills a follower and deletes its data directory. */
+  async wipeFollower(): Promise<void> {
+    await this.kill("one");
+    await this.#cluster!.wipe(this.#killed[0]!);
+  }
+
   async revive(): Promise<void> {
-    for (const id of this.#killed) this.#startNode(id);
+    for (const id of this.#killed)
+      this.#startNode(id, existsSync(this.#cluster!.nodeDir(id)) ? [] : ["--rebuild"]);
     await Promise.all(
       this.#killed.map((id) => eventually(() => this.#caughtUp(id), maxRestartMs, restartPollMs)),
     );
@@ -112,9 +121,9 @@ export class MprpcCluster implements Target {
     return path.join(this.#cluster!.dir, "certs");
   }
 
-  #startNode(id: number): void {
+  #startNode(id: number, args: readonly string[] = []): void {
     const certs = this.#tls ? ["--certs", path.join(this.#certs, `node${id}`)] : [];
-    this.#cluster!.start(id, certs);
+    this.#cluster!.start(id, [...certs, ...args]);
   }
 
   #createClerk(nodes: readonly ClerkNode[]): Clerk {

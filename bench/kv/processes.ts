@@ -23,6 +23,16 @@ export function residentBytes(pid: number): number {
   return Number(statFields(pid)[21]) * pageBytes;
 }
 
+/** Resident memory that no file backs: proc(5), RssAnon. */
+export function anonymousBytes(pid: number): number {
+  return Number(/RssAnon:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, "latin1"))![1]) * 1024;
+}
+
+/** Bytes that a process has caused to be written to storage: proc(5), write_bytes. */
+export function writtenBytes(pid: number): number {
+  return Number(/^write_bytes: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, "latin1"))![1]);
+}
+
 /** Counts the open file descriptors of a process. */
 export function openFiles(pid: number): number {
   return readdirSync(`/proc/${pid}/fd`).length;
@@ -78,10 +88,10 @@ export class ManagedProcess {
   }
 }
 
-/** Readiness polling interval. Kept short, because it limits the resolution of restart times. */
-export const restartPollMs = 5;
+/** Readiness polling interval, which limits the resolution of restart times. */
+export const restartPollMs = 50;
 /** Timeout for a restarted node to become ready. */
-export const maxRestartMs = 120_000;
+export const maxRestartMs = 600_000;
 
 /** Retries `attempt` until it succeeds. */
 export async function eventually<T>(

@@ -4,7 +4,7 @@ import { connect, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { freePorts } from "../../lib/freePorts.js";
-import { ManagedProcess, eventually, maxRestartMs, restartPollMs } from "./processes.js";
+import { ManagedProcess, eventually } from "./processes.js";
 import type { Caller, Processes, Target } from "./target.js";
 
 /** A single Redis server that fsyncs before replying. Unreplicated, so it serves only as an upper bound. */
@@ -44,23 +44,6 @@ export class RedisNode implements Target {
 
   async counters(): Promise<null> {
     return null;
-  }
-
-  async kill(): Promise<void> {
-    await this.#process?.stop();
-  }
-
-  /** Redis replies with LOADING until it has loaded all data. */
-  async revive(): Promise<void> {
-    this.#process!.start();
-    await eventually(
-      async () => {
-        const [caller] = await this.connect(1);
-        await caller!.get("any").finally(() => void caller!.close());
-      },
-      maxRestartMs,
-      restartPollMs,
-    );
   }
 
   async stop(): Promise<void> {

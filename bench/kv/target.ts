@@ -8,11 +8,17 @@ export interface Target {
   processes(): Promise<Processes>;
   /** The leader's counters since startup, or null if the store has none. */
   counters(): Promise<Counters | null>;
-  /** Kills one follower (the only node, if unreplicated) or all nodes. */
+  stop(): Promise<void>;
+}
+
+/** A cluster that serves etcd's API. */
+export interface EtcdTarget extends Target {
+  /** The `host:port` of each node, starting with the leader. */
+  endpoints(): Promise<string[]>;
+  /** Kills one follower or all nodes. */
   kill(which: "one" | "all"): Promise<void>;
   /** Restarts the killed nodes, and resolves when they serve all their data. */
   revive(): Promise<void>;
-  stop(): Promise<void>;
 }
 
 export interface Caller {
