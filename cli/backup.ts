@@ -16,7 +16,7 @@ import {
   type Command,
   type Values,
 } from "../lib/commandLine.js";
-import { crc32c } from "../lib/crc32c.js";
+import { crc32 } from "../lib/crc32.js";
 import { getErrorMessage } from "../lib/errors.js";
 import { Maintenance_Stub, mprpc } from "../proto/index.js";
 import type { MessageStream } from "../rpc/client/messageStream.js";
@@ -156,7 +156,7 @@ async function toBackupSource(
       let part: typeof first.value | undefined = first.value;
       while (part !== undefined) {
         const { state } = part;
-        crc = crc32c(state, 0, state.length, crc);
+        crc = crc32(state, 0, state.length, crc);
         if (crc !== part.crc)
           throw new Error(
             `checksum mismatch: the backup from ${name} was corrupted in transit; try again`,

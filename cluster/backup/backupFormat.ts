@@ -10,7 +10,7 @@
  */
 import type { SnapshotMeta } from "../../raft/core/types.js";
 import { getU32, getU64, putU32, putU64 } from "../../lib/bytes.js";
-import { crc32c } from "../../lib/crc32c.js";
+import { crc32 } from "../../lib/crc32.js";
 import { describeUnsupportedFormat, fileFormat } from "../../raft/persister/fileFormat.js";
 import { storageIdBytes } from "../../raft/persister/identity.js";
 
@@ -71,7 +71,7 @@ export function encodeBackupHeader(header: BackupHeader): Uint8Array {
   putU64(bytes, 32, meta.index);
   putU64(bytes, 40, meta.term);
   putU32(bytes, 48, throughLog ? throughLogFlag : 0);
-  putU32(bytes, HEADER_CRC_AT, crc32c(bytes, 0, HEADER_CRC_AT));
+  putU32(bytes, HEADER_CRC_AT, crc32(bytes, 0, HEADER_CRC_AT));
   return bytes;
 }
 
@@ -96,7 +96,7 @@ export function decodeBackupHeader(bytes: Uint8Array, file: string): BackupHeade
     );
   }
   const isIntact =
-    bytes.length === backupHeaderBytes && headerCrc(bytes) === crc32c(bytes, 0, HEADER_CRC_AT);
+    bytes.length === backupHeaderBytes && headerCrc(bytes) === crc32(bytes, 0, HEADER_CRC_AT);
   if (!isIntact) throw new BackupError("header checksum mismatch", file, 0);
   const format = getU32(bytes, 8);
   if (format !== fileFormat)
@@ -131,7 +131,7 @@ export function sealBlock(block: Uint8Array, crcBefore: number): number {
 
 /** The checksum of a block's length and payload. */
 export function blockCrc(block: Uint8Array, crcBefore: number): number {
-  return crc32c(block, blockHeadBytes, block.length, crc32c(block, 0, 4, crcBefore));
+  return crc32(block, blockHeadBytes, block.length, crc32(block, 0, 4, crcBefore));
 }
 
 /** Returns the zeros and the trailer, up to the digest. @param offset the end of the last block. */

@@ -1,4 +1,4 @@
-import { crc32c } from "../../lib/crc32c.js";
+import { crc32 } from "../../lib/crc32.js";
 import { Maintenance, type mprpc } from "../../proto/index.js";
 import type { SnapshotMeta } from "../../raft/core/types.js";
 import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
@@ -99,7 +99,7 @@ export class MaintenanceService extends Maintenance {
       };
       let crc = 0;
       for await (const state of chunks) {
-        crc = crc32c(state, 0, state.length, crc);
+        crc = crc32(state, 0, state.length, crc);
         yield { ...(start && { start }), state, crc };
         start = undefined;
       }

@@ -5,7 +5,7 @@ import type { MessagePort } from "node:worker_threads";
 import type { ValueCodec } from "../../clerk/codecs.js";
 import { decodeOpaqueHeader, encodeOpaqueHeader } from "../../cluster/replica/opaqueState.js";
 import { KiB, noBytes } from "../../lib/bytes.js";
-import { crc32c } from "../../lib/crc32c.js";
+import { crc32 } from "../../lib/crc32.js";
 import { asError, formatValue } from "../../lib/errors.js";
 import {
   Link,
@@ -92,7 +92,7 @@ export class MachineRunner<Command> implements MachineCalls {
     return this.#enqueue("hash", async () => {
       const hash = this.#machine.hash === undefined ? "" : await this.#machine.hash();
       const own = toBytes(typeof hash === "number" ? String(hash) : hash);
-      return crc32c(own, 0, own.length, crc32c(encodeOpaqueHeader(this.#header))) || 1;
+      return crc32(own, 0, own.length, crc32(encodeOpaqueHeader(this.#header))) || 1;
     });
   }
 

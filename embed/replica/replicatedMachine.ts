@@ -2,7 +2,7 @@ import { MessageChannel } from "node:worker_threads";
 import { json, type ValueCodec } from "../../clerk/codecs.js";
 import { listenToAbort, stopListeningToAbort } from "../../lib/abortListeners.js";
 import { formatBytes, MiB } from "../../lib/bytes.js";
-import { crc32c } from "../../lib/crc32c.js";
+import { crc32 } from "../../lib/crc32.js";
 import { formatValue, getErrorMessage } from "../../lib/errors.js";
 import { checkOptionNames, type OptionNames } from "../../lib/optionNames.js";
 import { toPostable, type CustomMachine } from "./link.js";
@@ -77,7 +77,7 @@ export class ReplicatedMachine<Command, Result> implements ReplicaCalls<Command,
     if (typeof name !== "string" || !/^[\w.-]{1,64}$/.test(name))
       throw new TypeError(`stateMachine.name must be 1 to 64 letters, digits or any of "._-"`);
     const { port1, port2 } = new MessageChannel();
-    const hashVersion = crc32c(Buffer.from(`${typeof machine.hash} ${version}`));
+    const hashVersion = crc32(Buffer.from(`${typeof machine.hash} ${version}`));
     const progress = new Float64Array(new SharedArrayBuffer(8));
     this.custom = { name, hashVersion, port: port2, progress };
     this.stateMachine = machine;

@@ -1,6 +1,6 @@
 import type { PartHash } from "../../cluster/replica/stateMachine.js";
 import { noBytes } from "../../lib/bytes.js";
-import { crc32c } from "../../lib/crc32c.js";
+import { crc32 } from "../../lib/crc32.js";
 import { copyBytes } from "../../lib/freshBytes.js";
 import type { KvState } from "./kvState.js";
 import { isSharedLease } from "./leases.js";
@@ -64,7 +64,7 @@ class Hash {
   /** For a large value, only the length and a prefix are hashed. */
   bytes(bytes: Uint8Array): void {
     this.#mix(bytes.length);
-    this.#mix(crc32c(bytes, 0, Math.min(bytes.length, maxPartBytes)));
+    this.#mix(crc32(bytes, 0, Math.min(bytes.length, maxPartBytes)));
   }
 
   #mix(word: number): void {

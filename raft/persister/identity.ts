@@ -1,7 +1,7 @@
 /** The `identity` file records the node that owns a data directory and the storage ID used in its other files. */
 import { join } from "node:path";
 import { getU32, putU32 } from "../../lib/bytes.js";
-import { crc32c } from "../../lib/crc32c.js";
+import { crc32 } from "../../lib/crc32.js";
 import { corruptionAdvice, corruptionError, StorageError } from "./disk/storageError.js";
 import { readPart, replaceFile, type StorageFs, withFile } from "./disk/storageFs.js";
 import { checkFileFormat, fileFormat } from "./fileFormat.js";
@@ -28,7 +28,7 @@ function encodeIdentity(identity: Identity): Uint8Array {
   putU32(bytes, 12, identity.nodeId);
   bytes.set(identity.storageId, 16);
   putU32(bytes, 32, identity.initialised ? 1 : 0);
-  putU32(bytes, CRC_AT, crc32c(bytes, 0, CRC_AT));
+  putU32(bytes, CRC_AT, crc32(bytes, 0, CRC_AT));
   return bytes;
 }
 
@@ -36,7 +36,7 @@ function decodeIdentity(bytes: Uint8Array, file: string): Identity {
   if (bytes.length !== BYTES || Buffer.compare(bytes.subarray(0, MAGIC.length), MAGIC) !== 0) {
     throw corruptionError("invalid identity file", file, 0);
   }
-  if (getU32(bytes, CRC_AT) !== crc32c(bytes, 0, CRC_AT)) {
+  if (getU32(bytes, CRC_AT) !== crc32(bytes, 0, CRC_AT)) {
     throw corruptionError("checksum mismatch in the identity file", file, 0);
   }
   checkFileFormat(getU32(bytes, 8), file);

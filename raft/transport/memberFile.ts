@@ -1,10 +1,10 @@
 /**
- * The `member` file in a node's data directory: one line of JSON, and a line with its CRC-32C. It lets a node check its
+ * The `member` file in a node's data directory: one line of JSON, and a line with its CRC-32. It lets a node check its
  * peers from the moment it starts, before it knows which of its log entries are committed.
  */
 import { join } from "node:path";
 import { toHex } from "../../lib/bytes.js";
-import { crc32c } from "../../lib/crc32c.js";
+import { crc32 } from "../../lib/crc32.js";
 import { getErrorCode } from "../../lib/errors.js";
 import { parseClusterVersion } from "../core/clusterVersions.js";
 import type { Members } from "../core/members.js";
@@ -80,5 +80,5 @@ export function findClusterId({ snapshot, entries }: Log): string | undefined {
 
 function withChecksum(json: string): string {
   const bytes = Buffer.from(json);
-  return `${json}\n${crc32c(bytes, 0, bytes.length).toString(16).padStart(8, "0")}\n`;
+  return `${json}\n${crc32(bytes, 0, bytes.length).toString(16).padStart(8, "0")}\n`;
 }

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { BackupWriter } from "../../../cluster/backup/backupWriter.js";
 import { RequestError } from "../../../cluster/requestError.js";
 import { KiB, MiB, noBytes } from "../../../lib/bytes.js";
-import { crc32c } from "../../../lib/crc32c.js";
+import { crc32 } from "../../../lib/crc32.js";
 import { KvMaintenanceMethods } from "../../../proto/index.js";
 import { endOfKeys } from "../../../proto/keyValue.js";
 import { createRead } from "../../../proto/keyValueParts.js";
@@ -24,7 +24,7 @@ const emptyHash = 1;
 /** Reduces each key to its checksums. */
 const hashOptions: ResultOptions = {
   format: ({ key, value, modRevision }, writer) =>
-    void writer.fixed32(crc32c(key)).fixed32(crc32c(value)).fixed64(modRevision),
+    void writer.fixed32(crc32(key)).fixed32(crc32(value)).fixed64(modRevision),
   maxPageBytes: 4 * MiB,
 };
 /** The size of an empty store. Clients divide by the size, so it is never 0. */
@@ -103,7 +103,7 @@ export class MaintenanceService extends Maintenance {
       const reply = await callStore<StoreReply>(controller, (done) =>
         this.#backend.store.range(read, controller, hashOptions, done),
       );
-      for (const chunk of reply.results![0]!.chunks) hash = crc32c(chunk, 0, chunk.length, hash);
+      for (const chunk of reply.results![0]!.chunks) hash = crc32(chunk, 0, chunk.length, hash);
       ({ revision } = reply);
       ({ more, nextKey: from } = reply.results![0]!);
     }

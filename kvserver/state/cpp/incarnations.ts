@@ -3,7 +3,7 @@
  * node assigns each client process its own session, called an incarnation of the ClientId.
  */
 import { equalBytes, noBytes } from "../../../lib/bytes.js";
-import { crc32c } from "../../../lib/crc32c.js";
+import { crc32 } from "../../../lib/crc32.js";
 import { freshBytes } from "../../../lib/freshBytes.js";
 import type { Op } from "./boostOp.js";
 import type { Sessions } from "../sessions.js";
@@ -45,7 +45,7 @@ const stampBits = 20;
 export function stampedId({ operation, requestId, key, value }: Op): number {
   const head = Buffer.from(`${operation} ${key.length} `, "latin1");
   let sum = 0;
-  for (const part of [head, key, value]) sum = crc32c(part, 0, part.length, sum);
+  for (const part of [head, key, value]) sum = crc32(part, 0, part.length, sum);
   return requestId * 2 ** stampBits + (sum >>> (32 - stampBits));
 }
 

@@ -1,7 +1,7 @@
 /** Encodes the records of one write. A batch goes to a single segment and needs a single fsync. */
 import type { LogEntry, HardState } from "../../core/types.js";
 import { putU32, putU64 } from "../../../lib/bytes.js";
-import { crc32c } from "../../../lib/crc32c.js";
+import { crc32 } from "../../../lib/crc32.js";
 import {
   aligned,
   entriesHeaderBytes,
@@ -203,7 +203,7 @@ export class Batch {
     putU32(this.#buffer, at + 12, this.start + at);
     putU32(this.#buffer, at + 16, this.start);
     putU32(this.#buffer, at + 20, type);
-    putU32(this.#buffer, at + 4, crc32c(this.#buffer, at + 8, end, this.segment.seed));
+    putU32(this.#buffer, at + 4, crc32(this.#buffer, at + 8, end, this.segment.seed));
     this.#used = end;
   }
 

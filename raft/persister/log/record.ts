@@ -2,7 +2,7 @@
  * A WAL record consists of a 24-byte header and a payload, zero-padded to a multiple of 8 bytes.
  *
  *      0 tag          the segment's tag; never 0
- *      4 crc          CRC-32C of the rest, seeded with the segment's identity
+ *      4 crc          CRC-32 of the rest, seeded with the segment's identity
  *      8 length       payload length
  *     12 offset       offset of this record in its segment
  *     16 batchStart   offset of the first record of the same write
@@ -15,7 +15,7 @@
  */
 import type { HardState } from "../../core/types.js";
 import { getU32, getU64, putU32, putU64 } from "../../../lib/bytes.js";
-import { crc32c } from "../../../lib/crc32c.js";
+import { crc32 } from "../../../lib/crc32.js";
 import type { SegmentIdentity } from "./segment.js";
 
 export const recordHeaderBytes = 24;
@@ -107,7 +107,7 @@ export function readRecord(
   if (length > maxRecordBytes || getU32(segment, offset + 12) !== offset) return null;
   const end = payloadStart + aligned(length);
   if (end > segment.length) return null;
-  const crc = crc32c(segment, offset + 8, end, identity.seed);
+  const crc = crc32(segment, offset + 8, end, identity.seed);
   if (crc !== getU32(segment, offset + 4)) return null;
   return {
     type: segment[offset + 20]!,

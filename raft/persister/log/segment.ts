@@ -3,7 +3,7 @@
  * docs/reference/storage.md for the layout.
  */
 import { getU32, getU64, putU32, putU64 } from "../../../lib/bytes.js";
-import { crc32c } from "../../../lib/crc32c.js";
+import { crc32 } from "../../../lib/crc32.js";
 import type { CommitHint } from "../../core/types.js";
 import { corruptionError, StorageError } from "../disk/storageError.js";
 import { checkFileFormat, fileFormat } from "../fileFormat.js";
@@ -36,7 +36,7 @@ export function segmentIdentity(storageId: Uint8Array, sequence: number): Segmen
   const bytes = new Uint8Array(storageIdBytes + 8);
   bytes.set(storageId);
   putU64(bytes, storageIdBytes, sequence);
-  const seed = crc32c(bytes);
+  const seed = crc32(bytes);
   // Force the tag to be nonzero, because unused space in a segment is zero-filled.
   return { sequence, seed, tag: (seed | 1) >>> 0 };
 }
@@ -64,7 +64,7 @@ export function encodeSegmentHeader(
   header.set(storageId, 16);
   putU64(header, 32, sequence);
   putU64(header, SIZE_AT, size);
-  putU32(header, CRC_AT, crc32c(header, 0, CRC_AT));
+  putU32(header, CRC_AT, crc32(header, 0, CRC_AT));
   return header;
 }
 
@@ -80,7 +80,7 @@ export function checkSegmentHeader(
     throw corruptionError("not a log segment", file, 0);
   }
   // Verify the checksum first, so that a bit flip is not mistaken for a newer version.
-  if (getU32(bytes, CRC_AT) !== crc32c(bytes, 0, CRC_AT)) {
+  if (getU32(bytes, CRC_AT) !== crc32(bytes, 0, CRC_AT)) {
     throw corruptionError("checksum mismatch in the segment header", file, 0);
   }
   checkFileFormat(getU32(bytes, 8), file);
@@ -108,7 +108,7 @@ export function readStorageId(header: Uint8Array): Uint8Array | null {
   const isIntact =
     header.length >= CRC_AT + 4 &&
     Buffer.compare(header.subarray(0, MAGIC.length), MAGIC) === 0 &&
-    getU32(header, CRC_AT) === crc32c(header, 0, CRC_AT);
+    getU32(header, CRC_AT) === crc32(header, 0, CRC_AT);
   return isIntact ? header.slice(16, 16 + storageIdBytes) : null;
 }
 
@@ -130,14 +130,14 @@ export function encodeSegmentMark(
   putU64(mark, 0, marked);
   putU64(mark, 8, commitHint?.index ?? 0);
   putU64(mark, 16, commitHint?.term ?? 0);
-  putU32(mark, MARK_CRC_AT, crc32c(mark, 0, MARK_CRC_AT, seed));
+  putU32(mark, MARK_CRC_AT, crc32(mark, 0, MARK_CRC_AT, seed));
   return mark;
 }
 
 export function readSegmentMark(segment: Uint8Array, { seed }: SegmentIdentity): SegmentMark {
   const mark = segment.subarray(segmentMarkAt, segmentMarkAt + MARK_BYTES);
   const isIntact =
-    mark.length === MARK_BYTES && getU32(mark, MARK_CRC_AT) === crc32c(mark, 0, MARK_CRC_AT, seed);
+    mark.length === MARK_BYTES && getU32(mark, MARK_CRC_AT) === crc32(mark, 0, MARK_CRC_AT, seed);
   if (!isIntact) return { marked: 0 };
   const hint = { index: getU64(mark, 8), term: getU64(mark, 16) };
   return { marked: getU64(mark, 0), commitHint: hint.index === 0 ? undefined : hint };

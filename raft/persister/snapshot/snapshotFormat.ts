@@ -1,7 +1,7 @@
 /**
  * The snapshot file format:
  *
- *     header (64) | cluster | state (size) | CRC-32C of each block (4 each) | trailer (32)
+ *     header (64) | cluster | state (size) | CRC-32 of each block (4 each) | trailer (32)
  *
  * The state is stored contiguously, so that ranges of it can be sent without copying and each block
  * can be verified independently. See docs/reference/storage.md for all fields.
@@ -10,7 +10,7 @@ import type { SnapshotMeta } from "../../core/types.js";
 import { clusterIdBytes, firstVersion } from "../../core/clusterVersions.js";
 import { decodeMembers, encodeMembers } from "../../core/members.js";
 import { getU32, getU64, noBytes, putU32, putU64 } from "../../../lib/bytes.js";
-import { crc32c } from "../../../lib/crc32c.js";
+import { crc32 } from "../../../lib/crc32.js";
 import { corruptionError, StorageError } from "../disk/storageError.js";
 import { checkFileFormat, fileFormat } from "../fileFormat.js";
 import { storageIdBytes } from "../identity.js";
@@ -50,9 +50,9 @@ export function encodeSnapshotHeader(storageId: Uint8Array, meta: SnapshotMeta):
   putU64(header, 40, meta.term);
   putU32(header, CLUSTER_VERSION_AT, clusterVersion.version);
   putU32(header, CLUSTER_BYTES_AT, cluster.length);
-  putU32(header, CLUSTER_CRC_AT, crc32c(cluster));
+  putU32(header, CLUSTER_CRC_AT, crc32(cluster));
   header.set(cluster, snapshotHeaderBytes);
-  putU32(header, HEADER_CRC_AT, crc32c(header, 0, HEADER_CRC_AT));
+  putU32(header, HEADER_CRC_AT, crc32(header, 0, HEADER_CRC_AT));
   return header;
 }
 
@@ -67,7 +67,7 @@ export function decodeCluster(
   cluster: Uint8Array,
   file: string,
 ): Pick<SnapshotMeta, "clusterVersion" | "members"> {
-  if (crc32c(cluster) !== getU32(header, CLUSTER_CRC_AT) || cluster.length < clusterIdBytes)
+  if (crc32(cluster) !== getU32(header, CLUSTER_CRC_AT) || cluster.length < clusterIdBytes)
     throw corruptionError("corrupt cluster section in snapshot", file, snapshotHeaderBytes);
   const version = getU32(header, CLUSTER_VERSION_AT);
   const record = cluster.subarray(clusterIdBytes);
@@ -92,7 +92,7 @@ export function checkSnapshotHeader(
   const isHeader =
     bytes.length === snapshotHeaderBytes &&
     Buffer.compare(bytes.subarray(0, MAGIC.length), MAGIC) === 0 &&
-    getU32(bytes, HEADER_CRC_AT) === crc32c(bytes, 0, HEADER_CRC_AT);
+    getU32(bytes, HEADER_CRC_AT) === crc32(bytes, 0, HEADER_CRC_AT);
   if (!isHeader) throw corruptionError("corrupt snapshot header", file, 0);
   checkFileFormat(getU32(bytes, 8), file);
   if (getU32(bytes, 12) !== snapshotBlockBytes)
@@ -122,8 +122,8 @@ export function encodeSnapshotEnd(size: number, crcs: readonly number[], seed: n
   const trailer = bytes.subarray(tableBytes);
   trailer.set(END_MAGIC);
   putU64(trailer, 8, size);
-  putU32(trailer, 16, crc32c(bytes, 0, tableBytes, seed));
-  putU32(trailer, TRAILER_CRC_AT, crc32c(trailer, 0, TRAILER_CRC_AT, seed));
+  putU32(trailer, 16, crc32(bytes, 0, tableBytes, seed));
+  putU32(trailer, TRAILER_CRC_AT, crc32(trailer, 0, TRAILER_CRC_AT, seed));
   return bytes;
 }
 
@@ -143,7 +143,7 @@ export function decodeSnapshotTrailer(
   const isTrailer =
     trailer.length === snapshotTrailerBytes &&
     Buffer.compare(trailer.subarray(0, END_MAGIC.length), END_MAGIC) === 0 &&
-    getU32(trailer, TRAILER_CRC_AT) === crc32c(trailer, 0, TRAILER_CRC_AT, seed);
+    getU32(trailer, TRAILER_CRC_AT) === crc32(trailer, 0, TRAILER_CRC_AT, seed);
   if (!isTrailer)
     throw corruptionError("missing or corrupt snapshot trailer", file, Math.max(0, at));
   const size = getU64(trailer, 8);

@@ -1,7 +1,7 @@
 /** Reads a snapshot file, and verifies every block before returning it. */
 import type { SnapshotMeta } from "../../core/types.js";
 import { getU32, noBytes } from "../../../lib/bytes.js";
-import { crc32c } from "../../../lib/crc32c.js";
+import { crc32 } from "../../../lib/crc32.js";
 import type { SnapshotReader } from "../persister.js";
 import { readAhead } from "../../../lib/readAhead.js";
 import {
@@ -73,7 +73,7 @@ export class FileSnapshotReader implements SnapshotReader {
       const { size, tableCrc } = decodeSnapshotTrailer(trailer, seed, stateAt, fileBytes, path);
       const tableAt = stateAt + size;
       const table = await readPart(file, tableAt, end - tableAt);
-      if (crc32c(table, 0, table.length, seed) !== tableCrc) {
+      if (crc32(table, 0, table.length, seed) !== tableCrc) {
         throw corruptionError("corrupt snapshot checksum table", path, tableAt);
       }
       return new FileSnapshotReader(file, whole, size, seed, stateAt, table);
@@ -128,8 +128,7 @@ export class FileSnapshotReader implements SnapshotReader {
     for (let at = 0, block = firstBlock; at < expected; at += snapshotBlockBytes, block++) {
       const end = Math.min(at + snapshotBlockBytes, expected);
       const isIntact =
-        end <= bytes.length &&
-        crc32c(bytes, at, end, this.#seed) === getU32(this.#table, block * 4);
+        end <= bytes.length && crc32(bytes, at, end, this.#seed) === getU32(this.#table, block * 4);
       if (isIntact) continue;
       const offset = this.#stateAt + block * snapshotBlockBytes;
       throw corruptionError("checksum mismatch in a snapshot block", this.#file.path, offset);

@@ -1,6 +1,6 @@
 /** Writes a snapshot to a temporary file, which `SnapshotStore` renames on commit. */
 import type { SnapshotMeta } from "../../core/types.js";
-import { crc32c } from "../../../lib/crc32c.js";
+import { crc32 } from "../../../lib/crc32.js";
 import type { FailureLatch } from "../disk/failureLatch.js";
 import type { SnapshotWriter } from "../persister.js";
 import {
@@ -149,7 +149,7 @@ export class FileSnapshotWriter implements SnapshotWriter {
     for (let at = 0; at < chunk.length;) {
       const remaining = snapshotBlockBytes - (this.#stateBytes % snapshotBlockBytes);
       const end = Math.min(at + remaining, chunk.length);
-      this.#crc = crc32c(chunk, at, end, this.#crc);
+      this.#crc = crc32(chunk, at, end, this.#crc);
       this.#stateBytes += end - at;
       if (end - at === remaining) {
         this.#crcs.push(this.#crc);

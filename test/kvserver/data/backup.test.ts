@@ -11,7 +11,7 @@ import { BackupError } from "../../../cluster/backup/backupFormat.js";
 import { BackupWriter } from "../../../cluster/backup/backupWriter.js";
 import { encodeHeader, encodeVersion } from "../../../kvserver/state/snapshotRecords.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
-import { crc32c } from "../../../lib/crc32c.js";
+import { crc32 } from "../../../lib/crc32.js";
 import { firstVersion } from "../../../raft/core/clusterVersions.js";
 import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
@@ -36,12 +36,12 @@ function readAsDocumented(backup: Uint8Array): {
   expect(view.subarray(0, 8).toString()).toBe("KVBACKUP");
   expect(view.readUInt32LE(8)).toBe(7);
   let crc = view.readUInt32LE(60);
-  expect(crc).toBe(crc32c(view, 0, 60));
+  expect(crc).toBe(crc32(view, 0, 60));
   const payloads = [];
   let at = 64;
   for (let length = view.readUInt32LE(at); length !== 0; length = view.readUInt32LE(at)) {
     const end = at + 8 + length;
-    crc = crc32c(view, at + 8, end, crc32c(view, at, at + 4, crc));
+    crc = crc32(view, at + 8, end, crc32(view, at, at + 4, crc));
     expect(view.readUInt32LE(at + 4)).toBe(crc);
     payloads.push(view.subarray(at + 8, end));
     at = end;
@@ -50,7 +50,7 @@ function readAsDocumented(backup: Uint8Array): {
   expect(hex(view.subarray(at, trailerAt))).toMatch(/^(00){0,511}$/);
   expect(view.length % 512).toBe(32);
   at = trailerAt;
-  crc = crc32c(view, at + 8, at + 32, crc32c(view, at, at + 4, crc));
+  crc = crc32(view, at + 8, at + 32, crc32(view, at, at + 4, crc));
   expect(view.readUInt32LE(at + 4)).toBe(crc);
   expect(view.subarray(at + 8, at + 16).toString()).toBe("KVBKEND\0");
   const digest = createHash("sha256").update(view.subarray(0, -32)).digest();
@@ -394,7 +394,7 @@ describe("restore", () => {
     const disk = backupOf([]);
     const backup = Buffer.from(disk.contents(file));
     backup.writeUInt32LE(format, 8);
-    backup.writeUInt32LE(crc32c(backup, 0, 60), 60);
+    backup.writeUInt32LE(crc32(backup, 0, 60), 60);
     disk.replace(file, backup);
     const { code, err } = await restoreBackup(disk);
     expect(code).toBe(65);

@@ -23,7 +23,7 @@ import {
 } from "./support.js";
 import { tempDir } from "../../support/tempDir.js";
 import { putU32 } from "../../../lib/bytes.js";
-import { crc32c } from "../../../lib/crc32c.js";
+import { crc32 } from "../../../lib/crc32.js";
 import { fileFormat } from "../../../raft/persister/fileFormat.js";
 
 const snapshotFile = `${directory}/snapshot-3-3`;
@@ -240,7 +240,7 @@ describe("verify", () => {
     for (const file of [`${directory}/identity`, segmentPath(1), snapshotFile]) {
       const older = disk.contents(file).slice();
       putU32(older, 8, fileFormat - 1);
-      putU32(older, 60, crc32c(older, 0, 60));
+      putU32(older, 60, crc32(older, 0, 60));
       disk.replace(file, older);
     }
     const { code, out } = await run(disk, ["verify", directory]);

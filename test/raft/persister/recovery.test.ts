@@ -2,7 +2,7 @@
 import { describe, expect, test, vi } from "vitest";
 import type { LogEntry } from "../../../raft/core/types.js";
 import { putU32 } from "../../../lib/bytes.js";
-import { crc32c } from "../../../lib/crc32c.js";
+import { crc32 } from "../../../lib/crc32.js";
 import { fileFormat } from "../../../raft/persister/fileFormat.js";
 import type { StorageLog } from "../../../raft/persister/log/logRecovery.js";
 import type { WalPersister } from "../../../raft/persister/walPersister.js";
@@ -330,7 +330,7 @@ describe("missing and wrong files", () => {
       const whole = disk.contents(file);
       const newer = whole.slice();
       putU32(newer, 8, format);
-      putU32(newer, 60, crc32c(newer, 0, 60));
+      putU32(newer, 60, crc32(newer, 0, 60));
       disk.replace(file, newer);
       const error = await getOpenError(disk);
       expect(error).toMatchObject({ code: "UNSUPPORTED_FORMAT", file });
@@ -347,7 +347,7 @@ describe("missing and wrong files", () => {
     disk.replace(segmentPath(2), newer);
     expect(await getOpenError(disk)).toMatchObject({ code: "CORRUPT", offset });
     const { seed } = segmentIdentity(newer.subarray(16, 32), 2);
-    putU32(newer, offset + 4, crc32c(newer, offset + 8, end, seed));
+    putU32(newer, offset + 4, crc32(newer, offset + 8, end, seed));
     disk.replace(segmentPath(2), newer);
     const error = await getOpenError(disk);
     expect(error).toMatchObject({ code: "UNSUPPORTED_FORMAT", file: segmentPath(2), offset });

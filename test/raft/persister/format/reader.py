@@ -11,19 +11,7 @@ import os
 import re
 import struct
 import sys
-
-TABLE = []
-for byte in range(256):
-    for _ in range(8):
-        byte = (byte >> 1) ^ (0x82F63B78 if byte & 1 else 0)
-    TABLE.append(byte)
-
-
-def crc(data, seed=0):
-    value = seed ^ 0xFFFFFFFF
-    for byte in data:
-        value = (value >> 8) ^ TABLE[(value ^ byte) & 0xFF]
-    return value ^ 0xFFFFFFFF
+from zlib import crc32 as crc
 
 
 def u32(data, at):
