@@ -185,23 +185,15 @@ export class Raft {
    * Saves `state`, the state machine's state as of `index`, without blocking requests. Then compacts the log up to
    * `index`, retaining the entries specified by `trailing`. Resolves to false, with no effect, if another snapshot is
    * in progress or this one is not newer than the latest.
-   * @param replaces if present, the snapshot is committed and the log compacted only once this promise resolves to
-   *   true. If it resolves to false, the snapshot is discarded.
    */
   async snapshot(
     index: number,
     state: Iterable<Uint8Array> | AsyncIterable<Uint8Array>,
     trailing: TrailingLog = { maxEntries: 0, maxBytes: 0 },
-    replaces?: Promise<boolean>,
   ): Promise<boolean> {
     const meta = this.#core.log.metaAt(index);
     if (this.#state !== "running" || meta === null || index >= this.#feed.nextIndex) return false;
-    const bytes = await this.#snapshots.take(
-      meta,
-      state,
-      replaces,
-      () => this.#state === "running",
-    );
+    const bytes = await this.#snapshots.take(meta, state, () => this.#state === "running");
     if (bytes === null) return false;
     const activeSince = this.#environment.now() - this.options.maxElectionTimeoutMs;
     const followers = this.#core.followers().filter(({ lastAckAt }) => lastAckAt >= activeSince);

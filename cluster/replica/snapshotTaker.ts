@@ -39,12 +39,6 @@ export function snapshotIsDue(
 /** A backup may delay the next snapshot until the log reaches this multiple of the state size. */
 const backupStates = 2;
 
-/** A partial snapshot that has not yet replaced the previous one. */
-interface WaitingSnapshot {
-  readonly snapshot: RawSnapshot;
-  readonly settle: (replaces: boolean) => void;
-}
-
 export interface SnapshotTakerConfig {
   readonly raft: Pick<Raft, "snapshot">;
   readonly options: ReplicaOptions;
@@ -52,22 +46,14 @@ export interface SnapshotTakerConfig {
   readonly space: () => DiskSpace;
 }
 
-/**
- * Decides when to snapshot the state machine, and takes the snapshots.
- *
- * A partial snapshot omits data that later commands make obsolete. It stays pending, and the previous snapshot and its
- * log are retained, until loading it and replaying the log restores everything.
- */
+/** Decides when to snapshot the state machine, and takes the snapshots. */
 export class SnapshotTaker {
   readonly #config: SnapshotTakerConfig;
   #since = { bytes: 0, entries: 0 };
   #isTaking = false;
   #isPostponed = false;
-  #waiting: WaitingSnapshot | null = null;
   /** The most recently opened state snapshot, which either log compaction or a backup is reading. */
   #snapshot: RawSnapshot | null = null;
-  /** True if the last partial snapshot was abandoned. */
-  #wasAbandoned = false;
 
   constructor(config: SnapshotTakerConfig) {
     this.#config = config;
@@ -77,15 +63,12 @@ export class SnapshotTaker {
   applied(commandBytes: number, index: number, machine: RawStateMachine): void {
     this.#since.bytes += commandBytes + entryOverheadBytes;
     this.#since.entries++;
-    if (this.#waiting !== null) this.#check(this.#waiting);
     if (this.#isTaking || this.#since.bytes < this.#config.options.snapshotLogBytes) return;
-    const kind =
-      machine.prefersPartialSnapshot === true && !this.#wasAbandoned ? "partial" : "full";
-    const stateBytes = machine.getSnapshotBytes(kind);
+    const stateBytes = machine.getSnapshotBytes("full");
     if (!snapshotIsDue(this.#since, stateBytes, this.#config.options)) return;
     if (this.#snapshot?.isOpen === true && !this.#backupTakesTooLong(stateBytes)) return;
     this.#snapshot?.close();
-    if (this.#hasCapacity(stateBytes)) this.#take(index, machine.snapshot(kind), kind === "full");
+    if (this.#hasCapacity(stateBytes)) this.#take(index, machine.snapshot("full"));
   }
 
   /**
@@ -100,46 +83,25 @@ export class SnapshotTaker {
   /** Call this after the state machine has been replaced by an installed snapshot. */
   restart(): void {
     this.#since = { bytes: 0, entries: 0 };
-    this.#waiting?.settle(false);
-  }
-
-  #check({ snapshot, settle }: WaitingSnapshot): void {
-    const isSufficient = snapshot.isSufficient?.(this.#since.bytes) ?? true;
-    if (isSufficient === false) return;
-    this.#wasAbandoned = isSufficient === "never";
-    settle(!this.#wasAbandoned);
   }
 
   /** Writes a snapshot to disk in the background. */
-  #take(index: number, snapshot: RawSnapshot, isFull: boolean): void {
+  #take(index: number, snapshot: RawSnapshot): void {
     const { raft, log, options } = this.#config;
-    const replaces = isFull ? undefined : this.#whenSufficient(snapshot);
     const trailing = {
-      maxEntries: isFull ? options.trailingEntries : 0,
+      maxEntries: options.trailingEntries,
       maxBytes: options.snapshotLogBytes * trailingShare,
     };
     this.#isTaking = true;
-    this.#wasAbandoned = false;
     this.#since = { bytes: 0, entries: 0 };
     this.#snapshot = snapshot;
     raft
-      .snapshot(index, snapshot.chunks, trailing, replaces)
+      .snapshot(index, snapshot.chunks, trailing)
       .catch((error: unknown) => log.error({ err: error }, "failed to take a snapshot"))
       .finally(() => {
         snapshot.close();
         this.#isTaking = false;
       });
-  }
-
-  /** Resolves to true once a partial snapshot can replace the previous one, or to false if it is abandoned. */
-  #whenSufficient(snapshot: RawSnapshot): Promise<boolean> {
-    return new Promise((resolve) => {
-      const settle = (replaces: boolean): void => {
-        this.#waiting = null;
-        resolve(replaces);
-      };
-      this.#waiting = { snapshot, settle };
-    });
   }
 
   #backupTakesTooLong(stateBytes: number): boolean {

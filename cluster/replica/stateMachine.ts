@@ -20,8 +20,6 @@ export interface RawStateMachine<Output = unknown> {
    * is pending. Only reported to operators.
    */
   readonly completedIndex?: number | undefined;
-  /** Whether log compaction should use a "partial" snapshot now. */
-  readonly prefersPartialSnapshot?: boolean;
 
   /**
    * Applies the committed command at `index`, and returns an outcome for the node that proposed it. A job is run in
@@ -56,10 +54,9 @@ export interface StateMachineFactory<Machine> {
 
 /**
  * - "full": for log compaction.
- * - "partial": the same, but it may omit data that replaying the later log makes obsolete. See `SnapshotTaker`.
  * - "backup": for a client, which may read it slowly.
  */
-export type SnapshotKind = "full" | "partial" | "backup";
+export type SnapshotKind = "full" | "backup";
 
 /** A point-in-time copy of the state. It is read while later commands are being applied. */
 export interface RawSnapshot {
@@ -69,11 +66,6 @@ export interface RawSnapshot {
   readonly isOpen: boolean;
   /** Releases the snapshot. Idempotent. */
   close(): void;
-  /**
-   * For a "partial" snapshot: whether the omitted data is obsolete by now. "never" gives up waiting for that.
-   * @param logBytes the growth of the log since the snapshot.
-   */
-  isSufficient?(logBytes: number): boolean | "never";
 }
 
 export interface PartHash {

@@ -50,8 +50,6 @@ import { Sessions } from "./sessions.js";
 
 /** Memory overhead per key or shared lease. */
 const itemOverheadBytes = 128;
-/** A snapshot includes the history only if its size is at most this fraction of `maxHistoryBytes`. */
-const writtenHistoryShare = 1 / 4;
 
 /**
  * The replicated state: data, leases, and the sessions that provide exactly-once semantics.
@@ -120,10 +118,6 @@ export class KvStateMachine implements RawStateMachine<Output> {
 
   get changeCount(): number {
     return this.data.revision - 1 + this.#access.revision;
-  }
-
-  get prefersPartialSnapshot(): boolean {
-    return this.data.historyBytes > replicated.maxHistoryBytes * writtenHistoryShare;
   }
 
   /** Only a "full" snapshot includes the history. */

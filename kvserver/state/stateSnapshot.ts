@@ -25,7 +25,6 @@
  */
 import type { RawSnapshot } from "../../cluster/replica/stateMachine.js";
 import { noBytes } from "../../lib/bytes.js";
-import { replicated } from "../../proto/limits.js";
 import { maxSlabContentBytes } from "../mvcc/byteArena.js";
 import { allocateBytes } from "../../lib/freshBytes.js";
 import type { Change, Cursor, StoreSnapshot, Version } from "../mvcc/versionedStore.js";
@@ -55,8 +54,8 @@ export const chunkBytes = 65_536;
  *
  * Producing a chunk takes at most a few milliseconds. Leaving the loop early closes the snapshot; a snapshot
  * that is never iterated must be closed explicitly.
- * @param withHistory whether to include the history. Without it, a restored state can serve only the current
- *   revision and later ones.
+ * @param withHistory whether to include the history. A state without it must not replace a replica's, because the
+ *   outcome of a write may depend on the history.
  * @throws Error if another snapshot of the same state is open.
  */
 export function snapshotState(machine: KvState, withHistory = true): StateSnapshot {
@@ -80,7 +79,6 @@ export function snapshotBytes(machine: KvState, withHistory = true): number {
 
 export class StateSnapshot implements Iterable<Uint8Array>, RawSnapshot {
   readonly chunks: Iterable<Uint8Array> = this;
-  readonly #store: KvState["data"];
   readonly #header: Uint8Array;
   readonly #access: AccessRecord;
   readonly #leases: LeaseSnapshot;
@@ -90,7 +88,6 @@ export class StateSnapshot implements Iterable<Uint8Array>, RawSnapshot {
 
   constructor(machine: KvState, withHistory: boolean) {
     const { clusterVersion, logTimeMs, sessionCount } = machine;
-    this.#store = machine.data;
     this.#data = machine.data.snapshot(withHistory);
     this.#access = machine.access;
     this.#leases = machine.leases.snapshot();
@@ -140,18 +137,6 @@ export class StateSnapshot implements Iterable<Uint8Array>, RawSnapshot {
   /** True until the snapshot is fully read or closed. Only one per state machine may be open at a time. */
   get isOpen(): boolean {
     return this.#isOpen;
-  }
-
-  /**
-   * The history can be rebuilt from the log, so a snapshot without it suffices once the history floor has passed it:
-   *
-   *     previous snapshot ..... this snapshot ...... history floor ...... latest revision
-   *
-   * With 24 MiB of history and few keys, this reduces snapshot writes by 90%.
-   */
-  isSufficient(logBytes: number): boolean | "never" {
-    if (this.#store.floor >= this.#data.revision) return true;
-    return logBytes > 2 * replicated.maxHistoryBytes && "never";
   }
 
   /** Releases the snapshot. Idempotent. */

@@ -3,7 +3,7 @@ import type { FollowerStatus } from "../core/leader.js";
 import type { RaftLog } from "../core/raftLog.js";
 import type { InstallSnapshot, SnapshotMeta } from "../core/types.js";
 import type { RaftEnvironment } from "../../lib/environment.js";
-import type { Persister, SnapshotReader, SnapshotWriter } from "../persister/persister.js";
+import type { Persister, SnapshotReader } from "../persister/persister.js";
 import type { RaftPeer } from "../raftPeer.js";
 import { SnapshotReceiver, getSnapshotMeta, type ChunkResult } from "./snapshotReceiver.js";
 import { SnapshotSender, type TransferEvents } from "./snapshotSender.js";
@@ -61,8 +61,6 @@ export class Snapshots {
   readonly #receiver: SnapshotReceiver;
   #newestOnDisk: SnapshotMeta;
   #taking: Promise<number | null> | null = null;
-  /** Cancels a `take` call that is waiting for its `replaces` promise. */
-  #cancelWait: () => void = () => {};
   /** Per follower: the index of the snapshot that it is receiving or catching up from. */
   readonly #sent = new Map<number, number>();
 
@@ -86,17 +84,15 @@ export class Snapshots {
 
   /**
    * Writes a snapshot of the local state machine and returns its size in bytes. Returns null if another snapshot is in
-   * progress, `meta` is not newer than the latest snapshot, `shouldContinue` returns false, or `replaces` resolves to
-   * false.
+   * progress, `meta` is not newer than the latest snapshot, or `shouldContinue` returns false.
    */
   async take(
     meta: SnapshotMeta,
     state: Iterable<Uint8Array> | AsyncIterable<Uint8Array>,
-    replaces: Promise<boolean> | undefined,
     shouldContinue: () => boolean,
   ): Promise<number | null> {
     if (this.#taking !== null || meta.index <= this.#newestOnDisk.index) return null;
-    this.#taking = this.#write(meta, state, replaces, shouldContinue);
+    this.#taking = this.#write(meta, state, shouldContinue);
     try {
       return await this.#taking;
     } finally {
@@ -148,7 +144,6 @@ export class Snapshots {
 
   /** Waits for all snapshot writes to finish. */
   async close(): Promise<void> {
-    this.#cancelWait();
     await this.#taking?.catch(() => undefined);
     await this.#receiver.close().catch(() => undefined);
   }
@@ -156,7 +151,6 @@ export class Snapshots {
   async #write(
     meta: SnapshotMeta,
     state: Iterable<Uint8Array> | AsyncIterable<Uint8Array>,
-    replaces: Promise<boolean> | undefined,
     shouldContinue: () => boolean,
   ): Promise<number | null> {
     const writer = await this.#persister.createSnapshot(meta, "local");
@@ -166,8 +160,7 @@ export class Snapshots {
         await writer.write(chunk);
         if (!shouldContinue()) break;
       }
-      saved =
-        shouldContinue() && (replaces === undefined || (await this.#waitFor(replaces, writer)));
+      saved = shouldContinue();
       if (saved) await writer.commit();
     } catch (error) {
       await writer.abort();
@@ -179,14 +172,6 @@ export class Snapshots {
     }
     this.#note(meta);
     return writer.size;
-  }
-
-  /** Resolves to the value of `replaces`, or to false if the node shuts down first. */
-  async #waitFor(replaces: Promise<boolean>, writer: SnapshotWriter): Promise<boolean> {
-    const cancelled = new Promise<boolean>((resolve) => (this.#cancelWait = () => resolve(false)));
-    // Flush dirty pages first, because the wait can be long.
-    await writer.sync();
-    return Promise.race([replaces, cancelled]);
   }
 
   #note(meta: SnapshotMeta): void {

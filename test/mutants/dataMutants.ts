@@ -76,12 +76,4 @@ export const dataMutants: readonly Mutant[] = [
     from: "this.#maxBytes = Math.min(this.maxOwnBytes, ...this.#peerLimits.values());",
     to: "this.#maxBytes = this.maxOwnBytes;",
   },
-  {
-    name: "snapshot without history replaces the last one at once",
-    breaks: "after a restart, a node has a shorter history than its peers",
-    layer,
-    file: "kvserver/state/stateSnapshot.ts",
-    from: "if (this.#store.floor >= this.#data.revision) return true;",
-    to: "if (this.#store.floor >= 0) return true;",
-  },
 ];

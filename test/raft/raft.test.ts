@@ -122,31 +122,6 @@ describe("Raft", () => {
     expect(leader.raft.status().firstLogIndex).toBeGreaterThan(snapshotIndex + 1);
   });
 
-  it("keeps the log and the last snapshot until the next one may replace them", async () => {
-    cluster = await startDrivers(1);
-    for (const name of names(0, 10)) await cluster.commit(name);
-    const leader = await cluster.leaderNode();
-    let decide!: (replaces: boolean) => void;
-    const waiting = (): Promise<boolean> =>
-      takeSnapshot(leader, 0, new Promise((resolve) => (decide = resolve)));
-    const first = waiting();
-    for (const name of names(10, 20)) await cluster.commit(name);
-    expect(leader.raft.status()).toMatchObject({ snapshotIndex: 0, firstLogIndex: 1 });
-    decide(true);
-    expect(await first).toBe(true);
-    const { snapshotIndex } = leader.raft.status();
-    expect(snapshotIndex).toBeGreaterThan(0);
-    const second = waiting();
-    decide(false);
-    expect(await second).toBe(false);
-    expect(leader.raft.status().snapshotIndex).toBe(snapshotIndex);
-    const third = waiting();
-    await cluster.stop(0);
-    expect(await third).toBe(false);
-    await cluster.start(0);
-    await allHave(names(0, 20));
-  });
-
   it("keeps a trailing window of the log before a snapshot", async () => {
     cluster = await startDrivers(1);
     for (const name of names(0, 30)) await cluster.commit(name);

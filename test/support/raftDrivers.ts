@@ -256,15 +256,10 @@ async function applyMessage(node: RaftNode, message: ApplyMsg): Promise<void> {
   node.installed++;
 }
 
-/** @param replaces see `Raft.snapshot`. */
-export async function takeSnapshot(
-  node: RaftNode,
-  trailing = 0,
-  replaces?: Promise<boolean>,
-): Promise<boolean> {
+export async function takeSnapshot(node: RaftNode, trailing = 0): Promise<boolean> {
   const state = Buffer.from(JSON.stringify(node.applied));
   const kept = { maxEntries: trailing, maxBytes: 1 << 30 };
-  return node.raft.snapshot(node.lastApplied, [state], kept, replaces);
+  return node.raft.snapshot(node.lastApplied, [state], kept);
 }
 
 /** Starts the initial members, for one test. */

@@ -9,7 +9,6 @@ import type { StateSnapshot } from "../../../kvserver/state/stateSnapshot.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { Target } from "../../../proto/keyValue.js";
-import { replicated } from "../../../proto/limits.js";
 import type { Raft } from "../../../raft/raft.js";
 import { bytes, createWrite, machineOfVersion2 } from "../commands.js";
 
@@ -66,8 +65,6 @@ const disk = { directory: "", reserveBytes: 0, resumeBytes: 0, isLow: false };
 interface Taken {
   readonly index: number;
   readonly state: Uint8Array;
-  /** True if the snapshot replaced the previous one; undefined while that is pending. */
-  replaces: boolean | undefined;
 }
 
 /** A state machine whose snapshots are kept in memory. */
@@ -80,13 +77,11 @@ class Node {
 
   constructor(provided = kvDefaults) {
     const raft: Pick<Raft, "snapshot"> = {
-      snapshot: async (index, state, _trailing, replaces) => {
+      snapshot: async (index, state) => {
         const chunks: Uint8Array[] = [];
         for await (const chunk of state) chunks.push(Buffer.from(chunk));
-        const taken: Taken = { index, state: Buffer.concat(chunks), replaces: undefined };
-        this.taken.push(taken);
-        taken.replaces = (await replaces) ?? true;
-        return taken.replaces;
+        this.taken.push({ index, state: Buffer.concat(chunks) });
+        return true;
       },
     };
     const space = () => ({ ...disk, freeBytes: this.freeBytes });
@@ -115,52 +110,31 @@ function put(index: number): Uint8Array {
   return createWrite({ operations: [{ key: bytes(`key${index % 10}`), value }] });
 }
 
-test("a snapshot without history replaces the previous one once the log after it covers the history", async () => {
-  const node = new Node();
-  await node.apply(put, () => node.taken[0]?.replaces !== undefined);
-  const [{ index, state, replaces }] = node.taken as [Taken];
-  expect(replaces).toBe(true);
-  expect(state.length).toBeLessThan(replicated.maxHistoryBytes / 10);
-  const restored = await restoreState([state]);
-  for (const [i, entry] of node.log.slice(index).entries()) restored.apply(entry, index + i + 1);
-  const { revision, floor, historyBytes } = node.machine.data;
-  expect(floor).toBeGreaterThan(1);
-  expect(restored.data).toMatchObject({ revision, floor, historyBytes });
-});
-
-test("a pending snapshot that never qualifies is superseded by one with history", async () => {
+test("a snapshot includes the history, however large it is", async () => {
   const node = new Node();
   await node.apply(put, () => node.taken.length === 1);
-  const value = new Uint8Array(MiB / 4);
-  const compares = [{ key: bytes("key1"), target: Target.version, number: 0 }];
-  const rejected = createWrite({ compares, operations: [{ key: bytes("key1"), value }] });
-  await node.apply(
-    () => rejected,
-    () => node.taken[1]?.replaces !== undefined,
-  );
-  const [first, second] = node.taken as [Taken, Taken];
-  expect([first.replaces, second.replaces]).toEqual([false, true]);
-  const restored = await restoreState([second.state]);
-  expect(restored.data.floor).toBe(node.machine.data.floor);
-  expect(restored.data.historyBytes).toBe(node.machine.data.historyBytes);
+  const [{ index, state }] = node.taken as [Taken];
+  const restored = await restoreState([state]);
+  for (const [i, entry] of node.log.slice(index).entries()) restored.apply(entry, index + i + 1);
+  const { revision, historyBytes } = node.machine.data;
+  expect(restored.data).toMatchObject({ revision, floor: 1, historyBytes });
 });
 
 test("a snapshot of many small keys waits until the disk has enough free space", async () => {
-  const node = new Node();
+  const node = new Node({ ...options, snapshotLogBytes: 1 });
   node.freeBytes = 0;
   const keys = Array.from({ length: 1_000 }, (_, i) => ({ key: bytes(`small${i}`) }));
-  await node.apply(
-    () => createWrite({ operations: keys }),
-    () => node.log.length === 1,
-  );
+  const create = createWrite({ operations: keys });
+  const compares = [{ key: bytes("small1"), target: Target.version, number: 0 }];
+  const rejected = createWrite({ compares, operations: [{ value: new Uint8Array(MiB) }] });
+  const getCommand = (index: number): Uint8Array => (index === 1 ? create : rejected);
+  await node.apply(getCommand, () => node.log.length === 2);
   const { data } = node.machine;
-  // From here on, a snapshot without history is due.
-  await node.apply(put, () => node.log.length * (MiB / 64) > kvDefaults.snapshotLogBytes);
   node.freeBytes = data.bytes + 1_000;
-  await node.apply(put, () => node.log.length % 10 === 0);
+  await node.apply(getCommand, () => node.log.length === 4);
   expect(node.taken).toEqual([]);
-  node.freeBytes = data.bytes + 100 * keys.length;
-  await node.apply(put, () => node.taken.length === 1);
+  node.freeBytes = data.bytes + 200 * keys.length;
+  await node.apply(getCommand, () => node.taken.length === 1);
   expect(node.taken[0]!.state.length).toBeGreaterThan(data.bytes + 1_000);
   expect(node.taken[0]!.state.length).toBeLessThan(node.freeBytes);
 });

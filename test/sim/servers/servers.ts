@@ -25,7 +25,6 @@ import { AccessWork, ordinaryUser, watchedUser } from "./accessWork.js";
 import { EtcdClient } from "./etcdClient.js";
 import { EtcdWork } from "./etcdWork.js";
 import { ForwardedWrites } from "./forwardedWrites.js";
-import { HistoryFloors } from "./historyFloors.js";
 import { LockReferee } from "./lockWork.js";
 import { startMoves } from "./moves.js";
 import { checkLeasesExpire, checkMembersSettle, checkServesAgain } from "./recovery.js";
@@ -106,7 +105,6 @@ export class Servers implements NodeKind<SimServer> {
       trace,
       invariants,
       tuning,
-      floors: new HistoryFloors(),
       server: (id) => cluster.node(id),
       members: () => cluster.members,
       serverAt: (host) => nodes.find((server) => server.host === host),

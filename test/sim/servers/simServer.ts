@@ -10,7 +10,6 @@ import { NodeClock } from "../nodeClock.js";
 import { toHostName, port } from "../sockets/simTcp.js";
 import type { Trace } from "../trace.js";
 import { DiskFaults } from "./diskFaults.js";
-import type { HistoryFloors } from "./historyFloors.js";
 import type { LockReferee } from "./lockWork.js";
 import { ServerProcess, type ProcessHost, type ProcessContext } from "./serverProcess.js";
 import { latestVersion } from "./serverTuning.js";
@@ -21,7 +20,6 @@ import { WatchedPersister } from "./watchedPersister.js";
 /** State shared by all servers in a simulation. */
 export interface ServerContext extends ProcessContext {
   readonly trace: Trace;
-  readonly floors: HistoryFloors;
   /** Undefined for a member whose node has never started. */
   readonly server: (id: number) => SimServer | undefined;
   /** Returns the servers of all current members. */
@@ -321,14 +319,11 @@ export class SimServer implements ProcessHost {
 
   #applied(index: number, machine: KvStateMachine): void {
     const isInstalled = index !== this.#appliedIndex + 1;
-    const isNew = machine !== this.#machine;
     this.#appliedIndex = index;
     this.#machine = machine;
     if (this.#isCorrupt) return;
     this.#context.applied(machine);
     try {
-      if (isNew || index % indexesPerHash === 0)
-        this.#context.floors.check(this.id, index, machine);
       if (!isInstalled && index % indexesPerHash !== 0) return;
       this.#context.invariants.applied(this, index, stateHash(machine));
     } catch (error) {

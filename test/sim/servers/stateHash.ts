@@ -2,7 +2,7 @@ import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 
 /**
  * Computes a 32-bit hash of users, keys, revisions, leases, sessions and the log clock. It is independent of the
- * snapshot code, so it also detects snapshot bugs. `HistoryFloors` checks the history.
+ * snapshot code, so it also detects snapshot bugs.
  */
 export function stateHash(machine: KvStateMachine): number {
   const { data, leases } = machine;
@@ -10,7 +10,7 @@ export function stateHash(machine: KvStateMachine): number {
   hash.word(machine.logTimeMs);
   hash.word(machine.access.revision);
   hash.bytes(machine.access.document);
-  hash.word(data.revision);
+  for (const number of [data.revision, data.floor, data.historyBytes]) hash.word(number);
   for (const { key, value, createRevision, modRevision, version, lease } of data.entries()) {
     hash.bytes(key);
     hash.bytes(value);
