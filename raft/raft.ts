@@ -84,7 +84,10 @@ export class Raft {
   #state: "new" | "running" | "stopped" = "new";
   #scheduled = false;
   readonly #reads = new PendingReads();
-  readonly #followerReads = new FollowerReads((done) => this.#requestReadIndex(done));
+  readonly #followerReads = new FollowerReads(
+    (done) => this.#requestReadIndex(done),
+    (task) => this.#environment.schedule(task),
+  );
   readonly #held = new HeldMessages();
   #replyTokens = 0;
   readonly #waitingReplies = new Map<number, (reply: Reply) => void>();
@@ -252,7 +255,20 @@ export class Raft {
     if (leader === this.#me) return this.readIndex(done);
     const peer = this.#peers.get(leader);
     if (peer?.ReadIndex === undefined) done(-1);
-    else peer.ReadIndex(this.#me, done);
+    else peer.ReadIndex(this.#me, this.isJoining ? 0 : this.term, done);
+  }
+
+  /** Handles a ReadIndex request. See `RaftPeer.ReadIndex`. */
+  readIndexForFollower(from: number, term: number, done: (index: number) => void): void {
+    const respond = (index: number): void => {
+      // The follower serves the read only after it has applied the read index.
+      this.notifyOnCommit(from, index);
+      done(index);
+    };
+    if (this.#state !== "running") return done(-1);
+    const index = this.#core.confirmFollowerRead(from, term) ?? this.leaseRead()?.index;
+    if (index === undefined) this.readIndex(respond);
+    else respond(index);
   }
 
   /**

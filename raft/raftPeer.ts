@@ -35,8 +35,9 @@ export interface RaftPeer {
    * Requests the read index for a linearizable read. `done` receives -1 if the peer is not the leader or does not
    * respond. If this method is missing, only the leader can serve linearizable reads.
    * @param from the ID of the requesting node.
+   * @param term see `RaftCore.confirmFollowerRead`.
    */
-  ReadIndex?(from: number, done: (index: number) => void): void;
+  ReadIndex?(from: number, term: number, done: (index: number) => void): void;
   /**
    * Checks that the peer is responsive. Resolves to "" on success or to an error message. Never rejects.
    * @param from the ID of the requesting node.

@@ -152,11 +152,11 @@ export class RaftRpcUtil implements RaftPeer {
     );
   }
 
-  ReadIndex(from: number, done: (index: number) => void): void {
+  ReadIndex(from: number, term: number, done: (index: number) => void): void {
     this.#channel.callMethod(
       raftRpcMethods.ReadIndex,
       this.newController(this.callTimeoutMs(0)),
-      { NodeId: from },
+      { NodeId: from, Term: term },
       (reply) => done(reply === null || reply.Index === 0 ? -1 : reply.Index),
     );
   }

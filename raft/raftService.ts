@@ -129,14 +129,9 @@ export class RaftService implements RpcService {
 
   #ReadIndex(args: ReadIndexArgs, controller: MprpcController, done: Done): void {
     if (!this.#checkSender(args.NodeId, controller, done)) return;
-    const respond = (index: number): void => {
-      // The follower serves the read only after it has applied the read index.
-      this.raft.notifyOnCommit(args.NodeId, index);
-      done({ Index: Math.max(index, 0) });
-    };
-    const lease = this.raft.leaseRead();
-    if (lease === null) this.raft.readIndex(respond);
-    else respond(lease.index);
+    this.raft.readIndexForFollower(args.NodeId, args.Term, (index) =>
+      done({ Index: Math.max(index, 0) }),
+    );
   }
 
   /** Rejects the request and returns false unless it came from node `from`. */

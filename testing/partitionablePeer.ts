@@ -65,8 +65,8 @@ export class PartitionablePeer extends RaftRpcUtil {
     else super.TimeoutNow(request, done);
   }
 
-  override ReadIndex(from: number, done: (index: number) => void): void {
+  override ReadIndex(from: number, term: number, done: (index: number) => void): void {
     if (this.#isPartitioned("raft")) setImmediate(done, -1);
-    else super.ReadIndex(from, done);
+    else super.ReadIndex(from, term, done);
   }
 }

@@ -417,6 +417,13 @@ export class Leader {
     return this.#reads.join();
   }
 
+  /** See `RaftCore.confirmFollowerRead`. */
+  confirmFollowerRead(from: number, term: number): number | null {
+    const { commitIndex } = this.#log;
+    if (term !== this.term || commitIndex < this.termStartIndex) return null;
+    return this.#quorumValue(1, ({ id }) => Number(id === from)) === 1 ? commitIndex : null;
+  }
+
   confirmReads(): ReadState | null {
     if (!this.#reads.isOpen) return null;
     return this.#reads.confirm(

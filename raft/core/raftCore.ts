@@ -210,6 +210,16 @@ export class RaftCore {
   }
 
   /**
+   * Returns the read index for a follower's reads without a round of heartbeats, or null if they need `requestRead`. A
+   * follower that is in the leader's term after its reads have arrived proves as much as a heartbeat reply would. With up
+   * to three voters, it forms a quorum with the leader.
+   * @param term the follower's term when it sent the request, or 0 if it was joining.
+   */
+  confirmFollowerRead(from: number, term: number): number | null {
+    return this.#leader?.confirmFollowerRead(from, term) ?? null;
+  }
+
+  /**
    * Starts a lease-based linearizable read (thesis §6.4.1), or returns null if there is no lease at `now`. The result
    * is valid only if `leaseHolds` is still true afterwards, because the process may have been paused while a new leader
    * was elected.

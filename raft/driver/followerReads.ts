@@ -7,18 +7,22 @@ type ReadIndexCallback = (index: number) => void;
  */
 export class FollowerReads {
   readonly #requestReadIndex: (done: ReadIndexCallback) => void;
+  readonly #schedule: (task: () => void) => void;
   /** The reads covered by the in-flight request; empty if there is none. */
   #inflight: readonly ReadIndexCallback[] = [];
   #waiting: ReadIndexCallback[] = [];
 
-  /** @param requestReadIndex sends one request. `done` receives -1 if no leader responds. */
-  constructor(requestReadIndex: (done: ReadIndexCallback) => void) {
+  /**
+   * @param requestReadIndex sends one request. `done` receives -1 if no leader responds.
+   * @param schedule runs a task at the end of the tick, so that the reads of one tick share a request.
+   */
+  constructor(requestReadIndex: (done: ReadIndexCallback) => void, schedule: (task: () => void) => void) {
+    this.#schedule = schedule;
     this.#requestReadIndex = requestReadIndex;
   }
 
   add(done: ReadIndexCallback): void {
-    this.#waiting.push(done);
-    if (this.#inflight.length === 0) this.#sendNext();
+    if (this.#waiting.push(done) === 1 && this.#inflight.length === 0) this.#schedule(this.#sendNext);
   }
 
   /** Retries all reads on the new leader, because the in-flight request may never complete. */
@@ -28,7 +32,7 @@ export class FollowerReads {
     this.#sendNext();
   }
 
-  #sendNext(): void {
+  readonly #sendNext = (): void => {
     const inflight = this.#waiting;
     this.#waiting = [];
     this.#inflight = inflight;
@@ -36,7 +40,7 @@ export class FollowerReads {
       // Stale response: the reads were retried on a new leader.
       if (this.#inflight !== inflight) return;
       this.#inflight = [];
-      if (this.#waiting.length > 0) this.#sendNext();
+      if (this.#waiting.length > 0) this.#schedule(this.#sendNext);
       for (const done of inflight) done(index);
     });
   }

@@ -24,6 +24,14 @@ export const readMutants: readonly Mutant[] = [
     to: "this.#reads.begin(this.#log.commitIndex);",
   },
   {
+    name: "follower read from another term",
+    breaks: "a deposed leader gives its commit index to a follower that is in a newer term",
+    layer,
+    file: leader,
+    from: "if (term !== this.term || commitIndex < this.termStartIndex) return null;",
+    to: "if (commitIndex < this.termStartIndex) return null;",
+  },
+  {
     name: "read joins an in-flight round",
     breaks: "a read is confirmed by replies to requests that were sent before the read",
     layer,

@@ -176,3 +176,30 @@ describe("pending reads", () => {
     expect(node.ready()).toMatchObject({ readsLost: true, reads: [] });
   });
 });
+
+describe("a follower's request for the read index", () => {
+  test("confirms its reads if it forms a quorum with the leader", () => {
+    const { core } = new TestNode().electAndSync();
+    expect(core.confirmFollowerRead(1, core.term)).toBe(1);
+  });
+
+  test("confirms nothing if the follower is in another term or is joining", () => {
+    const { core } = new TestNode().electAndSync();
+    expect(core.confirmFollowerRead(1, core.term + 1)).toBeNull();
+    expect(core.confirmFollowerRead(1, 0)).toBeNull();
+  });
+
+  test("confirms nothing without a quorum of voters", () => {
+    const three = new TestNode().electAndSync().core;
+    expect(three.confirmFollowerRead(7, three.term)).toBeNull();
+    const five = new TestNode({ clusterSize: 5 }).electAndSync().core;
+    expect(five.confirmFollowerRead(1, five.term)).toBeNull();
+  });
+
+  test("confirms nothing before the leader has committed an entry of its term", () => {
+    const node = new TestNode();
+    node.elect();
+    expect(node.core.role).toBe("leader");
+    expect(node.core.confirmFollowerRead(1, node.core.term)).toBeNull();
+  });
+});

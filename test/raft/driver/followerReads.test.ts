@@ -5,17 +5,32 @@ import { FollowerReads } from "../../../raft/driver/followerReads.js";
 function start() {
   const requests: ((index: number) => void)[] = [];
   const served: [string, number][] = [];
-  const reads = new FollowerReads((done) => requests.push(done));
+  const tasks: (() => void)[] = [];
+  const reads = new FollowerReads((done) => requests.push(done), (task) => tasks.push(task));
+  const endTick = (): void => tasks.splice(0).forEach((task) => task());
   const read = (name: string): void => reads.add((index) => served.push([name, index]));
-  return { reads, requests, served, read };
+  return { reads, requests, served, read, endTick };
 }
 
+test("the reads of one tick share a request", () => {
+  const { requests, served, read, endTick } = start();
+  for (const name of ["a", "b"]) read(name);
+  endTick();
+  requests[0]!(5);
+  endTick();
+  expect([requests.length, served.length]).toEqual([1, 2]);
+});
+
 test("reads that arrive while a request is in flight share the next one", () => {
-  const { requests, served, read } = start();
-  for (const name of ["a", "b", "c"]) read(name);
+  const { requests, served, read, endTick } = start();
+  for (const name of ["a", "b", "c"]) {
+    read(name);
+    endTick();
+  }
   expect(requests).toHaveLength(1);
   requests[0]!(5);
   expect(served).toEqual([["a", 5]]);
+  endTick();
   expect(requests).toHaveLength(2);
   requests[1]!(7);
   expect(served.slice(1)).toEqual([
@@ -23,13 +38,17 @@ test("reads that arrive while a request is in flight share the next one", () => 
     ["c", 7],
   ]);
   read("d");
+  endTick();
   expect(requests).toHaveLength(3);
 });
 
 test("all reads are retried at the new leader, and a late reply from the old one is ignored", () => {
-  const { reads, requests, served, read } = start();
+  const { reads, requests, served, read, endTick } = start();
   reads.leaderChanged();
-  for (const name of ["a", "b"]) read(name);
+  for (const name of ["a", "b"]) {
+    read(name);
+    endTick();
+  }
   reads.leaderChanged();
   expect(requests).toHaveLength(2);
   requests[0]!(-1);

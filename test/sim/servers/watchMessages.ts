@@ -34,7 +34,7 @@ export function watchRequest(peer: RaftPeer, leaves: (request: Request) => void)
       peer.TimeoutNow(request, done);
     },
     InstallSnapshot: (...chunk) => peer.InstallSnapshot(...chunk),
-    ReadIndex: (from, done) => peer.ReadIndex!(from, done),
+    ReadIndex: (...request) => peer.ReadIndex!(...request),
     get channel() {
       return peer.channel!;
     },
