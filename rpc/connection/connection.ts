@@ -29,6 +29,8 @@ export interface ConnectionOwner {
   onOutputFull(full: boolean): void;
   /** Estimated size of the output that in-flight calls will produce. */
   readonly expectedBytes?: number;
+  /** Overrides `flushBytes`. */
+  readonly flushBytes?: number;
 }
 
 /** The buffers of one write. */
@@ -199,7 +201,7 @@ export class Connection {
   /** True if enough output is buffered to flush before the tick ends. */
   get #gatheredEnough(): boolean {
     if (this.#busy || this.#closed || this.#writer === null) return false;
-    return this.#writer.length >= flushBytes;
+    return this.#writer.length >= (this.#owner.flushBytes ?? flushBytes);
   }
 
   /** Writes `bytes` immediately, without coalescing. Calls `written` once the kernel has accepted them. */

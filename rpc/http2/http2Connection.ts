@@ -50,6 +50,8 @@ const pingContent = new Uint8Array(8);
 class ServerSession
   implements Http2Connection, ConnectionOwner, FrameProgress, KeepaliveOwner, SenderOwner
 {
+  /** Large messages are split into frames of 16 KiB, which should not cost a system call each. */
+  readonly flushBytes = 256 * 1024;
   readonly #owner: Http2ConnectionOwner;
   readonly #limits: Http2Limits;
   readonly #connection: Connection;

@@ -12,11 +12,16 @@ import {
   defaultWindowBytes,
   maxWindowBytes,
   writeHeaders,
+  writePing,
 } from "./frames.js";
 import { encodedHeaders } from "./hpackEncoder.js";
 
 /** A client may leave an open stream unread indefinitely, unless a larger message is buffered for it. */
 const maxPausedMessageBytes = 2 * 1024 * 1024;
+
+/** See `Sender.acknowledgePing`. The bytes are too few to make a client grow its initial window of 64 KiB. */
+const maxPingDelayMs = 25;
+const maxPingDelayBytes = 16 * 1024;
 
 /** The send state of one response. */
 export interface OutgoingResponse {
@@ -88,6 +93,9 @@ export class Sender {
   /** True if the owner last saw `outputFull` as true. */
   #reportedFull = false;
   #stuckTimer: NodeJS.Timeout | null = null;
+  /** The value of `#sentBytes` when the last ping arrived. */
+  #sentBytesAtPing = 0;
+  #delayedPing: { readonly content: Uint8Array; readonly timer: NodeJS.Timeout } | null = null;
 
   constructor(
     connection: Connection,
@@ -162,6 +170,30 @@ export class Sender {
     this.enqueue(response);
     this.run();
   }
+
+  /**
+   * Returns true if the ping is the first one after DATA. grpc-go estimates the bandwidth with such a ping whenever it has
+   * none outstanding, so a prompt acknowledgment would cost a read and a write per call. It is delayed instead, until
+   * there is enough data for the client's window to matter.
+   */
+  acknowledgePing(content: Uint8Array): boolean {
+    const followsData = this.#sentBytes > this.#sentBytesAtPing;
+    this.#sentBytesAtPing = this.#sentBytes;
+    this.#sendDelayedPing();
+    if (followsData) {
+      const timer = setTimeout(this.#sendDelayedPing, maxPingDelayMs).unref();
+      this.#delayedPing = { content: Uint8Array.from(content), timer };
+    } else writePing(this.#connection.open(), Flag.ACK, content);
+    return followsData;
+  }
+
+  readonly #sendDelayedPing = (): void => {
+    if (this.#delayedPing === null) return;
+    const { content, timer } = this.#delayedPing;
+    this.#delayedPing = null;
+    clearTimeout(timer);
+    if (this.#connection.socket.writable) writePing(this.#connection.open(), Flag.ACK, content);
+  };
 
   /** See `CallOrigin.whenFlushed`. */
   whenFlushed(callback: () => void): void {
@@ -321,6 +353,7 @@ export class Sender {
     response.window -= length;
     this.#window -= length;
     this.#sentBytes += length;
+    if (this.#sentBytes - this.#sentBytesAtPing >= maxPingDelayBytes) this.#sendDelayedPing();
     const writer = this.#connection.open();
     return frameHeader(writer, FrameType.DATA, 0, response.id, length);
   }

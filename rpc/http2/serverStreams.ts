@@ -19,7 +19,6 @@ import {
   readSettings,
   defaultWindowBytes,
   maxWindowBytes,
-  writePing,
   writeReset,
   writeSettingsAck,
   writeWindowUpdate,
@@ -120,6 +119,11 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
     start: number,
     end: number,
   ): void {
+    if (type === FrameType.PING && (flags & Flag.ACK) === 0) {
+      // One ping per message is no flood, however fast the messages are.
+      if (!this.sender.acknowledgePing(bytes.subarray(start, end))) this.#flood.count();
+      return;
+    }
     this.#flood.count();
     if (type === FrameType.CONTINUATION) this.#headers.onContinuation(flags, bytes, start, end);
     else if (type === FrameType.RST_STREAM) this.#onReset(id);
@@ -127,8 +131,6 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
     else if (type === FrameType.PRIORITY) checkDependency(id, bytes, start);
     else if ((flags & Flag.ACK) !== 0) checkAck(type, end - start);
     else if (type === FrameType.SETTINGS) this.#onSettings(bytes, start, end);
-    else if (type === FrameType.PING)
-      writePing(this.#connection.open(), Flag.ACK, bytes.subarray(start, end));
   }
 
   #onData(flags: number, id: number, bytes: Buffer, start: number, end: number): void {

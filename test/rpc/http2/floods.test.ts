@@ -59,6 +59,16 @@ test.each<[string, (id: number) => Buffer, Buffer?]>([
   },
 );
 
+test("a client may ping after every response, however fast they are", async () => {
+  const { server, client } = await startPair();
+  const count = 10_001;
+  const calls = Array.from({ length: count }, (_, n) => [request(2 * n + 1, hello), ping]);
+  client.send(Buffer.concat(calls.flat()));
+  await until(() => server.requests.length === count || server.endings.length > 0, "all calls");
+  await client.settled();
+  expect(server.endings).toEqual([]);
+});
+
 test("a client that sends an endless header list is disconnected", async () => {
   const { client } = await startPair({ maxHeaderBytes: 1000 });
   const more = frame(type.continuation, 0, 1, Buffer.alloc(1000));

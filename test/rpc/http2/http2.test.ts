@@ -83,6 +83,15 @@ test("data waits for the client's flow-control windows, and trailers wait for th
   expect(client.data(1)).toEqual(hello);
 });
 
+test("a ping after data is acknowledged after small responses, but ahead of a large one", async () => {
+  const { client } = await startPair();
+  const ping = frame(type.ping, 0, 0, Buffer.alloc(8));
+  client.send(request(1, hello), ping, request(3, hello), request(5, Buffer.alloc(16_384)));
+  await client.responded(5);
+  const sent = client.frames.filter((each) => each.type === type.data || each.type === type.ping);
+  expect(sent.map(({ id }) => id)).toEqual([1, 3, 0, 5]);
+});
+
 test("streams share the connection window", async () => {
   const server = await TestServer.start({}, ({ stream, body }) => {
     const reply = body.length > 0 ? body : Buffer.alloc(100_000);
