@@ -32,12 +32,21 @@ export interface EncodedResult {
 
 /** A chunk is closed at this size, so that no step copies a large buffer. */
 const chunkBytes = 512 * KiB;
-/** Small results share buffers of this size. */
-const sharedBufferBytes = 32 * KiB;
-const minFreeBytes = KiB;
 
-/** A writer that no output is using. One is enough, because most results are produced in a single step. */
-let spare: ByteWriter | null = null;
+/**
+ * All outputs encode into this buffer, and copy a finished chunk out of it. Growing a buffer per result would allocate
+ * three times the result's size, and V8 responds to such allocations with full garbage collections.
+ */
+const writer = new ByteWriter(KiB, true);
+/** The chunk list of the output whose entries are in `writer`. */
+let openChunks: Uint8Array[] | null = null;
+
+function closeChunk(): void {
+  if (writer.hasBorrowed) openChunks!.push(...writer.finishParts());
+  else openChunks!.push(copyBytes(writer.view()));
+  writer.reset();
+  openChunks = null;
+}
 
 /** Collects the results of one request, on the node that replies to it. */
 export class Output {
@@ -47,7 +56,6 @@ export class Output {
   bytes = 0;
   readonly #format: EntryFormat;
   readonly #reserve: (bytes: number) => boolean;
-  #writer: ByteWriter | null = null;
   #chunks: Uint8Array[] = [];
   #isDropped = false;
 
@@ -64,7 +72,6 @@ export class Output {
 
   drop(): void {
     this.#isDropped = true;
-    this.#writer = null;
     this.#chunks = [];
   }
 
@@ -77,30 +84,19 @@ export class Output {
 
   add(entry: KvEntry, kind: OperationKind): void {
     if (this.#isDropped) return;
-    if (this.#writer === null) {
-      this.#writer = spare ?? new ByteWriter(sharedBufferBytes, true);
-      spare = null;
-    }
-    this.#format(entry, this.#writer, kind);
-    if (this.#writer.length >= chunkBytes) this.#closeChunk(this.#writer);
+    if (openChunks !== this.#chunks && openChunks !== null) closeChunk();
+    openChunks = this.#chunks;
+    this.#format(entry, writer, kind);
+    if (writer.length >= chunkBytes) closeChunk();
   }
 
   /** Returns the entries added since the last call. */
   take(): readonly Uint8Array[] {
-    if (this.#writer !== null) this.#closeChunk(this.#writer);
     const chunks = this.#chunks;
+    if (openChunks === chunks) closeChunk();
     if (chunks.length === 0) return none;
     this.#chunks = [];
     return chunks;
-  }
-
-  #closeChunk(writer: ByteWriter): void {
-    if (writer.hasBorrowed) {
-      this.#chunks.push(...writer.parts());
-      writer.take();
-    } else this.#chunks.push(writer.take());
-    this.#writer = null;
-    if (writer.capacity >= minFreeBytes) spare = writer;
   }
 }
 

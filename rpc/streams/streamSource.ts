@@ -187,3 +187,20 @@ async function* iterateSource(
     stop();
   }
 }
+
+/** A class, because V8 gives every object literal with a getter its own hidden class, which slows each access. */
+export class CallbackOutput implements StreamOutput {
+  readonly #isReady: () => boolean;
+  readonly send: (message: unknown) => void;
+  readonly end: () => void;
+
+  constructor(isReady: () => boolean, send: (message: unknown) => void, end: () => void) {
+    this.#isReady = isReady;
+    this.send = send;
+    this.end = end;
+  }
+
+  get ready(): boolean {
+    return this.#isReady();
+  }
+}

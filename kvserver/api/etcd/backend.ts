@@ -1,4 +1,5 @@
 import { noBytes } from "../../../lib/bytes.js";
+import { varintFieldBytes } from "../../../lib/varint.js";
 import type { KvReply, WriteRequest } from "../../../proto/keyValue.js";
 import { writeMethod, writeResultEntry, type Init } from "../../../proto/keyValueCodecs.js";
 import { none } from "../../../proto/keyValueParts.js";
@@ -47,8 +48,10 @@ export class Backend {
 
   /** Encodes `header`, which is field 1 of every response. */
   writeHeader(writer: ByteWriter, revision: number): void {
-    writer.uint32(tag.bytes1).fork().raw(this.#getIds().encoded);
-    writer.field(tag.varint3, revision).field(tag.varint4, this.raft.term).ldelim();
+    const { encoded } = this.#getIds();
+    const { term } = this.raft;
+    writer.field(tag.bytes1, encoded.length + varintFieldBytes(revision) + varintFieldBytes(term));
+    writer.raw(encoded).field(tag.varint3, revision).field(tag.varint4, term);
   }
 
   /** Creates a `Response` that starts with the header. Its type lets it stand in for any message. */

@@ -2,10 +2,12 @@ import { RequestError } from "../../../cluster/requestError.js";
 import { equalBytes, noBytes } from "../../../lib/bytes.js";
 import { Fifo } from "../../../lib/fifo.js";
 import { endOfKeys, Outcome } from "../../../proto/keyValue.js";
+import { tag } from "../../../rpc/api/handCodec.js";
 import type { RpcService, StreamOutput, StreamSource } from "../../../rpc/api/service.js";
 import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import type { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import { CallbackOutput } from "../../../rpc/streams/streamSource.js";
 import { type Store } from "../../store.js";
 import type { EncodedReply } from "../../watch/events.js";
 import type { Backend } from "./backend.js";
@@ -18,6 +20,7 @@ import { eventFormat } from "./responses.js";
 const { NOPUT, NODELETE } = pb.WatchCreateRequest.FilterType;
 /** The watch ID of a response that is not specific to one watch. */
 const noWatch = -1n;
+const maxSafeId = BigInt(Number.MAX_SAFE_INTEGER);
 /** Backpressure: requests are not read while more than this many control responses are queued. */
 const maxQueuedResponses = 100;
 
@@ -160,14 +163,13 @@ export class WatchStream implements StreamSource {
       while (this.#watches.has(id));
     this.#watches.set(id, watch);
     this.#creating = watch;
-    const isReady = (): boolean => this.#isReady(watch);
-    watch.start({
-      get ready() {
-        return isReady();
-      },
-      send: (reply) => this.#send(id, watch, reply as EncodedReply, from === 0),
-      end: () => this.#ended(id, watch, controller),
-    });
+    watch.start(
+      new CallbackOutput(
+        () => this.#isReady(watch),
+        (reply) => this.#send(id, watch, reply as EncodedReply, from === 0),
+        () => this.#ended(id, watch, controller),
+      ),
+    );
   }
 
   #isReady(watch: StreamSource): boolean {
@@ -202,7 +204,8 @@ export class WatchStream implements StreamSource {
   #writeEvents(writer: ByteWriter, id: bigint, { revision, events, fragment }: EncodedReply): void {
     // A client merges fragments under the first one's header, which must therefore cover the unfinished revision.
     this.#backend.writeHeader(writer, fragment ? revision + 1 : revision);
-    if (id !== 0n) writer.tag(2, 0).bigInt64(id);
+    if (id >= 0n && id <= maxSafeId) writer.field(tag.varint2, Number(id));
+    else writer.uint32(tag.varint2).bigInt64(id);
     if (fragment) writer.tag(7, 0).bool(true);
     for (const encoded of events) writer.borrowRaw(encoded);
   }

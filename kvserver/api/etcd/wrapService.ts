@@ -7,7 +7,7 @@ import type {
 import type { RpcError } from "../../../rpc/api/status.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import type { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
-import { toStreamSource } from "../../../rpc/streams/streamSource.js";
+import { CallbackOutput, toStreamSource } from "../../../rpc/streams/streamSource.js";
 import { maxRequestBytesInFlight } from "../../requests/serviceParts.js";
 import type { Store } from "../../store.js";
 import { toEtcdError } from "./errors.js";
@@ -77,13 +77,7 @@ export function wrapService(service: RpcService, gate: Gate): RpcService {
         if (isStopped) return;
         source = toStreamSource(service.callStream!(method, controller, request), controller);
         if (requiresLeader(controller)) unsubscribe = gate.leaderMonitor.onLeaderLost(fail);
-        source.start({
-          get ready() {
-            return output.ready;
-          },
-          send: (message) => output.send(message),
-          end,
-        });
+        source.start(new CallbackOutput(() => output.ready, (message) => output.send(message), end));
       };
       return {
         start(started) {
