@@ -16,13 +16,17 @@ export class FollowerReads {
    * @param requestReadIndex sends one request. `done` receives -1 if no leader responds.
    * @param schedule runs a task at the end of the tick, so that the reads of one tick share a request.
    */
-  constructor(requestReadIndex: (done: ReadIndexCallback) => void, schedule: (task: () => void) => void) {
+  constructor(
+    requestReadIndex: (done: ReadIndexCallback) => void,
+    schedule: (task: () => void) => void,
+  ) {
     this.#schedule = schedule;
     this.#requestReadIndex = requestReadIndex;
   }
 
   add(done: ReadIndexCallback): void {
-    if (this.#waiting.push(done) === 1 && this.#inflight.length === 0) this.#schedule(this.#sendNext);
+    if (this.#waiting.push(done) === 1 && this.#inflight.length === 0)
+      this.#schedule(this.#sendNext);
   }
 
   /** Retries all reads on the new leader, because the in-flight request may never complete. */
@@ -43,5 +47,5 @@ export class FollowerReads {
       if (this.#waiting.length > 0) this.#schedule(this.#sendNext);
       for (const done of inflight) done(index);
     });
-  }
+  };
 }

@@ -77,7 +77,13 @@ export function wrapService(service: RpcService, gate: Gate): RpcService {
         if (isStopped) return;
         source = toStreamSource(service.callStream!(method, controller, request), controller);
         if (requiresLeader(controller)) unsubscribe = gate.leaderMonitor.onLeaderLost(fail);
-        source.start(new CallbackOutput(() => output.ready, (message) => output.send(message), end));
+        source.start(
+          new CallbackOutput(
+            () => output.ready,
+            (message) => output.send(message),
+            end,
+          ),
+        );
       };
       return {
         start(started) {

@@ -6,7 +6,10 @@ function start() {
   const requests: ((index: number) => void)[] = [];
   const served: [string, number][] = [];
   const tasks: (() => void)[] = [];
-  const reads = new FollowerReads((done) => requests.push(done), (task) => tasks.push(task));
+  const reads = new FollowerReads(
+    (done) => requests.push(done),
+    (task) => tasks.push(task),
+  );
   const endTick = (): void => tasks.splice(0).forEach((task) => task());
   const read = (name: string): void => reads.add((index) => served.push([name, index]));
   return { reads, requests, served, read, endTick };
