@@ -6,7 +6,7 @@ import { ReplicaServer, type ReplicaServerConfig } from "../cluster/replicaServe
 import { silentLogger, type Logger } from "../lib/logger.js";
 import type { mprpc } from "../proto/index.js";
 import { nativeVersion } from "../raft/core/clusterVersions.js";
-import type { LogEntry } from "../raft/core/types.js";
+import type { RecoveredState } from "../raft/persister/persister.js";
 import type { RpcService } from "../rpc/api/service.js";
 import { KvServerRpcService } from "./api/cpp/kvServerRpcService.js";
 import { AccessService } from "./api/native/accessService.js";
@@ -66,7 +66,8 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
   constructor(config: KvServerConfig) {
     super(config, resolveKvOptions(config.options ?? {}), createKvFactory(config.log));
     const { raft, persister, environment, options, state, audit } = this;
-    const { entries, hardState } = persister.recovered;
+    const { recovered } = persister;
+    const mayHaveUsers = raft.knownVersion >= nativeVersion;
     this.dataLimit = new DataLimit(options.maxDataBytes, () => raft.status().lastLogIndex);
     this.busyKeys = new BusyKeys(environment);
     this.passwords = new Passwords(environment);
@@ -77,8 +78,8 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
       options,
       environment,
       state,
-      usersLoggedAt: findLastAccessIndex(entries),
-      isCatchingUp: hardState.joining === true && raft.knownVersion >= nativeVersion,
+      usersLoggedAt: mayHaveUsers ? findLastAccessIndex(recovered) : 0,
+      isCatchingUp: mayHaveUsers && recovered.hardState.joining === true,
       watches: this.watches,
       passwords: this.passwords,
       audit,
@@ -185,9 +186,13 @@ export function createKvFactory(log: Logger = silentLogger): StateMachineFactory
 }
 
 /** Returns the index of the last entry that changes users or roles, or 0. */
-function findLastAccessIndex(entries: readonly LogEntry[]): number {
+function findLastAccessIndex({ snapshot, evicted, entries }: RecoveredState): number {
   const last = entries.findLast(
     ({ command, type }) => type === undefined && command[0] === accessKind,
   );
-  return last?.index ?? 0;
+  if (last !== undefined) return last.index;
+  // Any entry that is only on disk may be one.
+  return evicted !== undefined && evicted.lastIndex > (snapshot?.index ?? 0)
+    ? evicted.lastIndex
+    : 0;
 }

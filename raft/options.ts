@@ -21,6 +21,11 @@ export const raftTable = {
    * encode this much in one tick for a lagging follower, so a higher value delays heartbeats.
    */
   maxInflightBytes: 4 * MiB,
+  /**
+   * Committed log entries kept in memory. Older ones are read from the WAL. A longer tail slows down garbage
+   * collection, because its entries survive the young generation.
+   */
+  maxTailBytes: 2 * MiB,
   /** Proposed but uncommitted bytes. Additional proposals are rejected. */
   maxUncommittedBytes: 64 * MiB,
   /**

@@ -15,8 +15,10 @@ import { firstVersion } from "./core/clusterVersions.js";
 import type {
   AppendEntries,
   AppendEntriesReply,
+  EntryFetch,
   InstallSnapshot,
   InstallSnapshotReply,
+  LogEntry,
   OutgoingReply,
   OutgoingRequest,
   RequestVote,
@@ -31,7 +33,7 @@ import { ApplyFeed } from "./driver/applyFeed.js";
 import { getSnapshotMeta } from "./driver/snapshotReceiver.js";
 import { CoreClock } from "./driver/coreClock.js";
 import { FollowerReads } from "./driver/followerReads.js";
-import { compactionPoint, Snapshots, type TrailingLog } from "./driver/snapshots.js";
+import { compactionPoint, Snapshots } from "./driver/snapshots.js";
 import { PutTimes } from "./driver/putTimes.js";
 import { HeldMessages, PendingReads, type Messages } from "./driver/waiting.js";
 import { raftDefaults, type RaftOptions } from "./options.js";
@@ -113,7 +115,7 @@ export class Raft {
     persister: Persister,
     applyChan: ApplyChan,
   ): void {
-    const { hardState, snapshot, entries, commitHint } = persister.recovered;
+    const { hardState, snapshot, evicted, entries, commitHint } = persister.recovered;
     this.#me = me;
     this.#persister = persister;
     const { members } = this.#config;
@@ -136,6 +138,7 @@ export class Raft {
             : new Configuration({ ...members, index: 0 }),
         hardState,
         snapshot: snapshot ?? noSnapshot,
+        evicted,
         entries,
         commitHint,
       },
@@ -143,7 +146,11 @@ export class Raft {
     );
     this.#recoveredCommitIndex = this.#core.log.commitIndex;
     this.#snapshots = new Snapshots(persister, this.options, this.#environment, this.#log);
-    this.#feed = new ApplyFeed(applyChan, this.#core.log, () => this.#snapshots.open());
+    this.#feed = new ApplyFeed(applyChan, {
+      log: this.#core.log,
+      openSnapshot: () => this.#snapshots.open(),
+      readEntries: this.#readEntries.bind(this),
+    });
     persister.onFailure = (error) => this.#fail(error);
     persister.onSpace = (space) => this.#spaceChanged(space);
     if (persister.space.isLow) this.#spaceChanged(persister.space);
@@ -186,13 +193,13 @@ export class Raft {
 
   /**
    * Saves `state`, the state machine's state as of `index`, without blocking requests. Then compacts the log up to
-   * `index`, retaining the entries specified by `trailing`. Resolves to false, with no effect, if another snapshot is
+   * `index`, except for the last `trailingEntries`. Resolves to false, with no effect, if another snapshot is
    * in progress or this one is not newer than the latest.
    */
   async snapshot(
     index: number,
     state: Iterable<Uint8Array> | AsyncIterable<Uint8Array>,
-    trailing: TrailingLog = { maxEntries: 0, maxBytes: 0 },
+    trailingEntries = 0,
   ): Promise<boolean> {
     const meta = this.#core.log.metaAt(index);
     if (this.#state !== "running" || meta === null || index >= this.#feed.nextIndex) return false;
@@ -200,7 +207,7 @@ export class Raft {
     if (bytes === null) return false;
     const activeSince = this.#environment.now() - this.options.maxElectionTimeoutMs;
     const followers = this.#core.followers().filter(({ lastAckAt }) => lastAckAt >= activeSince);
-    const through = compactionPoint(this.#core.log, index, trailing, {
+    const through = compactionPoint(index, trailingEntries, {
       after: this.#snapshots.neededAfter(index, followers),
       logBytes: this.#persister.logBytes,
       snapshotBytes: bytes,
@@ -561,6 +568,7 @@ export class Raft {
       const { commitHint } = this.#core.log;
       if (commitHint !== undefined) this.#persister.saveCommitHint(commitHint);
       this.#feed.pump();
+      this.#core.log.evict(this.options.maxTailBytes);
       this.#snapshots.expire();
       this.#clock.arm(this.#core);
     } catch (error) {
@@ -575,6 +583,7 @@ export class Raft {
     if (ready.readsLost) this.#reads.fail();
     this.#deliver(ready);
     for (const transfer of ready.snapshots) this.#transferSnapshot(transfer);
+    for (const fetch of ready.fetches) this.#fetchEntries(fetch);
     this.#save(ready);
     this.#feed.committed(ready.commitIndex);
     this.putTimes.committed(ready.commitIndex, this.#clock.nowMs);
@@ -633,6 +642,24 @@ export class Raft {
     this.#deliver(messages);
     this.#input((core) => core.persisted(saveId));
     this.putTimes.saved(saveId, this.#clock.nowMs, this.#persister.syncTimes.lastMs);
+  }
+
+  #fetchEntries(fetch: EntryFetch): void {
+    this.#readEntries(fetch.from, fetch.through, this.options.maxInflightBytes, (entries) =>
+      this.#core.entriesFetched(fetch, entries),
+    );
+  }
+
+  #readEntries(
+    from: number,
+    through: number,
+    maxBytes: number,
+    done: (entries: readonly LogEntry[]) => void,
+  ): void {
+    this.#persister.readEntries(from, through, maxBytes).then(
+      (entries) => this.#input(() => done(entries)),
+      (error: unknown) => this.#fail(error as Error),
+    );
   }
 
   #deliver({ requests, replies }: Messages): void {

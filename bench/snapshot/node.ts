@@ -16,7 +16,7 @@ import type { NodeCommand, Report } from "./messages.js";
 /** Sampling interval of the event-loop delay monitor. Reported delays include the rest of an interval. */
 const resolutionMs = 1;
 /** The defaults of `KvOptions`. */
-const trailing = { maxEntries: 10_000, maxBytes: 16 * 1024 * 1024 };
+const trailing = 10_000;
 
 const [configPath = "", id = "0", dataDir = ""] = process.argv.slice(2);
 const configFile = MprpcConfig.loadFile(configPath);

@@ -88,10 +88,9 @@ export class SnapshotTaker {
   /** Writes a snapshot to disk in the background. */
   #take(index: number, snapshot: RawSnapshot): void {
     const { raft, log, options } = this.#config;
-    const trailing = {
-      maxEntries: options.trailingEntries,
-      maxBytes: options.snapshotLogBytes * trailingShare,
-    };
+    const { bytes, entries } = this.#since;
+    const fitting = Math.floor((entries * options.snapshotLogBytes * trailingShare) / bytes);
+    const trailing = Math.min(options.trailingEntries, fitting);
     this.#isTaking = true;
     this.#since = { bytes: 0, entries: 0 };
     this.#snapshot = snapshot;

@@ -3,7 +3,7 @@ import { createPolicyWithoutUsers, type AccessPolicy } from "../../cluster/auth/
 import { replicaDefaults } from "../../cluster/options.js";
 import { isOpaqueCommand } from "../../cluster/replica/opaqueState.js";
 import { ReplicaServer, type ReplicaServerConfig } from "../../cluster/replicaServer.js";
-import { formatBytes } from "../../lib/bytes.js";
+import { formatBytes, MiB } from "../../lib/bytes.js";
 import type { Timer } from "../../lib/environment.js";
 import { type RemoteMachine } from "./remoteMachine.js";
 
@@ -16,8 +16,8 @@ export interface ServerOwner {
 }
 
 const backlogCheckMs = 1_000;
-/** The log may grow by this multiple of `maxSnapshotLogBytes` while the state machine is behind. */
-const maxBacklogShare = 4;
+/** How much the log may grow while the state machine is behind. */
+const maxBacklogBytes = 1024 * MiB;
 
 /** Replicates the state machine of `startReplica`. It has no services of its own, and no users. */
 export class CustomServer extends ReplicaServer<RemoteMachine> {
@@ -53,12 +53,12 @@ export class CustomServer extends ReplicaServer<RemoteMachine> {
     this.#owner.onProgress();
   }
 
-  /** The log is held in memory and can't be compacted before it is applied, so a state machine must keep up on average. */
+  /** The log can't be compacted before it is applied, so a state machine must keep up on average. */
   #watchBacklog(commitIndex: number, caughtUpLogBytes: number): void {
     this.#cancelCheck = this.environment.setTimer(backlogCheckMs, () => {
       const { logBytes } = this.persister;
       const base = this.lastApplied >= commitIndex ? logBytes : caughtUpLogBytes;
-      if (logBytes - base <= maxBacklogShare * this.options.maxSnapshotLogBytes)
+      if (logBytes - base <= maxBacklogBytes)
         return this.#watchBacklog(this.raft.isRunning ? this.raft.status().commitIndex : 0, base);
       const problem = `the state machine is ${formatBytes(logBytes - base)} of commands behind the log`;
       this.onFailure(new Error(`${problem}: check that apply returns, and is fast enough`));

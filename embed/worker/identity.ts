@@ -71,9 +71,9 @@ export function checkStoredMember(id: number, list: Members, options: WorkerOpti
 export async function discardEmptyNode(dataDir: string, id: number): Promise<void> {
   const directory = path.join(dataDir, `node${id}`);
   const persister = await WalPersister.open(directory, { nodeId: id });
-  const { snapshot, entries } = persister.recovered;
+  const { snapshot, evicted, entries } = persister.recovered;
   await persister.close();
-  if (snapshot || entries.length > 0) {
+  if (snapshot || evicted || entries.length > 0) {
     const problem = `${directory} has data but no cluster ID: start it with "mprpc server" to finish its migration or to diagnose it`;
     throw new ConfigError("dataDir", 0, problem);
   }

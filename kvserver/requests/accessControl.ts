@@ -26,7 +26,7 @@ export interface AccessControlConfig {
   readonly options: ClientOptions;
   readonly environment: Pick<RaftEnvironment, "now">;
   readonly state: Pick<AppliedState<KvStateMachine>, "machine" | "lastApplied">;
-  /** Index of the last access control entry in the log at startup; 0 if there was none. */
+  /** The last index in the log at startup that may hold an access control entry; 0 if there was none. */
   readonly usersLoggedAt: number;
   /** Whether the node started without all of its data, in a cluster that may have users. */
   readonly isCatchingUp: boolean;

@@ -1,7 +1,7 @@
 import type { Configuration } from "./configuration.js";
 import type { PeerPolicy } from "./peerPolicy.js";
 import type { ReplicationLimits } from "./progress.js";
-import type { CommitHint, LogEntry, HardState, SnapshotMeta } from "./types.js";
+import type { CommitHint, EvictedEntries, LogEntry, HardState, SnapshotMeta } from "./types.js";
 
 /** Maximum tolerated fsync latency: up to this, a cluster must keep its leader and continue to commit. */
 export const maxSyncMs = 5_000;
@@ -35,6 +35,8 @@ export interface CoreStart {
   readonly hardState: HardState;
   /** Index and term are 0 if there is no snapshot. */
   readonly snapshot: SnapshotMeta;
+  /** The log consists of `evicted` followed by `entries`. */
+  readonly evicted?: EvictedEntries | undefined;
   readonly entries: readonly LogEntry[];
   /** Any earlier value of `RaftLog.commitHint`. */
   readonly commitHint?: CommitHint | undefined;

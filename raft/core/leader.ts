@@ -17,8 +17,8 @@ import {
   type Members,
 } from "./members.js";
 import { plainPolicy, type PeerPolicy } from "./peerPolicy.js";
-import type { Progress } from "./progress.js";
-import { entryBytes, type RaftLog } from "./raftLog.js";
+import { noEntries, type Progress } from "./progress.js";
+import { countWithin, entryBytes, type RaftLog } from "./raftLog.js";
 import { ReadRounds } from "./readRounds.js";
 import type { Outbox } from "./outbox.js";
 import type {
@@ -29,8 +29,6 @@ import type {
   ReadState,
   SnapshotMeta,
 } from "./types.js";
-
-const noEntries: readonly LogEntry[] = [];
 
 /** A follower's replication status, for monitoring. */
 export interface FollowerStatus {
@@ -401,7 +399,7 @@ export class Leader {
       this.#timedIndex = 0;
     }
     for (let index = Math.max(from, this.termStartIndex + 1); index <= to; index++)
-      this.#uncommittedBytes -= this.#log.bytesAt(index);
+      this.#uncommittedBytes -= entryBytes(this.#log.entry(index));
   }
 
   /** See `RaftCore.notifyOnCommit`. */
@@ -482,6 +480,11 @@ export class Leader {
     if (follower.state !== "snapshot") return;
     if (installed) follower.lastAckAt = now;
     follower.snapshotEnded(meta.index, installed);
+  }
+
+  entriesFetched(to: number, entries: readonly LogEntry[]): void {
+    const follower = this.#byId.get(to);
+    if (follower !== undefined) follower.fetched = entries;
   }
 
   /** Records a snapshot chunk reply, which shows that the follower is alive even without appends. */
@@ -653,7 +656,7 @@ export class Leader {
     return this.#reads.isOpen && follower.sentRound !== this.#reads.stamp;
   }
 
-  /** Returns false if the follower needs a snapshot instead. */
+  /** Returns false if the follower needs a snapshot instead, or if the entries have to be read first. */
   #sendEntries(follower: Progress, outbox: Outbox, now: number): boolean {
     const prevLogIndex = follower.nextIndex - 1;
     const prevLogTerm = this.#log.term(prevLogIndex);
@@ -667,10 +670,29 @@ export class Leader {
       this.#options.maxAppendEntries,
       this.#lastFor(follower) - prevLogIndex,
     );
-    const entries = this.#log.slice(follower.nextIndex, maxCount, follower.maxBatchBytes);
+    const entries = this.#findEntries(follower, maxCount);
+    if (entries === null) {
+      const through = this.#log.tailIndex - 1;
+      outbox.fetches.push({ to: follower.id, term: this.term, from: follower.nextIndex, through });
+      follower.fetched = null;
+      return false;
+    }
     this.#send(follower, prevLogIndex, prevLogTerm, entries, outbox, now);
     this.#startTiming(prevLogIndex + entries.length, now);
     return true;
+  }
+
+  /** Returns the follower's next entries, or null if they are only on disk. */
+  #findEntries(follower: Progress, maxCount: number): readonly LogEntry[] | null {
+    const { nextIndex, maxBatchBytes } = follower;
+    if (nextIndex >= this.#log.tailIndex) {
+      follower.fetched = noEntries;
+      return this.#log.slice(nextIndex, maxCount, maxBatchBytes);
+    }
+    const fetched = follower.fetched!;
+    const at = nextIndex - (fetched[0]?.index ?? Infinity);
+    if (at < 0 || at >= fetched.length) return null;
+    return fetched.slice(at, at + countWithin(fetched, at, maxCount, maxBatchBytes));
   }
 
   /** Samples commit latency, one entry at a time. Skips retransmissions, which may already be persisted. */

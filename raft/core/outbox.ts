@@ -1,4 +1,5 @@
 import type {
+  EntryFetch,
   OutgoingReply,
   OutgoingRequest,
   ReadState,
@@ -14,6 +15,7 @@ export class Outbox {
   replies: OutgoingReply[] = [];
   repliesAfterPersist: OutgoingReply[] = [];
   snapshots: SnapshotTransfer[] = [];
+  fetches: EntryFetch[] = [];
   reads: ReadState[] = [];
   readsLost = false;
   snapshot: SnapshotMeta | null = null;
@@ -29,6 +31,7 @@ export class Outbox {
       this.replies.length === 0 &&
       this.repliesAfterPersist.length === 0 &&
       this.snapshots.length === 0 &&
+      this.fetches.length === 0 &&
       this.reads.length === 0 &&
       !this.readsLost &&
       this.snapshot === null

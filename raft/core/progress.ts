@@ -1,6 +1,8 @@
 import { lostEntries } from "./joining.js";
 import type { RaftLog } from "./raftLog.js";
-import type { AppendContext, AppendEntriesReply, ProgressState } from "./types.js";
+import type { AppendContext, AppendEntriesReply, LogEntry, ProgressState } from "./types.js";
+
+export const noEntries: readonly LogEntry[] = [];
 
 /** Flow control limits for replication to one follower. */
 export interface ReplicationLimits {
@@ -47,6 +49,8 @@ export class Progress {
   awaitedCommit = 0;
   /** True from when a snapshot transfer is requested until it ends. */
   transferring = false;
+  /** Consecutive evicted entries that were read from disk for this follower. Null while a read is in progress. */
+  fetched: readonly LogEntry[] | null = noEntries;
   /**
    * Nonzero while the follower does not count toward a quorum (see `Joining`). Holds the follower's nonce, or
    * `lostEntries` until the follower learns that it must rejoin.
@@ -113,7 +117,7 @@ export class Progress {
 
   /** True if entries can be sent now. False for a follower whose binary is too old to decode them. */
   get canSend(): boolean {
-    if (this.#paused || this.state === "snapshot") return false;
+    if (this.#paused || this.state === "snapshot" || this.fetched === null) return false;
     if (this.knownVersion < this.log.versions.newest.version) return false;
     if (this.state === "probe") return this.#probeSequence === 0;
     if (this.nextIndex <= this.log.commitIndex && this.inflight >= this.#maxCatchUp) return false;

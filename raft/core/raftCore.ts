@@ -14,8 +14,10 @@ import type {
   AppendContext,
   AppendEntries,
   AppendEntriesReply,
+  EntryFetch,
   HardState,
   LeaseRead,
+  LogEntry,
   Ready,
   RequestVote,
   RequestVoteReply,
@@ -96,8 +98,8 @@ export class RaftCore {
     this.id = id;
     this.#options = options;
     this.#peerPolicy = options.peerPolicy ?? plainPolicy;
-    const { snapshot, entries, configuration } = start;
-    this.log = new RaftLog(snapshot, entries, configuration, options.knownVersion);
+    const { snapshot, evicted, entries, configuration } = start;
+    this.log = new RaftLog(snapshot, entries, configuration, options.knownVersion, evicted);
     this.#currentTerm = start.hardState.term;
     this.#votedFor = start.hardState.votedFor;
     this.#now = now;
@@ -453,6 +455,12 @@ export class RaftCore {
     if (this.#leader !== null) this.#advanceLeader(this.#leader);
   }
 
+  /** Called with the result of a read requested in `Ready.fetches`, which is empty if the entries were compacted. */
+  entriesFetched({ to, term }: EntryFetch, entries: readonly LogEntry[]): void {
+    // In another term, the entries may have been overwritten during the read.
+    if (term === this.#currentTerm) this.#leader?.entriesFetched(to, entries);
+  }
+
   /** Called when the disk makes progress, possibly in the middle of a long save. */
   diskProgressed(now: number): void {
     this.#diskProgressAt = now;
@@ -499,6 +507,7 @@ export class RaftCore {
       requests: outbox.requests,
       replies: outbox.replies,
       snapshots: outbox.snapshots,
+      fetches: outbox.fetches,
       requestsAfterPersist: outbox.requestsAfterPersist,
       repliesAfterPersist: outbox.repliesAfterPersist,
       commitIndex: this.#reportedCommit,

@@ -3,14 +3,35 @@ import { Configuration } from "./configuration.js";
 import { invariant } from "./invariant.js";
 import { LoggedValue } from "./loggedValue.js";
 import { decodeMembers } from "./members.js";
-import { PackedEntries } from "./packedEntries.js";
-import type { CommitHint, LogEntry, SnapshotMeta } from "./types.js";
+import type { CommitHint, EvictedEntries, LogEntry, SnapshotMeta } from "./types.js";
 
 /** Estimated per-entry overhead on the wire and on disk, in bytes. */
 export const entryOverheadBytes = 16;
 
 export function entryBytes(entry: LogEntry): number {
   return entry.command.length + entryOverheadBytes;
+}
+
+/** Returns how many entries from position `at` are within both limits, but at least one if any exists. */
+export function countWithin(
+  entries: readonly LogEntry[],
+  at: number,
+  maxEntries: number,
+  maxBytes: number,
+): number {
+  const maxCount = Math.min(maxEntries, entries.length - at);
+  let bytes = 0;
+  for (let count = 0; count < maxCount; count++) {
+    bytes += entryBytes(entries[at + count]!);
+    if (bytes > maxBytes && count > 0) return count;
+  }
+  return maxCount;
+}
+
+function sumBytes(entries: readonly LogEntry[]): number {
+  let bytes = 0;
+  for (const entry of entries) bytes += entryBytes(entry);
+  return bytes;
 }
 
 interface Slice {
@@ -28,14 +49,14 @@ interface PendingSave {
 }
 
 /**
- * The in-memory log after the compaction point, with its durable and commit indexes.
+ * The log after the compaction point, with its durable and commit indexes. Only its tail is in memory. Of the evicted
+ * entries, it knows the terms and the effects of typed entries; the driver reads their commands from disk.
  *
- *     compacted | packed entries | recent entries           |
- *               | first ........... commit ........ last    |
- *               |         durable <= saving <= last         |
+ *     compacted | evicted (on disk)  | tail (in memory)          |
+ *               | first ............ | tailIndex .......... last |
  *
- * Invariants: `first - 1 <= commitIndex <= lastIndex`. Only committed entries, which are immutable, are packed. Packing
- * is deferred until the next commit, by which time they have usually been applied.
+ * Invariants: `first - 1 <= commitIndex <= lastIndex` and `durable <= saving <= last`. Evicted entries are durable.
+ * They are also committed, unless they were left on disk at startup.
  */
 export class RaftLog {
   readonly versions: ClusterVersions;
@@ -43,11 +64,12 @@ export class RaftLog {
   readonly configurations: LoggedValue<Configuration>;
   /** Used until the log or a snapshot contains a member list. */
   #firstConfiguration: Configuration;
-  readonly #packed: PackedEntries;
-  #recent: LogEntry[];
+  /** The term at each index from `#first - 1` on. */
+  readonly #terms: LoggedValue<number>;
   #first: number;
-  /** The term of the last compacted entry. */
-  #termBefore: number;
+  #tail: LogEntry[];
+  #tailIndex: number;
+  #tailBytes: number;
   #durable: number;
   #saving: number;
   #saves: PendingSave[] = [];
@@ -59,32 +81,38 @@ export class RaftLog {
   /**
    * @param configuration used until the log contains a membership entry.
    * @param knownVersion see `CoreOptions`.
+   * @param evicted the entries before `entries`.
    */
   constructor(
     snapshot: SnapshotMeta,
     entries: readonly LogEntry[],
     configuration: Configuration,
     knownVersion = firstVersion.version,
+    evicted?: EvictedEntries,
   ) {
     this.versions = new ClusterVersions(snapshot, knownVersion);
     this.#firstConfiguration = configuration;
     const first = this.#getSnapshotConfiguration(snapshot);
     this.configurations = new LoggedValue(first.record.index, first);
-    for (const entry of entries) if (entry.index > snapshot.index) this.#addTyped(entry);
-    const head = entries[0];
-    this.#recent = [...entries];
-    this.#first = head === undefined ? snapshot.index + 1 : head.index;
-    this.#termBefore = this.#first === snapshot.index + 1 ? snapshot.term : 0;
+    for (const entry of [...(evicted?.typed ?? []), ...entries])
+      if (entry.index > snapshot.index) this.#addTyped(entry);
+    const runs = [...(evicted?.terms ?? []), ...entries];
+    this.#first = runs[0]?.index ?? snapshot.index + 1;
+    const termBefore = this.#first === snapshot.index + 1 ? snapshot.term : 0;
+    this.#terms = new LoggedValue(this.#first - 1, termBefore);
+    for (const { index, term } of runs) if (term !== this.lastTerm) this.#terms.set(index, term);
+    this.#tail = [...entries];
+    this.#tailIndex = evicted === undefined ? this.#first : evicted.lastIndex + 1;
+    this.#tailBytes = sumBytes(entries);
     this.#commit = snapshot.index;
-    this.#durable = this.#first + entries.length - 1;
+    this.#durable = this.lastIndex;
     this.#saving = this.#durable;
-    this.#packed = new PackedEntries(this.#first);
     invariant(
       this.#first <= snapshot.index + 1 && this.lastIndex >= snapshot.index,
       () => `gap between log ${this.#first}..${this.lastIndex} and snapshot ${snapshot.index}`,
     );
     // If the log starts before the snapshot, the term preceding its first entry is unknown. Compact that entry, so that
-    // its term becomes `#termBefore`.
+    // its term takes that place.
     if (this.#first <= snapshot.index && this.#first > 1) this.compact(this.#first);
   }
 
@@ -98,12 +126,17 @@ export class RaftLog {
     return this.#first;
   }
 
+  /** The first index that is in memory. `entry` and `slice` do not accept lower ones. */
+  get tailIndex(): number {
+    return this.#tailIndex;
+  }
+
   get lastIndex(): number {
-    return this.#recentFrom + this.#recent.length - 1;
+    return this.#tailIndex + this.#tail.length - 1;
   }
 
   get lastTerm(): number {
-    return this.#recent.at(-1)?.term ?? this.term(this.#recentFrom - 1);
+    return this.#terms.newest.value;
   }
 
   get commitIndex(): number {
@@ -129,9 +162,7 @@ export class RaftLog {
 
   /** Returns the term of the entry at `index`, or -1 if it is compacted or does not exist. */
   term(index: number): number {
-    if (index === this.#first - 1) return this.#termBefore;
-    if (this.#packed.has(index)) return this.#packed.term(index);
-    return this.#recent[index - this.#recentFrom]?.term ?? -1;
+    return index < this.#first - 1 || index > this.lastIndex ? -1 : this.#terms.at(index);
   }
 
   /** Raft §5.4.1: returns true if a log with this last entry is at least as up-to-date as this log. */
@@ -154,20 +185,12 @@ export class RaftLog {
   }
 
   entry(index: number): LogEntry {
-    if (this.#packed.has(index)) return this.#packed.entry(index);
-    const entry = this.#recent[index - this.#recentFrom];
+    const entry = this.#tail[index - this.#tailIndex];
     invariant(
       entry !== undefined,
-      () => `entry ${index} is out of range ${this.#first}..${this.lastIndex}`,
+      () => `entry ${index} is out of range ${this.#tailIndex}..${this.lastIndex}`,
     );
     return entry;
-  }
-
-  /** Returns `entryBytes` of the entry at `index`, which must be in the log. */
-  bytesAt(index: number): number {
-    const packed = this.#packed;
-    if (packed.has(index)) return packed.commandBytes(index) + entryOverheadBytes;
-    return entryBytes(this.#recent[index - this.#recentFrom]!);
   }
 
   /**
@@ -175,10 +198,11 @@ export class RaftLog {
    * so requests for the same range for other followers return the same array.
    */
   slice(from: number, maxEntries: number, maxBytes: number): readonly LogEntry[] {
-    const end = this.#endOfSlice(from, maxEntries, maxBytes);
+    const at = from - this.#tailIndex;
+    const count = countWithin(this.#tail, at, maxEntries, maxBytes);
     const last = this.#lastSlice;
-    if (last.from === from && last.entries.length === end - from) return last.entries;
-    const entries = this.#range(from, end);
+    if (last.from === from && last.entries.length === count) return last.entries;
+    const entries = this.#tail.slice(at, at + count);
     this.#lastSlice = { from, entries };
     return entries;
   }
@@ -191,7 +215,9 @@ export class RaftLog {
           `cannot append entry ${entry.index}/${entry.term} after ${this.lastIndex}/${this.lastTerm} (index/term)`,
       );
       if (entry.type !== undefined) this.#addTyped(entry);
-      this.#recent.push(entry);
+      if (entry.term !== this.lastTerm) this.#terms.set(entry.index, entry.term);
+      this.#tail.push(entry);
+      this.#tailBytes += entryBytes(entry);
     }
   }
 
@@ -201,7 +227,9 @@ export class RaftLog {
       from > this.#commit,
       () => `cannot truncate at ${from}: the commit index is ${this.#commit}`,
     );
-    this.#recent.length = from - this.#recentFrom;
+    this.#tailIndex = Math.min(this.#tailIndex, from);
+    this.#tailBytes -= sumBytes(this.#tail.splice(from - this.#tailIndex));
+    this.#terms.truncate(from);
     this.versions.truncate(from);
     this.configurations.truncate(from);
     this.#lastSlice = noSlice;
@@ -217,7 +245,6 @@ export class RaftLog {
       index >= this.#commit && index <= this.lastIndex,
       () => `commit index ${index} is out of range ${this.#commit}..${this.lastIndex}`,
     );
-    this.#pack(Math.min(this.#commit, this.#saving));
     this.#commit = index;
   }
 
@@ -228,10 +255,9 @@ export class RaftLog {
 
   /** Returns the entries to persist. Call `saved` with the same ID once they are durable. */
   takeUnsaved(id: number): readonly LogEntry[] {
-    const unsaved = this.#range(this.#saving + 1, this.lastIndex + 1);
+    const unsaved = this.#tail.slice(this.#saving + 1 - this.#tailIndex);
     this.#saving = this.lastIndex;
-    let bytes = 0;
-    for (const entry of unsaved) bytes += entryBytes(entry);
+    const bytes = sumBytes(unsaved);
     this.#saves.push({ id, lastIndex: this.lastIndex, bytes });
     this.#savingBytes += bytes;
     return unsaved;
@@ -260,6 +286,18 @@ export class RaftLog {
     return this.lastIndex;
   }
 
+  /**
+   * If the tail exceeds `maxBytes`, evicts the oldest entries that are committed and durable, until half of that size
+   * is left. Call it after the committed entries have been offered to the state machine.
+   */
+  evict(maxBytes: number): void {
+    if (this.#tailBytes <= maxBytes) return;
+    let end = this.#tailIndex;
+    for (let bytes = this.#tailBytes; bytes > maxBytes / 2 && this.hasDurably(end); end++)
+      bytes -= entryBytes(this.entry(end));
+    this.#dropTailBefore(end);
+  }
+
   /** Discards the entries up to `index`, which a snapshot must cover. */
   compact(index: number): void {
     invariant(
@@ -267,9 +305,9 @@ export class RaftLog {
       () => `cannot compact at ${index}: the commit index is ${this.#commit}`,
     );
     if (index < this.#first) return;
-    this.#termBefore = this.term(index);
-    this.#recent = this.#recent.slice(Math.max(0, index + 1 - this.#recentFrom));
-    this.#packed.dropBefore(index + 1);
+    this.#terms.compact(index);
+    // Entries that are committed but not yet saved stay until the WAL has them, because it can't have gaps.
+    this.#dropTailBefore(Math.min(index, this.#saving) + 1);
     this.configurations.compact(index);
     this.#first = index + 1;
     this.#lastSlice = noSlice;
@@ -284,10 +322,11 @@ export class RaftLog {
     this.versions.restore(snapshot);
     const configuration = this.#getSnapshotConfiguration(snapshot);
     this.configurations.restore(configuration.record.index, configuration);
-    this.#recent = [];
-    this.#packed.dropBefore(snapshot.index + 1);
+    this.#terms.restore(snapshot.index, snapshot.term);
     this.#first = snapshot.index + 1;
-    this.#termBefore = snapshot.term;
+    this.#tail = [];
+    this.#tailIndex = this.#first;
+    this.#tailBytes = 0;
     this.#commit = snapshot.index;
     this.#durable = snapshot.index;
     this.#saving = snapshot.index;
@@ -307,37 +346,9 @@ export class RaftLog {
     this.configurations.set(entry.index, new Configuration(record));
   }
 
-  /** Index of `recent[0]`. */
-  get #recentFrom(): number {
-    return this.#packed.nextIndex;
-  }
-
-  #endOfSlice(from: number, maxEntries: number, maxBytes: number): number {
-    const maxEnd = Math.min(from + maxEntries, this.lastIndex + 1);
-    let bytes = 0;
-    for (let index = from; index < maxEnd; index++) {
-      bytes += this.bytesAt(index);
-      if (bytes > maxBytes && index > from) return index;
-    }
-    return maxEnd;
-  }
-
-  #range(from: number, end: number): LogEntry[] {
-    const packed = this.#packed;
-    const recentFrom = this.#recentFrom;
-    const recent = this.#recent.slice(
-      Math.max(0, from - recentFrom),
-      Math.max(0, end - recentFrom),
-    );
-    if (from >= recentFrom) return recent;
-    return packed.entries(from, Math.min(end, recentFrom)).concat(recent);
-  }
-
-  /** Packs recent entries up to `index`. */
-  #pack(index: number): void {
-    const count = index + 1 - this.#recentFrom;
-    if (count <= 0) return;
-    for (let place = 0; place < count; place++) this.#packed.add(this.#recent[place]!);
-    this.#recent = this.#recent.slice(count);
+  #dropTailBefore(index: number): void {
+    if (index <= this.#tailIndex) return;
+    this.#tailBytes -= sumBytes(this.#tail.splice(0, index - this.#tailIndex));
+    this.#tailIndex = index;
   }
 }

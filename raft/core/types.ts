@@ -13,6 +13,15 @@ export interface LogEntry {
   readonly type?: number;
 }
 
+/** What the core needs to know about a non-empty range of entries that are only on disk. */
+export interface EvictedEntries {
+  /** The first entry of each term, starting with the first entry of the range. */
+  readonly terms: readonly { readonly index: number; readonly term: number }[];
+  /** The entries that have a `type`. */
+  readonly typed: readonly LogEntry[];
+  readonly lastIndex: number;
+}
+
 /**
  * Determines which entry formats may be written to the log: a new feature is used only once all members
  * support it. Version 1 is C++-compatible mode and has no version entry.
@@ -182,6 +191,17 @@ export interface SnapshotTransfer {
   readonly term: number;
 }
 
+/**
+ * Instructs the driver to read evicted entries for follower `to`, and to pass them to `RaftCore.entriesFetched`. It may
+ * stop before `through`.
+ */
+export interface EntryFetch {
+  readonly to: number;
+  readonly term: number;
+  readonly from: number;
+  readonly through: number;
+}
+
 /** Reads that may be served as soon as the state machine has applied `index` (thesis §6.4). */
 export interface ReadState {
   /** The round returned by `requestRead`. All earlier rounds are confirmed as well. */
@@ -227,6 +247,7 @@ export interface Ready {
   readonly requests: readonly OutgoingRequest[];
   readonly replies: readonly OutgoingReply[];
   readonly snapshots: readonly SnapshotTransfer[];
+  readonly fetches: readonly EntryFetch[];
   /** Must not be sent until this save and all earlier saves are durable. */
   readonly requestsAfterPersist: readonly OutgoingRequest[];
   readonly repliesAfterPersist: readonly OutgoingReply[];

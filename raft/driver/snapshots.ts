@@ -1,6 +1,5 @@
 import type { Logger } from "../../lib/logger.js";
 import type { FollowerStatus } from "../core/leader.js";
-import type { RaftLog } from "../core/raftLog.js";
 import type { InstallSnapshot, SnapshotMeta } from "../core/types.js";
 import type { RaftEnvironment } from "../../lib/environment.js";
 import type { Persister, SnapshotReader } from "../persister/persister.js";
@@ -8,12 +7,6 @@ import type { RaftPeer } from "../raftPeer.js";
 import { SnapshotReceiver, getSnapshotMeta, type ChunkResult } from "./snapshotReceiver.js";
 import { SnapshotSender, type TransferEvents } from "./snapshotSender.js";
 import type { RaftOptions } from "../options.js";
-
-/** Limits on the log entries retained before a snapshot, so that slightly lagging followers can catch up. */
-export interface TrailingLog {
-  readonly maxEntries: number;
-  readonly maxBytes: number;
-}
 
 /**
  * Entries are retained for slow followers until the log exceeds both `minFollowerLogBytes` and a multiple of the
@@ -36,19 +29,8 @@ export interface NeededLog {
  * are receiving an older snapshot, which could otherwise fall into an endless series of snapshot transfers. The
  * exception is a log much larger than the state, where sending a new snapshot is faster.
  */
-export function compactionPoint(
-  log: RaftLog,
-  index: number,
-  trailing: TrailingLog,
-  needed: NeededLog,
-): number {
-  let through = Math.min(index, log.commitIndex);
-  let bytes = 0;
-  while (through >= log.firstIndex && index - through < trailing.maxEntries) {
-    bytes += log.bytesAt(through);
-    if (bytes > trailing.maxBytes) break;
-    through--;
-  }
+export function compactionPoint(index: number, trailingEntries: number, needed: NeededLog): number {
+  const through = Math.max(0, index - trailingEntries);
   const maxBytes = Math.max(followerLogSnapshots * needed.snapshotBytes, minFollowerLogBytes);
   return needed.logBytes <= maxBytes ? Math.min(through, needed.after) : through;
 }

@@ -3,12 +3,12 @@
  * error.
  */
 import { join } from "node:path";
-import type { LogEntry, HardState, SnapshotMeta } from "../core/types.js";
+import type { SnapshotMeta } from "../core/types.js";
 import { StorageError } from "./disk/storageError.js";
 import { readPart, type StorageFs, withFile } from "./disk/storageFs.js";
 import { type Identity, readIdentity } from "./identity.js";
 import { LogReader, type SegmentReading, tornSegment } from "./log/logReader.js";
-import type { LogEnd } from "./log/record.js";
+import type { ReplayedLog } from "./log/logReplay.js";
 import { segmentHeaderBytes, segmentName, segmentSequence, readStorageId } from "./log/segment.js";
 import { chooseSnapshot, type Reconciliation } from "./reconcile.js";
 import { snapshotBlockBytes, snapshotName, parseSnapshotName } from "./snapshot/snapshotFormat.js";
@@ -22,7 +22,6 @@ export interface InspectionOptions {
 
 export interface SegmentReport extends Omit<SegmentReading, "bytes"> {
   readonly file: string;
-  readonly fileBytes: number;
 }
 
 export interface SnapshotReport {
@@ -33,12 +32,8 @@ export interface SnapshotReport {
   readonly isIntact: boolean;
 }
 
-/** A contiguous part of the log. */
-export interface LogReport {
-  readonly hardState: HardState;
-  readonly last: LogEnd;
-  readonly entries: readonly LogEntry[];
-}
+/** A contiguous part of the log, with all of its entries. */
+export type LogReport = Omit<ReplayedLog, "evicted">;
 
 /** A final write that was torn by a crash. It was never acknowledged, and recovery truncates it. */
 export interface TornTail {
@@ -48,7 +43,7 @@ export interface TornTail {
 }
 
 /** The state that a node would recover from this directory. */
-export interface StartingPoint extends LogReport, Omit<Reconciliation, "entries"> {}
+export interface StartingPoint extends LogReport, Omit<Reconciliation, "entries" | "evicted"> {}
 
 export interface Inspection {
   readonly directory: string;
@@ -111,13 +106,10 @@ class Inspector {
     if (storageId === null || !isInitialized) return { ...common, ...empty, errors: this.#errors };
     const { maxRecordBytes } = this.#options;
     const path = (sequence: number): string => this.#path(segmentName(sequence));
-    const reader = new LogReader(this.#fs, { maxRecordBytes, storageId, path });
+    const options = { maxRecordBytes, maxRecoveredBytes: Infinity, storageId, path };
+    const reader = new LogReader(this.#fs, options);
     const readings = await reader.readAll(this.#names, (error) => this.#errors.push(error));
-    const logs = reader.parts.map(({ hardState, last, entries }) => ({
-      hardState,
-      last,
-      entries,
-    }));
+    const logs = reader.parts.map((part) => part.finish());
     const failsToStart = this.#errors.length > 0;
     const snapshots = await this.#snapshots(storageId);
     const start = await this.#start(logs, snapshots);
@@ -156,9 +148,9 @@ class Inspector {
     );
   }
 
-  #segmentReport({ bytes, ...reading }: SegmentReading): SegmentReport {
+  #segmentReport({ bytes: _bytes, ...reading }: SegmentReading): SegmentReport {
     const file = this.#path(segmentName(reading.sequence));
-    return { ...reading, file, fileBytes: bytes.length };
+    return { ...reading, file };
   }
 
   /** Returns null if there is no torn write, including when the tail is corrupt rather than torn. */

@@ -11,6 +11,8 @@ export const storageTable = {
   ),
   /** Maximum size of a WAL record. A larger record on disk is treated as corruption. */
   maxRecordBytes: 32 * MiB,
+  /** Size of the newest entries that recovery keeps in memory. Older ones are read again when they are needed. */
+  maxRecoveredBytes: 1 * MiB,
   /** Writes resume once free space exceeds this by 25%. */
   diskReserveBytes: integer(
     64 * MiB,

@@ -1,13 +1,23 @@
 /** The storage interface that Raft requires. `WalPersister` implements it on a data directory. */
 import type { Histogram } from "../../lib/measure.js";
-import type { CommitHint, LogEntry, HardState, SnapshotMeta } from "../core/types.js";
+import type {
+  CommitHint,
+  EvictedEntries,
+  LogEntry,
+  HardState,
+  SnapshotMeta,
+} from "../core/types.js";
 
 /** The state recovered from a data directory when it was opened. */
 export interface RecoveredState {
   readonly hardState: HardState;
   /** The latest intact snapshot, or null. */
   readonly snapshot: SnapshotMeta | null;
-  /** Contiguous entries: all those after the snapshot, plus any earlier ones still in the log. */
+  /**
+   * The log consists of `evicted` followed by `entries`. It has all entries after the snapshot, and possibly earlier
+   * ones.
+   */
+  readonly evicted?: EvictedEntries | undefined;
   readonly entries: readonly LogEntry[];
   /** The latest hint that reached the disk, if any. */
   readonly commitHint?: CommitHint | undefined;
@@ -88,6 +98,13 @@ export interface Persister {
    * (group commit). `onDurable` is always called asynchronously.
    */
   save(batch: SaveBatch, onDurable: () => void): void;
+
+  /**
+   * Reads consecutive entries, starting at `from` and ending at `through` or earlier. They must be durable. The result
+   * has at least one entry and roughly `maxBytes` at most, but is empty if `from` has been compacted. A failed read or
+   * a corrupt record is fatal, like a failed write.
+   */
+  readEntries(from: number, through: number, maxBytes: number): Promise<readonly LogEntry[]>;
 
   /**
    * Persists `hint` on a best-effort basis, without an fsync of its own. Writes are rate-limited, so call this

@@ -6,29 +6,23 @@
  *     log dropped     |------|                   the log ends before M, or has a different term at M
  *     error                          |-----|     the entries between M and the log are missing
  */
-import type { LogEntry, SnapshotMeta } from "../core/types.js";
+import type { SnapshotMeta } from "../core/types.js";
 import { corruptionAdvice, StorageError } from "./disk/storageError.js";
 import type { StorageFs } from "./disk/storageFs.js";
 import { getQuarantinePath, type StorageLog } from "./log/logRecovery.js";
-import type { LogEnd } from "./log/record.js";
+import type { ReplayedLog } from "./log/logReplay.js";
 import { parseSnapshotName } from "./snapshot/snapshotFormat.js";
 import type { SnapshotStore } from "./snapshot/snapshotStore.js";
-
-export interface RecoveredEntries {
-  readonly entries: readonly LogEntry[];
-  readonly last: LogEnd;
-}
 
 interface CorruptSnapshot {
   readonly meta: SnapshotMeta;
   readonly error: StorageError;
 }
 
-export interface Reconciliation {
+export interface Reconciliation extends Pick<ReplayedLog, "entries" | "evicted"> {
   readonly snapshot: SnapshotMeta | null;
   /** Corrupt snapshots that are newer than `snapshot`. The log still contains all of their entries. */
   readonly bad: readonly CorruptSnapshot[];
-  readonly entries: readonly LogEntry[];
   /** True if the log does not contain the snapshot's last entry and must be reset to the snapshot. */
   readonly logIsObsolete: boolean;
 }
@@ -38,7 +32,7 @@ export async function reconcile(
   fs: StorageFs,
   names: readonly string[],
   store: SnapshotStore,
-  found: RecoveredEntries,
+  found: ReplayedLog,
   log: StorageLog,
 ): Promise<Reconciliation> {
   const chosen = await chooseSnapshot(store.directory, names, (meta) => store.verify(meta), found);
@@ -65,7 +59,7 @@ export async function chooseSnapshot(
   directory: string,
   names: readonly string[],
   verify: (meta: SnapshotMeta) => Promise<SnapshotMeta>,
-  log: RecoveredEntries,
+  log: ReplayedLog,
 ): Promise<Reconciliation> {
   const { snapshot, bad } = await findLatestIntact(names, verify);
   for (const { meta, error } of bad) {
@@ -73,7 +67,8 @@ export async function chooseSnapshot(
   }
   checkNoGap(snapshot, log, directory);
   const logIsObsolete = snapshot !== null && !contains(log, snapshot);
-  return { snapshot, bad, entries: logIsObsolete ? [] : log.entries, logIsObsolete };
+  const { entries, evicted } = logIsObsolete ? { entries: [], evicted: undefined } : log;
+  return { snapshot, bad, entries, evicted, logIsObsolete };
 }
 
 async function findLatestIntact(
@@ -95,22 +90,20 @@ async function findLatestIntact(
 }
 
 /** Returns true if the older snapshot (if any) and the log can reconstruct the lost snapshot. */
-function canReplace(
-  snapshot: SnapshotMeta | null,
-  log: RecoveredEntries,
-  lost: SnapshotMeta,
-): boolean {
-  const first = firstIndex(log);
-  const at = log.entries[lost.index - first];
-  return first <= (snapshot?.index ?? 0) + 1 && at !== undefined && at.term === lost.term;
+function canReplace(snapshot: SnapshotMeta | null, log: ReplayedLog, lost: SnapshotMeta): boolean {
+  return firstIndex(log) <= (snapshot?.index ?? 0) + 1 && findTerm(log, lost.index) === lost.term;
 }
 
 /** Returns the index of the first log entry, or of the next entry if the log is empty. */
-function firstIndex({ entries, last }: RecoveredEntries): number {
-  return entries[0]?.index ?? last.index + 1;
+function firstIndex({ terms, last }: ReplayedLog): number {
+  return terms[0]?.index ?? last.index + 1;
 }
 
-function checkNoGap(snapshot: SnapshotMeta | null, log: RecoveredEntries, directory: string): void {
+function findTerm({ terms, last }: ReplayedLog, index: number): number | undefined {
+  return index > last.index ? undefined : terms.findLast((run) => run.index <= index)?.term;
+}
+
+function checkNoGap(snapshot: SnapshotMeta | null, log: ReplayedLog, directory: string): void {
   const after = snapshot?.index ?? 0;
   const first = firstIndex(log);
   if (first <= after + 1) return;
@@ -120,9 +113,8 @@ function checkNoGap(snapshot: SnapshotMeta | null, log: RecoveredEntries, direct
   throw new StorageError("MISSING", why, { file: directory });
 }
 
-function contains(log: RecoveredEntries, { index, term }: SnapshotMeta): boolean {
+function contains(log: ReplayedLog, { index, term }: SnapshotMeta): boolean {
   if (index > log.last.index) return false;
-  const at = log.entries[index - firstIndex(log)];
   // If the entry is no longer in the log, the log was compacted at exactly this snapshot.
-  return at === undefined || at.term === term;
+  return (findTerm(log, index) ?? term) === term;
 }

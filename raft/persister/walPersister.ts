@@ -2,7 +2,7 @@
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
 import type { Histogram } from "../../lib/measure.js";
-import type { CommitHint, HardState, SnapshotMeta } from "../core/types.js";
+import type { CommitHint, HardState, LogEntry, SnapshotMeta } from "../core/types.js";
 import { DiskReserve } from "./disk/diskReserve.js";
 import { closedError, FailureLatch } from "./disk/failureLatch.js";
 import { nodeFs } from "./disk/nodeFs.js";
@@ -10,8 +10,8 @@ import { StorageError } from "./disk/storageError.js";
 import { type StorageFs, temporarySuffix } from "./disk/storageFs.js";
 import { type Identity, readOwnIdentity, storageIdBytes, storeIdentity } from "./identity.js";
 import type { LogPosition } from "./log/batchQueue.js";
+import { LogIndex } from "./log/logIndex.js";
 import { LogRecovery, type RecoveredLog, type StorageLog } from "./log/logRecovery.js";
-import { entryHeaderBytes } from "./log/record.js";
 import { segmentHeaderBytes, segmentSequence } from "./log/segment.js";
 import { checkSegmentBytes, SegmentFiles } from "./log/segmentFiles.js";
 import { AdaptiveSync, type SyncPolicy } from "./log/syncPolicy.js";
@@ -69,13 +69,13 @@ const beginning = { index: 0, term: 0 };
 export class WalPersister implements Persister {
   /** A random ID generated with the data directory, and stored in each of its files. */
   readonly storageId: Uint8Array;
+  readonly recovered: RecoveredState;
   readonly #latch: FailureLatch;
   readonly #wal: Wal;
   readonly #files: SegmentFiles;
   readonly #snapshots: SnapshotStore;
   readonly #reserve: DiskReserve;
   readonly #unlock: () => Promise<void>;
-  #recoveredState: RecoveredState;
   #closing: Promise<void> | null = null;
 
   private constructor(parts: {
@@ -95,7 +95,7 @@ export class WalPersister implements Persister {
     this.#snapshots = parts.snapshots;
     this.#reserve = parts.reserve;
     this.#unlock = parts.unlock;
-    this.#recoveredState = parts.recovered;
+    this.recovered = parts.recovered;
   }
 
   /**
@@ -128,11 +128,6 @@ export class WalPersister implements Persister {
     }
   }
 
-  /** Entries compacted since recovery are dropped, so that their memory can be freed. */
-  get recovered(): RecoveredState {
-    return this.#recoveredState;
-  }
-
   get diskSteps(): number {
     return this.#wal.diskSteps;
   }
@@ -154,7 +149,7 @@ export class WalPersister implements Persister {
   }
 
   get logBytes(): number {
-    return this.#wal.sizes.bytes;
+    return this.#wal.bytes;
   }
 
   get onFailure(): (error: Error) => void {
@@ -183,6 +178,11 @@ export class WalPersister implements Persister {
     this.#wal.save(batch, onDurable);
   }
 
+  async readEntries(from: number, through: number, maxBytes: number): Promise<LogEntry[]> {
+    this.#check();
+    return this.#wal.readEntries(from, through, maxBytes);
+  }
+
   saveCommitHint(hint: CommitHint): void {
     if (this.#closing === null) this.#wal.saveCommitHint(hint);
   }
@@ -201,15 +201,12 @@ export class WalPersister implements Persister {
   async compact(meta: SnapshotMeta, throughIndex: number): Promise<void> {
     this.#check();
     this.#assertSnapshotCommitted(meta);
-    const through = Math.min(throughIndex, meta.index);
-    this.#dropRecovered(through);
-    await this.#wal.compactThrough(through);
+    await this.#wal.compactThrough(Math.min(throughIndex, meta.index));
   }
 
   async resetLog(meta: SnapshotMeta): Promise<void> {
     this.#check();
     this.#assertSnapshotCommitted(meta);
-    this.#dropRecovered(Infinity);
     await this.#wal.reset(meta);
   }
 
@@ -237,7 +234,7 @@ export class WalPersister implements Persister {
       const found = await new LogRecovery(fs, files, { ...settings, storageId }).run(names);
       const snapshots = new SnapshotStore(fs, directory, storageId, latch, settings);
       const chosen = await reconcile(fs, names, snapshots, found, log);
-      const { snapshot, entries, logIsObsolete } = chosen;
+      const { snapshot, entries, evicted, logIsObsolete } = chosen;
       const diskIsBusy = (): boolean => snapshots.isWriting || files.isPreparing;
       const hasAmpleDiskSpace = (): boolean =>
         reserve.space.freeBytes >= ampleSpaceFactor * reserve.space.reserveBytes;
@@ -247,13 +244,11 @@ export class WalPersister implements Persister {
         hasAmpleDiskSpace,
         prepareFromBytes: prepareFromBytes(settings),
       };
-      const wal = new Wal(storageId, found.position, files, settings.syncPolicy, latch, options);
-      for (const { index, command } of entries) {
-        wal.sizes.append(index, entryHeaderBytes + command.length);
-      }
+      const { position, index } = found;
+      const wal = new Wal(storageId, position, index, files, settings.syncPolicy, latch, options);
       if (logIsObsolete && snapshot !== null) await wal.reset(snapshot);
       const hardState = settings.newNodeVotes ? votingIfBlank(found) : found.hardState;
-      const recovered = { hardState, snapshot, entries, commitHint: found.position.commitHint };
+      const recovered = { hardState, snapshot, evicted, entries, commitHint: position.commitHint };
       await reserve.start();
       return new WalPersister({
         latch,
@@ -281,13 +276,6 @@ export class WalPersister implements Persister {
     const newest = this.#snapshots.newest;
     if (newest !== null && newest.index >= meta.index) return;
     throw new StorageError("MISUSE", `the snapshot at index ${meta.index} is not committed`);
-  }
-
-  #dropRecovered(throughIndex: number): void {
-    const { entries } = this.#recoveredState;
-    if (entries.length === 0) return;
-    const kept = entries.filter(({ index }) => index > throughIndex);
-    this.#recoveredState = { ...this.#recoveredState, entries: kept };
   }
 
   async #shutDown(): Promise<void> {
@@ -369,7 +357,8 @@ async function beginLog(
       hasAmpleDiskSpace: () => true,
       prepareFromBytes: segmentBytes,
     };
-    const wal = new Wal(storageId, position, files, settings.syncPolicy, latch, options);
+    const index = new LogIndex();
+    const wal = new Wal(storageId, position, index, files, settings.syncPolicy, latch, options);
     await wal.flush();
   } finally {
     await files.close();

@@ -98,13 +98,12 @@ export const logMutants: readonly Mutant[] = [
     to: "",
   },
   {
-    name: "packed before it is committed",
-    breaks:
-      "uncommitted entries are packed into immutable blocks, although a conflict may replace them",
+    name: "evicted before it is durable",
+    breaks: "an entry that only other nodes have synced is dropped from memory",
     layer,
     file: "raft/core/raftLog.ts",
-    from: "this.#pack(Math.min(this.#commit, this.#saving));",
-    to: "this.#pack(Math.min(this.lastIndex, this.#saving));",
+    from: "this.hasDurably(end);",
+    to: "end <= this.#commit;",
   },
   {
     name: "match index moves back",
@@ -166,7 +165,7 @@ export const logMutants: readonly Mutant[] = [
     breaks: "committed entries still count against the limit on uncommitted bytes",
     layer,
     file: leader,
-    from: "this.#uncommittedBytes -= this.#log.bytesAt(index);",
-    to: "this.#log.bytesAt(index);",
+    from: "this.#uncommittedBytes -= entryBytes(this.#log.entry(index));",
+    to: "this.#log.entry(index);",
   },
 ];

@@ -35,8 +35,8 @@ export const snapshotMutants: readonly Mutant[] = [
     breaks: "the log reports an older term for the last compacted entry",
     layer,
     file: log,
-    from: "this.#termBefore = this.term(index);",
-    to: "",
+    from: "this.#terms.compact(index);",
+    to: "this.#terms.compact(index + 1);",
   },
   {
     name: "failed transfer counts as installed",

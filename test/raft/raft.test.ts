@@ -37,6 +37,19 @@ describe("Raft", () => {
     await allHave(["a"]);
   });
 
+  it("reads evicted entries from disk, for a lagging follower and after a restart", async () => {
+    cluster = await startDrivers(3, { maxTailBytes: 0 });
+    await cluster.commit("c0");
+    const away = ((await cluster.leader()) + 1) % 3;
+    await cluster.stop(away);
+    for (const name of names(1, 20)) await cluster.commit(name);
+    expect((await cluster.leaderNode()).raft.consensus.log.tailIndex).toBeGreaterThan(15);
+    const { persister } = await cluster.launch(away);
+    expect(persister.recovered.entries).toEqual([]);
+    await allHave(names(0, 20));
+    expect(cluster.chunks).toEqual([]);
+  });
+
   it("rejects a command on a non-leader", async () => {
     cluster = closeAfterTest(new RaftDrivers(3));
     await cluster.start(0);

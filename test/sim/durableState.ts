@@ -55,6 +55,14 @@ export class DurableState {
     return this.#entries[index - this.#base.index - 1]?.term ?? -1;
   }
 
+  /** Returns the entries from `from` through `through`; none if `from` is not in the log. */
+  read(from: number, through = from): LogEntry[] {
+    const { firstIndex } = this;
+    return from < firstIndex
+      ? []
+      : this.#entries.slice(from - firstIndex, through + 1 - firstIndex);
+  }
+
   /** Whether the log or the snapshot contains the entry with this index and term. */
   holds(index: number, term: number): boolean {
     return this.term(index) === term || (this.snapshot?.meta.index ?? 0) >= index;
@@ -79,11 +87,21 @@ export class DurableState {
   /**
    * Returns the state after a restart. The log is discarded if it lacks the snapshot's last entry, which means that the
    * node crashed between saving the snapshot and resetting the log.
+   * @param tailEntries how many entries are loaded into memory.
    */
-  recover(): Omit<CoreStart, "configuration"> {
+  recover(tailEntries = Infinity): Omit<CoreStart, "configuration"> {
     const snapshot = this.snapshot?.meta ?? { index: 0, term: 0 };
     if (this.term(snapshot.index) !== snapshot.term) this.#reset(snapshot);
-    return { hardState: this.hardState, snapshot, entries: [...this.#entries] };
+    const older = this.#entries.slice(0, Math.max(0, this.#entries.length - tailEntries));
+    const recovered = {
+      hardState: this.hardState,
+      snapshot,
+      entries: this.#entries.slice(older.length),
+    };
+    if (older.length === 0) return recovered;
+    const terms = older.filter(({ term }, at) => term !== older[at - 1]?.term);
+    const typed = older.filter(({ type }) => type !== undefined);
+    return { ...recovered, evicted: { terms, typed, lastIndex: older.at(-1)!.index } };
   }
 
   #reset(meta: SnapshotMeta): void {

@@ -20,6 +20,7 @@ import { appendEntries, requestVote, success } from "../raft/core/harness.js";
 /* Violates each invariant in turn to verify that the checker detects it. */
 
 class FakeLog {
+  readonly tailIndex = 1;
   entries: LogEntry[] = [];
   firstIndex = 1;
   commitIndex = 0;

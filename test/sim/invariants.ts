@@ -21,7 +21,14 @@ export class InvariantViolation extends Error {
 export interface CoreView extends Pick<RaftCore, "term" | "role"> {
   readonly log: Pick<
     RaftCore["log"],
-    "firstIndex" | "lastIndex" | "commitIndex" | "term" | "entry" | "versions" | "configurations"
+    | "firstIndex"
+    | "tailIndex"
+    | "lastIndex"
+    | "commitIndex"
+    | "term"
+    | "entry"
+    | "versions"
+    | "configurations"
   >;
 }
 
@@ -133,7 +140,7 @@ export class Invariants implements DiskObserver {
     ]);
     let index = last;
     for (; index >= Math.max(log.firstIndex, shadow.commitIndex + 1); index--) {
-      const entry = log.entry(index);
+      const entry = getEntry(node, index);
       const before = shadow.log[index];
       // Logs change only at the tail; `checkAll` periodically verifies the rest.
       if (before !== undefined && isSameEntry(before, entry)) break;
@@ -143,7 +150,7 @@ export class Invariants implements DiskObserver {
     }
     // Process in log order, because a node may append several membership records between checks.
     while (++index <= last) {
-      const entry = log.entry(index);
+      const entry = getEntry(node, index);
       this.#register(node, entry, log.term(index - 1));
       shadow.log[index] = entry;
     }
@@ -217,7 +224,7 @@ export class Invariants implements DiskObserver {
     const from = Math.max(shadow.commitIndex + 1, log.firstIndex);
     this.#checkMatchesCommitted(node, from - 1);
     for (let index = from; index <= log.commitIndex; index++) {
-      const entry = log.entry(index);
+      const entry = getEntry(node, index);
       const known = this.#committed[index];
       if (known === undefined) this.#newlyCommitted(node, entry, term);
       else this.#checkMatchesCommitted(node, index);
@@ -515,7 +522,7 @@ export class Invariants implements DiskObserver {
       if (core === null) continue;
       const { commitIndex } = this.#shadow(node.id);
       for (let index = core.log.firstIndex; index <= core.log.lastIndex; index++) {
-        this.#register(node, core.log.entry(index), core.log.term(index - 1));
+        this.#register(node, getEntry(node, index), core.log.term(index - 1));
         if (index <= commitIndex) this.#checkMatchesCommitted(node, index);
       }
     }
@@ -537,6 +544,17 @@ export class Invariants implements DiskObserver {
 }
 
 const newHardState: HardState = { term: 0, votedFor: -1 };
+
+/** Returns an entry of a running node's log, from memory or from disk. */
+export function getEntry({ id, core, durable }: NodeView, index: number): LogEntry {
+  const { log } = core!;
+  if (index >= log.tailIndex) return log.entry(index);
+  const [entry] = durable.read(index);
+  check(entry?.term === log.term(index), () => [
+    `node ${id} evicted entry ${index} of term ${log.term(index)}, which is not on its disk`,
+  ]);
+  return entry!;
+}
 
 function newShadow(): Shadow {
   return {

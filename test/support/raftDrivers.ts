@@ -92,6 +92,7 @@ export class RaftDrivers extends NodeGroup<RaftNode> {
       // A node with a fresh ID has no lost state, so it may vote immediately.
       newNodeVotes: id >= this.#founders,
       segmentBytes: 65_536,
+      maxRecoveredBytes: this.#options.maxTailBytes ?? Infinity,
       fs: this.disks[id]!.mount(),
       spaceCheckMs: 1,
       // A stalled disk must not block the event loop.
@@ -258,8 +259,7 @@ async function applyMessage(node: RaftNode, message: ApplyMsg): Promise<void> {
 
 export async function takeSnapshot(node: RaftNode, trailing = 0): Promise<boolean> {
   const state = Buffer.from(JSON.stringify(node.applied));
-  const kept = { maxEntries: trailing, maxBytes: 1 << 30 };
-  return node.raft.snapshot(node.lastApplied, [state], kept);
+  return node.raft.snapshot(node.lastApplied, [state], trailing);
 }
 
 /** Starts the initial members, for one test. */

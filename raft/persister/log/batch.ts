@@ -100,6 +100,11 @@ export class Batch {
     return this.start + aligned(this.#used);
   }
 
+  /** The segment offset of the record that holds the entry just added. */
+  get recordStart(): number {
+    return this.start + this.#openAt - recordHeaderBytes;
+  }
+
   /** Returns the number of bytes that `entry` would add to the batch. */
   cost(entry: LogEntry): number {
     const bytes = entryHeaderBytes + entry.command.length;

@@ -78,15 +78,13 @@ export class BatchQueue {
     batch.addHardState(state);
   }
 
-  /** Returns the entry's encoded size in the WAL. */
+  /** Returns the offset of the entry's record in the current segment. */
   addEntry(entry: LogEntry): number {
     this.#closeIfLarge();
-    // Recompute the cost after a possible rotation: in a new segment, the entry needs its own record.
     const batch = this.#batchWithCapacity(this.#batch().cost(entry));
-    const bytes = batch.cost(entry);
     batch.addEntry(entry);
     this.last = { index: entry.index, term: entry.term };
-    return bytes;
+    return batch.recordStart;
   }
 
   addReset(base: LogEnd): void {

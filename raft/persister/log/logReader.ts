@@ -1,4 +1,5 @@
 /** Reads the entire WAL of a data directory and detects corruption, without modifying any file. */
+import { noBytes } from "../../../lib/bytes.js";
 import { LogReplay } from "./logReplay.js";
 import {
   checkSegmentHeader,
@@ -14,6 +15,8 @@ import { type StorageFs, withFile } from "../disk/storageFs.js";
 
 export interface LogReaderOptions {
   readonly maxRecordBytes: number;
+  /** Size of the newest entries to keep in memory. */
+  readonly maxRecoveredBytes: number;
   readonly storageId: Uint8Array;
   /** Returns the path of a segment file. */
   readonly path: (sequence: number) => string;
@@ -21,7 +24,9 @@ export interface LogReaderOptions {
 
 export interface SegmentReading extends ScanResult, SegmentMark {
   readonly sequence: number;
-  readonly bytes: Uint8Array;
+  /** The contents of the file. Released as soon as a later segment is found to have records. */
+  bytes: Uint8Array;
+  readonly fileBytes: number;
   readonly sealed: boolean;
   /** The lowest entry index in the segment, including overwritten entries; 0 if there are none. */
   readonly firstIndex: number;
@@ -56,6 +61,7 @@ export class LogReader {
       if (next !== undefined) reading = this.#readBytes(next);
       if (before?.sequence !== sequence - 1) before = null;
       const found = await this.#scan(sequence, current, before?.sealed === true, onCorruption);
+      if (found !== null && hasRecords(found)) for (const old of readings) old.bytes = noBytes;
       if (found !== null) readings.push(found);
       if (found !== null && before !== null && hasContent(found))
         this.#checkSealed(before, onCorruption);
@@ -86,20 +92,21 @@ export class LogReader {
     follows: boolean,
     onCorruption: OnCorruption,
   ): Promise<SegmentReading | null> {
-    const { storageId, maxRecordBytes } = this.#options;
+    const { storageId, maxRecordBytes, maxRecoveredBytes } = this.#options;
     const path = this.#options.path(sequence);
-    const replay = (follows ? this.parts.at(-1) : undefined) ?? new LogReplay();
+    const replay = (follows ? this.parts.at(-1) : undefined) ?? new LogReplay(maxRecoveredBytes);
     try {
       const bytes = await reading;
       checkSegmentHeader(bytes, storageId, sequence, path);
-      replay.beginSegment(bytes, path, !follows);
+      replay.beginSegment(bytes, sequence, path, !follows);
       const identity = segmentIdentity(storageId, sequence);
       const result = scanSegment(bytes, identity, maxRecordBytes, replay.visit);
       // A preallocated segment is empty and does not belong to any part of the log.
       if (result.end > segmentHeaderBytes && !follows) this.parts.push(replay);
       const { sealed, firstIndexOfSegment: firstIndex, lastIndexOfSegment: lastIndex } = replay;
       const mark = readSegmentMark(bytes, identity);
-      return { ...result, ...mark, sequence, bytes, sealed, firstIndex, lastIndex };
+      const fileBytes = bytes.length;
+      return { ...result, ...mark, sequence, bytes, fileBytes, sealed, firstIndex, lastIndex };
     } catch (error) {
       if (!(error instanceof StorageError)) throw error;
       onCorruption(error);

@@ -1,10 +1,10 @@
 /** WAL recovery at startup: reads the log, truncates a torn final write, and syncs the rest. */
 import { basename, dirname } from "node:path";
-import type { LogEntry, HardState } from "../../core/types.js";
 import { dataSync, replaceFile, type StorageFs, withFile } from "../disk/storageFs.js";
 import type { LogPosition } from "./batchQueue.js";
+import type { LogIndex } from "./logIndex.js";
 import { hasRecords, LogReader, type SegmentReading, tornSegment } from "./logReader.js";
-import type { LogEnd } from "./record.js";
+import type { ReplayedLog } from "./logReplay.js";
 import { segmentHeaderBytes } from "./segment.js";
 import { type SegmentFiles, writeZeros } from "./segmentFiles.js";
 
@@ -29,14 +29,13 @@ export type StorageLog = (message: string, fields: Readonly<Record<string, unkno
 export interface LogRecoveryOptions {
   readonly segmentBytes: number;
   readonly maxRecordBytes: number;
+  readonly maxRecoveredBytes: number;
   readonly storageId: Uint8Array;
   readonly log: StorageLog;
 }
 
-export interface RecoveredLog {
-  readonly hardState: HardState;
-  readonly last: LogEnd;
-  readonly entries: LogEntry[];
+export interface RecoveredLog extends ReplayedLog {
+  readonly index: LogIndex;
   readonly position: LogPosition;
 }
 
@@ -64,10 +63,11 @@ export class LogRecovery {
     const torn = tornSegment(readings);
     if (torn !== null) await this.#truncateTornTail(torn, names);
     await this.#makeDurable(readings.findLast(hasRecords)!);
-    const { hardState, entries, last } = this.#reader.parts[0]!;
+    const replay = this.#reader.parts[0]!;
+    const { hardState, last, index } = replay;
     const position = await this.#openCurrent(readings);
     const commitHint = readings.findLast((reading) => reading.commitHint)?.commitHint;
-    return { hardState, last, entries, position: { ...position, hardState, last, commitHint } };
+    return { ...replay.finish(), index, position: { ...position, hardState, last, commitHint } };
   }
 
   /**

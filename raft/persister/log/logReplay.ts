@@ -1,7 +1,10 @@
 /** Rebuilds the log from WAL records, checking that each record is consistent with its predecessors. */
-import type { LogEntry, HardState } from "../../core/types.js";
+import type { EvictedEntries, LogEntry, HardState } from "../../core/types.js";
 import { getU32, getU64, noBytes } from "../../../lib/bytes.js";
+import { Fifo } from "../../../lib/fifo.js";
+import { LogIndex } from "./logIndex.js";
 import {
+  decodeEntries,
   entriesHeaderBytes,
   entryHeaderBytes,
   getHardState,
@@ -15,23 +18,63 @@ import {
 } from "./record.js";
 import { corruptionError, StorageError } from "../disk/storageError.js";
 
+/** A contiguous log, of which only the newest entries may be in memory. */
+export interface ReplayedLog {
+  readonly hardState: HardState;
+  readonly last: LogEnd;
+  /** The first entry of each term. Empty if the log is empty. */
+  readonly terms: readonly LogEnd[];
+  /** The newest entries. */
+  readonly entries: readonly LogEntry[];
+  /** The entries before `entries`, if any. */
+  readonly evicted?: EvictedEntries | undefined;
+}
+
 export class LogReplay {
   hardState: HardState = { term: 0, votedFor: -1 };
   last: LogEnd = { index: 0, term: 0 };
-  readonly entries: LogEntry[] = [];
+  readonly index = new LogIndex();
   /** Current segment state. See `SegmentReading`. */
   sealed = false;
   firstIndexOfSegment = 0;
   lastIndexOfSegment = 0;
 
+  readonly #maxTailBytes: number;
+  #terms: LogEnd[] = [];
+  #typed: LogEntry[] = [];
+  /** The payloads of the newest entries records. They are views, which keep their segments in memory. */
+  #tail = new Fifo<Uint8Array>();
+  #tailBytes = 0;
   #file = "";
+  #sequence = 0;
   #segment: Uint8Array = noBytes;
   #isFirstSegment = true;
   #isFirstRecord = true;
 
-  /** The replayed entries are views of `segment` and keep it in memory. */
-  beginSegment(segment: Uint8Array, file: string, isFirst: boolean): void {
+  /** @param maxTailBytes the size of the newest entries to keep in memory. */
+  constructor(maxTailBytes: number) {
+    this.#maxTailBytes = maxTailBytes;
+  }
+
+  /** Returns the result. Call it once, after the last segment. */
+  finish(): ReplayedLog {
+    const entries: LogEntry[] = [];
+    while (this.#tail.length > 0) {
+      const added = decodeEntries(this.#tail.shift()!.slice());
+      truncate(entries, added[0]!.index);
+      for (const entry of added) entries.push(entry);
+    }
+    const lastIndex = this.last.index - entries.length;
+    const isEvicted = ({ index }: LogEnd): boolean => index <= lastIndex;
+    const terms = this.#terms.filter(isEvicted);
+    const evicted = { terms, typed: this.#typed.filter(isEvicted), lastIndex };
+    const log = { hardState: this.hardState, last: this.last, terms: this.#terms, entries };
+    return terms.length === 0 ? log : { ...log, evicted };
+  }
+
+  beginSegment(segment: Uint8Array, sequence: number, file: string, isFirst: boolean): void {
     this.#segment = segment;
+    this.#sequence = sequence;
     this.#file = file;
     this.#isFirstSegment = isFirst;
     this.#isFirstRecord = true;
@@ -103,41 +146,40 @@ export class LogReplay {
     const first = getU64(bytes, payloadStart);
     const term = getU64(bytes, payloadStart + 8);
     const count = getU32(bytes, payloadStart + 16);
-    const hasType = record.type === RecordType.typedEntries;
-    const type = hasType ? { type: getU32(bytes, payloadStart + 20) } : null;
     const next = this.last.index + 1;
     if (count === 0 || first === 0 || first > next) {
       this.#throwCorrupt(`found entry ${first}, expected entry ${next}`, record);
     }
-    this.#truncate(first);
     this.firstIndexOfSegment = Math.min(this.firstIndexOfSegment || first, first);
-    const { buffer, byteOffset } = bytes;
     let at = payloadStart + entriesHeaderBytes;
     for (let i = 0; i < count; i++) {
       const commandAt = at + entryHeaderBytes;
       at = commandAt <= payloadEnd ? commandAt + getU32(bytes, commandAt - 4) : Infinity;
       if (at > payloadEnd) this.#throwCorrupt("entry extends past the end of its record", record);
-      // The constructor is 20% faster than `subarray`, which speeds up restarts.
-      const command = new Uint8Array(buffer, byteOffset + commandAt, at - commandAt);
-      const entry = { index: first + i, term, command };
-      this.entries.push(type === null ? entry : { ...entry, ...type });
     }
     this.last = { index: first + count - 1, term };
     this.lastIndexOfSegment = Math.max(this.lastIndexOfSegment, this.last.index);
     this.#checkEnd(record);
-  }
-
-  /** Raft §5.3: a conflicting entry removes the old one and all that follow it. */
-  #truncate(index: number): void {
-    const first = this.entries[0];
-    if (first !== undefined)
-      this.entries.length = Math.min(this.entries.length, Math.max(0, index - first.index));
+    this.index.add(first, count, this.#sequence, record.offset, record.end);
+    truncate(this.#terms, first);
+    truncate(this.#typed, first);
+    if (this.#terms.at(-1)?.term !== term) this.#terms.push({ index: first, term });
+    const payload = bytes.subarray(payloadStart, payloadEnd);
+    if (record.type === RecordType.typedEntries)
+      this.#typed.push(...decodeEntries(payload.slice()));
+    this.#tail.push(payload);
+    this.#tailBytes += payload.length;
+    while (this.#tailBytes > this.#maxTailBytes) this.#tailBytes -= this.#tail.shift()!.length;
   }
 
   #reset(record: RecordView): void {
     this.#checkLength(record, resetPayloadBytes);
     this.last = getLogEnd(this.#segment, record.payloadStart);
-    this.entries.length = 0;
+    this.index.clear();
+    this.#terms = [];
+    this.#typed = [];
+    this.#tail = new Fifo();
+    this.#tailBytes = 0;
     this.#checkEnd(record);
   }
 
@@ -164,4 +206,9 @@ export class LogReplay {
   #throwCorrupt(explanation: string, record: RecordView): never {
     throw corruptionError(explanation, this.#file, record.offset);
   }
+}
+
+/** Raft §5.3: a conflicting entry removes the old one and all that follow it. */
+function truncate(items: LogEnd[], from: number): void {
+  while (items.length > 0 && items.at(-1)!.index >= from) items.pop();
 }

@@ -13,7 +13,7 @@
  *
  * `Batch` encodes records, and `readRecord` decodes them.
  */
-import type { HardState } from "../../core/types.js";
+import type { HardState, LogEntry } from "../../core/types.js";
 import { getU32, getU64, putU32, putU64 } from "../../../lib/bytes.js";
 import { crc32 } from "../../../lib/crc32.js";
 import type { SegmentIdentity } from "./segment.js";
@@ -83,7 +83,7 @@ export function getLogEnd(bytes: Uint8Array, at: number): LogEnd {
   return { index: getU64(bytes, at), term: getU64(bytes, at + 8) };
 }
 
-/** The location of a record within its segment. */
+/** The location of a record within the bytes that it was read from. */
 export interface RecordView {
   readonly type: number;
   readonly offset: number;
@@ -94,17 +94,21 @@ export interface RecordView {
   readonly end: number;
 }
 
-/** Decodes the record at `offset`. Returns null if there is no valid record there. */
+/**
+ * Decodes the record at `offset`. Returns null if there is no valid record there.
+ * @param base the offset of `segment` in its file, if it is only a part.
+ */
 export function readRecord(
   segment: Uint8Array,
   identity: SegmentIdentity,
   offset: number,
   maxRecordBytes: number,
+  base = 0,
 ): RecordView | null {
   const payloadStart = offset + recordHeaderBytes;
   if (payloadStart > segment.length || getU32(segment, offset) !== identity.tag) return null;
   const length = getU32(segment, offset + 8);
-  if (length > maxRecordBytes || getU32(segment, offset + 12) !== offset) return null;
+  if (length > maxRecordBytes || getU32(segment, offset + 12) !== base + offset) return null;
   const end = payloadStart + aligned(length);
   if (end > segment.length) return null;
   const crc = crc32(segment, offset + 8, end, identity.seed);
@@ -117,4 +121,26 @@ export function readRecord(
     payloadEnd: payloadStart + length,
     end,
   };
+}
+
+export function holdsEntries({ type }: RecordView): boolean {
+  return type === RecordType.entries || type === RecordType.typedEntries;
+}
+
+/** Decodes the payload of an `entries` or `typedEntries` record. The commands are views of `payload`. */
+export function decodeEntries(payload: Uint8Array): LogEntry[] {
+  const first = getU64(payload, 0);
+  const term = getU64(payload, 8);
+  const end = first + getU32(payload, 16);
+  const type = getU32(payload, 20);
+  const { buffer, byteOffset } = payload;
+  const entries: LogEntry[] = [];
+  for (let index = first, at = entriesHeaderBytes; index < end; index++) {
+    const length = getU32(payload, at);
+    // The constructor is 20% faster than `subarray`, which speeds up restarts.
+    const command = new Uint8Array(buffer, byteOffset + at + entryHeaderBytes, length);
+    entries.push(type === 0 ? { index, term, command } : { index, term, command, type });
+    at += entryHeaderBytes + length;
+  }
+  return entries;
 }

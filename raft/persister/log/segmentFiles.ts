@@ -4,6 +4,10 @@
  * costs more than it saves because it doubles the write volume, so a sparse file is created instead.
  */
 import { join } from "node:path";
+import { allocateBytes } from "../../../lib/freshBytes.js";
+import type { LogEntry } from "../../core/types.js";
+import type { Extent } from "./logIndex.js";
+import { decodeEntries, holdsEntries, readRecord } from "./record.js";
 import {
   encodeSegmentHeader,
   encodeSegmentMark,
@@ -12,8 +16,14 @@ import {
   segmentMarkAt,
   segmentName,
 } from "./segment.js";
-import { StorageError } from "../disk/storageError.js";
-import { dataSync, type StorageFile, type StorageFs, temporarySuffix } from "../disk/storageFs.js";
+import { corruptionError, StorageError } from "../disk/storageError.js";
+import {
+  dataSync,
+  type StorageFile,
+  type StorageFs,
+  temporarySuffix,
+  withFile,
+} from "../disk/storageFs.js";
 
 /** Zeros are written and synced in chunks of this size, which bounds the delay for concurrent WAL fsyncs. */
 const zeros = new Uint8Array(512 * 1024);
@@ -95,6 +105,35 @@ export class SegmentFiles {
       this.#preparing.set(sequence, made);
     }
     return made;
+  }
+
+  /**
+   * Reads and verifies the entries in `extents`, which must be durable and in one segment.
+   * @throws StorageError CORRUPT, or the error of the file system.
+   */
+  async readEntries(extents: readonly Extent[]): Promise<LogEntry[]> {
+    const { sequence, start: base } = extents[0]!;
+    const path = this.path(sequence);
+    const buffer = allocateBytes(extents.at(-1)!.end - base);
+    const length = await withFile(this.#fs, path, "read", (file) => file.read(buffer, base));
+    const bytes = buffer.subarray(0, length);
+    const identity = segmentIdentity(this.#storageId, sequence);
+    const entries: LogEntry[] = [];
+    for (const { start, firstIndex, lastIndex } of extents) {
+      for (let at = start - base, next = firstIndex; next <= lastIndex;) {
+        const record = readRecord(bytes, identity, at, Infinity, base);
+        if (record === null) throw corruptionError("corrupt synced record", path, base + at);
+        at = record.end;
+        if (!holdsEntries(record)) continue;
+        // The first record may start with compacted entries, and the last may end with overwritten ones.
+        for (const entry of decodeEntries(bytes.subarray(record.payloadStart, record.payloadEnd))) {
+          if (entry.index !== next || next > lastIndex) continue;
+          entries.push(entry);
+          next++;
+        }
+      }
+    }
+    return entries;
   }
 
   /** Updates an open segment's sync mark. */

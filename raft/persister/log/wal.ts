@@ -1,10 +1,11 @@
 /** The write-ahead log, composed of a batch queue, group commit and the segment files. */
 import { isCount } from "../../../lib/bytes.js";
 import type { Histogram } from "../../../lib/measure.js";
-import type { CommitHint, HardState, SnapshotMeta } from "../../core/types.js";
+import type { CommitHint, HardState, LogEntry, SnapshotMeta } from "../../core/types.js";
 import type { FailureLatch } from "../disk/failureLatch.js";
 import { GroupCommit, type GroupCommitEnvironment } from "./groupCommit.js";
 import { BatchQueue, type BatchQueueOptions, type LogPosition } from "./batchQueue.js";
+import type { LogIndex } from "./logIndex.js";
 import type { SaveBatch } from "../persister.js";
 import { entriesHeaderBytes, entryHeaderBytes } from "./record.js";
 import { segmentHeaderBytes } from "./segment.js";
@@ -21,50 +22,8 @@ export interface WalOptions extends GroupCommitEnvironment, BatchQueueOptions {
   readonly hasAmpleDiskSpace: () => boolean;
 }
 
-/**
- * Tracks the WAL size of the uncompacted entries. File sizes would overestimate it, because a segment is deleted only
- * when all of its entries have been compacted.
- */
-class EntrySizes {
-  /** Prefix sums: `#ends[i]` is `#base` plus the size of all entries through index `#first + i`. */
-  #ends: number[] = [];
-  #first = 1;
-  #base = 0;
-
-  get bytes(): number {
-    return (this.#ends.at(-1) ?? this.#base) - this.#base;
-  }
-
-  /** Appends entry `index`, replacing any entries at or after that index. */
-  append(index: number, bytes: number): void {
-    if (this.#ends.length === 0) this.#first = index;
-    if (index < this.#first) this.#restart(index);
-    if (index - this.#first < this.#ends.length) this.#ends.length = index - this.#first;
-    this.#ends.push((this.#ends.at(-1) ?? this.#base) + bytes);
-  }
-
-  compactThrough(index: number): void {
-    const count = Math.min(index - this.#first + 1, this.#ends.length);
-    if (count <= 0) return;
-    this.#base = this.#ends[count - 1]!;
-    this.#ends = this.#ends.slice(count);
-    this.#first += count;
-  }
-
-  clear(): void {
-    this.#restart(1);
-  }
-
-  #restart(first: number): void {
-    this.#ends = [];
-    this.#base = 0;
-    this.#first = first;
-  }
-}
-
 export class Wal {
-  readonly sizes = new EntrySizes();
-
+  readonly #index: LogIndex;
   readonly #options: WalOptions;
   readonly #files: SegmentFiles;
   readonly #latch: FailureLatch;
@@ -78,11 +37,13 @@ export class Wal {
   constructor(
     storageId: Uint8Array,
     position: LogPosition,
+    index: LogIndex,
     files: SegmentFiles,
     policy: SyncPolicy,
     latch: FailureLatch,
     options: WalOptions,
   ) {
+    this.#index = index;
     this.#options = options;
     this.#files = files;
     this.#latch = latch;
@@ -94,6 +55,11 @@ export class Wal {
     const hasStart = position.offset > segmentHeaderBytes;
     this.#commit.durableSequence = hasStart ? position.sequence : position.sequence - 1;
     this.#commit.commitHint = position.commitHint;
+  }
+
+  /** See `Persister.logBytes`. */
+  get bytes(): number {
+    return this.#index.bytes;
   }
 
   get diskSteps(): number {
@@ -117,13 +83,27 @@ export class Wal {
     this.#check(batch);
     if (batch.hardState !== null) this.#queue.addHardState(batch.hardState);
     for (const entry of batch.entries) {
-      const bytes = this.#queue.addEntry(entry);
+      const start = this.#queue.addEntry(entry);
       if (this.#queue.sequence !== this.#newestSequence) this.#beginSegments();
       this.#files.note(entry.index);
-      this.sizes.append(entry.index, bytes);
+      this.#index.add(entry.index, 1, this.#queue.sequence, start, this.#queue.end);
     }
     this.#queue.addCallback(onDurable);
     this.#wake();
+  }
+
+  /** See `Persister.readEntries`. */
+  async readEntries(from: number, through: number, maxBytes: number): Promise<LogEntry[]> {
+    if (!this.#index.has(from)) return [];
+    const extents = this.#index.find(from, through, maxBytes);
+    const { firstIndex, sequence } = extents[0]!;
+    try {
+      return (await this.#files.readEntries(extents)).slice(from - firstIndex);
+    } catch (error) {
+      // Compaction may have deleted the segment during the read.
+      if (!this.#index.has(from)) return [];
+      throw this.#latch.fail(error, this.#files.path(sequence));
+    }
   }
 
   /** See `Persister.saveCommitHint`. */
@@ -134,14 +114,14 @@ export class Wal {
   /** Clears the log so that the next entry follows `base`. Resolves when the reset is durable. */
   reset(base: SnapshotMeta): Promise<void> {
     this.#queue.addReset(base);
-    this.sizes.clear();
+    this.#index.clear();
     const { sequence } = this.#queue;
     return this.flush().then(() => this.#deleteThrough(Infinity, sequence));
   }
 
   /** Deletes the segments that contain only entries up to `throughIndex`. */
   compactThrough(throughIndex: number): Promise<void> {
-    this.sizes.compactThrough(throughIndex);
+    this.#index.compactThrough(throughIndex);
     return this.#deleteThrough(throughIndex, this.#commit.durableSequence);
   }
 

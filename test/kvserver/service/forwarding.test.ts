@@ -221,8 +221,7 @@ test("a write that a snapshot may contain fails as indeterminate, and is not rep
   await elect(third);
   await clientOf(third).txn({ operations: [{ key: bytes("later") }] });
   const { raft, server: kvServer } = cluster.node(third);
-  const noTrailing = { maxEntries: 0, maxBytes: 0 };
-  await raft.snapshot(kvServer.lastApplied, snapshotState(kvServer.machine), noTrailing);
+  await raft.snapshot(kvServer.lastApplied, snapshotState(kvServer.machine));
   cluster.reconnect();
   await expect(write).rejects.toMatchObject({ reason: "unavailable" });
   expect(await readAt(follower)).toBe("x");

@@ -10,7 +10,7 @@ import type { SnapshotMeta } from "../../../raft/core/types.js";
 import type { WalPersister } from "../../../raft/persister/walPersister.js";
 import { describeLog, type LogState, matches, nothing, getIntermediateStates } from "./logModel.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
-import { open, readSnapshot, writeSnapshot } from "./support.js";
+import { open, readLog, readSnapshot, writeSnapshot } from "./support.js";
 import { getSampleSize } from "../../support/thorough.js";
 
 type Step =
@@ -199,9 +199,11 @@ class Run {
     const waits = this.#waits;
     this.#persister = await open(this.#disk, {
       now: () => 0,
+      maxRecoveredBytes: 300,
       syncPolicy: { shouldSyncInline: () => waits, observe: () => {} },
     });
-    const { hardState, snapshot, entries } = this.#persister.recovered;
+    const { hardState, snapshot } = this.#persister.recovered;
+    const entries = await readLog(this.#persister);
     const candidates = this.#snapshots.map((meta) => meta?.index);
     assert.ok(candidates.includes(snapshot?.index), `snapshot ${snapshot?.index}`);
     const state = this.#states.find((one) => matches(one, hardState, snapshot, entries));

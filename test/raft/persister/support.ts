@@ -66,6 +66,28 @@ export function save(
   });
 }
 
+/** Reads the entries from `from` through `through` from disk. */
+export async function readEntries(
+  persister: WalPersister,
+  from: number,
+  through: number,
+): Promise<LogEntry[]> {
+  const found: LogEntry[] = [];
+  while (from + found.length <= through) {
+    const part = await persister.readEntries(from + found.length, through, 1 << 20);
+    if (part.length === 0) throw new Error(`entry ${from + found.length} is not in the log`);
+    found.push(...part);
+  }
+  return found;
+}
+
+/** Returns the whole recovered log, including the entries that were left on disk. */
+export async function readLog(persister: WalPersister): Promise<readonly LogEntry[]> {
+  const { evicted, entries: tail } = persister.recovered;
+  if (evicted === undefined) return tail;
+  return [...(await readEntries(persister, evicted.terms[0]!.index, evicted.lastIndex)), ...tail];
+}
+
 export async function writeSnapshot(
   persister: WalPersister,
   meta: SnapshotMeta,

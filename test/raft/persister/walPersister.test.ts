@@ -361,15 +361,6 @@ describe("compaction", () => {
     await persister.close();
     expect((await open(disk)).logBytes).toBeGreaterThan(999);
   });
-
-  test("frees recovered entries", async () => {
-    await (await filled()).close();
-    const persister = await open(disk);
-    expect(persister.recovered.entries).toHaveLength(30);
-    await writeSnapshot(persister, { index: 25, term: 1 });
-    await persister.compact({ index: 25, term: 1 }, 20);
-    expect(persister.recovered.entries).toHaveLength(10);
-  });
 });
 
 describe("resetLog", () => {

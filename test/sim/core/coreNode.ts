@@ -1,7 +1,9 @@
 import {
   type Members,
   Configuration,
+  entryOverheadBytes,
   RaftCore,
+  type EntryFetch,
   type HardState,
   type InstallSnapshot,
   type LeaseRead,
@@ -15,6 +17,7 @@ import { ChainMachine } from "./chainMachine.js";
 import { CoreSnapshots } from "./coreSnapshots.js";
 import type { CoreTuning } from "./coreTuning.js";
 import { DurableState, type SnapshotImage } from "../durableState.js";
+import { getEntry } from "../invariants.js";
 import type { NodeKind, SimNode } from "../nodeKind.js";
 import type { SimCluster } from "../simCluster.js";
 import { NodeClock } from "../nodeClock.js";
@@ -105,7 +108,9 @@ export class CoreNode implements SimNode {
   start(): void {
     if (this.core !== null || this.isRetired) return;
     const { tuning, invariants } = this.#cluster;
-    const recovered = this.durable.recover();
+    const recovered = this.durable.recover(
+      Math.floor(tuning.node.maxTailBytes / entryOverheadBytes),
+    );
     this.core = new RaftCore(
       this.id,
       {
@@ -324,6 +329,7 @@ export class CoreNode implements SimNode {
     for (let ready = core.ready(); ready !== null; ready = core.ready()) this.#processReady(ready);
     this.#cluster.invariants.afterStep(this);
     this.#applyCommitted(core);
+    core.log.evict(this.#cluster.tuning.node.maxTailBytes);
     this.#armTimer(core);
   }
 
@@ -344,11 +350,22 @@ export class CoreNode implements SimNode {
     for (const request of ready.requests) this.#send(request);
     for (const reply of ready.replies) this.#sendReply(reply);
     for (const transfer of ready.snapshots) this.#snapshots.send(transfer);
+    for (const fetch of ready.fetches) this.#fetch(fetch);
     this.#save(ready);
     for (const { round, index } of ready.reads) this.#confirmReads(round, index);
   }
 
   // --- the disk
+
+  /** Reads immediately and reports later, so that the result may be outdated. */
+  #fetch(fetch: EntryFetch): void {
+    const { from, through } = fetch;
+    const entries = this.durable.read(from, this.#prng.int(from, through));
+    const report = (): Served =>
+      this.input("fetched", (core) => core.entriesFetched(fetch, entries), from, entries.length);
+    const delayMs = this.#prng.between(0, this.disk.tuning.maxSyncMs);
+    this.#cluster.clock.after(delayMs, this.bindToIncarnation(report));
+  }
 
   #save(ready: Ready): void {
     const { saveId, hardState, entries, snapshot } = ready;
@@ -477,7 +494,7 @@ export class CoreNode implements SimNode {
   #applyCommitted(core: RaftCore): void {
     const before = this.machine.index;
     while (this.machine.index < core.log.commitIndex) {
-      this.machine.apply(core.log.entry(this.machine.index + 1));
+      this.machine.apply(getEntry(this, this.machine.index + 1));
       this.#cluster.invariants.applied(this, this.machine.index, this.machine.hash);
     }
     if (this.machine.index !== before) this.#snapshots.applied(this.machine);

@@ -35,6 +35,7 @@ export interface NodeTuning {
   readonly maxInflightAppends: number;
   readonly maxInflightBytes: number;
   readonly maxUncommittedBytes: number;
+  readonly maxTailBytes: number;
   readonly readMode: "readIndex" | "lease";
   readonly maxLeaseClockDriftPpm: number;
   /** Maximum delay between the lease check and reading the value. */
@@ -110,6 +111,7 @@ export const steadyTuning: Omit<CoreTuning, "nodes"> = {
     maxTimerLateMs: 1,
     snapshotEntries: 50,
     trailingEntries: 10,
+    maxTailBytes: 100,
     snapshotChunks: 2,
     lateReportChance: 0,
   },
@@ -238,6 +240,7 @@ function drawNode(prng: Prng): NodeTuning {
     trailingEntries: prng.pick([0, 0, 3, 50]),
     snapshotChunks: prng.pick([1, 2, 5]),
     lateReportChance: prng.pick([0, 0, 0.3]),
+    maxTailBytes: prng.pick([0, 200, 1_000_000]),
   };
 }
 

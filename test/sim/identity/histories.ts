@@ -78,7 +78,7 @@ export class History {
       check(isOnly, `${this.name} has two leaders in term ${term}`);
       this.#leaders.set(term, directory);
     }
-    for (let index = Math.max(from, log.firstIndex); index <= log.lastIndex; index++) {
+    for (let index = Math.max(from, log.tailIndex); index <= log.lastIndex; index++) {
       const entry = log.entry(index);
       const name = `${index} of term ${entry.term}`;
       const { command } = this.#entries.get(name) ?? entry;
@@ -154,7 +154,7 @@ export class Histories {
     check(history.getRevocationIndex(from) > knownIndex, `${who} revoked node ${from.id}`);
     if (log === undefined || from.log === undefined) return;
     const index = Math.min(log.lastIndex, from.log.lastIndex);
-    if (index < Math.max(log.firstIndex, from.log.firstIndex)) return;
+    if (index < Math.max(log.tailIndex, from.log.tailIndex)) return;
     const [ours, theirs] = [log.entry(index), from.log.entry(index)];
     const isMatch = ours.term !== theirs.term || equalBytes(ours.command, theirs.command);
     check(isMatch, `${who} node ${from.id}, which has another entry ${index} of term ${ours.term}`);

@@ -11,6 +11,9 @@ import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { CppPolicy } from "../../../raft/cpp/cppPolicy.js";
 import type { Members } from "../../../raft/core/index.js";
 import type { StorageFs } from "../../../raft/persister/disk/storageFs.js";
+import type { LogEntry } from "../../../raft/core/index.js";
+import { storageDefaults } from "../../../raft/persister/options.js";
+import { readLog } from "../../raft/persister/support.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { Raft } from "../../../raft/raft.js";
 import type { RaftPeer } from "../../../raft/raftPeer.js";
@@ -79,7 +82,7 @@ export interface ServerProcessConfig {
   /** If false, a server with an empty disk starts as a joining node. */
   readonly newDiskVotes: boolean;
   /** Called after disk recovery. Returns the persister for the process to use. */
-  readonly recovered: (persister: WalPersister) => WatchedPersister;
+  readonly recovered: (persister: WalPersister, log: readonly LogEntry[]) => WatchedPersister;
   /** Called after any activity in the process. */
   readonly touched: () => void;
   readonly applied: (index: number, machine: KvStateMachine) => void;
@@ -166,6 +169,7 @@ export class ServerProcess implements SimProcess {
       nodeId: server.id,
       fs,
       segmentBytes: tuning.segmentBytes,
+      maxRecoveredBytes: tuning.raft.maxTailBytes ?? storageDefaults.maxRecoveredBytes,
       ...(newDiskVotes ? { newNodeVotes: true } : {}),
       schedule: environment.schedule,
       now: environment.now,
@@ -173,8 +177,9 @@ export class ServerProcess implements SimProcess {
       randomBytes: (count) => Uint8Array.from({ length: count }, () => prng.int(0, 255)),
       syncPolicy: { shouldSyncInline: () => server.diskFaults.isQuick(), observe: () => {} },
     });
+    const log = await readLog(inner);
     if (this.#hasExited) return;
-    const persister = this.#config.recovered(inner);
+    const persister = this.#config.recovered(inner, log);
     this.#persister = persister;
     const withCppNodes = tuning.kv.commandCodec === "boost";
     const raft = new Raft({
@@ -210,7 +215,7 @@ export class ServerProcess implements SimProcess {
     );
     this.#raft = raft;
     raft.init(peers, server.id, persister, kvServer.applyChan);
-    server.event("up", persister.recovered.entries.length);
+    server.event("up", log.length);
     this.#config.touched();
   }
 

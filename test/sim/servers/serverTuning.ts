@@ -255,6 +255,7 @@ function drawRaft(prng: Prng): Partial<RaftOptions> {
     snapshotChunkTimeoutMs: prng.pick([300, 2_000]),
     snapshotInstallTimeoutMs: prng.pick([1_000, 5_000]),
     snapshotReceiveTimeoutMs: prng.pick([1_000, 5_000]),
+    maxTailBytes: prng.pick([0, 500, raftDefaults.maxTailBytes]),
     maxApplyEntries: prng.pick([1, 10, 8_192]),
   };
 }

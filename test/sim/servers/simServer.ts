@@ -1,6 +1,7 @@
 import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { formatAddress } from "../../../lib/address.js";
 import type { Members } from "../../../raft/core/index.js";
+import type { LogEntry } from "../../../raft/core/index.js";
 import type { WalPersister } from "../../../raft/persister/walPersister.js";
 import type { CallRecorder } from "../../linearizability/revisions/callRecorder.js";
 import { MemoryDisk, type DiskOpName } from "../../support/memoryDisk.js";
@@ -152,8 +153,8 @@ export class SimServer implements ProcessHost {
       initialMembers: this.#initialMembers,
       isFirst: this.#isFirst,
       newDiskVotes: this.#newDiskVotes,
-      recovered: (persister) => {
-        this.#checkRecovered(persister);
+      recovered: (persister, log) => {
+        this.#checkRecovered(persister, log);
         return (this.#lastPersister = new WatchedPersister(persister, this.durable));
       },
       touched: () => this.#context.touched(this),
@@ -362,8 +363,8 @@ export class SimServer implements ProcessHost {
   }
 
   /** Checks that everything reported as durable was recovered. */
-  #checkRecovered({ recovered }: WalPersister): void {
-    const { hardState, snapshot, entries } = recovered;
+  #checkRecovered({ recovered }: WalPersister, entries: readonly LogEntry[]): void {
+    const { hardState, snapshot } = recovered;
     const next = new DurableState(this.id, this.#context.invariants);
     const first = entries[0]?.index ?? (snapshot?.index ?? 0) + 1;
     const before = snapshot?.index === first - 1 ? snapshot : { index: first - 1, term: 0 };

@@ -1,4 +1,4 @@
-import type { SnapshotMeta } from "../../../raft/core/index.js";
+import type { LogEntry, SnapshotMeta } from "../../../raft/core/index.js";
 import type { CommitHint } from "../../../raft/core/types.js";
 import type {
   DiskSpace,
@@ -87,6 +87,10 @@ export class WatchedPersister implements Persister {
       this.#settle(write);
       onDurable();
     });
+  }
+
+  readEntries(from: number, through: number, maxBytes: number): Promise<readonly LogEntry[]> {
+    return this.#inner.readEntries(from, through, maxBytes);
   }
 
   saveCommitHint(hint: CommitHint): void {

@@ -3,7 +3,7 @@ import { join } from "node:path";
 import { beforeEach, expect, test } from "vitest";
 import { nodeFs } from "../../../../raft/persister/disk/nodeFs.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
-import { entry, save } from "../support.js";
+import { entry, readLog, save } from "../support.js";
 import { tempDir } from "../../../support/tempDir.js";
 
 const segmentBytes = 1024 * 1024;
@@ -42,7 +42,7 @@ test("with large batches the next segment is sparse, and the log still recovers"
   expect(held).toBeLessThan(segmentBytes / 2);
 
   const again = await open();
-  const { entries } = again.recovered;
+  const entries = await readLog(again);
   expect(entries.map(({ index }) => index)).toEqual(Array.from({ length: count }, (_, i) => i + 1));
   for (const { index, command } of entries)
     expect(Buffer.compare(command, new Uint8Array(60_000).fill(index))).toBe(0);
