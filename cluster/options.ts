@@ -20,15 +20,13 @@ export const replicaTable = {
     expected: `an integer from 1 to ${TiB}, or -1`,
     isValid: (value: unknown) => value === -1 || integer(1, 1, TiB).isValid(value),
     description:
-      "Log growth that triggers a snapshot, provided that it is also at least half the data size. The log is held in memory and replayed on restart. -1 disables snapshots.",
+      "Log growth that triggers a snapshot, provided that it is also at least the size of the previous snapshot. The log is replayed on restart. -1 disables snapshots.",
   },
-  /** If entries average 32 KiB or more, a snapshot is deferred until the log reaches twice the state size or this limit. */
-  maxSnapshotLogBytes: 256 * MiB,
   trailingEntries: integer(
-    10_000,
+    100_000,
     0,
     100_000_000,
-    "Number of log entries retained after a snapshot, so that a slightly lagging follower can catch up from the log.",
+    "Maximum number of log entries retained on disk after a snapshot, so that a slightly lagging follower can catch up from the log.",
   ),
   requestTimeoutMs: duration(
     7_000,

@@ -234,7 +234,7 @@ export class AppliedState<Machine extends RawStateMachine = RawStateMachine> {
       this.#machine = restored;
       this.#lastApplied = reader.meta.index;
       this.#lastTerm = reader.meta.term;
-      this.#snapshots.restart();
+      this.#snapshots.restored(restored);
       this.onApplied(this.#lastApplied, restored);
       this.#log.info(
         { index: reader.meta.index, term: reader.meta.term, bytes: reader.size },

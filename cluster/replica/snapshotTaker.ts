@@ -1,3 +1,4 @@
+import { MiB } from "../../lib/bytes.js";
 import type { Logger } from "../../lib/logger.js";
 import { entryOverheadBytes } from "../../raft/core/index.js";
 import { snapshotFits } from "../../raft/persister/disk/diskReserve.js";
@@ -10,34 +11,35 @@ import type { RawSnapshot, RawStateMachine } from "./stateMachine.js";
 export interface LogSinceSnapshot {
   readonly bytes: number;
   readonly entries: number;
+  /** The estimated size of that snapshot; 0 if there is none. */
+  readonly snapshotBytes: number;
 }
 
-/** Fraction of `snapshotLogBytes` that may be retained in the log after a snapshot. */
-const trailingShare = 1 / 2;
-/** At this average entry size or above, replaying the log is as fast as loading a snapshot of equal size. */
+/** At this average entry size or above, replaying the log is about as fast as loading a snapshot of equal size. */
 const largeEntryBytes = 32_768;
+/** Large entries or a backup may defer a snapshot until the log reaches this size. */
+const deferredLogBytes = 256 * MiB;
 
 /**
- * A snapshot is due when the log has grown by `snapshotLogBytes` and by half the state size. The second condition
- * limits write amplification: without it, a 4 GB state would be rewritten for every 16 MiB of log.
+ * A snapshot is due when the log has grown by `snapshotLogBytes` and by the size of the previous snapshot (thesis
+ * §5.1.2). A growing state then doubles between snapshots, so all of them together are at most twice its size.
  *
- * Large entries already keep the disk busy, so with them the snapshot is deferred until the log reaches twice the state
- * size. That is capped at `maxSnapshotLogBytes`, because the log is also held in memory.
+ * Large entries already keep the disk busy, so with them a small state waits until the log is twice as large.
  */
 export function snapshotIsDue(
   log: LogSinceSnapshot,
   stateBytes: number,
-  options: ReplicaOptions,
+  space: DiskSpace,
+  { snapshotLogBytes }: ReplicaOptions,
 ): boolean {
-  const { snapshotLogBytes, maxSnapshotLogBytes } = options;
   if (snapshotLogBytes < 0 || log.bytes < snapshotLogBytes) return false;
-  if (log.bytes < stateBytes / 2) return false;
+  const dueBytes = Math.min(log.snapshotBytes, stateBytes);
+  // Do not let the log use up the space that the snapshot needs: it could then never be compacted.
+  if (!snapshotFits(2 * stateBytes, space)) return log.bytes >= dueBytes / 2;
+  if (log.bytes < dueBytes) return false;
   if (log.bytes < log.entries * largeEntryBytes) return true;
-  return log.bytes >= Math.min(stateBytes * 2, maxSnapshotLogBytes);
+  return log.bytes >= Math.min(2 * stateBytes, deferredLogBytes);
 }
-
-/** A backup may delay the next snapshot until the log reaches this multiple of the state size. */
-const backupStates = 2;
 
 export interface SnapshotTakerConfig {
   readonly raft: Pick<Raft, "snapshot">;
@@ -49,7 +51,7 @@ export interface SnapshotTakerConfig {
 /** Decides when to snapshot the state machine, and takes the snapshots. */
 export class SnapshotTaker {
   readonly #config: SnapshotTakerConfig;
-  #since = { bytes: 0, entries: 0 };
+  #since = { bytes: 0, entries: 0, snapshotBytes: 0 };
   #isTaking = false;
   #isPostponed = false;
   /** The most recently opened state snapshot, which either log compaction or a backup is reading. */
@@ -63,12 +65,13 @@ export class SnapshotTaker {
   applied(commandBytes: number, index: number, machine: RawStateMachine): void {
     this.#since.bytes += commandBytes + entryOverheadBytes;
     this.#since.entries++;
-    if (this.#isTaking || this.#since.bytes < this.#config.options.snapshotLogBytes) return;
+    const { options, space } = this.#config;
+    if (this.#isTaking || this.#since.bytes < options.snapshotLogBytes) return;
     const stateBytes = machine.getSnapshotBytes("full");
-    if (!snapshotIsDue(this.#since, stateBytes, this.#config.options)) return;
+    if (!this.#isPostponed && !snapshotIsDue(this.#since, stateBytes, space(), options)) return;
     if (this.#snapshot?.isOpen === true && !this.#backupTakesTooLong(stateBytes)) return;
     this.#snapshot?.close();
-    if (this.#hasCapacity(stateBytes)) this.#take(index, machine.snapshot("full"));
+    if (this.#hasCapacity(stateBytes)) this.#take(index, machine.snapshot("full"), stateBytes);
   }
 
   /**
@@ -80,19 +83,21 @@ export class SnapshotTaker {
     return (this.#snapshot = machine.snapshot("backup"));
   }
 
-  /** Call this after the state machine has been replaced by an installed snapshot. */
-  restart(): void {
-    this.#since = { bytes: 0, entries: 0 };
+  /** Call this after the state machine has been restored from a snapshot. */
+  restored(machine: RawStateMachine): void {
+    this.#since = { bytes: 0, entries: 0, snapshotBytes: machine.getSnapshotBytes("full") };
   }
 
   /** Writes a snapshot to disk in the background. */
-  #take(index: number, snapshot: RawSnapshot): void {
+  #take(index: number, snapshot: RawSnapshot, snapshotBytes: number): void {
     const { raft, log, options } = this.#config;
     const { bytes, entries } = this.#since;
-    const fitting = Math.floor((entries * options.snapshotLogBytes * trailingShare) / bytes);
+    // Trailing entries stay on disk, and are verified at startup.
+    const maxTrailingBytes = Math.max(options.snapshotLogBytes / 2, snapshotBytes / 4);
+    const fitting = Math.floor(entries * Math.min(1, maxTrailingBytes / bytes));
     const trailing = Math.min(options.trailingEntries, fitting);
     this.#isTaking = true;
-    this.#since = { bytes: 0, entries: 0 };
+    this.#since = { bytes: 0, entries: 0, snapshotBytes };
     this.#snapshot = snapshot;
     raft
       .snapshot(index, snapshot.chunks, trailing)
@@ -104,8 +109,7 @@ export class SnapshotTaker {
   }
 
   #backupTakesTooLong(stateBytes: number): boolean {
-    const { maxSnapshotLogBytes } = this.#config.options;
-    return this.#since.bytes > Math.max(maxSnapshotLogBytes, stateBytes * backupStates);
+    return this.#since.bytes > Math.max(deferredLogBytes, 2 * stateBytes);
   }
 
   /** A snapshot that fills the disk would stop the node, so it is postponed until there is enough free space. */

@@ -27,7 +27,7 @@ export const storageTable = {
   /** Maximum size of a pooled write buffer. Fits a full batch with a large final entry. */
   bufferBytesKept: 2.5 * MiB,
   /** Segments are zero-filled when preallocated, unless the average batch exceeds this size. */
-  maxFilledBatchBytes: 256 * KiB,
+  maxFilledBatchBytes: 48 * KiB,
   /** Larger batches are written on the thread pool instead of the event loop. */
   maxWriteInlineBytes: 1 * MiB,
   /** Syncs run on the event loop while the average batch and sync latency stay within these limits. */

@@ -17,7 +17,7 @@ export interface FaultTolerance {
   readonly max: number;
 }
 
-/** Replication lag above which a node is reported as behind: see `trailingEntries` in cluster/options.ts. */
+/** Replication lag above which a node is reported as behind. */
 export const maxLagEntries = 10_000;
 
 export function getQuorum(voterCount: number): number {

@@ -34,11 +34,7 @@ beforeEach(async () => {
     },
   });
   const log: Logger = { ...silentLogger, warn: (_fields, text) => warned.push(text) };
-  const options = {
-    snapshotLogBytes: 100_000,
-    maxSnapshotLogBytes: 100_000,
-    trailingEntries: 5,
-  };
+  const options = { snapshotLogBytes: 100_000, trailingEntries: 5 };
   server = new TestServer(persister, { options, log });
   await server.waitForLeadership();
 });

@@ -14,57 +14,45 @@ import { bytes, createWrite, machineOfVersion2 } from "../commands.js";
 
 const options = { ...kvDefaults, snapshotLogBytes: 1_000 };
 
-function small(logBytes: number): LogSinceSnapshot {
-  return { bytes: logBytes, entries: logBytes / 10 };
-}
-
-test("a snapshot is due after snapshotLogBytes", () => {
-  expect(snapshotIsDue(small(999), 0, options)).toBe(false);
-  expect(snapshotIsDue(small(1_000), 0, options)).toBe(true);
-  expect(snapshotIsDue(small(1_000), 2_000, options)).toBe(true);
-});
-
-test("a snapshot of a large state is due once the log reaches half the state size", () => {
-  expect(snapshotIsDue(small(1_000), 1_000_000, options)).toBe(false);
-  expect(snapshotIsDue(small(499_999), 1_000_000, options)).toBe(false);
-  expect(snapshotIsDue(small(500_000), 1_000_000, options)).toBe(true);
-});
-
-test("no snapshot is due with snapshotLogBytes=-1", () => {
-  expect(
-    snapshotIsDue(small(Number.MAX_SAFE_INTEGER), 0, { ...options, snapshotLogBytes: -1 }),
-  ).toBe(false);
-});
-
-test("with large values, a snapshot is due at twice the state size, within bounds", () => {
-  const MiB = 1024 * 1024;
-  const due = (logMiB: number, stateMiB: number): boolean =>
-    snapshotIsDue({ bytes: logMiB * MiB, entries: logMiB }, stateMiB * MiB, kvDefaults);
-  expect(due(15, 0)).toBe(false);
-  expect(due(16, 8)).toBe(true);
-  expect(due(127, 64)).toBe(false);
-  expect(due(128, 64)).toBe(true);
-  // Capped by maxSnapshotLogBytes.
-  expect(due(255, 500)).toBe(false);
-  expect(due(256, 500)).toBe(true);
-  // At least half the state size.
-  expect(due(999, 2_000)).toBe(false);
-  expect(due(1_000, 2_000)).toBe(true);
-});
-
-test("values of 32 KiB or more count as large", () => {
-  const state = 100_000_000;
-  const log = 60_000_000;
-  expect(snapshotIsDue({ bytes: log, entries: log / 32_000 }, state, options)).toBe(true);
-  expect(snapshotIsDue({ bytes: log, entries: log / 33_000 }, state, options)).toBe(false);
-});
-
 const MiB = 1024 * 1024;
 const disk = { directory: "", reserveBytes: 0, resumeBytes: 0, isLow: false };
+
+function isDue(log: Partial<LogSinceSnapshot>, stateBytes: number, freeBytes = Infinity): boolean {
+  const since = { bytes: 0, entries: Infinity, snapshotBytes: stateBytes, ...log };
+  return snapshotIsDue(since, stateBytes, { ...disk, freeBytes }, options);
+}
+
+test("a snapshot is due after snapshotLogBytes, and never if that is -1", () => {
+  expect([999, 1_000].map((logBytes) => isDue({ bytes: logBytes }, 0))).toEqual([false, true]);
+  const log = { bytes: 2 ** 50, entries: 1, snapshotBytes: 0 };
+  const disabled = { ...options, snapshotLogBytes: -1 };
+  expect(snapshotIsDue(log, 0, { ...disk, freeBytes: Infinity }, disabled)).toBe(false);
+});
+
+test("a snapshot is due once the log is as large as the previous one, or as a state that has shrunk", () => {
+  expect(isDue({ bytes: MiB - 1, snapshotBytes: MiB }, 2 * MiB)).toBe(false);
+  expect(isDue({ bytes: MiB, snapshotBytes: MiB }, 2 * MiB)).toBe(true);
+  expect(isDue({ bytes: MiB, snapshotBytes: 100 * MiB }, MiB)).toBe(true);
+});
+
+test("a snapshot is due earlier if the log could use up the disk space for it", () => {
+  expect(isDue({ bytes: MiB }, 2 * MiB, 4 * MiB)).toBe(false);
+  expect(isDue({ bytes: MiB }, 2 * MiB, 4 * MiB - 1)).toBe(true);
+  expect(isDue({ bytes: MiB - 1 }, 2 * MiB, 4 * MiB - 1)).toBe(false);
+});
+
+test("with entries of 32 KiB or more, a small state waits for a log of twice its size", () => {
+  const due = (logMiB: number, stateMiB: number, entriesPerMiB = 32): boolean =>
+    isDue({ bytes: logMiB * MiB, entries: logMiB * entriesPerMiB }, stateMiB * MiB);
+  expect([due(127, 64), due(128, 64), due(64, 64, 33)]).toEqual([false, true, true]);
+  expect([due(255, 200), due(256, 200)]).toEqual([false, true]);
+  expect([due(1_999, 2_000), due(2_000, 2_000)]).toEqual([false, true]);
+});
 
 interface Taken {
   readonly index: number;
   readonly state: Uint8Array;
+  readonly trailing: number | undefined;
 }
 
 /** A state machine whose snapshots are kept in memory. */
@@ -73,14 +61,16 @@ class Node {
   readonly taken: Taken[] = [];
   readonly log: Uint8Array[] = [];
   freeBytes = 2 ** 40;
+  /** Added to the size of each command, to simulate a large log. */
+  extraBytes = 0;
   readonly #taker: SnapshotTaker;
 
   constructor(provided = kvDefaults) {
     const raft: Pick<Raft, "snapshot"> = {
-      snapshot: async (index, state) => {
+      snapshot: async (index, state, trailing) => {
         const chunks: Uint8Array[] = [];
         for await (const chunk of state) chunks.push(Buffer.from(chunk));
-        this.taken.push({ index, state: Buffer.concat(chunks) });
+        this.taken.push({ index, state: Buffer.concat(chunks), trailing });
         return true;
       },
     };
@@ -99,7 +89,7 @@ class Node {
       const entry = command(this.log.length + 1);
       this.log.push(entry);
       this.machine.apply(entry, this.log.length);
-      this.#taker.applied(entry.length, this.log.length, this.machine);
+      this.#taker.applied(entry.length + this.extraBytes, this.log.length, this.machine);
       await new Promise(setImmediate);
     }
   }
@@ -139,8 +129,21 @@ test("a snapshot of many small keys waits until the disk has enough free space",
   expect(node.taken[0]!.state.length).toBeLessThan(node.freeBytes);
 });
 
+test("while a store grows, its snapshots add up to about twice its size at most", async () => {
+  const node = new Node(options);
+  const value = new Uint8Array(2_000);
+  const add = (index: number): Uint8Array =>
+    createWrite({ operations: [{ key: bytes(`key${index}`), value }] });
+  await node.apply(add, () => node.taken.length === 8);
+  const sizes = node.taken.map(({ state }) => state.length);
+  expect(sizes.reduce((sum, size) => sum + size)).toBeLessThan(2.1 * sizes.at(-1)!);
+  const { index, trailing } = node.taken.at(-1)!;
+  expect(trailing! / index).toBeCloseTo(1 / 4, 1);
+});
+
 test("a backup delays the next snapshot for a bounded time", async () => {
-  const node = new Node({ ...options, maxSnapshotLogBytes: MiB });
+  const node = new Node(options);
+  node.extraBytes = 4 * MiB;
   const backup = node.snapshotForBackup()!;
   expect(node.snapshotForBackup()).toBeNull();
   await node.apply(put, () => node.log.length === 32);
