@@ -49,7 +49,7 @@ export class SkipList implements VersionedStore {
   #epoch = 0;
   #snapshot: SkipListSnapshot | null = null;
 
-  /** @param hasher determines each key's index slot and node height. Randomly seeded by default. */
+  /** @param hasher determines each key's index slot. Randomly seeded by default. */
   constructor(
     leases: LeaseListener | null = null,
     maxHistoryBytes: number = replicated.maxHistoryBytes,
@@ -99,9 +99,9 @@ export class SkipList implements VersionedStore {
     return this.#history.bytes;
   }
 
-  /** Memory allocated by the list, in bytes, excluding the hash index. */
+  /** Memory allocated by the list, in bytes. */
   get memoryBytes(): number {
-    return this.#versions.memoryBytes + this.#nodes.memoryBytes + this.#history.memoryBytes;
+    return this.#versions.memoryBytes + this.#keys.memoryBytes + this.#history.memoryBytes;
   }
 
   /**

@@ -27,6 +27,11 @@ export class HashIndex {
     this.#probeSegment = this.#segments[0]!;
   }
 
+  /** Total allocated memory, in bytes. */
+  get memoryBytes(): number {
+    return this.#segments.reduce((sum, { pairs }) => sum + pairs.byteLength, 0);
+  }
+
   /** Returns the first ID for `hash`, or 0. `next` returns the rest; the caller must compare keys. */
   first(hash: number): number {
     this.#probeSegment = this.#segments[hash >>> 24]!;

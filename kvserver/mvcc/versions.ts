@@ -22,6 +22,10 @@ const valueLengthWord = 10;
 const headerBytes = 44;
 /** Size of a shared value's ID, which is stored after the key in place of the value. */
 const idBytes = 4;
+/** Up to this length, a JavaScript loop compares faster than the native call. */
+const maxInlineCompareBytes = 100;
+/** A `Buffer` method, but it can be called on any `Uint8Array`. */
+const compareRanges = Buffer.prototype.compare;
 
 /**
  * Stores every version of every key as one arena block:
@@ -92,8 +96,8 @@ export class Versions {
   }
 
   /** Copies a version from another store. */
-  restore(owner: number, { key, value, ...head }: Version): number {
-    const { createRevision, modRevision, version, lease } = head;
+  restore(owner: number, source: Version): number {
+    const { key, value, createRevision, modRevision, version, lease } = source;
     const block = this.#store(owner, key, value, noBytes);
     this.#setHeader(block, createRevision, modRevision, version, noBlock, lease);
     return block;
@@ -146,6 +150,20 @@ export class Versions {
       this.keyOffset(block),
       this.keyLength(block),
     );
+  }
+
+  /** Returns a negative number if the block's key sorts before `key`. The first `from` bytes are known to be equal. */
+  compareKey(block: number, key: Uint8Array, from: number): number {
+    const { bytes, words } = this.#arena.getMemory(block);
+    const start = this.#arena.getOffset(block);
+    const length = words[(start >> 2) + keyLengthWord]!;
+    const common = Math.min(length, key.length);
+    const offset = start + headerBytes;
+    let order = 0;
+    if (common - from > maxInlineCompareBytes)
+      order = compareRanges.call(bytes, key, from, common, offset + from, offset + common);
+    else for (let i = from; i < common && order === 0; i++) order = bytes[offset + i]! - key[i]!;
+    return order === 0 ? length - key.length : order;
   }
 
   value(block: number): Uint8Array {

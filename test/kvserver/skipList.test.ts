@@ -1,9 +1,14 @@
 import * as fc from "fast-check";
-import { describe, expect, test, vi } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { ByteHash } from "../../kvserver/mvcc/byteHash.js";
 import { SkipList } from "../../kvserver/skipList.js";
-import { SkipListNodes } from "../../kvserver/mvcc/skipListNodes.js";
+import type { Version } from "../../kvserver/mvcc/versionedStore.js";
+import { Versions } from "../../kvserver/mvcc/versions.js";
+import { noBytes, toLatin1 } from "../../lib/bytes.js";
+import { endOfKeys } from "../../proto/keyValue.js";
 import type { SkipListSnapshot } from "../../kvserver/mvcc/skipListSnapshot.js";
+import { drainCursor } from "../support/modelStore.js";
+import { Prng } from "../support/prng.js";
 import { getSampleSize } from "../support/thorough.js";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
@@ -15,7 +20,7 @@ const keyBytes = fc.oneof(
   fc.uint8Array({ maxLength: 3 }),
   fc
     .tuple(
-      fc.constantFrom("", "a", "p".repeat(27), "p".repeat(28), "p".repeat(200)),
+      fc.constantFrom("", "a", "p".repeat(19), "p".repeat(20), "p".repeat(200)),
       fc.constantFrom("", "\0", "a", "b"),
     )
     .map(([start, end]) => bytes(start + end)),
@@ -25,7 +30,7 @@ const valueBytes = fc
   .tuple(fc.constantFrom(0, 1, 8, 15, 16, 17, 100, 130, 200, 300, 16_384, 17_000), fc.nat(255))
   .map(([length, fill]) => new Uint8Array(length).fill(fill));
 
-/** Creates a list with deterministic heights and hashes, so that failures are reproducible. */
+/** Creates a list with deterministic hashes, so that failures are reproducible. */
 function seededList(seed: number): SkipList {
   const key = Buffer.alloc(8);
   key.writeInt32LE(seed);
@@ -229,32 +234,69 @@ describe("SkipList", () => {
   });
 });
 
-/** Counts the key comparisons of each search, which depend on the node heights. */
-function searchSteps(keys: readonly Uint8Array[]): number[] {
-  const list = new SkipList();
-  for (const key of keys) list.put(key, key);
-  const compared = vi.spyOn(SkipListNodes.prototype, "comparePrefix");
-  try {
-    return keys.map((key) => {
-      compared.mockClear();
-      list.entries(key).next();
-      return compared.mock.calls.length;
-    });
-  } finally {
-    compared.mockRestore();
-  }
-}
+const toKey = (prefix: string, n: number): Uint8Array => bytes(prefix + String(n).padStart(6, "0"));
 
-describe("SkipList node heights", () => {
-  test("are random, so that no client can choose keys that make searches slow", () => {
-    const keys = Array.from({ length: 500 }, (_, i) => bytes(`key${i}`));
-    expect(searchSteps(keys)).not.toEqual(searchSteps(keys));
-  });
+describe("SkipList levels", () => {
+  // Enough keys for three levels. With the long prefix, every comparison has to read the stored key.
+  test.each(["", "p".repeat(17), "p".repeat(40)])(
+    "stay ordered while spans are split, merged and emptied (prefix %j)",
+    (prefix) => {
+      const keyCount = 4_000;
+      const random = new Prng(prefix.length);
+      const list = new SkipList();
+      const present = new Set<number>();
+      const toNumber = ({ key }: Version): number => Number(toLatin1(key).slice(prefix.length));
+      for (let round = 0; round < 24; round++) {
+        const isInserting = round % 2 === 0;
+        const stride = round === 0 ? 1 : random.pick([1, keyCount - 1, 1_237]);
+        const first = round === 0 ? 0 : random.int(0, keyCount);
+        for (let i = 0, count = round < 2 ? keyCount : random.int(0, keyCount); i < count; i++) {
+          const n = (first + i * stride) % keyCount;
+          if (isInserting) list.put(toKey(prefix, n), noBytes);
+          else list.delete(toKey(prefix, n));
+          if (isInserting) present.add(n);
+          else present.delete(n);
+        }
+        const sorted = [...present].sort((a, b) => a - b);
+        expect([...list.entries()].map(toNumber).join()).toBe(sorted.join());
+        const reversed = drainCursor(
+          list.range({ key: noBytes, end: endOfKeys }, 1, true),
+          toNumber,
+        );
+        expect(reversed.toReversed().join()).toBe(sorted.join());
+        const found = sorted.map((n) => toNumber(list.entries(toKey(prefix, n)).next().value!));
+        expect(found.join()).toBe(sorted.join());
+      }
+    },
+  );
 
-  test("keep searches short when keys were inserted in order", () => {
-    const keys = Array.from({ length: 4_096 }, (_, i) => bytes(`key${String(i).padStart(4, "0")}`));
-    const steps = searchSteps(keys);
-    expect(steps.reduce((sum, n) => sum + n, 0) / keys.length).toBeLessThan(40);
+  test.each([1, 4_095, 1_237])(
+    "keep searches short for any insertion order (stride %i)",
+    (stride) => {
+      const keys = Array.from({ length: 4_096 }, (_, i) =>
+        toKey("p".repeat(40), (i * stride) % 4_096),
+      );
+      const list = new SkipList();
+      for (const key of keys) list.put(key, noBytes);
+      const compared = vi.spyOn(Versions.prototype, "compareKey");
+      onTestFinished(() => compared.mockRestore());
+      for (const key of keys.slice(0, 200)) {
+        compared.mockClear();
+        list.entries(key).next();
+        expect(compared.mock.calls.length).toBeGreaterThan(0);
+        expect(compared.mock.calls.length).toBeLessThan(16);
+      }
+    },
+  );
+
+  test("do not keep a span for each survivor of a queue", () => {
+    const list = new SkipList();
+    const keyCount = 100_000;
+    for (let n = 0; n < keyCount; n++) {
+      list.put(toKey("", n), noBytes);
+      if (n >= 100 && n % 32 !== 0) list.delete(toKey("", n - 100));
+    }
+    expect(list.memoryBytes).toBeLessThan(1_500_000);
   });
 });
 
