@@ -1,5 +1,6 @@
-import { compareBytes, equalBytes, toLatin1, noBytes } from "../../lib/bytes.js";
+import { compareBytes, equalBytes, noBytes } from "../../lib/bytes.js";
 import { EventRing, toEventId } from "./eventRing.js";
+import { UnfinishedEvents } from "./unfinishedEvents.js";
 import {
   changeOverheadBytes,
   type Change,
@@ -44,8 +45,8 @@ export class History {
   #isLastDeletion = false;
   /** The pinned revisions in ascending order, with one entry per pin. */
   readonly #pins: number[] = [];
-  /** During a snapshot restore: events whose new version has not been loaded yet, by key. */
-  readonly #unfinished = new Map<string, number>();
+  /** Null except during a snapshot restore. */
+  #unfinished: UnfinishedEvents | null = null;
 
   constructor(versions: Versions, maxBytes: number) {
     this.#versions = versions;
@@ -265,19 +266,27 @@ export class History {
     const extendsRun = this.#extendsRun(now.version === 0 ? block : noBlock);
     const event = this.#events.push(now.modRevision, cost, block, noBlock, extendsRun);
     this.#uncommitted = event + 1;
-    if (block !== noBlock) this.restored(now.key, block);
-    if (now.version > 0) this.#unfinished.set(toLatin1(now.key), event);
+    if (block !== noBlock) this.#link(now.key, block);
+    if (now.version > 0)
+      (this.#unfinished ??= new UnfinishedEvents()).add(now.key, toEventId(event));
   }
 
-  /** Links a restored version to the event that created it. */
+  /** Called for the latest version of each key, after all changes have been restored. */
   restored(key: Uint8Array, block: number): void {
-    if (this.#unfinished.size === 0) return;
-    const name = toLatin1(key);
-    const event = this.#unfinished.get(name);
-    if (event === undefined) return;
-    this.#unfinished.delete(name);
+    this.#link(key, block);
+    if (this.#unfinished?.size === 0) this.#unfinished = null;
+  }
+
+  /** Links a restored version to the event that created it, if that is in the history. */
+  #link(key: Uint8Array, block: number): void {
+    if (this.#unfinished === null) return;
+    const { begin } = this.#events;
+    if (this.#versions.modRevision(block) < this.#events.revision(begin)) return;
+    const id = this.#unfinished.take(key);
+    if (id === null) return;
+    const event = this.#events.find(id, begin)!;
     this.#events.setNow(event, block);
-    this.#versions.setEvent(block, toEventId(event));
+    this.#versions.setEvent(block, id);
     this.#versions.setOlder(block, this.#events.before(event));
   }
 

@@ -1,6 +1,6 @@
 import { setImmediate } from "node:timers/promises";
 import { noBytes } from "../../lib/bytes.js";
-import type { Change } from "../mvcc/versionedStore.js";
+import type { Change, Version } from "../mvcc/versionedStore.js";
 import { SnapshotFormatError } from "../../cluster/replica/snapshotFormatError.js";
 import { check, type SnapshotHeader, type VersionRecord } from "./snapshotRecords.js";
 import { KvStateMachine } from "./stateMachine.js";
@@ -27,7 +27,7 @@ export async function restoreState(
     pair(pair) {
       const lease = leases.restoreReference(pair.reference);
       check(lease >= 0, "a key's lease");
-      rejectDuplicate(data.restorePair({ ...pair, lease }), "key");
+      rejectDuplicate(data.restorePair(toVersion(pair, lease)), "key");
     },
   });
   for await (const chunk of chunks) {
@@ -47,7 +47,14 @@ function begin(machine: KvStateMachine, header: SnapshotHeader): void {
   machine.raiseVersion(header.clusterVersion);
 }
 
-function toChange({ reference, ...before }: VersionRecord): Change {
+/** Avoids spread and rest syntax, which would take longer than storing the version. */
+function toVersion(record: VersionRecord, lease: number): Version {
+  const { key, value, createRevision, modRevision, version } = record;
+  return { key, value, createRevision, modRevision, version, lease };
+}
+
+function toChange(before: VersionRecord): Change {
+  const { reference } = before;
   const now = {
     key: before.key,
     value: noBytes,
@@ -56,7 +63,7 @@ function toChange({ reference, ...before }: VersionRecord): Change {
     version: reference > 0 ? 1 : 0,
     lease: 0,
   };
-  return { now, before: before.version === 0 ? null : { ...before, lease: 0 } };
+  return { now, before: before.version === 0 ? null : toVersion(before, 0) };
 }
 
 function rejectDuplicate(isNew: boolean, what: string): void {
