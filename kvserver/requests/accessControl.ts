@@ -123,7 +123,8 @@ export class AccessControl implements AccessPolicy {
     if (excess !== null) return RequestError.of("overloaded", excess);
     const denial = user.isAdmin ? null : check(user);
     const rejection = toRejection(user, denial);
-    if (rejection !== null) {
+    // A node that is still loading its users has denied nothing: the client retries.
+    if (rejection !== null && user !== loadingUser) {
       const fields = { user: user.name, peer: controller.peer, method };
       // Keys can contain secrets, so they appear in the client's error but not in the audit log.
       const text = user.rejection?.message ?? formatDenial(user, { ...denial!, target: method });

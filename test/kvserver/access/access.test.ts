@@ -18,6 +18,7 @@ import { keepAliveMethod, type Init } from "../../../proto/keyValueCodecs.js";
 import type { PeerIdentity } from "../../../rpc/api/peerIdentity.js";
 import type { MethodDescriptor } from "../../../rpc/api/service.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
+import { MprpcController } from "../../../rpc/mprpcController.js";
 import { anyNodeName } from "../../../rpc/tls/tlsDirectory.js";
 import type { CallOrigin } from "../../../rpc/mprpcController.js";
 import { countCompares } from "../../support/countCompares.js";
@@ -376,6 +377,16 @@ describe("with users", () => {
       await restarted.stop();
       // The node either rejects the read at once, or applies its log first.
       expect(response.status).toBeOneOf(["UNAVAILABLE", "UNAUTHENTICATED"]);
+    });
+
+    test("that a restarted node has yet to apply delays calls, which is not audited as a denial", async () => {
+      await store.stop();
+      store = await SecuredServer.open(store.disk);
+      const controller = new MprpcController();
+      controller.origin = connection();
+      const rejection = store.server.kvServer.access.authorizeAdmin("Status", controller);
+      expect(rejection?.status).toBe(RpcStatus.UNAVAILABLE);
+      expect(store.audited).toEqual([]);
     });
 
     test("closes a watch before it sees another event", async () => {
