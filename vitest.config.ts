@@ -13,7 +13,7 @@ const clusters = [
   "test/clerk/identity.test.ts",
   "test/embed/{operating,startReplica,stateMachine}.test.ts",
   "test/rpc/{gen/fullNames,gen/imports,gen/int64,http/gateway}.test.ts",
-  "test/kvserver/service/survival.test.ts",
+  "test/kvserver/{admin/startup,service/survival}.test.ts",
   "test/kvserver/etcd/{certificates,etcdctl,gateway,httpPages,leaderCheck,likeEtcd,limits,methods,permissions,rangeStream,watches}.test.ts",
 ];
 const files: Readonly<Record<string, string[]>> = {

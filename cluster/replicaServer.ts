@@ -163,6 +163,11 @@ export abstract class ReplicaServer<
     return this.state.lastApplied;
   }
 
+  /** See `AppliedState.loading`. */
+  get loading(): string {
+    return this.state.loading;
+  }
+
   /** Called after each command and each installed snapshot. Tests and benchmarks replace it. */
   onApplied(_index: number, _machine: Machine): void {}
 

@@ -37,7 +37,7 @@ groups:
           summary: Another node failure will cause an outage.
 
       - alert: MprpcNodeBehind
-        expr: max by (job, member) (mprpc_finding{finding=~"node-behind|node-cut-off|node-joining|node-waiting|node-stalled"}) > 0
+        expr: max by (job, member) (mprpc_finding{finding=~"node-behind|node-cut-off|node-joining|node-loading|node-waiting|node-stalled"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -88,18 +88,12 @@ export class NodeAdmin {
   /** Opens the admin port. On failure, the node logs a warning and runs without the admin server. */
   async listen(): Promise<void> {
     const { options, log, security, replica, raft, extension } = this.#config;
-    const { files, isProtected } = security;
-    const { adminHost, adminPort } = { ...nodeDefaults, ...options };
+    const { isProtected } = security;
     const warnings = new ThrottledLog((fields, text) => log.warn(fields, text));
-    const port = adminPort < 0 ? this.#config.port + 1000 : adminPort;
-    if (port === 0) return;
     try {
-      const { address } = await lookup(adminHost);
-      const tls = isLoopback(address) ? null : files;
-      if (security.exposesDataAt(address))
-        throw new Error(
-          "it would expose the data to unauthenticated clients on that network. Configure a certificate for the node (browsers can't use a shared secret), or set adminHost=127.0.0.1 and use a tunnel",
-        );
+      const resolved = await resolveAdminAddress(options, this.#config.port, security);
+      if (resolved === null) return;
+      const { host: address, port, tls = null } = resolved;
       const server = await AdminServer.start(
         {
           access: replica.access,
@@ -126,6 +120,8 @@ export class NodeAdmin {
       const url = `${tls === null ? "http" : "https"}://${formatAddress(address, server.port)}/`;
       log.info({ node: raft.id, url }, "admin server is listening");
     } catch (error) {
+      const { adminHost } = { ...nodeDefaults, ...options };
+      const port = getAdminPort(options, this.#config.port);
       const text = `admin server is disabled: can't listen on port ${port} of ${adminHost}: ${getErrorMessage(error)}`;
       log.warn({ node: raft.id }, text);
     }
@@ -163,8 +159,8 @@ export class NodeAdmin {
     const { raft, replica } = this.#config;
     const problem = !raft.isRunning
       ? "the node is stopping"
-      : replica.lastApplied === 0
-        ? "the node is loading its state"
+      : replica.loading !== "" || replica.lastApplied === 0
+        ? `the node is ${replica.loading || "loading its state"}`
         : raft.leaderHint === 0
           ? "the node has no leader"
           : isStuck(withDefaults(replica.status))
@@ -181,6 +177,30 @@ export class NodeAdmin {
     const names = addresses.map((address) => parseAddress(address)?.host ?? "");
     return new Set([hostname(), ...names].map((name) => name.toLowerCase()));
   }
+}
+
+/**
+ * Returns where the admin server of a node with the RPC port `nodePort` listens, or null if it is disabled.
+ * @throws Error if `adminHost` is unknown or unsafe.
+ */
+export async function resolveAdminAddress(
+  options: Partial<NodeOptions>,
+  nodePort: number,
+  security: NodeAdminConfig["security"],
+): Promise<{ host: string; port: number; tls: TlsFiles | undefined } | null> {
+  const port = getAdminPort(options, nodePort);
+  if (port === 0) return null;
+  const { address: host } = await lookup({ ...nodeDefaults, ...options }.adminHost);
+  if (security.exposesDataAt(host))
+    throw new Error(
+      "it would expose the data to unauthenticated clients on that network. Configure a certificate for the node (browsers can't use a shared secret), or set adminHost=127.0.0.1 and use a tunnel",
+    );
+  return { host, port, tls: isLoopback(host) ? undefined : (security.files ?? undefined) };
+}
+
+function getAdminPort(options: Partial<NodeOptions>, nodePort: number): number {
+  const { adminPort } = { ...nodeDefaults, ...options };
+  return adminPort < 0 ? nodePort + 1000 : adminPort;
 }
 
 function withFullStatus(respond: () => unknown): Handler {

@@ -165,7 +165,12 @@ export class MaintenanceService extends Maintenance {
     const bytes = state.machine.getSnapshotBytes("backup");
     const { revokedCertificates = [] } = raft.committedMembers;
     const chunks = this.#read(snapshot);
-    return { meta, revokedCertificates, bytes, chunks, close: () => snapshot.close() };
+    const close = (): void => {
+      snapshot.close();
+      // The snapshot refers to the whole state, which must be freed if it is replaced.
+      if (this.#snapshot === snapshot) this.#snapshot = null;
+    };
+    return { meta, revokedCertificates, bytes, chunks, close };
   }
 
   async *#read(snapshot: RawSnapshot): AsyncGenerator<Uint8Array, void, undefined> {

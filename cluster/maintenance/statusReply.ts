@@ -114,6 +114,7 @@ export function fullStatus(parts: ReplicaParts, reports: NodeReports): Reply {
     Directory: path.resolve(directory),
     Load: reports.load(),
     WaitingFor: reports.waitingFor(),
+    Loading: parts.state.loading,
     Joining: raft.isJoining,
     AllowsCppNodes: parts.options.commandCodec === "boost",
     Peers: state.followers.map((follower) => ({

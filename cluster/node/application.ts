@@ -4,13 +4,13 @@ import type { RaftConfig } from "../../raft/raftConfig.js";
 import type { NodeHandshakeOptions } from "../../raft/transport/nodeHello.js";
 import type { RpcService } from "../../rpc/api/service.js";
 import type { RpcError } from "../../rpc/api/status.js";
-import type { ServerAddress } from "../../rpc/client/dial.js";
 import type { RpcProvider } from "../../rpc/rpcProvider.js";
 import type { AdminExtension } from "../admin/extension.js";
 import type { StateFormat } from "../backup/stateFormat.js";
 import type { ReplicaServer, ReplicaServerConfig } from "../replicaServer.js";
 import type { NodeSettings } from "../settings.js";
 import type { NodeSecurity } from "./nodeSecurity.js";
+import type { ProbeAddress } from "./recoveryReport.js";
 
 /** The highest cluster version that this binary supports. See docs/upgrading.md for when to increase it. */
 export const knownVersion: number = nativeVersion;
@@ -47,7 +47,7 @@ export interface ExtraPort<Server, Settings> {
   readonly setting: string;
   isEnabled(settings: Settings): boolean;
   /** Returns the address to listen on. @throws ConfigError if that would be unsafe. */
-  resolve(settings: Settings, nodePort: number, security: NodeSecurity): Promise<ServerAddress>;
+  resolve(settings: Settings, nodePort: number, security: NodeSecurity): Promise<ProbeAddress>;
   open(context: {
     readonly server: Server;
     readonly settings: Settings;

@@ -15,7 +15,7 @@ import { RpcProvider, type ProviderLoad } from "../../rpc/rpcProvider.js";
 import { traceService } from "../../rpc/tracing.js";
 import { HealthService, ReflectionService } from "../../rpc/services/index.js";
 import type { AdminExtension } from "../admin/extension.js";
-import { NodeAdmin } from "../admin/nodeAdmin.js";
+import { NodeAdmin, resolveAdminAddress } from "../admin/nodeAdmin.js";
 import { createAuthenticator } from "../auth/accessPolicy.js";
 import { BackupSchedule } from "../backup/backupSchedule.js";
 import { createOpaqueFormat } from "../backup/opaqueFormat.js";
@@ -25,6 +25,7 @@ import { knownVersion, type Application, type OpenPort } from "./application.js"
 import { NodeSecurity } from "./nodeSecurity.js";
 import { openNodeStorage, type NodeStorage, type StorageConfig } from "./nodeStorage.js";
 import { platform } from "../../lib/platform.js";
+import { reportRecovery } from "./recoveryReport.js";
 import { RemovedError } from "./removedError.js";
 
 /** Default of `maxRequestBytes` in a cluster with C++ nodes. */
@@ -116,9 +117,18 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       );
     const security = new NodeSecurity(config);
     const address = await security.address();
-    const storage = await openNodeStorage(
-      { ...config, application: application.name },
-      security.certificateId,
+    const { extraPort } = application;
+    const httpPorts = [
+      () => resolveAdminAddress(settings.node, bootstrap.port, security),
+      async () =>
+        extraPort?.isEnabled(settings)
+          ? extraPort.resolve(settings, bootstrap.port, security)
+          : null,
+    ];
+    const storage = await reportRecovery(
+      openNodeStorage({ ...config, application: application.name }, security.certificateId),
+      settings.replica.commandCodec === "boost" ? [] : httpPorts,
+      log,
     );
     const { persister, initialMembers: members } = storage;
     const cppCluster =

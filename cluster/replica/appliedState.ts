@@ -1,5 +1,6 @@
-import type { Environment } from "../../lib/environment.js";
+import { delay, type Environment } from "../../lib/environment.js";
 import {
+  bytesPerKey,
   bytesPerRequest,
   getScheduler,
   urgent,
@@ -21,7 +22,7 @@ import type { RawSnapshot, RawStateMachine, StateMachineFactory } from "./stateM
 
 export interface AppliedStateConfig<Machine = unknown> {
   readonly factory: StateMachineFactory<Machine>;
-  readonly raft: Pick<Raft, "snapshot" | "condInstallSnapshot">;
+  readonly raft: Pick<Raft, "snapshot" | "condInstallSnapshot" | "recoveredCommitIndex">;
   readonly options: ReplicaOptions;
   readonly log: Logger;
   readonly environment: Pick<Environment, "now" | "setTimer">;
@@ -46,6 +47,14 @@ interface PendingRead {
 }
 
 const snapshotReadBytes = 256 * 1024;
+/**
+ * Applying yields to the event loop after this many small entries, or as much work in larger ones. Otherwise a long
+ * backlog, as after a restart, would keep the node from hearing its leader.
+ */
+const maxEntriesPerTick = 2048;
+/** Interval between log lines about the progress of a long startup. */
+export const progressIntervalMs = 5_000;
+
 /** Owns the state machine: applies committed entries, tracks the applied index and manages snapshots. */
 export class AppliedState<Machine extends RawStateMachine = RawStateMachine> {
   /** Called after each command and each installed snapshot, with its index. */
@@ -57,6 +66,7 @@ export class AppliedState<Machine extends RawStateMachine = RawStateMachine> {
   readonly #clock: AppliedStateConfig["clock"];
   readonly #proposals: AppliedStateConfig["proposals"];
   readonly #onProgress: () => void;
+  readonly #environment: AppliedStateConfig["environment"];
   readonly #scheduler: Scheduler;
   readonly #snapshots: SnapshotTaker;
   #machine: Machine;
@@ -67,6 +77,11 @@ export class AppliedState<Machine extends RawStateMachine = RawStateMachine> {
   /** Non-null while a job of `runBetweenEntries` is running. Call `resume` when it has finished. */
   #pause: { resume: () => void } | null = null;
   #reads: PendingRead[] = [];
+  /** Work since applying last yielded, in the unit of `maxEntriesPerTick`. */
+  #work = 0;
+  /** The fraction of a snapshot that has been read, or null if none is being installed. */
+  #installedShare: number | null = null;
+  #progressLoggedMs: number;
 
   constructor(config: AppliedStateConfig<Machine>) {
     const { raft, options, log, space, clock } = config;
@@ -75,6 +90,8 @@ export class AppliedState<Machine extends RawStateMachine = RawStateMachine> {
     this.#log = log;
     this.#proposals = config.proposals;
     this.#onProgress = config.onProgress;
+    this.#environment = config.environment;
+    this.#progressLoggedMs = config.environment.now();
     this.#scheduler = getScheduler(config.environment);
     this.#snapshots = new SnapshotTaker({ raft, options, log, space });
     this.#onCheck = config.onCheck;
@@ -103,6 +120,18 @@ export class AppliedState<Machine extends RawStateMachine = RawStateMachine> {
   /** The term of the entry at `lastApplied`. */
   get lastTerm(): number {
     return this.#lastTerm;
+  }
+
+  /**
+   * What the node has to finish before it can serve its state, such as "loading a snapshot (40%)". Empty once it has
+   * applied all that it had applied before it started, unless it is installing a snapshot.
+   */
+  get loading(): string {
+    if (this.#installedShare !== null)
+      return `loading a snapshot (${Math.floor(100 * this.#installedShare)}%)`;
+    const { recoveredCommitIndex } = this.#raft;
+    if (this.#lastApplied >= recoveredCommitIndex) return "";
+    return `replaying its log (entry ${this.#lastApplied} of ${recoveredCommitIndex})`;
   }
 
   /** See `SnapshotTaker.snapshotForBackup`. Also returns null while an entry is partly applied. */
@@ -150,6 +179,7 @@ export class AppliedState<Machine extends RawStateMachine = RawStateMachine> {
         return new Promise<void>((resolve) => (pause.resume = resolve)).then(() =>
           this.apply(batch, i),
         );
+      if (this.#work >= maxEntriesPerTick) return this.#yield().then(() => this.apply(batch, i));
       const message = batch[i]!;
       const rest = message.commandValid
         ? this.#applyCommand(message)
@@ -159,6 +189,21 @@ export class AppliedState<Machine extends RawStateMachine = RawStateMachine> {
       return rest.then(() => this.apply(batch, i + 1));
     }
     this.#reportProgress();
+  }
+
+  #yield(): Promise<void> {
+    this.#work = 0;
+    this.#reportProgress();
+    this.#logLoading();
+    return delay(this.#environment, 0);
+  }
+
+  #logLoading(): void {
+    const nowMs = this.#environment.now();
+    if (nowMs - this.#progressLoggedMs < progressIntervalMs) return;
+    this.#progressLoggedMs = nowMs;
+    const { loading } = this;
+    if (loading !== "") this.#log.info({}, `the node is ${loading}`);
   }
 
   #reportProgress(): void {
@@ -208,6 +253,7 @@ export class AppliedState<Machine extends RawStateMachine = RawStateMachine> {
     this.#isApplying = false;
     this.#lastApplied = commandIndex;
     this.#lastTerm = commandTerm;
+    this.#work += 1 + Math.floor(command.length / bytesPerKey);
     this.onApplied(commandIndex, this.#machine);
     proposal?.applied(outcome);
     this.#snapshots.applied(command.length, commandIndex, this.#machine);
@@ -229,12 +275,15 @@ export class AppliedState<Machine extends RawStateMachine = RawStateMachine> {
       // and a failure stops the node.
       this.#machine = this.#factory.create();
       this.#lastApplied = 0;
+      this.#installedShare = 0;
+      this.#snapshots.releaseState();
       this.#proposals.installing();
-      const restored = await this.#factory.restore(readAll(reader));
+      const restored = await this.#factory.restore(this.#readAll(reader));
       this.#machine = restored;
       this.#lastApplied = reader.meta.index;
       this.#lastTerm = reader.meta.term;
       this.#snapshots.restored(restored);
+      this.#installedShare = null;
       this.onApplied(this.#lastApplied, restored);
       this.#log.info(
         { index: reader.meta.index, term: reader.meta.term, bytes: reader.size },
@@ -244,10 +293,13 @@ export class AppliedState<Machine extends RawStateMachine = RawStateMachine> {
       await reader.close();
     }
   }
-}
 
-function readAll(reader: SnapshotReader): AsyncGenerator<Uint8Array> {
-  return readAhead(Math.ceil(reader.size / snapshotReadBytes), (part) =>
-    reader.read(part * snapshotReadBytes, snapshotReadBytes),
-  );
+  #readAll(reader: SnapshotReader): AsyncGenerator<Uint8Array> {
+    const partCount = Math.ceil(reader.size / snapshotReadBytes);
+    return readAhead(partCount, (part) => {
+      this.#installedShare = part / partCount;
+      this.#logLoading();
+      return reader.read(part * snapshotReadBytes, snapshotReadBytes);
+    });
+  }
 }

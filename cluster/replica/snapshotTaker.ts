@@ -83,6 +83,11 @@ export class SnapshotTaker {
     return (this.#snapshot = machine.snapshot("backup"));
   }
 
+  /** Drops the reference to a state that is about to be replaced, so that its memory can be freed. */
+  releaseState(): void {
+    this.#snapshot = null;
+  }
+
   /** Call this after the state machine has been restored from a snapshot. */
   restored(machine: RawStateMachine): void {
     this.#since = { bytes: 0, entries: 0, snapshotBytes: machine.getSnapshotBytes("full") };

@@ -88,7 +88,7 @@ spec:
               containerPort: 29016
             - name: admin
               containerPort: 30016
-          # A node loads its data before it opens its ports, which can take a while.
+          # A node opens its ports only after it has joined the cluster, which can take a while.
           startupProbe:
             httpGet: { path: /livez, port: admin, scheme: HTTPS }
             periodSeconds: 5

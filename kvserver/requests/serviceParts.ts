@@ -28,6 +28,7 @@ export interface FrontEndParts extends ServiceParts {
   readonly maintenance: MaintenanceService;
   readonly status: mprpc.maintenance.v1.StatusReply.$Properties;
   readonly lastApplied: number;
+  readonly loading: string;
 }
 
 /**

@@ -73,8 +73,10 @@ export class Snapshots {
     state: Iterable<Uint8Array> | AsyncIterable<Uint8Array>,
     shouldContinue: () => boolean,
   ): Promise<number | null> {
-    if (this.#taking !== null || meta.index <= this.#newestOnDisk.index) return null;
-    this.#taking = this.#write(meta, state, shouldContinue);
+    // A snapshot received in the meantime makes this one obsolete, and needs the memory of the state that it reads.
+    const isWanted = (): boolean => meta.index > this.#newestOnDisk.index && shouldContinue();
+    if (this.#taking !== null || !isWanted()) return null;
+    this.#taking = this.#write(meta, state, isWanted);
     try {
       return await this.#taking;
     } finally {

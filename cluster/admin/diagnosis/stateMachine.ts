@@ -8,9 +8,12 @@ import type { Finding } from "../types.js";
 /** A state machine is reported as behind if a committed entry has waited this long. It is sampled every 5 s. */
 const maxApplyLagMs = 4_000;
 
-/** Reports a custom state machine that does not keep up with the log. Raft can't tell, because it runs in another thread. */
+/**
+ * Reports a state that is still loading, and a custom state machine that does not keep up with the log. Raft can't tell,
+ * because it does not wait for either.
+ */
 export function stateMachineFindings({ id, status }: NodeStatusReply): Finding[] {
-  if (!isBehind(status)) return [];
+  if (!isBehind(status)) return status.Loading ? [describeLoading(id, status)] : [];
   const { CommitIndex, LastApplied, Load } = status;
   const count = CommitIndex - LastApplied;
   const entries = `${count.toLocaleString("en-US")} committed ${count === 1 ? "entry is" : "entries are"}`;
@@ -37,6 +40,17 @@ export function stateMachineFindings({ id, status }: NodeStatusReply): Finding[]
       remedy: 'Propose fewer commands, make "apply" faster, or move other work off the main thread',
     },
   ];
+}
+
+function describeLoading(id: number, { Loading, Role }: ServerStatus): Finding {
+  return {
+    id: "node-loading",
+    severity: Role === "leader" ? "critical" : "warning",
+    node: id,
+    what: `Node ${id} is ${Loading}`,
+    why: "it has just started, or has received a snapshot. It votes and stores new entries, but requests to it have to wait",
+    remedy: "Wait for it to finish before you restart another node",
+  };
 }
 
 /** Whether a custom state machine has made no progress recently, although entries are waiting. */

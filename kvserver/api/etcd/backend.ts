@@ -21,7 +21,7 @@ import type { Response } from "./wrapService.js";
 export class Backend {
   readonly kvServer: Pick<
     FrontEndParts,
-    "access" | "options" | "dataLimit" | "lastApplied" | "maintenance"
+    "access" | "options" | "dataLimit" | "lastApplied" | "loading" | "maintenance"
   >;
   readonly store: Store;
   readonly raft: Raft;

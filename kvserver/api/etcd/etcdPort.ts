@@ -12,6 +12,7 @@ import { traceService } from "../../../rpc/tracing.js";
 import { RpcProvider } from "../../../rpc/rpcProvider.js";
 import { kvNodeDefaults, type KvNodeOptions } from "../../options.js";
 import type { NodeSecurity } from "../../../cluster/node/nodeSecurity.js";
+import type { ProbeAddress } from "../../../cluster/node/recoveryReport.js";
 import type { FrontEndParts } from "../../requests/serviceParts.js";
 import { AuthService } from "./authService.js";
 import { Backend } from "./backend.js";
@@ -103,16 +104,17 @@ export async function resolveEtcdAddress(
   options: Partial<KvNodeOptions>,
   nodePort: number,
   security: EtcdPortConfig["security"],
-): Promise<{ host: string; port: number }> {
+): Promise<ProbeAddress> {
   const { etcdHost } = { ...kvNodeDefaults, ...options };
   const { address: host } = await lookup(etcdHost);
-  if (loadEtcdTls(options) === undefined && security.exposesDataAt(host)) {
+  const tls = loadEtcdTls(options) ?? security.certificateTls;
+  if (tls === undefined && security.exposesDataAt(host)) {
     const problem = "anyone on that network could read and modify the data";
     const advice =
       "set etcdCertFile and etcdKeyFile, or give the node a certificate (etcd clients can't use a shared secret)";
     throw new ConfigError("etcdHost", 0, `${problem}; ${advice}`);
   }
-  return { host, port: getEtcdPort(options, nodePort) };
+  return { host, port: getEtcdPort(options, nodePort), tls: tls?.credentials };
 }
 
 /** Returns the etcd API port of a node whose main port is `port`. */

@@ -31,7 +31,11 @@ export function createHttpPages(
       storage: etcdClusterVersion,
     }),
     "/health": (query, controller) => getHealth(backend, query, controller),
-    ...createProbePages("/livez", { serializable_read }),
+    ...createProbePages("/livez", {
+      // Restarting a node that is loading its state would only delay it.
+      serializable_read: (controller) =>
+        backend.kvServer.loading === "" ? serializable_read(controller) : null,
+    }),
     ...createProbePages("/readyz", {
       data_corruption: () =>
         listAlarmNames(backend).includes("CORRUPT") ? "alarm activated: CORRUPT" : null,
@@ -92,6 +96,8 @@ function listAlarmNames(backend: Backend): string[] {
 
 /** Reads no keys, as the node itself. */
 async function checkRead(backend: Backend, isSerializable: boolean, controller: MprpcController) {
+  const { loading } = backend.kvServer;
+  if (loading !== "") return `the node is ${loading}`;
   controller.origin = { protocolVersion: 2, peer: "this node", principal: { privileged: true } };
   const read = toReadRequest(none, 0, isSerializable);
   try {

@@ -187,6 +187,13 @@ it("detects exhausted limits, lagging nodes, and nodes that the leader can't rea
   ]);
 });
 
+test("a node that is loading its state is reported with its progress", () => {
+  const loading = { Loading: "loading a snapshot (40%)" };
+  expect(findingsIn(3, {}, loading)).toEqual(["warning node-loading 1"]);
+  expect(sentenceOf(3, {}, loading)).toContain("but node 1 is loading a snapshot (40%).");
+  expect(findingsIn(3, loading)).toEqual(["critical node-loading 0"]);
+});
+
 test("a failed scheduled backup is reported with its reason", () => {
   const BackupProblem = "the disk is full";
   expect(findingsIn(3, {}, { BackupProblem })).toEqual(["warning backup-failed 1"]);

@@ -1,9 +1,12 @@
+import { setImmediate } from "node:timers/promises";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
 import { expect, test } from "vitest";
 import { createKvFactory } from "../../../kvserver/kvServer.js";
 import { kvDefaults } from "../../../kvserver/options.js";
 import { realEnvironment } from "../../../lib/environment.js";
 import { silentLogger } from "../../../lib/logger.js";
-import { AppliedState } from "../../../cluster/replica/appliedState.js";
+import { AppliedState, type AppliedStateConfig } from "../../../cluster/replica/appliedState.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import type { ApplyMsg, CommandMsg } from "../../../raft/applyMsg.js";
@@ -47,6 +50,11 @@ function snapshot(keys: readonly string[], onRead: () => void): ApplyMsg {
   };
 }
 
+const raft = {
+  condInstallSnapshot: () => true,
+  snapshot: async () => true,
+  recoveredCommitIndex: 0,
+};
 const hasCapacity = {
   directory: "",
   freeBytes: Infinity,
@@ -55,9 +63,11 @@ const hasCapacity = {
   isLow: false,
 };
 
-function appliedState(): AppliedState<KvStateMachine> {
+function appliedState(
+  overrides: Partial<AppliedStateConfig<KvStateMachine>> = {},
+): AppliedState<KvStateMachine> {
   return new AppliedState({
-    raft: { condInstallSnapshot: () => true, snapshot: async () => true },
+    raft,
     options: kvDefaults,
     log: silentLogger,
     environment: realEnvironment,
@@ -67,6 +77,7 @@ function appliedState(): AppliedState<KvStateMachine> {
     onCheck() {},
     space: () => hasCapacity,
     clock: { reached() {} },
+    ...overrides,
   });
 }
 
@@ -82,21 +93,47 @@ test("a Get during snapshot installation waits for the new state", async () => {
 });
 
 test("the old state is freed before the new one is read, because memory may not hold both", async () => {
-  const state = appliedState();
+  setFlagsFromString("--expose-gc");
+  const collectGarbage = runInNewContext("gc") as () => void;
+  // The old state has been the source of a snapshot.
+  const state = appliedState({ options: { ...kvDefaults, snapshotLogBytes: 0 } });
   await state.apply([command(1, "a"), command(2, "b")]);
   expect(state.machine.keyCount).toBe(2);
-  const seen: number[] = [];
+  const old = new WeakRef(state.machine.data);
+  await setImmediate();
+  const seen: (number | undefined)[] = [];
   const served: string[] = [];
   state.whenApplied(10, () => served.push(`${state.machine.keyCount} keys`));
   const messages = [
-    snapshot(["x", "y", "z"], () => seen.push(state.machine.keyCount)),
+    snapshot(["x", "y", "z"], () => {
+      collectGarbage();
+      seen.push(old.deref()?.size);
+    }),
     command(10, "last"),
   ];
   await state.apply(messages);
   expect(seen).not.toEqual([]);
-  expect(new Set(seen)).toEqual(new Set([0]));
+  expect(new Set(seen)).toEqual(new Set([undefined]));
   expect(state.lastApplied).toBe(10);
   expect(served).toEqual(["4 keys"]);
+});
+
+test("a long replay yields to the event loop, and logs its progress", async () => {
+  const count = 5_000;
+  const lines: string[] = [];
+  let nowMs = 0;
+  const state = appliedState({
+    raft: { ...raft, recoveredCommitIndex: count },
+    environment: { ...realEnvironment, now: () => (nowMs += 60_000) },
+    log: { ...silentLogger, info: (_, text) => void lines.push(text) },
+  });
+  const applying = state.apply(Array.from({ length: count }, (_, i) => command(i + 1, "a")));
+  await setImmediate();
+  expect(state.lastApplied).toBeLessThan(count);
+  expect(state.loading).toBe(`replaying its log (entry ${state.lastApplied} of 5000)`);
+  await applying;
+  expect(state.loading).toBe("");
+  expect(lines[0]).toMatch(/^the node is replaying its log \(entry \d+ of 5000\)$/);
 });
 
 test("no backup is opened while an entry is partly applied", async () => {

@@ -80,6 +80,18 @@ async function sendEntry(index: number): Promise<void> {
   expect(reply.success).toBe(true);
 }
 
+test("a local snapshot stops reading the old state once a newer snapshot has arrived", async () => {
+  await sendEntry(1);
+  await applyChan.popBatch();
+  let chunkCount = 0;
+  async function* readState(): AsyncGenerator<Uint8Array> {
+    await sendSnapshot(5);
+    while (++chunkCount < 10) yield bytes("state");
+  }
+  expect(await raft.snapshot(1, readState())).toBe(false);
+  expect(chunkCount).toBe(1);
+});
+
 test("a read sees all entries even if a newer snapshot arrives before the previous one is loaded", async () => {
   await sendEntry(1);
   await sendSnapshot(5);
