@@ -8,11 +8,13 @@ import { isClusterId } from "../lib/clusterId.js";
 import { getErrorMessage, formatValue } from "../lib/errors.js";
 import { realEnvironment, type ClerkEnvironment } from "../lib/environment.js";
 import { toOptionNames, type OptionNames } from "../lib/optionNames.js";
+import { KvMaintenanceMethods } from "../proto/index.js";
 import { probeTimeoutMs } from "../proto/limits.js";
 import type { NodeStatus } from "../proto/status.js";
 import type { ChannelCredentials } from "../rpc/api/authentication.js";
 import { MprpcChannel, type ChannelOptions } from "../rpc/mprpcChannel.js";
 import { rpcDefaults, resolveRpcOptions, type RpcOptions } from "../rpc/options.js";
+import { callOptionNames, type CallOptions } from "./calls/call.js";
 import { Calls, checkTimeout } from "./calls/calls.js";
 import { isOutsideCluster, KnownCluster } from "./calls/knownCluster.js";
 import type { MemberList } from "./calls/members.js";
@@ -20,7 +22,7 @@ import { NodeTable, type ClerkNode, type KnownNode } from "./calls/nodeTable.js"
 import type { ServerNode } from "./calls/serverNode.js";
 import { bytes } from "./codecs.js";
 import { ConnectionMonitor, eventNames, type ClerkEvents, type Emit } from "./connectionEvents.js";
-import { checkOptions, ClerkError, invalidArgument } from "./errors.js";
+import { checkInteger, checkOptions, ClerkError, invalidArgument } from "./errors.js";
 import {
   checkCertificateOnly,
   createCredentials,
@@ -29,7 +31,7 @@ import {
   type Security,
 } from "./login.js";
 import { LeaseManager } from "./locks/leases.js";
-import { ClusterMembers } from "./members.js";
+import { ChangeCall, ClusterMembers } from "./members.js";
 import { Namespace } from "./namespace.js";
 import { NodeChannels } from "./nodeChannels.js";
 import { clerkDefaults, type ClerkOptions } from "./options.js";
@@ -102,6 +104,16 @@ export interface StatusOptions {
   /** Timeout per node. Default: the Clerk's `attemptTimeoutMs`. */
   readonly timeoutMs?: number | undefined;
 }
+
+/** The history's retention policy. A revision is compacted once it exceeds either limit. */
+export interface Retention {
+  /** How long a revision stays readable after the next one has replaced it: 1 ms to 366 days. */
+  readonly maxAgeMs: number;
+  /** The size of the history: 1 byte to 1 TiB. It gets less if the data leaves less of the storage quota. */
+  readonly maxBytes: number;
+}
+
+const retentionNames: OptionNames<Retention> = { maxAgeMs: true, maxBytes: true };
 
 type Listener<Name extends keyof ClerkEvents> = (event: ClerkEvents[Name]) => void;
 
@@ -275,6 +287,28 @@ export class Clerk extends Namespace {
         : { ...seed, id: seed.status.NodeId },
     );
     return [...members, ...foreign].sort((a, b) => a.id - b.id);
+  }
+
+  /**
+   * Changes the given fields of the cluster's retention policy, and returns the policy. Requires administrator
+   * permissions; `status` also reports the policy. Fails with REJECTED if a field is out of range, and in
+   * C++-compatible mode.
+   */
+  async setRetention(change: Overrides<Retention>, options?: CallOptions): Promise<Retention> {
+    checkOptions("setRetention", change, retentionNames);
+    checkOptions("setRetention", options, callOptionNames);
+    for (const [name, value] of Object.entries(change))
+      if (value !== undefined) checkInteger(value, 1, name);
+    return this.#calls.run(() => {
+      if (this.#calls.leader.stub.call === undefined)
+        throw new ClerkError("NOT_SUPPORTED", "this cluster has no retention policy");
+      return new ChangeCall(
+        KvMaintenanceMethods.SetRetention,
+        { max_age_ms: change.maxAgeMs ?? 0, max_bytes: change.maxBytes ?? 0 },
+        (reply) => ({ maxAgeMs: reply.max_age_ms, maxBytes: reply.max_bytes }),
+        options,
+      );
+    });
   }
 
   /**

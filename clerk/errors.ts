@@ -9,7 +9,7 @@ export const clerkErrorCodes = {
   UNDECODABLE: "failed to decode value",
   /** The request or the response exceeds the size limit. */
   TOO_LARGE: "too large",
-  /** The store has reached its quota (`maxDataBytes`). Deletes are still accepted. */
+  /** The store has reached its quota (`maxDataBytes`), or a node is low on memory. Deletes are still accepted. */
   STORE_FULL: "storage quota exceeded",
   /** The request would visit more keys than the server allows. Nothing was changed: split it, or raise the setting. */
   TOO_MANY_KEYS: "request exceeds the server's maxKeysPerRequest",

@@ -9,6 +9,7 @@ export {
   type ClerkNodes,
   type ClerkSettings,
   type NodeStatus,
+  type Retention,
   type StatusOptions,
 } from "./clerk.js";
 export { bytes, json, text, type ValueCodec } from "./codecs.js";

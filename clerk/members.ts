@@ -189,7 +189,7 @@ interface ChangeReply<Reply> extends NodeReply {
 }
 
 /** An idempotent change request, retried across nodes until it reaches the leader. */
-class ChangeCall<Request, Reply, Result> extends Call<Result> {
+export class ChangeCall<Request, Reply, Result> extends Call<Result> {
   readonly #method: MethodDescriptor<Request, Reply>;
   readonly #request: Request;
 

@@ -10,6 +10,7 @@ export const commands: Readonly<Record<string, string>> = {
   member: "list, add, promote, remove and replace members",
   user: "manage users, passwords and tokens",
   role: "manage roles and their permissions",
+  history: "show or change how much history is retained",
   bench: "measure put and get performance",
   cert: "issue TLS certificates for nodes and users",
   backup: "back up a running cluster",

@@ -4,6 +4,7 @@ import type { ClerkSettings, NodeStatus } from "../clerk/clerk.js";
 import { diagnose } from "../cluster/admin/diagnosis/diagnosis.js";
 import { checkOperands, exitCodes, type Command } from "../lib/commandLine.js";
 import { formatBytes } from "../lib/bytes.js";
+import { formatDuration } from "../lib/duration.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
 import { clusterFlags, clusterHelp, parseTimeout, withClerk } from "./openClerk.js";
 import { formatTable } from "../lib/table.js";
@@ -12,9 +13,10 @@ import { briefFields, getDeployment, getStateMachineName, isBrief } from "../pro
 const help = `Usage: mprpc status [options]
 
 Prints each node's role, term, log position, revision, key count, data size,
-session count, software version and cluster version, followed by the cluster ID
-and a health summary. For a custom state machine, it prints the name and the
-size of the last snapshot instead of the store's figures.
+session count, software version and cluster version, followed by the cluster
+ID, the extent of the history and a health summary. For a custom state machine,
+it prints the name and the size of the last snapshot instead of the store's
+figures.
 
 A version of "1 of 2" means that the node supports cluster version 2 and is
 waiting for the other nodes to be upgraded. "tls" shows the days until the
@@ -75,7 +77,7 @@ function omitUnreported(node: NodeStatus): object {
 }
 
 function omitStoreFields(fields: object): object {
-  const isForStore = /Keys|Sessions|Revision|History|DataBytes|Leases|Watch/;
+  const isForStore = /Keys|Sessions|Revision|History|DataBytes|LowMemory|Leases|Watch/;
   return Object.fromEntries(Object.entries(fields).filter(([name]) => !isForStore.test(name)));
 }
 
@@ -127,11 +129,20 @@ export function formatStatus(nodes: readonly NodeStatus[]): string {
   return `${table}\n${formatIdentity(clusterId, nodes)}${sentence}\n${more}`;
 }
 
-/** Formats the lines that say which cluster this is. */
+/** Formats the lines that say which cluster this is, and how far back its history reaches. */
 export function formatIdentity(clusterId: string, nodes: readonly NodeStatus[]): string {
   const { stateMachine } = getDeployment(nodes);
   const machine = stateMachine === null ? "" : `State machine: ${stateMachine}\n`;
-  return `${clusterId && `Cluster ID: ${clusterId}\n`}${machine}`;
+  return `${clusterId && `Cluster ID: ${clusterId}\n`}${machine}${formatHistory(nodes)}`;
+}
+
+/** Returns the leader's figures as a line, or "" if it has not reported any. */
+function formatHistory(nodes: readonly NodeStatus[]): string {
+  const leader = nodes.find(({ status }) => status?.Role === "leader")?.status;
+  if (!leader?.MaxHistoryMs) return "";
+  const age = `${formatDuration(leader.HistoryMs)} of ${formatDuration(leader.MaxHistoryMs)}`;
+  const size = `${formatBytes(leader.HistoryBytes)} of ${formatBytes(leader.HistoryLimitBytes)}`;
+  return `History: ${age}, ${size}, from revision ${leader.HistoryFloor}\n`;
 }
 
 function formatRow({ id, address, status, cppRole }: NodeStatus, columns: Columns): string[] {

@@ -127,6 +127,13 @@ groups:
         annotations:
           summary: A client of node {{ $labels.member }} has stopped reading the events of its watch.
 
+      - alert: MprpcHistoryShort
+        expr: max by (job) (mprpc_finding{finding="history-short"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: The history reaches its size limit before its retention time. "mprpc doctor" shows what to raise.
+
       # Long enough for a rolling upgrade to finish.
       - alert: MprpcMixedVersions
         expr: max by (job) (mprpc_finding{finding="mixed-versions"}) > 0

@@ -1,5 +1,6 @@
 import type { Application } from "../cluster/node/application.js";
 import { ClusterNode, type NodeConfig } from "../cluster/node/clusterNode.js";
+import { platform } from "../lib/platform.js";
 import { extendAdmin } from "./api/admin/routes.js";
 import { KvServer } from "./kvServer.js";
 import { kvFormat } from "./offline/kvFormat.js";
@@ -17,7 +18,8 @@ const loadEtcdPort = () => import("./api/etcd/etcdPort.js");
 export const kvApplication: Application<KvServer, Settings> = {
   name: kvFormat.application,
   stateFormat: kvFormat,
-  createServer: (config) => new KvServer(config),
+  createServer: (config) =>
+    new KvServer({ ...config, measureMemory: () => platform.measureMemory() }),
   getDataLimit: ({ dataLimit }) => dataLimit,
   extendAdmin,
   cpp: { noop: mixedNoop, isCommand: isBoostOp },

@@ -3,7 +3,9 @@ import { hasHead } from "../cluster/replica/entries.js";
 import { RequestError } from "../cluster/requestError.js";
 import type { StateMachineFactory } from "../cluster/replica/stateMachine.js";
 import { ReplicaServer, type ReplicaServerConfig } from "../cluster/replicaServer.js";
+import type { Timer } from "../lib/environment.js";
 import { silentLogger, type Logger } from "../lib/logger.js";
+import type { MemoryUsage } from "../lib/platform.js";
 import type { mprpc } from "../proto/index.js";
 import { nativeVersion } from "../raft/core/clusterVersions.js";
 import type { RecoveredState } from "../raft/persister/persister.js";
@@ -16,6 +18,7 @@ import { resolveKvOptions, type KvOptions } from "./options.js";
 import { AccessControl } from "./requests/accessControl.js";
 import { checkAlarm, findAlarm } from "./requests/alarms.js";
 import { BusyKeys } from "./requests/busyKeys.js";
+import { Compactor } from "./requests/compactor.js";
 import { DataLimit } from "./requests/dataLimit.js";
 import { LeaseExpiry } from "./requests/expiry.js";
 import { KeepAlives } from "./requests/keepAlives.js";
@@ -39,7 +42,15 @@ import { unrestrictedUser } from "./state/users/users.js";
 import type { Store } from "./store.js";
 import { WatchHub } from "./watch/watchHub.js";
 
-export type KvServerConfig = ReplicaServerConfig<KvOptions>;
+export interface KvServerConfig extends ReplicaServerConfig<KvOptions> {
+  /** Default: the memory is unlimited, and only `maxDataBytes` applies. */
+  readonly measureMemory?: () => MemoryUsage;
+}
+
+/** Intervals between checks of the memory and the history, while entries are being applied and otherwise. */
+const busyCheckMs = 50;
+const idleCheckMs = 1_000;
+const unlimitedMemory: MemoryUsage = { totalBytes: Infinity, availableBytes: Infinity };
 
 /**
  * One node's key-value server: the replicated state machine and the client-facing services.
@@ -59,16 +70,22 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
   readonly watches: WatchHub;
   readonly keepAlives: KeepAlives;
   readonly dataLimit: DataLimit;
+  readonly compactor: Compactor;
   readonly busyKeys: BusyKeys;
   readonly #expiry: LeaseExpiry;
   readonly #services: readonly RpcService[];
+  readonly #measureMemory: () => MemoryUsage;
+  #checkedMs = -Infinity;
+  #cancelCheck: Timer | null = null;
 
   constructor(config: KvServerConfig) {
     super(config, resolveKvOptions(config.options ?? {}), createKvFactory(config.log));
     const { raft, persister, environment, options, state, audit } = this;
     const { recovered } = persister;
     const mayHaveUsers = raft.knownVersion >= nativeVersion;
-    this.dataLimit = new DataLimit(options.maxDataBytes, () => raft.status().lastLogIndex);
+    this.dataLimit = new DataLimit(this);
+    this.compactor = new Compactor(this);
+    this.#measureMemory = config.measureMemory ?? (() => unlimitedMemory);
     this.busyKeys = new BusyKeys(environment);
     this.passwords = new Passwords(environment);
     this.#expiry = new LeaseExpiry(this);
@@ -116,6 +133,8 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
   override async stop(): Promise<void> {
     await super.stop();
     this.#expiry.stop();
+    this.#cancelCheck?.();
+    this.compactor.stop();
   }
 
   protected override admit(command: Uint8Array): RequestError | null {
@@ -133,14 +152,20 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
   }
 
   protected override describeState(): mprpc.maintenance.v1.StatusReply.$Properties {
-    const { keyCount, sessionCount, data, dataBytes, leases } = this.machine;
+    const { keyCount, sessionCount, data, dataBytes, leases, isNative } = this.machine;
+    const { policy, ageMs } = this.compactor;
     return {
       Keys: keyCount,
       Sessions: sessionCount,
       Revision: data.revision,
       HistoryFloor: data.floor,
       HistoryBytes: data.historyBytes,
+      HistoryMs: ageMs,
+      ...(isNative && { MaxHistoryMs: policy.maxAgeMs, MaxHistoryBytes: policy.maxBytes }),
+      HistoryLimitBytes: isNative ? this.compactor.getLimit() : data.maxHistoryBytes,
+      HistoryIsAtLimit: data.isHistoryAtLimit,
       DataBytes: dataBytes,
+      LowMemoryNode: (this.dataLimit.lowMemoryNode ?? -1) + 1,
       MaxDataBytes: this.dataLimit.maxBytes,
       Alarm: findAlarm(this.raft.committedMembers) ?? "",
       Leases: leases.sharedCount,
@@ -159,6 +184,16 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
     // Update permissions first, because revoking one may cancel watches.
     this.access.applied();
     this.watches.applied();
+    if (this.environment.now() >= this.#checkedMs + busyCheckMs) this.#checkUsage();
+  }
+
+  #checkUsage(): void {
+    this.#checkedMs = this.environment.now();
+    this.#cancelCheck?.();
+    this.#cancelCheck = this.environment.setTimer(idleCheckMs, () => this.#checkUsage());
+    if (this.lastApplied === 0) return;
+    this.dataLimit.check(this.#measureMemory());
+    this.compactor.check();
   }
 
   #checkQuota(command: Uint8Array): string | null {

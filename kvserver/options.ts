@@ -1,6 +1,7 @@
 import { listenHost, nodeTable, replicaTable } from "../cluster/options.js";
 import { KiB, MiB, TiB } from "../lib/bytes.js";
 import { getDefaults, integer, optionalPath, text, type OptionValues } from "../lib/options.js";
+import { replicated } from "../proto/limits.js";
 
 /** Options of `KvServer`, which does not validate them. */
 export const kvTable = {
@@ -9,8 +10,11 @@ export const kvTable = {
     0,
     0,
     TiB,
-    "Storage quota. Above it, writes that add data are rejected. Each entry is charged its key and value size plus 128 bytes. The lowest quota of all nodes applies. 0 selects half of the machine's memory.",
+    "Storage quota. Above it, writes that add data are rejected. Each entry is charged its key and value size plus 128 bytes. The history uses what the data leaves. The lowest quota of all nodes applies, and a node that is low on memory lowers its own. 0 selects half of the machine's or container's memory.",
   ),
+  /** The history's retention until an administrator sets one: five minutes of small writes at 2 MB/s. */
+  defaultHistoryMs: 300_000,
+  defaultHistoryBytes: replicated.initialHistoryBytes,
   maxKeysPerRequest: integer(
     10_000_000,
     1,

@@ -1,6 +1,5 @@
 import { noBytes } from "../lib/bytes.js";
 import { endOfKeys, type Range } from "../proto/keyValue.js";
-import { replicated } from "../proto/limits.js";
 import { maxSlabContentBytes } from "./mvcc/byteArena.js";
 import { ByteHash } from "./mvcc/byteHash.js";
 import { copyBytes } from "../lib/freshBytes.js";
@@ -23,6 +22,8 @@ import { noBlock, Versions } from "./mvcc/versions.js";
 export type KeyValuePair = Pick<Version, "key" | "value">;
 
 const maxFullness = 7 / 8;
+/** A history that exceeds its limit is compacted to this fraction of it, so that most commits need no search. */
+const compactedShare = 15 / 16;
 const noHistory = { changeCount: 0, changes: { next: () => null }, close: () => {} };
 
 /**
@@ -35,6 +36,10 @@ const noHistory = { changeCount: 0, changes: { next: () => null }, close: () => 
  * `SkipListKeys` holds the skip list levels, `Versions` the values, and `History` the old versions.
  */
 export class SkipList implements VersionedStore {
+  /** Enforced by every `commit`: see `limitHistory`. */
+  maxHistoryBytes: number;
+  /** True if the last compaction was caused by `maxHistoryBytes`. Snapshots do not preserve it. */
+  isHistoryAtLimit = false;
   readonly #versions = new Versions((owner, block) => this.#moved(owner, block));
   readonly #keys: SkipListKeys;
   readonly #nodes: SkipListNodes;
@@ -52,11 +57,12 @@ export class SkipList implements VersionedStore {
   /** @param hasher determines each key's index slot. Randomly seeded by default. */
   constructor(
     leases: LeaseListener | null = null,
-    maxHistoryBytes: number = replicated.maxHistoryBytes,
+    maxHistoryBytes = Infinity,
     hasher = new ByteHash(),
   ) {
     this.#leases = leases;
-    this.#history = new History(this.#versions, maxHistoryBytes);
+    this.maxHistoryBytes = maxHistoryBytes;
+    this.#history = new History(this.#versions);
     this.#hasher = hasher;
     this.#keys = new SkipListKeys(this.#versions, hasher);
     this.#nodes = this.#keys.nodes;
@@ -76,7 +82,7 @@ export class SkipList implements VersionedStore {
   }
 
   get floor(): number {
-    return this.#history.floor;
+    return Math.max(1, this.compactedRevision);
   }
 
   get changesFloor(): number {
@@ -235,7 +241,23 @@ export class SkipList implements VersionedStore {
   }
 
   compact(revision: number): void {
+    this.isHistoryAtLimit = false;
     this.#history.compact(revision);
+  }
+
+  /** Compacts the oldest revisions if the history exceeds `maxHistoryBytes`, but keeps the previous one readable. */
+  limitHistory(): void {
+    if (this.historyBytes <= this.maxHistoryBytes) return;
+    const fitting = this.#history.findFloor(this.maxHistoryBytes * compactedShare);
+    const floor = Math.min(fitting, this.#revision - 1);
+    if (floor <= this.floor) return;
+    this.#history.compact(floor);
+    this.isHistoryAtLimit = true;
+  }
+
+  /** Frees the memory of up to `maxChanges` compacted changes, which invalidates views. Returns true if there may be more. */
+  freeCompacted(maxChanges: number): boolean {
+    return this.#history.free(maxChanges);
   }
 
   commit(): number {
@@ -243,7 +265,7 @@ export class SkipList implements VersionedStore {
     this.#isChanged = false;
     if (!this.#revisionsEnabled) return this.#revision;
     this.#revision = this.#nextRevision++;
-    this.#history.commit();
+    this.limitHistory();
     return this.#revision;
   }
 
@@ -287,7 +309,7 @@ export class SkipList implements VersionedStore {
   /**
    * Opens a snapshot of the store. To restore it, call `restoreHistory`, then `restoreChange` for each change, then
    * `restorePair` for each key-value pair.
-   * @param withHistory if false, omits the changes and sets `changesFloor` to the current revision.
+   * @param withHistory if false, omits the changes and sets `compactedRevision` to the current revision.
    * @throws Error if another snapshot is open, or if changes are uncommitted.
    */
   snapshot(withHistory = true): StoreSnapshot {
@@ -297,8 +319,7 @@ export class SkipList implements VersionedStore {
     const { changeCount, changes, close } = withHistory ? this.#history.snapshot() : noHistory;
     return {
       revision: this.#revision,
-      changesFloor: withHistory ? this.changesFloor : this.#revision,
-      compactedRevision: this.compactedRevision,
+      compactedRevision: withHistory ? this.compactedRevision : this.#revision,
       pairCount: pairs.size,
       changeCount,
       changes,
@@ -312,12 +333,10 @@ export class SkipList implements VersionedStore {
 
   restoreHistory({
     revision,
-    changesFloor,
     compactedRevision,
-  }: Pick<StoreSnapshot, "revision" | "changesFloor" | "compactedRevision">): void {
+  }: Pick<StoreSnapshot, "revision" | "compactedRevision">): void {
     this.#revision = revision;
     this.enableRevisions();
-    this.#history.startAt(changesFloor);
     this.#history.compact(compactedRevision);
   }
 

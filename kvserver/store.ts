@@ -103,7 +103,7 @@ export interface LeaseListing {
 
 /** This node's applied state, which may lag behind the leader's. */
 export interface StoreStatus {
-  /** The revision of the last explicit compaction, or 0. */
+  /** The revision of the last compaction, or 0. */
   readonly compactedRevision: number;
   /** The oldest readable revision. */
   readonly oldestRevision: number;

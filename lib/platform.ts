@@ -5,7 +5,8 @@
 import type { ChildProcess } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { type FileHandle, open, readFile, rename, unlink } from "node:fs/promises";
-import { totalmem } from "node:os";
+import { freemem, totalmem } from "node:os";
+import { dirname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { getErrorCode } from "./errors.js";
 
@@ -19,6 +20,24 @@ const unlinkPauseMs = 5;
 
 const maxRenameAttempts = 20;
 const renamePauseMs = 50;
+
+export interface MemoryUsage {
+  readonly totalBytes: number;
+  /** What can still be allocated, given all processes that share the limit. It includes the page cache. */
+  readonly availableBytes: number;
+}
+
+/** `usedPattern` matches the lines of memory.stat that the kernel can't reclaim without swap. */
+const cgroupV1 = {
+  mount: "sys/fs/cgroup/memory",
+  limitFile: "memory.limit_in_bytes",
+  usedPattern: /^total_(?:rss|shmem) (\d+)$/gm,
+};
+const cgroupV2 = {
+  mount: "sys/fs/cgroup",
+  limitFile: "memory.max",
+  usedPattern: /^(?:anon|shmem|sock) (\d+)$/gm,
+};
 
 export class Platform {
   readonly #isLinux: boolean;
@@ -43,9 +62,32 @@ export class Platform {
 
   /** Returns the machine's total memory, or the container's memory limit if lower. */
   memoryBytes(): number {
-    // 0 or undefined if there is no limit or the OS does not support one.
-    const limit = process.constrainedMemory() || Infinity;
-    return Math.min(totalmem(), limit);
+    return this.measureMemory().totalBytes;
+  }
+
+  /** Measures the machine and all enclosing cgroups (v1 or v2), and returns the lowest figures. */
+  measureMemory(root = "/"): MemoryUsage {
+    let totalBytes = totalmem();
+    // Other systems report the page cache as used.
+    if (!this.#isLinux)
+      return { totalBytes, availableBytes: totalBytes - process.memoryUsage.rss() };
+    let availableBytes = freemem();
+    const read = (...parts: string[]): string => readIfPresent(join(root, ...parts));
+    const groups = read("proc/self/cgroup");
+    const v1 = /^\d+:(?:\w+,)*memory(?:,\w+)*:(.*)$/m.exec(groups)?.[1];
+    const { mount, limitFile, usedPattern } = v1 === undefined ? cgroupV2 : cgroupV1;
+    for (let group = v1 ?? /^0::(.*)$/m.exec(groups)?.[1] ?? "/"; ; group = dirname(group)) {
+      // "max" and a missing file are NaN.
+      const limitBytes = Number.parseInt(read(mount, group, limitFile), 10);
+      if (limitBytes < totalmem()) {
+        let leftBytes = limitBytes;
+        for (const [, bytes] of read(mount, group, "memory.stat").matchAll(usedPattern))
+          leftBytes -= Number(bytes);
+        totalBytes = Math.min(totalBytes, limitBytes);
+        availableBytes = Math.min(availableBytes, leftBytes);
+      }
+      if (group === dirname(group)) return { totalBytes, availableBytes };
+    }
   }
 
   /** Returns an ID that changes on every reboot, if the OS provides one. */
@@ -143,6 +185,14 @@ export function isRunning(pid: number): boolean {
     return true;
   } catch (error) {
     return getErrorCode(error) !== "ESRCH";
+  }
+}
+
+function readIfPresent(path: string): string {
+  try {
+    return readFileSync(path, "latin1");
+  } catch {
+    return "";
   }
 }
 

@@ -2,8 +2,10 @@ import { MiB } from "../lib/bytes.js";
 
 /** Limits that the state machine enforces. They are not configurable, because replicas would diverge. */
 export const replicated = {
-  /** Maximum total size of the MVCC history. The in-memory log is at least as large: see `SnapshotTaker`. */
-  maxHistoryBytes: 24 * MiB,
+  /** Maximum size of the MVCC history until the leader logs another limit. */
+  initialHistoryBytes: 1024 * MiB,
+  /** Maximum size of the MVCC history in C++-compatible mode, where no limit can be logged. */
+  cppHistoryBytes: 16 * MiB,
   /** Maximum size of a value. An Append that would exceed it is rejected. */
   maxValueBytes: 16 * MiB,
   /** Above this count, the user with the most sessions loses the least recently used one. */

@@ -35,7 +35,7 @@ export class TestCluster extends LocalCluster<KvServer, Settings> {
    *     await clerk.get("session"); // undefined
    *
    * Clerks from `clerk()` keep their leases and locks, as if they had been renewing them. Other clients lose those that
-   * were due, as if they had been paused. Timers and `Date` are not affected. Needs a quorum, and waits for a leader.
+   * were due, as if they had been paused. The history ages too. Timers and `Date` are not affected. Needs a quorum, and waits for a leader.
    * @throws RangeError unless `ms` is a non-negative integer that keeps the total below about 4,400 years.
    */
   async advanceTime(ms: number): Promise<void> {

@@ -9,6 +9,7 @@ import { encodeAccess } from "../../kvserver/api/native/accessChange.js";
 import { kvFormat } from "../../kvserver/offline/kvFormat.js";
 import { kvDefaults } from "../../kvserver/options.js";
 import { Passwords } from "../../kvserver/requests/passwords.js";
+import { noRetention } from "../../kvserver/state/log/historyEntry.js";
 import {
   encodeAccessRecord,
   encodeHeader,
@@ -120,8 +121,8 @@ function* encodeInventory(inventory: Inventory): Generator<Uint8Array> {
     hasAccess,
     clusterVersion: { ...firstVersion, version: nativeVersion },
     revision,
-    changesFloor: revision,
-    compactedRevision: 0,
+    compactedRevision: revision,
+    retention: noRetention,
     leaseCount: leases.length,
     changeCount: 0,
   });

@@ -2,13 +2,14 @@
 import { createAuthenticator } from "../../cluster/auth/accessPolicy.js";
 import { RequestError } from "../../cluster/requestError.js";
 import { KeyValueService } from "../../kvserver/api/native/keyValueService.js";
+import { KvMaintenanceService } from "../../kvserver/api/native/kvMaintenanceService.js";
 import { kvApplication } from "../../kvserver/kvNode.js";
 import type { KvServer } from "../../kvserver/kvServer.js";
 import { readSettings, type Settings } from "../../kvserver/settings.js";
 import { UserPrincipal } from "../../kvserver/state/users/clients.js";
 import { MiB } from "../../lib/bytes.js";
 import { platform } from "../../lib/platform.js";
-import { ClusterMethods } from "../../proto/index.js";
+import { ClusterMethods, KvMaintenanceMethods } from "../../proto/index.js";
 import type { RpcService } from "../../rpc/api/service.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { RpcProvider } from "../../rpc/rpcProvider.js";
@@ -19,6 +20,7 @@ import type { EmbeddedApplication } from "./embeddedApplication.js";
 /** The default quota leaves most of the memory to the application. */
 const memoryShare = 1 / 4;
 const maxDefaultDataBytes = 1024 * MiB;
+const defaultHistoryBytes = 32 * MiB;
 /** After this long without the leader's member list, the node responds with its own. */
 const maxListMembersMs = 1_000;
 
@@ -30,7 +32,7 @@ export const embeddedStore: EmbeddedApplication<KvServer, Settings> = {
     const settings = readSettings(config);
     const share = Math.floor(platform.memoryBytes() * memoryShare);
     const maxDataBytes = Math.min(share, maxDefaultDataBytes);
-    return { ...settings, replica: { maxDataBytes, ...settings.replica } };
+    return { ...settings, replica: { maxDataBytes, defaultHistoryBytes, ...settings.replica } };
   },
 
   createLocalProvider(server, { rpc }) {
@@ -46,6 +48,8 @@ export const embeddedStore: EmbeddedApplication<KvServer, Settings> = {
     });
     for (const service of server.services) {
       if (service === server.cluster) provider.notifyService(forwardClusterService(server));
+      else if (service instanceof KvMaintenanceService)
+        provider.notifyService(forwardRetention(server, service));
       else if (service !== server.keyValue) provider.notifyService(service);
     }
     provider.notifyService(new LocalKeyValueService(server));
@@ -84,11 +88,28 @@ function forwardClusterService({ cluster, store, forwarding, access }: KvServer)
         reply.then(done, () => done(own));
         return;
       }
-      store.callLeader(method, request, controller, (reply) => {
-        if (!(reply instanceof RequestError)) return done(reply);
-        controller.setFailed(reply.message, reply.status);
-        done(null);
-      });
+      callLeader(store, method, controller, request, done);
     },
   };
+}
+
+function forwardRetention({ store }: KvServer, service: RpcService): RpcService {
+  return {
+    descriptor: service.descriptor,
+    callMethod: (...call) =>
+      call[0].name === KvMaintenanceMethods.SetRetention.name
+        ? callLeader(store, ...call)
+        : service.callMethod(...call),
+  };
+}
+
+function callLeader(
+  store: KvServer["store"],
+  ...[method, controller, request, done]: Parameters<RpcService["callMethod"]>
+): void {
+  store.callLeader(method, request, controller, (reply) => {
+    if (!(reply instanceof RequestError)) return done(reply);
+    controller.setFailed(reply.message, reply.status);
+    done(null);
+  });
 }

@@ -12,7 +12,7 @@ import { noBlock, type Versions } from "./versions.js";
 
 /** Arena owner IDs from this value up identify history events; lower IDs identify skip list nodes. */
 export const firstEventOwner = 1 << 30;
-/** Evicted versions are freed incrementally, this many per change, because one commit can evict a million. */
+/** Compacted versions are freed incrementally, this many per change, because one compaction can discard millions. */
 const freedPerChange = 16;
 /** A change frees one more version per this many bytes of its cost, so that large writes cannot outpace freeing. */
 const bytesPerFreed = 256;
@@ -20,9 +20,9 @@ const bytesPerFreed = 256;
 /**
  * The versions that recent writes replaced or deleted, in write order.
  *
- *     revisions           pinnedFloor           changesFloor
- *     events   | not yet freed | evicted, but pinned | retained          | uncommitted |
- *              begin                                 first                             end
+ *     revisions           pinnedFloor             floor
+ *     events   | not yet freed | compacted, but pinned | retained |
+ *              begin                                   first      end
  *
  * Each event owns the block of the version that it replaced. Blocks are freed strictly in event order, so the version
  * that an event created always outlives the event.
@@ -32,14 +32,8 @@ const bytesPerFreed = 256;
  */
 export class History {
   readonly #versions: Versions;
-  readonly #maxBytes: number;
   readonly #events = new EventRing();
   #first = this.#events.begin;
-  /** The first uncommitted event. */
-  #uncommitted = this.#events.begin;
-  /** All changes after this revision are retained. */
-  #changesFloor = 1;
-  /** The revision of the last explicit compaction. */
   #compactedRevision = 0;
   /** Whether the last event is a deletion. During a restore, the event itself does not tell. */
   #isLastDeletion = false;
@@ -48,18 +42,12 @@ export class History {
   /** Null except during a snapshot restore. */
   #unfinished: UnfinishedEvents | null = null;
 
-  constructor(versions: Versions, maxBytes: number) {
+  constructor(versions: Versions) {
     this.#versions = versions;
-    this.#maxBytes = maxBytes;
-  }
-
-  /** The oldest revision that clients may read. */
-  get floor(): number {
-    return Math.max(this.#changesFloor, this.#compactedRevision);
   }
 
   get changesFloor(): number {
-    return this.#changesFloor;
+    return Math.max(1, this.#compactedRevision - 1);
   }
 
   get compactedRevision(): number {
@@ -67,9 +55,7 @@ export class History {
   }
 
   get pinnedFloor(): number {
-    return this.#pins.length === 0
-      ? this.#changesFloor
-      : Math.min(this.#pins[0]!, this.#changesFloor);
+    return Math.min(this.#pins[0] ?? Infinity, this.changesFloor);
   }
 
   /** The size that counts against `maxHistoryBytes`. */
@@ -90,13 +76,22 @@ export class History {
     return this.#events.end;
   }
 
-  /** Sets the initial floor. The history must be empty. */
-  startAt(floor: number): void {
-    this.#changesFloor = floor;
+  compact(revision: number): void {
+    if (revision <= this.#compactedRevision) return;
+    this.#compactedRevision = revision;
+    this.#first = this.after(revision - 1);
   }
 
-  compact(revision: number): void {
-    this.#compactedRevision = Math.max(this.#compactedRevision, revision);
+  /** Returns the lowest revision at which a compaction leaves at most `maxBytes`. The history must be larger. */
+  findFloor(maxBytes: number): number {
+    let low = this.#first;
+    let high = this.#events.end;
+    while (low < high) {
+      const middle = Math.floor((low + high) / 2);
+      if (this.#events.costFrom(middle) <= maxBytes) high = middle;
+      else low = middle + 1;
+    }
+    return this.#events.revision(low - 1) + 1;
   }
 
   /** @param revision must be at least `pinnedFloor`. */
@@ -124,28 +119,7 @@ export class History {
     const id = toEventId(this.#events.push(revision, cost, before, now, extendsRun));
     if (before !== noBlock) this.#versions.setOwner(before, firstEventOwner + id);
     if (now !== noBlock) this.#versions.setEvent(now, id);
-    this.#free(freedPerChange + cost / bytesPerFreed);
-  }
-
-  /** Ends a revision, and evicts earlier ones until the history fits its limit. */
-  commit(): void {
-    const events = this.#events;
-    const latest = this.#uncommitted;
-    this.#uncommitted = events.end;
-    // Usually only one event is evicted, so the step starts small. It grows until it overshoots, then halves.
-    let kept = this.#first;
-    for (
-      let step = 1, isGrowing = true;
-      step > 0;
-      step = isGrowing ? (kept - this.#first) | 0 : step >> 1
-    ) {
-      if (kept + step <= latest && events.costFrom(kept + step - 1) > this.#maxBytes) kept += step;
-      else isGrowing = false;
-    }
-    if (kept === this.#first) return;
-    this.#changesFloor = events.revision(kept - 1);
-    this.#first =
-      events.revision(kept) > this.#changesFloor ? kept : this.after(this.#changesFloor);
+    this.free(freedPerChange + cost / bytesPerFreed);
   }
 
   /** Returns the first event after `revision`, which must be at least `pinnedFloor`. */
@@ -222,7 +196,7 @@ export class History {
   snapshot(): Pick<StoreSnapshot, "changeCount" | "changes" | "close"> {
     const end = this.#events.end;
     let event = this.#first;
-    let release = this.pin(this.#changesFloor);
+    let release = this.pin(this.changesFloor);
     const close = (): void => {
       event = end;
       release();
@@ -265,7 +239,6 @@ export class History {
     const cost = changeOverheadBytes + now.key.length + (before?.value.length ?? 0);
     const extendsRun = this.#extendsRun(now.version === 0 ? block : noBlock);
     const event = this.#events.push(now.modRevision, cost, block, noBlock, extendsRun);
-    this.#uncommitted = event + 1;
     if (block !== noBlock) this.#link(now.key, block);
     if (now.version > 0)
       (this.#unfinished ??= new UnfinishedEvents()).add(now.key, toEventId(event));
@@ -304,17 +277,18 @@ export class History {
     );
   }
 
-  /** Frees up to `maxEvents` events that are neither retained nor pinned. */
-  #free(maxEvents: number): void {
+  /** Frees up to `maxEvents` events that are neither retained nor pinned. Returns true if there may be more. */
+  free(maxEvents: number): boolean {
     const events = this.#events;
     const end = Math.min(this.#first, events.begin + maxEvents);
     for (let event = events.begin; event < end; event++) {
-      if (this.#pins.length > 0 && events.revision(event) > this.#pins[0]!) return;
+      if (this.#pins.length > 0 && events.revision(event) > this.#pins[0]!) return false;
       const block = events.before(event);
       if (block !== noBlock)
         this.#versions.release(block, events.cost(event) - changeOverheadBytes);
       events.shift();
     }
+    return end < this.#first;
   }
 
   #change(event: number): Change {

@@ -23,7 +23,7 @@ export interface Change {
 }
 
 /** Fixed history cost per change, in addition to the key and the replaced value. */
-export const changeOverheadBytes = 64;
+export const changeOverheadBytes = 96;
 
 /** A pull-based iterator that does a bounded amount of work per call. */
 export interface Cursor<Item> {
@@ -51,26 +51,22 @@ export interface LeaseListener {
  * revisions replaced or deleted. A key may be written several times in one revision; each write is a change. Reads at a
  * revision never see uncommitted changes, provided that revisions are enabled.
  *
- *     pinnedFloor <= changesFloor <= floor <= revision
+ * A compaction raises `floor`, as in etcd: the keys can be read at the floor and later, and so can the changes, including
+ * those that created the floor's revision. The methods throw a RangeError only outside `pinnedFloor` to `revision`, so
+ * callers must enforce `floor`, and withhold the versions that its changes replaced.
  *
- * Reads throw a RangeError only outside `pinnedFloor` to `revision`. Callers enforce `floor` and `changesFloor`.
- *
- * The history is bounded by `replicated.maxHistoryBytes`. A change costs the size of its key and replaced value, plus
- * `changeOverheadBytes`. `commit` evicts the oldest revisions until the history fits, but always keeps the latest one.
- * Eviction is deterministic, so replicas with the same log have the same floor.
+ * A change costs the size of its key and replaced value, plus `changeOverheadBytes`. The store is deterministic, so
+ * replicas with the same log have the same floor and history.
  */
 export interface VersionedStore {
   /** The revision of the last `commit`; 1 for a new store. */
   readonly revision: number;
-  /** The oldest revision at which clients may read keys: the greater of `changesFloor` and `compactedRevision`. */
-  readonly floor: number;
-  /** The history retains all changes after this revision. Only eviction raises it. */
-  readonly changesFloor: number;
-  /**
-   * The highest revision passed to `compact`, or 0. Unlike the floors, it is the same after restoring a snapshot without
-   * history, so the outcome of a write may depend on it.
-   */
+  /** The highest revision passed to `compact`, or 0. */
   readonly compactedRevision: number;
+  /** The oldest revision at which clients may read keys: `compactedRevision`, but at least 1. */
+  readonly floor: number;
+  /** The revision before `floor`, but at least 1. The history retains all changes after it. */
+  readonly changesFloor: number;
   /** The oldest revision that can be read: the lesser of `changesFloor` and the oldest pin. Local to this replica. */
   readonly pinnedFloor: number;
   /** Number of keys. */
@@ -79,7 +75,7 @@ export interface VersionedStore {
   readonly bytes: number;
   /** Size of the history, in bytes. */
   readonly historyBytes: number;
-  /** Size of the evicted changes that pins keep in memory, in bytes. */
+  /** Size of the compacted changes that pins keep in memory, in bytes. */
   readonly pinnedBytes: number;
 
   /** Returns the latest value, including uncommitted changes, or undefined if the key does not exist. */
@@ -121,7 +117,7 @@ export interface VersionedStore {
    * revision and mod revision 1. Idempotent.
    */
   enableRevisions(): void;
-  /** Raises `compactedRevision` to `revision`, which may be below `floor`. Frees nothing: only eviction does. */
+  /** Raises `floor` to `revision`, if it is lower. Later writes free the memory. */
   compact(revision: number): void;
   /** Commits the pending changes and returns the revision, which is incremented only if there were any. */
   commit(): number;
@@ -130,25 +126,18 @@ export interface VersionedStore {
   keyOfNode(node: number): Uint8Array;
 }
 
-/**
- * Returns the oldest revision at which a new watch can start. The changes at the floor itself are available only if the
- * floor was set by an explicit compaction.
- */
-export function oldestChange({
-  floor,
-  changesFloor,
-}: Pick<VersionedStore, "floor" | "changesFloor">): number {
-  return floor > changesFloor ? floor : floor + 1;
+/** Returns the oldest revision at which a new watch can start. */
+export function oldestChange({ changesFloor }: Pick<VersionedStore, "changesFloor">): number {
+  return changesFloor + 1;
 }
 
 /** A point-in-time view of the store that stays readable while the store is modified. */
 export interface StoreSnapshot {
   readonly revision: number;
-  readonly changesFloor: number;
   readonly compactedRevision: number;
   readonly pairCount: number;
   readonly changeCount: number;
-  /** The changes after `changesFloor`, in order. Read them before the pairs, because unread changes are pinned. */
+  /** The changes from `compactedRevision` on, in order. Read them before the pairs, because unread changes are pinned. */
   readonly changes: Cursor<Change>;
   /** The latest version of each key, in key order. */
   readonly pairs: Cursor<Version>;

@@ -11,12 +11,14 @@ import {
   decodeAccess,
   leaseKind,
   getWriteCredential,
+  historyKind,
   decodeSession,
   decodeWrite,
   SessionAction,
   sessionKind,
   writeKind,
 } from "../state/log/entries.js";
+import { decodeHistoryEntry } from "../state/log/historyEntry.js";
 import { getRenewedLeases } from "../state/log/leaseEntry.js";
 
 const kindNames = Object.keys(OperationKind);
@@ -30,6 +32,10 @@ export function formatCommand(command: Uint8Array, keysOnly: boolean): string {
   switch (command[0]) {
     case leaseKind:
       return [`kind=lease time=${timeMs}`, ...getRenewedLeases(command).map(leaseField)].join(" ");
+    case historyKind: {
+      const changes = Object.entries(decodeHistoryEntry(command)).filter(([, value]) => value > 0);
+      return [`kind=history time=${timeMs}`, ...changes.map((each) => each.join("="))].join(" ");
+    }
     case accessKind:
       // Omit the document, which contains password hashes.
       return `kind=access time=${timeMs} replaces=${decodeAccess(command).expected}`;

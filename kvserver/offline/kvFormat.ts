@@ -35,7 +35,7 @@ export const kvFormat = {
     let previousKey: Uint8Array | null = null;
     const parser = new StateParser({
       header(old) {
-        const header = { ...old, changesFloor: old.revision, changeCount: 0 };
+        const header = { ...old, compactedRevision: old.revision, changeCount: 0 };
         write(encodeHeader(successor === undefined ? header : renewHeader(header, successor)));
       },
       access: (record) => write(encodeAccessRecord(record)),
@@ -94,7 +94,7 @@ function renewHeader(header: SnapshotHeader, successor: Successor): SnapshotHead
   const revision = chooseRevision(header.revision, successor);
   const clusterVersion = successor.succeed(header.clusterVersion, revision);
   // The history starts there too, so that a read or watch at a lost revision fails instead of returning other data.
-  return { ...header, clusterVersion, revision, changesFloor: revision };
+  return { ...header, clusterVersion, revision, compactedRevision: revision };
 }
 
 /**

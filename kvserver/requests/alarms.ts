@@ -7,14 +7,12 @@ import type { Txn } from "../../proto/keyValue.js";
 import type { Alarm, Members } from "../../raft/core/members.js";
 import { listOperations, operationRules } from "../state/log/operationRules.js";
 import type { VersionedStore } from "../mvcc/versionedStore.js";
-import { KeyRanges } from "../state/users/keyRanges.js";
+import { noKeys } from "../state/users/keyRanges.js";
 
 /** The most severe first. */
 const alarmTypes = ["CORRUPT", "NOSPACE"] as const;
 type AlarmType = (typeof alarmTypes)[number];
 const maxAlarms = 64;
-/** Every put counts as adding data if the client may not read the key. */
-const noKeys = new KeyRanges([]);
 
 /** Returns the most severe alarm type that is raised. */
 export function findAlarm({ alarms }: Members): AlarmType | undefined {
@@ -38,6 +36,7 @@ export function setAlarm(current: Members, { type, source }: Alarm, isRaised: bo
 export function checkAlarm(type: AlarmType, write: Txn, data: VersionedStore): RequestError | null {
   const text = `an administrator has raised the ${type} alarm: clear it with "etcdctl alarm disarm"`;
   if (type === "CORRUPT") return RequestError.of("corrupt", text);
+  // Every put counts as adding data if the client may not read the key.
   const addsData = listOperations(write).some((operation) =>
     operationRules[operation.kind].addsData(operation, data, noKeys),
   );

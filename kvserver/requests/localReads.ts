@@ -163,8 +163,9 @@ export class LocalReads {
     const { machine } = state;
     const { data } = machine;
     const revision = read.revision === 0 ? data.revision : read.revision;
-    // The results of a write are available for as long as the history is, whatever clients have compacted.
-    const floor = read.succeeded === undefined ? data.floor : data.pinnedFloor;
+    // A write that is waiting for its results has pinned its revision, which was readable when it arrived.
+    const isPinned = read.succeeded !== undefined && revision >= data.pinnedFloor;
+    const floor = isPinned ? Math.min(revision, data.floor) : data.floor;
     if (revision > data.revision) return done(Outcome.futureRevision, data.revision, none);
     if (revision < floor) return done(Outcome.compacted, floor, none);
     const output = new Output(options.format, reservation.reserve);

@@ -22,7 +22,7 @@ import type { AccessCheck } from "./accessControl.js";
 import { checkLeases, checkReads, checkTxn, checkWriter } from "../state/users/permissions.js";
 import { encodeSessionOp, encodeWriteOp } from "./mixedCluster.js";
 import { decodeWrite, encodeSession, encodeWrite, SessionAction } from "../state/log/entries.js";
-import { canWrite, hasResults, listOperations } from "../state/log/operationRules.js";
+import { canWrite, hasResults } from "../state/log/operationRules.js";
 import {
   packOutcome,
   revisionBefore,
@@ -486,20 +486,11 @@ export class ReplicatedStore implements Store {
   }
 
   #writeWithResults(write: Write, command: Uint8Array, leaderOnly: boolean): void {
-    const { state, access, proposals } = this.#config;
-    const { txn, request, options } = write;
-    const { data } = state.machine;
-    // Evictions from the history differ between replicas, so they can only fail a request before it is proposed.
-    const past = listOperations(txn)
-      .map(({ read }) => read?.revision ?? 0)
-      .filter((revision) => revision > 0 && revision >= data.compactedRevision);
-    const oldest = past.reduce((a, b) => Math.min(a, b), data.revision);
-    if (oldest < data.changesFloor)
-      return request.finish(createReply(packOutcome(Outcome.compacted, data.floor), none));
+    const { access, proposals } = this.#config;
+    const { request, options } = write;
     const { controller } = request;
     const reservation = this.#memory.open(access.getUser(controller).name, controller.origin);
     const output = new Output(options.format, reservation.reserve);
-    if (past.length > 0) request.unpin = data.pin(oldest);
     const applied = (packed: PackedOutcome): void => {
       if (output.results === null) reservation.release();
       this.#reply(write, packed, output);
@@ -554,7 +545,7 @@ export class ReplicatedStore implements Store {
     const reply = (results: StoreReply["results"]): void =>
       request.finish(createReply(packed, results));
     const [outcome, revision] = [unpackOutcome(packed), revisionBefore(packed)];
-    if (revision < Math.max(1, data.pinnedFloor)) return reply(null);
+    if (revision < data.floor) return reply(null);
     const read = requests.add<StoreReply["results"]>(request.controller, (results) =>
       reply(results instanceof RequestError ? null : results),
     );

@@ -8,6 +8,7 @@ import type { Store } from "../store.js";
 import type { WatchHub } from "../watch/watchHub.js";
 import type { AccessControl } from "./accessControl.js";
 import type { BusyKeys } from "./busyKeys.js";
+import type { Compactor } from "./compactor.js";
 import type { DataLimit } from "./dataLimit.js";
 import type { Passwords } from "./passwords.js";
 
@@ -17,6 +18,7 @@ export interface ServiceParts extends ReplicaParts<KvStateMachine> {
   readonly access: AccessControl;
   readonly passwords: Passwords;
   readonly dataLimit: DataLimit;
+  readonly compactor: Compactor;
   readonly busyKeys: BusyKeys;
   readonly watches: WatchHub;
   readonly forwarding: ForwardingService;

@@ -189,7 +189,7 @@ export class Evaluation {
 
   *#read(read: RangeRead): Job<Partial<EncodedResult>> {
     const { revision } = read;
-    const { state, floor, output, writer, limits } = this.#config;
+    const { floor, output, writer, limits } = this.#config;
     if (revision === 0)
       return yield* this.#reader.read(read, yield* this.#stage(), OperationKind.read);
     failIf(revision > this.#config.revision, Outcome.futureRevision);
@@ -197,19 +197,14 @@ export class Evaluation {
     const readAtCost = (cost: Cost): Job<Partial<EncodedResult>> =>
       new RangeReader({ ...this.#config, revision, cost }).read(read, null, OperationKind.read);
     if (writer === null) return yield* readAtCost(this.cost);
-    // Replicas differ in the history that they hold, for example during log replay, so it must not affect the outcome.
-    if (revision < state.data.pinnedFloor) output?.drop();
+    // Only the replica with the output performs the read, so it must not affect the outcome.
     if (output?.isDropped !== false) return noEntries;
-    // The request's own pin ends if its client cancels it, but the entry must still be applied.
-    const unpin = state.data.pin(revision);
     try {
       return yield* readAtCost((this.#localCost ??= new Cost(limits)));
     } catch (error) {
       if (!(error instanceof TxnFailure)) throw error;
       output.drop();
       return noEntries;
-    } finally {
-      unpin();
     }
   }
 

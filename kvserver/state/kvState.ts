@@ -1,6 +1,7 @@
 import type { ClusterVersion } from "../../raft/core/index.js";
 import type { SkipList } from "../skipList.js";
 import type { LeaseTable } from "./leases.js";
+import type { Retention } from "./log/historyEntry.js";
 import type { Sessions } from "./sessions.js";
 import type { AccessRecord } from "./users/accessRecord.js";
 
@@ -11,6 +12,7 @@ export interface KvState {
   readonly sessions: Sessions;
   readonly sessionCount: number;
   readonly access: AccessRecord;
+  readonly retention: Retention;
   readonly clusterVersion: ClusterVersion;
   readonly logTimeMs: number;
 }

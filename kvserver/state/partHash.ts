@@ -13,13 +13,15 @@ const maxPartBytes = 256 * 1024;
  * Hashes one part of the keyspace, starting at `from`, together with the state's global counters. The result is the
  * same on all replicas that have applied the same entries.
  *
- * The history is excluded, because a node that has loaded a snapshot may temporarily lack the oldest versions.
+ * Of the history, only the floor and the size are hashed.
  */
 export function hashPart(machine: KvState, from: Uint8Array): PartHash {
   const { data, leases, access } = machine;
   const hash = new Hash();
   hash.number(machine.logTimeMs);
   hash.number(data.revision);
+  hash.number(data.compactedRevision);
+  hash.number(data.historyBytes);
   hash.number(data.size);
   hash.number(data.bytes);
   hash.number(machine.sessionCount);

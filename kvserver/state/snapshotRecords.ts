@@ -9,6 +9,7 @@ import { freshBytes } from "../../lib/freshBytes.js";
 import type { Version } from "../mvcc/versionedStore.js";
 import type { AccessRecord } from "./users/accessRecord.js";
 import type { LeaseRecord } from "./leases.js";
+import type { Retention } from "./log/historyEntry.js";
 import type { SessionRecord } from "./sessionTable.js";
 import { maxLeaseIdBytes } from "./sharedLeases.js";
 
@@ -20,8 +21,8 @@ export interface SnapshotHeader {
   readonly hasAccess: boolean;
   readonly clusterVersion: ClusterVersion;
   readonly revision: number;
-  readonly changesFloor: number;
   readonly compactedRevision: number;
+  readonly retention: Retention;
   readonly leaseCount: number;
   readonly changeCount: number;
 }
@@ -35,7 +36,7 @@ export interface VersionRecord extends Omit<Version, "lease"> {
   readonly reference: number;
 }
 
-export const headerBytes = 104;
+export const headerBytes = 120;
 export const accessHeadBytes = 16;
 export const leaseHeadBytes = 40;
 export const sessionHeadBytes = 32;
@@ -55,10 +56,12 @@ export function encodeHeader(header: SnapshotHeader): Uint8Array {
   bytes.set(header.clusterVersion.id, 40);
   setInt64(bytes, 56, header.clusterVersion.version);
   setInt64(bytes, 64, header.revision);
-  setInt64(bytes, 72, header.changesFloor);
+  setInt64(bytes, 72, header.compactedRevision);
   setInt64(bytes, 80, header.leaseCount);
   setInt64(bytes, 88, header.changeCount);
-  setInt64(bytes, 96, header.compactedRevision);
+  setInt64(bytes, 96, header.retention.maxAgeMs);
+  setInt64(bytes, 104, header.retention.maxBytes);
+  setInt64(bytes, 112, header.retention.limitBytes);
   return bytes;
 }
 
@@ -78,17 +81,22 @@ export function decodeHeader(bytes: Uint8Array): SnapshotHeader {
     keyCount: getInt64(bytes, 32),
     clusterVersion: { version: getInt64(bytes, 56), id },
     revision: getInt64(bytes, 64),
-    changesFloor: getInt64(bytes, 72),
+    compactedRevision: getInt64(bytes, 72),
     leaseCount: getInt64(bytes, 80),
     changeCount: getInt64(bytes, 88),
-    compactedRevision: getInt64(bytes, 96),
+    retention: {
+      maxAgeMs: getInt64(bytes, 96),
+      maxBytes: getInt64(bytes, 104),
+      limitBytes: getInt64(bytes, 112),
+    },
   };
-  const { sessionCount, revision, changesFloor, compactedRevision } = header;
+  const { sessionCount, revision, compactedRevision, retention } = header;
   check(sessionCount >= 0 && sessionCount <= replicated.maxSessions, "the session count");
   check(header.keyCount >= 0, "the key count");
   check(header.clusterVersion.version > 0, "the cluster version");
-  check(changesFloor > 0 && revision >= changesFloor, "the revision");
+  check(revision > 0, "the revision");
   check(compactedRevision >= 0 && revision >= compactedRevision, "the compacted revision");
+  check(Math.min(...Object.values(retention)) >= 0, "the retention");
   check(header.leaseCount >= 0 && header.changeCount >= 0, "a count");
   return header;
 }

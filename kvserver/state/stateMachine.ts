@@ -30,12 +30,14 @@ import {
   leaseKind,
   getWriteCredential,
   getWriteLimits,
+  historyKind,
   decodeSession,
   decodeWrite,
   SessionAction,
   sessionKind,
   writeKind,
 } from "./log/entries.js";
+import { decodeHistoryEntry, noRetention, type Retention } from "./log/historyEntry.js";
 import { getRenewedLeases } from "./log/leaseEntry.js";
 import { decodePlainPut, type PlainPut } from "./log/plainPut.js";
 import { SkipList } from "../skipList.js";
@@ -59,13 +61,14 @@ const itemOverheadBytes = 128;
  */
 export class KvStateMachine implements RawStateMachine<Output> {
   readonly leases = new LeaseTable();
-  readonly data = new SkipList(this.leases);
+  readonly data = new SkipList(this.leases, replicated.cppHistoryBytes);
   readonly sessions = new Sessions();
   readonly cppLeaderOps = new CppLeaderOps(this.sessions, (op) => this.#write("Put", op, noBytes));
   /** Called for the first `Op` that can't be decoded. All replicas skip such commands. */
   onUndecodable: (index: number, error: OpCodecError) => void = () => {};
   #access = noAccessRecord;
   #users: Users | null = null;
+  #retention = noRetention;
   #clusterVersion = firstVersion;
   #hasSkipped = false;
 
@@ -99,6 +102,16 @@ export class KvStateMachine implements RawStateMachine<Output> {
   /** The decoded form of `access`. */
   get users(): Users {
     return (this.#users ??= new Users(decodeDocument(this.#access.document)));
+  }
+
+  get retention(): Retention {
+    return this.#retention;
+  }
+
+  setRetention(retention: Retention): void {
+    this.#retention = retention;
+    if (this.isNative)
+      this.data.maxHistoryBytes = retention.limitBytes || replicated.initialHistoryBytes;
   }
 
   /** The log clock: the latest timestamp of any applied command, in ms. */
@@ -136,6 +149,7 @@ export class KvStateMachine implements RawStateMachine<Output> {
   /** Applies a cluster version upgrade. */
   raiseVersion(clusterVersion: ClusterVersion): void {
     this.#clusterVersion = clusterVersion;
+    this.setRetention(this.#retention);
   }
 
   /** Like `begin`, but runs to completion, and accepts any command of a log. */
@@ -160,6 +174,7 @@ export class KvStateMachine implements RawStateMachine<Output> {
     if (command[0] === leaseKind) return this.#renewAndExpire(command);
     if (command[0] === accessKind) return this.#replaceAccess(command);
     if (command[0] === sessionKind) return this.#applySession(command);
+    if (command[0] === historyKind) return this.#applyHistory(command);
     if (!isBoostOp(command)) throw new UnknownCommandError(index);
     const op = this.#decode(command, index);
     if (op === null) return this.#done(Outcome.ok);
@@ -233,6 +248,20 @@ export class KvStateMachine implements RawStateMachine<Output> {
     const { expected, document } = decodeAccess(command);
     if (expected !== this.#access.revision) return this.#done(Outcome.comparedFalse);
     this.restoreAccess({ revision: expected + 1, document });
+    return this.#done(Outcome.ok);
+  }
+
+  #applyHistory(command: Uint8Array): PackedOutcome {
+    this.sessions.advanceClock(getLogTime(command));
+    const { revision, maxAgeMs, maxBytes, limitBytes } = decodeHistoryEntry(command);
+    const old = this.#retention;
+    this.setRetention({
+      maxAgeMs: maxAgeMs || old.maxAgeMs,
+      maxBytes: maxBytes || old.maxBytes,
+      limitBytes: limitBytes || old.limitBytes,
+    });
+    if (revision > 0) this.data.compact(revision);
+    this.data.limitHistory();
     return this.#done(Outcome.ok);
   }
 

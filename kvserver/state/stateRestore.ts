@@ -45,6 +45,7 @@ function begin(machine: KvStateMachine, header: SnapshotHeader): void {
   machine.sessions.advanceClock(header.logTimeMs);
   machine.data.restoreHistory(header);
   machine.raiseVersion(header.clusterVersion);
+  machine.setRetention(header.retention);
 }
 
 /** Avoids spread and rest syntax, which would take longer than storing the version. */

@@ -6,7 +6,8 @@
  *
  *     header    magic "KVSTATE\n" | u32 format | u32 1 with an access record, else 0 | i64 log time in ms
  *               | i64 sessions | i64 keys | 16 bytes history id | i64 cluster version | i64 revision
- *               | i64 changes floor | i64 leases | i64 changes | i64 compacted revision
+ *               | i64 compacted revision | i64 leases | i64 changes
+ *               | i64 each: the fields of `Retention`
  *     access    i64 revision | u32 document length | u32 0 | document
  *     lease     u32 id length | u32 owner length | 16 bytes id | i64 time to live in ms | i64 deadline in ms
  *               | owner
@@ -87,18 +88,12 @@ export class StateSnapshot implements Iterable<Uint8Array>, RawSnapshot {
   #isOpen = true;
 
   constructor(machine: KvState, withHistory: boolean) {
-    const { clusterVersion, logTimeMs, sessionCount } = machine;
+    const { clusterVersion, logTimeMs, sessionCount, retention } = machine;
     this.#data = machine.data.snapshot(withHistory);
     this.#access = machine.access;
     this.#leases = machine.leases.snapshot();
     this.#sessions = machine.sessions.snapshot();
-    const {
-      revision,
-      changesFloor,
-      compactedRevision,
-      changeCount,
-      pairCount: keyCount,
-    } = this.#data;
+    const { revision, compactedRevision, changeCount, pairCount: keyCount } = this.#data;
     const hasAccess = this.#access.revision > 0;
     const leaseCount = this.#leases.sharedCount;
     this.#header = encodeHeader({
@@ -108,8 +103,8 @@ export class StateSnapshot implements Iterable<Uint8Array>, RawSnapshot {
       hasAccess,
       clusterVersion,
       revision,
-      changesFloor,
       compactedRevision,
+      retention,
       leaseCount,
       changeCount,
     });

@@ -20,6 +20,8 @@ export interface WatchOptions {
   readonly format: EventFormat;
   readonly omitsPuts: boolean;
   readonly omitsDeletes: boolean;
+  /** With `previous`, a watch may start at the compacted revision, whose events then lack previous values. */
+  readonly omitsCompacted: boolean;
   /** A large revision may span several replies. Otherwise it is held in memory until it is complete. */
   readonly allowsFragments: boolean;
   /** Send a reply without events every few seconds. */
@@ -34,6 +36,7 @@ export const nativeWatchOptions: WatchOptions = {
   format: { name: "native", write: writeEventPart },
   omitsPuts: false,
   omitsDeletes: false,
+  omitsCompacted: false,
   allowsFragments: true,
   reportsProgress: true,
   requiresLeader: true,

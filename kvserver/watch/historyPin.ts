@@ -1,18 +1,19 @@
 import { MiB } from "../../lib/bytes.js";
+import { platform } from "../../lib/platform.js";
 import type { VersionedStore } from "../mvcc/versionedStore.js";
 
 /**
- * How much the pinned history may grow after its first eviction. What that eviction pinned does not count, so that a
+ * How much the pinned history may grow after its first compaction. What that compaction pinned does not count, so that a
  * revision of any size can be delivered.
  */
-export const maxPinGrowthBytes = 256 * MiB;
+export const maxPinGrowthBytes = Math.min(256 * MiB, platform.memoryBytes() / 16);
 
 export type PinnedStore = Pick<VersionedStore, "changesFloor" | "pinnedBytes" | "pin">;
 
-/** Keeps evicted changes readable for the watchers that still need them. */
+/** Keeps compacted changes readable for the watchers that still need them. */
 export class HistoryPin {
   #held: { data: PinnedStore; revision: number; release: () => void } | null = null;
-  /** The fewest pinned bytes seen since the pinned revision was evicted. */
+  /** The fewest pinned bytes seen since the pinned revision was compacted. */
   #baseBytes = Infinity;
 
   /** Returns the oldest revision after which watchers can read changes. */
@@ -35,8 +36,8 @@ export class HistoryPin {
 
   /** Call after every write. Returns true if the pin holds too much memory. */
   isOverLimit(data: PinnedStore): boolean {
-    const isEvicted = this.getFloor(data) < data.changesFloor;
-    this.#baseBytes = isEvicted ? Math.min(this.#baseBytes, data.pinnedBytes) : Infinity;
-    return isEvicted && data.pinnedBytes > this.#baseBytes + maxPinGrowthBytes;
+    const isCompacted = this.getFloor(data) < data.changesFloor;
+    this.#baseBytes = isCompacted ? Math.min(this.#baseBytes, data.pinnedBytes) : Infinity;
+    return isCompacted && data.pinnedBytes > this.#baseBytes + maxPinGrowthBytes;
   }
 }

@@ -29,7 +29,7 @@ export interface ScannedState {
 
 /** Watchers with the same ranges and options, which receive the same batches. */
 interface Group {
-  readonly model: Pick<Watcher, "request" | "options" | "encoding">;
+  readonly model: Pick<Watcher, "request" | "options" | "encoding" | "compactedRevision">;
   readonly watchers: Set<Watcher>;
   ranges: IndexedRange<Group>[];
   /** The scan has found no event for this group after this position. */
@@ -70,11 +70,11 @@ export class Scan {
 
   /** Indexes the watcher's ranges. It receives batches only while its `scan` is this one. */
   add(watcher: Watcher): void {
-    const { subscription, request, options, encoding } = watcher;
+    const { subscription, request, options, encoding, compactedRevision } = watcher;
     const watchers = this.#groups.get(subscription)?.watchers;
     if (watchers !== undefined) return void watchers.add(watcher);
     const group: Group = {
-      model: { request, options, encoding },
+      model: { request, options, encoding, compactedRevision },
       watchers: new Set([watcher]),
       ranges: [],
       newest: this.position,
@@ -178,7 +178,7 @@ export class Scan {
     let work = 0;
     let bytes = 0;
     const collect = (group: Group): void => {
-      const { request, options, encoding } = group.model;
+      const { request, options, encoding, compactedRevision } = group.model;
       const { now, before } = change!;
       work += workPerMatch;
       if (now.version === 0 ? options.omitsDeletes : options.omitsPuts) return;
@@ -189,7 +189,8 @@ export class Scan {
       if (chunk.change !== change) {
         chunk.change = change!;
         chunk.offset = writer.length;
-        const previous = request.previous && before !== null ? toEntry(before, leases) : null;
+        const wantsPrevious = request.previous && now.modRevision > compactedRevision;
+        const previous = wantsPrevious && before !== null ? toEntry(before, leases) : null;
         options.format.write({ entry: toEntry(now, leases), previous }, writer);
         bytes = Math.max(bytes, writer.length);
       }

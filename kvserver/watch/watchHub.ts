@@ -326,8 +326,9 @@ export class WatchHub implements WatcherOwner {
     }
     const after = from === 0 ? data.revision : from - 1;
     const isOtherHistory = history.length > 0 && !equalBytes(history, clusterVersion.id);
-    if (isOtherHistory || after + 1 < oldestChange(data))
-      return watcher.end(Outcome.compacted, oldestChange(data));
+    const needsPrevious = watcher.request.previous && !watcher.options.omitsCompacted;
+    const oldest = needsPrevious ? data.floor + 1 : oldestChange(data);
+    if (isOtherHistory || after + 1 < oldest) return watcher.end(Outcome.compacted, oldest);
     if (after <= data.revision || waitsForStart) this.#attach(watcher, after);
     else if (isOverdue) watcher.end(Outcome.futureRevision, data.revision);
   }
@@ -350,6 +351,7 @@ export class WatchHub implements WatcherOwner {
     }
     if (this.#target < this.#data.revision) this.#scheduleBroadcast();
     this.#waiting.delete(watcher);
+    if (after < this.#data.floor) watcher.withholdPrevious(this.#data.floor);
     this.#broadcast.add(watcher);
     watcher.begin(after, this.#config.state.machine.clusterVersion.id);
     if (this.#watchers.has(watcher) && !this.#join(watcher)) this.#fallBehind(watcher);
@@ -376,7 +378,7 @@ export class WatchHub implements WatcherOwner {
     this.ready(watcher);
   }
 
-  /** The broadcast's revision is always pinned, because one batch of entries can both write and evict a revision. */
+  /** The broadcast's revision is always pinned, because one batch of entries can both write and compact a revision. */
   #movePin(): void {
     if (!this.#isLoaded || this.#broadcast.isEmpty) this.#pin.release();
     else this.#pin.moveTo(this.#data, Math.min(this.#delivered, this.#oldestBehind));

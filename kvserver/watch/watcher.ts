@@ -64,9 +64,11 @@ export class Watcher implements StreamSource {
   readonly options: WatchOptions;
   readonly user: User;
   /** Equal for watchers whose events are encoded alike. */
-  readonly encoding: string;
+  encoding: string;
   /** Equal for watchers that receive the same bytes. */
-  readonly subscription: string;
+  subscription: string;
+  /** The events of this revision are sent without previous values, which were compacted before the watch started. */
+  compactedRevision = 0;
   /** The scan that delivers this watcher's events. Null while it waits to start, for its client or for a scan. */
   scan: object | null = null;
   /** All events up to here have been sent or buffered. */
@@ -119,6 +121,14 @@ export class Watcher implements StreamSource {
 
   get heldParts(): number {
     return this.#held.length;
+  }
+
+  /** Sets `compactedRevision`. Call it before the watcher is added to a scan. */
+  withholdPrevious(revision: number): void {
+    if (!this.request.previous) return;
+    this.compactedRevision = revision;
+    this.encoding = `${revision} ${this.encoding}`;
+    this.subscription = `${revision} ${this.subscription}`;
   }
 
   /** Confirms that the watch starts after `revision`. */

@@ -115,7 +115,9 @@ it("let the doctor inspect nodes that hide their details from unauthenticated cl
   const env = { KV_USER: "root", KV_PASSWORD: "new" };
   const { code, out } = await run(doctor, `-f ${cluster.nodesFile}`, "", { env });
   expect(code).toBe(0);
-  expect(out).toMatch(/^Cluster ID: [0-9a-f]{32}\nHealthy\. Tolerates 1 node failure\.\n$/);
+  expect(out).toMatch(
+    /^Cluster ID: [0-9a-f]{32}\nHistory: .*\nHealthy\. Tolerates 1 node failure\.\n$/,
+  );
 });
 
 it("limit status to what the nodes report to a user with restricted permissions", async () => {

@@ -85,8 +85,7 @@ export function evaluate(
 ): { outcome: Outcome; results: readonly Result[] } {
   const output = new Output(writeResultEntry, () => true);
   const config = { state, revision, output, timeMs: 0, maxPageBytes: Infinity, writer: null };
-  const floor = succeeded === undefined ? state.data.floor : state.data.changesFloor;
-  const evaluation = new Evaluation({ ...config, limits: noLimits, floor });
+  const evaluation = new Evaluation({ ...config, limits: noLimits, floor: state.data.floor });
   const outcome = runToEnd(evaluation.run(txn, succeeded));
   return { outcome, results: decodedResults(output.results ?? []) };
 }

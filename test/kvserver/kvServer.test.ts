@@ -369,7 +369,8 @@ function appended(request: AppendEntries): Promise<unknown> {
 
 /** Lowers the memory limit from 32 GiB to two slabs of 256 KiB, and the MVCC history accordingly. */
 function limitMemory(): void {
-  vi.spyOn(replicated as { maxHistoryBytes: number }, "maxHistoryBytes", "get").mockReturnValue(0);
+  for (const name of ["initialHistoryBytes", "cppHistoryBytes"])
+    vi.spyOn(replicated as Record<string, number>, name, "get").mockReturnValue(0);
   const fullness = Object.getOwnPropertyDescriptor(ByteArena.prototype, "fullness")!;
   vi.spyOn(ByteArena.prototype, "fullness", "get").mockImplementation(function (this: ByteArena) {
     return (fullness.get!.call(this) * 2 ** 17) / 2;
@@ -385,7 +386,7 @@ describe("a leader whose memory for small values is nearly full", () => {
 
   it("rejects writes that need more memory before logging them, and serves other requests", async () => {
     limitMemory();
-    await startAsLeader();
+    await startAsLeader({ defaultHistoryBytes: 0 });
     let n = 0;
     while (!(await write("Put", n, 10_000)).controller.failed()) n++;
     expect(n).toBeGreaterThan(20);
@@ -394,8 +395,8 @@ describe("a leader whose memory for small values is nearly full", () => {
       expect((await outcome).controller.error()).toMatchObject(rejection);
     expect(server.raft.status().lastLogIndex).toBe(lastLogIndex);
     expect((await server.get("k0")).response["Value"]).toHaveLength(10_000);
-    // Smaller values free memory. A replaced version is freed two writes later.
-    for (let i = 0; i < n + 2; i++) expect(await getErr(write("Put", i % n, 100))).toBe("OK");
+    // Smaller values free memory. A replaced version is freed three writes later.
+    for (let i = 0; i < n + 3; i++) expect(await getErr(write("Put", i % n, 100))).toBe("OK");
     expect(await getErr(write("Put", n, 10_000))).toBe("OK");
   });
 });

@@ -1,7 +1,7 @@
 import { fork } from "node:child_process";
 import { once } from "node:events";
-import { readdir, readFile, writeFile } from "node:fs/promises";
-import { join } from "node:path";
+import { mkdir, readdir, readFile, writeFile } from "node:fs/promises";
+import { dirname, join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { Platform } from "../../lib/platform.js";
 import { tempDir } from "../support/tempDir.js";
@@ -11,6 +11,37 @@ test("the file descriptor limit is only available on Linux", () => {
   expect(new Platform("linux").maxOpenFiles()).toBeLessThan(Infinity);
   expect(new Platform("darwin").maxOpenFiles()).toBe(Infinity);
 });
+
+test.each([
+  [
+    "v1",
+    "4:memory:/pod/node\n0::/",
+    "memory/",
+    "memory.limit_in_bytes",
+    "9223372036854771712",
+    "cache 500\nrss 1\ntotal_rss 300\ntotal_shmem 100",
+  ],
+  ["v2", "0::/pod/node", "", "memory.max", "max", "anon 300\nfile 500\nshmem 100\nanon_thp 7"],
+])(
+  "the memory limit of an enclosing cgroup %s applies, and its page cache is available",
+  async (_, groups, mount, limitFile, unlimited, stat) => {
+    const root = tempDir();
+    const files = {
+      "proc/self/cgroup": groups,
+      [`sys/fs/cgroup/${mount}pod/node/${limitFile}`]: unlimited,
+      [`sys/fs/cgroup/${mount}pod/${limitFile}`]: "1000",
+      [`sys/fs/cgroup/${mount}pod/memory.stat`]: stat,
+    };
+    for (const [name, text] of Object.entries(files)) {
+      await mkdir(dirname(join(root, name)), { recursive: true });
+      await writeFile(join(root, name), `${text}\n`);
+    }
+    expect(new Platform("linux").measureMemory(root)).toEqual({
+      totalBytes: 1000,
+      availableBytes: 600,
+    });
+  },
+);
 
 test("a key file's mode is ignored on Windows", () => {
   expect(new Platform("linux").isOpenToOthers(0o100644)).toBe(true);

@@ -141,22 +141,6 @@ export const requestMutants: readonly Mutant[] = [
     to: "const unpin = (): void => {};",
   },
   {
-    name: "proposal does not pin",
-    breaks: "a write loses the past revision that it reads before it is applied",
-    layer,
-    file: "kvserver/requests/replicatedStore.ts",
-    from: "if (past.length > 0) request.unpin = data.pin(oldest);",
-    to: "",
-  },
-  {
-    name: "apply does not pin",
-    breaks: "a node stops if a client cancels a write that is reading an evicted revision",
-    layer,
-    file: "kvserver/state/evaluation.ts",
-    from: "const unpin = state.data.pin(revision);",
-    to: "const unpin = (): void => {};",
-  },
-  {
     name: "pin never released",
     breaks: "a finished write retains the history forever",
     layer,

@@ -52,7 +52,7 @@ export const restoreMutants: readonly Mutant[] = [
     breaks: "a watch resumes at a lost revision and silently misses events",
     layer,
     file: kvFormat,
-    from: "revision, changesFloor: revision }",
+    from: "revision, compactedRevision: revision }",
     to: "revision }",
   },
   {

@@ -21,14 +21,6 @@ export const storeMutants: readonly Mutant[] = [
     to: "new RangeReader({ ...this.#config, cost: this.cost, revision: Math.max(1, this.#config.revision - 1) }).scan(compare,",
   },
   {
-    name: "outcome depends on the history",
-    breaks: "a replica without the history of a past read rejects a write that the others apply",
-    layer,
-    file: "kvserver/state/evaluation.ts",
-    from: "if (revision < state.data.pinnedFloor) output?.drop();",
-    to: "failIf(revision < state.data.pinnedFloor, Outcome.compacted);",
-  },
-  {
     name: "cost depends on the output",
     breaks: "only the node that replies counts the results, so replicas disagree at the limit",
     layer,
@@ -65,7 +57,7 @@ export const storeMutants: readonly Mutant[] = [
     breaks: "dropped versions are freed although an open snapshot has not read them yet",
     layer,
     file: "kvserver/mvcc/history.ts",
-    from: "if (this.#pins.length > 0 && events.revision(event) > this.#pins[0]!) return;",
+    from: "if (this.#pins.length > 0 && events.revision(event) > this.#pins[0]!) return false;",
     to: "",
   },
   {

@@ -27,7 +27,7 @@ interface Symptoms {
 }
 
 const healthy: Symptoms = {
-  doctor: /^Cluster ID: [0-9a-f]{32}\nHealthy\. Tolerates 1 node failure\.\n$/,
+  doctor: /^Cluster ID: [0-9a-f]{32}\nHistory: .*\nHealthy\. Tolerates 1 node failure\.\n$/,
   page: /^Healthy\. Tolerates 1 node failure\.$/,
   alerts: [],
 };

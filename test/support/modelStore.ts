@@ -8,7 +8,6 @@ import {
 } from "../../kvserver/mvcc/versionedStore.js";
 import { noBytes } from "../../lib/bytes.js";
 import { endOfKeys, type Range } from "../../proto/keyValue.js";
-import { replicated } from "../../proto/limits.js";
 
 interface Recorded {
   readonly revision: number;
@@ -21,7 +20,6 @@ interface Recorded {
  */
 export class ModelStore implements VersionedStore {
   revision = 1;
-  changesFloor = 1;
   compactedRevision = 0;
   bytes = 0;
   historyBytes = 0;
@@ -32,22 +30,23 @@ export class ModelStore implements VersionedStore {
   readonly #keys = new Map<string, Version>();
   readonly #nodes = new Map<string, number>();
   readonly #keysOfNodes: Uint8Array[] = [noBytes];
-  /** Every change ever made, including evicted ones. */
+  /** Every change ever made, including compacted ones. */
   readonly #changes: Recorded[] = [];
-  #evicted = 0;
+  #compacted = 0;
   #isChanged = false;
   readonly #pins = new Set<{ revision: number }>();
 
-  constructor(
-    leases: LeaseListener | null = null,
-    maxHistoryBytes: number = replicated.maxHistoryBytes,
-  ) {
+  constructor(leases: LeaseListener | null = null, maxHistoryBytes = Infinity) {
     this.#leases = leases;
     this.#maxHistoryBytes = maxHistoryBytes;
   }
 
   get floor(): number {
-    return Math.max(this.changesFloor, this.compactedRevision);
+    return Math.max(1, this.compactedRevision);
+  }
+
+  get changesFloor(): number {
+    return Math.max(1, this.compactedRevision - 1);
   }
 
   get pinnedFloor(): number {
@@ -56,7 +55,7 @@ export class ModelStore implements VersionedStore {
 
   get pinnedBytes(): number {
     return this.#changes
-      .slice(0, this.#evicted)
+      .slice(0, this.#compacted)
       .filter(({ revision }) => revision > this.pinnedFloor)
       .reduce((sum, { change }) => sum + getChangeBytes(change), 0);
   }
@@ -154,6 +153,8 @@ export class ModelStore implements VersionedStore {
 
   compact(revision: number): void {
     this.compactedRevision = Math.max(this.compactedRevision, revision);
+    while ((this.#changes[this.#compacted]?.revision ?? Infinity) < revision)
+      this.historyBytes -= getChangeBytes(this.#changes[this.#compacted++]!.change);
   }
 
   enableRevisions(): void {
@@ -165,14 +166,12 @@ export class ModelStore implements VersionedStore {
     this.#isChanged = false;
     if (!this.#counts) return this.revision;
     this.revision++;
-    while (this.historyBytes > this.#maxHistoryBytes) {
-      const oldest = this.#changes[this.#evicted]!.revision;
-      if (oldest === this.revision) break;
-      while (this.#changes[this.#evicted]!.revision === oldest) {
-        this.historyBytes -= getChangeBytes(this.#changes[this.#evicted++]!.change);
-      }
-      this.changesFloor = oldest;
-    }
+    if (this.historyBytes > this.#maxHistoryBytes)
+      while (
+        this.historyBytes > (this.#maxHistoryBytes * 15) / 16 &&
+        this.floor < this.revision - 1
+      )
+        this.compact(this.floor + 1);
     return this.revision;
   }
 

@@ -1,3 +1,4 @@
+import { formatDuration } from "../../../lib/duration.js";
 import type { ClockOffset, NodeStatus } from "../../../proto/status.js";
 import type { Finding } from "../types.js";
 
@@ -73,14 +74,4 @@ function measureSkewMs(clock: ClockOffset, reference: ClockOffset): number {
 function describeSkew(clock: ClockOffset, reference: ClockOffset): string {
   const skewMs = measureSkewMs(clock, reference);
   return `${formatDuration(Math.abs(skewMs))} ${skewMs > 0 ? "ahead of" : "behind"}`;
-}
-
-function formatDuration(ms: number): string {
-  const units = [
-    ["days", 86_400_000],
-    ["h", 3_600_000],
-    ["min", 60_000],
-  ] as const;
-  const [unit, unitMs] = units.find(([, size]) => ms >= 1.5 * size) ?? ["s", 1_000];
-  return `${(ms / unitMs).toFixed(1)} ${unit}`;
 }

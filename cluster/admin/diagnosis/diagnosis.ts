@@ -12,6 +12,7 @@ import { certificateFindings } from "./certificates.js";
 import { clockFindings } from "./clocks.js";
 import { diskFindings } from "./disks.js";
 import { floodFindings } from "./flood.js";
+import { historyFindings } from "./history.js";
 import { clusterFindings, groupByCluster, waitingFindings } from "./identity.js";
 import { maxLagEntries, Reachability, type FaultTolerance } from "./reachability.js";
 import { stateMachineFindings } from "./stateMachine.js";
@@ -243,7 +244,7 @@ function followerFindings(reports: readonly NodeStatusReply[]): Finding[] {
 function dataFindings(reports: readonly NodeStatusReply[]): Finding[] {
   const findings: Finding[] = [];
   const leader = reports.find(({ status }) => status.Role === "leader") ?? reports[0];
-  const { DataBytes = 0, MaxDataBytes = 0, Alarm = "" } = leader?.status ?? {};
+  const { DataBytes = 0, MaxDataBytes = 0, LowMemoryNode = 0, Alarm = "" } = leader?.status ?? {};
   if (Alarm !== "")
     findings.push({
       id: "alarm-raised",
@@ -261,12 +262,11 @@ function dataFindings(reports: readonly NodeStatusReply[]): Finding[] {
       what: isFull
         ? `Storage is full (${usage}): writes are rejected`
         : `Storage is nearly full (${usage})`,
-      why: "at the limit (maxDataBytes), the cluster rejects writes that add data. Reads and deletes still work",
-      remedy:
-        'Delete keys, or raise maxDataBytes on every node (docs/guides/cluster.md, "Storage quota")',
+      why: `at the limit (${LowMemoryNode > 0 ? `what fits in the memory of node ${LowMemoryNode - 1}` : "maxDataBytes"}), the cluster rejects writes that add data. Reads and deletes still work`,
+      remedy: `Delete keys, or ${LowMemoryNode > 0 ? "give that node more memory" : "raise maxDataBytes on every node"} (docs/guides/cluster.md, "Storage quota")`,
     });
   }
-  findings.push(...divergenceFindings(reports));
+  findings.push(...historyFindings(leader?.status), ...divergenceFindings(reports));
   return findings;
 }
 

@@ -20,8 +20,12 @@ export function getStoreMetrics(server: FrontEndParts): MetricFamily[] {
     gauge(
       "mprpc_history_limit_bytes",
       "History size above which the oldest revisions are compacted.",
-      [replicated.maxHistoryBytes],
+      [status.HistoryLimitBytes],
     ),
+    gauge("mprpc_history_seconds", "How far back the history reaches.", [status.HistoryMs / 1000]),
+    gauge("mprpc_history_limit_seconds", "Age above which revisions are compacted.", [
+      status.MaxHistoryMs / 1000,
+    ]),
     gauge("mprpc_sessions", "Number of client sessions.", [status.Sessions]),
     gauge(
       "mprpc_sessions_limit",

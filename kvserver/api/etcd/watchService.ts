@@ -144,6 +144,7 @@ export class WatchStream implements StreamSource {
         format: eventFormat,
         omitsPuts: request.filters.includes(NOPUT),
         omitsDeletes: request.filters.includes(NODELETE),
+        omitsCompacted: true,
         allowsFragments: request.fragment,
         reportsProgress: request.progress_notify,
         // `wrapService` cancels the whole stream instead.

@@ -1,14 +1,21 @@
 import type { ClusterService } from "../../../cluster/members/clusterService.js";
 import { requireMember } from "../../../cluster/replica/forwarding.js";
 import { requireAdmin } from "../../../cluster/replica/replicaParts.js";
+import { RequestError } from "../../../cluster/requestError.js";
+import { TiB } from "../../../lib/bytes.js";
 import { KvMaintenance, type mprpc } from "../../../proto/index.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import { setAlarm } from "../../requests/alarms.js";
 import type { ServiceParts } from "../../requests/serviceParts.js";
 
-type Parts = Pick<ServiceParts, "access" | "busyKeys" | "reads"> & {
+type Parts = Pick<
+  ServiceParts,
+  "access" | "audit" | "busyKeys" | "compactor" | "dataLimit" | "reads" | "state"
+> & {
   readonly cluster: ClusterService;
 };
+
+const maxRetentionMs = 366 * 86_400_000;
 
 /** Implements the `KvMaintenance` service: see proto/keyValue.proto. */
 export class KvMaintenanceService extends KvMaintenance {
@@ -38,6 +45,42 @@ export class KvMaintenanceService extends KvMaintenance {
     await this.#parts.cluster.change("SetAlarm", controller, (now) =>
       setAlarm(now, request, request.is_raised),
     );
+    return {};
+  }
+
+  override async SetRetention(
+    { max_age_ms: maxAgeMs, max_bytes: maxBytes }: mprpc.kv.v1.Retention,
+    controller: MprpcController,
+  ): Promise<mprpc.kv.v1.Retention.$Properties> {
+    const { access, audit, compactor, state } = this.#parts;
+    if (maxAgeMs < 0 || maxAgeMs > maxRetentionMs || maxBytes < 0 || maxBytes > TiB)
+      throw RequestError.of(
+        "invalid",
+        "the retention must be positive, and at most 366 days and 1 TiB",
+      );
+    await requireAdmin(this.#parts, "SetRetention", controller);
+    if (!state.machine.isNative)
+      throw RequestError.of(
+        "unsupported",
+        "the history has no retention policy in C++-compatible mode",
+      );
+    if (maxAgeMs > 0 || maxBytes > 0) {
+      await compactor.setPolicy({ maxAgeMs, maxBytes }, controller);
+      const caller = { user: access.getUser(controller).name, peer: controller.peer };
+      audit.changed(
+        { ...caller, method: "SetRetention", ...compactor.policy },
+        "retention changed",
+      );
+    }
+    const { policy } = compactor;
+    return { max_age_ms: policy.maxAgeMs, max_bytes: policy.maxBytes };
+  }
+
+  override ReportCapacity(
+    { capacity_bytes }: mprpc.kv.v1.ReportCapacityRequest,
+    controller: MprpcController,
+  ): object {
+    this.#parts.dataLimit.setMemberCapacity(requireMember(controller), capacity_bytes);
     return {};
   }
 

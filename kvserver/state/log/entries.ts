@@ -5,6 +5,7 @@
  *     Lease    2   see leaseEntry.ts
  *     Access   3   u48 expected revision | all users and roles, see AccessRecord
  *     Session  5   u8 action | u8 length | credential | client ID
+ *     History  6   see historyEntry.ts
  *
  * Numbers are little-endian.
  */
@@ -16,6 +17,7 @@ export const writeKind = 1;
 export const leaseKind = 2;
 export const accessKind = 3;
 export const sessionKind = 5;
+export const historyKind = 6;
 const credentialAt = headBytes + 9;
 const revisionBytes = 6;
 

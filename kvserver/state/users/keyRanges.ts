@@ -82,3 +82,5 @@ function compareEnds(a: Uint8Array, b: Uint8Array): number {
   if (aIsLast || bIsLast) return Number(aIsLast) - Number(bIsLast);
   return Buffer.compare(a, b);
 }
+
+export const noKeys = new KeyRanges([]);

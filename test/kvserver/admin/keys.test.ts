@@ -146,8 +146,8 @@ it("shows a key's latest 50 versions, truncated, as far as they have not been co
   expect(history!.every(({ isTruncated }) => isTruncated)).toBe(true);
   await cluster.write({ operations: [{ kind: OperationKind.compact, number: revision - 2 }] });
   const compacted = await json<KeyView>(path);
-  // The oldest remaining change still carries the value that it replaced.
-  expect(compacted.history!.map((version) => revision - version.revision)).toEqual([0, 1, 2, 3]);
+  expect(compacted.history!.map((version) => revision - version.revision)).toEqual([0, 1, 2]);
+  expect(compacted.historyFloor).toBe(revision - 2);
 });
 
 it("serves keys and their history without a leader", async () => {

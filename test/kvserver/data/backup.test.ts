@@ -4,6 +4,7 @@ import fc from "fast-check";
 import { mkdir, readdir, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { beforeEach, describe, expect, test } from "vitest";
+import { noRetention } from "../../../kvserver/state/log/historyEntry.js";
 import { command as restore } from "../../../cli/restore.js";
 import { encodeAccess } from "../../../kvserver/state/log/entries.js";
 import { BackupReader } from "../../../cluster/backup/backupReader.js";
@@ -62,7 +63,7 @@ function readAsDocumented(backup: Uint8Array): {
   // These states have no users, leases or changes.
   expect(payload.subarray(0, 12).toString()).toBe("KVSTATE\n\x07\0\0\0");
   expect([payload.readBigUInt64LE(80), payload.readBigUInt64LE(88)]).toEqual([0n, 0n]);
-  let p = 104;
+  let p = 120;
   for (let sessions = payload.readUInt32LE(24); sessions > 0; sessions--)
     p +=
       32 + payload.readUInt32LE(p) + payload.readUInt32LE(p + 28) + 8 * payload.readUInt32LE(p + 4);
@@ -207,8 +208,8 @@ function backupOf(pairs: readonly (readonly [Uint8Array, Uint8Array])[]): Memory
   const history = {
     clusterVersion: firstVersion,
     revision: 5,
-    changesFloor: 5,
-    compactedRevision: 0,
+    compactedRevision: 5,
+    retention: noRetention,
   };
   writer.append(encodeHeader({ logTimeMs: 0, hasAccess: false, ...counts, ...history }));
   const head = { createRevision: 2, modRevision: 3, version: 2, reference: 0 };
@@ -232,7 +233,7 @@ describe("a backup", () => {
       [bytes("b"), bytes("22")],
     ]);
     const whole = disk.contents(file);
-    expect(hex(await readAll(disk))).toHaveLength(2 * (104 + 40 + 2 + 40 + 3));
+    expect(hex(await readAll(disk))).toHaveLength(2 * (120 + 40 + 2 + 40 + 3));
     for (let bit = 0; bit < whole.length * 8; bit++) {
       const changed = whole.slice();
       changed[bit >> 3]! ^= 1 << (bit & 7);

@@ -2,6 +2,7 @@
 import { readFile, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { describe, expect, test } from "vitest";
+import { noRetention } from "../../../kvserver/state/log/historyEntry.js";
 import { BackupReader } from "../../../cluster/backup/backupReader.js";
 import { writeNewCluster, type NewCluster } from "../../../cluster/backup/newCluster.js";
 import { kvFormat } from "../../../kvserver/offline/kvFormat.js";
@@ -40,8 +41,8 @@ async function create(options: Options = {}): Promise<NewCluster & { warnings: s
     hasAccess: false,
     clusterVersion,
     revision,
-    changesFloor: revision,
-    compactedRevision: 0,
+    compactedRevision: revision,
+    retention: noRetention,
   };
   const seed = {
     nodeId: 0,

@@ -74,14 +74,11 @@ function pauseJob(kind: "apply" | "read", isDue: (steps: number) => boolean): Pr
   });
 }
 
-/** Proposes writes that evict all earlier revisions from the history. */
-async function evictHistory(): Promise<void> {
-  const key = bytes("filler");
-  const rewrites = Array.from({ length: 25 }, () => ({ key, keepValue: true }));
-  await Promise.all([
-    client.txn({ operations: [{ key, value: new Uint8Array(MiB) }, ...rewrites] }),
-    client.txn({ operations: [{ kind: remove, key }] }),
-  ]);
+/** Compacts all earlier revisions. */
+async function compactHistory(): Promise<void> {
+  await client.txn({ operations: [marker] });
+  const { revision: number } = await client.txn({ operations: [marker] });
+  await client.txn({ operations: [{ kind: OperationKind.compact, number }] });
 }
 
 function expectNoPins(): void {
@@ -172,9 +169,6 @@ describe("a write that takes several steps", () => {
   });
 });
 
-const readPast = () => ({
-  operations: [marker, { kind: read, read: { ...all, revision: created } }],
-});
 const removeAll = () => client.txn({ operations: [{ kind: remove, ...all }] });
 
 describe("history is pinned", () => {
@@ -183,7 +177,7 @@ describe("history is pinned", () => {
     const paused = pauseJob("read", (steps) => steps === 2);
     const reading = connect().range(all);
     await paused;
-    await Promise.all([removeAll(), evictHistory()]);
+    await Promise.all([removeAll(), compactHistory()]);
     resume();
     const { revision, results } = await reading;
     expect([revision, results![0]!.entries.length]).toEqual([created, keyCount]);
@@ -199,35 +193,8 @@ describe("history is pinned", () => {
     reader.controller.startCancel();
     await expect(reading).rejects.toMatchObject({ reason: "canceled" });
     resume();
-    await evictHistory();
+    await compactHistory();
     await eventually("the release", async () => getData().pinnedFloor > created);
-  });
-
-  test("from the proposal of a write that reads a past revision", async () => {
-    await start();
-    const [, , { results }] = await Promise.all([
-      removeAll(),
-      evictHistory(),
-      client.txn(readPast()),
-    ]);
-    expect(results![1]!.entries).toHaveLength(keyCount);
-    expectNoPins();
-    expect(await client.txn(readPast())).toMatchObject({ outcome: Outcome.compacted });
-  });
-
-  test("while a write is applied, even if its client cancels it", async () => {
-    await start();
-    const writer = connect();
-    const paused = pauseJob("apply", () => getData().changesFloor > created);
-    const earlier = Promise.all([removeAll(), evictHistory()]);
-    const write = writer.txn(readPast());
-    await Promise.all([paused, earlier]);
-    writer.controller.startCancel();
-    await expect(write).rejects.toMatchObject({ reason: "canceled" });
-    const failure = new Promise((resolve) => (node.server.kvServer.onFailure = resolve));
-    resume();
-    expect(await Promise.race([failure, client.get("marker")])).toBe("x");
-    expectNoPins();
   });
 });
 
@@ -426,9 +393,11 @@ describe("the memory of large results", () => {
       operations: [{ kind: remove, ...large, previous: true }],
     });
     client = connect("root");
-    await evictHistory();
+    await compactHistory();
     flush();
-    expect((await deleted).results![0]!.entries[0]!.value).toHaveLength(MiB);
+    const { results } = await deleted;
+    expectNoPins();
+    expect(results![0]!.entries[0]!.value).toHaveLength(MiB);
   });
 
   test("does not hide the outcome of a write if it remains exhausted", async () => {

@@ -8,7 +8,7 @@ import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { replicated } from "../../../proto/limits.js";
 import { bytes, createWrite, machineOfVersion2, stateDigest } from "../commands.js";
 
-const headerBytes = 104;
+const headerBytes = 120;
 
 function machineWith(...documents: readonly Uint8Array[]): KvStateMachine {
   const machine = machineOfVersion2();

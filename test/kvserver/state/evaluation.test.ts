@@ -147,17 +147,15 @@ class Replicas {
   /** Has no memory for results. */
   readonly #dropping = createMachine();
   #restored = createMachine();
-  #withoutHistory = createMachine();
   readonly attempts: Attempt[] = [];
 
   get #all(): KvStateMachine[] {
-    const others = [this.#withoutOutput, this.#dropping, this.#restored, this.#withoutHistory];
+    const others = [this.#withoutOutput, this.#dropping, this.#restored];
     return [this.replying, ...others];
   }
 
   async restore(): Promise<void> {
-    this.#restored = await restore(this.#restored, true);
-    this.#withoutHistory = await restore(this.#withoutHistory, false);
+    this.#restored = await restore(this.#restored);
   }
 
   expire(renewed: string[], laterMs: number): void {
@@ -209,7 +207,9 @@ class Replicas {
   retryAll(): void {
     for (const { request, command, packed, results } of this.attempts) {
       for (const each of this.#all) assert.deepEqual(each.apply(command, 1), packed);
-      if (results === null) continue;
+      const past = listOperations(request).map((each) => each.read?.revision || Infinity);
+      const isCompacted = Math.min(revisionBefore(packed), ...past) < this.model.compactedRevision;
+      if (results === null || isCompacted) continue;
       const succeeded = unpackOutcome(packed) === Outcome.ok;
       const [here, restored] = [this.replying, this.#restored].map((each) =>
         evaluate(each, request, revisionBefore(packed), succeeded),
@@ -253,8 +253,8 @@ function createMachine(): KvStateMachine {
   return machine;
 }
 
-function restore(machine: KvStateMachine, withHistory: boolean): Promise<KvStateMachine> {
-  return restoreState(Array.from(snapshotState(machine, withHistory), (chunk) => chunk.slice()));
+function restore(machine: KvStateMachine): Promise<KvStateMachine> {
+  return restoreState(Array.from(snapshotState(machine), (chunk) => chunk.slice()));
 }
 
 /** Returns the lowest limits under which the transaction's outcome is not decided by them. */

@@ -1,56 +1,67 @@
 import { expect, test } from "vitest";
-import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
+import { encodeHistoryEntry } from "../../../kvserver/state/log/historyEntry.js";
+import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
+import { KiB, MiB, noBytes } from "../../../lib/bytes.js";
 import { OperationKind } from "../../../proto/keyValue.js";
 import { replicated } from "../../../proto/limits.js";
-import { bytes, createWrite, machineOfVersion2, stateDigest } from "../commands.js";
+import { bytes, createCommand, createWrite, machineOfVersion2, stateDigest } from "../commands.js";
 
-const valueBytes = 2 ** 20;
+const retention = { maxAgeMs: 1_000, maxBytes: MiB, limitBytes: 24 * KiB };
 /** Enough writes to fill the history three times. */
-const writes = (3 * replicated.maxHistoryBytes) / valueBytes;
+const writes = 72;
 
-/** Every fifth write deletes its key. */
-function apply(machine: KvStateMachine, index: number): void {
-  const key = bytes(`key${index % 4}`);
-  const value = new Uint8Array(valueBytes).fill(index);
-  const isDelete = index % 5 === 0;
-  const operation = isDelete ? { kind: OperationKind.delete, key } : { key, value };
-  machine.apply(createWrite({ operations: [operation] }), index);
+function createMachine(): KvStateMachine {
+  const machine = machineOfVersion2();
+  machine.apply(encodeHistoryEntry(0, retention), 1);
+  return machine;
 }
 
-/** @param restarts the indexes after which the replica restarts from its own snapshot. */
+/** Every fifth write deletes its key. @param restarts the writes after which the replica restarts from a snapshot. */
 async function replica(restarts: readonly number[]): Promise<KvStateMachine> {
-  let machine = machineOfVersion2();
+  let machine = createMachine();
   for (let index = 1; index <= writes; index++) {
-    apply(machine, index);
+    const key = bytes(`key${index % 4}`);
+    const value = new Uint8Array(KiB).fill(index);
+    const operation = index % 5 === 0 ? { kind: OperationKind.delete, key } : { key, value };
+    machine.apply(createWrite({ operations: [operation] }), index);
     if (restarts.includes(index)) machine = await restoreState(snapshotState(machine));
   }
   return machine;
 }
 
-test.each([true, false])(
-  "a snapshot stores the compacted revision (with history: %s)",
-  async (withHistory) => {
-    const machine = machineOfVersion2();
-    for (let index = 1; index <= 4; index++) apply(machine, index);
-    machine.data.compact(3);
-    const { data } = await restoreState(snapshotState(machine, withHistory));
-    expect([data.compactedRevision, data.changesFloor]).toEqual([3, withHistory ? 1 : 5]);
-    data.compact(4);
-    expect([data.compactedRevision, data.floor]).toEqual([4, withHistory ? 4 : 5]);
-  },
-);
-
 test("replicas retain the same history, even after restoring a snapshot", async () => {
   const first = await replica([]);
   const { revision, floor } = first.data;
   expect(floor).toBeGreaterThan(10);
-  expect(floor).toBeLessThan(revision);
-  const digest = stateDigest(first);
+  expect(floor).toBeLessThan(revision - 10);
   for (const restarts of [[5], [writes - 5], [5, writes / 2, writes - 1]]) {
     const other = await replica(restarts);
-    expect([other.data.revision, other.data.floor]).toEqual([revision, floor]);
-    expect(stateDigest(other)).toBe(digest);
+    expect([other.data.floor, other.retention]).toEqual([floor, retention]);
+    expect(stateDigest(other)).toBe(stateDigest(first));
   }
+});
+
+test("a hash check detects a different floor", async () => {
+  const [first, second] = [await replica([]), await replica([])];
+  second.data.compact(second.data.floor + 1);
+  expect(second.hashPart(noBytes).hash).not.toBe(first.hashPart(noBytes).hash);
+});
+
+test("small writes that copy a large value can't outrun the size limit", () => {
+  const machine = createMachine();
+  const key = bytes("key");
+  machine.apply(createWrite({ operations: [{ key, value: new Uint8Array(10 * KiB) }] }), 2);
+  const rewrite = createWrite({ operations: [{ key, keepValue: true }] });
+  for (let index = 3; index < 1_000; index++) machine.apply(rewrite, index);
+  expect(machine.data.memoryBytes).toBeLessThan(2 * MiB);
+});
+
+test("the history is bounded in C++-compatible mode, where the leader can't log a limit", () => {
+  const machine = new KvStateMachine();
+  const put = createCommand({ key: bytes("key"), value: new Uint8Array(50 * KiB) }, "boost");
+  for (let index = 1; index < 350; index++) machine.apply(put, index);
+  expect(machine.data.floor).toBeGreaterThan(1);
+  expect(machine.data.historyBytes).toBeLessThanOrEqual(replicated.cppHistoryBytes);
 });

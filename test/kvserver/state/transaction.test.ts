@@ -150,8 +150,8 @@ describe("a transaction", () => {
       expect(write(state, compactBefore(3))).toBe(Outcome.compacted);
       expect([state.data.floor, state.data.compactedRevision]).toEqual([3, 3]);
       expect(textOf(state.data.at(bytes("a"), 3)!.value)).toBe("2");
-      // Slightly lagging watches can still continue.
-      expect(drainCursor(state.data.changes(1), ({ now }) => now.modRevision)).toEqual([2, 3, 4]);
+      // As in etcd, a watch can start at the compacted revision.
+      expect(drainCursor(state.data.changes(2), ({ now }) => now.modRevision)).toEqual([3, 4]);
     }
   });
 

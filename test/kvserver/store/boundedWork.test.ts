@@ -37,14 +37,14 @@ function measure(cursor: Cursor<Version>): { numbers: number[]; maxCompares: num
   return { numbers, maxCompares };
 }
 
-test.each(["uncommitted", "committed", "evicted", "restored"])(
+test.each(["uncommitted", "committed", "compacted", "restored"])(
   "a small read before a large range delete that is %s does not scan the deletions",
   (state) => {
     let list = createStore();
     list.pin(2);
     while (list.deleteSome(everything, keysPerStep) > 0);
     if (state !== "uncommitted") list.commit();
-    if (state === "evicted") {
+    if (state === "compacted") {
       list.put(toKey(0), noBytes);
       list.commit();
     }
@@ -105,7 +105,7 @@ test("a cursor pauses within a long version chain, and resumes after the key is 
   expect(drainCursor(cursor, toNumber)).toEqual([2]);
 });
 
-test("later writes free an evicted revision gradually, once it is no longer pinned", () => {
+test("later writes free a compacted revision gradually, once it is no longer pinned", () => {
   const list = new SkipList(null, 0);
   list.enableRevisions();
   const value = new Uint8Array(20_000);
@@ -128,14 +128,14 @@ test("later writes free an evicted revision gradually, once it is no longer pinn
   expect(list.memoryBytes).toBeLessThan(2_000_000);
 });
 
-test("evicted versions stay readable under a pin while freeing older ones relocates them", () => {
+test("compacted versions stay readable under a pin while freeing older ones relocates them", () => {
   const list = new SkipList(null, 0);
   list.enableRevisions();
   const write = (n: number, text: string): void => {
     list.put(toKey(n), Buffer.from(text.padEnd(1_000)));
     list.commit();
   };
-  // One block in eight stays pinned. The others are freed after it has been evicted, which leaves the slabs sparse.
+  // One block in eight stays pinned. The others are freed after it has been compacted, which leaves the slabs sparse.
   const releaseOld = list.pin(1);
   const numbers = allNumbers.slice(0, 1_000);
   for (const n of numbers) for (let i = 0; i < 8; i++) write(n, `${n}.${i}`);
@@ -150,7 +150,7 @@ test("evicted versions stay readable under a pin while freeing older ones reloca
   expect(values).toEqual(numbers.map((n) => `${n}.7`));
 });
 
-test("large writes do not pile up behind many small evicted versions", () => {
+test("large writes do not pile up behind many small compacted versions", () => {
   const list = new SkipList(null, 0);
   list.enableRevisions();
   for (let i = 0; i < 50_000; i++) list.put(noBytes, noBytes);

@@ -252,17 +252,17 @@ describe("SkipList as a versioned store", () => {
   test("rejects revisions outside the history", () => {
     const list = new SkipList(null, 0);
     list.enableRevisions();
-    for (const text of ["a", "b", "c"]) {
+    for (const text of ["a", "b", "c", "d"]) {
       list.put(bytes("key"), bytes(text));
       list.commit();
     }
     const slow = list.range({ key: bytes(""), end: endOfKeys }, 3);
-    expect([list.floor, list.revision]).toEqual([3, 4]);
+    expect([list.floor, list.pinnedFloor, list.revision]).toEqual([4, 3, 5]);
     expect(() => list.at(bytes("key"), 2)).toThrow(RangeError);
-    expect(() => list.at(bytes("key"), 5)).toThrow(RangeError);
+    expect(() => list.at(bytes("key"), 6)).toThrow(RangeError);
     expect(() => list.changes(2)).toThrow(RangeError);
     expect(() => list.pin(2)).toThrow(RangeError);
-    list.put(bytes("key"), bytes("d"));
+    list.put(bytes("key"), bytes("e"));
     list.commit();
     expect(() => slow.next()).toThrow(/has been compacted/);
   });
@@ -280,7 +280,7 @@ test("a snapshot cannot be opened while changes are uncommitted", () => {
 test("revisions may be larger than 32 bits", () => {
   const first = 2 ** 40;
   const list = new SkipList();
-  list.restoreHistory({ revision: first, changesFloor: first, compactedRevision: 0 });
+  list.restoreHistory({ revision: first, compactedRevision: first });
   for (const text of ["a", "b"]) {
     list.put(bytes("key"), bytes(text));
     list.commit();

@@ -96,10 +96,25 @@ test("a watch is notified when its start revision is compacted", () => {
   const node = new WatchedNode({ maxHistoryBytes: 200 });
   for (let i = 2; i < 12; i++) node.write({ key: `${i}` });
   const client = watching(node, { ranges: everything, from: 3 });
-  expect(client.replies).toMatchObject([
-    { outcome: Outcome.compacted, revision: node.data.floor + 1 },
-  ]);
+  expect(client.replies).toMatchObject([{ outcome: Outcome.compacted, revision: node.data.floor }]);
   expect(client.ended).toBe(true);
+});
+
+test("a watch that starts at the compacted revision gets no previous values for it, unlike an earlier one", () => {
+  const node = new WatchedNode();
+  node.write({ deleted: "secret", replaced: "secret" });
+  const request = { ranges: everything, previous: true, from: 3 };
+  const earlier = watching(node, request);
+  node.write({ deleted: null, replaced: "3" });
+  node.data.compact(3);
+  const later = watching(node, request, { omitsCompacted: true });
+  expect(watching(node, request).replies).toMatchObject([
+    { outcome: Outcome.compacted, revision: 4 },
+  ]);
+  node.write({ replaced: "4" });
+  node.run();
+  expect(earlier.events).toEqual(["3 deleted<secret", "3 replaced=3<secret", "4 replaced=4<3"]);
+  expect(later.events).toEqual(["3 deleted", "3 replaced=3", "4 replaced=4<3"]);
 });
 
 test("a stalled watcher uses bounded memory and does not block other watchers", () => {
@@ -275,7 +290,7 @@ function countEvents({ replies }: WatchClient): number[] {
   return replies.map(({ events }) => events.length).filter((count) => count > 0);
 }
 
-test("a revision larger than the history reaches slow and fast watchers, even if the next write evicts it", () => {
+test("a large revision reaches slow and fast watchers, even if it is compacted at once", () => {
   const node = new WatchedNode();
   const deletion = fill(node, 30, "v".repeat(MiB));
   const request = { ranges: everything, previous: true };
@@ -284,7 +299,7 @@ test("a revision larger than the history reaches slow and fast watchers, even if
   slow.onReply = () => (slow.open = false);
   node.write(deletion);
   node.write({ next: "x" });
-  expect(node.data.changesFloor).toBe(3);
+  node.data.compact(4);
   node.run();
   for (let i = 0; i < 31; i++) {
     slow.open = true;

@@ -32,12 +32,10 @@ afterEach(() => void vi.restoreAllMocks());
 /** Starts a cluster led by node 0. Its election timeouts are so long that only `elect` changes the leader. */
 async function start(nodes = 1, seed = 1): Promise<void> {
   const raft = { heartbeatMs: 100, minElectionTimeoutMs: 100_000, maxElectionTimeoutMs: 200_000 };
-  const { maxHistoryBytes } = replicated;
   const options = {
     nodes,
     clients: 0,
     raft,
-    maxHistoryBytes,
     maxClockDrift: 0,
     newNodesVote: true,
   };

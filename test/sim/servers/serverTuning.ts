@@ -1,5 +1,4 @@
 import type { KvOptions } from "../../../kvserver/options.js";
-import { replicated } from "../../../proto/limits.js";
 import { raftDefaults, type RaftOptions } from "../../../raft/options.js";
 import { sameMembers } from "../memberChanges.js";
 import type { NetworkTuning } from "../network.js";
@@ -85,8 +84,6 @@ export interface ServerTuning extends ClusterTuning {
   readonly oldVersionNodes: number;
   readonly raft: Partial<RaftOptions>;
   readonly kv: Partial<KvOptions>;
-  /** Overrides `replicated.maxHistoryBytes`. */
-  readonly maxHistoryBytes: number;
   readonly segmentBytes: number;
   /** Whether new nodes start as with `--new-cluster`. A node that lost its disk always joins. */
   readonly newNodesVote: boolean;
@@ -149,11 +146,20 @@ export function drawTuning(prng: Prng): ServerTuning {
 function drawCluster(prng: Prng): ServerTuning {
   const tuning = drawRough(prng);
   if (prng.chance(linkedChance)) return { ...tuning, ...drawLinked(prng, tuning) };
-  const maxHistoryBytes = prng.pick([1_000, 4_000, tuning.maxHistoryBytes]);
+  const retention = prng.pick<Partial<KvOptions>>([
+    { defaultHistoryBytes: 1_000 },
+    { defaultHistoryBytes: 4_000, defaultHistoryMs: 200 },
+    {},
+  ]);
   const users = prng.chance(0.5);
   // Membership changes are not supported in C++-compatible mode.
   const areFixed = tuning.kv.commandCodec === "boost" || !prng.chance(membersChance);
-  return { ...tuning, maxHistoryBytes, users, members: areFixed ? sameMembers : drawMembers(prng) };
+  return {
+    ...tuning,
+    kv: { ...tuning.kv, ...retention },
+    users,
+    members: areFixed ? sameMembers : drawMembers(prng),
+  };
 }
 
 function drawMembers(prng: Prng): MemberTuning {
@@ -216,7 +222,6 @@ function drawRough(prng: Prng): ServerTuning {
       trailingEntries: prng.pick([0, 5, 100]),
       commandCodec: prng.pick(["compact", "compact", "boost"]),
     },
-    maxHistoryBytes: replicated.maxHistoryBytes,
     segmentBytes: prng.pick([4_096, 16_384, 65_536]),
     network: drawNetwork(prng),
     disk: drawDisk(prng),

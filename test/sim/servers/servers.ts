@@ -3,7 +3,6 @@ import { join } from "node:path";
 import { maxClockDrift } from "../../../clerk/locks/leases.js";
 import { maxGapMs } from "../../../cluster/replica/logClock.js";
 import { formatAddress } from "../../../lib/address.js";
-import { replicated } from "../../../proto/limits.js";
 import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { firstMembers, type Members } from "../../../raft/core/index.js";
 import {
@@ -46,14 +45,6 @@ const leapsMs = [100, 3_000, 10_000_000];
 const lowDiskDurations = 4;
 /** Maximum number of disk operations before a scheduled mid-write crash. */
 const maxOperationsToCrash = 20;
-const { maxHistoryBytes } = replicated;
-
-/**
- * Overrides the history limit globally. It is a constant in production, because all replicas must compact identically.
- */
-function setMaxHistoryBytes(bytes: number): void {
-  (replicated as { maxHistoryBytes: number }).maxHistoryBytes = bytes;
-}
 
 export type ServerCluster = SimCluster<SimServer, ServerTuning, Servers>;
 
@@ -200,7 +191,6 @@ export class Servers implements NodeKind<SimServer> {
 
   setUp(): void {
     this.#context.sockets?.install();
-    setMaxHistoryBytes(this.#cluster.tuning.maxHistoryBytes);
   }
 
   async tearDown(): Promise<void> {
@@ -212,7 +202,6 @@ export class Servers implements NodeKind<SimServer> {
     // Let the clients finish before the real timers and sockets are restored.
     await settle();
     this.#context.sockets?.uninstall();
-    setMaxHistoryBytes(maxHistoryBytes);
   }
 
   startLoad(): void {

@@ -32,7 +32,13 @@ export const logBytesFactor = 8;
 export async function checkAppends(options: AppendsOptions): Promise<void> {
   const { seed, clients, servers: nodes = 5, unreliable = false, snapshotLogBytes } = options;
   // The log may also grow to half the size of the state, which includes the history.
-  const tuning = { nodes, clients, unreliable, snapshotLogBytes, maxHistoryBytes: 4_000 };
+  const tuning = {
+    nodes,
+    clients,
+    unreliable,
+    snapshotLogBytes,
+    kv: { defaultHistoryBytes: 4_000 },
+  };
   await runScenario(seed, tuning, async (cluster) => {
     for (let round = 0; round < rounds; round++) {
       let isOver = false;

@@ -1,4 +1,5 @@
 /** Helpers for the tests ported from the MIT 6.5840 KV lab. */
+import type { KvOptions } from "../../../../kvserver/options.js";
 import { raftDefaults } from "../../../../raft/options.js";
 import { sameMembers } from "../../memberChanges.js";
 import { reliableNetwork, unreliableNetwork } from "../../network.js";
@@ -19,6 +20,7 @@ export interface ScenarioOptions extends Partial<ServerTuning> {
   readonly unreliable?: boolean;
   /** Log size in bytes that triggers a snapshot. Default: no snapshots. */
   readonly snapshotLogBytes?: number | undefined;
+  readonly kv?: Partial<KvOptions>;
   /** Time limit for the scenario, in simulated ms. */
   readonly maxMs?: number;
 }
@@ -31,6 +33,7 @@ export function createServers(seed: number, options: ScenarioOptions): ServerClu
     snapshotLogBytes = -1,
     maxMs = defaultMaxMs,
     raft,
+    kv,
     ...rest
   } = options;
   return new SimCluster(Servers, seed, {
@@ -44,7 +47,7 @@ export function createServers(seed: number, options: ScenarioOptions): ServerClu
       snapshotInstallTimeoutMs: 1_000,
       ...raft,
     },
-    kv: { snapshotLogBytes, trailingEntries: 0, commandCodec: "compact" },
+    kv: { snapshotLogBytes, trailingEntries: 0, commandCodec: "compact", ...kv },
     // Small segments let compaction delete files early.
     segmentBytes: 4_096,
     links: null,

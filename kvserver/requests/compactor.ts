@@ -1,0 +1,159 @@
+import type { ReplicaParts } from "../../cluster/replica/replicaParts.js";
+import { RequestError } from "../../cluster/requestError.js";
+import { MiB } from "../../lib/bytes.js";
+import type { Timer } from "../../lib/environment.js";
+import { keysPerStep } from "../../lib/scheduler.js";
+import type { MprpcController } from "../../rpc/mprpcController.js";
+import type { KvOptions } from "../options.js";
+import { encodeHistoryEntry, type Retention } from "../state/log/historyEntry.js";
+import type { KvStateMachine } from "../state/stateMachine.js";
+import type { DataLimit } from "./dataLimit.js";
+
+export type RetentionPolicy = Pick<Retention, "maxAgeMs" | "maxBytes">;
+
+export interface CompactorConfig extends ReplicaParts<KvStateMachine> {
+  readonly options: KvOptions;
+  readonly dataLimit: Pick<DataLimit, "maxBytes">;
+}
+
+/** The store had reached `revision` by the log time `timeMs`. */
+interface Mark {
+  readonly revision: number;
+  readonly timeMs: number;
+}
+
+/** The age and the size limit may deviate from the policy by this fraction, so that few entries are needed. */
+const tolerance = 1 / 8;
+/** A full store still retains this much history, so that watches and paginated reads keep working. */
+const minHistoryBytes = 4 * MiB;
+/** Marks are at least this far apart, and at least this fraction of their total span, which bounds their number. */
+const minMarkGapMs = 100;
+const minMarkGapShare = 1 / 256;
+const freedPerTick = 4 * keysPerStep;
+
+/**
+ * Enforces the history's retention policy. The leader logs a History entry when revisions have expired, and when the
+ * size limit must change. The state machine enforces that limit with every write: a compaction that the leader proposed
+ * would queue behind the writes in flight, and a write of a few bytes can add megabytes to the history.
+ *
+ * Every node notes when it reached which revision. It counts the revisions in a snapshot as written when the snapshot
+ * was taken, so a restart can delay their expiry, but never advance it.
+ */
+export class Compactor {
+  readonly #config: CompactorConfig;
+  /** In ascending order, from the floor on. */
+  readonly #marks: Mark[] = [];
+  /** The leader decides nothing until it has applied its last History entry, which may change the policy. */
+  #proposed = { term: 0, index: 0 };
+  #cancelFreeing: Timer | null = null;
+
+  constructor(config: CompactorConfig) {
+    this.#config = config;
+  }
+
+  get policy(): RetentionPolicy {
+    const { state, options } = this.#config;
+    const { maxAgeMs, maxBytes } = state.machine.retention;
+    return {
+      maxAgeMs: maxAgeMs || options.defaultHistoryMs,
+      maxBytes: maxBytes || options.defaultHistoryBytes,
+    };
+  }
+
+  /** A lower bound on how far back the history reaches, in log time. */
+  get ageMs(): number {
+    const { floor } = this.#config.state.machine.data;
+    const oldest = this.#marks.find(({ revision }) => revision >= floor);
+    return oldest === undefined ? 0 : Math.max(0, this.#nowMs - oldest.timeMs);
+  }
+
+  /** Returns the size limit for a policy: the history gets only the part of the quota that the data leaves. */
+  getLimit(maxBytes = this.policy.maxBytes): number {
+    const { state, dataLimit } = this.#config;
+    const freeBytes = dataLimit.maxBytes - state.machine.dataBytes;
+    return Math.min(maxBytes, Math.max(freeBytes, minHistoryBytes));
+  }
+
+  /** Changes the nonzero fields of the policy. Resolves once this node, which must be the leader, has applied that. */
+  setPolicy(change: RetentionPolicy, controller: MprpcController): Promise<void> {
+    const { raft, requests, proposals } = this.#config;
+    const limitBytes = change.maxBytes > 0 ? this.getLimit(change.maxBytes) : 0;
+    const command = encodeHistoryEntry(0, { ...change, limitBytes });
+    return new Promise((resolve, reject) => {
+      const request = requests.add<null>(controller, (reply) =>
+        reply instanceof RequestError ? reject(reply) : resolve(),
+      );
+      const applied = (): void => request.finish(null);
+      proposals.propose({ request, command, leaderOnly: true, output: null, applied });
+      this.#proposed = { term: raft.term, index: raft.status().lastLogIndex };
+    });
+  }
+
+  /** Called periodically on every node, once it has loaded its state. */
+  check(): void {
+    const { raft, state } = this.#config;
+    this.#mark();
+    if (this.#cancelFreeing === null) this.#free();
+    const { isLeader, term } = raft.getState();
+    const isWaiting = this.#proposed.term === term && this.#proposed.index > state.lastApplied;
+    if (isLeader && state.lastTerm === term && state.machine.isNative && !isWaiting)
+      this.#proposeIfDue();
+  }
+
+  stop(): void {
+    this.#cancelFreeing?.();
+  }
+
+  /** The log clock lags behind the state while a batch of entries is being applied. */
+  get #nowMs(): number {
+    const { clock, state } = this.#config;
+    return Math.max(clock.estimateMs, state.machine.logTimeMs);
+  }
+
+  #mark(): void {
+    const { revision, floor } = this.#config.state.machine.data;
+    const marks = this.#marks;
+    while (marks.length > 0 && marks[0]!.revision < floor) marks.shift();
+    const [last, timeMs] = [marks.at(-1), this.#nowMs];
+    if (last !== undefined) {
+      const gapMs = Math.max(minMarkGapMs, (last.timeMs - marks[0]!.timeMs) * minMarkGapShare);
+      if (revision === last.revision || timeMs < last.timeMs + gapMs) return;
+    }
+    marks.push({ revision, timeMs });
+  }
+
+  /** If Raft rejects the entry, the next check retries it. */
+  #proposeIfDue(): void {
+    const { raft, clock } = this.#config;
+    const [revision, limitBytes] = [this.#findExpired(), this.#findNewLimit()];
+    if (revision === 0 && limitBytes === 0) return;
+    const { index } = raft.start(encodeHistoryEntry(clock.timeMs, { revision, limitBytes }));
+    this.#proposed = { term: raft.term, index };
+  }
+
+  /** Returns the revision to compact at, or 0. Every revision that was current within the last `maxAgeMs` remains. */
+  #findExpired(): number {
+    const { floor } = this.#config.state.machine.data;
+    const { maxAgeMs } = this.policy;
+    const cutoffMs = this.#nowMs - maxAgeMs;
+    const oldest = this.#marks.find(({ revision }) => revision > floor);
+    if (oldest === undefined || oldest.timeMs > cutoffMs - maxAgeMs * tolerance) return 0;
+    return this.#marks.findLast(({ timeMs }) => timeMs <= cutoffMs)!.revision;
+  }
+
+  /** Returns the size limit to log, or 0. None is logged while the history is far below both the old and the new one. */
+  #findNewLimit(): number {
+    const { maxHistoryBytes, historyBytes } = this.#config.state.machine.data;
+    const limitBytes = this.getLimit();
+    const margin = Math.min(limitBytes, maxHistoryBytes) * tolerance;
+    const differs = Math.abs(limitBytes - maxHistoryBytes) > margin;
+    return differs && historyBytes > margin ? limitBytes : 0;
+  }
+
+  /** Frees compacted versions when no writes do. A partly applied entry may hold views of the store's memory. */
+  #free(): void {
+    const { state, environment } = this.#config;
+    const hasMore = !state.isApplying && state.machine.data.freeCompacted(freedPerTick);
+    this.#cancelFreeing = hasMore ? environment.setTimer(0, () => this.#free()) : null;
+  }
+}

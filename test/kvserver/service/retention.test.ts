@@ -1,0 +1,98 @@
+import { afterEach, expect, test, vi } from "vitest";
+import { command as doctor } from "../../../cli/doctor.js";
+import { command as history } from "../../../cli/history.js";
+import { KiB, MiB } from "../../../lib/bytes.js";
+import { platform } from "../../../lib/platform.js";
+import { KvMaintenanceMethods } from "../../../proto/index.js";
+import { OperationKind } from "../../../proto/keyValue.js";
+import { RpcStatus } from "../../../rpc/api/status.js";
+import { callUnary } from "../../../rpc/api/stub.js";
+import { addUser, startSecured } from "../../support/access.js";
+import { eventually } from "../../support/eventually.js";
+import { closeAfterTest, startNodes } from "../../support/fixtures.js";
+import { bytes } from "../../support/inProcessCluster.js";
+import { outputOf, runInTerminal } from "../../support/terminal.js";
+
+afterEach(() => void vi.restoreAllMocks());
+
+test("the retention policy takes effect at once, is reported, and survives a restart", async () => {
+  const cluster = await startNodes(1, { snapshotLogBytes: 1 });
+  const clerk = cluster.clerk();
+  const file = ["-f", cluster.nodesFile];
+  const { revision } = await clerk.put("key", "first");
+  for (let i = 0; i < 5; i++) await clerk.put("key", new Uint8Array(KiB));
+  expect(await outputOf(runInTerminal(history, [...file, "--max-age", "2h"]))).toBe(
+    "The history is retained for 2.0 h, up to 1.0 GiB.\n",
+  );
+  expect(await clerk.getString("key", { revision })).toBe("first");
+  await outputOf(runInTerminal(history, [...file, "--max-bytes", "3KiB"]));
+  await expect(clerk.get("key", { revision })).rejects.toMatchObject({ code: "COMPACTED" });
+  const { out } = await runInTerminal(doctor, file);
+  expect(out).toMatch(/^History: .* of 2.0 h, 2.2 KiB of 3.0 KiB, from revision 6$/m);
+  expect(out).toMatch(/^warning: The history reaches back .* instead of 2.0 h$/m);
+  await cluster.restartAll();
+  expect(await clerk.setRetention({})).toEqual({ maxAgeMs: 7_200_000, maxBytes: 3 * KiB });
+  await expect(clerk.setRetention({ maxAgeMs: 2 ** 40 })).rejects.toMatchObject({
+    code: "REJECTED",
+  });
+  expect((await runInTerminal(history, [...file, "--max-age", "5"])).code).toBe(2);
+});
+
+test("only administrators may change the retention, and only members report a capacity", async () => {
+  const cluster = closeAfterTest(await startSecured(1));
+  await addUser(cluster, "writer", [{ prefix: bytes(""), read: true, write: true }]);
+  const change = { maxBytes: MiB };
+  await expect(cluster.clerkAs("writer").setRetention(change)).rejects.toThrow(/admin/);
+  expect(await cluster.clerkAs("root").setRetention(change)).toMatchObject(change);
+  const root = cluster.connect(0, { certs: "root" });
+  await expect(callUnary(root, KvMaintenanceMethods.ReportCapacity, {})).rejects.toMatchObject({
+    status: RpcStatus.PERMISSION_DENIED,
+  });
+});
+
+test("a retried write does not return compacted values", async () => {
+  const cluster = await startNodes(1);
+  const key = bytes("key");
+  await cluster.write({ operations: [{ key, value: bytes("secret") }] });
+  const operations = [{ kind: OperationKind.delete, key, previous: true }];
+  const request = { clientId: bytes("client"), requestId: 1, operations };
+  const { revision } = await cluster.write(request);
+  expect((await cluster.write(request)).results[0]!.entries).toHaveLength(1);
+  await cluster.write({ operations: [{ kind: OperationKind.compact, number: revision }] });
+  expect(await cluster.write(request)).toMatchObject({ revision, results: [] });
+});
+
+test("when a follower is low on memory, the history shrinks, then puts fail until keys are deleted", async () => {
+  const cluster = await startNodes(2);
+  const clerk = cluster.clerk();
+  const follower = await cluster.follower();
+  const { dataLimit, machine } = cluster.node(follower).server;
+  // 10 MiB more than the headroom, and freed memory is never returned.
+  let availableBytes = 74 * MiB;
+  const check = dataLimit.check.bind(dataLimit);
+  vi.spyOn(platform, "measureMemory").mockReturnValue({
+    totalBytes: Infinity,
+    availableBytes: Infinity,
+  });
+  vi.spyOn(dataLimit, "check").mockImplementation(() => {
+    availableBytes = Math.min(
+      availableBytes,
+      74 * MiB - machine.dataBytes - machine.data.historyBytes,
+    );
+    check({ totalBytes: 256 * MiB, availableBytes });
+  });
+  const value = new Uint8Array(MiB);
+  for (let i = 0; i < 9; i++) await clerk.put("key0", value);
+  await eventually(
+    "the report",
+    async () => (await cluster.status()).LowMemoryNode === follower + 1,
+  );
+  for (let i = 1; i < 10; i++) await clerk.put(`key${i}`, value);
+  await eventually("a shorter history", async () => machine.data.historyBytes < 5 * MiB);
+  await expect(clerk.put("key0", value)).rejects.toMatchObject({
+    code: "STORE_FULL",
+    message: expect.stringContaining(`node ${follower} is low on memory`),
+  });
+  await clerk.delete("key1");
+  await clerk.put("key0", value);
+});
