@@ -1,13 +1,14 @@
 import { noBytes } from "../../lib/bytes.js";
 import { getScheduler, type Job, type Scheduler } from "../../lib/scheduler.js";
-import { OperationKind, Outcome, type RangeRead, type Txn } from "../../proto/keyValue.js";
+import { Outcome, type RangeRead, type Txn } from "../../proto/keyValue.js";
 import { none } from "../../proto/keyValueParts.js";
 import type { AccessCheck } from "./accessControl.js";
 import type { CostLimits } from "../state/log/entries.js";
 import { listOperations } from "../state/log/operationRules.js";
 import { Evaluation } from "../state/evaluation.js";
 import { entryOverheadBytes } from "../state/rangeReader.js";
-import { Output, toEntry } from "../state/results.js";
+import { encodeEntry, Output, toEntry } from "../state/results.js";
+import { unrestrictedUser } from "../state/users/users.js";
 import type { LeaseQuery, LeaseReply, ResultOptions, StoreReply } from "../store.js";
 import { readLeases } from "./leaseReads.js";
 import type { PendingRequest } from "../../cluster/replica/pendingRequests.js";
@@ -60,24 +61,21 @@ export class LocalReads {
   readKey(read: RangeRead, request: PendingRequest, options: ResultOptions): StoreReply["results"] {
     const { state, clock, access } = this.#config;
     const { controller } = request;
-    const { name } = access.getUser(controller);
+    const user = access.getUser(controller);
+    const { name } = user;
     if (!isPlainGet(read) || this.#memory.isBlocked(name, controller.origin)) return null;
     const { machine } = state;
     const { revision } = machine.data;
     const found = machine.data.at(read.key, revision);
     const bytes = found === undefined ? 0 : found.key.length + found.value.length;
     if (entryOverheadBytes + bytes >= minTrackedBytes) return null;
-    const output = new Output(options.format, isAlwaysReserved);
-    if (found !== undefined) {
-      // Skip the clock for keys without a TTL.
-      const timeMs = found.lease === 0 ? 0 : clock.estimateMs;
-      output.add(toEntry(found, machine, timeMs), OperationKind.read);
-    }
-    access.chargeReply(bytes, controller);
+    // Skip the clock for keys without a TTL.
+    const entry = found && toEntry(found, machine, found.lease === 0 ? 0 : clock.estimateMs);
+    const chunks = entry ? [encodeEntry(options.format, entry, entryOverheadBytes + bytes)] : none;
+    if (user !== unrestrictedUser) access.chargeReply(bytes, controller);
     this.#memory.chargeUntilSent(name, controller.origin, bytes);
     const entryCount = found === undefined ? 0 : 1;
     const count = read.withCount ? entryCount : 0;
-    const chunks = output.take();
     return [
       {
         chunks,
@@ -213,8 +211,6 @@ export class LocalReads {
     );
   }
 }
-
-const isAlwaysReserved = (): boolean => true;
 
 function isPlainGet(read: RangeRead): boolean {
   const { minModRevision, maxModRevision, minCreateRevision, maxCreateRevision } = read;

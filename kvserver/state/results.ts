@@ -1,6 +1,6 @@
 /** The results of a transaction or read, encoded in the front end's own format while they are produced. */
 import { KiB, noBytes } from "../../lib/bytes.js";
-import type { KvEntry, OperationKind } from "../../proto/keyValue.js";
+import { OperationKind, type KvEntry } from "../../proto/keyValue.js";
 import { none } from "../../proto/keyValueParts.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { maxSlabContentBytes } from "../mvcc/byteArena.js";
@@ -43,7 +43,7 @@ let openChunks: Uint8Array[] | null = null;
 
 function closeChunk(): void {
   if (writer.hasBorrowed) openChunks!.push(...writer.finishParts());
-  else openChunks!.push(copyBytes(writer.view()));
+  else openChunks!.push(copyBytes(writer.plainView()));
   writer.reset();
   openChunks = null;
 }
@@ -98,6 +98,19 @@ export class Output {
     this.#chunks = [];
     return chunks;
   }
+}
+
+/** The results of single-key reads are views of this buffer. It is replaced when it is full. */
+let sharedWriter = new ByteWriter(0);
+const sharedBufferBytes = 32 * KiB;
+
+/** Like an `Output` with one entry, without the copy. @param maxBytes an upper bound on the encoded size. */
+export function encodeEntry(format: EntryFormat, entry: KvEntry, maxBytes: number): Uint8Array {
+  if (sharedWriter.length + maxBytes > sharedWriter.capacity)
+    sharedWriter = new ByteWriter(Math.max(sharedBufferBytes, maxBytes));
+  const start = sharedWriter.length;
+  format(entry, sharedWriter, OperationKind.read);
+  return sharedWriter.plainView(start);
 }
 
 /** The subset of `KvStateMachine` that transactions use. */

@@ -24,7 +24,7 @@ import { toEndPosition, inSteps, Watcher, type WatchAccess, type WatcherOwner } 
  */
 const minThrottledReplies = 32;
 const throttleFactor = 4;
-const maxThrottleMs = 5;
+const maxThrottleMs = 20;
 /** Maximum number of lagging watchers that share a scan. */
 const maxCatchUpWatchers = 1024;
 /** What a watched range costs in addition to its bounds. */

@@ -28,6 +28,9 @@ interface BorrowedPart {
  */
 export class ByteWriter {
   #bytes: Buffer;
+  /** Cached `#bytes.buffer` and `#bytes.byteOffset`, whose getters are slow. Initialized lazily. */
+  #memory: ArrayBufferLike | null = null;
+  #offset = 0;
   #length = 0;
   /** Two entries per open `fork`: the start of its content, and the bytes reserved for its length prefix. */
   #forks: number[] = [];
@@ -98,10 +101,20 @@ export class ByteWriter {
     return parts;
   }
 
+  /** Like `view`, but returns a plain Uint8Array, which is several times faster to create. */
+  plainView(start = 0, end: number = this.#length): Uint8Array {
+    if (this.#memory === null) {
+      this.#memory = this.#bytes.buffer;
+      this.#offset = this.#bytes.byteOffset;
+    }
+    return new Uint8Array(this.#memory, this.#offset + start, end - start);
+  }
+
   /** Returns the content without copying, and resets the writer to unused memory. */
   take(): Buffer {
     const taken = this.view();
     this.#bytes = this.#bytes.subarray(this.#length);
+    this.#memory = null;
     this.reset();
     return taken;
   }
@@ -176,6 +189,7 @@ export class ByteWriter {
     // Copy the whole buffer: after a `seek`, there is content beyond `#length`.
     this.#bytes.copy(grown);
     this.#bytes = grown;
+    this.#memory = null;
   }
 
   byte(value: number): this {
@@ -234,12 +248,12 @@ export class ByteWriter {
   append(other: ByteWriter): this {
     let start = 0;
     for (const { at, bytes } of other.#borrowed) {
-      this.raw(other.view(start, at));
+      this.raw(other.plainView(start, at));
       start = at;
       if (this.#borrows) this.#pushBorrowed(bytes);
       else this.raw(bytes);
     }
-    return this.raw(other.view(start));
+    return this.raw(other.plainView(start));
   }
 
   #pushBorrowed(bytes: Uint8Array): void {

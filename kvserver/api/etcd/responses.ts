@@ -16,13 +16,21 @@ import { toLeaseNumber } from "./convert.js";
 /** Writes an `mvccpb.KeyValue` as the field with this tag. */
 export function writeKeyValue(writer: ByteWriter, field: number, entry: KvEntry): void {
   const { key, value, createRevision, modRevision, version, lease } = entry;
-  const numberBytes = varintFieldBytes(createRevision) + varintFieldBytes(modRevision);
-  writer.uint32(field).fork(key.length + value.length + numberBytes + 6);
+  const bytes =
+    key.length +
+    varintFieldBytes(key.length) +
+    value.length +
+    varintFieldBytes(value.length) +
+    varintFieldBytes(createRevision) +
+    varintFieldBytes(modRevision) +
+    varintFieldBytes(version);
+  const leaseNumber = lease.length === 0 ? 0n : toLeaseNumber(lease);
+  if (leaseNumber === 0n) writer.field(field, bytes);
+  else writer.uint32(field).fork(bytes);
   writer.field(tag.bytes1, key.length).raw(key);
   writer.field(tag.varint2, createRevision).field(tag.varint3, modRevision);
   writer.field(tag.varint4, version).field(tag.bytes5, value.length).borrowRaw(value);
-  if (lease.length > 0) writer.uint32(tag.varint6).bigInt64(toLeaseNumber(lease));
-  writer.ldelim();
+  if (leaseNumber !== 0n) writer.uint32(tag.varint6).bigInt64(leaseNumber).ldelim();
 }
 
 /** Writes `RangeResponse.kvs`, `PutResponse.prev_kv` or `DeleteRangeResponse.prev_kvs`. */
