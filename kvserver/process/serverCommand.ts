@@ -2,6 +2,7 @@
 import { existsSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
+import { setFlagsFromString } from "node:v8";
 import { defaultNodePort } from "../../cluster/options.js";
 import { MprpcConfig, type NodeAddress } from "../../config/mprpcConfig.js";
 import {
@@ -157,6 +158,9 @@ async function runOne(args: RunArguments, start: () => Promise<RunningNode>): Pr
   // Install handlers before the possibly slow startup, because PID 1 in a container ignores unhandled signals.
   let stop = exitNow;
   for (const signal of stopSignals) signals.on(signal, () => stop());
+  // V8 starts a major collection once the heap and new buffers outgrow the live heap by as little as 10 %. The data is
+  // outside the heap, which is therefore small, and large values would trigger one every few requests.
+  setFlagsFromString("--heap-growing-percent=300");
   const node = await start();
   stop = node.stop;
   stopWhenParentDies(stop);
