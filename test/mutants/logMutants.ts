@@ -106,6 +106,14 @@ export const logMutants: readonly Mutant[] = [
     to: "end <= this.#commit;",
   },
   {
+    name: "fetch from an earlier term",
+    breaks: "a leader sends entries that were overwritten while they were being read from disk",
+    layer,
+    file: core,
+    from: "if (term === this.#currentTerm) this.#leader?.entriesFetched",
+    to: "this.#leader?.entriesFetched",
+  },
+  {
     name: "match index moves back",
     breaks: "a delayed acknowledgement lowers the match index",
     layer,

@@ -379,6 +379,16 @@ describe("with users", () => {
       expect(response.status).toBeOneOf(["UNAVAILABLE", "UNAUTHENTICATED"]);
     });
 
+    test("applies to a restarted node that has left the change on disk", async () => {
+      for (let i = 0; i < 3; i++) await store.put("x".repeat(1_000), root);
+      await store.stop();
+      store = await SecuredServer.open(store.disk, {}, { maxRecoveredBytes: 2_000 });
+      const controller = new MprpcController();
+      controller.origin = connection();
+      const rejection = store.server.kvServer.access.authorizeAdmin("Status", controller);
+      expect(rejection?.status).toBe(RpcStatus.UNAVAILABLE);
+    });
+
     test("that a restarted node has yet to apply delays calls, which is not audited as a denial", async () => {
       await store.stop();
       store = await SecuredServer.open(store.disk);

@@ -13,6 +13,7 @@ import type {
   WriteRequest,
 } from "../../../proto/keyValue.js";
 import { readMethod, writeMethod, type Init } from "../../../proto/keyValueCodecs.js";
+import type { StorageOptions } from "../../../raft/persister/options.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import type { MethodDescriptor, RpcService } from "../../../rpc/api/service.js";
 import { statusName } from "../../../rpc/api/status.js";
@@ -62,12 +63,17 @@ export class SecuredServer {
   }
 
   /** Starts the node without waiting for it to become leader. */
-  static async open(disk: MemoryDisk, options: Partial<KvOptions> = {}): Promise<SecuredServer> {
+  static async open(
+    disk: MemoryDisk,
+    options: Partial<KvOptions> = {},
+    storage: Partial<StorageOptions> = {},
+  ): Promise<SecuredServer> {
     const persister = await WalPersister.open("node0", {
       nodeId: 0,
       newNodeVotes: true,
       segmentBytes: 65_536,
       fs: disk.mount(),
+      ...storage,
       // Only asynchronous syncs wait for a stalled disk.
       syncPolicy: { shouldSyncInline: () => !disk.isStalled, observe: () => {} },
     });

@@ -41,9 +41,10 @@ test("a snapshot is due earlier if the log could use up the disk space for it", 
   expect(isDue({ bytes: MiB - 1 }, 2 * MiB, 4 * MiB - 1)).toBe(false);
 });
 
+const due = (logMiB: number, stateMiB: number, entriesPerMiB = 32): boolean =>
+  isDue({ bytes: logMiB * MiB, entries: logMiB * entriesPerMiB }, stateMiB * MiB);
+
 test("with entries of 32 KiB or more, a small state waits for a log of twice its size", () => {
-  const due = (logMiB: number, stateMiB: number, entriesPerMiB = 32): boolean =>
-    isDue({ bytes: logMiB * MiB, entries: logMiB * entriesPerMiB }, stateMiB * MiB);
   expect([due(127, 64), due(128, 64), due(64, 64, 33)]).toEqual([false, true, true]);
   expect([due(255, 200), due(256, 200)]).toEqual([false, true]);
   expect([due(1_999, 2_000), due(2_000, 2_000)]).toEqual([false, true]);
