@@ -20,8 +20,12 @@ export interface DataLimitConfig extends Pick<
 
 /** Default fraction of memory for data and history. The rest is for the log, snapshots, results and connections. */
 const memoryShare = 1 / 2;
-/** The memory that is kept available for requests in flight and for garbage: this fraction, up to the maximum. */
+/**
+ * The memory that is kept available: this fraction, within these bounds. The minimum covers the requests in flight and
+ * the 64 MiB of dead buffers that V8 tolerates before it collects them. It is waived above half of the memory.
+ */
 const headroomShare = 1 / 4;
+const minHeadroomBytes = 128 * MiB;
 const maxHeadroomBytes = 512 * MiB;
 /** Rejecting writes to a store this small would not relieve a machine that other processes have filled. */
 const minCapacityBytes = 8 * MiB;
@@ -86,13 +90,16 @@ export class DataLimit {
   /** Returns how large data and history may grow before this node runs out of headroom, or Infinity if that is far off. */
   #estimateCapacity({ totalBytes, availableBytes }: MemoryUsage): number {
     const { data, dataBytes } = this.#config.state.machine;
-    const usedBytes = dataBytes + data.historyBytes;
-    const headroomBytes = Math.min(totalBytes * headroomShare, maxHeadroomBytes);
+    const usedBytes = dataBytes + data.historyBytes + data.pinnedBytes;
+    const wantedBytes = Math.max(totalBytes * headroomShare, minHeadroomBytes);
+    const headroomBytes = Math.min(wantedBytes, maxHeadroomBytes, totalBytes / 2);
     // With half of the headroom gone, the memory that the store has freed is evidently used for something else.
     const isCritical = availableBytes < headroomBytes / 2;
     this.#peakBytes = isCritical ? usedBytes : Math.max(this.#peakBytes, usedBytes);
     if (availableBytes > 2 * headroomBytes) return Infinity;
-    return Math.max(minCapacityBytes, Math.floor(this.#peakBytes + availableBytes - headroomBytes));
+    const fittingBytes = Math.floor(this.#peakBytes + availableBytes - headroomBytes);
+    // Compaction can't free what a snapshot or a reader has pinned, so only rejecting writes stops its growth.
+    return Math.max(1, Math.max(minCapacityBytes, fittingBytes) - data.pinnedBytes);
   }
 
   setMemberCapacity(member: number, bytes: number): void {

@@ -76,4 +76,20 @@ export const dataMutants: readonly Mutant[] = [
     from: "this.#maxBytes = Math.min(this.maxOwnBytes, ...this.#peerLimits.values());",
     to: "this.#maxBytes = this.maxOwnBytes;",
   },
+  {
+    name: "history expires early",
+    breaks: "a revision is compacted before its retention time has passed",
+    layer,
+    file: "kvserver/requests/compactor.ts",
+    from: "timeMs <= cutoffMs)",
+    to: "timeMs <= cutoffMs + maxAgeMs)",
+  },
+  {
+    name: "compacted value in a watch",
+    breaks: "a watch from the compacted revision reveals a deleted value",
+    layer,
+    file: "kvserver/watch/scan.ts",
+    from: "now.modRevision > compactedRevision",
+    to: "now.modRevision >= compactedRevision",
+  },
 ];

@@ -36,6 +36,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
     rules: [
       "test/kvserver/",
       "test/sim/servers/leaseExpiry.test.ts",
+      "test/sim/servers/retention.test.ts",
       "test/raft/implausibleTerms.test.ts",
       "test/raft/raft.test.ts",
       "test/raft/driver/snapshotReceiver.test.ts",

@@ -4,9 +4,9 @@ import { ClerkError } from "../../clerk/index.js";
 import { KiB, MiB, TiB } from "../../lib/bytes.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import { eventually } from "../support/eventually.js";
-import { createProcesses } from "../support/fixtures.js";
+import { startProcesses } from "../support/fixtures.js";
 
-const limitBytes = 320 * MiB;
+const limitBytes = 160 * MiB;
 
 /** Creates a cgroup with a memory limit below that of this process, and returns its directory. */
 function createCgroup(): string {
@@ -36,10 +36,9 @@ test("a follower survives a real memory limit: writes are rejected, and resume a
   }
   context.onTestFinished(() => rmdirSync(cgroup));
   // Only the measurement protects the node, because its quota is too high.
-  const cluster = await createProcesses(3, [`maxDataBytes=${TiB}`]);
-  cluster.shells[2] = `echo $$ > ${cgroup}/cgroup.procs`;
-  for (const id of [0, 1]) cluster.start(id);
-  cluster.start(2);
+  const cluster = await startProcesses(2, [`maxDataBytes=${TiB}`]);
+  const follower = 1 - (await cluster.leader());
+  writeFileSync(`${cgroup}/cgroup.procs`, `${cluster.processes.get(follower)!.child.pid}`);
   const { client } = cluster;
   const value = new Uint8Array(8 * KiB);
   const put = (batch: number): Promise<unknown> =>
@@ -56,7 +55,7 @@ test("a follower survives a real memory limit: writes are rejected, and resume a
       if (batch % 16 === 0) await caughtUp();
     }
   };
-  await expect(fill()).rejects.toThrow("node 2 is low on memory");
+  await expect(fill()).rejects.toThrow(`node ${follower} is low on memory`);
   for (let i = 0; i < batch; i++) await client.delete({ prefix: `${i}/` });
   await eventually("writes resume", () =>
     put(0).catch((error: unknown) => !(error instanceof ClerkError) && Promise.reject(error)),

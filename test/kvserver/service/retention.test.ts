@@ -68,7 +68,7 @@ test("when a follower is low on memory, the history shrinks, then puts fail unti
   const follower = await cluster.follower();
   const { dataLimit, machine } = cluster.node(follower).server;
   // 10 MiB more than the headroom, and freed memory is never returned.
-  let availableBytes = 74 * MiB;
+  let availableBytes = 138 * MiB;
   const check = dataLimit.check.bind(dataLimit);
   vi.spyOn(platform, "measureMemory").mockReturnValue({
     totalBytes: Infinity,
@@ -77,7 +77,7 @@ test("when a follower is low on memory, the history shrinks, then puts fail unti
   vi.spyOn(dataLimit, "check").mockImplementation(() => {
     availableBytes = Math.min(
       availableBytes,
-      74 * MiB - machine.dataBytes - machine.data.historyBytes,
+      138 * MiB - machine.dataBytes - machine.data.historyBytes,
     );
     check({ totalBytes: 256 * MiB, availableBytes });
   });
