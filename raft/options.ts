@@ -11,6 +11,11 @@ export const raftTable = {
     "Lower bound of the randomized election timeout, after which a follower without a leader starts an election. Must be more than twice heartbeatMs.",
   ),
   maxElectionTimeoutMs: integer(500, 3, 600_000, "Upper bound of the randomized election timeout."),
+  /**
+   * Followers that have not learned of a commit after this long are told, so that their watches and lock waiters need
+   * not wait for a heartbeat. The delay lets the next entries carry the commit index instead.
+   */
+  commitNoticeMs: 5,
   /** Maximum entries per AppendEntries request. */
   maxAppendEntries: 1024,
   maxAppendBytes: 256 * KiB,

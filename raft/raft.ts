@@ -1,5 +1,5 @@
 import { noBytes } from "../lib/bytes.js";
-import { realEnvironment, type RaftEnvironment } from "../lib/environment.js";
+import { realEnvironment, type RaftEnvironment, type Timer } from "../lib/environment.js";
 import { silentLogger, type Logger } from "../lib/logger.js";
 import type { ApplyChan } from "./applyChan.js";
 import {
@@ -94,6 +94,9 @@ export class Raft {
   #replyTokens = 0;
   readonly #waitingReplies = new Map<number, (reply: Reply) => void>();
   #isJoining = false;
+  /** The commit index that followers have been or will be told. See `RaftOptions.commitNoticeMs`. */
+  #noticedIndex = 0;
+  #cancelNotice: Timer | null = null;
 
   constructor(config: RaftConfig = {}) {
     this.#config = config;
@@ -227,7 +230,7 @@ export class Raft {
 
   /**
    * Call on the leader when a client of node `member` is waiting for that node to apply `index`. The node then learns of
-   * the commit at once, instead of up to `heartbeatMs` later. See `RaftCore.notifyOnCommit`.
+   * the commit at once, instead of up to `commitNoticeMs` later. See `RaftCore.notifyOnCommit`.
    */
   notifyOnCommit(member: number, index: number): void {
     if (this.#state !== "running") return;
@@ -464,6 +467,7 @@ export class Raft {
     const wasRunning = this.#state === "running";
     this.#state = "stopped";
     this.#clock.stop();
+    this.#cancelNotice?.();
     this.#reads.fail();
     this.#waitingReplies.clear();
     for (const peer of this.#peers.values()) peer.close();
@@ -571,9 +575,21 @@ export class Raft {
       this.#core.log.evict(this.options.maxTailBytes);
       this.#snapshots.expire();
       this.#clock.arm(this.#core);
+      this.#scheduleCommitNotice();
     } catch (error) {
       this.#fail(error as Error);
     }
+  }
+
+  #scheduleCommitNotice(): void {
+    const { role, log } = this.#core;
+    if (role !== "leader" || this.#cancelNotice !== null || this.#state !== "running") return;
+    if (log.commitIndex <= this.#noticedIndex || this.#peers.size === 0) return;
+    this.#noticedIndex = log.commitIndex;
+    this.#cancelNotice = this.#environment.setTimer(this.options.commitNoticeMs, () => {
+      this.#cancelNotice = null;
+      for (const id of this.#peers.keys()) this.notifyOnCommit(id, this.#noticedIndex);
+    });
   }
 
   #processReady(ready: Ready): void {

@@ -1,14 +1,13 @@
 /** Converts the state of an etcd cluster to a backup file. */
-import { randomBytes } from "node:crypto";
 import { DataError, type DataContext } from "../../cluster/backup/context.js";
 import { ProgressBar } from "../../cluster/backup/progress.js";
 import type { BackupSource } from "../../cluster/backup/writeBackup.js";
 import { toLeaseId } from "../../kvserver/api/etcd/convert.js";
 import type { mvccpb } from "../../kvserver/api/etcd/gen/messages.js";
-import { encodeAccess } from "../../kvserver/api/native/accessChange.js";
+import { checkAndEncodeDocument } from "../../kvserver/api/native/accessChange.js";
 import { kvFormat } from "../../kvserver/offline/kvFormat.js";
 import { kvDefaults } from "../../kvserver/options.js";
-import { Passwords } from "../../kvserver/requests/passwords.js";
+import { createSecretId, Passwords } from "../../kvserver/requests/passwords.js";
 import { noRetention } from "../../kvserver/state/log/historyEntry.js";
 import {
   encodeAccessRecord,
@@ -47,7 +46,6 @@ export interface Inventory {
 
 /** The reference of a private lease that is already due: see `LeaseSnapshot.referenceTo`. */
 const expiredLease = 1;
-const secretIdBytes = 8;
 
 /** @param passwords by user name. */
 export async function readInventory(
@@ -79,11 +77,11 @@ async function addPasswords(
       throw new DataError(`etcd rejects the password of user "${name}": correct or remove it`);
     const user = entries.get(name);
     if (user === undefined) continue;
-    const secret = await hasher.createSecret(randomBytes(secretIdBytes), password, false);
+    const secret = await hasher.createSecret(createSecretId(), password, false);
     entries.set(name, { ...user, secrets: [secret] });
   }
   try {
-    return encodeAccess(new Map(roles.map((role) => [role.name, role])), entries);
+    return checkAndEncodeDocument(new Map(roles.map((role) => [role.name, role])), entries);
   } catch (error) {
     throw new DataError(`${getErrorMessage(error)}: change this in etcd, and import again`);
   }

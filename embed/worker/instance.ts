@@ -50,8 +50,6 @@ const defaultSettings = {
 };
 /** Heartbeats account for most of the CPU time of an idle node. */
 const defaultHeartbeat = { heartbeatMs: "100" };
-/** See `announceCommits`. */
-const commitNoticeMs = 5;
 
 /**
  * The node of one application instance. With an empty directory, it can't know its ID until it has reached a peer, which
@@ -160,7 +158,6 @@ export class Instance {
       this.#embedded.application,
     );
     this.#local = this.#embedded.createLocalProvider?.(node.server, settings);
-    announceCommits(node);
     const { raft } = node;
     const { onSoftState } = raft;
     const report = (): void =>
@@ -247,25 +244,6 @@ export class Instance {
     );
     return bootstrap.id;
   }
-}
-
-/**
- * Every instance watches its own node's state, so followers should not have to wait for a heartbeat to learn of a commit.
- * The delay lets the next append carry the commit index instead, if there is one.
- */
-function announceCommits({ raft, server }: ClusterNode): void {
-  let isScheduled = false;
-  const announce = (): void => {
-    isScheduled = false;
-    for (const { id } of raft.members.members) raft.notifyOnCommit(id, server.lastApplied);
-  };
-  const onApplied = server.onApplied.bind(server);
-  server.onApplied = (index, machine) => {
-    onApplied(index, machine);
-    if (isScheduled || raft.leaderHint !== raft.id + 1) return;
-    isScheduled = true;
-    setTimeout(announce, commitNoticeMs);
-  };
 }
 
 function readSettings(

@@ -6,7 +6,7 @@ import type { User } from "../state/users/users.js";
 import type { CostLimits } from "../state/log/entries.js";
 import { Cost, TxnFailure } from "../state/cost.js";
 import { entryOverheadBytes } from "../state/rangeReader.js";
-import type { Output } from "../state/results.js";
+import { createResult, type Output } from "../state/results.js";
 import type { KvStateMachine } from "../state/stateMachine.js";
 import type {
   LeaseInfo,
@@ -57,15 +57,8 @@ export function* readLeases(
     if (!(error instanceof TxnFailure)) throw error;
     return { ...reply, outcome: error.outcome, results: none };
   }
-  const result = {
-    chunks: output.take(),
-    count: cost.keys,
-    more: false,
-    entryCount: 0,
-    nextKey: noBytes,
-    succeeded: false,
-  };
-  return { ...reply, outcome: Outcome.ok, results: [{ ...result, results: none, revision }] };
+  const result = createResult(output.take(), revision, { count: cost.keys });
+  return { ...reply, outcome: Outcome.ok, results: [result] };
 }
 
 /** A description is polled, so it must not delay writes: it is built in one step. These limits keep that step short. */

@@ -1,4 +1,3 @@
-import { noBytes } from "../../lib/bytes.js";
 import { getScheduler, type Job, type Scheduler } from "../../lib/scheduler.js";
 import { Outcome, type RangeRead, type Txn } from "../../proto/keyValue.js";
 import { none } from "../../proto/keyValueParts.js";
@@ -7,7 +6,7 @@ import type { CostLimits } from "../state/log/entries.js";
 import { listOperations } from "../state/log/operationRules.js";
 import { Evaluation } from "../state/evaluation.js";
 import { entryOverheadBytes } from "../state/rangeReader.js";
-import { encodeEntry, Output, toEntry } from "../state/results.js";
+import { createResult, encodeEntry, Output, toEntry } from "../state/results.js";
 import { unrestrictedUser } from "../state/users/users.js";
 import type { LeaseQuery, LeaseReply, ResultOptions, StoreReply } from "../store.js";
 import { readLeases } from "./leaseReads.js";
@@ -76,18 +75,7 @@ export class LocalReads {
     this.#memory.chargeUntilSent(name, controller.origin, bytes);
     const entryCount = found === undefined ? 0 : 1;
     const count = read.withCount ? entryCount : 0;
-    return [
-      {
-        chunks,
-        count,
-        more: false,
-        entryCount,
-        nextKey: noBytes,
-        succeeded: false,
-        results: none,
-        revision,
-      },
-    ];
+    return [createResult(chunks, revision, { count, entryCount })];
   }
 
   run(read: LocalRead): void {

@@ -19,6 +19,11 @@ const maxPendingHosts = 256;
 const maxPendingNewPasswords = 16;
 const maxCacheEntries = 10_000;
 
+/** Returns an ID for a secret whose creator has not chosen one. It is short, because it is logged with every write. */
+export function createSecretId(): Uint8Array {
+  return randomBytes(8);
+}
+
 /**
  * Hashes and verifies passwords. Hashes are computed one at a time at a 50% duty cycle, because the same thread pool
  * also writes the WAL. This is also the throttle for password guessing.

@@ -23,7 +23,7 @@ import type { CostLimits } from "./log/entries.js";
 import { addInteger } from "./applyWrites.js";
 import { Cost, TxnFailure } from "./cost.js";
 import { RangeReader, type RangeReaderConfig } from "./rangeReader.js";
-import type { EncodedResult } from "./results.js";
+import { createResult, type EncodedResult } from "./results.js";
 import { StagedWrites } from "./stagedWrites.js";
 
 export interface EvaluationConfig extends Omit<RangeReaderConfig, "cost"> {
@@ -100,20 +100,8 @@ export class Evaluation {
     const results: EncodedResult[] = [];
     for (const operation of operations) {
       const result = yield* this.#runOne(operation);
-      const { count = 0, more = false, succeeded = false, results: nested = none } = result;
-      const { entryCount = 0, nextKey = noBytes } = result;
       const seen = this.#hasChanged ? revision + 1 : revision;
-      const chunks = output?.take() ?? none;
-      results.push({
-        chunks,
-        count,
-        more,
-        entryCount,
-        nextKey,
-        succeeded,
-        results: nested,
-        revision: seen,
-      });
+      results.push(createResult(output?.take() ?? none, seen, result));
       this.cost.addKeys(0, 1);
       if (this.cost.endsStep()) yield;
     }

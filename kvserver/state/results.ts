@@ -30,6 +30,17 @@ export interface EncodedResult {
   readonly revision: number;
 }
 
+/** Completes a result with the default values of the fields that `parts` omits. */
+export function createResult(
+  chunks: readonly Uint8Array[],
+  revision: number,
+  parts: Partial<Omit<EncodedResult, "chunks" | "revision">>,
+): EncodedResult {
+  const { count = 0, more = false, entryCount = 0, nextKey = noBytes } = parts;
+  const { succeeded = false, results = none } = parts;
+  return { chunks, count, more, entryCount, nextKey, succeeded, results, revision };
+}
+
 /** A chunk is closed at this size, so that no step copies a large buffer. */
 const chunkBytes = 512 * KiB;
 

@@ -1,9 +1,9 @@
-import { randomBytes } from "node:crypto";
 import { equalBytes, noBytes } from "../../../lib/bytes.js";
 import { AccessMethods, type mprpc } from "../../../proto/index.js";
 import { endOfKeys, isBeforeEnd, type Range } from "../../../proto/keyValue.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import { encodeMessage } from "../../../rpc/protobuf/byteWriter.js";
+import { createSecretId } from "../../requests/passwords.js";
 import { applyAccessChange, type ChangeRequest } from "../native/accessChange.js";
 import {
   encodeDocument,
@@ -27,7 +27,6 @@ type Document = AccessDocument & { readonly revision: number };
 const { Type } = authpb.Permission;
 /** etcd's name for both the admin user and the admin role. */
 const root = "root";
-const secretIdBytes = 8;
 /** etcd has no empty key, so its keyspace starts at "\0". */
 const firstKey = Uint8Array.of(0);
 const allKeys = { key: noBytes, end: endOfKeys, read: true, write: true };
@@ -262,7 +261,7 @@ function protectRoot(document: AccessDocument, name: string): void {
 }
 
 function createPassword(user: string, password: string): NonNullable<Change["add_secret"]> {
-  return { user, password, id: randomBytes(secretIdBytes), is_token: false };
+  return { user, password, id: createSecretId(), is_token: false };
 }
 
 function getUser({ users }: AccessDocument, name: string): UserEntry {
