@@ -128,6 +128,10 @@ interface Failure {
   error: RpcError | null;
 }
 
+/** Shared, because some clients end every stream by canceling it. */
+const canceledByClient = withoutStack(
+  () => new RpcError(RpcStatus.CANCELLED, "the client canceled the call or disconnected"),
+);
 const noOrigin: CallOrigin = { protocolVersion: 2, peer: "" };
 /** Shared to avoid an allocation, since a server creates a controller for every call. */
 const noOptions: CallOptions = {};
@@ -310,7 +314,7 @@ export class MprpcController {
     const listeners = this.#listeners;
     this.#listeners = null;
     this.#running?.cancel(this);
-    this.#abort?.abort(this.#abortReason());
+    this.#abort?.abort(this.cancelReason);
     if (listeners !== null) callEach(listeners);
   }
 
@@ -323,14 +327,14 @@ export class MprpcController {
   get abortSignal(): AbortSignal {
     if (this.#abort === null) {
       this.#abort = new AbortController();
-      if (this.#canceled) this.#abort.abort(this.#abortReason());
+      if (this.#canceled) this.#abort.abort(this.cancelReason);
     }
     return this.#abort.signal;
   }
 
-  #abortReason(): RpcError {
-    if (this.failed()) return this.error();
-    return new RpcError(RpcStatus.CANCELLED, "the client canceled the call or disconnected");
+  /** Server: the reason of `abortSignal`, without the cost of creating the signal. Valid only if `isCanceled()`. */
+  get cancelReason(): RpcError {
+    return this.failed() ? this.error() : canceledByClient;
   }
 
   /** Calls `callback` when the call is canceled, or immediately if it already is. */

@@ -401,7 +401,7 @@ export class CallRunner implements ServerCallOwner {
     }
     const requests = call.stream?.requests;
     if (requests) {
-      requests.messages.cancel(call.controller.abortSignal.reason);
+      requests.messages.cancel(call.controller.cancelReason);
       this.hold(call, -call.requestBytes);
     }
     call.stream?.replies?.stop();
