@@ -689,6 +689,7 @@ export class Raft {
     const { to } = out;
     if ("context" in out) {
       const { context } = out;
+      if (context.isCommitNotice && peer.notifyCommit) return peer.notifyCommit(out.request);
       const done = (reply: AppendEntriesReply | null): void =>
         this.#input((core) => {
           if (!this.#isValidReply(to, reply)) core.appendEntriesFailed(to, context);

@@ -24,6 +24,8 @@ export interface RaftPeer {
     done: (reply: AppendEntriesReply | null) => void,
     inflightBytes?: number,
   ): void;
+  /** Sends a heartbeat to which the peer does not respond. If this method is missing, `AppendEntries` is used. */
+  notifyCommit?(request: AppendEntries): void;
   RequestVote(request: RequestVote, done: (reply: RequestVoteReply | null) => void): void;
   InstallSnapshot(
     request: InstallSnapshot,

@@ -56,7 +56,7 @@ export interface PeerOptions {
 }
 
 /** The subset of `MprpcChannel` that `RaftRpcUtil` uses. */
-export interface PeerChannel extends UnaryChannel {
+export interface PeerChannel extends UnaryChannel, Pick<MprpcChannel, "notify"> {
   /** The protocol version of the current connection; undefined until its first reply. */
   readonly protocolVersion: 1 | 2 | undefined;
   onConnectionLost: MprpcChannel["onConnectionLost"];
@@ -117,6 +117,10 @@ export class RaftRpcUtil implements RaftPeer {
     const channel = request.entries.length === 0 ? this.#channel : this.#bulk;
     const controller = this.newController(this.callTimeoutMs(maxTransferMs(inflightBytes)));
     channel.callMethod(this.#appendEntries, controller, request, done);
+  }
+
+  notifyCommit(request: AppendEntries): void {
+    this.#channel.notify(this.#appendEntries, request, this.newController(this.callTimeoutMs(0)));
   }
 
   RequestVote(request: RequestVote, done: (reply: RequestVoteReply | null) => void): void {
@@ -205,7 +209,10 @@ export class RaftRpcUtil implements RaftPeer {
   }
 
   protected newController(timeoutMs: number): MprpcController {
-    return new MprpcController({ timeoutMs });
+    // Passing options to the constructor would validate their names for every request.
+    const controller = new MprpcController();
+    controller.timeoutMs = timeoutMs;
+    return controller;
   }
 
   /** Called when the heartbeat connection is lost or refused, but not when it is closed locally. */

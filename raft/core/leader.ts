@@ -625,7 +625,8 @@ export class Leader {
       return;
     const { heartbeatIndex } = follower;
     const prevLogTerm = heartbeatIndex === 0 ? 0 : this.#log.term(heartbeatIndex);
-    this.#send(follower, heartbeatIndex, prevLogTerm, noEntries, outbox, now);
+    const isNotice = !beat && !this.#owesReadRound(follower) && follower.heartbeatsOvertake;
+    this.#send(follower, heartbeatIndex, prevLogTerm, noEntries, outbox, now, isNotice);
   }
 
   /**
@@ -652,7 +653,10 @@ export class Leader {
 
   /** Returns true if a commit index that the follower awaits, or the open read round, has not been sent to it yet. */
   #owesHeartbeat(follower: Progress): boolean {
-    if (follower.needsCommitIndex) return true;
+    return follower.needsCommitIndex || this.#owesReadRound(follower);
+  }
+
+  #owesReadRound(follower: Progress): boolean {
     return this.#reads.isOpen && follower.sentRound !== this.#reads.stamp;
   }
 
@@ -711,6 +715,7 @@ export class Leader {
     entries: readonly LogEntry[],
     outbox: Outbox,
     now: number,
+    isCommitNotice = false,
   ): void {
     let bytes = 0;
     for (const entry of entries) bytes += entryBytes(entry);
@@ -722,6 +727,7 @@ export class Leader {
       bytes,
       inflightBytes: follower.inflightBytes + bytes,
       mayOvertake: isHeartbeat && follower.heartbeatsOvertake,
+      isCommitNotice,
       provesLoss: follower.rejectionProvesLoss(prevLogIndex, isHeartbeat),
       readRound: this.#reads.stamp,
       sentAt: now,

@@ -81,6 +81,8 @@ export interface AppendContext {
   readonly inflightBytes: number;
   /** True for a heartbeat on the separate connection. It may overtake entries and does not acknowledge them. */
   readonly mayOvertake: boolean;
+  /** True for a heartbeat whose only purpose is to report the commit index. The core does not need its reply. */
+  readonly isCommitNotice: boolean;
   /** See `Progress.rejectionProvesLoss`. */
   readonly provesLoss: boolean;
   /** The read round that was open when the request was sent (thesis §6.4). */

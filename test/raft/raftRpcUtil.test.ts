@@ -24,6 +24,7 @@ function peerWith(Util: typeof RaftRpcUtil) {
       onConnectFailed: () => {},
       connectNow: () => {},
       close: () => {},
+      notify: () => {},
       callMethod: ({ name }: { name: string }, { timeoutMs }: MprpcController) =>
         void calls.push({ channel, method: name, timeoutMs }),
     };

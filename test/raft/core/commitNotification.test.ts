@@ -66,6 +66,23 @@ describe.each([
   });
 });
 
+test("a notification needs a reply only if it also serves a read or is a due heartbeat", () => {
+  const node = new TestNode({ clusterSize: 2 }).electAndSync();
+  const commit = (): void => {
+    node.core.notifyOnCommit(1, node.propose("a"));
+    node.acknowledge(node.appends()[0]!);
+  };
+  const getFlags = () => node.appends().map(({ context }) => context.isCommitNotice);
+  commit();
+  expect(getFlags()).toEqual([true]);
+  commit();
+  node.core.requestRead();
+  expect(getFlags()).toEqual([false]);
+  commit();
+  node.core.tick(node.core.nextDeadline);
+  expect(getFlags()).toEqual([false]);
+});
+
 test("a later awaited entry does not delay the notification for an earlier one", () => {
   const node = new TestNode({ clusterSize: 2, maxAppendEntries: 1 }).electAndSync();
   const last = node.propose("a", "b");

@@ -125,6 +125,12 @@ export class SimChannel implements PeerChannel, ServerChannel {
     });
   }
 
+  notify<Req, Res>(method: MethodDescriptor<Req, Res>, request: Req): void {
+    const { network, from, to, listener } = this.#options;
+    const bytes = encoded(method.request, request);
+    network.send(from, to, () => void listener(method, bytes, () => {}));
+  }
+
   callStream<Req, Res>(
     method: MethodDescriptor<Req, Res>,
     controller: MprpcController,
