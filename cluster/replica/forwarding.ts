@@ -1,3 +1,4 @@
+import { delay } from "../../lib/environment.js";
 import type { Decoded } from "../../proto/decoded.js";
 import { Forwarding, ForwardingMethods, type mprpc } from "../../proto/index.js";
 import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
@@ -10,8 +11,15 @@ import type { ReplicaParts } from "./replicaParts.js";
 import { notLeaderError } from "../requestError.js";
 
 type ForwardedCall = Decoded<mprpc.forwarding.v1.ForwardedCall.$Properties>;
+type ProposeReply = mprpc.forwarding.v1.ProposeReply.$Properties;
 
-export interface ForwardingConfig extends Pick<ReplicaParts, "raft" | "proposals" | "access"> {
+/** No client waits for an empty `ProposeReply`, so those of this period share one write to the socket. */
+const emptyReplyDelayMs = 10;
+
+export interface ForwardingConfig extends Pick<
+  ReplicaParts,
+  "raft" | "environment" | "proposals" | "access"
+> {
   /** The services that clients may call. */
   readonly services: readonly RpcService[];
   canForward(command: Uint8Array): boolean;
@@ -22,6 +30,7 @@ export class ForwardingService extends Forwarding {
   readonly #config: ForwardingConfig;
   /** Calls to other nodes that are in flight, with the `leaderHint` of their target. */
   readonly #calls = new Map<MprpcController, number>();
+  #emptyReply: Promise<ProposeReply> | null = null;
 
   constructor(config: ForwardingConfig) {
     super();
@@ -65,12 +74,25 @@ export class ForwardingService extends Forwarding {
   override Propose(
     request: mprpc.forwarding.v1.ProposeRequest,
     controller: MprpcController,
-  ): mprpc.forwarding.v1.ProposeReply.$Properties {
+  ): ProposeReply | Promise<ProposeReply> {
     const member = requireMember(controller);
-    const { term, command, unless_fenced_from } = request;
-    if (this.#config.canForward(command))
-      return this.#config.proposals.receive(member, term, command, unless_fenced_from);
-    throw new RpcError(RpcStatus.INVALID_ARGUMENT, "only the commands of clients can be forwarded");
+    const { environment, proposals } = this.#config;
+    const { term, commands, unless_fenced_from } = request;
+    if (!commands.every((command) => this.#config.canForward(command)))
+      throw new RpcError(
+        RpcStatus.INVALID_ARGUMENT,
+        "only the commands of clients can be forwarded",
+      );
+    const notAppended = [];
+    for (const [position, command] of commands.entries()) {
+      const result = proposals.receive(member, term, command, unless_fenced_from);
+      if (result !== null) notAppended.push({ ...result, position });
+    }
+    if (notAppended.length > 0) return { not_appended: notAppended };
+    return (this.#emptyReply ??= delay(environment, emptyReplyDelayMs).then(() => {
+      this.#emptyReply = null;
+      return {};
+    }));
   }
 
   override async Call(

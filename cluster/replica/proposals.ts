@@ -1,9 +1,10 @@
-import { MiB } from "../../lib/bytes.js";
-import type { Environment } from "../../lib/environment.js";
+import { KiB, MiB } from "../../lib/bytes.js";
+import type { RaftEnvironment } from "../../lib/environment.js";
 import { ForwardingMethods, type mprpc } from "../../proto/index.js";
 import type { CommandMsg } from "../../raft/applyMsg.js";
 import type { DiskSpace, Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
+import type { UnaryChannel } from "../../rpc/api/service.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { copyBytes } from "../../lib/freshBytes.js";
 import { getProposer, getSequence, hasHead, setLogTime, setProposalId } from "./entries.js";
@@ -18,7 +19,10 @@ import {
 } from "../requestError.js";
 import { WaitApplyCh } from "./waitApplyCh.js";
 
-type ProposeReply = mprpc.forwarding.v1.ProposeReply.$Properties;
+type NotAppended = mprpc.forwarding.v1.NotAppended.$Properties;
+
+/** A batch is sent before the end of the tick rather than exceed this size. A larger command is sent alone. */
+const maxBatchBytes = 64 * KiB;
 
 /** A command, and the request that waits until this node has applied it. */
 export interface Proposal {
@@ -64,10 +68,20 @@ class Attempt implements Proposal {
   }
 }
 
+/** The attempts that a follower forwards in one call. */
+interface Batch {
+  readonly channel: UnaryChannel;
+  readonly term: number;
+  readonly unlessFencedFrom: number;
+  readonly attempts: Attempt[];
+  readonly commands: Uint8Array[];
+  bytes: number;
+}
+
 export interface ProposalsConfig {
   readonly raft: Raft;
   readonly persister: Pick<Persister, "space">;
-  readonly environment: Pick<Environment, "random">;
+  readonly environment: Pick<RaftEnvironment, "random" | "schedule">;
   readonly clock: Pick<LogClock, "timeMs">;
   readonly redirects: Pick<Redirects, "transferStarted">;
   readonly requests: PendingRequests;
@@ -119,6 +133,7 @@ export class Proposals {
   #forwardedTerm = 0;
   /** The latest fence that this node has appended. */
   #fence = { term: 0, index: 0 };
+  #batch: Batch | null = null;
 
   constructor(config: ProposalsConfig) {
     this.#config = config;
@@ -196,10 +211,15 @@ export class Proposals {
     }
   }
 
-  /** Handles `Forwarding.Propose`. */
-  receive(from: number, term: number, command: Uint8Array, unlessFencedFrom = 0): ProposeReply {
+  /** Handles one command of `Forwarding.Propose`. Returns null if the log will tell the follower its outcome. */
+  receive(
+    from: number,
+    term: number,
+    command: Uint8Array,
+    unlessFencedFrom = 0,
+  ): NotAppended | null {
     const { raft } = this.#config;
-    if (!raft.getState().isLeader || raft.term !== term) return {};
+    if (!raft.getState().isLeader || raft.term !== term) return null;
     if (term !== this.#forwardedTerm) this.#forwarded.clear();
     this.#forwardedTerm = term;
     const [proposer, sequence] = [getProposer(command), getSequence(command)];
@@ -212,7 +232,7 @@ export class Proposals {
       return { reason: index.reason, message: index.message };
     const lastIndex = index instanceof RequestError ? raft.status().lastLogIndex : index;
     raft.notifyOnCommit(from, lastIndex);
-    return index === lastIndex ? {} : { last_index: lastIndex };
+    return index === lastIndex ? null : { last_index: lastIndex };
   }
 
   /** Ends an attempt whose entry this node has not applied, and never will. */
@@ -256,33 +276,65 @@ export class Proposals {
 
   /** Sends the attempt until the leader responds. If the term ends first, the log decides. */
   #forward(attempt: Attempt, command: Uint8Array): void {
-    const { raft, requests, getLastApplied } = this.#config;
+    const { raft, environment, getLastApplied } = this.#config;
     const { request, term } = attempt;
-    const { controller } = request;
-    if (controller.isCanceled()) return request.finish(canceledError);
-    const isWaiting = (): boolean => this.#waitApplyCh.get(attempt.id) === attempt;
-    const resend = (): void =>
-      requests.retry(request, () => {
-        if (isWaiting() && raft.term === term) this.#forward(attempt, command);
-      });
+    if (request.controller.isCanceled()) return request.finish(canceledError);
     const channel = raft.channelTo(raft.leaderHint - 1);
-    if (channel === undefined) return resend();
-    const received = (reply: ProposeReply | null): void => {
-      if (!isWaiting()) return;
-      if (reply === null) return resend();
-      const { last_index, reason, message } = reply;
-      if (reason) return request.finish(RequestError.of(reason as RequestErrorReason, message!));
-      if (!last_index) return;
-      if (last_index <= getLastApplied()) return this.#abandon(attempt);
-      attempt.lastIndex = last_index;
-      this.#hasFenced = true;
-    };
-    channel.callMethod(
-      ForwardingMethods.Propose,
-      new MprpcController(),
-      { term, command, unless_fenced_from: attempt.isFenceable ? getLastApplied() + 1 : 0 },
-      received,
-    );
+    if (channel === undefined) return this.#forwardLater(attempt, command);
+    const unlessFencedFrom = attempt.isFenceable ? getLastApplied() + 1 : 0;
+    let batch = this.#batch;
+    if (
+      batch?.term !== term ||
+      batch.unlessFencedFrom !== unlessFencedFrom ||
+      batch.bytes + command.length > maxBatchBytes
+    ) {
+      this.#sendBatch();
+      this.#batch = batch = {
+        channel,
+        term,
+        unlessFencedFrom,
+        attempts: [],
+        commands: [],
+        bytes: 0,
+      };
+      environment.schedule(this.#sendBatch);
+    }
+    batch.attempts.push(attempt);
+    batch.commands.push(command);
+    batch.bytes += command.length;
+  }
+
+  #forwardLater(attempt: Attempt, command: Uint8Array): void {
+    const { raft, requests } = this.#config;
+    if (!this.#isWaiting(attempt)) return;
+    requests.retry(attempt.request, () => {
+      if (this.#isWaiting(attempt) && raft.term === attempt.term) this.#forward(attempt, command);
+    });
+  }
+
+  readonly #sendBatch = (): void => {
+    if (this.#batch === null) return;
+    const { channel, term, unlessFencedFrom, attempts, commands } = this.#batch;
+    this.#batch = null;
+    const request = { term, commands, unless_fenced_from: unlessFencedFrom };
+    channel.callMethod(ForwardingMethods.Propose, new MprpcController(), request, (reply) => {
+      if (reply === null) attempts.forEach((each, at) => this.#forwardLater(each, commands[at]!));
+      else
+        for (const each of reply.not_appended) this.#notAppended(attempts[each.position!]!, each);
+    });
+  };
+
+  #notAppended(attempt: Attempt, { last_index, reason, message }: NotAppended): void {
+    if (!this.#isWaiting(attempt)) return;
+    if (reason)
+      return attempt.request.finish(RequestError.of(reason as RequestErrorReason, message!));
+    if (last_index! <= this.#config.getLastApplied()) return this.#abandon(attempt);
+    attempt.lastIndex = last_index!;
+    this.#hasFenced = true;
+  }
+
+  #isWaiting(attempt: Attempt): boolean {
+    return this.#waitApplyCh.get(attempt.id) === attempt;
   }
 }
 

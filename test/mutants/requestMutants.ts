@@ -9,8 +9,8 @@ export const requestMutants: readonly Mutant[] = [
     breaks: "a delayed Propose is appended although the follower has proposed the write again",
     layer,
     file: "cluster/replica/proposals.ts",
-    from: "if (!raft.getState().isLeader || raft.term !== term) return {};",
-    to: "if (!raft.getState().isLeader) return {};",
+    from: "if (!raft.getState().isLeader || raft.term !== term) return null;",
+    to: "if (!raft.getState().isLeader) return null;",
   },
   {
     name: "proposal repeated when the term changes",

@@ -102,7 +102,7 @@ test("a forwarded write that reaches the leader after the client's retry is not 
   delayed.mockRestore();
   clerk.getServer = at(leader);
   await retry(clerk, "b;");
-  forwarding.Propose(...late!);
+  await forwarding.Propose(...late!);
   await append(clerk, "c;");
   expect(await cluster.getString("log")).toBe("a;b;c;");
 });

@@ -134,6 +134,22 @@ test("concurrent writes at all nodes get their own results, across leadership tr
   expect(await readAt(leader)).toBe(`${sums.length}`);
 });
 
+test("the writes of one tick share a call, and a rejection fails only its own write", async () => {
+  const { server, raft } = cluster.node(leader);
+  const propose = vi.spyOn(server.forwarding, "Propose");
+  const start = raft.start.bind(raft);
+  const rejected = { index: -1, term: raft.term, isLeader: true, rejection: "overloaded" } as const;
+  vi.spyOn(raft, "start").mockImplementationOnce(start).mockReturnValueOnce(rejected);
+  const writes = [0, 1, 2].map(() => clientOf(follower).txn({ operations: [append()] }));
+  expect(await Promise.allSettled(writes)).toMatchObject([
+    { status: "fulfilled" },
+    { reason: { reason: "overloaded" } },
+    { status: "fulfilled" },
+  ]);
+  expect(propose).toHaveBeenCalledTimes(1);
+  expect(await readAt(follower)).toBe("xx");
+});
+
 describe("a forwarded write is applied exactly once", () => {
   test("if its request is lost, and arrives after the second attempt", async () => {
     const { write, call } = await startWrite();
@@ -332,7 +348,7 @@ describe("the Forwarding service", () => {
 
   test("rejects clients, including an administrator and its forwarded calls", async () => {
     const stub = new Forwarding_Stub(cluster.connect(leader, { certs: "root" }));
-    const propose = { term: raftOf(leader).term, command: createWrite(appendAndRead()) };
+    const propose = { term: raftOf(leader).term, commands: [createWrite(appendAndRead())] };
     await expect(stub.Propose(propose)).rejects.toMatchObject(denied);
     await expect(stub.Call({ service: "Access", method: "List" })).rejects.toMatchObject(denied);
     const { store } = cluster.node(follower).server;
@@ -345,7 +361,7 @@ describe("the Forwarding service", () => {
   test("rejects entries that are not authorized when they are applied", async () => {
     const credentials = await nodeCredentials(cluster, follower, leader);
     const channel = cluster.connect(leader, { certs: `node${follower}`, credentials });
-    const propose = { term: raftOf(leader).term, command: encodeAccess(0, 0, key) };
+    const propose = { term: raftOf(leader).term, commands: [encodeAccess(0, 0, key)] };
     await expect(new Forwarding_Stub(channel).Propose(propose)).rejects.toThrow("can be forwarded");
   });
 });

@@ -9,7 +9,11 @@ export class ForwardedWrites {
   /** The latest attempt of each write, by its first value. */
   readonly #attempts = new Map<string, { term: number; sequence: number }>();
 
-  received({ term, command }: mprpc.forwarding.v1.ProposeRequest): void {
+  received({ term, commands }: mprpc.forwarding.v1.ProposeRequest): void {
+    for (const command of commands) this.#count(term, command);
+  }
+
+  #count(term: number, command: Uint8Array): void {
     const [value] = /etcd\d+\.\d+;/.exec(toLatin1(command)) ?? [];
     if (value === undefined) return;
     const sequence = getSequence(command);
