@@ -1,4 +1,7 @@
+import { noBytes } from "../../lib/bytes.js";
 import { Outcome, type KeepAliveReply, type KeepAliveRequest } from "../../proto/keyValue.js";
+import { keepAliveMethod } from "../../proto/keyValueCodecs.js";
+import { replicated } from "../../proto/limits.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { encodeLeaseEntry } from "../state/log/leaseEntry.js";
 import type { ServiceParts } from "./serviceParts.js";
@@ -6,7 +9,15 @@ import type { RequestError } from "../../cluster/requestError.js";
 
 export type KeepAlivesConfig = Pick<
   ServiceParts,
-  "raft" | "environment" | "clock" | "state" | "reads" | "requests" | "proposals"
+  | "raft"
+  | "environment"
+  | "clock"
+  | "state"
+  | "reads"
+  | "requests"
+  | "proposals"
+  | "forwarding"
+  | "options"
 >;
 
 interface KeepAliveCall {
@@ -14,14 +25,13 @@ interface KeepAliveCall {
   readonly done: (reply: KeepAliveReply) => void;
 }
 
-/** A batch is proposed as soon as it has this many leases, which bounds the size of its entry. */
-const maxBatchLeases = 1024;
 /** Delay before a batch is proposed again, if the leader is overloaded. */
 const retryMs = 10;
+const anonymous = { credential: noBytes, peer: "a follower" };
 
 /**
  * Implements KeepAlive. Renewals are replicated, so every later leader honors them. All renewals of an event-loop
- * iteration share one log entry.
+ * iteration share one log entry or, on a follower, one call to the leader.
  */
 export class KeepAlives {
   readonly #config: KeepAlivesConfig;
@@ -32,7 +42,10 @@ export class KeepAlives {
     this.#config = config;
   }
 
-  /** Calls `done` once, with `wrongLeader` unless this node is the leader. */
+  /**
+   * Calls `done` once. A follower passes renewals to the leader as an anonymous client, and reports every failure as
+   * `wrongLeader`.
+   */
   call({ leases, queryOnly }: KeepAliveRequest, done: KeepAliveCall["done"]): void {
     const { environment, state, reads } = this.#config;
     if (queryOnly) return this.#query([{ leases, done }]);
@@ -41,14 +54,31 @@ export class KeepAlives {
       return reads.whenUpToDate(() =>
         this.call({ leases, queryOnly: !state.machine.isNative }, done),
       );
+    if (this.#batchLeases + leases.length > replicated.maxRequestItems) this.#flush();
     if (this.#batch.push({ leases, done }) === 1) environment.schedule(() => this.#flush());
     this.#batchLeases += leases.length;
-    if (this.#batchLeases >= maxBatchLeases) this.#flush();
   }
 
   #flush(): void {
     this.#batchLeases = 0;
-    if (this.#batch.length > 0) this.#renew(this.#batch.splice(0));
+    const calls = this.#batch.splice(0);
+    if (calls.length === 0) return;
+    if (this.#config.raft.getState().isLeader) this.#renew(calls);
+    else this.#forward(calls);
+  }
+
+  #forward(calls: readonly KeepAliveCall[]): void {
+    const { forwarding, options } = this.#config;
+    const request = { leases: calls.flatMap(({ leases }) => leases) };
+    const received = ({ outcome, ttlMs }: KeepAliveReply): void => {
+      if (outcome !== Outcome.ok) return this.#redirect(calls);
+      let at = 0;
+      for (const { leases, done } of calls)
+        done({ outcome, leader: 0, ttlMs: ttlMs.slice(at, (at += leases.length)) });
+    };
+    forwarding
+      .callLeader(keepAliveMethod, request, anonymous, options.requestTimeoutMs)
+      .then(received, () => this.#redirect(calls));
   }
 
   #renew(calls: readonly KeepAliveCall[]): void {

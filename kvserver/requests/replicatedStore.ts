@@ -575,7 +575,7 @@ export class ReplicatedStore implements Store {
     request: PendingRequest<readonly number[]>,
     options: RequestOptions,
   ): void {
-    const { raft, state, keepAlives, requests } = this.#config;
+    const { raft, state, access, keepAlives, requests } = this.#config;
     const received = ({ outcome, ttlMs }: KeepAliveReply): void => {
       if (outcome === Outcome.ok) request.finish(ttlMs);
       else if (options.redirects === true) request.finish(notLeaderError);
@@ -588,7 +588,10 @@ export class ReplicatedStore implements Store {
         if (this.#isAllowed("KeepAlive", check, 0, request)) keepAlives.call(message, received);
       });
     }
-    if (options.redirects === true) request.finish(notLeaderError);
+    if (options.redirects === true) return request.finish(notLeaderError);
+    // Without access control, the leader need not know whose renewals it receives.
+    const isOpen = !access.isAuthEnabled && access.isUnrestricted(request.controller);
+    if (isOpen && state.machine.isNative && !message.queryOnly) keepAlives.call(message, received);
     else this.#callLeader(keepAliveMethod, message, request, received);
   }
 
