@@ -99,7 +99,10 @@ export class Evaluation {
     const { output, revision } = this.#config;
     const results: EncodedResult[] = [];
     for (const operation of operations) {
-      const result = yield* this.#runOne(operation);
+      // Creating a generator costs more than evaluating a put that reads nothing.
+      const result = isBlindPut(operation)
+        ? this.#putBlindly(operation)
+        : yield* this.#runOne(operation);
       const seen = this.#hasChanged ? revision + 1 : revision;
       results.push(createResult(output?.take() ?? none, seen, result));
       this.cost.addKeys(0, 1);
@@ -110,8 +113,8 @@ export class Evaluation {
 
   *#runOne(operation: KvOperation): Job<Partial<EncodedResult>> {
     const { kind, key, value } = operation;
-    const { maxKeyBytes, maxValueBytes } = replicated;
-    failIf(key.length > maxKeyBytes || value.length > maxValueBytes, Outcome.valueTooLarge);
+    const { maxValueBytes } = replicated;
+    checkSize(operation);
     switch (kind) {
       case OperationKind.put:
         return yield* this.#put(operation);
@@ -153,9 +156,19 @@ export class Evaluation {
     return noEntries;
   }
 
+  #putBlindly(put: KvOperation): typeof noEntries {
+    checkSize(put);
+    this.#requireLease(put.lease);
+    return this.#write(put, true);
+  }
+
+  #requireLease(lease: Uint8Array): void {
+    failIf(lease.length > 0 && this.#hasLease(lease) === false, Outcome.leaseNotFound);
+  }
+
   *#put(put: KvOperation): Job<Partial<EncodedResult>> {
     const { key, lease, previous, keepValue, mustExist } = put;
-    failIf(lease.length > 0 && this.#hasLease(lease) === false, Outcome.leaseNotFound);
+    this.#requireLease(lease);
     if (keepValue || mustExist) {
       const old = yield* this.#find(key);
       failIf(old === undefined && mustExist, Outcome.keyNotFound);
@@ -296,6 +309,15 @@ export class Evaluation {
     this.cost.addBytes((old?.length ?? 0) + write.value.length);
     return Buffer.concat([old ?? noBytes, write.value]);
   }
+}
+
+function isBlindPut({ kind, previous, keepValue, mustExist }: KvOperation): boolean {
+  return kind === OperationKind.put && !previous && !keepValue && !mustExist;
+}
+
+function checkSize({ key, value }: KvOperation): void {
+  const { maxKeyBytes, maxValueBytes } = replicated;
+  failIf(key.length > maxKeyBytes || value.length > maxValueBytes, Outcome.valueTooLarge);
 }
 
 function failIf(condition: boolean, outcome: Outcome): void {

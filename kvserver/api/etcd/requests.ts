@@ -82,6 +82,7 @@ export function toDelete(request: pb.DeleteRangeRequest): KvOperation {
 export function toTxn(request: pb.TxnRequest): { txn: Txn; stale: boolean } {
   const putKeys = new Set<string>();
   let items = 0;
+  let mayOverlap = false;
 
   function translate({ compare, success, failure }: typeof request, depth: number): Txn {
     items += compare.length + success.length + failure.length;
@@ -97,10 +98,14 @@ export function toTxn(request: pb.TxnRequest): { txn: Txn; stale: boolean } {
   function toOperation(op: pb.RequestOp.$Properties, depth: number): KvOperation {
     if (op.request_put) {
       const put = toPut(op.request_put as pb.PutRequest);
-      putKeys.add(toLatin1(put.key));
+      const { size } = putKeys;
+      if (putKeys.add(toLatin1(put.key)).size === size) mayOverlap = true;
       return put;
     }
-    if (op.request_delete_range) return toDelete(op.request_delete_range as pb.DeleteRangeRequest);
+    if (op.request_delete_range) {
+      mayOverlap = true;
+      return toDelete(op.request_delete_range as pb.DeleteRangeRequest);
+    }
     if (op.request_range) {
       const read = toRead(op.request_range as pb.RangeRequest);
       return { ...createOperation(OperationKind.read), read };
@@ -111,9 +116,11 @@ export function toTxn(request: pb.TxnRequest): { txn: Txn; stale: boolean } {
   }
 
   const txn = translate(request, 0);
-  const sortedKeys = [...putKeys].sort();
-  checkOverlaps(txn.operations, sortedKeys);
-  checkOverlaps(txn.otherwise, sortedKeys);
+  if (mayOverlap) {
+    const sortedKeys = [...putKeys].sort();
+    checkOverlaps(txn.operations, sortedKeys);
+    checkOverlaps(txn.otherwise, sortedKeys);
+  }
   const all = [...request.success, ...request.failure];
   return { txn, stale: all.length > 0 && all.every((op) => op.request_range?.serializable) };
 }
