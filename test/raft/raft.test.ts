@@ -1,4 +1,4 @@
-import { describe, expect, it } from "vitest";
+import { describe, expect, it, vi } from "vitest";
 import { eventually } from "../support/eventually.js";
 import { RaftDrivers, startDrivers, takeSnapshot, type RaftNode } from "../support/raftDrivers.js";
 import { closeAfterTest } from "../support/fixtures.js";
@@ -48,6 +48,16 @@ describe("Raft", () => {
     expect(persister.recovered.entries).toEqual([]);
     await allHave(names(0, 20));
     expect(cluster.chunks).toEqual([]);
+  });
+
+  it("tells idle followers of a commit before the next heartbeat", async () => {
+    cluster = await startDrivers(2);
+    const leader = await cluster.leaderNode();
+    const notify = vi.spyOn(leader.raft, "notifyOnCommit");
+    await cluster.commit("a");
+    const { lastApplied } = leader;
+    await eventually("a notice", async () => notify.mock.lastCall?.[1] === lastApplied);
+    expect(notify).toHaveBeenLastCalledWith(1 - leader.raft.id, lastApplied);
   });
 
   it("rejects a command on a non-leader", async () => {

@@ -1,8 +1,5 @@
-import { setImmediate as nextTick } from "node:timers/promises";
-import { hasLeader } from "../../../cluster/replica/linearizableReads.js";
 import { toPromise, type RequestError } from "../../../cluster/requestError.js";
 import { OperationKind } from "../../../proto/keyValue.js";
-import { replicated } from "../../../proto/limits.js";
 import { tag } from "../../../rpc/api/handCodec.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import type {
@@ -14,9 +11,10 @@ import type {
 } from "../../store.js";
 import type { Backend } from "./backend.js";
 import { createLeaseNumber, leaseIdBytes, toLeaseId, toLeaseNumber, toNumber } from "./convert.js";
-import { callStore, etcdError, toEtcdError } from "./errors.js";
+import { callStore, etcdError } from "./errors.js";
 import type { etcdserverpb as pb } from "./gen/messages.js";
 import { Lease } from "./gen/services.js";
+import { KeepAliveStream, toKeepAliveError } from "./keepAliveStream.js";
 import type { Response } from "./wrapService.js";
 
 /** etcd's default TTL limits. */
@@ -57,30 +55,19 @@ export class LeaseService extends Lease {
     return { header: this.#backend.header(revision) };
   }
 
-  /** A client renews all its leases over one stream, so the requests that are waiting share a log entry. */
-  override async *LeaseKeepAlive(
+  /** `callStream` passes the result on, and may return a `StreamSource`. */
+  override LeaseKeepAlive(
     requests: AsyncIterable<pb.LeaseKeepAliveRequest>,
     controller: MprpcController,
   ) {
-    for await (const batch of readBatches(requests, replicated.maxRequestItems)) {
-      const ids = batch.map(({ ID }) => ID);
-      const lifetimes = await this.#keepAlive(ids, false, controller);
-      let mustRetry = false;
-      for (const ID of ids) {
-        const ttlMs = lifetimes.get(ID) ?? 0;
-        // On a nearly full disk, a lease keeps only its remaining time. A TTL of 0 would mean that it has expired.
-        if (ttlMs > 0 && ttlMs < 1000) mustRetry = true;
-        else yield { header: this.#backend.header(), ID, TTL: toSeconds(ttlMs) };
-      }
-      if (mustRetry) throw etcdError("timeout");
-    }
+    return new KeepAliveStream(this.#backend, requests, controller) as never;
   }
 
   override async LeaseTimeToLive(
     { ID, keys }: pb.LeaseTimeToLiveRequest,
     controller: MprpcController,
   ) {
-    const leftMs = (await this.#keepAlive([ID], true, controller)).get(ID) ?? 0;
+    const leftMs = ID === 0n ? 0 : await this.#getLeftMs(ID, controller);
     if (leftMs === 0) return { header: this.#backend.header(), ID, TTL: -1n };
     const query = { id: toLeaseId(ID), withKeys: keys };
     const reply = await this.#read(query, { format: keyFormat }, controller);
@@ -104,18 +91,15 @@ export class LeaseService extends Lease {
     );
   }
 
-  /** Returns each lease's lifetime in ms, which is 0 or missing if it does not exist. */
-  async #keepAlive(all: readonly bigint[], queryOnly: boolean, controller: MprpcController) {
-    const ids = all.filter((id) => id !== 0n);
-    const request = { leases: ids.map(toLeaseId), queryOnly };
-    const { store, raft } = this.#backend;
-    const ttlMs = await toPromise<readonly number[]>((done) =>
-      store.keepAlive(request, controller, {}, done),
+  /** Resolves to 0 if the lease does not exist. */
+  async #getLeftMs(id: bigint, controller: MprpcController): Promise<number> {
+    const request = { leases: [toLeaseId(id)], queryOnly: true };
+    const [leftMs] = await toPromise<readonly number[]>((done) =>
+      this.#backend.store.keepAlive(request, controller, {}, done),
     ).catch((error: RequestError) => {
-      const lacksLeader = error.reason === "timeout" && !hasLeader(raft);
-      throw lacksLeader ? etcdError("noLeader") : toEtcdError(error, controller);
+      throw toKeepAliveError(error, this.#backend, controller);
     });
-    return new Map(ids.map((id, at) => [id, ttlMs[at]!]));
+    return leftMs!;
   }
 
   #toResponse({ revision, results }: StoreReply, writeFields?: Response): object {
@@ -123,24 +107,5 @@ export class LeaseService extends Lease {
       writeFields?.(writer);
       for (const chunk of results![0]!.chunks) writer.borrowRaw(chunk);
     });
-  }
-}
-
-const toSeconds = (ms: number): bigint => BigInt(Math.floor(ms / 1000));
-
-/** Groups the items that are available without waiting. */
-async function* readBatches<T>(items: AsyncIterable<T>, maxCount: number): AsyncGenerator<T[]> {
-  const iterator = items[Symbol.asyncIterator]();
-  let next = iterator.next();
-  while ((await next).done !== true) {
-    const batch: T[] = [];
-    const idle = nextTick();
-    let step: IteratorResult<T> | void = await next;
-    while (step !== undefined && step.done !== true && batch.length < maxCount) {
-      batch.push(step.value);
-      next = iterator.next();
-      step = await Promise.race([next, idle]);
-    }
-    yield batch;
   }
 }

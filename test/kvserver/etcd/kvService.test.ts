@@ -1,4 +1,7 @@
 import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { toPromise } from "../../../cluster/requestError.js";
+import { toLeaseId } from "../../../kvserver/api/etcd/convert.js";
+import { MprpcController } from "../../../rpc/mprpcController.js";
 import type { etcdserverpb } from "../../../kvserver/api/etcd/gen/messages.js";
 import {
   KVDescriptor,
@@ -117,6 +120,22 @@ describe("at a follower", () => {
         ...(ID === 3 && { TTL: 1000 }),
       });
     expect(getLastIndex() - before).toBeLessThan(ids.length);
+  });
+
+  test("a follower passes the renewals of a tick to the leader in one call", async () => {
+    await call(LeaseDescriptor, "LeaseGrant", { ID: 4n, TTL: 400n });
+    await call(LeaseDescriptor, "LeaseGrant", { ID: 5n, TTL: 500n });
+    const { cluster } = ports;
+    const { store, forwarding } = cluster.node((await cluster.leader()) === 0 ? 1 : 0).server;
+    const callLeader = vi.spyOn(forwarding, "callLeader");
+    onTestFinished(() => callLeader.mockRestore());
+    const renew = (...ids: bigint[]) => {
+      const request = { leases: ids.map(toLeaseId), queryOnly: false };
+      return toPromise((done) => store.keepAlive(request, new MprpcController(), {}, done));
+    };
+    const lifetimes = await Promise.all([renew(4n), renew(6n, 5n), renew(4n)]);
+    expect(lifetimes).toEqual([[400_000], [0, 500_000], [400_000]]);
+    expect(callLeader).toHaveBeenCalledTimes(1);
   });
 
   test("a lease that cannot be renewed for a whole second is not reported as expired", async () => {

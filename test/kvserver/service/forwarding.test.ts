@@ -343,6 +343,25 @@ test("a lagging follower does not forward a call without a certificate once acce
   await expect(list).rejects.toMatchObject({ reason: "unauthenticated" });
 });
 
+test("a lagging follower does not renew a lease for anyone once access control is enabled", async () => {
+  const setAdmin = (admin: boolean) =>
+    changeAccess(cluster, { set_user: { name: "root", admin }, allow_disable_auth: true });
+  await clientOf(leader).txn({
+    operations: [{ kind: OperationKind.grant, lease: key, ttlMs: 600_000 }],
+  });
+  await setAdmin(false);
+  await readAt(follower);
+  cluster.cutOffRaft(follower);
+  await setAdmin(true);
+  const { store, forwarding } = cluster.node(follower).server;
+  const callLeader = vi.spyOn(forwarding, "callLeader");
+  const request = { leases: [key], queryOnly: false };
+  const renewal = toPromise((done) => store.keepAlive(request, new MprpcController(), {}, done));
+  await eventually("a retry", async () => callLeader.mock.calls.length > 1);
+  cluster.reconnect();
+  await expect(renewal).rejects.toMatchObject({ reason: "unauthenticated" });
+});
+
 describe("the Forwarding service", () => {
   const denied = { code: "PERMISSION_DENIED" };
 
