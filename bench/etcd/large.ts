@@ -29,6 +29,7 @@ const values = orUsage(help, () =>
 );
 const keys = Number(values.keys);
 const dataBytes = keys * (8 + valueBytes);
+const perDataByte = (bytes: number): string => (bytes / dataBytes).toFixed(2);
 const putsPerTxn = 100;
 /** Time for a snapshot, garbage collection and disk writeback to finish. */
 const settleMs = 2_000 + keys / 400;
@@ -53,7 +54,6 @@ async function measure(target: EtcdTarget): Promise<Record<string, string>> {
   };
   const perNode = async (read: (pid: number) => number): Promise<number> =>
     Math.max(...(await listPids(target)).map(read));
-  const perDataByte = (bytes: number): string => (bytes / dataBytes).toFixed(2);
 
   const smallKeySpace = 1_000;
   // The first run warms up the nodes.

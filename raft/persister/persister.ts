@@ -39,8 +39,6 @@ export interface SnapshotWriter {
   readonly size: number;
   /** Appends `chunk` without retaining it. Resolves when the writer is ready for the next chunk. */
   write(chunk: Uint8Array): Promise<void>;
-  /** Resolves when all written data is on disk. `commit` also does this. */
-  sync(): Promise<void>;
   /** Resolves when the snapshot is durable. */
   commit(): Promise<void>;
   /** Discards the snapshot. Idempotent, safe to call after a failure, and never rejects. */

@@ -19,6 +19,6 @@ test("can be computed incrementally from a seed", () => {
 test("names the supported versions if Node.js lacks zlib.crc32", async () => {
   vi.resetModules();
   vi.doMock("node:zlib", () => ({ default: {} }));
-  onTestFinished(() => void vi.doUnmock("node:zlib"));
+  onTestFinished(() => vi.doUnmock("node:zlib"));
   await expect(import("../../lib/crc32.js")).rejects.toThrow(/upgrade to 20\.15 .* 22\.2 or later/);
 });

@@ -108,7 +108,7 @@ export const readMutants: readonly Mutant[] = [
     breaks: "a read uses an index that the leader may have chosen before the read arrived",
     layer: "peer",
     file: "raft/driver/followerReads.ts",
-    from: "if (this.#waiting.length > 0) this.#sendNext();\n      for (const done of inflight) done(index);",
+    from: "if (this.#waiting.length > 0) this.#schedule(this.#sendNext);\n      for (const done of inflight) done(index);",
     to: "for (const done of [...inflight, ...this.#waiting.splice(0)]) done(index);",
   },
   {

@@ -104,8 +104,8 @@ export const serverMutants: readonly Mutant[] = [
     breaks: "recovery from a corrupt snapshot combines an older snapshot with an unrelated log",
     layer: "storage",
     file: "raft/persister/reconcile.ts",
-    from: "at !== undefined && at.term === lost.term;",
-    to: "at !== undefined;",
+    from: "findTerm(log, lost.index) === lost.term;",
+    to: "findTerm(log, lost.index) !== undefined;",
   },
   {
     name: "unsynced log tail trusted",

@@ -69,6 +69,14 @@ export const storeMutants: readonly Mutant[] = [
     to: "",
   },
   {
+    name: "deleted key stays promoted",
+    breaks: "a search of the skip list follows the prefix of a deleted key",
+    layer,
+    file: "kvserver/mvcc/skipListLevels.ts",
+    from: "copyInts(page, offset, this.#getPage(above), to, prefixInts);",
+    to: "",
+  },
+  {
     name: "users lost in a snapshot",
     breaks: "a node restored from a snapshot grants everyone full access",
     layer,

@@ -96,14 +96,6 @@ export class FileSnapshotWriter implements SnapshotWriter {
     return this.#buffered === 0 && this.#synced === this.#written;
   }
 
-  async sync(): Promise<void> {
-    this.#assertWriting();
-    await this.#enqueue(async () => {
-      await this.#flush();
-      await this.#sync();
-    });
-  }
-
   async commit(): Promise<void> {
     this.#assertWriting();
     this.#state = "committing";
@@ -176,10 +168,6 @@ export class FileSnapshotWriter implements SnapshotWriter {
     this.#buffered = 0;
     this.#adaptBuffer(this.#options.now() - startedAt);
     if (this.#written - this.#synced < this.#options.snapshotSyncBytes) return;
-    await this.#sync();
-  }
-
-  async #sync(): Promise<void> {
     await dataSync(this.#file);
     this.#synced = this.#written;
   }

@@ -106,7 +106,6 @@ export class WatchedPersister implements Persister {
         return writer.size;
       },
       write: (chunk) => writer.write(chunk),
-      sync: () => writer.sync(),
       abort: () => writer.abort(),
       commit: async () => {
         await writer.commit();
