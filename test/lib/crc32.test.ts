@@ -1,5 +1,7 @@
+import { spawnSync } from "node:child_process";
+import { fileURLToPath } from "node:url";
 import * as fc from "fast-check";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, test } from "vitest";
 import { crc32 } from "../../lib/crc32.js";
 
 test("matches the published check value, for a whole array and for a part", () => {
@@ -16,9 +18,11 @@ test("can be computed incrementally from a seed", () => {
   expect(crc32(new Uint8Array(new ArrayBuffer(0)), 0, 0, 7)).toBe(7);
 });
 
-test("names the supported versions if Node.js lacks zlib.crc32", async () => {
-  vi.resetModules();
-  vi.doMock("node:zlib", () => ({ default: {} }));
-  onTestFinished(() => vi.doUnmock("node:zlib"));
-  await expect(import("../../lib/crc32.js")).rejects.toThrow(/upgrade to 20\.15 .* 22\.2 or later/);
+test("names the supported versions if Node.js lacks zlib.crc32", () => {
+  const remove = 'data:text/javascript,import zlib from "node:zlib"; zlib.crc32 = undefined';
+  const script = fileURLToPath(new URL("../../dist/kvserver/main.js", import.meta.url));
+  const { stderr } = spawnSync(process.execPath, ["--import", remove, script, "--help"], {
+    encoding: "utf8",
+  });
+  expect(stderr).toMatch(/upgrade to 20\.15 .* 22\.2 or later/);
 });
