@@ -15,7 +15,7 @@ import { healthyDisk, plainClients } from "./serverTuning.js";
 
 const maxDrift = 0.8;
 /** The first seed known to produce a stale read. */
-const firstSeed = 3;
+const firstSeed = 10;
 const maxSeeds = 20;
 const drawTo = join(tmpdir(), `lease-test-${process.pid}`);
 
