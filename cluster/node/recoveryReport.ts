@@ -14,7 +14,7 @@ export interface ProbeAddress {
   readonly tls: TlsCredentials | TlsSource | undefined;
 }
 
-/** A shorter recovery is not reported. */
+/** The ports stay closed during a shorter recovery. */
 const minRecoveryMs = 500;
 const maxConnections = 64;
 const recoveringText = "the node is verifying its data directory";
@@ -39,16 +39,17 @@ export async function reportRecovery<Result>(
 ): Promise<Result> {
   const startedMs = performance.now();
   let servers: Promise<Server | null>[] | undefined;
-  const report = (): void => {
-    servers ??= ports.map((resolve) => listen(resolve).catch(() => null));
+  const opening = setTimeout(() => {
+    servers = ports.map((resolve) => listen(resolve).catch(() => null));
+  }, minRecoveryMs);
+  const progress = setInterval(() => {
     log.info({ elapsedMs: Math.round(performance.now() - startedMs) }, recoveringText);
-    timer = setTimeout(report, progressIntervalMs);
-  };
-  let timer = setTimeout(report, minRecoveryMs);
+  }, progressIntervalMs);
   try {
     return await recovery;
   } finally {
-    clearTimeout(timer);
+    clearTimeout(opening);
+    clearInterval(progress);
     for (const server of await Promise.all(servers ?? [])) server?.close().closeAllConnections();
   }
 }
