@@ -38,7 +38,7 @@ import {
   TlsFiles,
   type ClientTlsOptions,
   type ErrorDetail,
-  type Metadata,
+  Metadata,
 } from "../rpc/index.js";
 import { parseTimeout } from "./openClerk.js";
 
@@ -65,7 +65,7 @@ Reflection service unless --proto is given.
   --full-names          with --proto: the server's code was generated with
                         "mprpc gen --full-names"
   --timeout MS          deadline of each call (default 30000; none for streams)
-  --metadata KEY=VALUE  add request metadata; may be repeated
+  --metadata KEY=VALUE  add request metadata (base64 if KEY ends in -bin); may be repeated
   -v, --verbose         print response metadata to standard error
 
   --tls                 use TLS; implied by each of the following options
@@ -117,7 +117,7 @@ export const command: Command<typeof flags> = {
       );
     const options: CallOptions = {
       timeoutMs: parseTimeout(values).timeoutMs,
-      metadata: values.metadata.map(readMetadata),
+      metadata: parseMetadata(values.metadata),
     };
     const tls = await readTls(values);
     const server = parseAddress(address);
@@ -231,10 +231,8 @@ class Caller {
 
   #showMetadata({ replyMetadata, trailingMetadata }: MprpcController): void {
     const show = (kind: string, metadata: Metadata): void => {
-      for (const { key, value } of metadata) {
-        const text = printableJson(Buffer.from(value).toString());
-        printError(this.#terminal, `${kind}: ${key}=${text}`);
-      }
+      for (const [name, value] of metadata)
+        printError(this.#terminal, `${kind}: ${name}=${JSON.stringify(value)}`);
     };
     show("metadata", replyMetadata);
     show("trailing metadata", trailingMetadata);
@@ -265,13 +263,18 @@ function parseJson(text: string): unknown {
   }
 }
 
-function readMetadata(text: string): Metadata[number] {
-  const [, key, value] = /^([a-z0-9_.-]+)=(.*)$/s.exec(text) ?? [];
-  if (key === undefined || value === undefined)
-    throw new UsageError(
-      `--metadata must be KEY=VALUE, where KEY matches [a-z0-9_.-]+ (got ${text})`,
-    );
-  return { key, value: Buffer.from(value) };
+function parseMetadata(pairs: readonly string[]): Metadata {
+  const metadata = new Metadata();
+  for (const pair of pairs) {
+    const [, name, value = ""] = /^([^=]*)=(.*)$/s.exec(pair) ?? [];
+    if (name === undefined) throw new UsageError(`--metadata must be KEY=VALUE (got ${pair})`);
+    try {
+      metadata.append(name, value);
+    } catch (error) {
+      throw new UsageError(`--metadata: ${getErrorMessage(error)}`);
+    }
+  }
+  return metadata;
 }
 
 async function readTls(values: CallFlags): Promise<ClientTlsOptions | undefined> {

@@ -8,13 +8,7 @@ export {
   type MprpcChannelOptions,
 } from "./mprpcChannel.js";
 export { MprpcController } from "./mprpcController.js";
-export type {
-  CallOptions,
-  CallOrigin,
-  Metadata,
-  MetadataEntry,
-  RetryPolicy,
-} from "./mprpcController.js";
+export type { CallOptions, CallOrigin, RetryPolicy } from "./mprpcController.js";
 export { rpcDefaults, type RpcOptions } from "./options.js";
 export { RpcProvider, type Address, type RpcProviderOptions } from "./rpcProvider.js";
 export type { ChannelCredentials } from "./api/authentication.js";
@@ -28,6 +22,7 @@ export type {
   StreamReply,
   UnaryReply,
 } from "./api/interceptor.js";
+export { Metadata, type MetadataInit, type MetadataValue } from "./api/metadata.js";
 export type { PeerIdentity, Principal } from "./api/peerIdentity.js";
 export type {
   Codec,

@@ -1,6 +1,7 @@
 import { anyAborted } from "../lib/abortListeners.js";
 import { asError } from "../lib/errors.js";
 import { checkOptionNames, type OptionNames } from "../lib/optionNames.js";
+import { Metadata, noFields, type MetadataFields, type MetadataInit } from "./api/metadata.js";
 import type { PeerIdentity, Principal } from "./api/peerIdentity.js";
 import {
   noDetails,
@@ -12,24 +13,11 @@ import {
   type ErrorDetail,
 } from "./api/status.js";
 
-export interface MetadataEntry {
-  /** Lower-case ASCII. */
-  readonly key: string;
-  readonly value: Uint8Array;
-}
-
-export type Metadata = readonly MetadataEntry[];
-
-export const noMetadata: Metadata = Object.freeze([]);
-
 /** Received metadata, decoded on first access. */
-export class LazyMetadata {
-  readonly decode: () => Metadata;
+export type MetadataDecoder = () => MetadataFields;
 
-  constructor(decode: () => Metadata) {
-    this.decode = decode;
-  }
-}
+/** Most calls never access their metadata, so the `Metadata` is allocated on demand. */
+type MetadataSlot = Metadata | MetadataDecoder | undefined;
 
 export interface CallOptions {
   /**
@@ -38,7 +26,8 @@ export interface CallOptions {
    * for an established stream.
    */
   readonly timeoutMs?: number | undefined;
-  readonly metadata?: Metadata | undefined;
+  /** Request metadata, such as `{ authorization: "Bearer …" }`. It is copied. */
+  readonly metadata?: MetadataInit | undefined;
   /** Aborting this signal cancels the call. */
   readonly signal?: AbortSignal | undefined;
   /**
@@ -155,9 +144,9 @@ export class MprpcController {
   deadline = Infinity;
   origin: CallOrigin = noOrigin;
 
-  #metadata: Metadata | LazyMetadata;
-  #replyMetadata: Metadata | LazyMetadata = noMetadata;
-  #trailingMetadata: Metadata | LazyMetadata = noMetadata;
+  #metadata: MetadataSlot;
+  #replyMetadata: MetadataSlot;
+  #trailingMetadata: MetadataSlot;
   /** Grouped in one object to keep the controllers of successful calls small. */
   #failure: Failure | null = null;
   #canceled = false;
@@ -165,17 +154,17 @@ export class MprpcController {
   #listeners: (() => void)[] | null = null;
   #running: Cancellable | null = null;
 
-  /** @throws TypeError for an unknown option. */
+  /** @throws TypeError for an unknown option or invalid metadata. */
   constructor(options: CallOptions = noOptions) {
     this.timeoutMs = options.timeoutMs;
-    this.#metadata = options.metadata ?? noMetadata;
     this.signal = options.signal;
     if (options !== noOptions) this.#setRareOptions(options);
   }
 
   #setRareOptions(options: CallOptions): void {
     checkOptionNames("an RPC call", options, callOptionNames);
-    const { parent, waitForReady, retry } = options;
+    const { metadata, parent, waitForReady, retry } = options;
+    this.metadata = metadata;
     checkOptionNames("retry", retry, retryOptionNames);
     if (waitForReady === true || retry !== undefined) this.retryOptions = { waitForReady, retry };
     if (parent === undefined) return;
@@ -185,45 +174,52 @@ export class MprpcController {
     if (left < Infinity) this.timeoutMs = Math.min(left, this.timeoutMs ?? Infinity);
   }
 
-  /** Request metadata, sent by the client. */
+  /** Request metadata, sent by the client. Assigning to any of the three kinds of metadata copies the value. */
   get metadata(): Metadata {
-    const metadata = this.#metadata;
-    if (!(metadata instanceof LazyMetadata)) return metadata;
-    return (this.#metadata = metadata.decode());
+    return (this.#metadata = toMetadata(this.#metadata));
   }
 
-  set metadata(metadata: Metadata | LazyMetadata) {
-    this.#metadata = metadata;
+  set metadata(init: MetadataInit | MetadataDecoder | undefined) {
+    this.#metadata = toSlot(init);
   }
 
   /** Metadata sent by the server with the reply, or with the first message of a stream. */
   get replyMetadata(): Metadata {
-    const metadata = this.#replyMetadata;
-    if (!(metadata instanceof LazyMetadata)) return metadata;
-    return (this.#replyMetadata = metadata.decode());
+    return (this.#replyMetadata = toMetadata(this.#replyMetadata));
   }
 
-  set replyMetadata(metadata: Metadata | LazyMetadata) {
-    this.#replyMetadata = metadata;
+  set replyMetadata(init: MetadataInit | MetadataDecoder | undefined) {
+    this.#replyMetadata = toSlot(init);
   }
 
   /** Metadata sent by the server at the end of a stream. */
   get trailingMetadata(): Metadata {
-    const metadata = this.#trailingMetadata;
-    if (!(metadata instanceof LazyMetadata)) return metadata;
-    return (this.#trailingMetadata = metadata.decode());
+    return (this.#trailingMetadata = toMetadata(this.#trailingMetadata));
   }
 
-  set trailingMetadata(metadata: Metadata | LazyMetadata) {
-    this.#trailingMetadata = metadata;
+  set trailingMetadata(init: MetadataInit | MetadataDecoder | undefined) {
+    this.#trailingMetadata = toSlot(init);
+  }
+
+  /** For transports: these three read the metadata without allocating if there is none. */
+  get metadataFields(): MetadataFields {
+    return toFields(this.#metadata);
+  }
+
+  get replyMetadataFields(): MetadataFields {
+    return toFields(this.#replyMetadata);
+  }
+
+  get trailingMetadataFields(): MetadataFields {
+    return toFields(this.#trailingMetadata);
   }
 
   /** Clears all state, including the options. Must not be called while the call is in flight. */
   reset(): void {
     this.timeoutMs = undefined;
-    this.metadata = noMetadata;
-    this.replyMetadata = noMetadata;
-    this.trailingMetadata = noMetadata;
+    this.#metadata = undefined;
+    this.#replyMetadata = undefined;
+    this.#trailingMetadata = undefined;
     this.signal = undefined;
     if (this.retryOptions !== undefined) this.retryOptions = undefined;
     this.deadline = Infinity;
@@ -374,6 +370,19 @@ export class MprpcController {
   setRunning(running: Cancellable | null): void {
     this.#running = running;
   }
+}
+
+function toSlot(init: MetadataInit | MetadataDecoder | undefined): MetadataSlot {
+  return init === undefined || typeof init === "function" ? init : new Metadata(init);
+}
+
+function toFields(slot: MetadataSlot): MetadataFields {
+  if (slot === undefined) return noFields;
+  return typeof slot === "function" ? slot() : slot.fields;
+}
+
+function toMetadata(slot: MetadataSlot): Metadata {
+  return slot instanceof Metadata ? slot : Metadata.fromFields(toFields(slot));
 }
 
 function callEach(callbacks: readonly (() => void)[]): void {

@@ -11,6 +11,7 @@ import type {
   Interceptor,
   StreamReply,
 } from "./api/interceptor.js";
+import type { Metadata } from "./api/metadata.js";
 import type { RpcChannel, RpcService } from "./api/service.js";
 import { RpcError, RpcStatus, statusName } from "./api/status.js";
 import { interceptChannel } from "./client/interceptChannel.js";
@@ -86,16 +87,9 @@ class Tracing {
       const { host, port } = server;
       const address = { "server.address": host, "server.port": port };
       const span = this.#start(call, kinds.CLIENT, context.active(), address);
-      const fields = new Map<string, string>();
-      propagation.inject(span.context, fields, {
-        set: (map, key, value) => map.set(key.toLowerCase(), value),
+      propagation.inject(span.context, call.controller.metadata, {
+        set: (metadata: Metadata, name, value) => metadata.set(name, value),
       });
-      const { controller } = call;
-      controller.metadata = [
-        // Drop any trace context left by a previous attempt.
-        ...controller.metadata.filter(({ key }) => !fields.has(key)),
-        ...Array.from(fields, ([key, value]) => ({ key, value: Buffer.from(value) })),
-      ];
       return span.follow(next, call);
     };
   }
@@ -105,11 +99,8 @@ class Tracing {
     return (next) => (call) => {
       const { metadata } = call.controller;
       const parent = propagation.extract(ROOT_CONTEXT, metadata, {
-        keys: (entries) => entries.map(({ key }) => key),
-        get: (entries, name) => {
-          const entry = entries.find(({ key }) => key === name.toLowerCase());
-          return entry && Buffer.from(entry.value).toString();
-        },
+        keys: (carrier) => Array.from(carrier, ([name]) => name),
+        get: (carrier, name) => carrier.get(name) ?? undefined,
       });
       return this.#start(call, kinds.SERVER, parent).follow(next, call);
     };

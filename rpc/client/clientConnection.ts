@@ -138,7 +138,7 @@ export class ClientConnection
         call.request,
         v1 ? 0 : call.id,
         v1 ? 0 : timeoutMs,
-        v1 ? [] : controller.metadata,
+        v1 ? [] : controller.metadataFields,
         this.#requestLimits,
         0,
         stream === null ? 0 : stream.window,
@@ -180,7 +180,7 @@ export class ClientConnection
   notify(framer: RequestFramer<unknown>, controller: MprpcController, request: unknown): void {
     const writer = this.#connection.open();
     const { position } = this.#connection;
-    const { metadata } = controller;
+    const metadata = controller.metadataFields;
     const timeoutMs = wireTimeout(controller.timeoutMs ?? Infinity, 0);
     framer.write(writer, request, notifyId, timeoutMs, metadata, this.#requestLimits, notifyFlag);
     if (framer.borrowsFields) this.#connection.copyBorrowed(position, this.#connection.position);

@@ -8,7 +8,7 @@ import {
   writeControl,
   type FrameLimits,
 } from "../frames/framing.js";
-import { noMetadata } from "../mprpcController.js";
+import { noFields } from "../api/metadata.js";
 import type { RpcOptions } from "../options.js";
 import { OutputBackpressure, type DrainWaiter } from "../streams/outputBackpressure.js";
 import { StreamSender, type StreamSenderOwner } from "../streams/streamSender.js";
@@ -70,15 +70,7 @@ export class RequestSender implements StreamSenderOwner<ClientCall> {
     try {
       const writer = this.#connection.open();
       const { position } = this.#connection;
-      const size = messages.write(
-        writer,
-        message,
-        call.id,
-        0,
-        noMetadata,
-        this.#limits,
-        messageFlag,
-      );
+      const size = messages.write(writer, message, call.id, 0, noFields, this.#limits, messageFlag);
       // The application may reuse its buffer once the next request is pulled.
       if (messages.borrowsFields)
         this.#connection.copyBorrowed(position, this.#connection.position);

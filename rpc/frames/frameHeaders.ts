@@ -2,7 +2,8 @@
 import { emptyBuffer } from "../../lib/bytes.js";
 import { rpcLimits } from "../options.js";
 import { skipField } from "../protobuf/fieldScan.js";
-import { LazyMetadata, noMetadata, type Metadata } from "../mprpcController.js";
+import type { MetadataDecoder } from "../mprpcController.js";
+import { isBinary, readMetadata, toBase64 } from "../api/metadata.js";
 import { noDetails, type ErrorDetail } from "../api/status.js";
 import { readVarint, type VarintResult } from "../../lib/varint.js";
 
@@ -158,10 +159,7 @@ export class ReplyHeader implements FrameHeader {
   readonly #details = new EntryFields(0x3a);
 
   get details(): readonly ErrorDetail[] {
-    const entries = this.#details.decode();
-    if (entries.length === 0) return noDetails;
-    // `ErrorDetail` has the same wire layout as `MetadataEntry`.
-    return entries.map(({ key, value }) => ({ type: key, value }));
+    return this.#details.toDetails();
   }
 
   decode(bytes: Buffer, start: number, end: number): boolean {
@@ -258,32 +256,41 @@ class EntryFields {
     return ++this.#count <= rpcLimits.maxHeaderEntries && findEntry(bytes, start, end);
   }
 
-  decode(): Metadata {
-    return this.#count === 0
-      ? noMetadata
-      : decodeEntries(this.#tag, this.#bytes, this.#start, this.#end);
+  /** `ErrorDetail` has the same wire layout as `MetadataEntry`. */
+  toDetails(): readonly ErrorDetail[] {
+    if (this.#count === 0) return noDetails;
+    return decodeEntries(this.#tag, this.#copy()).map(([type, value]) => ({ type, value }));
   }
 
-  /** Returns a lazily decoded copy that stays valid after this frame. */
-  keep(): Metadata | LazyMetadata {
-    if (this.#count === 0) return noMetadata;
-    const tag = this.#tag;
-    const bytes = Buffer.from(this.#bytes.subarray(this.#start, this.#end));
-    return new LazyMetadata(() => decodeEntries(tag, bytes, 0, bytes.length));
+  /** Returns lazily decoded metadata that stays valid after this frame. */
+  keep(): MetadataDecoder | undefined {
+    return this.#count === 0 ? undefined : createDecoder(this.#tag, this.#copy());
+  }
+
+  #copy(): Buffer {
+    return Buffer.from(this.#bytes.subarray(this.#start, this.#end));
   }
 }
 
-/** Decodes and copies the entries in `bytes[start..end)`, which must already be validated. */
-function decodeEntries(tag: number, bytes: Buffer, start: number, end: number): Metadata {
-  const entries = [];
-  for (let position = start; position < end;) {
-    const next = skipField(bytes, position, end);
+function createDecoder(tag: number, bytes: Buffer): MetadataDecoder {
+  return () => {
+    const headers = [];
+    for (const [name, value] of decodeEntries(tag, bytes))
+      headers.push(name, isBinary(name) ? toBase64(value) : value.toString("latin1"));
+    return readMetadata(headers);
+  };
+}
+
+/** Decodes entries that have already been validated. The values are views into `bytes`. */
+function decodeEntries(tag: number, bytes: Buffer): [string, Buffer][] {
+  const entries: [string, Buffer][] = [];
+  for (let position = 0; position < bytes.length;) {
+    const next = skipField(bytes, position, bytes.length);
     if (bytes[position] === tag) {
-      readVarint(bytes, position + 1, end, found);
+      readVarint(bytes, position + 1, next, found);
       findEntry(bytes, found.next, next);
-      const key = bytes.toString("utf8", entry.keyStart, entry.keyEnd);
-      const value = Buffer.from(bytes.subarray(entry.valueStart, entry.valueEnd));
-      entries.push({ key, value });
+      const name = bytes.toString("utf8", entry.keyStart, entry.keyEnd);
+      entries.push([name, bytes.subarray(entry.valueStart, entry.valueEnd)]);
     }
     position = next;
   }

@@ -9,7 +9,7 @@ import { emptyBuffer } from "../../lib/bytes.js";
 import { rpcLimits } from "../options.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
 import { cancelFlag, creditFlag, replyMark, type FrameLimits } from "./frameHeaders.js";
-import { noMetadata, type Metadata } from "../mprpcController.js";
+import { isBinary, noFields, type MetadataFields } from "../api/metadata.js";
 import { streamsRequests, type Codec, type MethodDescriptor } from "../api/service.js";
 import { noDetails, RpcError, RpcStatus, type ErrorDetail } from "../api/status.js";
 import { varintBytes, varintFieldBytes } from "../../lib/varint.js";
@@ -20,15 +20,23 @@ export * from "./frameHeaders.js";
  * Encodes metadata as repeated header fields with the given tag.
  * @throws RpcError if there are more than `maxHeaderEntries` entries.
  */
-function encodeEntries(tag: number, metadata: Metadata): Buffer {
+function encodeEntries(tag: number, metadata: MetadataFields): Buffer {
   if (metadata.length === 0) return emptyBuffer;
   const { maxHeaderEntries } = rpcLimits;
-  if (metadata.length > maxHeaderEntries) {
-    const text = `too many metadata entries: ${metadata.length} (the limit is ${maxHeaderEntries})`;
+  if (metadata.length / 2 > maxHeaderEntries) {
+    const text = `too many metadata entries: ${metadata.length / 2} (the limit is ${maxHeaderEntries})`;
     throw new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
   }
   const writer = new ByteWriter();
-  for (const { key, value } of metadata) writeEntry(writer, tag, key, value);
+  for (let i = 0; i < metadata.length; i += 2) {
+    const name = metadata[i]!;
+    writeEntry(
+      writer,
+      tag,
+      name,
+      Buffer.from(metadata[i + 1]!, isBinary(name) ? "base64" : "latin1"),
+    );
+  }
   return writer.view();
 }
 
@@ -102,7 +110,7 @@ export class RequestFramer<Req> {
     request: Req,
     callId: number,
     timeoutMs: number,
-    metadata: Metadata,
+    metadata: MetadataFields,
     limits: FrameLimits,
     flags = 0,
     credit = 0,
@@ -203,7 +211,7 @@ export class ReplyFramer {
   write(
     writer: ByteWriter,
     callId: number,
-    metadata: Metadata,
+    metadata: MetadataFields,
     reply: unknown,
     limits: FrameLimits,
     flags = 0,
@@ -240,7 +248,7 @@ const maxErrorTextLength = 1024;
 export interface CallStatus {
   readonly status: RpcStatus;
   readonly errorText: string;
-  readonly metadata?: Metadata;
+  readonly metadata?: MetadataFields;
   readonly details?: readonly ErrorDetail[];
   readonly flags?: number;
 }
@@ -261,11 +269,11 @@ export function writeStatus(
   const textSize = text.length === 0 ? 0 : 1 + withLength(text.length);
   let size =
     varintFieldBytes(callId) + varintFieldBytes(status) + textSize + varintFieldBytes(flags);
-  const { details: allDetails = noDetails, metadata: wanted = noMetadata } = outcome;
-  const tooMany = status !== RpcStatus.OK && wanted.length > rpcLimits.maxHeaderEntries;
+  const { details: allDetails = noDetails, metadata: wanted = noFields } = outcome;
+  const tooMany = status !== RpcStatus.OK && wanted.length / 2 > rpcLimits.maxHeaderEntries;
   const details = ifFits(encodeDetails(allDetails), size, limits);
   size += details.length;
-  const entries = encodeEntries(0x2a, tooMany ? noMetadata : wanted);
+  const entries = encodeEntries(0x2a, tooMany ? noFields : wanted);
   if (status === RpcStatus.OK) checkSizes("reply", size + entries.length, 0, limits);
   const metadata = ifFits(entries, size, limits);
   writer.byte(replyMark).uint32(size + metadata.length);

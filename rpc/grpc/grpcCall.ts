@@ -1,7 +1,8 @@
 import { streamsReplies, streamsRequests } from "../api/service.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 import { streamMessageOverhead, tooLarge } from "../frames/framing.js";
-import { noMetadata, type Metadata, type MprpcController } from "../mprpcController.js";
+import { noFields, type MetadataFields } from "../api/metadata.js";
+import type { MprpcController } from "../mprpcController.js";
 import type { RpcOptions } from "../options.js";
 import { checkSize } from "../server/admission.js";
 import type { CallRunner } from "../server/callRunner.js";
@@ -200,15 +201,15 @@ export class GrpcCall
       return;
     }
     try {
-      const headers = withMetadata(replyHeaders, controller.replyMetadata);
-      const trailers = withMetadata(okTrailers, controller.trailingMetadata);
+      const headers = withMetadata(replyHeaders, controller.replyMetadataFields);
+      const trailers = withMetadata(okTrailers, controller.trailingMetadataFields);
       const { maxReplyBytes } = this.#owner.options;
       const body = encodeMessage(offered.method.response, response, maxReplyBytes);
       this.#http2.reply(headers, body, trailers);
       releaseMessage(body);
     } catch (error) {
       this.#setBroken(error);
-      this.#http2.end(this.#lastHeaders(noMetadata));
+      this.#http2.end(this.#lastHeaders(noFields));
     }
   }
 
@@ -222,7 +223,7 @@ export class GrpcCall
     try {
       const body = encodeMessage(offered.method.response, message, maxReplyBytes);
       if (stream?.replies?.begun !== true) {
-        this.#http2.respond(withMetadata(replyHeaders, controller.replyMetadata));
+        this.#http2.respond(withMetadata(replyHeaders, controller.replyMetadataFields));
       }
       this.#http2.send(body);
       const { length } = body;
@@ -241,14 +242,15 @@ export class GrpcCall
 
   /** Sends the call's final status, without a message. */
   writeStatus(): void {
-    const { replyMetadata, trailingMetadata } = this.controller;
+    const { replyMetadataFields: replyMetadata, trailingMetadataFields: trailingMetadata } =
+      this.controller;
     const begun = this.stream?.replies?.begun === true;
     const metadata = begun ? trailingMetadata : [...replyMetadata, ...trailingMetadata];
     try {
       this.#http2.end(this.#lastHeaders(metadata));
     } catch (error) {
       this.#setBroken(error);
-      this.#http2.end(this.#lastHeaders(noMetadata));
+      this.#http2.end(this.#lastHeaders(noFields));
     }
   }
 
@@ -258,7 +260,7 @@ export class GrpcCall
   }
 
   /** Builds the trailers, or a Trailers-Only response if no message was sent. */
-  #lastHeaders(metadata: Metadata): HeaderList {
+  #lastHeaders(metadata: MetadataFields): HeaderList {
     const trailers = statusTrailers(this.controller, this.#owner.options.maxHeaderBytes);
     const begun = this.stream?.replies?.begun === true;
     return withMetadata(begun ? trailers : [...replyHeaders, ...trailers], metadata);

@@ -1,11 +1,6 @@
 /** gRPC's use of HTTP/2 headers and trailers. */
-import { toLatin1 } from "../../lib/bytes.js";
-import {
-  LazyMetadata,
-  noMetadata,
-  type Metadata,
-  type MprpcController,
-} from "../mprpcController.js";
+import { readMetadata, toBase64, type MetadataFields } from "../api/metadata.js";
+import type { MetadataDecoder, MprpcController } from "../mprpcController.js";
 import { rpcLimits } from "../options.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
 import { RpcError, RpcStatus, type ErrorDetail } from "../api/status.js";
@@ -32,7 +27,7 @@ export interface RequestHead {
   readonly path: string;
   /** `Infinity`: no deadline. */
   readonly timeoutMs: number;
-  readonly metadata: Metadata | LazyMetadata;
+  readonly metadata: MetadataDecoder;
   /** Estimated memory of the headers. */
   readonly bytes: number;
   /** Null for a valid gRPC request. */
@@ -44,7 +39,6 @@ export function readHead(headers: HeaderList): RequestHead {
   let timeoutMs = Infinity;
   let rejection: HttpRejection | null = unsupportedMediaType;
   let methodRejection: HttpRejection | null = null;
-  let hasMetadata = false;
   let bytes = 0;
   for (let i = 0; i < headers.length; i += 2) {
     const value = headers[i + 1]!;
@@ -63,14 +57,10 @@ export function readHead(headers: HeaderList): RequestHead {
         if (value !== "POST")
           methodRejection = value === "HEAD" ? headNotAllowed : methodNotAllowed;
         break;
-      default:
-        hasMetadata ||= isMetadata(headers[i]!);
     }
   }
-  let entries: Metadata | undefined;
-  const metadata = hasMetadata
-    ? new LazyMetadata(() => (entries ??= readMetadata(headers)))
-    : noMetadata;
+  let fields: MetadataFields | undefined;
+  const metadata = (): MetadataFields => (fields ??= readMetadata(headers));
   return { path, timeoutMs, metadata, bytes, rejection: methodRejection ?? rejection };
 }
 
@@ -95,71 +85,16 @@ function readTimeout(value: string): number {
   return unit === undefined || !(count >= 0) ? Infinity : count * unit;
 }
 
-/** Headers reserved by HTTP. Clients reject responses with connection-specific ones (RFC 9113, 8.2.2). */
-const httpHeaders: ReadonlySet<string> = new Set([
-  "te",
-  "content-type",
-  "content-length",
-  "connection",
-  "keep-alive",
-  "proxy-connection",
-  "transfer-encoding",
-  "upgrade",
-]);
-
-/** Returns true if the header is reserved by neither HTTP nor gRPC. */
-export function isMetadata(name: string): boolean {
-  return !name.startsWith(":") && !name.startsWith("grpc-") && !httpHeaders.has(name);
-}
-
-function readMetadata(headers: HeaderList): Metadata {
-  const metadata = [];
-  for (let i = 0; i < headers.length; i += 2) {
-    const key = headers[i]!;
-    const value = headers[i + 1]!;
-    if (!isMetadata(key)) continue;
-    if (!key.endsWith("-bin")) metadata.push({ key, value: Buffer.from(value, "latin1") });
-    // A proxy may have joined several values with commas, which base64 does not contain.
-    else
-      for (const part of value.split(","))
-        metadata.push({ key, value: Buffer.from(part, "base64") });
-  }
-  return metadata;
-}
-
 /**
  * Returns `headers` followed by the metadata.
- * @throws RpcError for metadata that HTTP/2 can't carry.
+ * @throws RpcError if there are too many entries.
  */
-export function withMetadata(headers: HeaderList, metadata: Metadata): HeaderList {
+export function withMetadata(headers: HeaderList, metadata: MetadataFields): HeaderList {
   if (metadata.length === 0) return headers;
-  if (metadata.length > rpcLimits.maxHeaderEntries) {
-    throw badMetadata(
-      `${metadata.length} entries exceed the limit of ${rpcLimits.maxHeaderEntries}`,
-    );
-  }
-  const all = [...headers];
-  for (const { key, value } of metadata) {
-    if (!/^[0-9a-z_.-]+$/.test(key) || !isMetadata(key))
-      throw badMetadata(`${key} is not a valid key`);
-    all.push(key, key.endsWith("-bin") ? base64(value) : toAscii(key, value));
-  }
-  return all;
-}
-
-function toAscii(key: string, value: Uint8Array): string {
-  const text = toLatin1(value);
-  if (/^[ -~]*$/.test(text)) return text;
-  throw badMetadata(`the value of ${key} is not ASCII; use a key ending in -bin for binary values`);
-}
-
-function badMetadata(text: string): RpcError {
-  return new RpcError(RpcStatus.INTERNAL, `metadata: ${text}`);
-}
-
-/** Encodes as unpadded base64, as gRPC requires. */
-function base64(value: Uint8Array): string {
-  return Buffer.from(value).toString("base64").replace(/=+$/, "");
+  const { maxHeaderEntries } = rpcLimits;
+  if (metadata.length / 2 <= maxHeaderEntries) return [...headers, ...metadata];
+  const text = `too many metadata entries: ${metadata.length / 2} (the limit is ${maxHeaderEntries})`;
+  throw new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }
 
 /** Error messages are truncated to this many characters. */
@@ -174,7 +109,7 @@ export function statusTrailers(controller: MprpcController, maxBytes: number): H
   // Lets a client that sent a compressed request see why it was rejected.
   if (status === RpcStatus.UNIMPLEMENTED) trailers.push("grpc-accept-encoding", "identity");
   if (details.length === 0 || details.length > rpcLimits.maxHeaderEntries) return trailers;
-  const encoded = base64(encodeStatus(status, shown, details));
+  const encoded = toBase64(encodeStatus(status, shown, details));
   if (encoded.length <= maxBytes / 2) trailers.push("grpc-status-details-bin", encoded);
   return trailers;
 }

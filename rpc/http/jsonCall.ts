@@ -5,7 +5,7 @@ import type { Job } from "../../lib/scheduler.js";
 import { RpcStatus, statusFromNumber } from "../api/status.js";
 import { scheduler } from "../connection/threadScheduler.js";
 import { GrpcCall, type GrpcCallOwner } from "../grpc/grpcCall.js";
-import { isMetadata } from "../grpc/grpcHeaders.js";
+import { readMetadata } from "../api/metadata.js";
 import { prefixBytes } from "../grpc/messageFrames.js";
 import {
   Http2Error,
@@ -263,7 +263,5 @@ export function toPairs(headers: HeaderList): [name: string, value: string][] {
 }
 
 function toMetadataHeaders(headers: HeaderList): HeaderList {
-  return toPairs(headers).flatMap(([name, value]) =>
-    isMetadata(name) ? [`${metadataPrefix}${name}`, value] : [],
-  );
+  return readMetadata(headers).map((field, i) => (i % 2 === 0 ? metadataPrefix + field : field));
 }

@@ -1,6 +1,6 @@
 import type { Connection } from "../connection/connection.js";
 import { writeStatus, type FrameLimits } from "../frames/framing.js";
-import { noMetadata, type Metadata } from "../mprpcController.js";
+import { noFields, type MetadataFields } from "../api/metadata.js";
 import type { ServerCall } from "./serverCall.js";
 import { unsendable } from "./serverErrors.js";
 import type { RpcError } from "../api/status.js";
@@ -51,11 +51,11 @@ export class ServerReplies {
     try {
       const writer = this.#connection.open(alone);
       const { framer } = call.offered;
-      const { replyMetadata } = controller;
+      const { replyMetadataFields: replyMetadata } = controller;
       this.noteSize(framer.write(writer, callId, replyMetadata, response, this.#limits));
     } catch (error) {
       this.setBroken(call, error);
-      this.#append(call, noMetadata);
+      this.#append(call, noFields);
     }
   }
 
@@ -70,11 +70,11 @@ export class ServerReplies {
       this.#append(call, getFinalMetadata(call));
     } catch (error) {
       this.setBroken(call, error);
-      this.#append(call, noMetadata);
+      this.#append(call, noFields);
     }
   }
 
-  #append(call: ServerCall, metadata: Metadata): void {
+  #append(call: ServerCall, metadata: MetadataFields): void {
     const { controller } = call;
     const { status, details } = controller;
     const outcome = { status, errorText: controller.errorText(), metadata, details };
@@ -89,8 +89,9 @@ export class ServerReplies {
 }
 
 /** Returns the metadata for a call's final frame, which is also its first if the stream had no messages. */
-function getFinalMetadata({ controller, stream }: ServerCall): Metadata {
-  const { replyMetadata, trailingMetadata } = controller;
+function getFinalMetadata({ controller, stream }: ServerCall): MetadataFields {
+  const { replyMetadataFields: replyMetadata, trailingMetadataFields: trailingMetadata } =
+    controller;
   const replies = stream === null ? null : stream.replies;
   if (replies === null) return replyMetadata;
   return replies.begun ? trailingMetadata : [...replyMetadata, ...trailingMetadata];

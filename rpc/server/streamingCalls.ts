@@ -11,7 +11,7 @@ import type { RpcOptions } from "../options.js";
 import type { CallRunner } from "./callRunner.js";
 import type { IncomingRequests } from "./incomingRequests.js";
 import type { RegisteredMethod } from "./methodTable.js";
-import { noMetadata } from "../mprpcController.js";
+import { noFields } from "../api/metadata.js";
 import { oneWayId, v1Id, type ServerCall } from "./serverCall.js";
 import { streamsReplies, streamsRequests } from "../api/service.js";
 import { RpcError, RpcStatus } from "../api/status.js";
@@ -106,7 +106,7 @@ export class StreamingCalls implements StreamSenderOwner<ServerCall> {
 
   sendMessage(call: ServerCall, message: unknown): number {
     const { stream, offered, callId, controller } = call;
-    const metadata = stream?.replies?.begun === true ? noMetadata : controller.replyMetadata;
+    const metadata = stream?.replies?.begun === true ? noFields : controller.replyMetadataFields;
     const { replyLimits } = this.#owner;
     try {
       const writer = this.#connection.open();

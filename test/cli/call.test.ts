@@ -78,8 +78,10 @@ class Shop implements RpcService {
       throw new RpcError(RpcStatus.FAILED_PRECONDITION, "sold out", { details });
     }
     if (line?.item === hostileText) throw new RpcError(RpcStatus.ABORTED, hostileText);
-    const seen = controller.metadata.map(({ key, value }) => `${key}=${value.toString()}`).join();
-    controller.replyMetadata = [{ key: "served-by", value: Buffer.from("one") }];
+    const seen = controller.metadata.has("hostile")
+      ? hostileText
+      : Array.from(controller.metadata, (pair) => pair.join("=")).join();
+    controller.replyMetadata.set("served-by", "one");
     done({ total_count: line?.count ?? 0n, seen, note });
   }
 
@@ -143,9 +145,9 @@ describe("mprpc call", () => {
   it("escapes control characters that a server sends", async () => {
     const failed = await call("Shop.Buy", JSON.stringify({ lines: [{ item: hostileText }] }));
     expect(failed.err).toBe("mprpc: ABORTED: \\x1b[2J\\x9b2J\\u202e\n");
-    const reported = await call("Shop.Buy", "{}", "--metadata", `key=${hostileText}`);
-    expect(reported.out).toContain("key=\\u001b[2J\\u009b2J\\u202e");
-    expect(JSON.parse(reported.out)).toMatchObject({ seen: `key=${hostileText}` });
+    const reported = await call("Shop.Buy", "{}", "--metadata", "hostile=1");
+    expect(reported.out).toContain("\\u001b[2J\\u009b2J\\u202e");
+    expect(JSON.parse(reported.out)).toMatchObject({ seen: hostileText });
     const service = { name: "x", fullName: hostileText, methods: [] };
     const { port } = await serve([new ReflectionService({ services: [service] })]);
     const listed = await run([`127.0.0.1:${port}`, "list"]);
@@ -254,7 +256,7 @@ message Order {
     ["an undeclared type", ["describe", "shop.v1.Bank"], 1, "symbol shop.v1.Bank not found"],
     ["invalid JSON", ["Shop.Buy", "{"], 2, "invalid JSON in request"],
     ["a missing method argument", [], 2, "expected HOST:PORT"],
-    ["bad metadata", ["Shop.Buy", "--metadata", "A=b"], 2, "--metadata must be KEY=VALUE"],
+    ["bad metadata", ["Shop.Buy", "--metadata", "a b=c"], 2, "--metadata: invalid metadata name"],
     [
       "--cert without --key",
       ["Shop.Buy", "--cert", "x"],

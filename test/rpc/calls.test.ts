@@ -108,20 +108,15 @@ describe("a call", () => {
   test("carries metadata in both directions", async () => {
     const { stub, service } = await pair();
     service.get = (_request, controller) => {
-      controller.replyMetadata = controller.metadata.map(({ key, value }) => ({
-        key: `${key}-back`,
-        value,
-      }));
+      for (const [name, value] of controller.metadata)
+        controller.replyMetadata.append(`${name}-back`, value);
       return {};
     };
     const controller = new MprpcController({
-      metadata: [
-        { key: "trace", value: bytes("abc") },
-        { key: "trace", value: new Uint8Array(0) },
-      ],
+      metadata: { trace: ["abc", ""] },
     });
     await get(stub, "k", controller);
-    expect(controller.replyMetadata.map(({ key, value }) => [key, text(value)])).toEqual([
+    expect([...controller.replyMetadata]).toEqual([
       ["trace-back", "abc"],
       ["trace-back", ""],
     ]);

@@ -83,11 +83,11 @@ describe("channel interceptors", () => {
       controller.replyMetadata = controller.metadata;
       return { Value: Key };
     };
-    const token = { key: "token", value: bytes("secret") };
+    const token = "secret";
     const changing: Interceptor = (next) => async (call) => {
-      call.controller.metadata = [...call.controller.metadata, token];
+      call.controller.metadata.set("token", token);
       const reply = await next({ ...call, request: { Key: bytes("another") } });
-      expect(call.controller.replyMetadata.map(({ key }) => key)).toEqual(["token"]);
+      expect(call.controller.replyMetadata.get("token")).toBe(token);
       return reply;
     };
     const channel = interceptChannel(openChannel(port), changing);

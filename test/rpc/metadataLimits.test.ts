@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { MprpcController, RpcError, RpcStatus, type Metadata } from "../../rpc/index.js";
+import { MprpcController, RpcError, RpcStatus } from "../../rpc/index.js";
 import { rpcLimits } from "../../rpc/options.js";
 import { hold, bytes, openChannel, rawClient, text, until } from "./support.js";
 import { frame } from "./wireFrames.js";
@@ -8,7 +8,7 @@ import { collect, get, getMethod, startFeed, texts, watch } from "./streamSuppor
 /** Metadata that exceeds the header limit fails only its own call. */
 
 const limit = 16 * 1024;
-const tooMuch: Metadata = [{ key: "k", value: new Uint8Array(limit) }];
+const tooMuch = { k: "x".repeat(limit) };
 const beyond = (of: "request" | "reply") => ({
   code: "RESOURCE_EXHAUSTED",
   message: expect.stringMatching(
@@ -37,10 +37,10 @@ async function withCallInFlight() {
   return { ...running, channel, unharmed, arrived: () => controllers.length };
 }
 
-const tooManyEntries: Metadata = Array.from({ length: rpcLimits.maxHeaderEntries + 1 }, () => ({
-  key: "k",
-  value: bytes("v"),
-}));
+const tooManyEntries = Array.from(
+  { length: rpcLimits.maxHeaderEntries + 1 },
+  () => ["k", "v"] as const,
+);
 const tooMany = {
   code: "RESOURCE_EXHAUSTED",
   message: "too many metadata entries: 129 (the limit is 128)",
@@ -55,8 +55,7 @@ describe("more than 128 metadata entries", () => {
     };
     const controller = new MprpcController({ metadata: tooManyEntries.slice(1) });
     await get(openChannel(port), "k", controller);
-    expect(controller.replyMetadata).toHaveLength(128);
-    expect(text(controller.replyMetadata.at(-1)!.value)).toBe("v");
+    expect([...controller.replyMetadata]).toEqual(tooManyEntries.slice(1));
   });
 
   test("in a request: the call fails without being sent", async () => {
@@ -87,7 +86,7 @@ describe("more than 128 metadata entries", () => {
   test("from a faulty client: its connection is reset", async () => {
     const { port } = await startFeed();
     const client = await rawClient(port);
-    client.send(frame({ call_id: 1, metadata: [...tooManyEntries] }));
+    client.send(frame({ call_id: 1, metadata: tooManyEntries.map(([key]) => ({ key })) }));
     expect(await client.ended()).toBe("RST");
   });
 });
@@ -105,7 +104,7 @@ describe("request metadata over maxHeaderBytes", () => {
   test("is measured as part of the whole header, with the same exact limit on both sides", async () => {
     const { port } = await startFeed();
     const call = (size: number) =>
-      get(openChannel(port), "k", { metadata: [{ key: "k", value: new Uint8Array(size) }] });
+      get(openChannel(port), "k", { metadata: { k: "x".repeat(size) } });
     let size = limit;
     // Shrink the metadata until the channel sends it; the provider must then accept it too.
     for (; size > limit - 100; size--) {
@@ -157,7 +156,7 @@ describe("reply metadata over maxHeaderBytes", () => {
     };
     const controller = new MprpcController();
     await expect(get(channel, "k", controller)).rejects.toMatchObject(beyond("reply"));
-    expect(controller.replyMetadata).toEqual([]);
+    expect(controller.replyMetadata.size).toBe(0);
     expect(errors).toEqual([expect.objectContaining(beyond("reply"))]);
     feed.get = before;
     await unharmed();
@@ -172,7 +171,7 @@ describe("reply metadata over maxHeaderBytes", () => {
     };
     const controller = new MprpcController();
     await expect(get(channel, "k", controller)).rejects.toMatchObject({ code: "INTERNAL" });
-    expect(controller.replyMetadata).toEqual([]);
+    expect(controller.replyMetadata.size).toBe(0);
     feed.get = before;
     await unharmed();
   });
@@ -200,7 +199,7 @@ describe("reply metadata over maxHeaderBytes", () => {
     expect(values).toEqual(["one"]);
     expect(error).toMatchObject(beyond("reply"));
     expect(errors).toEqual([expect.objectContaining(beyond("reply"))]);
-    expect(stream.controller.trailingMetadata).toEqual([]);
+    expect(stream.controller.trailingMetadata.size).toBe(0);
     await unharmed();
   });
 });

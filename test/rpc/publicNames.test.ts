@@ -16,7 +16,7 @@ it.each([
     "index.ts",
     "Address Authenticator BalancePolicy BalancedChannel BalancedChannelOptions CallNext CallOptions CallOrigin " +
       "ChannelCredentials ChannelOptions ChannelState ClientTlsOptions Codec ErrorDetail InterceptedCall " +
-      "InterceptedReply Interceptor MessageStream Metadata MetadataEntry MethodDescriptor MethodKind " +
+      "InterceptedReply Interceptor MessageStream Metadata MetadataInit MetadataValue MethodDescriptor MethodKind " +
       "MprpcChannel MprpcChannelOptions MprpcController NamedCodec PeerIdentity Principal RetryPolicy RpcChannel " +
       "RpcError RpcErrorOptions RpcOptions RpcProvider RpcProviderOptions RpcService RpcStatus RpcStatusName " +
       "ServerAddress ServerErrorContext ServerTlsOptions ServiceDescriptor StreamFlow StreamOutput " +

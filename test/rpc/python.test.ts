@@ -22,8 +22,6 @@ async function runScenario(port: number): Promise<unknown> {
   return JSON.parse(stdout);
 }
 
-const metadata = (key: string, value: string) => ({ key, value: Buffer.from(value) });
-
 describe.runIf(hasTool("python3"))("a Python client", () => {
   test("calls, cancels, streams and drains as specified in docs/reference/wire.md", async () => {
     const { provider, feed, port, errors } = await startFeed();
@@ -61,8 +59,8 @@ describe.runIf(hasTool("python3"))("a Python client", () => {
     feed.watch = ({ Key }, controller) => {
       if (text(Key) === "endless") return flood.iterable;
       if (text(Key) === "fail") throw new RpcError(RpcStatus.ABORTED, "no stream");
-      controller.replyMetadata = [metadata("begin", "1")];
-      controller.trailingMetadata = [metadata("end", "2")];
+      controller.replyMetadata.set("begin", "1");
+      controller.trailingMetadata.set("end", "2");
       return texts(...Array.from({ length: 50 }, (_, n) => `message ${n}`));
     };
 

@@ -103,10 +103,9 @@ describe("a request stream", () => {
       controller.replyMetadata = controller.metadata;
       return {};
     };
-    const entry = { key: "k", value: Buffer.from("v") };
-    const controller = new MprpcController({ metadata: [entry] });
+    const controller = new MprpcController({ metadata: { k: "v" } });
     await join(openChannel(port), [], controller);
-    expect(controller.replyMetadata).toEqual([entry]);
+    expect(controller.replyMetadata.get("k")).toBe("v");
   });
 
   test("is not mistaken for a unary request, or vice versa", async () => {

@@ -244,10 +244,10 @@ describe("one-way calls", () => {
       await new Promise<void>((resolve) => controller.notifyOnCancel(resolve));
       return {};
     };
-    const metadata = [{ key: "k", value: bytes("v") }];
+    const metadata = { k: "v" };
     channel.notify(getMethod, {}, { timeoutMs: 20, metadata });
     await until(() => seen?.isCanceled() === true, "the handler's deadline");
-    expect(seen?.metadata.map(({ value }) => text(value))).toEqual(["v"]);
+    expect(seen?.metadata.get("k")).toBe("v");
     expect(seen?.abortSignal.reason).toMatchObject({ code: "DEADLINE_EXCEEDED" });
   });
 

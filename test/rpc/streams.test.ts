@@ -15,9 +15,6 @@ import {
 } from "./streamSupport.js";
 import { bytes, deferred, openChannel, settled, text, until } from "./support.js";
 
-const metadata = (...values: string[]) =>
-  values.map((value) => ({ key: "k", value: bytes(value) }));
-
 describe("a stream", () => {
   test("delivers its messages in order, and ends", async () => {
     const { feed, port } = await startFeed();
@@ -50,17 +47,17 @@ describe("a stream", () => {
       controller.replyMetadata = controller.metadata;
       yield { Value: Key };
       await gate.promise;
-      controller.trailingMetadata = metadata("last");
+      controller.trailingMetadata = { k: "last" };
     };
-    const controller = new MprpcController({ metadata: metadata("first") });
+    const controller = new MprpcController({ metadata: { k: "first" } });
     const stream = watch(openChannel(port), controller, "the key");
     expect(text((await stream.next()).value!.Value)).toBe("the key");
-    expect(controller.replyMetadata.map(({ value }) => text(value))).toEqual(["first"]);
-    expect(controller.trailingMetadata).toEqual([]);
+    expect(controller.replyMetadata.getAll("k")).toEqual(["first"]);
+    expect(controller.trailingMetadata.size).toBe(0);
     gate.resolve();
     expect(await collect(stream)).toEqual({ values: [], error: null });
-    expect(controller.trailingMetadata.map(({ value }) => text(value))).toEqual(["last"]);
-    expect(controller.replyMetadata.map(({ value }) => text(value))).toEqual(["first"]);
+    expect(controller.trailingMetadata.getAll("k")).toEqual(["last"]);
+    expect(controller.replyMetadata.getAll("k")).toEqual(["first"]);
   });
 
   test("concurrent next() calls resolve in order", async () => {
@@ -103,14 +100,14 @@ describe("a stream fails", () => {
     const { feed, port, errors } = await startFeed();
     feed.watch = async function* (_request, controller) {
       yield* texts("one", "two");
-      controller.trailingMetadata = metadata("why");
+      controller.trailingMetadata = { k: "why" };
       controller.setFailed("the well is dry", RpcStatus.OUT_OF_RANGE);
     };
     const stream = watch(openChannel(port));
     const { values, error } = await collect(stream);
     expect(values).toEqual(["one", "two"]);
     expect(error).toMatchObject({ code: "OUT_OF_RANGE", message: "the well is dry" });
-    expect(stream.controller.trailingMetadata.map(({ value }) => text(value))).toEqual(["why"]);
+    expect(stream.controller.trailingMetadata.getAll("k")).toEqual(["why"]);
     expect(await stream.next()).toEqual({ value: undefined, done: true });
     expect(errors).toEqual([]);
   });

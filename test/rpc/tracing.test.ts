@@ -145,10 +145,10 @@ test("a retried call sends only one trace context", async () => {
   const { feed, channel } = await startTracedFeed();
   const sent: string[][] = [];
   feed.get = (_request, { metadata }) => {
-    sent.push(metadata.map(({ key }) => key));
+    sent.push(Array.from(metadata, ([name]) => name));
     return {};
   };
-  const controller = new MprpcController({ metadata: [{ key: "own", value: Buffer.from("1") }] });
+  const controller = new MprpcController({ metadata: { own: "1" } });
   await get(channel, "k", controller);
   await get(channel, "k", controller);
   const names = ["own", "traceparent"];

@@ -29,7 +29,7 @@ import {
   HealthService,
   ServingStatus,
 } from "../../rpc/services/index.js";
-import { openChannel, rawClient, serve, text, until } from "./support.js";
+import { openChannel, rawClient, serve, until } from "./support.js";
 import { scriptedServer } from "./wireFrames.js";
 
 /** Checks the examples in docs/reference/wire.md, the specification for other implementations. */
@@ -69,7 +69,7 @@ const checkAll = createCallKind({
 });
 const shop = { service: "shop" };
 const serving = { status: ServingStatus.SERVING };
-const token = [{ key: "token", value: Buffer.from("t1") }];
+const token = ["token", "t1"];
 const detail = { type: "shop.v1.Gone", value: Buffer.from([8, 7]) };
 
 /** Writes each example with `rpc/frames`. */
@@ -91,12 +91,7 @@ const encoders: Readonly<Record<string, (writer: ByteWriter) => unknown>> = {
   watch: (writer) => watch.write(writer, shop, 4, 0, [], limits, 0, 65_536),
   "stream-message": (writer) => reply.write(writer, 4, token, serving, limits, moreFlag),
   "stream-end": (writer) =>
-    writeStatus(
-      writer,
-      4,
-      { status: RpcStatus.OK, errorText: "", metadata: [{ key: "n", value: Buffer.from("1") }] },
-      limits,
-    ),
+    writeStatus(writer, 4, { status: RpcStatus.OK, errorText: "", metadata: ["n", "1"] }, limits),
   credit: (writer) => writeControl(writer, 4, creditFlag, 32_768),
   requests: (writer) => checkAll.framer.write(writer, null, 7, 0, [], limits),
   "requests-message": (writer) =>
@@ -148,7 +143,7 @@ class ShopHealth extends HealthService {
 
   override Check(request: Parameters<HealthService["Check"]>[0], controller?: MprpcController) {
     const metadata = controller?.metadata ?? [];
-    this.metadata.push(...metadata.map(({ key, value }) => `${key}=${text(value)}`));
+    this.metadata.push(...Array.from(metadata, (pair) => pair.join("=")));
     if (request.service === "") throw new RpcError(RpcStatus.DATA_LOSS, "never seen by a notify");
     return super.Check(request);
   }
@@ -216,8 +211,8 @@ describe("a channel", () => {
     const seen: unknown[] = [];
     for await (const { status } of stream) seen.push(status);
     expect(seen).toEqual([ServingStatus.SERVING]);
-    expect(stream.controller.replyMetadata).toEqual(token);
-    expect(stream.controller.trailingMetadata).toEqual([{ key: "n", value: Buffer.from("1") }]);
+    expect(stream.controller.replyMetadata.fields).toEqual(token);
+    expect(stream.controller.trailingMetadata.fields).toEqual(["n", "1"]);
     const [connection] = server.connections;
     await until(() => connection!.received.includes(example("pong")), "the pong");
   });

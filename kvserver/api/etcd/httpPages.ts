@@ -1,6 +1,5 @@
 /** etcd's HTTP endpoints besides the JSON gateway: its version, health checks and metrics. */
 import { authenticateBasic, requireFullStatus } from "../../../cluster/admin/http/httpAuth.js";
-import { toLatin1 } from "../../../lib/bytes.js";
 import { getErrorMessage } from "../../../lib/errors.js";
 import { none } from "../../../proto/keyValueParts.js";
 import { findMember } from "../../../raft/core/members.js";
@@ -112,9 +111,8 @@ async function checkRead(backend: Backend, isSerializable: boolean, controller: 
 
 /** Applies the rule of the admin port. Prometheus can't renew a token, so a password is accepted too. */
 async function authorizeMetrics({ kvServer }: Backend, { origin, metadata }: MprpcController) {
-  const header = metadata.find(({ key }) => key === "authorization");
   const login = await authenticateBasic(
-    header && toLatin1(header.value),
+    metadata.get("authorization") ?? undefined,
     kvServer.access,
     origin.peer,
   );

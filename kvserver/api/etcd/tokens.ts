@@ -1,5 +1,5 @@
 import { unavailable } from "../../../cluster/requestError.js";
-import { toHex, toLatin1 } from "../../../lib/bytes.js";
+import { toHex } from "../../../lib/bytes.js";
 import { computeMac, isSameMac } from "../../../raft/transport/secrets.js";
 import type { Principal } from "../../../rpc/api/peerIdentity.js";
 import type { Authenticator } from "../../../rpc/server/admission.js";
@@ -88,9 +88,10 @@ export function createEtcdAuthenticator(
 ): Authenticator {
   return (controller) => {
     const { origin, metadata } = controller;
-    const token = metadata.find(({ key }) => key === "token" || key === "authorization");
-    if (token !== undefined) {
-      const principal = tokens.verify(toLatin1(token.value).replace(/^Bearer /i, ""));
+    const token = metadata.get("token") ?? metadata.get("authorization");
+    if (token !== null) {
+      // As in etcd, the first of several values counts.
+      const principal = tokens.verify(token.replace(/^Bearer |,.*/gi, ""));
       if (principal !== null) controller.origin = { ...origin, principal };
       // As in etcd, an invalid token does not fall back to the client's certificate.
       else if (access.users.isAuthEnabled)

@@ -25,9 +25,7 @@ const waitingMethods = new Set(["Lock", "Campaign"]);
  * this with `clientv3.WithRequireLeader`.
  */
 function requiresLeader({ metadata }: MprpcController): boolean {
-  return metadata.some(
-    ({ key, value }) => key === "hasleader" && Buffer.from(value).toString() === "true",
-  );
+  return metadata.get("hasleader")?.startsWith("true") === true;
 }
 
 interface Gate {

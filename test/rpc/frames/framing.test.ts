@@ -1,7 +1,7 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import type { RpcHeader } from "../../../proto/index.js";
-import { MprpcController, RpcError, RpcStatus, type Codec } from "../../../rpc/index.js";
+import { Metadata, MprpcController, RpcError, RpcStatus, type Codec } from "../../../rpc/index.js";
 import { rpcLimits } from "../../../rpc/options.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import { FrameReader } from "../../../rpc/frames/frameReader.js";
@@ -79,7 +79,7 @@ const requests = (readerLimits = limits) =>
       methodName,
       callId,
       timeoutMs,
-      metadata: metadata.decode(),
+      metadata: metadata.keep()?.() ?? [],
       flags,
       credit,
     }),
@@ -94,17 +94,27 @@ const replies = (readerLimits = limits) =>
       callId: id,
       status,
       errorText,
-      metadata: entries.decode(),
+      metadata: entries.keep()?.() ?? [],
       flags,
       details: items,
     }),
     readerLimits,
   );
 
-const metadata = fc.array(
-  fc.record({ key: fc.string({ unit: "grapheme-ascii" }), value: fc.uint8Array() }),
-  { maxLength: 3 },
-);
+const metadata = fc
+  .array(
+    fc.oneof(
+      fc.tuple(fc.constantFrom("a", "b.c"), fc.string({ unit: "grapheme-ascii" })),
+      fc.tuple(fc.constant("d-bin"), fc.uint8Array()),
+    ),
+    { maxLength: 3 },
+  )
+  .map((pairs) => new Metadata(pairs).fields);
+const toEntries = (fields: readonly string[]) =>
+  Array.from(Metadata.fromFields(fields), ([key, value]) => ({
+    key,
+    value: Buffer.from(value, key === "d-bin" ? "base64" : "latin1"),
+  }));
 const name = fc.string({ unit: "grapheme-ascii", minLength: 1, maxLength: 40 });
 const callId = fc.oneof(
   fc.integer({ min: 1, max: 5000 }),
@@ -175,7 +185,7 @@ describe("requests", () => {
               method_name: bytes(methodName),
               call_id: id,
               timeout_ms: timeoutMs,
-              metadata: [...entries],
+              metadata: toEntries(entries),
               flags,
               credit,
             };
@@ -208,7 +218,7 @@ describe("requests", () => {
                 method_name: bytes(methodName),
                 call_id: rest.callId,
                 timeout_ms: timeoutMs,
-                metadata: rest.metadata,
+                metadata: toEntries(rest.metadata),
                 flags: rest.flags,
                 credit: rest.credit,
               },
@@ -226,10 +236,6 @@ describe("requests", () => {
               ...header,
               serviceName: service,
               methodName,
-              metadata: header.metadata.map(({ key, value }) => ({
-                key,
-                value: Buffer.from(value),
-              })),
             },
             body: latin1(args),
           })),
@@ -331,14 +337,7 @@ describe("requests", () => {
     const framer = new RequestFramer(method("s", "m"));
     const small = { maxHeaderBytes: 50, maxBodyBytes: 50 };
     const write = (args: number, value: number) => () =>
-      framer.write(
-        writer,
-        new Uint8Array(args),
-        1,
-        0,
-        [{ key: "k", value: new Uint8Array(value) }],
-        small,
-      );
+      framer.write(writer, new Uint8Array(args), 1, 0, ["k", "x".repeat(value)], small);
     for (const attempt of [write(51, 0), write(0, 50)]) {
       expect(attempt).toThrow(RpcError);
       expect(attempt).toThrow(/max(Request|Header)Bytes is 50/);
@@ -406,11 +405,7 @@ describe("header entries", () => {
     controller.metadata = header.metadata.keep();
     header.decode(hex("2001"), 0, 2);
     sent.fill(0xff);
-    const none = Buffer.alloc(0);
-    expect(controller.metadata).toEqual([
-      { key: "k", value: none },
-      { key: "", value: none },
-    ]);
+    expect([...controller.metadata]).toEqual([["k", ""]]);
   });
 
   test("invalidate the header if one can't be decoded, even if it is never accessed", () => {
@@ -428,7 +423,7 @@ describe("protocol v2 replies", () => {
         const expected: Buffer[] = [];
         for (const [id, entries, reply, flags] of sent) {
           expect(framer.write(writer, id, entries, reply, limits, flags)).toBe(reply.length);
-          expected.push(replyFrame({ call_id: id, metadata: [...entries], flags }, reply));
+          expected.push(replyFrame({ call_id: id, metadata: toEntries(entries), flags }, reply));
         }
         expectBytes(writer.finish(), Buffer.concat(expected));
       }),
@@ -462,7 +457,7 @@ describe("protocol v2 replies", () => {
             call_id: id,
             status,
             error_text: errorText,
-            metadata: [...entries],
+            metadata: toEntries(entries),
             details: [...items],
             flags,
           };
@@ -474,14 +469,14 @@ describe("protocol v2 replies", () => {
 
   test.each([
     ["metadata", 40, 20, { details: [{ type: "d" }], metadata: [] }],
-    ["details", 20, 40, { details: [], metadata: [{ key: "k" }] }],
+    ["details", 20, 40, { details: [], metadata: ["k", "x".repeat(20)] }],
     ["both", 60, 60, { details: [], metadata: [] }],
   ])("omit fields that would exceed the header limit: %s", (_name, entry, item, expected) => {
     const writer = new ByteWriter();
     const outcome = {
       status: RpcStatus.NOT_FOUND,
       errorText: "no",
-      metadata: [{ key: "k", value: new Uint8Array(entry) }],
+      metadata: ["k", "x".repeat(entry)],
       details: [{ type: "d", value: new Uint8Array(item) }],
     };
     writeStatus(writer, 1, outcome, { maxHeaderBytes: 42, maxBodyBytes: 100 });
@@ -504,7 +499,16 @@ describe("protocol v2 replies", () => {
       fc.property(fc.array(reply, { maxLength: 5 }), cuts, (sent, places) => {
         const stream = Buffer.concat(
           sent.map(({ callId: id, status, errorText, body: message, ...rest }) =>
-            replyFrame({ call_id: id, status, error_text: errorText, ...rest }, message),
+            replyFrame(
+              {
+                call_id: id,
+                status,
+                error_text: errorText,
+                ...rest,
+                metadata: toEntries(rest.metadata),
+              },
+              message,
+            ),
           ),
         );
         const { reader, frames, garbage } = replies();
@@ -514,10 +518,6 @@ describe("protocol v2 replies", () => {
           sent.map(({ body: message, ...header }) => ({
             header: {
               ...header,
-              metadata: header.metadata.map(({ key, value }) => ({
-                key,
-                value: Buffer.from(value),
-              })),
               details: header.details.map(({ type, value }) => ({
                 type,
                 value: Buffer.from(value),

@@ -125,13 +125,10 @@ const scenarios: readonly Scenario[] = [
   (channel) => get(channel, Buffer.alloc(3_000, "x")),
   // Exceeds the limits of the fuzzed provider.
   (channel) => get(channel, Buffer.alloc(20_000, "x")),
-  (channel) => get(channel, "k", { metadata: [{ key: "long", value: Buffer.alloc(1_500) }] }),
+  (channel) => get(channel, "k", { metadata: { long: "x".repeat(1_500) } }),
   (channel) =>
     get(channel, "k", {
-      metadata: [
-        { key: "one", value: Buffer.from("1") },
-        { key: "two", value: Buffer.alloc(200) },
-      ],
+      metadata: { one: "1", "two-bin": Buffer.alloc(200) },
     }),
   async (channel) => {
     await get(channel, "first");

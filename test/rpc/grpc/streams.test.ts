@@ -22,8 +22,8 @@ test("a reply stream arrives complete, with its metadata and status", async () =
   const { client, service } = await startFeed();
   const sent = Array.from({ length: 1_000 }, (_, index) => `${index}`);
   service.watch = (_, controller) => {
-    controller.replyMetadata = [{ key: "first", value: bytes("1") }];
-    controller.trailingMetadata = [{ key: "last", value: bytes("2") }];
+    controller.replyMetadata.set("first", "1");
+    controller.trailingMetadata.set("last", "2");
     return texts(...sent);
   };
   const stream = client.open(watchMethod);

@@ -35,11 +35,9 @@ test("text and binary metadata is sent in both directions", async () => {
   const running = await startGrpc();
   let seen: unknown;
   running.service.get = (_, controller) => {
-    seen = controller.metadata
-      .filter(({ key }) => ["trace", "token-bin"].includes(key))
-      .map(({ key, value }) => [key, [...value]]);
-    controller.replyMetadata = [{ key: "till", value: bytes("7") }];
-    controller.trailingMetadata = [{ key: "seal-bin", value: Buffer.of(0, 255) }];
+    seen = [controller.metadata.getAll("trace"), controller.metadata.getBytes("token-bin")];
+    controller.replyMetadata.set("till", "7");
+    controller.trailingMetadata.set("seal-bin", Buffer.of(0, 255));
     return {};
   };
   const metadata = new Metadata();
@@ -48,48 +46,15 @@ test("text and binary metadata is sent in both directions", async () => {
   metadata.add("token-bin", Buffer.of(1, 2, 250));
   const client = new GrpcClient(running.port, service);
   const { headers, trailers } = await client.call(Get, {}, { metadata });
-  expect(seen).toEqual([
-    ["trace", [...bytes("a1")]],
-    ["trace", [...bytes("a2")]],
-    ["token-bin", [1, 2, 250]],
-  ]);
+  expect(seen).toEqual([["a1", "a2"], Buffer.of(1, 2, 250)]);
   expect(headers.get("till")).toEqual(["7"]);
   expect(trailers.get("seal-bin")).toEqual([Buffer.of(0, 255)]);
-});
-
-test("metadata that HTTP/2 can't carry fails the call and is reported", async () => {
-  const { port, service: kv, errors } = await startGrpc();
-  const client = new GrpcClient(port, service);
-  for (const entry of [
-    { key: "till", value: Buffer.of(10) },
-    { key: "grpc-status", value: bytes("0") },
-    { key: "a b", value: bytes("0") },
-    { key: "Till", value: bytes("0") },
-    { key: "connection", value: bytes("0") },
-    { key: "content-length", value: bytes("0") },
-  ]) {
-    kv.get = (_, controller) => {
-      controller.replyMetadata = [entry];
-      return {};
-    };
-    expect(await rejectionOf<ServiceError>(client.call(Get, {}))).toMatchObject({
-      code: status.INTERNAL,
-    });
-  }
-  expect(errors.map(({ message }) => message)).toEqual([
-    "metadata: the value of till is not ASCII; use a key ending in -bin for binary values",
-    "metadata: grpc-status is not a valid key",
-    "metadata: a b is not a valid key",
-    "metadata: Till is not a valid key",
-    "metadata: connection is not a valid key",
-    "metadata: content-length is not a valid key",
-  ]);
 });
 
 test("an error keeps its status, text, details and metadata", async () => {
   const running = await startGrpc();
   running.service.get = (_, controller) => {
-    controller.replyMetadata = [{ key: "till", value: bytes("7") }];
+    controller.replyMetadata.set("till", "7");
     throw new RpcError(RpcStatus.FAILED_PRECONDITION, "100 % ausverkauft: für heute", {
       details: [detail(GetArgsCodec, { Key: bytes("tea") })],
     });

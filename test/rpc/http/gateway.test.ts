@@ -97,7 +97,7 @@ describe.each([1, 2] as const)("HTTP/%i", (version) => {
   test("passes metadata in both directions, and maps errors to HTTP statuses", async () => {
     const { url, service } = await start();
     service.range = (_, controller) => {
-      controller.replyMetadata = controller.metadata.filter(({ key }) => key.startsWith("a"));
+      controller.replyMetadata = [...controller.metadata].filter(([name]) => name.startsWith("a"));
       throw new RpcError(RpcStatus.NOT_FOUND, "100 % naïve");
     };
     const headers = { "Grpc-Metadata-A": "1", Authorization: "2" };
@@ -145,7 +145,7 @@ describe.each([1, 2] as const)("HTTP/%i", (version) => {
     const anonymous = new RpcError(RpcStatus.UNAUTHENTICATED, "log in first");
     const { url } = await start({
       maxRequestBytes: 300_000,
-      authenticate: ({ metadata }) => (metadata.some(({ key }) => key === "a") ? "a" : anonymous),
+      authenticate: ({ metadata }) => (metadata.has("a") ? "a" : anonymous),
     });
     const getStatus = async (length: number, headers = {}): Promise<number> => {
       const exchange = openHttp(`${url}/range`, { version, body: null, headers });

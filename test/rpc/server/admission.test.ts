@@ -23,7 +23,7 @@ const { OK, UNAUTHENTICATED, RESOURCE_EXHAUSTED, INVALID_ARGUMENT } = RpcStatus;
 const { maxCalls, maxStreams, maxHandshakeBytes, maxTotalBytes } = unauthenticatedLimits;
 
 const authenticate: Authenticator = ({ metadata, origin }) =>
-  origin.principal !== undefined || metadata.some(({ key }) => key === "token")
+  origin.principal !== undefined || metadata.has("token")
     ? null
     : new RpcError(UNAUTHENTICATED, "log in");
 const token = { metadata: [{ key: "token", value: bytes("1") }] };
@@ -90,7 +90,7 @@ async function start(options: RpcProviderOptions = { authenticate }) {
 
 test.each(["Hold", "Wait"])("a user's %s calls cannot take another user's share", async (name) => {
   const { port, seen } = await start({
-    authenticate: ({ metadata }) => metadata[0]?.key ?? null,
+    authenticate: ({ metadata }) => [...metadata][0]?.[0] ?? null,
     maxTotalCallsInFlight: 16,
   });
   const callAs = (key: string): Buffer =>

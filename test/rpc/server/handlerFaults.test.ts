@@ -1,8 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
-import { RpcError, RpcStatus, type Metadata, type MprpcController } from "../../../rpc/index.js";
+import { RpcError, RpcStatus, type MprpcController } from "../../../rpc/index.js";
 import { openChannel, startProvider } from "../support.js";
-import { collect, startFeed, watch } from "../streamSupport.js";
 
 /**
  * Plain JavaScript handlers can return values that violate their types. Such a call fails without affecting the
@@ -14,33 +13,16 @@ function unsafeCast(value: unknown): never {
   return value as never;
 }
 
-const noBytes: Metadata = unsafeCast([{ key: "k", value: "no bytes" }]);
 const unencodable = { code: "INTERNAL", message: "failed to encode reply" };
 
 const faults: [string, (controller: MprpcController) => unknown, object][] = [
   [
-    "metadata whose value is a string, with a reply",
-    (controller) => {
-      controller.replyMetadata = noBytes;
-      return {};
-    },
-    unencodable,
-  ],
-  [
-    "metadata whose value is a string, with an error",
-    (controller) => {
-      controller.replyMetadata = noBytes;
-      throw new RpcError(RpcStatus.NOT_FOUND, "none");
-    },
-    unencodable,
-  ],
-  [
-    "metadata that is not an array",
+    "metadata that is not an object",
     (controller) => {
       controller.replyMetadata = unsafeCast(7);
       return {};
     },
-    unencodable,
+    { code: "INTERNAL", message: "the handler failed" },
   ],
   [
     "an error detail whose value is a string",
@@ -93,30 +75,5 @@ describe("a handler that responds with", () => {
     const put = new kvServerRpc_Stub(openChannel(port)).PutAppend({});
     await expect(put).rejects.toMatchObject({ code: "INTERNAL", message: "the handler failed" });
     expect(errors).toEqual([new Error("undefined")]);
-  });
-
-  test("invalid metadata at the end of a stream", async () => {
-    const { feed, errors, channel } = await startFeed();
-    feed.watch = async function* (_request, controller) {
-      yield {};
-      controller.trailingMetadata = noBytes;
-    };
-    const { values, error } = await collect(watch(channel));
-    expect(values).toHaveLength(1);
-    expect(error).toMatchObject(unencodable);
-    expect(errors).toHaveLength(1);
-  });
-
-  test("invalid metadata before its deadline expires", async () => {
-    const { service, stub } = await startProvider();
-    await stub.Get({});
-    service.put = (_request, controller) => {
-      controller.replyMetadata = noBytes;
-      return new Promise(() => {});
-    };
-    await expect(stub.PutAppend({}, { timeoutMs: 20 })).rejects.toMatchObject({
-      code: "DEADLINE_EXCEEDED",
-    });
-    await stub.Get({});
   });
 });

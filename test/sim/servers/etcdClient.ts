@@ -18,7 +18,7 @@ import { SimStream } from "./simStream.js";
 export type EtcdOperation = pb.RequestOp.$Properties;
 export type EtcdTxn = pb.TxnRequest.$Properties;
 
-const requireLeader = [{ key: "hasleader", value: Buffer.from("true") }];
+const requireLeader = { hasleader: "true" };
 
 /** Clients conclude from any other error that nothing was written. */
 function mayHaveHappened({ status, message }: RpcError): boolean {
