@@ -31,6 +31,11 @@ const schemas = [
   },
   { out: "examples/friend/gen", args: "examples/friend/friend.proto" },
   { out: "bench/rpc/gen", args: "--runtime ../../../rpc/runtime.js bench/rpc/echo.proto" },
+  {
+    cwd: "test/rpc/grpc/interop",
+    out: "test/rpc/grpc/interop/gen",
+    args: "--runtime ../../../../../rpc/runtime.js interop.proto",
+  },
 ];
 
 async function runNode(script, args, cwd) {
@@ -65,7 +70,7 @@ async function generate() {
 
 function copyGenerated(target) {
   for (const { out } of schemas)
-    if (target === "build" || !out.startsWith("bench/"))
+    if (target === "build" || !/^(bench|test)\//.test(out))
       fs.cpSync(out, `${target}/${out}`, { recursive: true });
 }
 
