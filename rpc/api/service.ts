@@ -47,6 +47,8 @@ export type MethodKind = "unary" | "server_stream" | "client_stream" | "bidi_str
 export interface MethodDescriptor<Req = unknown, Res = unknown> {
   /** The service name on the wire: `kvServerRpc`, or fully qualified if generated with `--full-names`. */
   readonly serviceName: string;
+  /** The fully qualified service name, which gRPC always uses. Default: `serviceName`. */
+  readonly serviceFullName?: string;
   readonly name: string;
   /** Position of the method in its service. */
   readonly index: number;

@@ -2,6 +2,7 @@ import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
 import { rpcLimits, type RpcOptions } from "../options.js";
 import { CallWindow } from "./callWindow.js";
+import type { ChannelConnection, ChannelConnectionOwner } from "./channel.js";
 import type { CallCarrier, ClientCall, ClientStream } from "./clientCall.js";
 import { ClientReplies, type ClientRepliesOwner } from "./clientReplies.js";
 import { RequestSender } from "./requestSender.js";
@@ -22,28 +23,6 @@ import type { MprpcController } from "../mprpcController.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 import { unavailable } from "../connection/systemError.js";
 
-/** Callbacks from a connection to its channel. */
-export interface ClientConnectionOwner {
-  readonly options: RpcOptions;
-  /** `host:port`, for error messages. */
-  readonly address: string;
-  /** True if the client authenticates on each new connection. */
-  readonly hasCredentials: boolean;
-  /** Called when `hasCapacity` becomes true. */
-  onDrain(): void;
-  /**
-   * The connection is draining: it accepts no new calls and closes once its calls complete. `error` is the server's
-   * reason, or null if the client decided to drain it.
-   */
-  onRetired(connection: ClientConnection, error: RpcError | null): void;
-  /** The server rejected a call without executing it. Returns true if the call will be resent. */
-  onRejected(call: ClientCall): boolean;
-  /** The client closed the connection before sending the call. Returns true if it will be resent. */
-  onUnsent(call: ClientCall): boolean;
-  /** The connection closed and its calls failed. `everReplied` is true if any reply was received. */
-  onLost(connection: ClientConnection, error: RpcError, everReplied: boolean): void;
-}
-
 /** Largest timeout that a header can encode; longer ones are clamped. */
 const maxTimeoutMs = 0xffff_ffff;
 /** The `call_id` of every one-way call. It need not be unique, because no later frame refers to it. */
@@ -56,23 +35,28 @@ const pingCallId = Number.MAX_SAFE_INTEGER;
  * and abandoning that call closes the connection.
  */
 export class ClientConnection
-  implements ConnectionOwner, ClientRepliesOwner, CallCarrier, KeepaliveOwner, IdleTimerOwner
+  implements
+    ChannelConnection,
+    ConnectionOwner,
+    ClientRepliesOwner,
+    CallCarrier,
+    KeepaliveOwner,
+    IdleTimerOwner
 {
-  readonly #owner: ClientConnectionOwner;
+  readonly #owner: ChannelConnectionOwner;
   readonly #connection: Connection;
   readonly #window: CallWindow;
   readonly #replies: ClientReplies;
   readonly #requests: RequestSender;
   readonly #requestLimits: FrameLimits;
   #lost: RpcError | null = null;
-  /** True if the client closed the connection to abandon a call that it could not cancel. */
   closedToCancel = false;
   /** Draining: accepts no new calls and closes once the in-flight calls complete. */
   #retired = false;
   readonly #keepalive: Keepalive;
   readonly #idle: IdleTimer;
 
-  constructor(socket: Socket, owner: ClientConnectionOwner) {
+  constructor(socket: Socket, owner: ChannelConnectionOwner) {
     this.#owner = owner;
     const { options } = owner;
     this.#window = new CallWindow(options.maxCallsInFlight);
@@ -102,18 +86,19 @@ export class ClientConnection
     return this.#replies.protocolVersion;
   }
 
-  /** The error that closed the connection; null while it is open. */
+  get isNegotiating(): boolean {
+    return this.protocolVersion === undefined;
+  }
+
   get lost(): RpcError | null {
     return this.#lost;
   }
 
-  /** True if a call can be sent now. */
   get hasCapacity(): boolean {
     if (this.#lost !== null || this.#retired || this.#connection.outputFull) return false;
     return this.protocolVersion === 2 ? !this.#window.full : this.#window.count === 0;
   }
 
-  /** Sends a call, or fails it if the request can't be encoded. Requires `hasCapacity`. */
   send(call: ClientCall, now: number): void {
     const { controller, stream } = call;
     const v1 = this.protocolVersion === 1;
@@ -250,7 +235,6 @@ export class ClientConnection
     this.drain();
   }
 
-  /** Accepts no new calls, and closes once the in-flight calls have completed. */
   drain(): void {
     if (this.#lost !== null) return;
     this.#retire(null);

@@ -107,7 +107,8 @@ function descriptorJs(
 ): string {
   const methods = service.methodsArray.map(
     (method, index) => `  ${method.name}: {
-    serviceName: "${nameInRequests}", name: "${method.name}", index: ${index},
+    serviceName: "${nameInRequests}", serviceFullName: "${getFullName(service)}",
+    name: "${method.name}", index: ${index},
     request: ${names.get(method.resolvedRequestType!)!}Codec,
     response: ${names.get(method.resolvedResponseType!)!}Codec,
     kind: "${getMethodKind(method)}",

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 import { GetReplyCodec, kvServerRpc_Stub, RpcReplyHeaderCodec } from "../../../proto/index.js";
-import { maxRetiredConnections } from "../../../rpc/mprpcChannel.js";
+import { maxRetiredConnections } from "../../../rpc/client/channel.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import { goAwayFlag, replyPingFlag } from "../../../rpc/frames/framing.js";
 import { bufferBytesInUse } from "../../support/memory.js";
