@@ -1,3 +1,4 @@
+import { unimplemented } from "../../../../rpc/api/stub.js";
 import { RpcError, type MprpcController, type RpcStatus } from "../../../../rpc/index.js";
 import type { grpc } from "./gen/messages.js";
 import { TestService } from "./gen/services.js";
@@ -41,6 +42,10 @@ export class InteropService extends TestService {
   ) {
     echoMetadata(controller);
     for await (const request of requests) yield* this.StreamingOutputCall(request);
+  }
+
+  override UnimplementedCall(): never {
+    return unimplemented("TestService", "UnimplementedCall");
   }
 }
 
