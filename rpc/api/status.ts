@@ -52,6 +52,13 @@ export interface ErrorDetail {
 
 export const noDetails: readonly ErrorDetail[] = Object.freeze([]);
 
+/** The final status of a call, as sent to the client. */
+export interface CallStatus {
+  readonly status: RpcStatus;
+  readonly errorText: string;
+  readonly details?: readonly ErrorDetail[];
+}
+
 export interface RpcErrorOptions extends ErrorOptions {
   readonly details?: readonly ErrorDetail[];
 }

@@ -11,7 +11,13 @@ import { ByteWriter } from "../protobuf/byteWriter.js";
 import { cancelFlag, creditFlag, replyMark, type FrameLimits } from "./frameHeaders.js";
 import { isBinary, noFields, type MetadataFields } from "../api/metadata.js";
 import { streamsRequests, type Codec, type MethodDescriptor } from "../api/service.js";
-import { noDetails, RpcError, RpcStatus, type ErrorDetail } from "../api/status.js";
+import {
+  noDetails,
+  RpcError,
+  RpcStatus,
+  type CallStatus,
+  type ErrorDetail,
+} from "../api/status.js";
 import { varintBytes, varintFieldBytes } from "../../lib/varint.js";
 
 export * from "./frameHeaders.js";
@@ -244,12 +250,8 @@ export class ReplyFramer {
 /** Error messages are truncated to this many characters. */
 const maxErrorTextLength = 1024;
 
-/** The final status of a call, as sent to the client. */
-export interface CallStatus {
-  readonly status: RpcStatus;
-  readonly errorText: string;
+interface StatusFrame extends CallStatus {
   readonly metadata?: MetadataFields;
-  readonly details?: readonly ErrorDetail[];
   readonly flags?: number;
 }
 
@@ -261,7 +263,7 @@ export interface CallStatus {
 export function writeStatus(
   writer: ByteWriter,
   callId: number,
-  outcome: CallStatus,
+  outcome: StatusFrame,
   limits: FrameLimits,
 ): void {
   const { status, flags = 0 } = outcome;

@@ -48,7 +48,7 @@ export function readHead(headers: HeaderList): RequestHead {
         path = value;
         break;
       case "grpc-timeout":
-        timeoutMs = readTimeout(value);
+        timeoutMs = parseTimeout(value);
         break;
       case "content-type":
         if (isGrpc(value)) rejection = null;
@@ -78,11 +78,18 @@ const msPerUnit: Readonly<Record<string, number>> = {
   n: 1e-6,
 };
 
-/** Parses a grpc-timeout header. A malformed value is treated as no timeout. */
-function readTimeout(value: string): number {
-  const unit = msPerUnit[value.at(-1) ?? ""];
-  const count = Number(value.slice(0, -1));
-  return unit === undefined || !(count >= 0) ? Infinity : count * unit;
+/** Parses a grpc-timeout header into ms. Returns NaN if it is malformed. */
+export function parseTimeout(value: string): number {
+  return /^\d{1,8}[HMSmun]$/.test(value) ? parseInt(value) * msPerUnit[value.at(-1)!]! : NaN;
+}
+
+/** Formats a finite, positive timeout for grpc-timeout, which allows eight digits. Rounds up. */
+export function formatTimeout(ms: number): string {
+  for (const unit of "mSMH") {
+    const count = Math.ceil(ms / msPerUnit[unit]!);
+    if (count < 1e8) return `${count}${unit}`;
+  }
+  return "99999999H";
 }
 
 /**
