@@ -122,11 +122,13 @@ export function maxTransferMs(bytes: number): number {
 export const rpcLimits = {
   /** Unary calls per connection that may block on other clients, e.g. for a lock. Additional calls fail. */
   maxWaitingCalls: 8192,
-  /**
-   * Total size of the requests that one connection retains: stream requests, and incomplete or
-   * queued gRPC requests. Additional requests are rejected.
-   */
+  /** Bounds the requests that one connection retains for mprpc streams, or reserves for gRPC messages. */
   maxWaitingRequestBytes: 64 * MiB,
+  /**
+   * Total of the data that waiting gRPC calls have sent within their initial windows, which flow control cannot prevent.
+   * Additional calls fail. `maxTotalRequestBytes` applies instead if it is higher.
+   */
+  maxQueuedRequestBytes: 256 * MiB,
   /** Metadata entries per header. The same limit applies to error details. */
   maxHeaderEntries: 128,
   /** Values of at least this size are written without copying. Smaller ones are cheaper to copy. */

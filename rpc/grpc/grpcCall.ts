@@ -1,17 +1,20 @@
+import { Fifo } from "../../lib/fifo.js";
+import { scheduler } from "../connection/threadScheduler.js";
 import { streamsReplies, streamsRequests } from "../api/service.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 import { streamMessageOverhead, tooLarge } from "../frames/framing.js";
 import { noFields, type MetadataFields } from "../api/metadata.js";
 import type { MprpcController } from "../mprpcController.js";
 import type { RpcOptions } from "../options.js";
-import { checkSize } from "../server/admission.js";
+import { checkSize, type Account } from "../server/admission.js";
 import type { CallRunner } from "../server/callRunner.js";
-import type { RequestWindow } from "../server/incomingRequests.js";
+import type { IncomingRequests, RequestWindow } from "../server/incomingRequests.js";
 import type { RegisteredMethod } from "../server/methodTable.js";
 import { ServerCall, type ServerCallOwner } from "../server/serverCall.js";
 import { unsendable } from "../server/serverErrors.js";
 import { StreamSender, type StreamSenderOwner } from "../streams/streamSender.js";
 import { okTrailers, replyHeaders, statusTrailers, withMetadata } from "./grpcHeaders.js";
+import { InboundWindow, maxUnreservedBytes, messageShare } from "./inboundWindow.js";
 import {
   encodeMessage,
   isOneMessage,
@@ -21,19 +24,26 @@ import {
   type MessageFramesOwner,
 } from "./messageFrames.js";
 import type { HeaderList, Http2Stream, Http2StreamOwner } from "./transport.js";
+import type { WaitingCalls } from "./waitingCalls.js";
 
 export interface GrpcCallOwner extends ServerCallOwner {
   readonly options: RpcOptions;
   readonly runner: CallRunner;
-  /** Called when a call's single request, `bytes[start..end)`, has been received. */
+  readonly account: Account;
+  readonly waiting: WaitingCalls<GrpcCall>;
+  /** Returns true if the call may begin with a request of this size. Otherwise it is queued. */
+  admit(call: GrpcCall, requestBytes: number): boolean;
+  /** Begins an admitted call with its single request, `bytes[start..end)`. */
   onRequested(call: GrpcCall, bytes: Buffer, start: number, end: number): void;
+  /** Begins an admitted call that streams its requests. */
+  onOpened(call: GrpcCall): void;
   /** Called when the client cancels the call. */
   onCanceled(call: GrpcCall): void;
   /** Fails a call because of a client or handler error. The handler may still be running. */
   onBroken(call: GrpcCall, error: RpcError): void;
   /**
-   * Adjusts the count of buffered request bytes by `bytes`, which may be negative. Returns an error if a limit is
-   * exceeded, otherwise null.
+   * Adjusts the request bytes that the gateway buffers by `bytes`, which may be negative. Returns an error if a limit
+   * is exceeded, otherwise null.
    */
   hold(bytes: number): RpcError | null;
   report(call: GrpcCall, error: unknown): void;
@@ -47,7 +57,20 @@ export const ignored: Http2StreamOwner = {
   onReset() {},
 };
 
-/** Transport state of one gRPC call: reassembles its requests and sends its replies. */
+/** A streamed request that has not been decoded yet. */
+interface RawMessage {
+  readonly bytes: Buffer;
+  readonly start: number;
+  readonly end: number;
+}
+
+/** Estimated memory of a call that has not begun, without its metadata and requests. */
+const waitingCallBytes = 2048;
+
+/**
+ * Transport state of one gRPC call: reassembles its requests and sends its replies. While the call waits for capacity or
+ * for its handler, its window is not replenished, which pauses the client's stream and no other.
+ */
 export class GrpcCall
   extends ServerCall
   implements Http2StreamOwner, MessageFramesOwner, RequestWindow, StreamSenderOwner<ServerCall>
@@ -64,12 +87,18 @@ export class GrpcCall
   #request: Buffer | null = null;
   #start = 0;
   #end = 0;
-  /** Flow-control cost of the streamed requests queued for the handler. */
-  #queued = 0;
-  /** Bytes currently reported to the owner through `hold`. */
-  #held = 0;
-  /** Bytes received but not yet returned to the client's flow-control window. */
-  #unacknowledgedBytes = 0;
+  /** The streamed requests that wait for memory, or for the handler to catch up. */
+  #undecoded: Fifo<RawMessage> | null = null;
+  #undecodedBytes = 0;
+  /** Flow-control cost of the decoded requests that the handler has not read. */
+  #unreadBytes = 0;
+  /** Bytes that are charged to the account as queued. */
+  #chargedBytes = 0;
+  /** Created lazily, because a single request in one frame needs no more credit. */
+  #window: InboundWindow | null = null;
+  #isHalfClosed = false;
+  /** True while `advance` is running or scheduled. */
+  #isAdvancing = false;
 
   constructor(
     owner: GrpcCallOwner,
@@ -93,7 +122,9 @@ export class GrpcCall
 
   onData(bytes: Buffer, start: number, end: number): void {
     if (this.replied) return;
-    if (this.#frames === null && isOneMessage(bytes, start, end)) {
+    const isWhole = this.#frames === null && isOneMessage(bytes, start, end);
+    if (!isWhole || this.stream?.requests) this.#getWindow().onData(end - start);
+    if (isWhole) {
       const error = this.checkSize(end - start - prefixBytes);
       if (error === null) this.onMessage(bytes, start + prefixBytes, end);
       else this.onBadFrame(error);
@@ -101,9 +132,15 @@ export class GrpcCall
       this.#frames ??= new MessageFrames(this);
       this.#frames.push(bytes, start, end);
     }
-    this.hold();
-    this.#unacknowledgedBytes += end - start;
-    this.#openWindow();
+    this.advance();
+  }
+
+  #getWindow(): InboundWindow {
+    const { account, options } = this.#owner;
+    return (this.#window ??= new InboundWindow(this.#http2, account, options, () => {
+      const text = `incomplete request after frameTimeoutMs (${options.frameTimeoutMs} ms)`;
+      this.onBadFrame(new RpcError(RpcStatus.DEADLINE_EXCEEDED, text));
+    }));
   }
 
   checkSize(bytes: number): RpcError | null {
@@ -116,10 +153,10 @@ export class GrpcCall
 
   onMessage(bytes: Buffer, start: number, end: number): void {
     if (this.replied) return;
-    const requests = this.stream?.requests;
-    if (requests) {
-      const error = requests.receive(bytes, start, end);
-      if (error !== null) this.onBadFrame(error);
+    if (this.stream?.requests) {
+      (this.#undecoded ??= new Fifo()).push({ bytes, start, end });
+      this.#undecodedBytes += end - start + streamMessageOverhead;
+      this.#getWindow().midFrame = false;
     } else if (this.#request === null) {
       this.#request = bytes;
       this.#start = start;
@@ -136,45 +173,114 @@ export class GrpcCall
 
   receive(bytes: number): number {
     const cost = bytes + streamMessageOverhead;
-    this.#queued += cost;
+    this.#unreadBytes += cost;
     return cost;
   }
 
   take(cost: number): void {
-    this.#queued -= cost;
-    if (this.replied) return;
-    this.#openWindow();
+    this.#unreadBytes -= cost;
+    if (this.#isAdvancing || this.#isHandlerBehind) return;
+    // A whole window of tiny messages would otherwise be handled within one tick.
+    if (this.#undecodedBytes === 0 || scheduler.spend(1)) return this.advance();
+    this.#isAdvancing = true;
+    scheduler.wait(() => {
+      this.#isAdvancing = false;
+      this.advance();
+    });
   }
 
-  /** Reports to the owner the memory that the `CallRunner` does not account for yet. */
-  hold(): void {
-    if (this.replied) return;
-    const complete = this.#request === null ? 0 : this.#end - this.#start;
-    const bytes =
-      (this.begun ? 0 : this.overheadBytes) + complete + (this.#frames?.incompleteBytes ?? 0);
-    const more = bytes - this.#held;
-    this.#held = bytes;
-    const error = more === 0 ? null : this.#owner.hold(more);
-    if (error !== null) this.onBadFrame(error);
+  checkDecoded(bytes: number): RpcError | null {
+    return this.#owner.account.checkDecoded(bytes);
   }
 
-  /** Replenishes the client's window, unless the handler has a backlog of requests. */
-  #openWindow(): void {
-    if (this.#queued * 2 > this.#owner.options.streamWindowBytes) return;
-    this.#http2.consume(this.#unacknowledgedBytes);
-    this.#unacknowledgedBytes = 0;
+  get #isHandlerBehind(): boolean {
+    return this.#unreadBytes * 2 > this.#owner.options.streamWindowBytes;
   }
 
   onEnd(): void {
     if (this.replied) return;
-    const request = this.#request;
-    if (this.#frames !== null && this.#frames.incompleteBytes > 0) {
+    this.#isHalfClosed = true;
+    if (this.#window !== null) this.#window.midFrame = false;
+    if (this.#frames !== null && this.#frames.incompleteBytes > 0)
       this.onBadFrame(new RpcError(RpcStatus.INVALID_ARGUMENT, "truncated request message"));
-    } else if (this.stream?.requests) this.stream.requests.messages.end();
-    else if (request !== null) {
+    else if (this.#request === null && !this.stream?.requests)
+      this.onBadFrame(new RpcError(RpcStatus.UNIMPLEMENTED, "missing request message"));
+    else this.advance();
+  }
+
+  /** Passes on what has been received and asks for more, as far as the limits allow. */
+  advance(): void {
+    if (this.replied) return;
+    if (!this.#isAdvancing) {
+      this.#isAdvancing = true;
+      const requests = this.stream?.requests;
+      if (requests) this.#advanceStream(requests);
+      else this.#advanceSingle();
+      this.#isAdvancing = false;
+    }
+    this.#charge();
+  }
+
+  #advanceSingle(): void {
+    const request = this.#request;
+    if (!this.#isHalfClosed) this.#openWindow();
+    else if (request !== null && this.#owner.admit(this, this.#end - this.#start)) {
       this.releaseBuffers();
       this.#owner.onRequested(this, request, this.#start, this.#end);
-    } else this.onBadFrame(new RpcError(RpcStatus.UNIMPLEMENTED, "missing request message"));
+    }
+  }
+
+  #advanceStream(requests: IncomingRequests): void {
+    const { account, waiting } = this.#owner;
+    if (!this.begun) {
+      if (!this.#owner.admit(this, 0)) return;
+      this.#owner.onOpened(this);
+    }
+    while (!this.replied && !this.#isHandlerBehind && this.#undecodedBytes > 0) {
+      const { bytes, start, end } = this.#undecoded!.first!;
+      if (!waiting.admit(this, "decoding", account.canDecode(end - start))) return;
+      this.#undecoded!.shift();
+      this.#undecodedBytes -= end - start + streamMessageOverhead;
+      this.#window?.releaseMessage();
+      const error = requests.receive(bytes, start, end);
+      if (error !== null) this.onBadFrame(error);
+    }
+    if (this.replied) return;
+    if (this.#isHalfClosed && this.#undecodedBytes === 0) requests.messages.end();
+    if (this.#isHalfClosed || this.#isHandlerBehind) return waiting.remove(this);
+    if (this.#openWindow() && this.#unreadBytes === 0) this.#window?.grow();
+  }
+
+  /** Replenishes the client's window. Returns false if a large message has to wait for memory. */
+  #openWindow(): boolean {
+    const window = this.#window;
+    const frames = this.#frames;
+    const size = frames?.expectedBytes ?? 0;
+    if (size <= maxUnreservedBytes || window!.hasMessage) window?.replenish();
+    else {
+      const { account, waiting } = this.#owner;
+      // The last message may exceed the share, so that one of any size is admitted.
+      if (!waiting.admit(this, "reservation", account.canReserve(1, messageShare))) return false;
+      window!.reserveMessage(size, size - frames!.incompleteBytes);
+      return true;
+    }
+    // A message that fits in the window may have been completed while it was waiting.
+    this.#owner.waiting.remove(this);
+    return true;
+  }
+
+  /** Charges the account for the memory that is neither reserved nor counted by the `CallRunner`. */
+  #charge(): void {
+    if (this.replied) return;
+    const complete = this.#request === null ? this.#undecodedBytes : this.#end - this.#start;
+    const received = complete + (this.#frames?.incompleteBytes ?? 0);
+    const bytes =
+      (this.begun ? 0 : waitingCallBytes + this.overheadBytes) +
+      Math.max(0, received - (this.#window?.reservedBytes ?? 0));
+    const more = bytes - this.#chargedBytes;
+    this.#chargedBytes = bytes;
+    const error = more === 0 ? null : this.#owner.account.addQueued(more);
+    if (error !== null) this.onBadFrame(error);
   }
 
   onReady(): void {
@@ -182,14 +288,17 @@ export class GrpcCall
   }
 
   onReset(): void {
-    this.releaseBuffers();
     this.#owner.onCanceled(this);
+    this.releaseBuffers();
   }
 
   /** Releases the call's buffered requests. */
   releaseBuffers(): void {
-    if (this.#held > 0) this.#owner.hold(-this.#held);
-    this.#held = 0;
+    if (this.#chargedBytes > 0) this.#owner.account.addQueued(-this.#chargedBytes);
+    this.#owner.waiting.remove(this);
+    this.#window?.close();
+    this.#chargedBytes = this.#undecodedBytes = 0;
+    this.#window = this.#undecoded = null;
     this.#request = null;
     this.#frames = null;
   }

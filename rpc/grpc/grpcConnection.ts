@@ -1,6 +1,5 @@
 import type { Socket } from "node:net";
 import { RpcError, RpcStatus } from "../api/status.js";
-import { Fifo } from "../../lib/fifo.js";
 import { IdleTimer, type IdleTimerOwner } from "../connection/idleTimer.js";
 import { isSystemError } from "../connection/systemError.js";
 import { acceptHttp } from "../http/http1Connection.js";
@@ -19,7 +18,7 @@ import {
 } from "../server/callRunner.js";
 import type { AcceptedConnection, ClientLoad } from "../server/listener.js";
 import type { RegisteredMethod } from "../server/methodTable.js";
-import { shuttingDown, tooMuchMemory } from "../server/serverErrors.js";
+import { shuttingDown } from "../server/serverErrors.js";
 import { GrpcCall, ignored, type GrpcCallOwner } from "./grpcCall.js";
 import {
   readHead,
@@ -36,18 +35,11 @@ import {
   type Http2Stream,
   type Http2StreamOwner,
 } from "./transport.js";
+import { WaitingCalls } from "./waitingCalls.js";
 
 export interface GrpcConnectionOwner extends ProviderContext {
   readonly http: HttpGateway | undefined;
   onConnectionClosed(connection: GrpcConnection): void;
-}
-
-/** A complete request that is waiting for a free call slot. */
-interface WaitingRequest {
-  readonly call: GrpcCall;
-  readonly bytes: Buffer;
-  readonly start: number;
-  readonly end: number;
 }
 
 /** Includes the streams whose request is incomplete or whose response is unread, which are not calls in flight. */
@@ -90,16 +82,15 @@ export class GrpcConnection
   #http2: Http2Connection;
   /** Serves the requests that are not gRPC. Null until the first one. */
   #gateway: GatewayConnection | null = null;
-  readonly #account: Account;
+  readonly account: Account;
   readonly runner: CallRunner;
   readonly #idle: IdleTimer;
   /** The last request's headers and their parsed form, cached because many clients resend the same ones. */
   #headers: HeaderList = noHeaders;
   #head: RequestHead = readHead(noHeaders);
-  /** Bytes of incomplete or queued requests. */
-  #heldBytes = 0;
-  #callsFull = false;
-  readonly #waiting = new Fifo<WaitingRequest>();
+  readonly waiting: WaitingCalls<GrpcCall>;
+  /** Advertised to the client. The kind of a call is not known in advance, so all of them may be streaming calls. */
+  readonly #maxStreams: number;
 
   constructor(socket: Socket, owner: GrpcConnectionOwner) {
     this.#owner = owner;
@@ -115,8 +106,12 @@ export class GrpcConnection
       this.#http2.destroy();
       owner.onConnectionClosed(this);
     });
-    this.#account = account;
+    this.account = account;
     this.runner = new CallRunner(this.#peer, owner, this, account);
+    this.waiting = new WaitingCalls(owner.limits, (call) =>
+      this.onBroken(call, new RpcError(RpcStatus.DEADLINE_EXCEEDED, "deadline exceeded")),
+    );
+    this.#maxStreams = options.maxCallsInFlight + options.maxStreams + rpcLimits.maxWaitingCalls;
     this.#idle = new IdleTimer(this);
     this.#idle.start(options.firstRequestTimeoutMs);
     const limits = {
@@ -124,7 +119,7 @@ export class GrpcConnection
       get maxOutputBytes() {
         return account.outputLimits.maxOutputBytes;
       },
-      maxStreams: options.maxCallsInFlight + options.maxStreams + rpcLimits.maxWaitingCalls,
+      maxStreams: this.#maxStreams,
       windowBytes: options.streamWindowBytes,
     };
     this.#http2 =
@@ -148,7 +143,9 @@ export class GrpcConnection
    * INTERNAL.
    */
   reset(): void {
-    if (!this.runner.endAll(shuttingDown())) {
+    const waiting = this.waiting.all();
+    for (const call of waiting) this.onBroken(call, shuttingDown());
+    if (!this.runner.endAll(shuttingDown()) && waiting.length === 0) {
       this.#http2.destroy();
       return;
     }
@@ -162,7 +159,7 @@ export class GrpcConnection
   }
 
   get callsRunning(): number {
-    return this.runner.count;
+    return this.runner.count + this.waiting.count;
   }
 
   get callsBegun(): number {
@@ -183,8 +180,8 @@ export class GrpcConnection
     const controller = new MprpcController();
     controller.metadata = metadata;
     controller.origin = this.#origin;
-    const authError = this.#account.authenticate(controller);
-    if (!this.#account.isAuthenticated && this.#http2.streams > maxUnauthenticatedStreams) {
+    const authError = this.account.authenticate(controller);
+    if (!this.account.isAuthenticated && this.#http2.streams > maxUnauthenticatedStreams) {
       if (rejection === null && authError !== null) this.#reject(stream, controller, authError);
       else stream.reset(Http2Error.REFUSED_STREAM);
       return ignored;
@@ -204,8 +201,7 @@ export class GrpcConnection
     const call = new GrpcCall(this, stream, offered, controller, timeoutMs);
     call.authError = authError;
     call.overheadBytes = bytes;
-    if (call.stream?.requests) this.#begin(call, null, 0);
-    else call.hold();
+    call.advance();
     return call;
   }
 
@@ -223,21 +219,21 @@ export class GrpcConnection
     );
   }
 
-  onRequested(call: GrpcCall, bytes: Buffer, start: number, end: number): void {
-    if (!this.#callsFull) {
-      this.#decode(call, bytes, start, end);
-      return;
-    }
-    const heldBytes = end - start + call.overheadBytes;
-    const error = this.hold(heldBytes);
-    if (error === null) this.#waiting.push({ call, bytes, start, end });
-    else {
-      this.hold(-heldBytes);
-      this.onBroken(call, error);
-    }
+  admit(call: GrpcCall, requestBytes: number): boolean {
+    const { offered } = call;
+    const isAvailable =
+      this.runner.hasCapacity(offered, requestBytes) &&
+      this.account.canDecode(requestBytes + call.overheadBytes) &&
+      // The handlers of canceled streams may still be running.
+      (!offered.streams || this.runner.count < this.#maxStreams);
+    return this.waiting.admit(call, offered.longLived ? "longCall" : "shortCall", isAvailable);
   }
 
-  #decode(call: GrpcCall, bytes: Buffer, start: number, end: number): void {
+  onOpened(call: GrpcCall): void {
+    this.#begin(call, null, 0);
+  }
+
+  onRequested(call: GrpcCall, bytes: Buffer, start: number, end: number): void {
     const { method, longLived } = call.offered;
     let request: unknown;
     try {
@@ -255,8 +251,8 @@ export class GrpcConnection
     const { offered } = call;
     const rejection =
       this.runner.checkAdmission(offered, call.authError) ??
-      (offered.streams ? this.runner.checkStreamAdmission(offered, requestBytes) : null) ??
-      this.#account.checkBytes(requestBytes + call.overheadBytes);
+      (offered.streams ? this.runner.checkStreamMethod(offered) : null) ??
+      this.account.checkDecoded(requestBytes + call.overheadBytes);
     if (rejection !== null) {
       this.onBroken(call, rejection);
       return;
@@ -266,7 +262,9 @@ export class GrpcConnection
     this.runner.add(call);
     if (call.timeoutMs < Infinity) {
       this.runner.chunkArrived();
-      this.runner.setDeadline(call.controller, call.timeoutMs);
+      // A call that has waited already has a deadline.
+      const timeoutMs = Math.min(call.timeoutMs, call.controller.remainingMs());
+      this.runner.setDeadline(call.controller, timeoutMs);
     }
     this.runner.run(call, request);
   }
@@ -289,11 +287,8 @@ export class GrpcConnection
   }
 
   hold(bytes: number): RpcError | null {
-    this.#heldBytes += bytes;
-    this.#account.addBytes(bytes);
-    if (bytes < 0) return null;
-    const isFull = this.#heldBytes > rpcLimits.maxWaitingRequestBytes;
-    return isFull ? tooMuchMemory() : this.#account.checkBytes(0);
+    this.account.addBytes(bytes);
+    return bytes < 0 ? null : this.account.checkBytes(0);
   }
 
   onDone(call: GrpcCall, response: unknown): void {
@@ -314,27 +309,11 @@ export class GrpcConnection
 
   writeStatus(call: GrpcCall): void {
     call.writeStatus();
-  }
-
-  rejectStarted(call: GrpcCall, error: RpcError): void {
-    call.controller.setThrown(error);
-    call.writeStatus();
-    this.runner.release(call);
+    call.releaseBuffers();
   }
 
   report(call: GrpcCall, error: unknown): void {
     this.runner.report(call, error);
-  }
-
-  onCallsFull(full: boolean): void {
-    this.#callsFull = full;
-    while (!this.#callsFull) {
-      const next = this.#waiting.shift();
-      if (next === undefined) return;
-      const { call, bytes, start, end } = next;
-      this.hold(start - end - call.overheadBytes);
-      if (!call.replied) this.#decode(call, bytes, start, end);
-    }
   }
 
   onCallEnded(call: GrpcCall): void {
@@ -343,7 +322,7 @@ export class GrpcConnection
 
   onClosed(error: Error | null): void {
     this.#idle.stop();
-    this.#account.onClosed();
+    this.account.onClosed();
     // Dropped connections are normal; report only client errors.
     if (error !== null && !isSystemError(error)) {
       this.#owner.onError(error, { peer: this.#peer, method: "" });

@@ -41,6 +41,11 @@ export class MessageFrames {
     return this.#part.length;
   }
 
+  /** Size of the current incomplete message, including its prefix; only the prefix size until that is complete. */
+  get expectedBytes(): number {
+    return this.#expected;
+  }
+
   push(bytes: Buffer, from: number, end: number): void {
     let start = from;
     while (start < end && !this.#broken) {

@@ -100,7 +100,7 @@ export interface Http2Stream {
   end(trailers: HeaderList): void;
   /** Equivalent to `respond`, `send` and `end`. Used by unary calls. */
   reply(headers: HeaderList, body: ByteWriter, trailers: HeaderList): void;
-  /** Marks `bytes` of request data as consumed, replenishing the client's window. */
+  /** Marks `bytes` of request data as consumed, replenishing the client's window. They need not have arrived yet. */
   consume(bytes: number): void;
   /** Aborts the stream with RST_STREAM. */
   reset(code: Http2Error): void;

@@ -8,15 +8,22 @@
  * | connection                             | pool                            | when the pool is full      |
  * | -------------------------------------- | ------------------------------- | -------------------------- |
  * | has never made an authenticated call   | `SharedLimits.unauthenticated`  | the largest one is evicted |
- * | any other client                       | `SharedLimits.clients`          | new calls are rejected     |
+ * | any other client                       | `SharedLimits.clients`          | see below                  |
  * | privileged; see `Principal.privileged` | its own, which has no limits    |                            |
+ *
+ * An mprpc call is rejected if the clients' pool is full. A gRPC call waits, because HTTP/2 can pause a single stream.
+ * Its request passes through three budgets, and never waits for an earlier one, so they cannot deadlock:
+ *
+ *     queued ───────────────► reserved ───────────────► bytes
+ *     within the window       a whole large message     decoded, with its handler
  */
 import { KiB, MiB } from "../../lib/bytes.js";
 import type { RpcError } from "../api/status.js";
 import { MprpcController, type CallOrigin } from "../mprpcController.js";
-import type { RpcOptions } from "../options.js";
+import { scheduler } from "../connection/threadScheduler.js";
+import { rpcLimits, type RpcOptions } from "../options.js";
 import type { RegisteredMethod } from "./methodTable.js";
-import { outOfRequestMemory, overloaded } from "./serverErrors.js";
+import { outOfRequestMemory, overloaded, queueFull } from "./serverErrors.js";
 
 /**
  * Classifies the caller from `controller.origin` and `controller.metadata`, before the request is read. Returns the name
@@ -59,13 +66,22 @@ class Pool {
   shortLived = 0;
   longLived = 0;
   bytes = 0;
+  /** Bytes that gRPC clients have been allowed to send beyond their initial windows. */
+  reserved = 0;
+  /** Received gRPC requests that are neither reserved nor decoded. */
+  queued = 0;
+
+  get admitted(): number {
+    return this.bytes + this.reserved;
+  }
 
   get costBytes(): number {
-    return this.bytes + (this.shortLived + this.longLived) * unauthenticatedLimits.callCostBytes;
+    const calls = this.shortLived + this.longLived;
+    return this.admitted + this.queued + calls * unauthenticatedLimits.callCostBytes;
   }
 }
 
-const poolKeys = ["shortLived", "longLived", "bytes"] as const;
+const poolKeys = ["shortLived", "longLived", "bytes", "reserved", "queued"] as const;
 
 /** Connection counts of one port, excluding privileged connections. */
 export interface ConnectionCount {
@@ -87,9 +103,26 @@ export class SharedLimits {
   readonly users = new Map<string, Pool>();
   /** The open connections that use `unauthenticated`, oldest first, with the time at which each was opened. */
   readonly evictable = new Map<Account, number>();
+  /** A callback for each connection with waiting calls. It returns true if it has admitted any. */
+  readonly waiters = new Set<() => boolean>();
+  #isWakeScheduled = false;
 
   constructor(options: RpcOptions) {
     this.options = options;
+  }
+
+  /** Lets the waiting calls try again, in a later tick. */
+  wake(): void {
+    if (this.waiters.size === 0 || this.#isWakeScheduled) return;
+    this.#isWakeScheduled = true;
+    scheduler.wait(() => {
+      this.#isWakeScheduled = false;
+      for (const waiter of Array.from(this.waiters)) {
+        // A connection that has been served goes to the back.
+        if (waiter() && this.waiters.delete(waiter)) this.waiters.add(waiter);
+        if (!scheduler.spend(0)) return this.wake();
+      }
+    });
   }
 
   /** Closes the oldest unauthenticated connection. Returns false if none has been open for at least `ms`. */
@@ -180,7 +213,7 @@ export class Account {
   }
 
   /** True if the clients' pool, or the user's reserved share, has capacity for `amount` more. */
-  #fits(key: (typeof poolKeys)[number], amount: number, limit: number): boolean {
+  #fits(key: keyof Pool, amount: number, limit: number): boolean {
     const total = this.#pool[key] + amount;
     if (total <= limit) return true;
     if (this.#user === null || total > 2 * limit) return false;
@@ -198,18 +231,41 @@ export class Account {
    * Returns the error that prevents another call of this method, or null.
    * @param authError the result of `authenticate`.
    */
-  checkCall({ longLived, service }: RegisteredMethod, authError: RpcError | null): RpcError | null {
+  checkCall(offered: RegisteredMethod, authError: RpcError | null): RpcError | null {
     if (this.#state === "privileged") return null;
     const { maxTotalCallsInFlight } = this.#shared.options;
-    if (this.#state === "client") {
-      const key = longLived ? "longLived" : "shortLived";
-      const fits = this.#fits(key, 1, maxTotalCallsInFlight) || service.authenticates === true;
-      return fits ? null : overloaded(maxTotalCallsInFlight);
-    }
+    if (this.#state === "client")
+      return this.canAddCall(offered) ? null : overloaded(maxTotalCallsInFlight);
+    const { longLived } = offered;
     const { maxCalls, maxStreams } = unauthenticatedLimits;
     const fits = longLived ? this.#own.longLived < maxStreams : this.#own.shortLived < maxCalls;
     if (fits && this.#state === "unauthenticated") return null;
     return authError ?? overloaded(maxTotalCallsInFlight);
+  }
+
+  /** False while a call of this method has to wait. Unauthenticated callers never wait: see `checkCall`. */
+  canAddCall({ longLived, service }: RegisteredMethod): boolean {
+    if (this.#state !== "client" || service.authenticates === true) return true;
+    const { maxTotalCallsInFlight } = this.#shared.options;
+    return this.#fits(longLived ? "longLived" : "shortLived", 1, maxTotalCallsInFlight);
+  }
+
+  /** False while a request of this size has to wait. The last request may exceed the limit, so that none starves. */
+  canDecode(bytes: number): boolean {
+    return (
+      this.#state !== "client" ||
+      this.#fits("bytes", 1, this.#shared.options.maxTotalRequestBytes) ||
+      this.#own.bytes + bytes <= reservedBytesPerConnection
+    );
+  }
+
+  /** True if `bytes` more can be reserved within this share of the limits. */
+  canReserve(bytes: number, share: number): boolean {
+    if (this.#state !== "client") return true;
+    return (
+      this.#own.reserved + bytes <= share * rpcLimits.maxWaitingRequestBytes &&
+      this.#fits("admitted", bytes, share * this.#shared.options.maxTotalRequestBytes)
+    );
   }
 
   /** Adjusts the number of calls by `count`, which may be negative. */
@@ -223,6 +279,7 @@ export class Account {
       this.#pool.shortLived += count;
       if (this.#user !== null) this.#user.shortLived += count;
     }
+    if (count < 0) this.#shared.wake();
   }
 
   /** Adjusts the request bytes by `bytes`, which may be negative. */
@@ -230,6 +287,38 @@ export class Account {
     this.#own.bytes += bytes;
     this.#pool.bytes += bytes;
     if (this.#user !== null) this.#user.bytes += bytes;
+    if (bytes < 0) this.#shared.wake();
+  }
+
+  /** Adjusts the reserved bytes by `bytes`, which may be negative. */
+  addReserved(bytes: number): void {
+    this.#own.reserved += bytes;
+    this.#pool.reserved += bytes;
+    if (this.#user !== null) this.#user.reserved += bytes;
+    if (bytes < 0) this.#shared.wake();
+  }
+
+  /** Adjusts the queued bytes by `bytes`, which may be negative. Returns an error if there are too many. */
+  addQueued(bytes: number): RpcError | null {
+    this.#own.queued += bytes;
+    this.#pool.queued += bytes;
+    if (this.#user !== null) this.#user.queued += bytes;
+    if (bytes <= 0) return null;
+    if (this.#state !== "client") return this.checkBytes(0);
+    const limit = Math.max(
+      rpcLimits.maxQueuedRequestBytes,
+      this.#shared.options.maxTotalRequestBytes,
+    );
+    const fits = this.#own.queued <= reservedBytesPerConnection || this.#fits("queued", 0, limit);
+    return fits ? null : queueFull(limit);
+  }
+
+  /** Returns an error if waiting would not free enough memory for a decoded request of this size. May evict any connection. */
+  checkDecoded(bytes: number): RpcError | null {
+    if (this.#state !== "client") return this.checkBytes(bytes);
+    const { maxTotalRequestBytes } = this.#shared.options;
+    const fits = bytes <= maxTotalRequestBytes || bytes <= reservedBytesPerConnection;
+    return fits ? null : outOfRequestMemory(maxTotalRequestBytes);
   }
 
   /** Returns the error that prevents holding `bytes` more request bytes, or null. May evict any connection. */
@@ -242,8 +331,8 @@ export class Account {
     }
     const fits =
       this.#state === "client"
-        ? this.#fits("bytes", bytes, maxTotalRequestBytes) ||
-          this.#own.bytes + bytes <= reservedBytesPerConnection
+        ? this.#fits("admitted", bytes, maxTotalRequestBytes) ||
+          this.#own.admitted + bytes <= reservedBytesPerConnection
         : this.#state !== "dropped";
     return fits ? null : outOfRequestMemory(maxTotalRequestBytes);
   }

@@ -60,10 +60,10 @@ export interface CallRunnerOwner {
   sendReply(call: ServerCall, response: unknown): void;
   /** Sends a call's error status while its handler is still running. */
   writeStatus(call: ServerCall): void;
-  /** Rejects and releases a call that was added but whose handler has not run. */
-  rejectStarted(call: ServerCall, error: RpcError): void;
+  /** Rejects and releases a parked call. An owner that checks `hasCapacity` has none. */
+  rejectStarted?(call: ServerCall, error: RpcError): void;
   /** Backpressure signal: stop dispatching requests while `full` is true. */
-  onCallsFull(full: boolean): void;
+  onCallsFull?(full: boolean): void;
   /** Called when a call completes, after its reply, if any, has been queued. */
   onCallEnded(call: ServerCall): void;
 }
@@ -133,6 +133,15 @@ export class CallRunner implements ServerCallOwner {
     this.#now = 0;
   }
 
+  /** False while a call with a request of this size would be parked, or rejected because of other calls. */
+  hasCapacity(offered: RegisteredMethod, requestBytes: number): boolean {
+    return (
+      this.#account.canAddCall(offered) &&
+      this.#abandoned < this.#context.options.maxCallsInFlight &&
+      !this.#shouldWait(offered, 1, requestBytes)
+    );
+  }
+
   /** Returns the error that prevents another call of this method, or null. See `Account.checkCall`. */
   checkAdmission(offered: RegisteredMethod, authError: RpcError | null): RpcError | null {
     const { options } = this.#context;
@@ -143,32 +152,34 @@ export class CallRunner implements ServerCallOwner {
     return this.#abandoned < options.maxCallsInFlight ? null : tooManyAbandoned(this.#abandoned);
   }
 
-  /** Returns the error that prevents opening a stream with a request of this size, or null. */
-  checkStreamAdmission(
-    { method, service }: RegisteredMethod,
-    requestBytes: number,
-  ): RpcError | null {
+  /** Returns an error if the service cannot serve this streaming method, otherwise null. */
+  checkStreamMethod({ method, service }: RegisteredMethod): RpcError | null {
     if (streamsReplies(method) && service.callStream === undefined) {
       const text = `${method.serviceName}.${method.name} is not implemented`;
       return new RpcError(RpcStatus.UNIMPLEMENTED, text);
     }
+    return null;
+  }
+
+  /** Returns the error that prevents opening an mprpc stream with a request of this size, or null. */
+  checkStreamAdmission(requestBytes: number): RpcError | null {
     const { maxStreams } = this.#context.options;
     if (this.#streams >= maxStreams) return tooManyStreams(maxStreams);
     const isFull = this.#streamBytes + requestBytes > rpcLimits.maxWaitingRequestBytes;
     return isFull ? tooMuchMemory() : null;
   }
 
-  /**
-   * Adjusts a stream's buffered request bytes by `bytes`, which may be negative. Returns an error if the limit is
-   * exceeded, otherwise null.
-   */
-  hold(call: ServerCall, bytes: number): RpcError | null {
+  /** Adjusts a stream's buffered request bytes by `bytes`, which may be negative. */
+  #hold(call: ServerCall, bytes: number): void {
     this.#calls.hold(call, bytes);
     this.#streamBytes += bytes;
     this.#account.addBytes(bytes);
-    if (bytes <= 0) return null;
-    const isFull = this.#streamBytes > rpcLimits.maxWaitingRequestBytes;
-    return isFull ? tooMuchMemory() : this.#account.checkBytes(0);
+  }
+
+  /** Returns the error that prevents buffering `bytes` more for an mprpc stream, or null. */
+  checkStreamBytes(bytes: number): RpcError | null {
+    const isFull = this.#streamBytes + bytes > rpcLimits.maxWaitingRequestBytes;
+    return isFull ? tooMuchMemory() : this.#account.checkBytes(bytes);
   }
 
   /** See `decodeRequest`. */
@@ -192,7 +203,7 @@ export class CallRunner implements ServerCallOwner {
       if (error !== null) throw error;
       return this.decode(offered.method.request, bytes, start, end, isRetained);
     };
-    return new IncomingRequests({ decode, hold: (bytes) => this.hold(call, bytes) }, window);
+    return new IncomingRequests({ decode, hold: (bytes) => this.#hold(call, bytes) }, window);
   }
 
   /** Records a rejected call in the statistics. */
@@ -221,7 +232,7 @@ export class CallRunner implements ServerCallOwner {
   /** Runs the handler of an added call. A unary call may be parked until there is capacity. */
   run(call: ServerCall, request: unknown): void {
     if (call.stream !== null) this.#startStream(call, call.stream, request);
-    else if (!this.#shouldWait(call)) this.#start(call, request);
+    else if (!this.#shouldWait(call.offered)) this.#start(call, request);
     else if (this.#stuck) this.#rejectStuck(call);
     else this.#park(call, request);
   }
@@ -252,13 +263,13 @@ export class CallRunner implements ServerCallOwner {
     }
   }
 
-  /** Returns true if the limits require `call`, which is already counted, to wait. */
-  #shouldWait({ offered }: ServerCall): boolean {
+  /** Returns true if the limits require a call to wait. `calls` and `bytes` are added unless it is already counted. */
+  #shouldWait(offered: RegisteredMethod, calls = 0, bytes = 0): boolean {
     if (offered.longLived) return false;
-    if (this.inFlight > this.#context.options.maxCallsInFlight) return true;
+    if (this.inFlight + calls > this.#context.options.maxCallsInFlight) return true;
     // Abandoned calls count here, because their requests may still be in the service's queue.
-    const isAlone = this.#calls.count - this.#streams - this.#waiting === 1;
-    return this.#calls.requestBytes > offered.maxRequestBytesInFlight && !isAlone;
+    const isAlone = this.#calls.count + calls - this.#streams - this.#waiting === 1;
+    return this.#calls.requestBytes + bytes > offered.maxRequestBytesInFlight && !isAlone;
   }
 
   /**
@@ -267,12 +278,12 @@ export class CallRunner implements ServerCallOwner {
    */
   #park(call: ServerCall, request: unknown): void {
     this.#parked = { call, request };
-    this.#owner.onCallsFull(true);
+    this.#owner.onCallsFull?.(true);
     this.#parkedTimer = setTimeout(() => {
       // Bound the wait, because cancels and pings are not read while a call is parked.
       this.#unpark();
       this.#rejectStuck(call);
-      this.#owner.onCallsFull(false);
+      this.#owner.onCallsFull?.(false);
     }, parkedTimeoutMs);
     this.#parkedTimer.unref();
   }
@@ -286,18 +297,19 @@ export class CallRunner implements ServerCallOwner {
   #startParked(): void {
     this.#stuck = false;
     const parked = this.#parked;
-    if (parked === null || (!parked.call.abandoned && this.#shouldWait(parked.call))) return;
+    if (parked === null || (!parked.call.abandoned && this.#shouldWait(parked.call.offered)))
+      return;
     this.#unpark();
     if (parked.call.abandoned) this.release(parked.call);
     else this.#start(parked.call, parked.request);
-    if (this.#parked === null) this.#owner.onCallsFull(false);
+    if (this.#parked === null) this.#owner.onCallsFull?.(false);
   }
 
   /** Rejects a parked or excess call because no earlier call is completing. */
   #rejectStuck(call: ServerCall): void {
     call.replied = true;
     this.#context.load.rejected++;
-    this.#owner.rejectStarted(call, callsStalled(this.#context.options.maxCallsInFlight));
+    this.#owner.rejectStarted?.(call, callsStalled(this.#context.options.maxCallsInFlight));
     this.#stuck = true;
   }
 
@@ -391,6 +403,7 @@ export class CallRunner implements ServerCallOwner {
     if (!call.offered.longLived) {
       call.abandoned = true;
       this.#abandoned++;
+      this.#context.limits.wake();
     }
     // A finished handler needs no cancellation; only its reply was deferred by backpressure.
     if (call.finished) return;
@@ -402,7 +415,7 @@ export class CallRunner implements ServerCallOwner {
     const requests = call.stream?.requests;
     if (requests) {
       requests.messages.cancel(call.controller.cancelReason);
-      this.hold(call, -call.requestBytes);
+      this.#hold(call, -call.requestBytes);
     }
     call.stream?.replies?.stop();
   }

@@ -9,14 +9,16 @@ export interface RequestWindow {
   receive(bytes: number): number | RpcError;
   /** Releases `cost` of credit after the handler has consumed messages. */
   take(cost: number): void;
+  /** Returns the error that prevents holding a decoded message of this size, or null. */
+  checkDecoded(bytes: number): RpcError | null;
 }
 
 /** Applies the server's limits to the requests of one stream. */
 export interface RequestAdmission {
   /** @throws RpcError if the message is not admitted; see also `decodeRequest`. */
   decode(bytes: Buffer, start: number, end: number, isRetained: boolean): unknown;
-  /** See `CallRunner.hold`. */
-  hold(bytes: number): RpcError | null;
+  /** Adjusts the memory that is charged for the stream by `bytes`, which may be negative. */
+  hold(bytes: number): void;
 }
 
 /** The receiving side of a client's request stream. */
@@ -52,9 +54,11 @@ export class IncomingRequests {
       return error as RpcError;
     }
     const heldBytes = Math.max(cost, decoded.bytes);
+    const error = this.#window.checkDecoded(heldBytes);
+    if (error !== null) return error;
     this.#heldBytes.push(heldBytes);
-    const error = this.#admission.hold(heldBytes);
-    if (error === null) messages.push(message, cost);
-    return error;
+    this.#admission.hold(heldBytes);
+    messages.push(message, cost);
+    return null;
   }
 }

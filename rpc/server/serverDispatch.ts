@@ -262,7 +262,8 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     const streamRejection = !offered.streams
       ? null
       : (this.#streams.checkRequest(offered, callId, header.credit) ??
-        this.#runner.checkStreamAdmission(offered, header.bodySize));
+        this.#runner.checkStreamMethod(offered) ??
+        this.#runner.checkStreamAdmission(header.bodySize));
     if (streamRejection !== null) {
       this.#rejectCall(offered, callId, streamRejection);
       return;

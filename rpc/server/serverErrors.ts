@@ -25,6 +25,11 @@ export function outOfRequestMemory(maxBytes: number): RpcError {
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }
 
+export function queueFull(maxBytes: number): RpcError {
+  const text = `server overloaded: waiting requests exceed ${maxBytes} bytes; retry with backoff`;
+  return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
+}
+
 export function tooManyFields(maxFields: number): RpcError {
   const text = `the request has more than ${maxFields} fields (maxRequestFields)`;
   return new RpcError(RpcStatus.INVALID_ARGUMENT, text);
@@ -41,7 +46,7 @@ export function tooManyWaiting(calls: number): RpcError {
 }
 
 export function tooMuchMemory(): RpcError {
-  const text = "queued and incomplete requests on this connection exceed the memory limit";
+  const text = "the requests of this connection's streams exceed the memory limit";
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }
 

@@ -85,6 +85,7 @@ export class StreamingCalls implements StreamSenderOwner<ServerCall> {
         const due = window.take(cost);
         if (due > 0) grant(due);
       },
+      checkDecoded: (bytes) => this.#owner.runner.checkStreamBytes(bytes),
     });
   }
 

@@ -75,7 +75,7 @@ export const http2Mutants: readonly Mutant[] = [
     breaks: "a client that streams faster than the handler reads fills the server's memory",
     layer,
     file: "rpc/grpc/grpcCall.ts",
-    from: "if (this.#queued * 2 > this.#owner.options.streamWindowBytes) return;",
-    to: "",
+    from: "return this.#unreadBytes * 2 > this.#owner.options.streamWindowBytes;",
+    to: "return this.#unreadBytes < 0;",
   },
 ];

@@ -67,7 +67,7 @@ export const rpcMutants: readonly Mutant[] = [
     breaks: "clients on many connections together exhaust the memory",
     layer,
     file: "rpc/server/admission.ts",
-    from: 'this.#fits("bytes", bytes, maxTotalRequestBytes)',
+    from: 'this.#fits("admitted", bytes, maxTotalRequestBytes)',
     to: "this.#own.bytes + bytes <= maxTotalRequestBytes",
   },
   {

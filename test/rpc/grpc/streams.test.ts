@@ -97,15 +97,12 @@ async function settledCount(count: () => number): Promise<number> {
   }
 }
 
-test("streams have deadlines, and their number is limited", async () => {
-  const { client, service } = await startFeed({ maxStreams: 1 });
+test("streams have deadlines", async () => {
+  const { client, service } = await startFeed();
   service.watch = () => ({ [Symbol.asyncIterator]: () => ({ next: () => deferred().promise }) });
   const stream = client.open(watchMethod, { deadline: Date.now() + 2_000 });
   stream.end({});
   await until(() => service.controllers.length === 1, "the call");
-  const second = client.open(watchMethod);
-  second.end({});
-  expect((await readAll(second)).ended.code).toBe(status.RESOURCE_EXHAUSTED);
   expect((await readAll(stream)).ended.code).toBe(status.DEADLINE_EXCEEDED);
   await until(() => service.controllers[0]!.isCanceled(), "the end of the call");
 });

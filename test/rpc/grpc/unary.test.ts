@@ -1,5 +1,5 @@
 import { once } from "node:events";
-import { connect, type ClientHttp2Stream } from "node:http2";
+import { connect } from "node:http2";
 import { createConnection } from "node:net";
 import { Metadata, status, type ServiceError } from "@grpc/grpc-js";
 import protobuf from "protobufjs/minimal.js";
@@ -7,17 +7,8 @@ import { expect, test } from "vitest";
 import { GetArgsCodec, kvServerRpc_Stub, kvServerRpcMethods } from "../../../proto/index.js";
 import { detail, RpcError, RpcStatus } from "../../../rpc/index.js";
 import type { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
-import {
-  bytes,
-  closeLater,
-  hold,
-  openChannel,
-  settled,
-  TestService,
-  text,
-  until,
-} from "../support.js";
-import { encoded, framed, GrpcClient, postTo, startGrpc } from "./support.js";
+import { bytes, hold, openChannel, settled, TestService, text, until } from "../support.js";
+import { GrpcClient, postTo, startGrpc } from "./support.js";
 import { rejectionOf } from "../../support/rejection.js";
 
 const { Get } = kvServerRpcMethods;
@@ -206,38 +197,6 @@ test("large messages arrive intact, within the limits", async () => {
     code: status.RESOURCE_EXHAUSTED,
     details: expect.stringContaining("maxReplyBytes is 1000000") as string,
   });
-});
-
-test.each([
-  ["are incomplete", 1],
-  ["are complete but not half-closed", 0],
-])("requests that %s are limited per connection, and the others are served", async (_, missing) => {
-  const { port } = await startGrpc();
-  const client = connect(`http://127.0.0.1:${port}`);
-  closeLater(() => client.destroy());
-  const request = framed(encoded(Get.request)({ Key: Buffer.alloc(4_000_000) }));
-  let rejected = 0;
-  let responded = 0;
-  const streams: ClientHttp2Stream[] = [];
-  for (let i = 0; i < 20; i++) {
-    const stream = client.request(postTo(`/${service}/Get`));
-    stream.on("response", (headers) => {
-      if (headers["grpc-status"] === String(status.RESOURCE_EXHAUSTED)) rejected++;
-    });
-    stream.on("trailers", (trailers) => {
-      if (trailers["grpc-status"] === String(status.OK)) responded++;
-    });
-    stream.on("error", () => {});
-    streams.push(stream.resume());
-    // Send sequentially, so that each request has arrived before the next starts.
-    const part = request.subarray(0, request.length - missing);
-    await new Promise((resolve) => stream.write(part, resolve));
-  }
-  await until(() => rejected > 0, "a rejection");
-  for (const stream of streams)
-    if (stream.writable) stream.end(request.subarray(request.length - missing));
-  await until(() => responded >= 10, "the other replies");
-  expect(rejected).toBeLessThan(10);
 });
 
 test("a compressed request is rejected, with the list of supported encodings", async () => {

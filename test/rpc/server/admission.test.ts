@@ -249,10 +249,12 @@ describe("maxTotalRequestBytes", () => {
     await until(() => first.seen.running + second.seen.running === 2, "both calls");
     const client = await rawClient(second.port);
     expect(await ask(client, call("Echo", sized(20 * KiB)))).toBe(RESOURCE_EXHAUSTED);
-    expect(await askGrpc(first.openGrpc(), "Echo", framed(large))).toBe(RESOURCE_EXHAUSTED);
+    const waiting = askGrpc(first.openGrpc(), "Echo", framed(large));
+    await until(() => first.provider.shared.limits.waiters.size === 1, "the gRPC call to wait");
     expect(await ask(client, call("Echo", sized(10 * KiB)))).toBe(OK);
     holder.socket.destroy();
     await until(() => first.seen.running === 0, "the cancellation");
+    expect(await waiting).toBe(OK);
     expect(await ask(client, call("Echo", sized(300 * KiB)))).toBe(OK);
   });
 

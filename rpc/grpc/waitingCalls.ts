@@ -1,0 +1,94 @@
+import { DeadlineTimer } from "../connection/deadlineTimer.js";
+import { scheduler } from "../connection/threadScheduler.js";
+import type { SharedLimits } from "../server/admission.js";
+import type { ServerCall } from "../server/serverCall.js";
+
+export interface WaitingCall extends ServerCall {
+  readonly begun: boolean;
+  readonly timeoutMs: number;
+  /** Tries again to take what the call is waiting for. */
+  advance(): void;
+}
+
+/** What a call can wait for: to start, to receive a large message, or to pass a streamed one to its handler. */
+export type Resource = "shortCall" | "longCall" | "reservation" | "decoding";
+
+/** The calls of one connection that wait for capacity. Each resource has its own FIFO queue, so none blocks another. */
+export class WaitingCalls<Call extends WaitingCall> {
+  readonly #limits: SharedLimits;
+  readonly #onExpired: (call: Call) => void;
+  readonly #queues = new Map<Resource, Set<Call>>();
+  readonly #resources = new Map<Call, Resource>();
+  /** The `CallRunner` watches the deadlines of the calls that have begun. */
+  readonly #deadlines = new DeadlineTimer((now) => this.#expire(now));
+
+  constructor(limits: SharedLimits, onExpired: (call: Call) => void) {
+    this.#limits = limits;
+    this.#onExpired = onExpired;
+  }
+
+  get count(): number {
+    return this.#resources.size;
+  }
+
+  /** Returns a copy, so calls may be removed during iteration. */
+  all(): Call[] {
+    return [...this.#resources.keys()];
+  }
+
+  /** Returns true if the call may take the resource now. Otherwise it is queued, and `call.advance` is called later. */
+  admit(call: Call, resource: Resource, isAvailable: boolean): boolean {
+    if (isAvailable && this.count === 0) return true;
+    const queue = this.#queues.get(resource) ?? new Set();
+    const [first = call] = queue;
+    const isAdmitted = isAvailable && first === call;
+    if (isAdmitted || !queue.has(call)) this.remove(call);
+    if (isAdmitted) return true;
+    this.#queues.set(resource, queue.add(call));
+    this.#resources.set(call, resource);
+    this.#limits.waiters.add(this.#retry);
+    const { controller, timeoutMs } = call;
+    if (!call.begun && timeoutMs < Infinity) {
+      const now = performance.now();
+      controller.deadline = Math.min(controller.deadline, now + timeoutMs);
+      this.#deadlines.watch(controller.deadline, now);
+    }
+    return false;
+  }
+
+  /** No-op if the call is not waiting. */
+  remove(call: Call): void {
+    const resource = this.count === 0 ? undefined : this.#resources.get(call);
+    if (resource === undefined) return;
+    this.#resources.delete(call);
+    this.#queues.get(resource)!.delete(call);
+    // The next call in the queue may need less.
+    if (this.count > 0) return this.#limits.wake();
+    this.#limits.waiters.delete(this.#retry);
+    this.#deadlines.clear();
+  }
+
+  readonly #retry = (): boolean => {
+    let hasAdmitted = false;
+    for (const queue of this.#queues.values()) {
+      for (const call of queue) {
+        call.advance();
+        if (queue.has(call)) break;
+        hasAdmitted = true;
+        if (!scheduler.spend(1)) break;
+      }
+    }
+    return hasAdmitted;
+  };
+
+  #expire(now: number): number {
+    let earliest = Infinity;
+    for (const call of this.all()) {
+      const { deadline } = call.controller;
+      if (call.begun) continue;
+      if (deadline > now) earliest = Math.min(earliest, deadline);
+      else this.#onExpired(call);
+    }
+    return earliest;
+  }
+}
