@@ -52,7 +52,7 @@ export interface Http2Limits extends Pick<
  */
 export interface Http2Connection {
   /**
-   * True if more than `maxOutputBytes` is buffered because of TCP or HTTP/2 flow control. The server then defers its
+   * True if too much output is buffered because of TCP or HTTP/2 flow control. The server then defers its
    * replies until `Http2ConnectionOwner.onDrain`.
    */
   readonly outputFull: boolean;

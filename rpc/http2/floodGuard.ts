@@ -10,7 +10,7 @@ const maxControlFramesPerSecond = 10_000;
 const periodMs = 1_000;
 
 /**
- * Rate-limits frames that carry neither a request nor data: pings, settings, resets and empty frames. Legitimate
+ * Rate-limits frames that carry neither a request nor data: pings, settings, rapid resets and empty frames. Legitimate
  * clients send few of them, and each costs the server more than the client.
  */
 export class FloodGuard {

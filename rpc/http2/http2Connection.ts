@@ -53,7 +53,6 @@ class ServerSession
   /** Large messages are split into frames of 16 KiB, which should not cost a system call each. */
   readonly flushBytes = 256 * 1024;
   readonly #owner: Http2ConnectionOwner;
-  readonly #limits: Http2Limits;
   readonly #connection: Connection;
   readonly #sender: Sender;
   readonly #streams: ServerStreams;
@@ -71,7 +70,6 @@ class ServerSession
 
   constructor(socket: Socket, owner: Http2ConnectionOwner, limits: Http2Limits) {
     this.#owner = owner;
-    this.#limits = limits;
     this.#connection = new Connection(socket, this, limits);
     this.#sender = new Sender(this.#connection, limits, this);
     this.#streams = new ServerStreams(this.#connection, this.#sender, limits, owner, () => {
@@ -121,9 +119,8 @@ class ServerSession
     this.#owner.onDrain();
   }
 
-  onStuck(): void {
-    const ms = this.#limits.slowReaderTimeoutMs;
-    this.destroy(new Error(`client flow-control window exhausted for ${ms} ms`));
+  resetUnread(id: number): void {
+    this.#streams.resetUnread(id);
   }
 
   get framesRead(): number {
@@ -174,6 +171,7 @@ class ServerSession
     if (this.#closing) return;
     const { framesRead } = this;
     try {
+      this.#streams.onChunk();
       this.#splitter.push(chunk);
     } catch (error) {
       if (!(error instanceof Http2Violation)) throw error;

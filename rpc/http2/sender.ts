@@ -1,3 +1,4 @@
+import { MiB } from "../../lib/bytes.js";
 import { tick } from "../../lib/tick.js";
 import { maxWriteBytesPerTick, type Connection } from "../connection/connection.js";
 import { Fifo } from "../../lib/fifo.js";
@@ -16,8 +17,17 @@ import {
 } from "./frames.js";
 import { encodedHeaders } from "./hpackEncoder.js";
 
-/** A client may leave an open stream unread indefinitely, unless a larger message is buffered for it. */
-const maxPausedMessageBytes = 2 * 1024 * 1024;
+/** An open stream may stay unread indefinitely, unless `whenFlushed` waits for more data than this. */
+const maxPausedMessageBytes = 2 * MiB;
+/** Unread streams may hold this multiple of `maxOutputBytes`, while those of all connections stay below the total. */
+const maxUnreadFactor = 8;
+const maxTotalUnreadBytes = 512 * MiB;
+let totalUnreadBytes = 0;
+
+/** Interval of `Sender.#checkProgress`. A pause of the process counts as one interval. */
+const checkIntervalMs = 250;
+/** Unread streams that block other calls are reset once nothing could be sent for this long. */
+const maxBlockedMs = 1_000;
 
 /** See `Sender.acknowledgePing`. The bytes are too few to make a client grow its initial window of 64 KiB. */
 const maxPingDelayMs = 25;
@@ -43,6 +53,10 @@ export interface OutgoingResponse {
 
 /** The state of a response that has buffered data. */
 interface Backlog {
+  bytes: number;
+  /** How `bytes` is counted in the sender's totals. */
+  sendableBytes: number;
+  unreadBytes: number;
   /** The tick in which data was last added. */
   tick: number;
   /** Called once the data has been written or dropped. */
@@ -52,15 +66,19 @@ interface Backlog {
 export interface SenderOwner {
   /** Number of open streams. */
   readonly streams: number;
+  /** Number of frames received so far. */
+  readonly framesRead: number;
+  ping(): void;
   /** Called when `outputFull` becomes false. */
   onDrain(): void;
-  /** Called when flow control has blocked completed responses or large messages for `slowReaderTimeoutMs`. */
-  onStuck(): void;
+  /** Resets a stream that the client does not read, and calls `Sender.drop`. */
+  resetUnread(id: number): void;
 }
 
 /**
  * Sends a connection's responses, subject to the client's flow-control windows. Excess data is buffered here and then
- * sent round-robin, one frame per stream.
+ * sent round-robin, one frame per stream. The data of a stream whose own window is closed counts as unread. It has a
+ * separate limit, so that such streams do not hold up the others.
  *
  *     send ── the windows are open ──────────────► Connection
  *       └──► waiting ──► queue ── run: one frame ──────┘
@@ -70,8 +88,6 @@ export interface SenderOwner {
 export class Sender {
   readonly #connection: Connection;
   readonly #owner: SenderOwner;
-  /** The responses with a buffered message above `maxPausedMessageBytes`. */
-  readonly #large = new Set<OutgoingResponse>();
   readonly #limits: Pick<Http2Limits, "maxOutputBytes" | "slowReaderTimeoutMs">;
   readonly #queue = new Fifo<OutgoingResponse>();
   /** Responses that are blocked until the total buffered size falls below the limit. */
@@ -81,18 +97,22 @@ export class Sender {
   #yieldAtBytes = maxWriteBytesPerTick;
   #isYielding = false;
   #window = defaultWindowBytes;
-  /** Buffered bytes, except for those of `#oversized`. */
-  #waitingBytes = 0;
+  /** Buffered bytes that wait for the socket or the connection's window, except for those of `#oversized`. */
+  #sendableBytes = 0;
+  /** Buffered bytes that wait for their stream's window, except for those of `#oversized`. */
+  #unreadBytes = 0;
   /** One zero-copy message may exceed the output limit by itself without blocking the other streams, such as lease renewals. */
   #oversized: OutgoingResponse | null = null;
   #sentBytes = 0;
-  /** Number of responses whose trailers are queued behind buffered data. */
-  #ending = 0;
   #running = false;
   #firstBlock = true;
   /** True if the owner last saw `outputFull` as true. */
   #reportedFull = false;
-  #stuckTimer: NodeJS.Timeout | null = null;
+  #checkTimer: NodeJS.Timeout | null = null;
+  /** Time for which no data has been sent, as measured by `#checkProgress`. */
+  #idleMs = 0;
+  #sentBytesAtCheck = 0;
+  #framesReadAtPing = 0;
   /** The value of `#sentBytes` when the last ping arrived. */
   #sentBytesAtPing = 0;
   #delayedPing: { readonly content: Uint8Array; readonly timer: NodeJS.Timeout } | null = null;
@@ -116,13 +136,22 @@ export class Sender {
   get #isFull(): boolean {
     const { maxOutputBytes } = this.#limits;
     // Hysteresis, as in `Connection`: stay full until half of the output has drained.
-    const maxWaitingBytes = this.#reportedFull ? maxOutputBytes / 2 : maxOutputBytes;
-    return this.#connection.outputFull || this.#waitingBytes > maxWaitingBytes;
+    const maxSendableBytes = this.#reportedFull ? maxOutputBytes / 2 : maxOutputBytes;
+    return (
+      this.#connection.outputFull ||
+      this.#sendableBytes > maxSendableBytes ||
+      this.#hasTooMuchUnread
+    );
   }
 
-  /** True if buffered data exceeds the limit. Stops a client with small windows from pinning a message per stream. */
+  /** True if buffered data exceeds a limit. Stops a client with small windows from pinning a message per stream. */
   get #holdsTooMuch(): boolean {
-    return this.#waitingBytes > this.#limits.maxOutputBytes;
+    return this.#sendableBytes > this.#limits.maxOutputBytes || this.#hasTooMuchUnread;
+  }
+
+  get #hasTooMuchUnread(): boolean {
+    const factor = totalUnreadBytes > maxTotalUnreadBytes ? 1 : maxUnreadFactor;
+    return this.#unreadBytes > factor * this.#limits.maxOutputBytes;
   }
 
   /** Returns false if a message would be buffered; `response.onDrain` is then called when sending can resume. */
@@ -160,13 +189,17 @@ export class Sender {
     const isOversized = length > this.#limits.maxOutputBytes && body.hasBorrowed;
     if (isOversized && response.waiting.length === 0) this.#oversized ??= response;
     for (const part of body.finishParts()) response.waiting.push(part);
-    const callbacks = this.#backlogs.get(response)?.callbacks ?? [];
-    this.#backlogs.set(response, { tick: tick.count, callbacks });
-    if (response !== this.#oversized) this.#waitingBytes += length;
-    if (length > maxPausedMessageBytes) {
-      this.#large.add(response);
-      this.#watchStuck();
-    }
+    const backlog = this.#backlogs.get(response) ?? {
+      bytes: 0,
+      sendableBytes: 0,
+      unreadBytes: 0,
+      tick: 0,
+      callbacks: [],
+    };
+    backlog.bytes += length;
+    backlog.tick = tick.count;
+    this.#backlogs.set(response, backlog);
+    this.#watchProgress();
     this.enqueue(response);
     this.run();
   }
@@ -206,6 +239,7 @@ export class Sender {
       if (response.trailers === null && backlog.tick !== tick.count) continue;
       pending++;
       backlog.callbacks.push(countDown);
+      this.#watchProgress();
     }
     countDown();
   }
@@ -213,8 +247,9 @@ export class Sender {
   #endBacklog(response: OutgoingResponse): void {
     const backlog = this.#backlogs.get(response);
     if (backlog === undefined) return;
+    backlog.bytes = 0;
+    this.#recount(response);
     this.#backlogs.delete(response);
-    this.#large.delete(response);
     if (response === this.#oversized) this.#oversized = null;
     // Deferred, because a callback may send more.
     for (const callback of backlog.callbacks) queueMicrotask(callback);
@@ -227,20 +262,15 @@ export class Sender {
       return;
     }
     response.trailers = trailers;
-    this.#ending++;
-    this.#watchStuck();
+    this.#watchProgress();
   }
 
   /** Discards the buffered data of a response that was reset. */
   drop(response: OutgoingResponse): void {
-    let bytes = 0;
-    for (const { length } of response.waiting) bytes += length;
     response.waiting = [];
-    if (response.trailers !== null) this.#ending--;
     response.trailers = null;
     response.wantsDrain = false;
     this.#blockedOnBuffer.delete(response);
-    this.#releaseBuffered(response, bytes);
     this.#endBacklog(response);
   }
 
@@ -250,8 +280,9 @@ export class Sender {
     return this.#window <= maxWindowBytes;
   }
 
-  /** Call when a response's window has grown. */
+  /** Call when a response's window has changed. */
   enqueue(response: OutgoingResponse): void {
+    if (response.waiting.length > 0) this.#recount(response);
     const hasWork = response.waiting.length > 0 || response.wantsDrain;
     if (!hasWork || response.queued || response.window <= 0) return;
     response.queued = true;
@@ -291,20 +322,48 @@ export class Sender {
   }
 
   stop(): void {
-    if (this.#stuckTimer !== null) clearTimeout(this.#stuckTimer);
+    if (this.#checkTimer !== null) clearTimeout(this.#checkTimer);
   }
 
-  /** Times out completed responses and large messages that are blocked by flow control. */
-  #watchStuck(): void {
-    if (this.#stuckTimer !== null) return;
-    const before = this.#sentBytes;
-    this.#stuckTimer = setTimeout(() => {
-      this.#stuckTimer = null;
-      if (this.#ending === 0 && this.#large.size === 0) return;
-      if (this.#sentBytes === before) this.#owner.onStuck();
-      else this.#watchStuck();
-    }, this.#limits.slowReaderTimeoutMs);
-    this.#stuckTimer.unref();
+  #watchProgress(): void {
+    const ms = Math.min(checkIntervalMs, this.#limits.slowReaderTimeoutMs);
+    this.#checkTimer ??= setTimeout(() => this.#checkProgress(ms), ms).unref();
+  }
+
+  /** Resets unread streams that block other calls, and those that have timed out. */
+  #checkProgress(elapsedMs: number): void {
+    this.#checkTimer = null;
+    const wasIdleMs = this.#idleMs;
+    const isWatched = this.#holdsTooMuch || this.#findExpiring().length > 0;
+    this.#idleMs =
+      isWatched && this.#sentBytes === this.#sentBytesAtCheck ? wasIdleMs + elapsedMs : 0;
+    this.#sentBytesAtCheck = this.#sentBytes;
+    if (wasIdleMs === 0 && this.#idleMs > 0) {
+      // The response tells a client that ignores some streams from one that is paused, or far away.
+      this.#framesReadAtPing = this.#owner.framesRead;
+      this.#owner.ping();
+    }
+    if (this.#idleMs >= this.#limits.slowReaderTimeoutMs)
+      for (const { id } of this.#findExpiring()) this.#owner.resetUnread(id);
+    const isBlocking = this.#reportedFull || this.#blockedOnBuffer.size > 0;
+    const isAlive = this.#owner.framesRead > this.#framesReadAtPing;
+    if (isBlocking && isAlive && this.#idleMs >= maxBlockedMs) {
+      for (const [{ id }, { unreadBytes }] of this.#backlogs)
+        if (unreadBytes > 0 && this.#hasTooMuchUnread) this.#owner.resetUnread(id);
+    }
+    // Other connections may have lowered `totalUnreadBytes`.
+    this.#unblock();
+    this.run();
+    if (isWatched || this.#unreadBytes > this.#limits.maxOutputBytes) this.#watchProgress();
+  }
+
+  /** Returns the responses to which `slowReaderTimeoutMs` applies. */
+  #findExpiring(): OutgoingResponse[] {
+    const found = [];
+    for (const [response, { bytes, callbacks }] of this.#backlogs)
+      if (response.trailers !== null || (callbacks.length > 0 && bytes > maxPausedMessageBytes))
+        found.push(response);
+    return found;
   }
 
   #waitForKernel(): void {
@@ -327,7 +386,7 @@ export class Sender {
     const first = waiting[0]!;
     const length = Math.min(first.length, maxFrameBytes, response.window, this.#window);
     this.#frame(response, length).raw(first.subarray(0, length));
-    this.#releaseBuffered(response, length);
+    this.#backlogs.get(response)!.bytes -= length;
     if (length < first.length) waiting[0] = first.subarray(length);
     else waiting.shift();
     if (waiting.length === 0) this.#endBacklog(response);
@@ -336,16 +395,27 @@ export class Sender {
       this.enqueue(response);
       return;
     }
-    this.#ending--;
     this.headers(response, trailers, true);
   }
 
-  #releaseBuffered(response: OutgoingResponse, bytes: number): void {
-    if (response === this.#oversized) return;
-    this.#waitingBytes -= bytes;
+  /** Updates the totals after the size or the window of a backlog has changed. */
+  #recount(response: OutgoingResponse): void {
+    const backlog = this.#backlogs.get(response)!;
+    const bytes = response === this.#oversized ? 0 : backlog.bytes;
+    const unreadBytes = response.window > 0 ? 0 : bytes;
+    this.#sendableBytes += bytes - unreadBytes - backlog.sendableBytes;
+    this.#unreadBytes += unreadBytes - backlog.unreadBytes;
+    totalUnreadBytes += unreadBytes - backlog.unreadBytes;
+    backlog.sendableBytes = bytes - unreadBytes;
+    backlog.unreadBytes = unreadBytes;
+    this.#unblock();
+  }
+
+  #unblock(): void {
     if (this.#blockedOnBuffer.size === 0 || this.#holdsTooMuch) return;
-    for (const blocked of this.#blockedOnBuffer) this.enqueue(blocked);
+    const blocked = [...this.#blockedOnBuffer];
     this.#blockedOnBuffer.clear();
+    for (const response of blocked) this.enqueue(response);
   }
 
   /** Writes a DATA frame header; the caller appends the payload. */

@@ -41,6 +41,10 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
   readonly #streams = new StreamTable<ServerStream>();
   /** Highest stream ID that the client has opened. */
   #lastId = 0;
+  /** The value of `#lastId` before the current chunk. */
+  #lastIdBeforeChunk = 0;
+  /** Streams that the server has closed, and which the client may still reset once. At most `maxStreams`. */
+  #closedStreams = 0;
   /** Highest ID of a stream reset by the server; frames for it may still be in flight. */
   #cutOffId = 0;
   /** The client's INITIAL_WINDOW_SIZE: the send window of a new stream. */
@@ -87,6 +91,11 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
     return this.#headers.streamId !== 0;
   }
 
+  /** Call before the frames of each received chunk. */
+  onChunk(): void {
+    this.#lastIdBeforeChunk = this.#lastId;
+  }
+
   onFrame(
     type: number,
     flags: number,
@@ -111,6 +120,14 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
     for (const stream of this.#streams.all()) this.#drop(stream);
   }
 
+  /** gRPC clients report this code as RESOURCE_EXHAUSTED. */
+  resetUnread(id: number): void {
+    const stream = this.#streams.get(id);
+    if (stream === undefined) return;
+    this.#writeReset(id, Http2Error.ENHANCE_YOUR_CALM);
+    this.#drop(stream);
+  }
+
   #onControl(
     type: number,
     flags: number,
@@ -124,9 +141,9 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
       if (!this.sender.acknowledgePing(bytes.subarray(start, end))) this.#flood.count();
       return;
     }
+    if (type === FrameType.RST_STREAM) return this.#onReset(id);
     this.#flood.count();
     if (type === FrameType.CONTINUATION) this.#headers.onContinuation(flags, bytes, start, end);
-    else if (type === FrameType.RST_STREAM) this.#onReset(id);
     else if (type === FrameType.PUSH_PROMISE) throw violation("unexpected PUSH_PROMISE frame");
     else if (type === FrameType.PRIORITY) checkDependency(id, bytes, start);
     else if ((flags & Flag.ACK) !== 0) checkAck(type, end - start);
@@ -229,10 +246,17 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
     if (!stream.ended) stream.owner?.onEnd();
   }
 
+  /**
+   * A client may cancel each of its calls, at any rate: the server's limits hold until their handlers have finished. Only
+   * a reset that arrives together with its request (CVE-2023-44487), or a surplus one, counts toward a flood.
+   */
   #onReset(id: number): void {
+    this.#checkOpened(id);
     const stream = this.#streams.get(id);
-    if (stream === undefined) this.#checkOpened(id);
-    else this.#drop(stream);
+    if (id > this.#lastIdBeforeChunk) this.#flood.count();
+    else if (stream === undefined && this.#closedStreams === 0) this.#flood.count();
+    else if (stream === undefined) this.#closedStreams--;
+    if (stream !== undefined) this.#drop(stream);
   }
 
   #onSettings(bytes: Buffer, start: number, end: number): void {
@@ -298,6 +322,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
 
   onSent(stream: ServerStream): void {
     if (!stream.requestEnded) this.#writeReset(stream.id, Http2Error.NO_ERROR);
+    if (this.#closedStreams < this.#limits.maxStreams) this.#closedStreams++;
     this.#remove(stream);
   }
 

@@ -1,3 +1,4 @@
+import { once } from "node:events";
 import { connect, type ClientHttp2Stream, type IncomingHttpHeaders } from "node:http2";
 import { describe, expect, test } from "vitest";
 import { KiB, MiB } from "../../../lib/bytes.js";
@@ -207,4 +208,28 @@ test("a stream's window grows while its handler keeps up, within the memory limi
   expect(pool.reserved).toBeLessThanOrEqual(MiB);
   await expectOk(streams.map((stream) => readStatus(stream.end())));
   expect(pool.costBytes).toBe(0);
+});
+
+describe("unread streams", () => {
+  const options = { maxOutputBytes: 256 * KiB };
+
+  test("do not block other calls, and can be read later", async () => {
+    const { session, open, call } = await start(options);
+    await once(session, "connect");
+    session.setLocalWindowSize(64 * MiB);
+    const unread = times(4, () => open("Feed").end(message(300 * KiB)));
+    await Promise.all(unread.map((stream) => once(stream, "response")));
+    await expectOk([call("Echo"), call("Echo", 300 * KiB), call("Feed", 100 * KiB)]);
+    await expectOk(unread.map(readStatus));
+  });
+
+  test("are reset if they hold too much memory, and other calls continue", async () => {
+    const { session, open, call } = await start({ maxOutputBytes: 32 * KiB });
+    await once(session, "connect");
+    session.setLocalWindowSize(64 * MiB);
+    const unread = times(3, () => open("Feed").end(message(500 * KiB)));
+    await Promise.all(unread.map((stream) => once(stream, "response")));
+    expect(await call("Echo")).toBe(OK);
+    await until(() => unread.every(({ rstCode }) => rstCode === 11), "ENHANCE_YOUR_CALM");
+  });
 });

@@ -31,6 +31,7 @@ test.each<[string, (id: number) => Buffer, Buffer?]>([
     "requests that it makes the server reset",
     (id) => Buffer.concat([request(id), frame(type.window, 0, id, uint32(2 ** 31 - 1))]),
   ],
+  ["resets of one stream", () => reset(1), request(1)],
   ["pings", () => ping],
   ["settings", () => setting(Setting.INITIAL_WINDOW_SIZE, 1000)],
   ["priorities", (id) => frame(type.priority, 0, id, Buffer.alloc(5))],
@@ -66,6 +67,19 @@ test("a client may ping after every response, however fast they are", async () =
   client.send(Buffer.concat(calls.flat()));
   await until(() => server.requests.length === count || server.endings.length > 0, "all calls");
   await client.settled();
+  expect(server.endings).toEqual([]);
+});
+
+test.each([
+  ["running", () => {}],
+  ["completed", echo],
+])("a client may cancel any number of %s calls", async (_, onEnded) => {
+  const { server, client } = await startPair({ maxStreams: 20_000 }, onEnded);
+  const ids = Array.from({ length: 10_001 }, (_id, n) => 2 * n + 1);
+  client.send(Buffer.concat(ids.map((id) => request(id))));
+  await until(() => server.requests.length === ids.length, "all calls");
+  client.send(Buffer.concat(ids.map(reset)), request(30_001));
+  await until(() => server.requests.length > ids.length || server.endings.length > 0, "the resets");
   expect(server.endings).toEqual([]);
 });
 
@@ -137,7 +151,7 @@ test("when many clients disconnect together, their streams are reset over severa
 test("output counts as full while much of it is blocked by flow control", async () => {
   const server = await TestServer.start({ maxOutputBytes: 1000 });
   const client = await FrameClient.connect(server.port, setting(Setting.INITIAL_WINDOW_SIZE, 0));
-  client.send(request(1, Buffer.alloc(1001)));
+  client.send(request(1, Buffer.alloc(8001)));
   await client.settled();
   const [connection] = server.connections;
   expect(connection!.outputFull).toBe(true);
@@ -146,10 +160,21 @@ test("output counts as full while much of it is blocked by flow control", async 
   expect(connection!.outputFull).toBe(false);
 });
 
+test("output counts as full sooner if it waits for the connection's window", async () => {
+  const server = await TestServer.start({ maxOutputBytes: 1000 });
+  const client = await FrameClient.connect(server.port);
+  const body = Buffer.alloc(13_400);
+  client.send(...[1, 3, 5, 7, 9].map((id) => request(id, body)));
+  await client.settled();
+  expect(server.connections[0]!.outputFull).toBe(true);
+  client.send(frame(type.window, 0, 0, uint32(1000)));
+  await until(() => server.timesDrained === 1, "the output to drain");
+});
+
 test("one-byte windows don't make the server buffer a message per stream", async () => {
   const server = await TestServer.start({ maxOutputBytes: 1000 }, ({ stream }) => {
     stream.respond(replyHeaders);
-    if (stream.ready) stream.send(written(Buffer.alloc(800)));
+    if (stream.ready) stream.send(written(Buffer.alloc(6400)));
   });
   const client = await FrameClient.connect(server.port, setting(Setting.INITIAL_WINDOW_SIZE, 1));
   client.send(request(1), request(3), request(5), request(7));
@@ -157,7 +182,7 @@ test("one-byte windows don't make the server buffer a message per stream", async
   expect(server.requests.map(({ stream }) => stream.ready)).toEqual([false, false, false, false]);
   expect([1, 3, 5, 7].map((id) => client.data(id).length)).toEqual([1, 1, 0, 0]);
 
-  client.send(frame(type.window, 0, 1, uint32(1000)));
+  client.send(frame(type.window, 0, 1, uint32(8000)));
   await until(
     () => server.requests.slice(2).every(({ timesReady }) => timesReady === 1),
     "the output to drain",
@@ -167,25 +192,28 @@ test("one-byte windows don't make the server buffer a message per stream", async
   expect(server.requests.map(({ stream }) => stream.ready)).toEqual([true, true, true, true]);
 });
 
-test("a client that never opens its window is disconnected", async () => {
+test("a response that the client never reads is reset, and its connection stays open", async () => {
   const server = await TestServer.start({ slowReaderTimeoutMs: 20 });
   const client = await FrameClient.connect(server.port, setting(Setting.INITIAL_WINDOW_SIZE, 0));
   client.send(request(1, hello));
-  await until(() => server.endings.length === 1, "the connection is closed");
-  expect(server.endings[0]).toMatchObject({
-    message: "client flow-control window exhausted for 20 ms",
-  });
+  expect((await client.next(type.reset, 1)).content).toEqual(uint32(Http2Error.ENHANCE_YOUR_CALM));
+  client.send(request(3));
+  await client.responded(3);
 });
 
-test("a client that leaves a large message of an open stream unread is disconnected", async () => {
-  const server = await TestServer.start({ slowReaderTimeoutMs: 20 }, ({ stream }) => {
+test("an open stream is reset if its service waits for a large message that is never read", async () => {
+  let isFlushed = false;
+  const server = await TestServer.start({ slowReaderTimeoutMs: 20 }, ({ stream, body }) => {
     stream.respond(replyHeaders);
     stream.send(written(Buffer.alloc(3_000_000)));
+    if (body.length === 0) server.connections[0]!.whenFlushed(() => (isFlushed = true));
   });
   const client = await FrameClient.connect(server.port, setting(Setting.INITIAL_WINDOW_SIZE, 1));
   client.send(request(1));
-  await until(() => server.endings.length === 1, "the connection is closed");
-  expect(String(server.endings[0])).toContain("flow-control window exhausted");
+  await client.settled();
+  client.send(request(3, hello));
+  await until(() => isFlushed && server.requests.length === 2, "the reset");
+  expect(server.requests.map(({ wasReset }) => wasReset)).toEqual([true, false]);
 });
 
 test("a client that sends a partial frame, or ignores pings, is disconnected", async () => {
