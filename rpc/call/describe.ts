@@ -66,7 +66,7 @@ function fieldLines(type: protobuf.Type): readonly string[] {
 function fieldLine(field: protobuf.Field): string {
   field.resolve();
   const type = field.resolvedType === null ? field.type : getFullName(field.resolvedType);
-  const { name, id } = field;
+  const { protoName: name, id } = field;
   if (field instanceof protobuf.MapField) return `map<${field.keyType}, ${type}> ${name} = ${id};`;
   return `${field.repeated ? "repeated " : ""}${type} ${name} = ${id};`;
 }

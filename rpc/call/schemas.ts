@@ -23,7 +23,8 @@ export function fromFiles(
   importPaths: readonly string[],
   fullNames: boolean,
 ): SchemaSource {
-  const { root, services } = loadSchema(files, importPaths);
+  const { descriptorSet, services } = loadSchema(files, importPaths);
+  const root = parseSchema(descriptorSet);
   return {
     list: async () => services.map(getFullName),
     async getSchema(service) {

@@ -1,52 +1,60 @@
+/** Compiles .proto files to the descriptors that protoc would produce. */
 import { existsSync, readFileSync, realpathSync } from "node:fs";
-import { createRequire } from "node:module";
-import { dirname, join } from "node:path";
+import { dirname, join, sep } from "node:path";
 import protobuf from "protobufjs";
+import descriptor from "protobufjs/ext/descriptor.js";
 import { getErrorMessage } from "../../lib/errors.js";
-import { SchemaError, Source } from "./locate.js";
-
-/** A parsed .proto file. */
-export interface LoadedFile {
-  /** The file's import name, which is also its name in descriptors. */
-  readonly name: string;
-  readonly source: Source;
-  readonly packageName: string;
-  /** Canonical names of the imported files; may differ from the import statements. */
-  readonly imports: readonly string[];
-  /** Indexes into `imports` of the `import public` files. */
-  readonly publicImports: readonly number[];
-  /** `proto2`, `proto3`, or an edition: `2023`. */
-  readonly syntax: string;
-}
+import { fieldTypes, type EnumDescriptor, type FieldDescriptor } from "../protobuf/descriptors.js";
+import { createRoot } from "../protobuf/parseSchema.js";
+import { errorIn, Symbols } from "./link.js";
+import { encodeOptions } from "./options.js";
+import { parseFile, type Declaration, type Import, type ParsedFile } from "./parse.js";
+import { errorAt, SchemaError, Tokens } from "./tokens.js";
+import { readBuiltInFile } from "./wellKnown.js";
 
 export interface Loaded {
+  /** A serialized google.protobuf.FileDescriptorSet, dependencies first. */
+  readonly descriptorSet: Uint8Array;
+  /** The same declarations, resolved and with their comments. */
   readonly root: protobuf.Root;
-  /** Keyed by path, which is also the `filename` of the declared objects. Dependencies come first. */
-  readonly files: ReadonlyMap<string, LoadedFile>;
+  /** Returns an error with the file and line of a declaration in `root`. */
+  readonly errorAt: (object: protobuf.ReflectionObject, text: string) => SchemaError;
 }
 
-const publicImport = /\bimport\s+public\s+["']([^"']+)["']/g;
-
-/** protobufjs ships some of Google's .proto files here; the rest are in `protobuf.common`. */
-const protobufjsDir = dirname(createRequire(import.meta.url).resolve("protobufjs/package.json"));
-
 /**
- * Parses the files and their imports. Imports are resolved against `importPaths`, then the importing file's directory,
- * the working directory, and (for `google/protobuf/...`) protobufjs.
+ * Compiles the files and their imports. Imports are resolved against `importPaths`, then the importing file's
+ * directory, the working directory, and the built-in files.
  * @throws SchemaError
  */
-export function loadFiles(files: readonly string[], importPaths: readonly string[]): Loaded {
+export function loadFiles(paths: readonly string[], importPaths: readonly string[]): Loaded {
   const loader = new Loader(importPaths);
-  for (const file of files) loader.loadMain(file);
-  return { root: loader.root, files: loader.files };
+  for (const path of paths) loader.loadMain(path);
+  const { files, symbols } = loader;
+  const declarations = files.flatMap((file) => file.declarations);
+  const serialize = (): Uint8Array =>
+    descriptor.FileDescriptorSet.encode({ file: files.map((file) => file.descriptor) }).finish();
+  for (const declaration of declarations) encodeOptions(declaration, symbols, null);
+  const root = createRoot(serialize());
+  for (const declaration of declarations) {
+    encodeOptions(declaration, symbols, root);
+    completeObject(root, declaration);
+  }
+  return {
+    descriptorSet: serialize(),
+    root,
+    errorAt: ({ fullName }, text) => errorAt(symbols.get(fullName.slice(1))!.start, text),
+  };
 }
 
 class Loader {
-  readonly root = new protobuf.Root();
-  readonly files = new Map<string, LoadedFile>();
+  /** Dependencies come first. */
+  readonly files: ParsedFile[] = [];
+  readonly symbols = new Symbols();
   readonly #importPaths: readonly string[];
-  /** Import names of the loaded files, keyed by real path or by bundled name. */
-  readonly #names = new Map<string, string>();
+  /** Keyed by real path, or by the import path of a built-in file. Includes the files that are still being loaded. */
+  readonly #parsed = new Map<string, ParsedFile>();
+  /** What importing a file makes visible: the file and its transitive public imports. */
+  readonly #exported = new Map<ParsedFile, readonly ParsedFile[]>();
 
   constructor(importPaths: readonly string[]) {
     this.#importPaths = importPaths;
@@ -54,95 +62,63 @@ class Loader {
 
   loadMain(file: string): void {
     const candidates = [file, ...this.#importPaths.map((path) => join(path, file))];
-    const found = candidates.find((candidate) => existsSync(candidate)) ?? null;
-    if (found === null) throw new SchemaError(`${file}: no such file`);
-    this.#load(found, this.#importName(found));
+    const path = candidates.find((candidate) => existsSync(candidate));
+    if (path === undefined) throw new SchemaError(`${file}: no such file`);
+    this.#load(path, this.#getImportName(path), null);
   }
 
-  /** Loads a file and returns its import name, which differs from `name` if it was already loaded under an alias. */
-  #load(path: string, name: string): string {
-    const real = realpathSync(path);
-    const known = this.#names.get(real);
+  #import(origin: string, { target, start }: Import): ParsedFile {
+    const candidates = [...this.#importPaths, dirname(origin), "."].map((dir) => join(dir, target));
+    const path = [...candidates, target].find((candidate) => existsSync(candidate));
+    const builtIn = path === undefined ? readBuiltInFile(target) : null;
+    if (path === undefined && builtIn === null)
+      throw errorAt(start, `import "${target}": no such file; add its root with --proto-path`);
+    const file = this.#load(path ?? target, target, builtIn);
+    if (!this.#exported.has(file)) throw errorAt(start, `import "${target}": circular import`);
+    return file;
+  }
+
+  /** A file keeps the name under which it was first loaded. */
+  #load(path: string, name: string, builtIn: string | null): ParsedFile {
+    const key = builtIn === null ? realpathSync(path) : path;
+    const known = this.#parsed.get(key);
     if (known !== undefined) return known;
-    this.#names.set(real, name);
-    const source = new Source(path, readText(path));
-    const parsed = this.#parse(source);
-    const targets = [...(parsed.imports ?? []), ...(parsed.weakImports ?? [])];
-    const imports = targets.map((target) => this.#import(source, target));
-    const shared = Array.from(source.code.matchAll(publicImport), ([, target]) => target!);
-    this.files.set(path, {
-      name,
-      source,
-      packageName: parsed.package ?? "",
-      imports,
-      publicImports: shared.map((target) => targets.indexOf(target)),
-      syntax: /^\s*(?:syntax|edition)\s*=\s*["'](\w+)["']/m.exec(source.code)?.[1] ?? "proto2",
-    });
-    return name;
-  }
+    const file = parseFile(path, builtIn ?? readText(path));
+    // Imports relative to different directories can give two files the same name.
+    const names = new Set(Array.from(this.#parsed.values(), (each) => each.descriptor.name));
+    file.descriptor.name = names.has(name) ? this.#getImportName(path) : name;
+    while (names.has(file.descriptor.name)) file.descriptor.name = `_/${file.descriptor.name}`;
+    this.#parsed.set(key, file);
 
-  #parse(source: Source): protobuf.IParserResult {
-    try {
-      // Sets the file name of parsed objects and errors. Missing from the protobufjs typings.
-      Object.assign(protobuf.parse, { filename: source.file });
-      const options = { keepCase: true, alternateCommentMode: true };
-      return protobuf.parse(source.text, this.root, options);
-    } catch (error) {
-      throw source.parseError(error);
+    const { dependency, publicDependency, weakDependency, optionDependency } = file.descriptor;
+    const [visible, exported]: [ParsedFile[], ParsedFile[]] = [[], [file]];
+    for (const statement of file.imports) {
+      const { modifier } = statement;
+      const imported = this.#import(path, statement);
+      const list = modifier === "option" ? optionDependency : dependency;
+      if (!list.includes(imported.descriptor.name)) list.push(imported.descriptor.name);
+      const index = list.indexOf(imported.descriptor.name);
+      visible.push(...this.#exported.get(imported)!);
+      if (modifier === "weak") weakDependency.push(index);
+      if (modifier !== "public") continue;
+      publicDependency.push(index);
+      exported.push(...this.#exported.get(imported)!);
     }
+    this.symbols.link(file, visible);
+    this.#exported.set(file, exported);
+    this.files.push(file);
+    return file;
   }
 
-  /** Returns the name of the imported file. */
-  #import(source: Source, target: string): string {
-    const found = this.#find(source.file, target);
-    if (found !== null) return this.#load(found, target);
-    const bundled = protobuf.common.get(target);
-    if (bundled === null) {
-      throw source.errorAt(source.importPosition(target), `import "${target}": no such file`);
-    }
-    if (!this.#names.has(target)) this.#addBundled(target, bundled);
-    return target;
-  }
-
-  /** Adds a file that protobufjs bundles in pre-parsed form. */
-  #addBundled(name: string, bundled: protobuf.INamespace): void {
-    this.#names.set(name, name);
-    this.root.addJSON(bundled.nested ?? {});
-    const namespace = this.root.lookup("google.protobuf");
-    if (!(namespace instanceof protobuf.Namespace)) return;
-    for (const object of namespace.nestedArray) object.filename ??= name;
-    this.files.set(name, {
-      name,
-      source: new Source(name, ""),
-      packageName: "google.protobuf",
-      imports: [],
-      publicImports: [],
-      syntax: "proto3",
-    });
-  }
-
-  #find(origin: string, target: string): string | null {
-    const candidates = [
-      ...this.#importPaths.map((path) => join(path, target)),
-      join(dirname(origin), target),
-      target,
-    ];
-    const found = candidates.find((candidate) => existsSync(candidate));
-    if (found !== undefined) return found;
-    const shipped = join(protobufjsDir, target);
-    const isShipped = protobuf.common.get(target) === null && target.startsWith("google/");
-    return isShipped && existsSync(shipped) ? shipped : null;
-  }
-
-  /** Returns a file's import name, relative to the import path that contains it, if any. */
-  #importName(path: string): string {
+  /** Returns a file's name relative to the import path that contains it, if any. */
+  #getImportName(path: string): string {
     const real = realpathSync(path);
-    for (const folder of this.#importPaths) {
-      if (!existsSync(folder)) continue;
-      const prefix = `${realpathSync(folder)}/`;
-      if (real.startsWith(prefix)) return real.slice(prefix.length);
-    }
-    return path.replace(/^(?:\.?\.?\/)+/, "");
+    const prefix = this.#importPaths
+      .filter((folder) => existsSync(folder))
+      .map((folder) => join(realpathSync(folder), sep))
+      .find((folder) => real.startsWith(folder));
+    const name = prefix === undefined ? path : real.slice(prefix.length);
+    return name.replaceAll(sep, "/").replace(/^(?:\.?\.?\/)+/, "");
   }
 }
 
@@ -150,7 +126,46 @@ function readText(path: string): string {
   try {
     return readFileSync(path, "utf8");
   } catch (error) {
-    const why = getErrorMessage(error);
-    throw new SchemaError(`${path}: ${why}`, { cause: error });
+    throw new SchemaError(`${path}: ${getErrorMessage(error)}`, { cause: error });
+  }
+}
+
+/** Adds what protobufjs does not take from a descriptor, and makes the checks that depend on options. */
+function completeObject(root: protobuf.Root, declaration: Declaration): void {
+  const { kind, fullName, comment } = declaration;
+  if (kind === "File" || kind === "ExtensionRange") return;
+  const names = fullName.split(".");
+  const name = names.pop()!;
+  // Null inside a map entry, which has no object of its own.
+  const scope = names.reduce<protobuf.NamespaceBase | null>(
+    (outer, inner) => (outer?.get(inner) ?? null) as protobuf.NamespaceBase | null,
+    root,
+  );
+  if (kind === "EnumValue") {
+    for (const sibling of scope!.nestedArray)
+      if (
+        sibling instanceof protobuf.Enum &&
+        comment !== null &&
+        Object.hasOwn(sibling.values, name)
+      )
+        sibling.comments[name] = comment;
+    return;
+  }
+  const object = scope?.get(name) ?? null;
+  if (object === null) return;
+  object.comment = comment;
+  if (object.getOption("message_set_wire_format") === true)
+    throw errorIn(declaration, "the MessageSet wire format is not supported");
+  if (object instanceof protobuf.Enum) {
+    const isOpen = (Reflect.get(object, "_features") as { enum_type: string }).enum_type === "OPEN";
+    if (isOpen && (declaration.descriptor as EnumDescriptor).value[0]!.number !== 0)
+      throw errorIn(declaration, "the first value of an open enum must be 0");
+  }
+  const { type, defaultValue } = declaration.descriptor as FieldDescriptor;
+  if (object instanceof protobuf.Field && type === fieldTypes.bytes && defaultValue !== undefined) {
+    // protobufjs expects base64, not escape sequences.
+    const base64 = new Tokens(fullName, `"${defaultValue}"`).readBytes().toString("base64");
+    for (const field of [object, object.extensionField])
+      field?.setOption("default", base64).resolve();
   }
 }

@@ -1,16 +1,11 @@
 import protobuf from "protobufjs";
-import { getErrorMessage } from "../../lib/errors.js";
 import type { MethodKind } from "../api/service.js";
-import { loadFiles, type LoadedFile } from "./load.js";
-import { SchemaError } from "./locate.js";
+import { loadFiles, type Loaded } from "./load.js";
 
-export { SchemaError } from "./locate.js";
+export { SchemaError } from "./tokens.js";
 
 /** All declarations of a set of .proto files. */
-export interface Schema {
-  readonly root: protobuf.Root;
-  /** Keyed by path, which is also the `filename` of the declared objects. */
-  readonly files: ReadonlyMap<string, LoadedFile>;
+export interface Schema extends Loaded {
   /** In file order. */
   readonly messages: readonly protobuf.Type[];
   readonly enums: readonly protobuf.Enum[];
@@ -44,13 +39,12 @@ const taken = new Set(
  * @throws SchemaError prefixed with `file:line`.
  */
 export function loadSchema(files: readonly string[], importPaths: readonly string[]): Schema {
-  const { root, files: loaded } = loadFiles(files, importPaths);
+  const loaded = loadFiles(files, importPaths);
   const found: Collected = { messages: [], enums: [], services: [] };
-  collect(root, found);
-  const schema = { root, files: loaded, ...found };
+  collect(loaded.root, found);
+  const schema = { ...loaded, ...found };
   for (const message of found.messages) checkMessage(schema, message);
   for (const service of found.services) checkService(schema, service);
-  resolve(root);
   return schema;
 }
 
@@ -69,50 +63,20 @@ function collect(namespace: protobuf.NamespaceBase, found: Collected): void {
   }
 }
 
-/** Resolves type references. Errors that the earlier checks missed are reported without a line number. */
-function resolve(root: protobuf.Root): void {
-  try {
-    root.resolveAll();
-  } catch (error) {
-    throw new SchemaError(getErrorMessage(error), { cause: error });
-  }
-}
-
 function checkMessage(schema: Schema, message: protobuf.Type): void {
   for (const field of message.fieldsArray) {
     if (reservedFields.has(field.name)) {
-      throw errorAt(schema, field, `${getFullName(field)}: reserved name`);
+      throw schema.errorAt(field, `${getFullName(field)}: reserved name`);
     }
-    if (Object.hasOwn(protobuf.types.basic, field.type)) continue;
-    const type = message.lookup(field.type, [protobuf.Type, protobuf.Enum]);
-    if (type === null)
-      throw errorAt(schema, field, `${getFullName(field)}: unknown type ${field.type}`);
   }
 }
 
 function checkService(schema: Schema, service: protobuf.Service): void {
   for (const method of service.methodsArray) {
     if (reservedMethods.has(method.name)) {
-      throw errorAt(schema, method, `${getFullName(method)}: reserved name`);
-    }
-    for (const type of [method.requestType, method.responseType]) {
-      if (service.lookup(type, [protobuf.Type]) !== null) continue;
-      throw errorAt(schema, method, `${getFullName(method)}: unknown message type ${type}`);
+      throw schema.errorAt(method, `${getFullName(method)}: reserved name`);
     }
   }
-}
-
-function errorAt(schema: Schema, object: protobuf.ReflectionObject, text: string): SchemaError {
-  const source = schema.files.get(getDeclaringFile(object))?.source;
-  return source?.errorAt(source.findPosition(object), text) ?? new SchemaError(text);
-}
-
-/** Returns the file that declares the object or its nearest ancestor. */
-export function getDeclaringFile(object: protobuf.ReflectionObject): string {
-  for (let at: protobuf.ReflectionObject | null = object; at !== null; at = at.parent) {
-    if (at.filename !== null) return at.filename;
-  }
-  return "";
 }
 
 /** Returns `package.Message`, without protobufjs's leading dot. */

@@ -1,6 +1,5 @@
 import type protobuf from "protobufjs";
 import type { Module } from "./messages.js";
-import { schemaBytes } from "./descriptors.js";
 import { checkedField, type Int64 } from "./fields.js";
 import { getClassPath, getFullName, identifiersFor, getMethodKind, type Schema } from "./schema.js";
 
@@ -129,7 +128,7 @@ export const ${name}Descriptor = {
 
 /** Embeds the schema as base64. It is decoded lazily, to keep imports cheap. */
 function schemaJs(schema: Schema): string {
-  const base64 = Buffer.from(schemaBytes(schema)).toString("base64");
+  const base64 = Buffer.from(schema.descriptorSet).toString("base64");
   return `const $schema = "${base64}";\n`;
 }
 

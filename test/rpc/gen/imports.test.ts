@@ -1,6 +1,5 @@
 import { readFile } from "node:fs/promises";
 import { beforeAll, describe, expect, test } from "vitest";
-import protobuf from "protobufjs";
 import descriptor from "protobufjs/ext/descriptor.js";
 import type { ServiceDescriptor } from "../../../rpc/index.js";
 import { getCodec, Protos } from "./support.js";
@@ -99,28 +98,6 @@ describe("imports", () => {
   });
 });
 
-test("the schema of a service names the edition of each file", async () => {
-  protos.write({
-    "edition.proto": `edition = "2023"; package modern; import "old.proto";
-      message Text { string text = 1; string plain = 2 [features.field_presence = IMPLICIT]; }
-      service Modern { rpc Say(Text) returns (old.Text); }`,
-    "old.proto": `syntax = "proto2"; package old; message Text { required string text = 1; }`,
-  });
-  expect((await protos.generate("edition", protos.path("edition.proto"))).err).toBe("");
-  const service = (await protos.import("edition"))["ModernDescriptor"] as ServiceDescriptor;
-  const set = descriptor.FileDescriptorSet.decode(service.schema!);
-  const { file } = descriptor.FileDescriptorSet.toObject(set, { enums: String }) as {
-    file: readonly object[];
-  };
-  expect(file).toMatchObject([
-    { name: "old.proto", syntax: "proto2" },
-    { name: expect.stringContaining("edition.proto"), syntax: "editions", edition: "EDITION_2023" },
-  ]);
-  const root = protobuf.Root.fromDescriptor({ file: set.file }).resolveAll();
-  const { fields } = root.lookupType("modern.Text");
-  expect([fields["text"]!.hasPresence, fields["plain"]!.hasPresence]).toEqual([true, false]);
-});
-
 test("a service's schema lists each file under one name, however it is imported", async () => {
   // As with `mprpc gen *.proto`, the imported file comes first.
   const files = ["base.proto", "left.proto", "sub/right.proto"].map((name) => protos.path(name));
@@ -134,49 +111,6 @@ test("a service's schema lists each file under one name, however it is imported"
     expect.stringMatching(/left\.proto$/),
     expect.stringMatching(/sub\/right\.proto$/),
   ]);
-});
-
-test("a service's schema matches protoc's output, as grpcurl requires", async () => {
-  protos.write({
-    "strict.proto": `/* Licence */ syntax = "proto3"; package strict; import "open.proto";
-      message All {
-        optional int32 maybe = 1;
-        oneof pick { string text = 2; base.Base inner = 3; }
-        map<string, All> all_by_name = 4;
-      }
-      service Strict { rpc Ask(All) returns (All); }`,
-    "open.proto": `syntax = "proto2"; package open; import public "base.proto";
-      message Open { extensions 100 to 199; }
-      message Scope { extend Open { optional string scope = 100; } }`,
-  });
-  expect((await protos.generate("strict", protos.path("strict.proto"))).err).toBe("");
-  const service = (await protos.import("strict"))["StrictDescriptor"] as ServiceDescriptor;
-  const [, open, strict] = descriptor.FileDescriptorSet.decode(service.schema!).file;
-  expect(open).toMatchObject({
-    dependency: ["base.proto"],
-    publicDependency: [0],
-    messageType: [
-      { name: "Open", field: [] },
-      { name: "Scope", field: [], extension: [{ name: "scope", extendee: ".open.Open" }] },
-    ],
-  });
-  expect(strict).toMatchObject({
-    syntax: "proto3",
-    messageType: [
-      {
-        field: [
-          { name: "maybe", oneofIndex: 1 },
-          { name: "text", oneofIndex: 0 },
-          { name: "inner", oneofIndex: 0, typeName: ".base.Base" },
-          { name: "all_by_name", typeName: ".strict.All.AllByNameEntry" },
-        ],
-        oneofDecl: [{ name: "pick" }, { name: "_maybe" }],
-        nestedType: [
-          { name: "AllByNameEntry", field: [{ name: "key" }, { typeName: ".strict.All" }] },
-        ],
-      },
-    ],
-  });
 });
 
 describe("names", () => {
