@@ -37,18 +37,18 @@ export const rpcTable = {
   /** Open streams are counted separately, against the same limit. */
   maxTotalCallsInFlight: count(
     65_536,
-    "Maximum number of in-flight requests across all clients. Additional requests are rejected.",
+    "Maximum number of in-flight requests across all clients. Additional requests are rejected; gRPC requests wait.",
   ),
   /** Includes incomplete requests and those of open streams. Each connection may still hold 16 KiB at the limit. */
   maxTotalRequestBytes: size(
     256 * MiB,
-    "Maximum memory for in-flight requests across all clients. Additional requests are rejected.",
+    "Maximum memory for in-flight requests across all clients. Additional requests are rejected; gRPC requests wait.",
   ),
   /** Calls that a client queues once `maxCallsInFlight` is reached. Additional calls fail. */
   maxQueuedCalls: integer(65_536, 0, 1_000_000),
   /** High-water mark of a connection's unsent output. Above it, a server stops reading. */
   maxOutputBytes: size(16 * MiB),
-  /** Streams per connection. Additional streams fail. A client also counts each as an in-flight call. */
+  /** Streams per connection. Additional mprpc streams fail. A client also counts each as an in-flight call. */
   maxStreams: integer(512, 0, 1_000_000),
   /** Flow-control window of a stream: bytes that the server may send ahead of the consumer. */
   streamWindowBytes: integer(64 * KiB, 1, 2 ** 31 - 1),

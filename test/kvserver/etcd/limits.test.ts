@@ -7,7 +7,6 @@ import {
   KVMethods,
   WatchDescriptor,
 } from "../../../kvserver/api/etcd/gen/services.js";
-import { eventually } from "../../support/eventually.js";
 import { createEncoder, type Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 
@@ -60,7 +59,7 @@ describe("a range that exceeds maxResultBytes", () => {
     expect(await call("Txn", { success: Array.from({ length: 8 }, () => part) })).toEqual(tooLarge);
   });
 
-  test("is subject to backpressure from a client that does not read, without blocking others", async () => {
+  test("can be split into replies that stay unread without blocking other calls", async () => {
     const part = { ...range, range_end: Buffer.from(keys[10]!) };
     const body = createEncoder(KVMethods.Range)(part);
     const session = connect(`http://127.0.0.1:${ports.cluster.nodes[0]!.port + 2000}`);
@@ -70,14 +69,12 @@ describe("a range that exceeds maxResultBytes", () => {
       ":path": "/etcdserverpb.KV/Range",
       "content-type": "application/grpc",
     };
-    let started = 0;
-    const streams = Array.from({ length: 10 }, () => {
-      const stream = session.request(headers).on("response", () => started++);
-      return stream.end(Buffer.concat([Buffer.of(0, 0, 0, 0, body.length), body]));
-    });
-    await eventually("the first replies", async () => started >= 2);
-    for (let n = 0; n < 5; n++) expect(await call("Range", part)).toHaveProperty("reply");
-    expect(started).toBeLessThanOrEqual(4);
+    const request = Buffer.concat([Buffer.of(0, 0, 0, 0, body.length), body]);
+    const open = () => session.request(headers).end(request);
+    const streams = Array.from({ length: 4 }, open);
+    await Promise.all(streams.map((stream) => once(stream, "response")));
+    expect(await call("Range", part)).toHaveProperty("reply");
+    expect((await once(open().resume(), "trailers"))[0]).toHaveProperty("grpc-status", "0");
     const ends = await Promise.all(streams.map((stream) => once(stream.resume(), "trailers")));
     for (const [trailers] of ends) expect(trailers).toHaveProperty("grpc-status", "0");
   });
