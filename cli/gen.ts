@@ -8,15 +8,14 @@ import { generateServices } from "../rpc/gen/services.js";
 
 const help = `Usage: mprpc gen --out DIR [options] FILE.proto ...
 
-Writes messages.js, services.js and their .d.ts files to DIR. Requires the
-package protobufjs-cli: npm install -D protobufjs-cli
+Writes messages.js, services.js and their .d.ts files to DIR.
 
   --out DIR          output directory; created if necessary
   --proto-path DIR   search DIR for imports, before the importing file's
                      directory and the working directory; may be repeated.
                      google/protobuf/*.proto are built in
   --int64 TYPE       type of 64-bit integers: number (default; values beyond
-                     2^53 are errors) or bigint (messages then have no toJSON)
+                     2^53 are errors) or bigint
   --full-names       use package-qualified service names on the wire, so that
                      one server can offer shop.v1.Users and shop.v2.Users. Must
                      match on servers and clients; not supported by C++ peers
@@ -44,8 +43,8 @@ export const command: Command<typeof flags> = {
     if (int64 !== "number" && int64 !== "bigint")
       throw new UsageError(`--int64 must be number or bigint, not ${int64}`);
     const schema = loadSchema(files, importPaths);
-    const messages = await generateMessages(schema, runtime, int64);
-    const services = generateServices(schema, runtime, int64, fullNames);
+    const messages = generateMessages(schema, runtime, int64);
+    const services = generateServices(schema, runtime, fullNames);
     mkdirSync(out, { recursive: true });
     writeModule(out, "messages", messages);
     writeModule(out, "services", services);

@@ -6,12 +6,14 @@ import {
   type MethodDefinition,
   type ServiceDefinition,
 } from "@grpc/grpc-js";
+import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { EchoMessage } from "./gen/messages.js";
 import { failed, type Caller, type Peer } from "./peer.js";
 
 type Message = EchoMessage.$Properties;
 
-const encode = (message: Message): Buffer => Buffer.from(EchoMessage.encode(message).finish());
+const writer = new ByteWriter();
+const encode = (message: Message): Buffer => EchoMessage.encode(message, writer.reset()).finish();
 const decode = (bytes: Buffer): EchoMessage => EchoMessage.decode(bytes);
 
 const method: MethodDefinition<Message, EchoMessage> = {

@@ -58,8 +58,7 @@ async function fetchStatus(
   }
 }
 
-/** Round-trips a status through protobuf to fill in default values, as for remote nodes. */
+/** Fills in default values, as for remote nodes. */
 export function withDefaults(status: mprpc.maintenance.v1.StatusReply.$Properties): ServerStatus {
-  const { StatusReply } = mprpc.maintenance.v1;
-  return toStatus(StatusReply.decode(StatusReply.encode(status).finish()));
+  return toStatus(mprpc.maintenance.v1.StatusReply.create(status));
 }

@@ -96,7 +96,8 @@ export class Symbols {
     this.#byDescriptor.set(descriptor, declaration);
     if (kind === "File" || kind === "ExtensionRange") return;
     // protobufjs would silently drop the declaration.
-    if (fullName.split(".").includes("__proto__")) throw errorIn(declaration, "reserved name");
+    if (fullName.split(".").includes("__proto__"))
+      throw errorIn(declaration, "the name __proto__ cannot be used in JavaScript; rename it");
     const other = this.#packages.has(fullName) ? "a package" : this.get(fullName)?.start.location;
     if (other !== undefined)
       throw errorAt(start, `duplicate name '${descriptor.name}': ${fullName} is also ${other}`);

@@ -17,8 +17,6 @@ export interface Loaded {
   readonly descriptorSet: Uint8Array;
   /** The same declarations, resolved and with their comments. */
   readonly root: protobuf.Root;
-  /** Returns an error with the file and line of a declaration in `root`. */
-  readonly errorAt: (object: protobuf.ReflectionObject, text: string) => SchemaError;
 }
 
 /**
@@ -42,7 +40,6 @@ export function loadFiles(paths: readonly string[], importPaths: readonly string
   return {
     descriptorSet: serialize(),
     root,
-    errorAt: ({ fullName }, text) => errorAt(symbols.get(fullName.slice(1))!.start, text),
   };
 }
 

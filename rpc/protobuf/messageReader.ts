@@ -1,17 +1,6 @@
-import { isUint8Array } from "node:util/types";
 import protobuf from "protobufjs/minimal.js";
 import { joinHalves } from "../../lib/bytes.js";
 import { fromHalves } from "./bigIntegers.js";
-
-export { protobuf };
-
-/**
- * `protobuf.util` without `long`, so generated code uses plain numbers for 64-bit fields. protobufjs itself is not
- * modified, because the application may also use it.
- */
-export const utilWithoutLong: unknown = Object.create(protobuf.util, {
-  Long: { value: undefined },
-});
 
 /** The subset of the protobufjs reader used here. The official typings declare 64-bit integers as objects. */
 interface PlainReader {
@@ -20,6 +9,7 @@ interface PlainReader {
   len: number;
   view: DataView | null;
   tag(): number;
+  size(): number;
   raw(start: number, end: number): Uint8Array;
   fixed32(): number;
   int64(): number;
@@ -35,6 +25,9 @@ interface PlainReader {
 }
 const className: string = "Reader";
 const PlainReader: new (bytes: Uint8Array) => PlainReader = Reflect.get(protobuf, className);
+
+/** A 64-bit integer was read that a number cannot represent exactly. */
+export class UnsafeIntegerError extends RangeError {}
 
 /** The number of fields that all readers may still read. A server sets it while it decodes a request. */
 export const fieldBudget = { left: Infinity };
@@ -59,12 +52,6 @@ export class MessageReader extends PlainReader {
   #memory: ArrayBufferLike | null = null;
   #offset = 0;
 
-  /** Called by a generated class's `decode` when it is passed raw bytes. */
-  static create(bytes: Uint8Array): MessageReader {
-    if (!isUint8Array(bytes)) throw new TypeError("not a Uint8Array");
-    return new MessageReader(bytes);
-  }
-
   /** Resets the reader to the message in `bytes[start..end)`. */
   open(bytes: Uint8Array, start = 0, end: number = bytes.length): this {
     this.buf = bytes;
@@ -73,6 +60,20 @@ export class MessageReader extends PlainReader {
     this.view = null;
     this.#memory = null;
     return this;
+  }
+
+  /** Reads a length prefix, and limits the reader to that many bytes. Returns the argument for `popLimit`. */
+  pushLimit(): number {
+    const outer = this.len;
+    const size = this.size();
+    if (size > outer - this.pos) throw new RangeError("index out of range");
+    this.len = this.pos + size;
+    return outer;
+  }
+
+  popLimit(outer: number): void {
+    if (this.pos !== this.len) throw new RangeError("index out of range");
+    this.len = outer;
   }
 
   /** Like `bytes`, but returns a plain Uint8Array, which is twice as fast to create. */
@@ -228,6 +229,6 @@ for (const name of ["uint32s", "int32s", "sint32s", "bools", "uint64s", "int64s"
 }
 
 function safe(value: number): number {
-  if (!Number.isSafeInteger(value)) throw new RangeError("integer exceeds 2^53");
+  if (!Number.isSafeInteger(value)) throw new UnsafeIntegerError("integer exceeds 2^53");
   return value;
 }

@@ -207,7 +207,7 @@ export class FakeCluster {
       return { NodeId, Problem: isCut || this.#down.has(port) ? "timed out" : "" };
     });
     return toStatus(
-      mprpc.maintenance.v1.StatusReply.fromObject({ NodeId: id, Links, CommitIndex: this.#index }),
+      mprpc.maintenance.v1.StatusReply.create({ NodeId: id, Links, CommitIndex: this.#index }),
     );
   }
 

@@ -48,7 +48,7 @@ service Codec { rpc delete(class) returns (class); }
 const sample = (integer: string, suffix: string): string => `
 import { MprpcChannel, RpcError, RpcProvider, type ChannelCredentials, type MprpcController, type MessageStream } from "mprpc-raft/rpc";
 import { Text } from "./gen/messages.js";
-import { Codec_, Codec__Stub, Echo, Echo_Stub, TextCodec } from "./gen/services.js";
+import { Codec, Codec_Stub, Echo, Echo_Stub, TextCodec } from "./gen/services.js";
 
 class EchoService extends Echo {
   override Say(request: Text, controller: MprpcController): Text.$Properties {
@@ -68,10 +68,10 @@ export const promised = (stub: Echo_Stub): Promise<Text> => stub.Repeat({});
 // @ts-expect-error
 class Single extends EchoService { override Repeat(): Text.$Properties { return {}; } }
 // @ts-expect-error
-class Incomplete extends Codec_ {}
+class Misspelt extends Codec { override Delete() { return {}; } }
 // A handshake can use the client of a service without streams:
 export const credentials: ChannelCredentials = {
-  async authenticate(connection) { await new Codec__Stub(connection).delete({}); },
+  async authenticate(connection) { await new Codec_Stub(connection).delete({}); },
 };
 
 const provider = new RpcProvider();
@@ -258,7 +258,7 @@ describe("an embedded node", () => {
   );
 });
 
-it("only the generator needs protobufjs-cli", async () => {
+it("the server and the command line need no optional package", async () => {
   const [port] = await freePorts(1);
   await writeFile(path.join(dir, "nodes.conf"), `node0ip=127.0.0.1\nnode0port=${port}\n`);
   const server = path.join(dir, "node_modules/mprpc-raft/dist/kvserver/main.js");
@@ -269,11 +269,6 @@ it("only the generator needs protobufjs-cli", async () => {
   expect(described.stdout).toContain("rpc PutAppend(");
   running.kill("SIGTERM");
   expect(await once(running, "exit")).toEqual([0, null]);
-  await expect(mprpc("gen", "--out", "gen", "demo.proto")).rejects.toMatchObject({
-    code: 1,
-    stderr: "mprpc: the generator needs protobufjs-cli: npm install -D protobufjs-cli\n",
-  });
-  await linkPackage("protobufjs-cli", installed("protobufjs-cli"));
 });
 
 it("only the cert command needs the certificate packages, and reports them as missing", async () => {

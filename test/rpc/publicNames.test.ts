@@ -7,7 +7,9 @@ function exportedNames(file: string): string[] {
   expect(source).not.toMatch(/export (?:type )?\*/);
   const lists = [...source.matchAll(/export (?:type )?\{([^}]*)\}/g)];
   const listed = lists.flatMap(([, list]) => list!.replaceAll("type ", "").match(/\w+/g) ?? []);
-  const declared = [...source.matchAll(/export function (\w+)/g)].map(([, name]) => name!);
+  const declared = [...source.matchAll(/export (?:function|const) (\w+)/g)].map(
+    ([, name]) => name!,
+  );
   return [...listed, ...declared].toSorted();
 }
 
@@ -26,9 +28,10 @@ it.each([
   ],
   [
     "runtime.ts",
-    "ByteWriter CallOptions MessageReader MessageStream MethodDescriptor MprpcController NamedCodec RpcChannel " +
-      "RpcService ServiceDescriptor UnaryChannel bigintKey booleanKey callServerStream callUnary defineCodec " +
-      "integerKey protobuf toRequestSource settle unimplemented utilWithoutLong",
+    "ByteWriter CallOptions MessageStream MethodDescriptor MprpcController NamedCodec Oneof RpcChannel " +
+      "RpcService ServiceDescriptor UnaryChannel assignFields callServerStream callUnary checkDepth checkGroupEnded " +
+      "checkRequired defineEnum defineMessage emptyBytes fromBase64 hasOwn keys parseKey setEntry toRequestSource " +
+      "settle unimplemented",
   ],
 ])("%s exports these names and no others", (file, names) => {
   expect(exportedNames(file).join(" ")).toBe(names.split(" ").toSorted().join(" "));

@@ -131,7 +131,8 @@ describe("generated codecs", () => {
   test("encoding an unsafe integer fails with the name of its field", () => {
     expect(statusOf(encodeBad({ Term: 2 ** 53 }))).toEqual([
       RpcStatus.INVALID_ARGUMENT,
-      "raftRpcProctoc.AppendEntriesArgs.Term: 9007199254740992 is out of range",
+      "raftRpcProctoc.AppendEntriesArgs.Term: 9007199254740992 is out of range; " +
+        'to use all 64 bits, generate the code with "mprpc gen --int64 bigint"',
     ]);
     expect(statusOf(encodeBad({ Entries: [{}, { LogIndex: 0.5 }] }))[1]).toContain(
       "AppendEntriesArgs.Entries[1].LogIndex: 0.5",
@@ -155,7 +156,7 @@ describe("generated codecs", () => {
   });
 
   test("64-bit fields are numbers, even if they are missing", () => {
-    expect(new proto.AppendEntriesArgs().Term).toBe(0);
+    expect(proto.AppendEntriesArgs.create().Term).toBe(0);
     expect(proto.AppendEntriesArgsCodec.decode(Buffer.of(0x08, 0x05)).Term).toBe(5);
     const negative = encode(proto.AppendEntriesReplyCodec, { UpdateNextIndex: -100 });
     expect(negative.length).toBe(11);

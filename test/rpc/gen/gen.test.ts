@@ -128,7 +128,7 @@ describe("mprpc gen", () => {
     [{ a_fixed32: -1 }, "everything.v1.Everything.a_fixed32"],
     [{ counts: { bad: 0.5 } }, 'everything.v1.Everything.counts["bad"]: 0.5 is out of range'],
     [{ a_fixed32: "5" as never }, 'everything.v1.Everything.a_fixed32: "5" is out of range'],
-    [{ some_bytes: "text" }, "everything.v1.Everything: not a Uint8Array"],
+    [{ some_bytes: "text" }, "everything.v1.Everything.some_bytes: not a Uint8Array"],
   ])("rejects an invalid value and reports its field path: %o", (message, path) => {
     expect(() => encode(everythingCodec(), message)).toThrow(RpcError);
     expect(() => encode(everythingCodec(), message)).toThrow(path);
@@ -194,11 +194,6 @@ describe("mprpc gen", () => {
   test.each([
     ["a syntax error", "message {", "bad.proto:1: illegal"],
     ["an unknown type", 'syntax = "proto3"; message M { Missing m = 1; }', "Missing"],
-    [
-      "a method name that collides with a class member",
-      'syntax = "proto3"; message M {} service S { rpc callMethod(M) returns (M); }',
-      "S.callMethod: reserved name",
-    ],
   ])("rejects an invalid file and reports the cause: %s", async (_name, content, text) => {
     const file = join(mkdtempSync(join(folder, "bad-")), "bad.proto");
     writeFileSync(file, content);

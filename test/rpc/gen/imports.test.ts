@@ -114,28 +114,6 @@ test("a service's schema lists each file under one name, however it is imported"
 });
 
 describe("names", () => {
-  test("names reserved by JavaScript or the generated code get a _ suffix", async () => {
-    protos.write({
-      "words.proto": `syntax = "proto3"; package function;
-        message class { string delete = 1; int32 new = 2; repeated int64 length = 3; }
-        message Codec { class in = 1; message Object { int32 default = 1; } Object o = 2; }
-        message Promise { enum void { NULL = 0; ONE = 1; } void is = 1; }
-        service RpcService { rpc delete(class) returns (Codec); rpc settle(Promise) returns (class); }`,
-    });
-    expect((await protos.generate("words", protos.path("words.proto"))).err).toBe("");
-    const services = await protos.import("words");
-    const codec = getCodec(services, "Codec_");
-    const message = { in: { delete: "x", new: 3, length: [1, 2 ** 40] }, o: { default: 4 } };
-    expect(codec.decode(encode(codec, message))).toMatchObject(message);
-    const promise = getCodec(services, "Promise_");
-    expect(promise.decode(encode(promise, { is: 1 }))).toMatchObject({ is: 1 });
-    expect(services["RpcService_Descriptor"]).toMatchObject({
-      name: "RpcService",
-      fullName: "function.RpcService",
-      methods: [{ name: "delete" }, { name: "settle" }],
-    });
-  });
-
   test("generated names never clash with each other", async () => {
     protos.write({
       "clash.proto": `syntax = "proto3"; package clash;
@@ -217,9 +195,9 @@ describe("an error in a file reports its line", () => {
       "bad.proto:6: p.S.A: unknown message type E",
     ],
     [
-      "a field name that collides with a class member",
-      `${head}message M {\n  string constructor = 1;\n}`,
-      "bad.proto:4: p.M.constructor: reserved name",
+      "the name __proto__",
+      `${head}message M {\n  string a = 1 [json_name = "__proto__"];\n  string __proto__ = 2;\n}`,
+      "bad.proto:5: p.M.__proto__: the name __proto__ cannot be used in JavaScript; rename it",
     ],
   ])("%s", async (_name, content, expected) => {
     protos.write({ "bad.proto": content });

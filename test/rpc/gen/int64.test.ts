@@ -104,7 +104,7 @@ describe.each(fields)("%s", (type) => {
 
   test("as number: an integer beyond 2^53 from a peer is an error", () => {
     const bytes = encode(getCodec(bigints, "Wide"), { [`a_${type}`]: 2n ** 53n });
-    expect(() => getCodec(numbers, "Wide").decode(bytes)).toThrow("exceeds 2^53");
+    expect(() => getCodec(numbers, "Wide").decode(bytes)).toThrow(/exceeds 2\^53.*--int64 bigint/);
   });
 });
 
@@ -119,6 +119,25 @@ test("an omitted field is 0n, and 0n is not encoded", () => {
   expect(empty["maybe_int64"]).toBeNull();
   expect(codec.decode(encode(codec, { maybe_int64: 0n }))["maybe_int64"]).toBe(0n);
   expect(codec.decode(encode(codec, { one: 0n }))).toMatchObject({ pick: "one", one: 0n });
+});
+
+test("toJSON writes 64-bit integers as strings in both modes", async () => {
+  for (const [out, five] of [
+    ["number", 5],
+    ["bigint", 5n],
+  ] as const) {
+    const { Wide } = (await protos.import(out, "messages")) as {
+      Wide: { create(from: object): object };
+    };
+    const message = Wide.create({
+      inner: { one: five },
+      many_uint64: [five],
+      map_int64: { 1: five },
+    });
+    expect(JSON.stringify(message)).toBe(
+      '{"map_int64":{"1":"5"},"many_uint64":["5"],"inner":{"one":"5"}}',
+    );
+  }
 });
 
 test("the application's own use of protobufjs still gets exact 64-bit integers", () => {

@@ -320,7 +320,7 @@ export class Machines implements NodeKind<Machine> {
 
   #remove(history: History | undefined, id = 0): void {
     const leader = this.#leaders.find(({ directory }) => directory!.history === history);
-    const request = new mprpc.cluster.v1.RemoveMemberRequest({ id });
+    const request = mprpc.cluster.v1.RemoveMemberRequest.create({ id });
     const service = leader?.node!.kvServer.cluster;
     leader?.process!.run(() => {
       service!.RemoveMember(request, new MprpcController()).then(

@@ -42,7 +42,7 @@ const reject: Responder = (respond) => respond(null, RpcStatus.RESOURCE_EXHAUSTE
 
 function replying(err: string): Responder {
   const { response } = kvServerRpcMethods.Get;
-  const message = new raftKVRpcProctoc.GetReply({ Err: Buffer.from(err) });
+  const message = raftKVRpcProctoc.GetReply.create({ Err: Buffer.from(err) });
   return (respond) => respond(encoded(response, message), RpcStatus.OK, "");
 }
 

@@ -1,0 +1,147 @@
+/** Behavior that all generated message classes and enums share. */
+import protobuf from "protobufjs/minimal.js";
+import type { ByteWriter } from "./byteWriter.js";
+import type { MessageReader } from "./messageReader.js";
+
+export type Fields = Record<string, unknown>;
+
+/** A generated class. The defaults of its fields are on its prototype, so only the fields that are set are own. */
+export interface MessageClass {
+  new (properties?: object): Fields;
+  readonly prototype: Fields;
+  readonly $fields: ReadonlyMap<string, FieldInfo>;
+  $write(message: unknown, writer: ByteWriter, depth: number): ByteWriter;
+  $read(reader: MessageReader, message: Fields, depth: number, endTag: number): Fields;
+}
+
+/** Maps names to numbers, and through its prototype numbers to names. */
+type Enum = Readonly<Record<string, number | string>>;
+
+export interface FieldInfo {
+  readonly name: string;
+  /** The type of the value or the elements. A scalar is named by its `ByteWriter` method. */
+  readonly type: string | Enum | MessageClass;
+  /** For a map, the `ByteWriter` method of its keys. */
+  readonly key?: string;
+  readonly repeated?: boolean;
+  readonly oneof?: string;
+  /** The value of a singular field that is not set. Default: null. */
+  readonly default?: unknown;
+}
+
+/** A decoded oneof: `Name` holds the name of the field that is set, and the other fields are null. */
+export type Oneof<Name extends string, Members> =
+  | {
+      [Set in keyof Members]: Record<Name, Set> & {
+        [Member in keyof Members]: Member extends Set ? Members[Member] : null;
+      };
+    }[keyof Members]
+  | (Record<Name, undefined> & { [Member in keyof Members]: null });
+
+/** The same nesting limit as in protobuf's C++ library. */
+export const maxDepth = 100;
+
+export function checkDepth(depth: number): void {
+  if (depth > maxDepth) throw new RangeError("max depth exceeded");
+}
+
+export function checkGroupEnded(endTag: number): void {
+  if (endTag !== -1) throw new RangeError("missing end group");
+}
+
+export function checkRequired(message: Fields, name: string): void {
+  if (!Object.hasOwn(message, name)) throw new RangeError(`missing required '${name}'`);
+}
+
+/** Like an assignment, but also works for `__proto__`, and for the read-only `name` and `length` of a class. */
+export function setEntry(target: Fields, key: string, value: unknown): void {
+  if (key !== "__proto__" && typeof target !== "function") target[key] = value;
+  else Object.defineProperty(target, key, { value, ...plainProperty });
+}
+
+const plainProperty = { enumerable: true, writable: true, configurable: true };
+
+/**
+ * Converts a map key from a property name to the argument of the `ByteWriter` method `type`.
+ * @throws RangeError
+ */
+export function parseKey(text: string, type: string): boolean | number | bigint {
+  if (type === "bool") {
+    if (text !== "true" && text !== "false") throw new RangeError(`${text} is not a boolean`);
+    return text === "true";
+  }
+  if (!/^-?\d+$/.test(text)) throw new RangeError(`${text} is not an integer`);
+  return type.startsWith("big") ? BigInt(text) : Number(text);
+}
+
+export function defineEnum(values: Readonly<Record<string, number>>): Enum {
+  const names: Record<number, string> = Object.create(null);
+  for (const [name, value] of Object.entries(values)) names[value] ??= name;
+  return Object.assign(Object.create(names), values);
+}
+
+/** Adds the defaults, the oneofs and `toJSON`. A field named `toJSON` replaces the method. */
+export function definePrototype(type: MessageClass): void {
+  const define = (name: string, descriptor: PropertyDescriptor): unknown =>
+    Object.defineProperty(type.prototype, name, descriptor);
+  define("toJSON", {
+    ...plainProperty,
+    enumerable: false,
+    value(this: Fields) {
+      return toJson(this, type);
+    },
+  });
+  const oneofs = new Map<string, string[]>();
+  for (const { name, oneof, default: value = null } of type.$fields.values()) {
+    define(name, { value, ...plainProperty });
+    if (oneof !== undefined) oneofs.set(oneof, [...(oneofs.get(oneof) ?? []), name]);
+  }
+  for (const [name, members] of oneofs) {
+    const { oneOfGetter, oneOfSetter } = protobuf.util;
+    define(name, { get: oneOfGetter(members), set: oneOfSetter(members) });
+  }
+}
+
+/** Copies the fields that are set in `properties`, converting nested plain objects to messages. */
+export function assignFields(message: Fields, properties: Fields, type: MessageClass): void {
+  const converted = convertFields(properties, type, (value, { type: inner }) =>
+    typeof inner !== "function" || value instanceof inner ? value : new inner(value as object),
+  );
+  Object.assign(message, converted);
+}
+
+/** 64-bit integers and non-finite numbers become strings, bytes base64, and enums their names. */
+function toJson(message: Fields, type: MessageClass): Fields {
+  const json = convertFields(message, type, (value, { type: inner }) => {
+    if (typeof inner === "function") return toJson(value as Fields, inner);
+    if (typeof inner === "object") return inner[value as number] ?? value;
+    if (inner === "bytes") return Buffer.from(value as Uint8Array).toString("base64");
+    const isNonFinite = typeof value === "number" && !Number.isFinite(value);
+    return isNonFinite || inner.endsWith("64") ? String(value) : value;
+  });
+  for (const { name, key, repeated } of type.$fields.values()) {
+    const isCollection = key !== undefined || repeated === true;
+    if (isCollection && Object.keys(json[name] ?? {}).length === 0) delete json[name];
+  }
+  return json;
+}
+
+/** Returns the fields that are set, with `convert` applied to each value, list element and map value. */
+function convertFields(
+  message: Fields,
+  type: MessageClass,
+  convert: (value: unknown, field: FieldInfo) => unknown,
+): Fields {
+  const converted: Fields = {};
+  for (const [name, value] of Object.entries(message)) {
+    const field = type.$fields.get(name);
+    if (field === undefined || value === undefined || value === null) continue;
+    if (field.repeated === true) {
+      converted[name] = (value as unknown[]).map((element) => convert(element, field));
+    } else if (field.key !== undefined) {
+      const entries = Object.entries(value).map(([key, each]) => [key, convert(each, field)]);
+      converted[name] = Object.fromEntries(entries);
+    } else converted[name] = convert(value, field);
+  }
+  return converted;
+}
