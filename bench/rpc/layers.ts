@@ -3,7 +3,7 @@ import { performance } from "node:perf_hooks";
 import { MprpcController, type Codec } from "../../rpc/index.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { decodePart } from "../../rpc/api/service.js";
-import { ClientCall } from "../../rpc/client/clientCall.js";
+import { ClientCall, createCallKind } from "../../rpc/client/clientCall.js";
 import { FrameReader, type FrameSink } from "../../rpc/frames/frameReader.js";
 import {
   ReplyFramer,
@@ -98,7 +98,7 @@ function layersFor(payloadBytes: number): Layers {
     createSink(() => {}),
   );
   const owner = { onCanceled: () => {} };
-  const kind = { framer: requests, messages: null, response: EchoMessageCodec };
+  const kind = createCallKind(echoMethods.Echo);
   return {
     "codec: encode": repeat((index) => {
       codec.encode(message, index === 1 ? writer.reset() : writer);

@@ -17,7 +17,8 @@ import { noDetails, RpcError, RpcStatus, type ErrorDetail } from "../api/status.
 import { toOpeningMethod, RequestFramer, type ReplyHeader } from "../frames/framing.js";
 import type { MprpcController } from "../mprpcController.js";
 import { ReceiveWindow } from "../streams/receiveWindow.js";
-import type { StreamSender } from "../streams/streamSender.js";
+import { StreamSender, type StreamSenderOwner } from "../streams/streamSender.js";
+import { IteratedMessages } from "../streams/streamSource.js";
 import type { RequestSource } from "./requestSource.js";
 
 /** Callbacks from a call to its channel. */
@@ -38,6 +39,7 @@ export interface CallCarrier {
 
 /** Encodes the requests of one method, and decodes its replies. */
 export interface CallKind {
+  readonly method: MethodDescriptor;
   readonly framer: RequestFramer<unknown>;
   /** Frames the messages of a request stream; null for methods with a single request. */
   readonly messages: RequestFramer<unknown> | null;
@@ -47,6 +49,7 @@ export interface CallKind {
 export function createCallKind(method: MethodDescriptor): CallKind {
   const { request, response } = method;
   return {
+    method,
     framer: new RequestFramer(toOpeningMethod(method)),
     messages: streamsRequests(method) ? new RequestFramer({ request }) : null,
     response,
@@ -246,6 +249,21 @@ export class ClientStream implements StreamFlow {
     this.#call = call;
   }
 
+  /** Starts pulling `requests`, with `credit` bytes of initial credit. No-op for single-request calls. */
+  sendRequests(owner: StreamSenderOwner<ClientCall>, call: ClientCall, credit: number): void {
+    const { requests } = this;
+    if (requests === null) return;
+    const onThrown = (thrown: unknown): void => {
+      requests.commit();
+      const text = `failed to read request stream: ${getErrorMessage(thrown)}`;
+      if (thrown instanceof RpcError) call.failWith(thrown, false);
+      else call.fail(text, RpcStatus.INTERNAL, false, thrown);
+      call.carrier?.abandon(call, true);
+    };
+    this.sender = new StreamSender(owner, call, credit);
+    this.sender.start(new IteratedMessages(() => requests, onThrown));
+  }
+
   grant(bytes: number): void {
     const call = this.#call;
     const due = this.#window.take(bytes);
@@ -265,8 +283,19 @@ export class ClientStream implements StreamFlow {
     if (cost < 0) {
       return new RpcError(RpcStatus.INTERNAL, "server exceeded its flow-control credit");
     }
-    this.requests?.commit();
     this.#keepReplyMetadata(call, header);
+    return this.deliver(call, cost, bytes, start, end);
+  }
+
+  /** Decodes a streamed reply and passes it to the application. Returns an error if it is invalid, otherwise null. */
+  deliver(
+    call: ClientCall,
+    cost: number,
+    bytes: Buffer,
+    start: number,
+    end: number,
+  ): RpcError | null {
+    this.requests?.commit();
     let message: unknown;
     try {
       message = decodePart(call.kind.response, bytes, start, end);
@@ -275,7 +304,7 @@ export class ClientStream implements StreamFlow {
       return new RpcError(RpcStatus.INTERNAL, `failed to decode message: ${text}`, { cause });
     }
     try {
-      this.#sink.onMessage(message as never, cost);
+      this.#sink?.onMessage(message as never, cost);
     } catch (error) {
       throwLater(error);
     }

@@ -9,6 +9,7 @@ import { RequestSender } from "./requestSender.js";
 import { noStreams } from "../v1/v1Replies.js";
 import { Connection, type ConnectionOwner } from "../connection/connection.js";
 import {
+  defaultStreamWindowBytes,
   notifyFlag,
   pingFlag,
   writeCancel,
@@ -65,9 +66,7 @@ export class ClientConnection
     this.#connection = new Connection(socket, this, options);
     this.#connection.needed = false;
     this.#replies = new ClientReplies(this.#connection, this.#window, this);
-    this.#requests = new RequestSender(this.#connection, options, this.#requestLimits, (call) =>
-      this.abandon(call, true),
-    );
+    this.#requests = new RequestSender(this.#connection, options, this.#requestLimits);
     this.#keepalive = new Keepalive(this, options.keepaliveMs, options.keepaliveTimeoutMs);
     this.#keepalive.start();
     this.#idle = new IdleTimer(this);
@@ -149,7 +148,7 @@ export class ClientConnection
    */
   #beginStream(call: ClientCall, stream: ClientStream): void {
     call.deadline = stream.deadline;
-    this.#requests.begin(call);
+    stream.sendRequests(this.#requests, call, defaultStreamWindowBytes);
   }
 
   /** Returns the error that prevents opening another stream, or null. */

@@ -1,18 +1,9 @@
-import { getErrorMessage } from "../../lib/errors.js";
-import { RpcError, RpcStatus } from "../api/status.js";
 import type { Connection } from "../connection/connection.js";
-import {
-  endFlag,
-  messageFlag,
-  defaultStreamWindowBytes,
-  writeControl,
-  type FrameLimits,
-} from "../frames/framing.js";
+import { endFlag, messageFlag, writeControl, type FrameLimits } from "../frames/framing.js";
 import { noFields } from "../api/metadata.js";
 import type { RpcOptions } from "../options.js";
 import { OutputBackpressure, type DrainWaiter } from "../streams/outputBackpressure.js";
-import { StreamSender, type StreamSenderOwner } from "../streams/streamSender.js";
-import { IteratedMessages } from "../streams/streamSource.js";
+import type { StreamSenderOwner } from "../streams/streamSender.js";
 import type { ClientCall } from "./clientCall.js";
 
 /** Sends the request streams of a connection's client-streaming calls. */
@@ -20,44 +11,11 @@ export class RequestSender implements StreamSenderOwner<ClientCall> {
   readonly #connection: Connection;
   readonly #limits: FrameLimits;
   readonly #backpressure: OutputBackpressure;
-  readonly #onFailed: (call: ClientCall) => void;
 
-  /** `onFailed` is called when a call fails because a request can't be read or sent. */
-  constructor(
-    connection: Connection,
-    options: RpcOptions,
-    limits: FrameLimits,
-    onFailed: (call: ClientCall) => void,
-  ) {
+  constructor(connection: Connection, options: RpcOptions, limits: FrameLimits) {
     this.#connection = connection;
     this.#limits = limits;
     this.#backpressure = new OutputBackpressure(connection, options);
-    this.#onFailed = onFailed;
-  }
-
-  /** Starts streaming once the call's opening frame is queued. No-op for single-request calls. */
-  begin(call: ClientCall): void {
-    const requests = call.stream?.requests;
-    if (call.stream === null || requests === null || requests === undefined) return;
-    const sender = new StreamSender(this, call, defaultStreamWindowBytes);
-    call.stream.sender = sender;
-    sender.start(
-      new IteratedMessages(
-        () => requests,
-        (thrown) => {
-          requests.commit();
-          if (thrown instanceof RpcError) call.failWith(thrown, false);
-          else
-            call.fail(
-              `failed to read request stream: ${getErrorMessage(thrown)}`,
-              RpcStatus.INTERNAL,
-              false,
-              thrown,
-            );
-          this.#onFailed(call);
-        },
-      ),
-    );
   }
 
   hasCapacity(sender: DrainWaiter): boolean {
@@ -77,7 +35,7 @@ export class RequestSender implements StreamSenderOwner<ClientCall> {
       return size;
     } catch (error) {
       call.failWith(error, false);
-      this.#onFailed(call);
+      call.carrier?.abandon(call, true);
       return -1;
     }
   }

@@ -151,7 +151,12 @@ export class GrpcCall
     );
   }
 
-  onMessage(bytes: Buffer, start: number, end: number): void {
+  onMessage(bytes: Buffer, start: number, end: number, compressed = false): void {
+    if (compressed) {
+      const text = "compressed requests are not supported: use grpc-encoding: identity";
+      this.onBadFrame(new RpcError(RpcStatus.UNIMPLEMENTED, text));
+      return;
+    }
     if (this.replied) return;
     if (this.stream?.requests) {
       (this.#undecoded ??= new Fifo()).push({ bytes, start, end });

@@ -65,7 +65,7 @@ export function readHead(headers: HeaderList): RequestHead {
 }
 
 /** `application/grpc`, `application/grpc+proto`, or either with parameters. */
-function isGrpc(contentType: string): boolean {
+export function isGrpc(contentType: string): boolean {
   return /^application\/grpc(\+proto)?(;|$)/.test(contentType);
 }
 

@@ -1,4 +1,5 @@
-/** Serves an `RpcProvider`'s services to gRPC and HTTP clients. */
+/** Serves an `RpcProvider`'s services to gRPC and HTTP clients, and calls gRPC servers. */
+export { GrpcChannel, type GrpcChannelOptions } from "./grpcChannel.js";
 export { GrpcServer, type GrpcServerOptions } from "./grpcServer.js";
 export { HttpError } from "../http/httpError.js";
 export { HttpGateway, type HttpGatewayOptions, type HttpPage } from "../http/httpGateway.js";

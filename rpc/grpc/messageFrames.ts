@@ -10,7 +10,7 @@ export const prefixBytes = 5;
 
 export interface MessageFramesOwner {
   /** Called for each complete message. `bytes` is immutable. */
-  onMessage(bytes: Buffer, start: number, end: number): void;
+  onMessage(bytes: Buffer, start: number, end: number, compressed: boolean): void;
   /** Returns the error that prevents receiving a message of this size, or null. */
   checkSize(bytes: number): RpcError | null;
   /** Called for a malformed or unacceptable frame. */
@@ -23,7 +23,7 @@ export function isOneMessage(bytes: Buffer, start: number, end: number): boolean
   return size >= 0 && bytes[start] === 0 && bytes.readUInt32BE(start + 1) === size;
 }
 
-/** Splits the body of one request into messages. */
+/** Splits the body of one request or response into messages. */
 export class MessageFrames {
   readonly #owner: MessageFramesOwner;
   /** The partially received message, including its prefix. */
@@ -53,7 +53,7 @@ export class MessageFrames {
         const size = this.#sizeAt(bytes, start);
         if (size < 0) return;
         if (end - start >= size) {
-          this.#owner.onMessage(bytes, start + prefixBytes, start + size);
+          this.#owner.onMessage(bytes, start + prefixBytes, start + size, bytes[start] === 1);
           start += size;
           continue;
         }
@@ -75,13 +75,14 @@ export class MessageFrames {
     }
     const message = this.#part.take();
     this.#expected = prefixBytes;
-    this.#owner.onMessage(message, prefixBytes, message.length);
+    this.#owner.onMessage(message, prefixBytes, message.length, message[0] === 1);
   }
 
   /** Returns the message size including the prefix, or -1 if the message is rejected. */
   #sizeAt(bytes: Buffer, start: number): number {
     const size = bytes.readUInt32BE(start + 1);
-    if (bytes[start] !== 0) return this.#break(compressed());
+    if (bytes[start]! > 1)
+      return this.#break(new RpcError(RpcStatus.INTERNAL, `invalid message flags ${bytes[start]}`));
     const error = this.#owner.checkSize(size);
     return error === null ? prefixBytes + size : this.#break(error);
   }
@@ -91,11 +92,6 @@ export class MessageFrames {
     this.#owner.onBadFrame(error);
     return -1;
   }
-}
-
-function compressed(): RpcError {
-  const text = "compressed requests are not supported: use grpc-encoding: identity";
-  return new RpcError(RpcStatus.UNIMPLEMENTED, text);
 }
 
 /** Buffers larger than this are not reused. */
@@ -112,13 +108,14 @@ export function encodeMessage(
   codec: Codec<unknown>,
   message: unknown,
   maxBytes: number,
+  what: "request" | "reply" = "reply",
 ): ByteWriter {
   if (writer.capacity > maxKeptBytes) writer = new ByteWriter(1024, true);
   writer.reset().skip(prefixBytes);
   codec.encode(message, writer);
   const end = writer.length;
   const size = end - prefixBytes;
-  if (size > maxBytes) throw tooLarge("reply", size, maxBytes);
+  if (size > maxBytes) throw tooLarge(what, size, maxBytes);
   writer
     .seek(0)
     .byte(0)

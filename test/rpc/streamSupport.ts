@@ -22,6 +22,7 @@ export const methodsOf =
   (serviceName: string) =>
   (index: number, name: string, kind: MethodKind): Method => ({
     serviceName,
+    serviceFullName: `test.${serviceName}`,
     name,
     index,
     request: GetArgsCodec,

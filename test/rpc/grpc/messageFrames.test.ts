@@ -39,7 +39,7 @@ test("yields the same messages regardless of how the data is split", () => {
   );
 });
 
-test("buffers an incomplete message, and stops at one that is too large or compressed", () => {
+test("buffers an incomplete message, and stops at one that is too large or has unknown flags", () => {
   fc.assert(
     fc.property(message, cuts, fc.integer({ min: 1, max: 5 }), (first, at, missing) => {
       const good = framed(first);
@@ -48,9 +48,9 @@ test("buffers an incomplete message, and stops at one that is too large or compr
       const size = part.length;
       expect(read(Buffer.concat([good, part]), at).incompleteBytes).toBe(size);
       const large = framed(Buffer.alloc(maxBytes + 1));
-      const compressed = Buffer.from(good);
-      compressed[0] = 1;
-      for (const bad of [large, compressed]) {
+      const flagged = Buffer.from(good);
+      flagged[0] = 2;
+      for (const bad of [large, flagged]) {
         const { messages, errors } = read(Buffer.concat([good, bad, good]), at);
         expect(messages).toEqual(known);
         expect(errors.length).toBe(1);

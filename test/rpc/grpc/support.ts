@@ -10,7 +10,12 @@ import {
   type ServiceError,
   type StatusObject,
 } from "@grpc/grpc-js";
-import { GrpcServer, type GrpcServerOptions } from "../../../rpc/grpc/index.js";
+import {
+  GrpcChannel,
+  GrpcServer,
+  type GrpcChannelOptions,
+  type GrpcServerOptions,
+} from "../../../rpc/grpc/index.js";
 import {
   RpcProvider,
   type Codec,
@@ -35,6 +40,15 @@ export async function startGrpc<Service extends RpcService = TestService>(
   const { port } = await server.listen("127.0.0.1", 0);
   closeLater(() => server.close(0));
   return { provider, server, service, port, errors };
+}
+
+export function openGrpcChannel(
+  port: number,
+  options: Partial<GrpcChannelOptions> = {},
+): GrpcChannel {
+  const channel = new GrpcChannel({ host: "127.0.0.1", port, ...options });
+  closeLater(() => channel.close());
+  return channel;
 }
 
 /** The headers of a gRPC request, for raw HTTP/2 clients. */
