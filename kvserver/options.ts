@@ -2,6 +2,7 @@ import { listenHost, nodeTable, replicaTable } from "../cluster/options.js";
 import { KiB, MiB, TiB } from "../lib/bytes.js";
 import { getDefaults, integer, optionalPath, text, type OptionValues } from "../lib/options.js";
 import { replicated } from "../proto/limits.js";
+import { isValidOrigin } from "../rpc/http/crossSite.js";
 
 /** Options of `KvServer`, which does not validate them. */
 export const kvTable = {
@@ -85,6 +86,12 @@ export const kvNodeTable = {
   etcdKeyFile: optionalPath("PEM private key for etcdCertFile."),
   etcdTrustedCaFile: optionalPath(
     "PEM certificates of the CAs that issue client certificates for the etcd API, with etcdCertFile. A certificate's common name is its user.",
+  ),
+  etcdCors: text(
+    "",
+    "origins like https://app.example.com or *, separated by commas",
+    (origins) => origins.split(",").every(isValidOrigin),
+    "Origins whose web pages may call the etcd port (CORS), separated by commas, or * for all. Default: none.",
   ),
 };
 

@@ -3,11 +3,9 @@ import { RpcError, RpcStatus } from "../api/status.js";
 import { IdleTimer, type IdleTimerOwner } from "../connection/idleTimer.js";
 import { isSystemError } from "../connection/systemError.js";
 import { acceptHttp } from "../http/http1Connection.js";
-import type { GatewayConnection, HttpGateway } from "../http/httpGateway.js";
-import { acceptHttp2 } from "../http2/http2Connection.js";
+import { HttpGateway, type HttpSettings } from "../http/httpGateway.js";
 import { MprpcController, type CallOrigin } from "../mprpcController.js";
 import { rpcLimits, type RpcOptions } from "../options.js";
-import { ByteWriter } from "../protobuf/byteWriter.js";
 import { Account, unauthenticatedLimits } from "../server/admission.js";
 import { decoded } from "../server/decodeRequest.js";
 import {
@@ -20,13 +18,7 @@ import type { AcceptedConnection, ClientLoad } from "../server/listener.js";
 import type { RegisteredMethod } from "../server/methodTable.js";
 import { shuttingDown } from "../server/serverErrors.js";
 import { GrpcCall, ignored, type GrpcCallOwner } from "./grpcCall.js";
-import {
-  readHead,
-  replyHeaders,
-  statusTrailers,
-  type HttpRejection,
-  type RequestHead,
-} from "./grpcHeaders.js";
+import { readHead, replyHeaders, statusTrailers, type RequestHead } from "./grpcHeaders.js";
 import {
   Http2Error,
   type HeaderList,
@@ -38,7 +30,7 @@ import {
 import { WaitingCalls } from "./waitingCalls.js";
 
 export interface GrpcConnectionOwner extends ProviderContext {
-  readonly http: HttpGateway | undefined;
+  readonly http: HttpSettings;
   onConnectionClosed(connection: GrpcConnection): void;
 }
 
@@ -46,19 +38,6 @@ export interface GrpcConnectionOwner extends ProviderContext {
 const maxUnauthenticatedStreams = unauthenticatedLimits.maxCalls + unauthenticatedLimits.maxStreams;
 
 const noHeaders: HeaderList = [];
-
-/** Drains a non-gRPC request, as web servers do, then responds with an explanatory HTTP error. */
-function rejectAfterBody(stream: Http2Stream, { status, text }: HttpRejection): Http2StreamOwner {
-  return {
-    ...ignored,
-    onData: (_bytes, start, end) => stream.consume(end - start),
-    onEnd() {
-      const headers = [":status", status, "content-type", "text/plain"];
-      if (text === "") stream.end(headers);
-      else stream.reply(headers, new ByteWriter(text.length).raw(Buffer.from(text)), noHeaders);
-    },
-  };
-}
 
 /** The server side of one gRPC connection. As with mprpc, a `CallRunner` executes the calls. */
 export class GrpcConnection
@@ -81,7 +60,7 @@ export class GrpcConnection
   readonly #origin: CallOrigin;
   #http2: Http2Connection;
   /** Serves the requests that are not gRPC. Null until the first one. */
-  #gateway: GatewayConnection | null = null;
+  #gateway: HttpGateway | null = null;
   readonly account: Account;
   readonly runner: CallRunner;
   readonly #idle: IdleTimer;
@@ -122,10 +101,7 @@ export class GrpcConnection
       maxStreams: this.#maxStreams,
       windowBytes: options.streamWindowBytes,
     };
-    this.#http2 =
-      owner.http === undefined
-        ? acceptHttp2(socket, this, limits)
-        : acceptHttp(socket, this, limits, (chosen) => (this.#http2 = chosen));
+    this.#http2 = acceptHttp(socket, this, limits, (chosen) => (this.#http2 = chosen));
     account.open(this.#origin);
   }
 
@@ -176,21 +152,19 @@ export class GrpcConnection
       this.#headers = headers;
       this.#head = readHead(headers);
     }
-    const { path, timeoutMs, metadata, bytes, rejection } = this.#head;
+    const { path, timeoutMs, metadata, bytes, isGrpc } = this.#head;
     const controller = new MprpcController();
     controller.metadata = metadata;
     controller.origin = this.#origin;
     const authError = this.account.authenticate(controller);
     if (!this.account.isAuthenticated && this.#http2.streams > maxUnauthenticatedStreams) {
-      if (rejection === null && authError !== null) this.#reject(stream, controller, authError);
+      if (isGrpc && authError !== null) this.#reject(stream, controller, authError);
       else stream.reset(Http2Error.REFUSED_STREAM);
       return ignored;
     }
-    if (rejection !== null) {
-      this.#gateway ??= this.#owner.http?.open(this, this.#owner, this.#peer) ?? null;
-      return (
-        this.#gateway?.onRequest(stream, headers, controller) ?? rejectAfterBody(stream, rejection)
-      );
+    if (!isGrpc) {
+      this.#gateway ??= new HttpGateway(this.#owner.http, this, this.#owner, this.#peer);
+      return this.#gateway.onRequest(stream, headers, controller);
     }
     const offered = this.#find(path);
     if (offered === null) {

@@ -10,18 +10,6 @@ import type { HeaderList } from "./transport.js";
 export const replyHeaders: HeaderList = [":status", "200", "content-type", "application/grpc"];
 export const okTrailers: HeaderList = ["grpc-status", "0"];
 
-/** The response to a request that is not gRPC. */
-export interface HttpRejection {
-  readonly status: string;
-  readonly text: string;
-}
-
-const notGrpcText = "This port speaks gRPC: send POST with the content-type application/grpc.\n";
-const unsupportedMediaType: HttpRejection = { status: "415", text: notGrpcText };
-const methodNotAllowed: HttpRejection = { status: "405", text: notGrpcText };
-/** A response to HEAD must not have a body. */
-const headNotAllowed: HttpRejection = { status: "405", text: "" };
-
 /** The parsed headers of a request. */
 export interface RequestHead {
   readonly path: string;
@@ -30,15 +18,15 @@ export interface RequestHead {
   readonly metadata: MetadataDecoder;
   /** Estimated memory of the headers. */
   readonly bytes: number;
-  /** Null for a valid gRPC request. */
-  readonly rejection: HttpRejection | null;
+  /** False for the requests that `HttpGateway` serves. */
+  readonly isGrpc: boolean;
 }
 
 export function readHead(headers: HeaderList): RequestHead {
   let path = "";
   let timeoutMs = Infinity;
-  let rejection: HttpRejection | null = unsupportedMediaType;
-  let methodRejection: HttpRejection | null = null;
+  let hasGrpcType = false;
+  let isPost = true;
   let bytes = 0;
   for (let i = 0; i < headers.length; i += 2) {
     const value = headers[i + 1]!;
@@ -51,17 +39,16 @@ export function readHead(headers: HeaderList): RequestHead {
         timeoutMs = parseTimeout(value);
         break;
       case "content-type":
-        if (isGrpc(value)) rejection = null;
+        hasGrpcType ||= isGrpc(value);
         break;
       case ":method":
-        if (value !== "POST")
-          methodRejection = value === "HEAD" ? headNotAllowed : methodNotAllowed;
+        isPost = value === "POST";
         break;
     }
   }
   let fields: MetadataFields | undefined;
   const metadata = (): MetadataFields => (fields ??= readMetadata(headers));
-  return { path, timeoutMs, metadata, bytes, rejection: methodRejection ?? rejection };
+  return { path, timeoutMs, metadata, bytes, isGrpc: hasGrpcType && isPost };
 }
 
 /** `application/grpc`, `application/grpc+proto`, or either with parameters. */

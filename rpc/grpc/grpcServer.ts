@@ -1,5 +1,5 @@
 import { checkOptionNames, type OptionNames } from "../../lib/optionNames.js";
-import type { HttpGateway } from "../http/httpGateway.js";
+import { HttpSettings, type HttpOptions } from "../http/httpGateway.js";
 import { rpcLimits } from "../options.js";
 import type { RpcProvider } from "../rpcProvider.js";
 import { Listener, type Address } from "../server/listener.js";
@@ -7,22 +7,22 @@ import { serverTlsOptionNames, type ServerTlsOptions } from "../tls/tlsOptions.j
 import { GrpcConnection, type GrpcConnectionOwner } from "./grpcConnection.js";
 
 export interface GrpcServerOptions {
-  /** Default: the provider's TLS options. `null` selects cleartext HTTP/2 with prior knowledge (h2c). */
+  /** Default: the provider's TLS options. `null` selects cleartext, in which HTTP/2 requires prior knowledge (h2c). */
   readonly tls?: ServerTlsOptions | null;
-  /** Also serves JSON over HTTP/1.1 and HTTP/2 on the same port. Default: only gRPC. */
-  readonly http?: HttpGateway;
+  /** Options for the requests that are not gRPC, such as Connect calls. */
+  readonly http?: HttpOptions;
 }
 
 const optionNames: OptionNames<GrpcServerOptions> = { tls: true, http: true };
 
 /**
- * Serves an `RpcProvider`'s services to gRPC clients on a separate port. The provider's interceptors, limits and
+ * Serves an `RpcProvider`'s services to gRPC and Connect clients on a separate port. The provider's interceptors, limits and
  * `onError` apply; the provider itself need not be listening.
  */
 export class GrpcServer {
   readonly #listener: Listener<GrpcConnection>;
 
-  /** @throws Error for invalid TLS credentials. */
+  /** @throws Error for invalid TLS credentials, RangeError for an invalid origin. */
   constructor(provider: RpcProvider, options: GrpcServerOptions = {}) {
     checkOptionNames("GrpcServer", options, optionNames);
     const { tls, http } = options;
@@ -30,7 +30,7 @@ export class GrpcServer {
     const { shared } = provider;
     const owner: GrpcConnectionOwner = {
       ...shared,
-      http,
+      http: new HttpSettings(http),
       onConnectionClosed: (connection) => this.#listener.remove(connection),
     };
     this.#listener = new Listener(
@@ -43,7 +43,7 @@ export class GrpcServer {
       },
       tls === undefined ? shared.tls : tls,
       // HTTP/2 is preferred, because a gRPC client may offer both.
-      http === undefined ? ["h2"] : ["h2", "http/1.1"],
+      ["h2", "http/1.1"],
     );
     shared.listeners.push(this.#listener);
   }

@@ -1,4 +1,5 @@
 import { isIP } from "node:net";
+import type { HeaderList } from "../grpc/transport.js";
 import { HttpError } from "./httpError.js";
 
 export interface SiteHeaders {
@@ -36,4 +37,31 @@ export function rejectUnknownHost(
     .toLowerCase();
   if (isIP(name) === 0 && name !== "localhost" && !hostNames.has(name))
     throw new HttpError(421, `unknown host name "${name}": use the IP address`);
+}
+
+/** Browsers cache the result of a preflight request for this long. Chromium allows no more. */
+const preflightMaxAgeSeconds = 7200;
+
+/** Returns true for `*`, and for an origin as browsers send it: no path, and no port if it is the default. */
+export function isValidOrigin(origin: string): boolean {
+  if (origin === "*") return true;
+  if (!URL.canParse(origin) || origin.includes("*")) return false;
+  const { protocol, host } = new URL(origin);
+  return host !== "" && origin === `${protocol}//${host}`;
+}
+
+/** Returns the response headers with those that let a page at `origin`, which may be `*`, read all of the response. */
+export function addCorsHeaders(headers: HeaderList, origin: string): HeaderList {
+  const names = new Set(headers.filter((name, at) => at % 2 === 0 && !name.startsWith(":")));
+  const cors = [...headers, "access-control-allow-origin", origin, "vary", "origin"];
+  if (names.size > 0) cors.push("access-control-expose-headers", [...names].join(", "));
+  if (origin !== "*") cors.push("access-control-allow-credentials", "true");
+  return cors;
+}
+
+/** Returns the response to the preflight request of an allowed origin, which may send any headers as metadata. */
+export function createPreflightHeaders(requestedHeaders: string | undefined): HeaderList {
+  const headers = [":status", "204", "access-control-allow-methods", "GET, POST"];
+  if (requestedHeaders) headers.push("access-control-allow-headers", requestedHeaders);
+  return [...headers, "access-control-max-age", String(preflightMaxAgeSeconds)];
 }

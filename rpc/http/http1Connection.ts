@@ -20,6 +20,7 @@ import { acceptHttp2 } from "../http2/http2Connection.js";
 import { maxTransferMs, rpcLimits } from "../options.js";
 import type { ByteWriter } from "../protobuf/byteWriter.js";
 import { FirstBytes } from "../tls/firstBytes.js";
+import { toPairs } from "./dialect.js";
 
 /** Node buffers pipelined requests before they can be admitted. A client with more than this many is disconnected. */
 const maxPipelinedRequests = 4;
@@ -44,8 +45,8 @@ export function acceptHttp(
   const first = new FirstBytes(socket, 0, (bytes) => {
     socket.off("close", onClose);
     first.unshift();
-    // HTTP/2 starts with "PRI". It also has the better error messages for clients that speak neither.
-    onChosen(accept(/^(?!PR)[A-Z]{2}/.test(bytes.toString("latin1", 0, 2))));
+    // These begin the standard methods. HTTP/2 has the better error messages for clients that speak neither.
+    onChosen(accept(/^(GE|HE|PO|PU|PA|DE|OP|CO|TR)/.test(bytes.toString("latin1", 0, 2))));
   });
   const destroy = (): void => void socket.destroy();
   return { outputFull: false, streams: 0, whenFlushed: (done) => done(), end: destroy, destroy };
@@ -205,6 +206,8 @@ class Exchange implements Http2Stream {
     const [, status, ...fields] = headers;
     if (this.#connection.isEnding) fields.push("connection", "close");
     this.#response.writeHead(Number(status), fields);
+    // The body of a stream may follow much later.
+    if (!fields.includes("content-length")) this.#response.flushHeaders();
   }
 
   send(body: ByteWriter): void {
@@ -281,10 +284,13 @@ class Exchange implements Http2Stream {
   }
 }
 
-/** Omits the content type, so that no request is taken for gRPC, which requires HTTP/2. */
-function toHeaderList({ method, url, headers }: IncomingMessage): HeaderList {
+/** Omits gRPC's content type, because gRPC requires HTTP/2. */
+function toHeaderList({ method, url, rawHeaders }: IncomingMessage): HeaderList {
   const list = [":method", method!, ":path", url!];
-  for (const [name, value] of Object.entries(headers))
-    if (name !== "content-type") list.push(name === "host" ? ":authority" : name, String(value));
+  for (const [rawName, value] of toPairs(rawHeaders)) {
+    const name = rawName.toLowerCase();
+    if (name === "content-type" && value.startsWith("application/grpc")) continue;
+    list.push(name === "host" ? ":authority" : name, value);
+  }
   return list;
 }

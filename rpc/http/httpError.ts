@@ -3,10 +3,13 @@ import { RpcStatus } from "../api/status.js";
 /** An error that is returned to the client with the given HTTP status. */
 export class HttpError extends Error {
   readonly status: number;
+  /** Additional response headers: alternating lowercase names and values. */
+  readonly headers: readonly string[];
 
-  constructor(status: number, text: string) {
+  constructor(status: number, text: string, headers: readonly string[] = []) {
     super(text);
     this.status = status;
+    this.headers = headers;
   }
 }
 

@@ -1,29 +1,36 @@
 import { asError } from "../../lib/errors.js";
 import { checkOptionNames } from "../../lib/optionNames.js";
-import { streamsReplies } from "../api/service.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 import { scheduler } from "../connection/threadScheduler.js";
 import { ignored } from "../grpc/grpcCall.js";
 import type { HeaderList, Http2Stream, Http2StreamOwner } from "../grpc/transport.js";
 import type { MprpcController } from "../mprpcController.js";
+import { ByteWriter } from "../protobuf/byteWriter.js";
 import type { ProviderContext } from "../server/callRunner.js";
-import { rejectCrossSite, rejectUnknownHost } from "./crossSite.js";
-import { DrainingStream } from "./drainingStream.js";
-import { HttpError, httpStatuses } from "./httpError.js";
+import { ConnectDialect } from "./connectDialect.js";
 import {
-  formatError,
-  JsonCall,
-  jsonHeaders,
-  metadataPrefix,
-  toBody,
-  toPairs,
-  type CallHost,
-  type JsonCallOwner,
-} from "./jsonCall.js";
+  addCorsHeaders,
+  createPreflightHeaders,
+  isValidOrigin,
+  rejectCrossSite,
+  rejectUnknownHost,
+} from "./crossSite.js";
+import { jsonHeaders, toPairs } from "./dialect.js";
+import { DrainingStream } from "./drainingStream.js";
+import { formatError, GatewayDialect } from "./gatewayDialect.js";
+import { HttpError, httpStatuses } from "./httpError.js";
 import { findMessageTypes } from "./protoJson.js";
+import {
+  TranslatedCall,
+  type CallHost,
+  type HttpRequest,
+  type TranslatedCallOwner,
+} from "./translatedCall.js";
 
-/** Request headers by name. */
-type Fields = Readonly<Record<string, string>>;
+interface Request extends HttpRequest {
+  /** The headers by name. */
+  readonly fields: Readonly<Record<string, string>>;
+}
 
 /** Pending requests for pages, per connection. */
 const maxPendingPages = 16;
@@ -34,49 +41,70 @@ const maxPendingPages = 16;
  */
 export type HttpPage = (query: URLSearchParams, controller: MprpcController) => unknown;
 
-export interface HttpGatewayOptions {
+export interface HttpOptions {
   /**
-   * The method that each URL path calls, as in `{ "/v1/buy": "shop.Shop/Buy" }`. Every method is also available at its
-   * gRPC path, `/shop.Shop/Buy`.
+   * The origins whose web pages may call the server (CORS), such as `https://app.example.com`, or `*` for all. By
+   * default, cross-site requests are rejected.
+   */
+  readonly allowedOrigins?: readonly string[];
+  /** Rejects Connect requests in JSON that have unknown fields or enum names. By default, these are ignored. */
+  readonly rejectUnknownFields?: boolean;
+  /**
+   * Additional URL paths of generated methods, as in `{ "/v1/buy": "shop.Shop/Buy" }`. They follow the conventions of
+   * grpc-gateway instead of the Connect protocol.
    */
   readonly routes?: Readonly<Record<string, string>>;
   /** Handlers by URL path. Interceptors do not apply to them. */
   readonly pages?: Readonly<Record<string, HttpPage>>;
 }
 
-/**
- * Lets a `GrpcServer` also serve JSON over HTTP/1.1 and HTTP/2. A POST request is translated into a gRPC call, so it is
- * authenticated, limited and canceled in the same way. Only generated services can be called.
- */
-export class HttpGateway {
+/** Validated `HttpOptions`. */
+export class HttpSettings {
+  readonly allowedOrigins: ReadonlySet<string>;
+  readonly rejectUnknownFields: boolean;
   readonly routes: ReadonlyMap<string, string>;
   readonly pages: ReadonlyMap<string, HttpPage>;
 
-  constructor(options: HttpGatewayOptions = {}) {
-    checkOptionNames("HttpGateway", options, { routes: true, pages: true });
+  /** @throws TypeError for an unknown option, RangeError for an invalid origin. */
+  constructor(options: HttpOptions = {}) {
+    checkOptionNames("http", options, {
+      allowedOrigins: true,
+      rejectUnknownFields: true,
+      routes: true,
+      pages: true,
+    });
+    this.allowedOrigins = new Set(options.allowedOrigins);
+    this.rejectUnknownFields = options.rejectUnknownFields ?? false;
     this.routes = new Map(Object.entries(options.routes ?? {}));
     this.pages = new Map(Object.entries(options.pages ?? {}));
-  }
-
-  /** For `GrpcServer`. `peer` is the client's address and port. */
-  open(host: CallHost, provider: ProviderContext, peer: string): GatewayConnection {
-    return new GatewayConnection(this, host, provider, peer);
+    const invalid = [...this.allowedOrigins].find((origin) => !isValidOrigin(origin));
+    if (invalid !== undefined)
+      throw new RangeError(
+        `allowedOrigins has "${invalid}"; it must list origins like https://app.example.com, without a path`,
+      );
   }
 }
 
-/** Serves the requests of one connection that are not gRPC. */
-export class GatewayConnection implements JsonCallOwner {
+/**
+ * Serves the requests of one connection that are not gRPC. A POST request is translated into a gRPC call, so it is
+ * authenticated, limited and canceled in the same way.
+ */
+export class HttpGateway implements TranslatedCallOwner {
   readonly host: CallHost;
-  readonly #gateway: HttpGateway;
+  readonly #settings: HttpSettings;
   readonly #provider: ProviderContext;
   readonly #peer: string;
   /** The calls with replies that have not been translated yet. */
-  readonly #backlogs = new Map<JsonCall, { bytes: number; readonly callbacks: (() => void)[] }>();
+  readonly #backlogs = new Map<
+    TranslatedCall,
+    { bytes: number; readonly callbacks: (() => void)[] }
+  >();
   #backlogBytes = 0;
   #pendingPages = 0;
 
-  constructor(gateway: HttpGateway, host: CallHost, provider: ProviderContext, peer: string) {
-    this.#gateway = gateway;
+  /** @param peer the client's address and port. */
+  constructor(settings: HttpSettings, host: CallHost, provider: ProviderContext, peer: string) {
+    this.#settings = settings;
     this.host = host;
     this.#provider = provider;
     this.#peer = peer;
@@ -97,7 +125,7 @@ export class GatewayConnection implements JsonCallOwner {
     countDown();
   }
 
-  addBacklog(call: JsonCall, bytes: number): void {
+  addBacklog(call: TranslatedCall, bytes: number): void {
     const wasFull = this.outputFull;
     const backlog = this.#backlogs.get(call) ?? { bytes: 0, callbacks: [] };
     backlog.bytes += bytes;
@@ -119,29 +147,45 @@ export class GatewayConnection implements JsonCallOwner {
     headers: HeaderList,
     controller: MprpcController,
   ): Http2StreamOwner {
-    const fields: Fields = Object.fromEntries(toPairs(headers));
+    const fields = Object.fromEntries(toPairs(headers));
+    const origin = this.#findAllowedOrigin(fields.origin);
+    const addCors = (all: HeaderList): HeaderList => (origin ? addCorsHeaders(all, origin) : all);
+    const request = { stream, headers, fields, addCors };
     // A body of unknown length may be a stream that never ends.
-    if (fields["content-length"] === undefined) return this.#route(stream, fields, controller);
+    if (fields["content-length"] === undefined) return this.#route(request, controller);
     const draining = new DrainingStream(stream, this.#provider.options.frameTimeoutMs);
-    draining.owner = this.#route(draining, fields, controller);
+    draining.owner = this.#route({ ...request, stream: draining }, controller);
     return draining;
   }
 
-  #route(stream: Http2Stream, fields: Fields, controller: MprpcController): Http2StreamOwner {
+  /** Returns the entry of `allowedOrigins` that matches, if any. */
+  #findAllowedOrigin(origin: string | undefined): string | undefined {
+    const { allowedOrigins } = this.#settings;
+    return origin && [origin, "*"].find((entry) => allowedOrigins.has(entry));
+  }
+
+  #route(request: Request, controller: MprpcController): Http2StreamOwner {
+    const { stream, fields, addCors } = request;
     const method = fields[":method"];
     const [, path = "", query] = /^([^?]*)\??(.*)/s.exec(fields[":path"] ?? "")!;
-    const fail = (error: unknown): void => this.#sendError(stream, method, error);
+    const fail = (error: unknown): void => this.#sendError(request, error);
     try {
-      const site = { ...fields, host: fields[":authority"] ?? fields.host };
-      rejectCrossSite(site);
-      // Other clients may use any host name. Browsers send their origin with every POST.
-      if (fields.origin !== undefined) rejectUnknownHost(site, new Set());
-      const page = this.#gateway.pages.get(path);
-      if (page === undefined) return this.#call(stream, method, path, fields);
-      if (method !== "GET" && method !== "HEAD") throw new HttpError(405, `use GET for ${path}`);
+      if (!this.#findAllowedOrigin(fields.origin)) {
+        const site = { ...fields, host: fields[":authority"] ?? fields.host };
+        rejectCrossSite(site);
+        // Other clients may use any host name. Browsers send their origin with every POST.
+        if (fields.origin !== undefined) rejectUnknownHost(site, new Set());
+      } else if (method === "OPTIONS") {
+        stream.end(addCors(createPreflightHeaders(fields["access-control-request-headers"])));
+        return ignored;
+      }
+      const page = this.#settings.pages.get(path);
+      if (page === undefined) return this.#call(request, path);
+      if (method !== "GET" && method !== "HEAD")
+        throw new HttpError(405, `use GET for ${path}`, ["allow", "GET, HEAD"]);
       if (this.#pendingPages >= maxPendingPages)
         throw new HttpError(429, `more than ${maxPendingPages} concurrent GET requests`);
-      this.#servePage(stream, method, page, new URLSearchParams(query), controller).catch(fail);
+      this.#servePage(request, page, new URLSearchParams(query), controller).catch(fail);
       return { ...ignored, onReset: () => controller.startCancel() };
     } catch (error) {
       fail(error);
@@ -149,25 +193,28 @@ export class GatewayConnection implements JsonCallOwner {
     }
   }
 
-  #call(stream: Http2Stream, method: string | undefined, path: string, fields: Fields): JsonCall {
-    const route = this.#gateway.routes.get(path);
+  #call(request: Request, path: string): TranslatedCall {
+    const { routes, rejectUnknownFields } = this.#settings;
+    const route = routes.get(path);
     const grpcPath = route === undefined ? path : `/${route}`;
     const offered = this.#provider.methods.findPath(grpcPath);
-    const types = offered && findMessageTypes(offered.service.descriptor, offered.method.name);
+    const isPost = request.fields[":method"] === "POST";
+    if (offered === null && routes.size === 0) throw new HttpError(404, `not found: ${path}`);
+    if (offered !== null && route === undefined) {
+      if (!isPost) throw new HttpError(405, `use POST for ${path}`, ["allow", "POST"]);
+      const dialect = new ConnectDialect(offered, request.fields, !rejectUnknownFields);
+      return new TranslatedCall(this, request, path, dialect);
+    }
+    const types =
+      offered && findMessageTypes(offered.service.descriptor, offered.method.name, "declared");
     if (offered === null || types === null)
       throw new RpcError(RpcStatus.NOT_FOUND, `not found: ${path}`);
-    if (method !== "POST") throw new RpcError(RpcStatus.UNIMPLEMENTED, `use POST for ${path}`);
-    const grpcHeaders = [":path", grpcPath, "content-type", "application/grpc"];
-    for (const [name, value] of Object.entries(fields)) {
-      const key = name.startsWith(metadataPrefix) ? name.slice(metadataPrefix.length) : name;
-      if (!key.startsWith(":") && key !== "content-type") grpcHeaders.push(key, value);
-    }
-    return new JsonCall(this, stream, grpcHeaders, types, streamsReplies(offered.method));
+    if (!isPost) throw new RpcError(RpcStatus.UNIMPLEMENTED, `use POST for ${path}`);
+    return new TranslatedCall(this, request, grpcPath, new GatewayDialect(offered.method, types));
   }
 
   async #servePage(
-    stream: Http2Stream,
-    method: string,
+    request: Request,
     page: HttpPage,
     query: URLSearchParams,
     controller: MprpcController,
@@ -178,39 +225,33 @@ export class GatewayConnection implements JsonCallOwner {
       await new Promise<void>((resolve) => scheduler.defer(resolve, page, 0.1));
       if (controller.isCanceled()) return;
       const body = await page(query, controller);
-      if (typeof body === "string") send(stream, method, 200, textHeaders, body);
-      else send(stream, method, 200, jsonHeaders, JSON.stringify(body ?? null));
+      if (typeof body === "string") send(request, 200, textHeaders, body);
+      else send(request, 200, jsonHeaders, JSON.stringify(body ?? null));
     } finally {
       this.#pendingPages--;
     }
   }
 
-  #sendError(stream: Http2Stream, method: string | undefined, error: unknown): void {
+  #sendError(request: Request, error: unknown): void {
     if (error instanceof HttpError)
-      send(stream, method, error.status, textHeaders, `${error.message}\n`);
+      send(request, error.status, [...textHeaders, ...error.headers], `${error.message}\n`);
     else if (error instanceof RpcError) {
       const { status, message } = error;
-      send(stream, method, httpStatuses[status], jsonHeaders, formatError(status, message));
+      send(request, httpStatuses[status], jsonHeaders, formatError(status, message));
     } else {
       this.report(error);
-      send(stream, method, 500, textHeaders, "internal error\n");
+      send(request, 500, textHeaders, "internal error\n");
     }
   }
 }
 
 const textHeaders: HeaderList = ["content-type", "text/plain; charset=utf-8"];
 
-function send(
-  stream: Http2Stream,
-  method: string | undefined,
-  status: number,
-  type: HeaderList,
-  text: string,
-): void {
-  const body = toBody(text);
-  const headers = [":status", String(status), ...type, "content-length", String(body.length)];
+function send(request: Request, status: number, others: HeaderList, text: string): void {
+  const { stream, fields, addCors } = request;
+  const body = new ByteWriter(text.length).raw(Buffer.from(text));
+  const headers = [":status", String(status), ...others, "content-length", String(body.length)];
   headers.push("x-content-type-options", "nosniff");
-  if (status === 405) headers.push("allow", "GET, HEAD");
-  if (method === "HEAD" || text === "") stream.end(headers);
-  else stream.reply(headers, body, []);
+  if (fields[":method"] === "HEAD" || text === "") stream.end(addCors(headers));
+  else stream.reply(addCors(headers), body, []);
 }

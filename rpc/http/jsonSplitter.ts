@@ -1,4 +1,6 @@
 import { isUtf8 } from "node:buffer";
+import { KiB } from "../../lib/bytes.js";
+import type { Job } from "../../lib/scheduler.js";
 import type { RpcError } from "../api/status.js";
 import { Gatherer } from "../frames/gatherer.js";
 import { tooManyFields, undecodable } from "../server/serverErrors.js";
@@ -8,8 +10,16 @@ const maxDepth = 200;
 /** Every shorter integer is exact as a JavaScript number. */
 const minUnsafeDigits = 16;
 
+const scannedBytesPerStep = 64 * KiB;
+
 const [quote, backslash, comma, colon, space] = Buffer.from('"\\,: ');
 const [openBrace, closeBrace, openBracket, closeBracket] = Buffer.from("{}[]");
+
+/** JSON that is within the limits. Long integers are quoted, because `JSON.parse` would round them. */
+export interface JsonText {
+  readonly text: string;
+  readonly fields: number;
+}
 
 /**
  * Splits a request body into the JSON objects that follow each other in it, and enforces the limits before they are
@@ -18,7 +28,9 @@ const [openBrace, closeBrace, openBracket, closeBracket] = Buffer.from("{}[]");
 export class JsonSplitter {
   readonly #maxFields: number;
   readonly #checkSize: (bytes: number) => RpcError | null;
+  readonly #isStream: boolean;
   readonly #object = new Gatherer();
+  #objects = 0;
   #depth = 0;
   #fields = 0;
   #isInString = false;
@@ -28,10 +40,30 @@ export class JsonSplitter {
   /** Start and end offsets in `#object` of the tokens that may be unsafe integers. */
   readonly #longTokens: [start: number, end: number][] = [];
 
-  /** @param checkSize returns the error for an object of this size, or null. */
-  constructor(maxFields: number, checkSize: (bytes: number) => RpcError | null) {
+  /**
+   * @param checkSize returns the error for an object of this size, or null.
+   * @param isStream false if the body must have at most one object.
+   */
+  constructor(maxFields: number, checkSize: (bytes: number) => RpcError | null, isStream: boolean) {
+    this.#isStream = isStream;
     this.#maxFields = maxFields;
     this.#checkSize = checkSize;
+  }
+
+  /**
+   * Checks a complete JSON value. It need not be an object, because well-known types have other mappings.
+   * @throws RpcError if it exceeds a limit.
+   */
+  static *scanValue(bytes: Buffer, maxFields: number): Job<JsonText> {
+    const splitter = new JsonSplitter(maxFields, () => null, false);
+    for (let start = 0; start < bytes.length; start += scannedBytesPerStep) {
+      if (start > 0) yield;
+      const chunk = bytes.subarray(start, start + scannedBytesPerStep);
+      splitter.#scan(chunk, 0, false);
+      splitter.#object.append(chunk, 0, chunk.length, bytes.length);
+    }
+    if (splitter.#tokenBytes >= minUnsafeDigits) splitter.#addLongToken(bytes.length);
+    return { fields: splitter.#fields, text: splitter.#takeText() || "{}" };
   }
 
   /** Bytes received of the current incomplete object. */
@@ -40,17 +72,18 @@ export class JsonSplitter {
   }
 
   /**
-   * Yields each object that `chunk` completes. Long integers are quoted, because `JSON.parse` would round
-   * them.
+   * Yields each object that `chunk` completes.
    * @throws RpcError if the body has anything but objects, or one exceeds a limit.
    */
-  *push(chunk: Buffer): Generator<{ text: string; fields: number }> {
+  *push(chunk: Buffer): Generator<JsonText> {
     for (let start = 0; start < chunk.length;) {
       if (this.#depth === 0 && chunk[start] !== openBrace) {
         if (chunk[start++]! > space!) throw undecodable("expected a JSON object");
         continue;
       }
-      const end = this.#scan(chunk, start);
+      if (this.#depth === 0 && this.#objects++ > 0 && !this.#isStream)
+        throw undecodable("expected one JSON object");
+      const end = this.#scan(chunk, start, true);
       const error = this.#checkSize(this.#object.length + end - start);
       if (error !== null) throw error;
       this.#object.append(chunk, start, end, 0);
@@ -59,8 +92,14 @@ export class JsonSplitter {
     }
   }
 
-  /** Returns the end of the current object, or of `chunk`. */
-  #scan(chunk: Buffer, start: number): number {
+  /** An empty body stands for the empty message, except in a stream. */
+  end(): JsonText | null {
+    if (this.#object.length > 0) throw undecodable("unexpected end of JSON");
+    return this.#objects === 0 && !this.#isStream ? { text: "{}", fields: 0 } : null;
+  }
+
+  /** Returns the end of `chunk`, or with `splits` that of the current object if it is earlier. */
+  #scan(chunk: Buffer, start: number, splits: boolean): number {
     for (let at = start; at < chunk.length; at++) {
       const byte = chunk[at]!;
       if (this.#isInString) {
@@ -78,7 +117,7 @@ export class JsonSplitter {
       }
       if (this.#tokenBytes >= minUnsafeDigits) this.#addLongToken(this.#object.length + at - start);
       this.#tokenBytes = 0;
-      if (this.#depth === 0) return at + 1;
+      if (this.#depth === 0 && splits) return at + 1;
     }
     return chunk.length;
   }
@@ -91,7 +130,7 @@ export class JsonSplitter {
 
   #addLongToken(end: number): void {
     // Valid JSON has at most one token per field.
-    if (this.#longTokens.length >= this.#fields) throw undecodable("expected a comma in JSON");
+    if (this.#longTokens.length > this.#fields) throw undecodable("expected a comma in JSON");
     this.#longTokens.push([end - this.#tokenBytes, end]);
   }
 

@@ -18,18 +18,29 @@ export interface MessageTypes {
   readonly response: protobuf.Type;
 }
 
-const services = new WeakMap<ServiceDescriptor, protobuf.Service>();
+const services = {
+  camelCase: new WeakMap<ServiceDescriptor, protobuf.Service>(),
+  declared: new WeakMap<ServiceDescriptor, protobuf.Service>(),
+};
 
-/** Returns null if the service is not generated, and therefore has no schema. */
-export function findMessageTypes(service: ServiceDescriptor, method: string): MessageTypes | null {
-  if (!services.has(service)) {
+/**
+ * Returns null if the service is not generated, and therefore has no schema.
+ * @param names the field names that are written. Both kinds are read.
+ */
+export function findMessageTypes(
+  service: ServiceDescriptor,
+  method: string,
+  names: keyof typeof services,
+): MessageTypes | null {
+  const cache = services[names];
+  if (!cache.has(service)) {
     const { schema, fullName } = service;
     if (schema === undefined) return null;
     const root = parseSchema(schema).resolveAll();
-    useDeclaredNames(root);
-    services.set(service, root.lookupService(`.${fullName}`));
+    if (names === "declared") useDeclaredNames(root);
+    cache.set(service, root.lookupService(`.${fullName}`));
   }
-  const { resolvedRequestType, resolvedResponseType } = services.get(service)!.methods[method]!;
+  const { resolvedRequestType, resolvedResponseType } = cache.get(service)!.methods[method]!;
   return { request: resolvedRequestType!, response: resolvedResponseType! };
 }
 
@@ -43,40 +54,50 @@ function useDeclaredNames(namespace: protobuf.NamespaceBase): void {
 }
 
 /**
- * Returns the wire format of a message in JSON. Unknown fields and enum names are ignored.
+ * Returns the wire format of a message in JSON.
+ * @param ignoreUnknownFields also applies to unknown enum names.
  * @throws Error if `text` is not a valid message.
  */
-export function* encodeFromJson(type: protobuf.Type, text: string): Job<Uint8Array> {
+export function* encodeFromJson(
+  type: protobuf.Type,
+  text: string,
+  ignoreUnknownFields: boolean,
+): Job<Uint8Array> {
   const json: unknown = JSON.parse(text);
-  if (text.length <= bytesPerStep) return encode(type, json);
+  if (text.length <= bytesPerStep) return encode(type, json, ignoreUnknownFields);
   const parts: Uint8Array[] = [];
   yield;
-  yield* encodeInSteps(type, json, parts);
+  yield* encodeInSteps(type, json, ignoreUnknownFields, parts);
   return Buffer.concat(parts);
 }
 
-function encode(type: protobuf.Type, json: unknown): Uint8Array {
-  return type.encode(protojson.fromJson(type, json, { ignoreUnknownFields: true })).finish();
+function encode(type: protobuf.Type, json: unknown, ignoreUnknownFields: boolean): Uint8Array {
+  return type.encode(protojson.fromJson(type, json, { ignoreUnknownFields })).finish();
 }
 
 /** Appends a large message to `parts` and returns its size. In one step, protobufjs could take over a second. */
-function* encodeInSteps(type: protobuf.Type, json: unknown, parts: Uint8Array[]): Job<number> {
+function* encodeInSteps(
+  type: protobuf.Type,
+  json: unknown,
+  ignoreUnknownFields: boolean,
+  parts: Uint8Array[],
+): Job<number> {
   const add = (part: Uint8Array): number => (parts.push(part), part.length);
   const isObject = typeof json === "object" && json !== null && !Array.isArray(json);
-  if (!isObject || isWellKnown(type)) return add(encode(type, json));
+  if (!isObject || isWellKnown(type)) return add(encode(type, json, ignoreUnknownFields));
   // What protobufjs checks and encodes: the other fields, and empty stand-ins for those that are encoded here.
-  const outline: Record<string, unknown> = {};
+  const outline: Record<string, unknown> = { ...json };
   const separate: [protobuf.Field, unknown[]][] = [];
   for (const field of type.fieldsArray)
     for (const name of new Set([field.jsonName, field.protoName])) {
       if (!Object.hasOwn(json, name)) continue;
-      const value: unknown = (outline[name] = Reflect.get(json, name));
+      const value: unknown = outline[name];
       if (value === null || !isSeparable(field) || field.repeated !== Array.isArray(value))
         continue;
       outline[name] = field.repeated ? [] : field.type === "bytes" ? "" : {};
       separate.push([field, field.repeated ? (value as unknown[]) : [value]]);
     }
-  const message = protojson.fromJson(type, outline, { ignoreUnknownFields: true });
+  const message = protojson.fromJson(type, outline, { ignoreUnknownFields });
   for (const [field] of separate) Reflect.deleteProperty(message, field.name);
   let size = add(type.encode(message).finish());
   for (const [{ id, fullName, resolvedType }, values] of separate)
@@ -84,7 +105,7 @@ function* encodeInSteps(type: protobuf.Type, json: unknown, parts: Uint8Array[])
       const head = parts.push(noBytes) - 1;
       const length =
         resolvedType instanceof protobuf.Type
-          ? yield* encodeInSteps(resolvedType, value, parts)
+          ? yield* encodeInSteps(resolvedType, value, ignoreUnknownFields, parts)
           : add(decodeBase64(value, fullName));
       parts[head] = new ByteWriter(maxFieldHeadBytes)
         .tag(id, lengthDelimited)

@@ -6,7 +6,7 @@ import type { Logger } from "../../../lib/logger.js";
 import type { Raft } from "../../../raft/raft.js";
 import { createCallErrorLogger } from "../../../raft/transport/throttledLog.js";
 import type { RpcService } from "../../../rpc/api/service.js";
-import { GrpcServer, HttpGateway } from "../../../rpc/grpc/index.js";
+import { GrpcServer } from "../../../rpc/grpc/index.js";
 import type { RpcOptions } from "../../../rpc/options.js";
 import { traceService } from "../../../rpc/tracing.js";
 import { RpcProvider } from "../../../rpc/rpcProvider.js";
@@ -14,6 +14,7 @@ import { kvNodeDefaults, type KvNodeOptions } from "../../options.js";
 import type { NodeSecurity } from "../../../cluster/node/nodeSecurity.js";
 import type { ProbeAddress } from "../../../cluster/node/recoveryReport.js";
 import type { FrontEndParts } from "../../requests/serviceParts.js";
+import { KeyValueService } from "../native/keyValueService.js";
 import { AuthService } from "./authService.js";
 import { Backend } from "./backend.js";
 import { ClusterService } from "./clusterService.js";
@@ -50,7 +51,8 @@ export interface EtcdPort {
 }
 
 /**
- * Serves the etcd API on a separate port, as a front end that translates onto `Store`.
+ * Serves the etcd API on a separate port, as a front end that translates onto `Store`. The port also serves the
+ * `KeyValue` service to gRPC and Connect clients.
  * @throws RpcError if the port is in use, ConfigError if the address would expose the data to the network without TLS.
  */
 export async function openEtcdPort(config: EtcdPortConfig): Promise<EtcdPort> {
@@ -88,9 +90,14 @@ export async function openEtcdPort(config: EtcdPortConfig): Promise<EtcdPort> {
   ];
   for (const service of services)
     provider.notifyService(traceService(wrapService(service, backend)));
+  // Clients on this port don't look for the leader, so their requests are forwarded.
+  provider.notifyService(traceService(new KeyValueService(kvServer, kvServer.store, false)));
   provider.notifyService(config.health);
   const pages = createHttpPages(backend, config.getMetrics);
-  const server = new GrpcServer(provider, { http: new HttpGateway({ routes: httpRoutes, pages }) });
+  const allowedOrigins = options.etcdCors ? options.etcdCors.split(",") : [];
+  // If unknown names were ignored, a misspelled DELETE would be a PUT, and misspelled comparisons would be true.
+  const http = { routes: httpRoutes, pages, allowedOrigins, rejectUnknownFields: true };
+  const server = new GrpcServer(provider, { http });
   await server.listen(host, port);
   log.info({ node: raft.id, url: `${scheme}://${formatAddress(host, port)}` }, "serving etcd API");
   return { provider, server };

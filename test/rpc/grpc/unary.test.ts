@@ -1,4 +1,3 @@
-import { once } from "node:events";
 import { connect } from "node:http2";
 import { createConnection } from "node:net";
 import { Metadata, status, type ServiceError } from "@grpc/grpc-js";
@@ -150,24 +149,6 @@ test("the handler is notified when the client disconnects", async () => {
   await until(() => server.connections === 0, "the end of the connection");
   held.release();
   expect(errors).toEqual([]);
-});
-
-test("a non-gRPC request gets an HTTP error", async () => {
-  const { port } = await startGrpc();
-  const client = connect(`http://127.0.0.1:${port}`);
-  for (const [method, type, code] of [
-    ["POST", "application/json", 415],
-    ["POST", "application/grpc-web", 415],
-    ["GET", "application/grpc", 405],
-  ] as const) {
-    const changed = { ":method": method, "content-type": type };
-    const stream = client.request({ ...postTo(`/${service}/Get`), ...changed });
-    stream.end();
-    const [headers] = (await once(stream, "response")) as [Record<string, unknown>];
-    expect(headers[":status"]).toBe(code);
-    expect((await stream.toArray()).join("")).toContain("This port speaks gRPC");
-  }
-  client.close();
 });
 
 test("an mprpc client reports that the port speaks HTTP/2", async () => {

@@ -1,70 +1,14 @@
-import { once } from "node:events";
 import { credentials } from "@grpc/grpc-js";
 import { describe, expect, test } from "vitest";
-import type { etcdserverpb as pb } from "../../../kvserver/api/etcd/gen/messages.js";
-import { KV, KVMethods, Watch } from "../../../kvserver/api/etcd/gen/services.js";
-import { HttpError, HttpGateway, type HttpPage } from "../../../rpc/grpc/index.js";
-import {
-  RpcError,
-  RpcStatus,
-  type MprpcController,
-  type RpcProviderOptions,
-} from "../../../rpc/index.js";
+import { KVMethods } from "../../../kvserver/api/etcd/gen/services.js";
+import { HttpError } from "../../../rpc/grpc/index.js";
+import { RpcError, RpcStatus, type MprpcController } from "../../../rpc/index.js";
 import { hasOpenssl } from "../../support/certificates.js";
 import { sharePki } from "../../support/fixtures.js";
 import { openHttp, requestHttp, type HttpOptions } from "../../support/httpClient.js";
-import { GrpcClient, startGrpc } from "../grpc/support.js";
+import { GrpcClient } from "../grpc/support.js";
 import { bytes, closeLater, deferred, rawClient, settled, text, until } from "../support.js";
-
-type Handler<Req, Res> = (request: Req, controller: MprpcController) => Res;
-
-function notCalled(): never {
-  throw new Error("unexpected call");
-}
-
-/** etcd's schema serves as an example, because it has bytes, 64-bit integers, enums and recursive messages. */
-class TestKv extends KV {
-  range: Handler<pb.RangeRequest, object | Promise<object>> = ({ key, limit }) => ({
-    kvs: [{ key }],
-    count: limit,
-  });
-
-  override Range(request: pb.RangeRequest, controller: MprpcController) {
-    return this.range(request, controller);
-  }
-
-  override RangeStream = notCalled;
-  override Put = notCalled;
-  override DeleteRange = notCalled;
-  override Txn = notCalled;
-  override Compact = notCalled;
-}
-
-class TestWatch extends Watch {
-  watch: Handler<AsyncIterable<pb.WatchRequest>, AsyncIterable<object>> = async function* (all) {
-    for await (const request of all) yield { watch_id: request.cancel_request?.watch_id };
-  };
-
-  override Watch(requests: AsyncIterable<pb.WatchRequest>, controller: MprpcController) {
-    return this.watch(requests, controller);
-  }
-}
-
-async function start(options: RpcProviderOptions = {}, pages: Record<string, HttpPage> = {}) {
-  const routes = { "/range": "etcdserverpb.KV/Range", "/watch": "etcdserverpb.Watch/Watch" };
-  const grpc = { http: new HttpGateway({ routes, pages }) };
-  const running = await startGrpc({ ...options, grpc }, new TestKv());
-  const watches = new TestWatch();
-  running.provider.notifyService(watches);
-  const { clients, unauthenticated } = running.provider.shared.limits;
-  const getHeldBytes = (): number => clients.bytes + unauthenticated.bytes;
-  const url = `${options.tls ? "https" : "http"}://127.0.0.1:${running.port}`;
-  return { ...running, watches, url, getHeldBytes };
-}
-
-function waitForCancel(controller: MprpcController): Promise<object> {
-  return once(controller.abortSignal, "abort");
-}
+import { start, waitForCancel } from "./support.js";
 
 const cancel = (id: number): string => `{"cancel_request":{"watch_id":${id}}}`;
 const toBase64 = (value: Uint8Array): string => Buffer.from(value).toString("base64");
@@ -83,15 +27,14 @@ describe.each([1, 2] as const)("HTTP/%i", (version) => {
     return exchange;
   }
 
-  test("calls a method by its route or its gRPC path, without rounding integers", async () => {
+  test("calls a method by its route, without rounding integers", async () => {
     const { url, provider } = await start();
     const body = '{"x":"\\\\\\"}1234567890123456789","key":"-_8","limit":-9223372036854775807 }';
-    for (const path of ["/range?ignored", "/etcdserverpb.KV/Range"])
-      expect((await post(url + path, body)).text).toBe(
-        '{"kvs":[{"key":"+/8="}],"count":"-9223372036854775807"}',
-      );
+    expect((await post(`${url}/range?ignored`, body)).text).toBe(
+      '{"kvs":[{"key":"+/8="}],"count":"-9223372036854775807"}',
+    );
     expect((await post(`${url}/range`, "")).json).toEqual({ kvs: [{}] });
-    expect(provider.load.methods[0]!.ended[RpcStatus.OK]).toBe(3);
+    expect(provider.load.methods[0]!.ended[RpcStatus.OK]).toBe(2);
   });
 
   test("passes metadata in both directions, and maps errors to HTTP statuses", async () => {
@@ -267,9 +210,11 @@ describe.each([1, 2] as const)("HTTP/%i", (version) => {
     const { url, errors } = await start(
       {},
       {
-        "/echo": (query) => query.get("text") ?? { empty: true },
-        "/busy": () => Promise.reject(new HttpError(503, "busy")),
-        "/broken": () => Promise.reject(new Error("secret")),
+        pages: {
+          "/echo": (query) => query.get("text") ?? { empty: true },
+          "/busy": () => Promise.reject(new HttpError(503, "busy")),
+          "/broken": () => Promise.reject(new Error("secret")),
+        },
       },
     );
     const get = async (path: string, method = "GET"): Promise<string> => {

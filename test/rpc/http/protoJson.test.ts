@@ -12,7 +12,7 @@ import {
   Parts,
 } from "../../../rpc/http/protoJson.js";
 
-const type = findMessageTypes(KVDescriptor, "Txn")!.request;
+const type = findMessageTypes(KVDescriptor, "Txn", "declared")!.request;
 const padding = " ".repeat(bytesPerStep);
 const key = fc.constantFrom("", "YQ==", "-_8", "A".repeat(2 * bytesPerStep), null);
 const optional = { requiredKeys: [] };
@@ -40,7 +40,7 @@ test("both directions agree with protobufjs", () => {
     fc.property(txn, fc.integer({ min: 7, max: 5000 }), (json, partBytes) => {
       const message = protojson.fromJson(type, json, { ignoreUnknownFields: true });
       const expected = protojson.toJson(type, message);
-      const bytes = runToEnd(encodeFromJson(type, JSON.stringify(json) + padding));
+      const bytes = runToEnd(encodeFromJson(type, JSON.stringify(json) + padding, true));
       expect(protojson.toJson(type, type.decode(bytes))).toEqual(expected);
 
       const parts = [];
@@ -62,11 +62,11 @@ test.each([
   ['{"compare":[{"key":"a b"}]}', "base64"],
   ['{"compare":[{"key":1}]}', "base64"],
 ])("a large message with %s is rejected", (text, problem) => {
-  expect(() => runToEnd(encodeFromJson(type, text + padding))).toThrow(problem);
+  expect(() => runToEnd(encodeFromJson(type, text + padding, true))).toThrow(problem);
 });
 
 test("a message with many fields takes many steps", () => {
   const success = Array.from({ length: 2000 }, () => ({ request_put: { key: "YQ==" } }));
-  const steps = [...encodeFromJson(type, JSON.stringify({ success }))];
+  const steps = [...encodeFromJson(type, JSON.stringify({ success }), true)];
   expect(steps.length).toBeGreaterThan(50);
 });
