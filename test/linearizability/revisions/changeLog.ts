@@ -35,6 +35,8 @@ export interface Replica {
 }
 
 export class ChangeLog {
+  /** The highest revision that a replica has compacted. */
+  floor = 0;
   /** Changes per revision, starting at revision 2. */
   readonly #revisions: (readonly LoggedChange[])[] = [];
   readonly #newest = new Map<string, Item>();
@@ -54,6 +56,7 @@ export class ChangeLog {
     const { data } = replica;
     const from = Math.max(this.#followed.get(data) ?? 1, data.floor);
     this.#followed.set(data, data.revision);
+    this.floor = Math.max(this.floor, data.floor);
     for (const [revision, changes] of revisionsOf(replica, from)) {
       if (revision <= this.revision) this.#compare(revision, changes);
       else this.#add(revision, changes);

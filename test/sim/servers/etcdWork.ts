@@ -5,6 +5,7 @@ import {
   LockMethods,
   WatchMethods,
 } from "../../../kvserver/api/etcd/gen/services.js";
+import { equalBytes } from "../../../lib/bytes.js";
 import { keysPerStep } from "../../../lib/scheduler.js";
 import { prefixRange } from "../../../proto/keyValue.js";
 import { RpcError } from "../../../rpc/api/status.js";
@@ -40,6 +41,7 @@ export class EtcdWork {
   /** The watch has reported everything up to this revision. */
   revision = 0;
   readonly #context: ServerContext;
+  readonly #log: ChangeLog;
   readonly #prng: Prng;
   readonly #events: SeenEvent[] = [];
   readonly #watchesPrevious: boolean;
@@ -47,8 +49,9 @@ export class EtcdWork {
   #values = 0;
   #isStopped = false;
 
-  constructor(client: EtcdClient, context: ServerContext, prng: Prng) {
+  constructor(client: EtcdClient, context: ServerContext, log: ChangeLog, prng: Prng) {
     this.client = client;
+    this.#log = log;
     this.#context = context;
     this.#prng = prng;
     this.#watchesPrevious = prng.chance(0.5);
@@ -239,9 +242,10 @@ export class EtcdWork {
       this.revision = Number(header!.revision);
       this.#events.push({ type: "reset", revision: this.revision, entries: kvs.map(toSeenEntry) });
     }
+    const start = this.revision + 1;
     const create_request = {
       ...allKeys,
-      start_revision: BigInt(this.revision + 1),
+      start_revision: BigInt(start),
       prev_kv: this.#watchesPrevious,
       progress_notify: true,
     };
@@ -249,7 +253,10 @@ export class EtcdWork {
       const { header, events, created, canceled, compact_revision } = response;
       for (const { kv, prev_kv } of events) {
         const entry = toSeenEntry(kv!);
-        const previous = prev_kv ? toSeenEntry(prev_kv) : undefined;
+        let previous = prev_kv ? toSeenEntry(prev_kv) : undefined;
+        // Like etcd, a watch that starts at the compacted revision omits the values that this revision replaced.
+        if (this.#watchesPrevious && entry.revision === start && start <= this.#log.floor)
+          previous ??= this.#findReplaced(entry);
         this.#events.push({ type: entry.version === 0 ? "delete" : "put", ...entry, previous });
         this.revision = entry.revision;
       }
@@ -258,6 +265,12 @@ export class EtcdWork {
         this.revision = Number(header!.revision);
       return canceled;
     });
+  }
+
+  #findReplaced({ revision, keyBytes }: SeenEntry): SeenEntry | undefined {
+    const { before } =
+      this.#log.changesOf(revision).find(({ key }) => equalBytes(key, keyBytes)) ?? {};
+    return before && { ...before, keyBytes, revision: before.modRevision };
   }
 }
 

@@ -130,7 +130,13 @@ export class Servers implements NodeKind<SimServer> {
     this.#etcd = this.clientEndpoints
       .slice(0, etcdClients)
       .map(
-        (endpoint) => new EtcdWork(createEtcdClient(endpoint, ordinaryUser), context, prng.fork()),
+        (endpoint) =>
+          new EtcdWork(
+            createEtcdClient(endpoint, ordinaryUser),
+            context,
+            this.#changes,
+            prng.fork(),
+          ),
       );
     if (!hasUsers) return;
     this.#watched = new SimClient(endpoints - 1, context, this.#recorder, prng.fork(), watchedUser);
