@@ -1,6 +1,5 @@
 /** `mprpc import`: copies an etcd cluster to a backup file. See docs/guides/etcd.md. */
 import { readFile } from "node:fs/promises";
-import type { ConnectionOptions } from "node:tls";
 import type { Login } from "../clerk/login.js";
 import { DataError, Interrupted, type DataContext } from "../cluster/backup/context.js";
 import { checkOutputFile, writeBackup } from "../cluster/backup/writeBackup.js";
@@ -22,6 +21,7 @@ import { RpcError, RpcStatus } from "../rpc/api/status.js";
 import { createDataContext, getExitCode } from "./data.js";
 import { findLaterWrites, verifyCopy } from "./import/compare.js";
 import { readInventory, toBackupSource, type Inventory } from "./import/copy.js";
+import type { ClientTlsOptions } from "../rpc/tls/tlsOptions.js";
 import { EtcdClient } from "./import/etcdClient.js";
 import { parseTimeout } from "./openClerk.js";
 
@@ -150,13 +150,14 @@ function parseEndpoints(values: Flags): string[] {
   });
 }
 
-async function loadTls(values: Flags): Promise<ConnectionOptions> {
+async function loadTls(values: Flags): Promise<ClientTlsOptions> {
   if ((values.cert === undefined) !== (values.key === undefined))
     throw new UsageError("--cert and --key must be used together");
   const [ca, cert, key] = await Promise.all(
     [values.cacert, values.cert, values.key].map(async (file) => file && readFile(file)),
   );
-  return { ca, cert, key, rejectUnauthorized: values["insecure-skip-tls-verify"] !== true };
+  const credentials = { ...(ca && { ca }), ...(cert && key && { cert, key }) };
+  return { credentials, rejectUnauthorized: values["insecure-skip-tls-verify"] !== true };
 }
 
 async function readLogin({ user, password }: Flags, terminal: Terminal) {
