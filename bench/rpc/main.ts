@@ -1,5 +1,5 @@
 /**
- * Compares mprpc with @grpc/grpc-js and with plain sockets. Servers and clients run in separate processes. Results are
+ * Compares mprpc with @grpc/grpc-js, connect-node and plain sockets. Servers and clients run in separate processes. Results are
  * medians of several rounds, because machine speed can drift by 20% within hours.
  */
 import { writeFileSync } from "node:fs";

@@ -1,3 +1,4 @@
+import { GrpcChannel, GrpcServer } from "../../rpc/grpc/index.js";
 import { MprpcChannel, RpcProvider, RpcStatus, type RpcChannel } from "../../rpc/index.js";
 import type { EchoMessage } from "./gen/messages.js";
 import { echo, echo_Stub, echoMethods } from "./gen/services.js";
@@ -11,20 +12,24 @@ class EchoService extends echo {
   }
 }
 
-async function serve(): Promise<number> {
+function createProvider(): RpcProvider {
   const provider = new RpcProvider({ onError: failed });
   provider.notifyService(new EchoService());
-  return (await provider.run("127.0.0.1", 0)).port;
+  return provider;
+}
+
+async function serve(): Promise<number> {
+  return (await createProvider().run("127.0.0.1", 0)).port;
 }
 
 /** Uses the generated stub, which returns a promise per call. */
 class StubCaller implements Caller {
-  readonly #channel: MprpcChannel;
+  readonly #channel: MprpcChannel | GrpcChannel;
   readonly #stub: echo_Stub;
   readonly #payload: Uint8Array;
   #sequence = 0;
 
-  constructor(channel: MprpcChannel, payload: Uint8Array) {
+  constructor(channel: MprpcChannel | GrpcChannel, payload: Uint8Array) {
     this.#channel = channel;
     this.#stub = new echo_Stub(channel);
     this.#payload = payload;
@@ -77,4 +82,11 @@ export const mprpcPeer: Peer = {
 export const mprpcStubPeer: Peer = {
   serve,
   connect: (port, payload) => Promise.resolve(new StubCaller(open(port), payload)),
+};
+
+/** The same stub and service over gRPC. */
+export const mprpcGrpcPeer: Peer = {
+  serve: async () => (await new GrpcServer(createProvider()).listen("127.0.0.1", 0)).port,
+  connect: (port, payload) =>
+    Promise.resolve(new StubCaller(new GrpcChannel({ host: "127.0.0.1", port }), payload)),
 };

@@ -19,6 +19,7 @@ const columns = [
   "client us",
   "server us",
   "x grpc-js",
+  "x connect-node",
   "x socket",
   "p99 / grpc-js",
 ];
@@ -47,6 +48,7 @@ function row(cell: Cell, cells: readonly Cell[]): string[] {
     cell.cpuUsPerCall.toFixed(2),
     cell.serverCpuUsPerCall.toFixed(2),
     ratio(grpc),
+    ratio(other("connect-node")),
     ratio(other("socket")),
     grpc === undefined ? "" : (cell.p99Us / grpc.p99Us).toFixed(3),
   ];
