@@ -18,6 +18,7 @@ import {
   type FrameLimits,
   type RequestFramer,
 } from "../frames/framing.js";
+import { toTimeoutMs } from "../connection/deadlineTimer.js";
 import { IdleTimer, type IdleTimerOwner } from "../connection/idleTimer.js";
 import { Keepalive, type KeepaliveOwner } from "../connection/keepalive.js";
 import type { MprpcController } from "../mprpcController.js";
@@ -324,5 +325,5 @@ export class ClientConnection
 }
 
 function wireTimeout(deadline: number, now: number): number {
-  return deadline === Infinity ? 0 : Math.min(Math.max(1, Math.ceil(deadline - now)), maxTimeoutMs);
+  return deadline === Infinity ? 0 : Math.min(toTimeoutMs(deadline, now), maxTimeoutMs);
 }

@@ -3,6 +3,11 @@ import { maxTimerMs } from "../../lib/environment.js";
 /** Minimum interval between scans for expired deadlines. */
 const deadlineScanMs = 1;
 
+/** Returns the timeout to send for `deadline`: at least 1 ms, and rounded up, except for floating-point error. */
+export function toTimeoutMs(deadline: number, now: number): number {
+  return Math.max(1, Math.ceil(deadline - now - 1e-3));
+}
+
 /**
  * Tracks the deadlines of many calls with a single timer, because a timer per call would cost more than the call
  * itself. With similar timeouts, a new call costs one comparison, since the timer is already armed for an earlier

@@ -24,7 +24,7 @@ export function createRequestHeaders(
 ): OutgoingHttpHeaders {
   const path = `/${method.serviceFullName ?? method.serviceName}/${method.name}`;
   const headers: OutgoingHttpHeaders = { ":path": path, ...commonHeaders };
-  if (timeoutMs < Infinity) headers["grpc-timeout"] = formatTimeout(Math.max(1, timeoutMs));
+  if (timeoutMs < Infinity) headers["grpc-timeout"] = formatTimeout(timeoutMs);
   const fields = withMetadata([], controller.metadataFields);
   if (fields.length === 0) return headers;
 

@@ -4,6 +4,7 @@ import { Fifo } from "../../lib/fifo.js";
 import { readMetadata } from "../api/metadata.js";
 import { RpcError, RpcStatus, type CallStatus } from "../api/status.js";
 import type { CallCarrier, ClientCall } from "../client/clientCall.js";
+import { toTimeoutMs } from "../connection/deadlineTimer.js";
 import { streamMessageOverhead, tooLarge } from "../frames/framing.js";
 import type { StreamSenderOwner } from "../streams/streamSender.js";
 import {
@@ -82,7 +83,7 @@ export class GrpcClientCall
     this.#credit = owner.options.streamWindowBytes;
     const { stream } = call;
     const deadline = stream?.deadline ?? call.deadline;
-    const headers = createRequestHeaders(owner, call, deadline - now);
+    const headers = createRequestHeaders(owner, call, toTimeoutMs(deadline, now));
     const request = stream?.requests ? null : this.#encode(call.request);
     if (request === null) this.#reset = new AbortController();
     this.#http2 = owner.session.request(headers, this.#reset ? { signal: this.#reset.signal } : {});

@@ -91,6 +91,20 @@ test("a request has the service's full name, the deadline and the metadata", asy
   expect([seen[":authority"], seen["grpc-timeout"]]).toEqual(["kv.example", undefined]);
 });
 
+test("floating-point error does not lengthen the timeout", async () => {
+  const timeouts: unknown[] = [];
+  const { channel } = await startScripted((stream, _, headers) => {
+    timeouts.push(headers["grpc-timeout"]);
+    respond(stream);
+  });
+  await get(channel, "");
+  const now = vi.spyOn(performance, "now").mockReturnValue(100_000_000.3);
+  const reply = get(channel, "", { timeoutMs: 50_000_000 });
+  now.mockRestore();
+  await reply;
+  expect(timeouts[1]).toBe("50000000m");
+});
+
 test("invalid options are rejected", () => {
   const open = (options: object) => () => new GrpcChannel({ host: "a", port: 1, ...options });
   expect(open({ compression: "br" })).toThrow(/compression must be "gzip"/);
