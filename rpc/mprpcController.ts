@@ -44,6 +44,9 @@ export interface CallOptions {
 /**
  * A retry policy, modeled on gRPC's. The call's timeout covers all attempts. A stream is retried only before its first
  * reply, and a request stream only until the server has consumed half a window of it.
+ *
+ * The trailer `grpc-retry-pushback-ms` overrides the backoff; a negative or malformed value prevents the retry. A retry
+ * carries the number of earlier attempts in the metadata `grpc-previous-rpc-attempts`.
  */
 export interface RetryPolicy {
   /** Maximum number of attempts, including the first. */
@@ -103,9 +106,10 @@ export interface CallOrigin {
   onClosed?: ((finished: boolean) => void) | undefined;
 }
 
-/** An in-flight call. */
-interface Cancellable {
-  cancel(controller: MprpcController): void;
+/** An in-flight call. A client's can be canceled, and a server's can send its reply metadata. */
+interface RunningCall {
+  cancel?(controller: MprpcController): void;
+  sendReplyMetadata?(): void;
 }
 
 interface Failure {
@@ -147,12 +151,14 @@ export class MprpcController {
   #metadata: MetadataSlot;
   #replyMetadata: MetadataSlot;
   #trailingMetadata: MetadataSlot;
+  /** Client: those who wait for the reply metadata, or true once it is known. */
+  #replyWaiters: (() => void)[] | boolean = false;
   /** Grouped in one object to keep the controllers of successful calls small. */
   #failure: Failure | null = null;
   #canceled = false;
   #abort: AbortController | null = null;
   #listeners: (() => void)[] | null = null;
-  #running: Cancellable | null = null;
+  #running: RunningCall | null = null;
 
   /** @throws TypeError for an unknown option or invalid metadata. */
   constructor(options: CallOptions = noOptions) {
@@ -183,22 +189,56 @@ export class MprpcController {
     this.#metadata = toSlot(init);
   }
 
-  /** Metadata sent by the server with the reply, or with the first message of a stream. */
+  /** The response headers. The server sends them before its first message or its status, or on `sendReplyMetadata`. */
   get replyMetadata(): Metadata {
     return (this.#replyMetadata = toMetadata(this.#replyMetadata));
   }
 
   set replyMetadata(init: MetadataInit | MetadataDecoder | undefined) {
     this.#replyMetadata = toSlot(init);
+    this.settleReplyMetadata();
   }
 
-  /** Metadata sent by the server at the end of a stream. */
+  /** The response trailers, which the server sends with the status of any kind of call. */
   get trailingMetadata(): Metadata {
     return (this.#trailingMetadata = toMetadata(this.#trailingMetadata));
   }
 
   set trailingMetadata(init: MetadataInit | MetadataDecoder | undefined) {
     this.#trailingMetadata = toSlot(init);
+  }
+
+  /**
+   * Server: sends `replyMetadata` now, even if it is empty. Later changes to it are not sent. Does nothing if it has
+   * already been sent, or if the call has ended, is one-way or uses protocol v1.
+   * @throws RpcError RESOURCE_EXHAUSTED if it exceeds `maxHeaderBytes`.
+   */
+  sendReplyMetadata(): void {
+    this.#running?.sendReplyMetadata?.();
+  }
+
+  /**
+   * Client: resolves with `replyMetadata` as soon as it has arrived, or once the stub's call has ended without any. Never
+   * rejects; the call itself reports a failure.
+   */
+  async waitForReplyMetadata(): Promise<Metadata> {
+    const waiters = (this.#replyWaiters ||= []);
+    if (waiters !== true) await new Promise<void>((resolve) => waiters.push(resolve));
+    return this.replyMetadata;
+  }
+
+  /** For channels: resolves `waitForReplyMetadata`. Assigning to `replyMetadata` does this too. */
+  settleReplyMetadata(): void {
+    const waiters = this.#replyWaiters;
+    this.#replyWaiters = true;
+    if (typeof waiters === "object") for (const resolve of waiters) resolve();
+  }
+
+  /** For channels: discards the metadata of a previous attempt's response. */
+  clearReplyMetadata(): void {
+    this.#replyMetadata = undefined;
+    this.#trailingMetadata = undefined;
+    if (this.#replyWaiters === true) this.#replyWaiters = false;
   }
 
   /** For transports: these three read the metadata without allocating if there is none. */
@@ -218,8 +258,7 @@ export class MprpcController {
   reset(): void {
     this.timeoutMs = undefined;
     this.#metadata = undefined;
-    this.#replyMetadata = undefined;
-    this.#trailingMetadata = undefined;
+    this.clearReplyMetadata();
     this.signal = undefined;
     if (this.retryOptions !== undefined) this.retryOptions = undefined;
     this.deadline = Infinity;
@@ -309,7 +348,7 @@ export class MprpcController {
     this.#canceled = true;
     const listeners = this.#listeners;
     this.#listeners = null;
-    this.#running?.cancel(this);
+    this.#running?.cancel?.(this);
     this.#abort?.abort(this.cancelReason);
     if (listeners !== null) callEach(listeners);
   }
@@ -366,8 +405,8 @@ export class MprpcController {
     return false;
   }
 
-  /** Sets the call that `startCancel` cancels; null once the call has completed. */
-  setRunning(running: Cancellable | null): void {
+  /** Sets the call that `startCancel` and `sendReplyMetadata` act on; null once the call has completed. */
+  setRunning(running: RunningCall | null): void {
     this.#running = running;
   }
 }

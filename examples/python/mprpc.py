@@ -12,7 +12,7 @@ import socket
 from collections import deque
 
 CANCEL, NOTIFY, PING, CREDIT, PONG = 1, 2, 4, 8, 16  # RpcHeader.flags
-MORE, GOAWAY, SERVER_PING, REJECTED = 1, 2, 4, 8  # RpcReplyHeader.flags
+MORE, GOAWAY, SERVER_PING, REJECTED, HEADERS = 1, 2, 4, 8, 32  # RpcReplyHeader.flags
 MESSAGE_OVERHEAD = 16
 MAX_HEADER_BYTES = 16 * 1024
 MAX_MESSAGE_BYTES = 17 * 1024 * 1024
@@ -35,11 +35,12 @@ class RpcError(Exception):
 
 
 class Reply:
-    """A reply, or one message of a stream, with its metadata."""
+    """A reply, or one message of a stream. The first has the reply metadata, the last the trailing metadata."""
 
-    def __init__(self, message, metadata):
+    def __init__(self, message, metadata, trailing_metadata):
         self.message = message
         self.metadata = metadata
+        self.trailing_metadata = trailing_metadata
 
 
 def varint(value):
@@ -214,9 +215,14 @@ class Client:
         self._socket.sendall(varint(len(header)) + header)
 
     def _next_frame(self, call_id):
-        while not self._calls[call_id]:
-            self._read_frame()
-        return self._calls[call_id].popleft()
+        metadata = []
+        while True:
+            while not self._calls[call_id]:
+                self._read_frame()
+            flags, message, entries, error = self._calls[call_id].popleft()
+            if not flags & HEADERS:
+                return flags, Reply(message, metadata, entries), error
+            metadata = entries
 
     def _read_frame(self):
         mark = self._read(1)
@@ -252,7 +258,7 @@ class Client:
         if status != 0:
             text = first(header, 3, b"").decode()
             error = RpcError(status, text, pairs(header.get(7, [])), bool(flags & REJECTED))
-        frames.append((flags, Reply(message, pairs(header.get(5, []))), error))
+        frames.append((flags, message, pairs(header.get(5, [])), error))
 
     def _read(self, size):
         data = self._input.read(size)

@@ -13,6 +13,7 @@ export function callUnary<Req, Res>(
   const controller = options instanceof MprpcController ? options : new MprpcController(options);
   return new Promise((resolve, reject) => {
     channel.callMethod(method, controller, request, (response) => {
+      controller.settleReplyMetadata();
       if (response === null) reject(controller.error());
       else resolve(response);
     });

@@ -18,6 +18,8 @@ const maxRetryMs = 1_000;
 const minReadyCheckMs = 10;
 const maxReadyCheckMs = 250;
 
+const previousAttempts = "grpc-previous-rpc-attempts";
+
 /** Starts one attempt of a call, using the time remaining until `deadline` as its timeout. */
 export function startAttempt(
   controller: MprpcController,
@@ -100,6 +102,7 @@ class Attempts<Req> {
   #attempt: () => void = () => {};
   /** Number of failed attempts, excluding those that only waited for a connection. */
   #failed = 0;
+  #backoffs = 0;
   #waits = 0;
   /** The most recent connection error. */
   #connectError: RpcError | null = null;
@@ -127,6 +130,7 @@ class Attempts<Req> {
 
   end(): void {
     this.#controller.retryOptions = this.#options;
+    if (this.#failed > 0) this.#controller.metadata.delete(previousAttempts);
     releaseRequests(this.request);
   }
 
@@ -142,9 +146,17 @@ class Attempts<Req> {
     const { maxAttempts, retryableStatusCodes = [RpcStatus.UNAVAILABLE] } = retry;
     if (++this.#failed >= maxAttempts || !retryableStatusCodes.includes(status)) return false;
     const { initialBackoffMs = minRetryMs, maxBackoffMs = maxRetryMs } = retry;
-    const ms = backoffMs(this.#failed - 1, initialBackoffMs, maxBackoffMs, Math.random());
+    const pushback = this.#controller.trailingMetadata.get("grpc-retry-pushback-ms");
+    if (pushback !== null && !/^\d{1,9}$/.test(pushback)) return false;
+    // After a pushback, the backoff starts again from its initial value.
+    if (pushback !== null) this.#backoffs = 0;
+    const ms =
+      pushback === null
+        ? backoffMs(this.#backoffs++, initialBackoffMs, maxBackoffMs, Math.random())
+        : Number(pushback);
     // With no time left to retry, this error is more informative than DEADLINE_EXCEEDED.
     if (performance.now() + ms >= this.#deadline) return false;
+    this.#controller.metadata.set(previousAttempts, String(this.#failed));
     pause(this.#controller, ms, this.#attempt);
     return true;
   }

@@ -14,7 +14,7 @@ import {
   type StreamSink,
 } from "../api/service.js";
 import { noDetails, RpcError, RpcStatus, type ErrorDetail } from "../api/status.js";
-import { toOpeningMethod, RequestFramer, type ReplyHeader } from "../frames/framing.js";
+import { toOpeningMethod, RequestFramer } from "../frames/framing.js";
 import type { MprpcController } from "../mprpcController.js";
 import { ReceiveWindow } from "../streams/receiveWindow.js";
 import { StreamSender, type StreamSenderOwner } from "../streams/streamSender.js";
@@ -102,6 +102,7 @@ export class ClientCall implements AbortListener {
     this.request = request;
     this.#done = done;
     this.deadline = deadline;
+    controller.clearReplyMetadata();
     controller.setRunning(this);
     if (controller.isCanceled()) this.cancel();
     else if (controller.signal !== undefined) this.#listen(controller.signal);
@@ -217,7 +218,6 @@ export class ClientStream implements StreamFlow {
   readonly #window: ReceiveWindow;
   /** Null until the request is sent. */
   #call: ClientCall | null = null;
-  #begun = false;
 
   /** Streamed replies go to `sink`. If `sink` is null, the single reply goes to `done`. */
   constructor(
@@ -271,19 +271,12 @@ export class ClientStream implements StreamFlow {
   }
 
   /** Handles the message in `bytes[start..end)`. Returns an error if it is invalid, otherwise null. */
-  receive(
-    call: ClientCall,
-    header: ReplyHeader,
-    bytes: Buffer,
-    start: number,
-    end: number,
-  ): RpcError | null {
+  receive(call: ClientCall, bytes: Buffer, start: number, end: number): RpcError | null {
     if (this.#sink === null) return streamForUnaryCall();
     const cost = this.#window.receive(end - start);
     if (cost < 0) {
       return new RpcError(RpcStatus.INTERNAL, "server exceeded its flow-control credit");
     }
-    this.#keepReplyMetadata(call, header);
     return this.deliver(call, cost, bytes, start, end);
   }
 
@@ -296,6 +289,7 @@ export class ClientStream implements StreamFlow {
     end: number,
   ): RpcError | null {
     this.requests?.commit();
+    call.controller.settleReplyMetadata();
     let message: unknown;
     try {
       message = decodePart(call.kind.response, bytes, start, end);
@@ -317,12 +311,6 @@ export class ClientStream implements StreamFlow {
     this.sender?.grant(bytes);
   }
 
-  /** Handles the final frame. */
-  finish(call: ClientCall, header: ReplyHeader): void {
-    this.#keepReplyMetadata(call, header);
-    if (this.#sink !== null) call.controller.trailingMetadata = header.metadata.keep();
-  }
-
   /** Resets a call that the server did not execute. Returns true if it can be resent. */
   recall(): boolean {
     this.sender?.stop();
@@ -337,13 +325,6 @@ export class ClientStream implements StreamFlow {
     if (this.#sink === null) this.#done(response);
     else this.#sink.onEnd();
   };
-
-  /** Stores the reply metadata, which arrives in the first frame. */
-  #keepReplyMetadata(call: ClientCall, header: ReplyHeader): void {
-    if (this.#begun) return;
-    this.#begun = true;
-    call.controller.replyMetadata = header.metadata.keep();
-  }
 }
 
 export function streamForUnaryCall(): RpcError {

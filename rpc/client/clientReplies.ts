@@ -6,6 +6,7 @@ import { FrameReader, type FrameSink } from "../frames/frameReader.js";
 import { FrameWatch } from "../connection/frameWatch.js";
 import {
   goAwayFlag,
+  headersFlag,
   moreFlag,
   pongFlag,
   rejectedFlag,
@@ -107,14 +108,22 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
       // Any other frame is a late reply to a completed call.
       return;
     }
+    if ((header.flags & headersFlag) !== 0) {
+      if (!call.ended) call.controller.replyMetadata = header.metadata.keep();
+      return;
+    }
     if (call.stream !== null || (header.flags & moreFlag) !== 0) {
       this.#onStreamFrame(call, header, bytes, start, end);
       return;
     }
-    this.#window.remove(call);
-    call.controller.replyMetadata = header.metadata.keep();
+    this.#onLastFrame(call, header);
     if (header.status === RpcStatus.OK) call.complete(bytes, start, end);
     else this.#onFailure(call, header);
+  }
+
+  #onLastFrame(call: ClientCall, header: ReplyHeader): void {
+    this.#window.remove(call);
+    call.controller.trailingMetadata = header.metadata.keep();
   }
 
   onOversized(header: ReplyHeader): void {
@@ -165,7 +174,6 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
   #onFailure(call: ClientCall, header: ReplyHeader): void {
     const rejected = (header.flags & rejectedFlag) !== 0;
     if (rejected && !call.retried && this.#owner.onRejected(call)) return;
-    call.stream?.finish(call, header);
     const { status, errorText, details } = header;
     call.fail(errorText, statusFromNumber(status), rejected, undefined, details);
     if (status === RpcStatus.UNAUTHENTICATED) this.#owner.onUnauthenticated();
@@ -199,16 +207,15 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
     }
     if ((header.flags & moreFlag) !== 0) {
       const problem =
-        stream === null ? streamForUnaryCall() : stream.receive(call, header, bytes, start, end);
+        stream === null ? streamForUnaryCall() : stream.receive(call, bytes, start, end);
       if (problem !== null) this.#abortCall(call, problem);
       return;
     }
-    this.#window.remove(call);
+    this.#onLastFrame(call, header);
     if (header.status !== RpcStatus.OK) {
       this.#onFailure(call, header);
       return;
     }
-    stream?.finish(call, header);
     if (stream?.hasOneReply === true) call.complete(bytes, start, end);
     else if (end > start) {
       const text = "received a single message in response to a streaming call";

@@ -12,7 +12,7 @@ import { MessageQueue } from "../streams/messageQueue.js";
  * `bytes` fields may be views of a shared buffer: copy any that you retain.
  */
 export class MessageStream<Res> implements AsyncIterableIterator<Res, undefined> {
-  /** Holds the call's status and trailing metadata once the stream has ended. */
+  /** Gives access to the reply metadata and, once the stream has ended, to its status and trailing metadata. */
   readonly controller: MprpcController;
   readonly #messages: MessageQueue<Res>;
   #ended = false;
@@ -52,6 +52,7 @@ export class MessageStream<Res> implements AsyncIterableIterator<Res, undefined>
   #onEnd(): void {
     this.#ended = true;
     const { controller } = this;
+    controller.settleReplyMetadata();
     const error = controller.failed() ? controller.error() : undefined;
     if (controller.isCanceled() || controller.signal?.aborted === true) {
       this.#messages.cancel(error);

@@ -39,6 +39,8 @@ export const replyPingFlag = 4;
 export const rejectedFlag = 8;
 /** Grants `credit` more bytes to the request stream `call_id`; carries no message. */
 export const replyCreditFlag = 16;
+/** Carries the reply metadata and no message. The metadata of a call's last frame is its trailing metadata. */
+export const headersFlag = 32;
 
 /** Flow-control window of a stream whose request does not specify one. */
 export const defaultStreamWindowBytes = 65_536;

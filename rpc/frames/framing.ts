@@ -46,9 +46,9 @@ function encodeEntries(tag: number, metadata: MetadataFields): Buffer {
   return writer.view();
 }
 
-/** Encodes error details as header fields. Drops all of them if there are too many. */
+/** Encodes error details as header fields. */
 function encodeDetails(details: readonly ErrorDetail[]): Buffer {
-  if (details.length === 0 || details.length > rpcLimits.maxHeaderEntries) return emptyBuffer;
+  if (details.length === 0) return emptyBuffer;
   const writer = new ByteWriter();
   for (const { type, value } of details) writeEntry(writer, 0x3a, type, value);
   return writer.view();
@@ -247,46 +247,20 @@ export class ReplyFramer {
   }
 }
 
-/** Error messages are truncated to this many characters. */
-const maxErrorTextLength = 1024;
-
 interface StatusFrame extends CallStatus {
   readonly metadata?: MetadataFields;
   readonly flags?: number;
 }
 
 /**
- * Appends a status-only reply: an error, or the end of a stream. If the header would exceed its limit, an error is sent
- * without its details or metadata.
- * @throws RpcError, without appending anything, if the metadata of an OK status exceeds the limit.
+ * Appends a frame without a message: an error, the end of a stream or, with `headersFlag`, the reply metadata. The
+ * caller limits its size; see `fitEnding`.
  */
-export function writeStatus(
-  writer: ByteWriter,
-  callId: number,
-  outcome: StatusFrame,
-  limits: FrameLimits,
-): void {
-  const { status, flags = 0 } = outcome;
-  const text = Buffer.from(outcome.errorText.slice(0, maxErrorTextLength));
-  const textSize = text.length === 0 ? 0 : 1 + withLength(text.length);
-  let size =
-    varintFieldBytes(callId) + varintFieldBytes(status) + textSize + varintFieldBytes(flags);
-  const { details: allDetails = noDetails, metadata: wanted = noFields } = outcome;
-  const tooMany = status !== RpcStatus.OK && wanted.length / 2 > rpcLimits.maxHeaderEntries;
-  const details = ifFits(encodeDetails(allDetails), size, limits);
-  size += details.length;
-  const entries = encodeEntries(0x2a, tooMany ? noFields : wanted);
-  if (status === RpcStatus.OK) checkSizes("reply", size + entries.length, 0, limits);
-  const metadata = ifFits(entries, size, limits);
-  writer.byte(replyMark).uint32(size + metadata.length);
-  writer.field(0x08, callId);
-  writer.field(0x10, status);
-  if (text.length > 0) writer.byte(0x1a).bytes(text);
-  writer.raw(metadata);
-  writer.field(0x30, flags);
-  writer.raw(details);
-}
-
-function ifFits(part: Buffer, size: number, limits: FrameLimits): Buffer {
-  return size + part.length > limits.maxHeaderBytes ? emptyBuffer : part;
+export function writeStatus(writer: ByteWriter, callId: number, frame: StatusFrame): void {
+  const { status, errorText, metadata = noFields, details = noDetails, flags = 0 } = frame;
+  writer.byte(replyMark).fork();
+  writer.field(0x08, callId).field(0x10, status);
+  if (errorText !== "") writer.byte(0x1a).bytes(Buffer.from(errorText));
+  writer.raw(encodeEntries(0x2a, metadata)).field(0x30, flags).raw(encodeDetails(details));
+  writer.ldelim();
 }

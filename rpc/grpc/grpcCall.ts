@@ -3,17 +3,18 @@ import { scheduler } from "../connection/threadScheduler.js";
 import { streamsReplies, streamsRequests } from "../api/service.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 import { streamMessageOverhead, tooLarge } from "../frames/framing.js";
-import { noFields, type MetadataFields } from "../api/metadata.js";
 import type { MprpcController } from "../mprpcController.js";
 import type { RpcOptions } from "../options.js";
 import { checkSize, type Account } from "../server/admission.js";
 import type { CallRunner } from "../server/callRunner.js";
 import type { IncomingRequests, RequestWindow } from "../server/incomingRequests.js";
 import type { RegisteredMethod } from "../server/methodTable.js";
+import { checkMetadata } from "../server/replyLimits.js";
 import { ServerCall, type ServerCallOwner } from "../server/serverCall.js";
 import { unsendable } from "../server/serverErrors.js";
 import { StreamSender, type StreamSenderOwner } from "../streams/streamSender.js";
-import { okTrailers, replyHeaders, statusTrailers, withMetadata } from "./grpcHeaders.js";
+import { replyHeaders, withMetadata } from "./grpcHeaders.js";
+import { formatStatus, okTrailers } from "./grpcStatus.js";
 import { InboundWindow, maxUnreservedBytes, messageShare } from "./inboundWindow.js";
 import {
   encodeMessage,
@@ -23,7 +24,7 @@ import {
   releaseMessage,
   type MessageFramesOwner,
 } from "./messageFrames.js";
-import type { HeaderList, Http2Stream, Http2StreamOwner } from "./transport.js";
+import type { Http2Stream, Http2StreamOwner } from "./transport.js";
 import type { WaitingCalls } from "./waitingCalls.js";
 
 export interface GrpcCallOwner extends ServerCallOwner {
@@ -47,6 +48,8 @@ export interface GrpcCallOwner extends ServerCallOwner {
    */
   hold(bytes: number): RpcError | null;
   report(call: GrpcCall, error: unknown): void;
+  /** The lower of our limit and the client's. */
+  readonly maxReplyHeaderBytes: number;
 }
 
 /** Discards the rest of a rejected request. */
@@ -315,16 +318,25 @@ export class GrpcCall
       return;
     }
     try {
-      const headers = withMetadata(replyHeaders, controller.replyMetadataFields);
-      const trailers = withMetadata(okTrailers, controller.trailingMetadataFields);
-      const { maxReplyBytes } = this.#owner.options;
-      const body = encodeMessage(offered.method.response, response, maxReplyBytes);
-      this.#http2.reply(headers, body, trailers);
+      const { options, maxReplyHeaderBytes } = this.#owner;
+      const trailers = checkMetadata(controller.trailingMetadataFields, maxReplyHeaderBytes);
+      const body = encodeMessage(offered.method.response, response, options.maxReplyBytes);
+      this.sendHeaders();
+      this.#http2.send(body);
+      this.#http2.end(withMetadata(okTrailers, trailers));
       releaseMessage(body);
     } catch (error) {
-      this.#setBroken(error);
-      this.#http2.end(this.#lastHeaders(noFields));
+      controller.setThrown(unsendable(error));
+      this.#owner.report(this, error);
+      this.writeStatus();
     }
+  }
+
+  /** Sends the response headers, unless that has happened. @throws RpcError if the metadata exceeds a limit. */
+  sendHeaders(): void {
+    if (this.hasSentHeaders) return;
+    const metadata = this.takeHeaders(this.#owner.maxReplyHeaderBytes);
+    this.#http2.respond(withMetadata(replyHeaders, metadata));
   }
 
   hasCapacity(): boolean {
@@ -332,13 +344,10 @@ export class GrpcCall
   }
 
   sendMessage(_call: ServerCall, message: unknown): number {
-    const { controller, offered, stream } = this;
     const { maxReplyBytes } = this.#owner.options;
     try {
-      const body = encodeMessage(offered.method.response, message, maxReplyBytes);
-      if (stream?.replies?.begun !== true) {
-        this.#http2.respond(withMetadata(replyHeaders, controller.replyMetadataFields));
-      }
+      const body = encodeMessage(this.offered.method.response, message, maxReplyBytes);
+      this.sendHeaders();
       this.#http2.send(body);
       const { length } = body;
       releaseMessage(body);
@@ -356,27 +365,10 @@ export class GrpcCall
 
   /** Sends the call's final status, without a message. */
   writeStatus(): void {
-    const { replyMetadataFields: replyMetadata, trailingMetadataFields: trailingMetadata } =
-      this.controller;
-    const begun = this.stream?.replies?.begun === true;
-    const metadata = begun ? trailingMetadata : [...replyMetadata, ...trailingMetadata];
-    try {
-      this.#http2.end(this.#lastHeaders(metadata));
-    } catch (error) {
-      this.#setBroken(error);
-      this.#http2.end(this.#lastHeaders(noFields));
-    }
-  }
-
-  #setBroken(error: unknown): void {
-    this.controller.setThrown(unsendable(error));
-    this.#owner.report(this, error);
-  }
-
-  /** Builds the trailers, or a Trailers-Only response if no message was sent. */
-  #lastHeaders(metadata: MetadataFields): HeaderList {
-    const trailers = statusTrailers(this.controller, this.#owner.options.maxHeaderBytes);
-    const begun = this.stream?.replies?.begun === true;
-    return withMetadata(begun ? trailers : [...replyHeaders, ...trailers], metadata);
+    const ending = this.getEnding(this.#owner.maxReplyHeaderBytes, this.#owner);
+    const trailers = withMetadata(formatStatus(ending), ending.metadata);
+    if (ending.headers.length > 0) this.sendHeaders();
+    // Without reply metadata or a message, the response is Trailers-Only.
+    this.#http2.end(this.hasSentHeaders ? trailers : [...replyHeaders, ...trailers]);
   }
 }

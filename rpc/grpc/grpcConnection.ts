@@ -16,9 +16,11 @@ import {
 } from "../server/callRunner.js";
 import type { AcceptedConnection, ClientLoad } from "../server/listener.js";
 import type { RegisteredMethod } from "../server/methodTable.js";
+import { fitRejection } from "../server/replyLimits.js";
 import { shuttingDown } from "../server/serverErrors.js";
 import { GrpcCall, ignored, type GrpcCallOwner } from "./grpcCall.js";
-import { readHead, replyHeaders, statusTrailers, type RequestHead } from "./grpcHeaders.js";
+import { readHead, replyHeaders, type RequestHead } from "./grpcHeaders.js";
+import { formatStatus } from "./grpcStatus.js";
 import {
   Http2Error,
   type HeaderList,
@@ -158,7 +160,7 @@ export class GrpcConnection
     controller.origin = this.#origin;
     const authError = this.account.authenticate(controller);
     if (!this.account.isAuthenticated && this.#http2.streams > maxUnauthenticatedStreams) {
-      if (isGrpc && authError !== null) this.#reject(stream, controller, authError);
+      if (isGrpc && authError !== null) this.#reject(stream, authError);
       else stream.reset(Http2Error.REFUSED_STREAM);
       return ignored;
     }
@@ -169,7 +171,7 @@ export class GrpcConnection
     const offered = this.#find(path);
     if (offered === null) {
       const error = new RpcError(RpcStatus.UNIMPLEMENTED, `unknown method ${path}`);
-      this.#reject(stream, controller, error);
+      this.#reject(stream, error);
       return ignored;
     }
     const call = new GrpcCall(this, stream, offered, controller, timeoutMs);
@@ -179,9 +181,12 @@ export class GrpcConnection
     return call;
   }
 
-  #reject(stream: Http2Stream, controller: MprpcController, error: RpcError): void {
-    controller.setThrown(error);
-    stream.end([...replyHeaders, ...statusTrailers(controller, this.options.maxHeaderBytes)]);
+  #reject(stream: Http2Stream, error: RpcError): void {
+    stream.end([...replyHeaders, ...formatStatus(fitRejection(error, this.maxReplyHeaderBytes))]);
+  }
+
+  get maxReplyHeaderBytes(): number {
+    return Math.min(this.options.maxHeaderBytes, this.#http2.peerMaxHeaderBytes ?? Infinity);
   }
 
   #find(path: string): RegisteredMethod | null {
@@ -275,6 +280,10 @@ export class GrpcConnection
 
   onDrain(): void {
     this.runner.sendReplies();
+  }
+
+  sendHeaders(call: GrpcCall): void {
+    call.sendHeaders();
   }
 
   sendReply(call: GrpcCall, response: unknown): void {

@@ -58,6 +58,8 @@ export interface Http2Connection {
   readonly outputFull: boolean;
   /** Number of open streams, including those whose response is still buffered. */
   readonly streams: number;
+  /** The client's SETTINGS_MAX_HEADER_LIST_SIZE, if it has sent one. */
+  readonly peerMaxHeaderBytes?: number | undefined;
   /** See `CallOrigin.whenFlushed`. */
   whenFlushed(callback: () => void): void;
   /** Sends GOAWAY, rejects new requests, and closes once all streams have completed. */

@@ -112,23 +112,22 @@ export function endOfPadded(bytes: Uint8Array, start: number, end: number): numb
 }
 
 /**
- * Validates a client's SETTINGS. Returns the new initial stream window, or null if unchanged. This server ignores the
- * other settings.
+ * Validates a client's SETTINGS. Returns the last value of each.
  * @throws Http2Violation
  */
-export function readSettings(bytes: Buffer, start: number, end: number): number | null {
+export function readSettings(bytes: Buffer, start: number, end: number): Map<number, number> {
   if ((end - start) % 6 !== 0)
     throw new Http2Violation(ErrorCode.FRAME_SIZE_ERROR, `invalid SETTINGS length ${end - start}`);
-  let window: number | null = null;
+  const settings = new Map<number, number>();
   for (let at = start; at < end; at += 6) {
     const setting = bytes.readUInt16BE(at);
     const value = bytes.readUInt32BE(at + 2);
     const [min, max, code] = settingRanges.get(setting) ?? [0, Infinity, 0];
     if (value < min || value > max)
       throw new Http2Violation(code, `invalid value ${value} for setting ${setting}`);
-    if (setting === Setting.INITIAL_WINDOW_SIZE) window = value;
+    settings.set(setting, value);
   }
-  return window;
+  return settings;
 }
 
 /** Writes a big-endian 32-bit integer. */

@@ -111,6 +111,10 @@ class ServerSession
     this.#connection.destroy(error);
   }
 
+  get peerMaxHeaderBytes(): number | undefined {
+    return this.#streams.peerMaxHeaderBytes;
+  }
+
   get streams(): number {
     return this.#streams.count;
   }

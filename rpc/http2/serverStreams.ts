@@ -17,6 +17,7 @@ import {
   FrameType,
   Http2Violation,
   readSettings,
+  Setting,
   defaultWindowBytes,
   maxWindowBytes,
   writeReset,
@@ -33,6 +34,8 @@ import { StreamTable } from "./streamTable.js";
 export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerStreamHost {
   readonly #connection: Connection;
   readonly sender: Sender;
+  /** See `Http2Connection.peerMaxHeaderBytes`. */
+  peerMaxHeaderBytes: number | undefined;
   readonly #limits: Http2Limits;
   readonly #owner: Http2ConnectionOwner;
   readonly #onStreamEnded: () => void;
@@ -260,9 +263,11 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
   }
 
   #onSettings(bytes: Buffer, start: number, end: number): void {
-    const window = readSettings(bytes, start, end);
+    const settings = readSettings(bytes, start, end);
     writeSettingsAck(this.#connection.open());
-    if (window === null) return;
+    this.peerMaxHeaderBytes = settings.get(Setting.MAX_HEADER_LIST_SIZE) ?? this.peerMaxHeaderBytes;
+    const window = settings.get(Setting.INITIAL_WINDOW_SIZE);
+    if (window === undefined) return;
     const growth = window - this.#window;
     this.#window = window;
     for (const stream of this.#streams.all()) if (!this.#widen(stream, growth)) throw tooWide();

@@ -14,12 +14,7 @@ import { decodeRequest } from "./decodeRequest.js";
 import { IncomingRequests, type RequestWindow } from "./incomingRequests.js";
 import type { MethodTable, RegisteredMethod } from "./methodTable.js";
 import { toStreamSource } from "../streams/streamSource.js";
-import {
-  ServerCalls,
-  type CallStream,
-  type ServerCall,
-  type ServerCallOwner,
-} from "./serverCall.js";
+import { ServerCalls, type CallStream, type ServerCall } from "./serverCall.js";
 import {
   isFault,
   callsStalled,
@@ -76,7 +71,7 @@ export interface CallRunnerOwner {
  *        └──────────── rejected ◄─── timeout ──┘    └─ deadline, cancel: fails immediately,
  *                                                      and is released when the handler is done
  */
-export class CallRunner implements ServerCallOwner {
+export class CallRunner {
   readonly #context: ProviderContext;
   readonly #owner: CallRunnerOwner;
   readonly #peer: string;

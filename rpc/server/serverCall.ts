@@ -1,4 +1,7 @@
+import { noFields, type MetadataFields } from "../api/metadata.js";
 import type { RpcError } from "../api/status.js";
+import { checkMetadata, fitEnding, type CallEnding } from "./replyLimits.js";
+import { unsendable } from "./serverErrors.js";
 import type { IncomingRequests } from "./incomingRequests.js";
 import type { RegisteredMethod } from "./methodTable.js";
 import type { MprpcController } from "../mprpcController.js";
@@ -7,6 +10,8 @@ import type { StreamSender } from "../streams/streamSender.js";
 export interface ServerCallOwner {
   /** The handler has called `done` with `response`. */
   onDone(call: ServerCall, response: unknown): void;
+  /** See `MprpcController.sendReplyMetadata`. */
+  sendHeaders(call: ServerCall): void;
 }
 
 /** Additional server-side state of a streaming call. */
@@ -37,6 +42,8 @@ export class ServerCall {
   next: ServerCall | null = null;
   /** True once a reply has been sent, or if the client expects none. */
   replied = false;
+  /** True once the reply metadata has been sent. */
+  hasSentHeaders = false;
   /** True if the call was canceled or expired while its handler is still running. */
   abandoned = false;
   /** Null for a unary call. */
@@ -55,6 +62,37 @@ export class ServerCall {
     this.callId = callId;
     this.controller = controller;
     this.requestBytes = requestBytes;
+    controller.setRunning(this);
+  }
+
+  sendReplyMetadata(): void {
+    if (!this.replied && !this.hasSentHeaders && this.callId !== v1Id)
+      this.#owner?.sendHeaders(this);
+  }
+
+  /**
+   * Returns the reply metadata the first time, and none after that.
+   * @throws RpcError if it exceeds a limit.
+   */
+  takeHeaders(maxHeaderBytes: number): MetadataFields {
+    if (this.hasSentHeaders) return noFields;
+    const headers = checkMetadata(this.controller.replyMetadataFields, maxHeaderBytes);
+    this.hasSentHeaders = true;
+    return headers;
+  }
+
+  /** See `fitEnding`. If the handler's outcome can't be sent, fails the call and passes the reason to `reporter`. */
+  getEnding(
+    maxHeaderBytes: number,
+    reporter: { report(call: ServerCall, error: unknown): void },
+  ): CallEnding {
+    try {
+      return fitEnding(this.controller, this.hasSentHeaders, maxHeaderBytes);
+    } catch (error) {
+      this.controller.setThrown(unsendable(error));
+      reporter.report(this, error);
+      return fitEnding(this.controller, this.hasSentHeaders, maxHeaderBytes);
+    }
   }
 
   /** True once the handler has called `done`. */

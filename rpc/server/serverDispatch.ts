@@ -72,17 +72,12 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
       maxHeaderBytes: options.maxHeaderBytes,
       maxBodyBytes: options.maxReplyBytes,
     };
-    this.#replies = new ServerReplies(connection, replyLimits, (call, error) => {
-      this.#runner.report(call, error);
-    });
+    this.#replies = new ServerReplies(connection, replyLimits, this.#runner);
     this.#streams = new StreamingCalls(connection, {
       options,
       replyLimits,
       runner: this.#runner,
-      onBrokenMessage: (call, error) => {
-        this.#replies.setBroken(call, error);
-        this.#runner.endEarly(call);
-      },
+      replies: this.#replies,
     });
   }
 
@@ -213,6 +208,10 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
 
   sendReply(call: ServerCall, response: unknown): void {
     this.#replies.sendReply(call, response, this.#runner.count === 1);
+  }
+
+  sendHeaders(call: ServerCall): void {
+    this.#replies.sendHeaders(call, true);
   }
 
   writeStatus(call: ServerCall): void {

@@ -1,9 +1,11 @@
 import type { Connection } from "../connection/connection.js";
-import { writeStatus, type FrameLimits } from "../frames/framing.js";
-import { noFields, type MetadataFields } from "../api/metadata.js";
+import { headersFlag, writeStatus, type FrameLimits } from "../frames/framing.js";
+import { type MetadataFields } from "../api/metadata.js";
+import type { CallRunner } from "./callRunner.js";
+import { checkMetadata, fitRejection } from "./replyLimits.js";
 import type { ServerCall } from "./serverCall.js";
 import { unsendable } from "./serverErrors.js";
-import type { RpcError } from "../api/status.js";
+import { RpcStatus, type RpcError } from "../api/status.js";
 
 /** Reply size estimate until the connection has sent its first reply. */
 const replyBytesGuess = 1024 * 1024;
@@ -12,19 +14,14 @@ const replyBytesGuess = 1024 * 1024;
 export class ServerReplies {
   readonly #connection: Connection;
   readonly #limits: FrameLimits;
-  readonly #onBroken: (call: ServerCall, error: unknown) => void;
+  readonly #runner: CallRunner;
   /** Reply size estimate; -1 before the first reply. */
   #replyBytes = -1;
 
-  /** `onBroken` is called when a reply can't be sent. */
-  constructor(
-    connection: Connection,
-    limits: FrameLimits,
-    onBroken: (call: ServerCall, error: unknown) => void,
-  ) {
+  constructor(connection: Connection, limits: FrameLimits, runner: CallRunner) {
     this.#connection = connection;
     this.#limits = limits;
-    this.#onBroken = onBroken;
+    this.#runner = runner;
   }
 
   /** Estimated size of the next reply: a slowly decaying maximum of past sizes. */
@@ -49,50 +46,48 @@ export class ServerReplies {
       return;
     }
     try {
+      const trailers = checkMetadata(
+        controller.trailingMetadataFields,
+        this.#limits.maxHeaderBytes,
+      );
+      this.sendHeaders(call, false);
       const writer = this.#connection.open(alone);
-      const { framer } = call.offered;
-      const { replyMetadataFields: replyMetadata } = controller;
-      this.noteSize(framer.write(writer, callId, replyMetadata, response, this.#limits));
+      this.noteSize(call.offered.framer.write(writer, callId, trailers, response, this.#limits));
     } catch (error) {
       this.setBroken(call, error);
-      this.#append(call, noFields);
+      this.writeStatus(call);
     }
   }
 
   setBroken(call: ServerCall, error: unknown): void {
     call.controller.setThrown(unsendable(error));
-    this.#onBroken(call, error);
+    this.#runner.report(call, error);
+  }
+
+  /**
+   * Sends the reply metadata, unless that has happened. Empty metadata needs no frame unless the handler asked for it.
+   * @throws RpcError if it exceeds a limit.
+   */
+  sendHeaders(call: ServerCall, evenIfEmpty: boolean): void {
+    const headers = call.takeHeaders(this.#limits.maxHeaderBytes);
+    if (evenIfEmpty || headers.length > 0) this.#writeHeaders(call, headers);
+  }
+
+  #writeHeaders({ callId }: ServerCall, metadata: MetadataFields): void {
+    const frame = { status: RpcStatus.OK, errorText: "", metadata, flags: headersFlag };
+    writeStatus(this.#connection.open(), callId, frame);
   }
 
   /** Sends a call's error status, or a stream's final status. */
   writeStatus(call: ServerCall): void {
-    try {
-      this.#append(call, getFinalMetadata(call));
-    } catch (error) {
-      this.setBroken(call, error);
-      this.#append(call, noFields);
-    }
-  }
-
-  #append(call: ServerCall, metadata: MetadataFields): void {
-    const { controller } = call;
-    const { status, details } = controller;
-    const outcome = { status, errorText: controller.errorText(), metadata, details };
-    writeStatus(this.#connection.open(), call.callId, outcome, this.#limits);
+    const ending = call.getEnding(this.#limits.maxHeaderBytes, this.#runner);
+    if (ending.headers.length > 0) this.#writeHeaders(call, ending.headers);
+    writeStatus(this.#connection.open(), call.callId, ending);
   }
 
   /** Rejects a request without invoking a handler. */
   reject(callId: number, error: RpcError, flags: number): void {
-    const outcome = { status: error.status, errorText: error.message, flags };
-    writeStatus(this.#connection.open(), callId, outcome, this.#limits);
+    const ending = fitRejection(error, this.#limits.maxHeaderBytes);
+    writeStatus(this.#connection.open(), callId, { ...ending, flags });
   }
-}
-
-/** Returns the metadata for a call's final frame, which is also its first if the stream had no messages. */
-function getFinalMetadata({ controller, stream }: ServerCall): MetadataFields {
-  const { replyMetadataFields: replyMetadata, trailingMetadataFields: trailingMetadata } =
-    controller;
-  const replies = stream === null ? null : stream.replies;
-  if (replies === null) return replyMetadata;
-  return replies.begun ? trailingMetadata : [...replyMetadata, ...trailingMetadata];
 }

@@ -12,6 +12,7 @@ import type { CallRunner } from "./callRunner.js";
 import type { IncomingRequests } from "./incomingRequests.js";
 import type { RegisteredMethod } from "./methodTable.js";
 import { noFields } from "../api/metadata.js";
+import type { ServerReplies } from "./serverReplies.js";
 import { oneWayId, v1Id, type ServerCall } from "./serverCall.js";
 import { streamsReplies, streamsRequests } from "../api/service.js";
 import { RpcError, RpcStatus } from "../api/status.js";
@@ -23,8 +24,7 @@ export interface StreamingCallsOwner {
   readonly options: RpcOptions;
   readonly replyLimits: FrameLimits;
   readonly runner: CallRunner;
-  /** Called when a message can't be sent; fails its stream with `error`. */
-  onBrokenMessage(call: ServerCall, error: unknown): void;
+  readonly replies: ServerReplies;
 }
 
 /** The streaming calls of one connection. */
@@ -106,14 +106,15 @@ export class StreamingCalls implements StreamSenderOwner<ServerCall> {
   }
 
   sendMessage(call: ServerCall, message: unknown): number {
-    const { stream, offered, callId, controller } = call;
-    const metadata = stream?.replies?.begun === true ? noFields : controller.replyMetadataFields;
-    const { replyLimits } = this.#owner;
+    const { offered, callId } = call;
+    const { replyLimits, replies, runner } = this.#owner;
     try {
+      replies.sendHeaders(call, false);
       const writer = this.#connection.open();
-      return offered.framer.write(writer, callId, metadata, message, replyLimits, moreFlag);
+      return offered.framer.write(writer, callId, noFields, message, replyLimits, moreFlag);
     } catch (error) {
-      this.#owner.onBrokenMessage(call, error);
+      replies.setBroken(call, error);
+      runner.endEarly(call);
       return -1;
     }
   }

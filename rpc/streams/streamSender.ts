@@ -21,7 +21,6 @@ export class StreamSender<Call> implements StreamOutput, DrainWaiter {
   /** Remaining credit in bytes; the last message may overdraw it. */
   #credit: number;
   #source: StreamSource | null = null;
-  #begun = false;
   #ended = false;
   #stopped = false;
   /** True while the source is blocked on credit. */
@@ -31,11 +30,6 @@ export class StreamSender<Call> implements StreamOutput, DrainWaiter {
     this.#owner = owner;
     this.#call = call;
     this.#credit = credit;
-  }
-
-  /** True once the first message was sent. */
-  get begun(): boolean {
-    return this.#begun;
   }
 
   start(source: StreamSource): void {
@@ -55,7 +49,6 @@ export class StreamSender<Call> implements StreamOutput, DrainWaiter {
     if (this.#credit <= 0) throw new Error("send() called without flow-control credit");
     const size = this.#owner.sendMessage(this.#call, message);
     if (size < 0) return;
-    this.#begun = true;
     this.#credit -= size + streamMessageOverhead;
   }
 

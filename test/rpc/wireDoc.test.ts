@@ -7,6 +7,7 @@ import { createCallKind } from "../../rpc/client/clientCall.js";
 import {
   creditFlag,
   endFlag,
+  headersFlag,
   goAwayFlag,
   messageFlag,
   moreFlag,
@@ -80,18 +81,24 @@ const encoders: Readonly<Record<string, (writer: ByteWriter) => unknown>> = {
   reply: (writer) => reply.write(writer, 1, [], serving, limits),
   "reply-empty": (writer) => reply.write(writer, 2, [], {}, limits),
   "reply-error": (writer) =>
-    writeStatus(
-      writer,
-      3,
-      { status: RpcStatus.NOT_FOUND, errorText: "no such service", details: [detail] },
-      limits,
-    ),
+    writeStatus(writer, 3, {
+      status: RpcStatus.NOT_FOUND,
+      errorText: "no such service",
+      details: [detail],
+    }),
   cancel: (writer) => writeCancel(writer, 300),
   notify: (writer) => check.write(writer, {}, 1, 0, [], limits, notifyFlag),
   watch: (writer) => watch.write(writer, shop, 4, 0, [], limits, 0, 65_536),
-  "stream-message": (writer) => reply.write(writer, 4, token, serving, limits, moreFlag),
+  "reply-headers": (writer) =>
+    writeStatus(writer, 4, {
+      status: RpcStatus.OK,
+      errorText: "",
+      metadata: token,
+      flags: headersFlag,
+    }),
+  "stream-message": (writer) => reply.write(writer, 4, [], serving, limits, moreFlag),
   "stream-end": (writer) =>
-    writeStatus(writer, 4, { status: RpcStatus.OK, errorText: "", metadata: ["n", "1"] }, limits),
+    writeStatus(writer, 4, { status: RpcStatus.OK, errorText: "", metadata: ["n", "1"] }),
   credit: (writer) => writeControl(writer, 4, creditFlag, 32_768),
   requests: (writer) => checkAll.framer.write(writer, null, 7, 0, [], limits),
   "requests-message": (writer) =>
@@ -104,12 +111,11 @@ const encoders: Readonly<Record<string, (writer: ByteWriter) => unknown>> = {
   pong: (writer) => writeControl(writer, 0, pongFlag),
   goaway: (writer) => writeReplyControl(writer, 0, goAwayFlag),
   rejected: (writer) =>
-    writeStatus(
-      writer,
-      6,
-      { status: RpcStatus.UNAVAILABLE, errorText: "draining", flags: rejectedFlag },
-      limits,
-    ),
+    writeStatus(writer, 6, {
+      status: RpcStatus.UNAVAILABLE,
+      errorText: "draining",
+      flags: rejectedFlag,
+    }),
 };
 
 test("each documented example has an encoder in this test", () => {
@@ -198,6 +204,7 @@ describe("a channel", () => {
       const method = Buffer.from(header.method_name).toString();
       if (method === "Check") connection.send(withCallId(example("reply-error"), id));
       if (method !== "Watch") return;
+      connection.send(withCallId(example("reply-headers"), id));
       connection.send(withCallId(example("stream-message"), id));
       connection.send(withCallId(example("stream-end"), id));
     });

@@ -452,7 +452,7 @@ describe("protocol v2 replies", () => {
         (id, status, errorText, entries, items, flags) => {
           const writer = new ByteWriter();
           const outcome = { status, errorText, metadata: entries, details: items, flags };
-          writeStatus(writer, id, outcome, limits);
+          writeStatus(writer, id, outcome);
           const header = {
             call_id: id,
             status,
@@ -465,24 +465,6 @@ describe("protocol v2 replies", () => {
         },
       ),
     );
-  });
-
-  test.each([
-    ["metadata", 40, 20, { details: [{ type: "d" }], metadata: [] }],
-    ["details", 20, 40, { details: [], metadata: ["k", "x".repeat(20)] }],
-    ["both", 60, 60, { details: [], metadata: [] }],
-  ])("omit fields that would exceed the header limit: %s", (_name, entry, item, expected) => {
-    const writer = new ByteWriter();
-    const outcome = {
-      status: RpcStatus.NOT_FOUND,
-      errorText: "no",
-      metadata: ["k", "x".repeat(entry)],
-      details: [{ type: "d", value: new Uint8Array(item) }],
-    };
-    writeStatus(writer, 1, outcome, { maxHeaderBytes: 42, maxBodyBytes: 100 });
-    const { reader, frames } = replies();
-    reader.push(writer.finish());
-    expect(frames).toMatchObject([{ header: { errorText: "no", ...expected } }]);
   });
 
   test("are decoded regardless of how the stream is split", () => {

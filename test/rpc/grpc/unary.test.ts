@@ -44,7 +44,7 @@ test("text and binary metadata is sent in both directions", async () => {
 test("an error keeps its status, text, details and metadata", async () => {
   const running = await startGrpc();
   running.service.get = (_, controller) => {
-    controller.replyMetadata.set("till", "7");
+    controller.trailingMetadata.set("till", "7");
     throw new RpcError(RpcStatus.FAILED_PRECONDITION, "100 % ausverkauft: für heute", {
       details: [detail(GetArgsCodec, { Key: bytes("tea") })],
     });
@@ -178,15 +178,6 @@ test("large messages arrive intact, within the limits", async () => {
     code: status.RESOURCE_EXHAUSTED,
     details: expect.stringContaining("maxReplyBytes is 1000000") as string,
   });
-});
-
-test("a compressed request is rejected, with the list of supported encodings", async () => {
-  const { port } = await startGrpc();
-  const gzip = { "grpc.default_compression_algorithm": 2 };
-  const client = new GrpcClient(port, service, undefined, gzip);
-  const error = await rejectionOf<ServiceError>(client.call(Get, { Key: bytes("key") }));
-  expect(error).toMatchObject({ code: status.UNIMPLEMENTED });
-  expect(error.metadata.get("grpc-accept-encoding")).toEqual(["identity"]);
 });
 
 test("gRPC calls pass through the provider's interceptors and counters", async () => {

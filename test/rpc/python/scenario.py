@@ -47,7 +47,7 @@ with Client("127.0.0.1", int(sys.argv[1])) as client:
     *messages, end = client.stream("Feed", "Watch", key("count"), window=100)
     seen["stream"] = [value(message.message) for message in messages]
     seen["initial"] = [[k, v.decode()] for k, v in messages[0].metadata]
-    seen["trailing"] = [end.message, [[k, v.decode()] for k, v in end.metadata]]
+    seen["trailing"] = [end.message, [[k, v.decode()] for k, v in end.trailing_metadata]]
     seen["streamFailed"] = failure(lambda: list(client.stream("Feed", "Watch", key("fail"))))[0]
 
     endless = client.stream("Feed", "Watch", key("endless"))

@@ -1,0 +1,117 @@
+/**
+ * Limits a reply's metadata and status, identically on every transport. Sizes are those of HTTP/2 header lists, the
+ * largest encoding, so whatever passes also fits in an mprpc header.
+ */
+import { isUint8Array } from "node:util/types";
+import { noFields, type MetadataFields } from "../api/metadata.js";
+import {
+  noDetails,
+  RpcError,
+  RpcStatus,
+  type CallStatus,
+  type ErrorDetail,
+} from "../api/status.js";
+import { MprpcController } from "../mprpcController.js";
+import { rpcLimits } from "../options.js";
+
+/** What each header costs in addition to its name and value (RFC 9113, section 6.5.2). */
+const bytesPerHeader = 32;
+/** Reserved for the transport's own headers, such as `content-type` and `grpc-status`. */
+const transportBytes = 384;
+/** An upper bound on the framing and type URL prefix of one error detail. */
+const bytesPerDetail = 32;
+const maxErrorTextLength = 1024;
+
+/**
+ * Returns `fields`.
+ * @throws RpcError if they exceed `maxHeaderBytes` or `maxHeaderEntries`.
+ */
+export function checkMetadata(fields: MetadataFields, maxHeaderBytes: number): MetadataFields {
+  const error = fields.length === 0 ? null : findExcess(fields, maxHeaderBytes);
+  if (error !== null) throw error;
+  return fields;
+}
+
+function findExcess(fields: MetadataFields, maxBytes: number): RpcError | null {
+  const { maxHeaderEntries } = rpcLimits;
+  if (fields.length / 2 > maxHeaderEntries) {
+    const text = `too many metadata entries: ${fields.length / 2} (the limit is ${maxHeaderEntries})`;
+    return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
+  }
+  let bytes = transportBytes + (fields.length / 2) * bytesPerHeader;
+  for (const field of fields) bytes += field.length;
+  if (bytes <= maxBytes) return null;
+  const text = `the reply header is ${bytes} bytes; maxHeaderBytes is ${maxBytes}`;
+  return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
+}
+
+function dropIfExcessive(fields: MetadataFields, maxBytes: number): MetadataFields {
+  return fields.length === 0 || findExcess(fields, maxBytes) === null ? fields : noFields;
+}
+
+/** What a server sends to end a call without a message. */
+export interface CallEnding extends Required<CallStatus> {
+  /** The reply metadata, if it has not been sent yet. */
+  readonly headers: MetadataFields;
+  /** The trailing metadata. */
+  readonly metadata: MetadataFields;
+}
+
+/**
+ * Fits a call's status and metadata into `maxHeaderBytes`. An error always keeps its status code. Its message is
+ * truncated, then its details are dropped if they don't fit, and then its metadata.
+ * @throws RpcError if the metadata of a successful call exceeds a limit, and TypeError for an invalid detail.
+ */
+export function fitEnding(
+  controller: MprpcController,
+  hasSentHeaders: boolean,
+  maxHeaderBytes: number,
+): CallEnding {
+  const { status, trailingMetadataFields } = controller;
+  const fit = status === RpcStatus.OK ? checkMetadata : dropIfExcessive;
+  const headers = hasSentHeaders ? noFields : fit(controller.replyMetadataFields, maxHeaderBytes);
+  const available = maxHeaderBytes - transportBytes;
+  const { errorText, textBytes } = truncateText(controller.errorText(), available / 2);
+  const detailBytes = measureDetails(controller.details, errorText);
+  const hasDetails = textBytes + detailBytes <= available;
+  const metadata = fit(
+    trailingMetadataFields,
+    maxHeaderBytes - textBytes - (hasDetails ? detailBytes : 0),
+  );
+  const details = hasDetails ? controller.details : noDetails;
+  return { status, errorText, details, headers, metadata };
+}
+
+/** Like `fitEnding`, for a request that is rejected without invoking a handler. */
+export function fitRejection(error: RpcError, maxHeaderBytes: number): CallEnding {
+  const controller = new MprpcController();
+  controller.setThrown(error);
+  return fitEnding(controller, false, maxHeaderBytes);
+}
+
+/** Cuts between code points. `textBytes` is an upper bound on the size after percent-encoding. */
+function truncateText(text: string, maxBytes: number): { errorText: string; textBytes: number } {
+  let length = 0;
+  let textBytes = 0;
+  for (const char of text) {
+    const isPlain = char >= " " && char <= "~" && char !== "%";
+    const bytes = isPlain ? 1 : 3 * Buffer.byteLength(char);
+    if (length + char.length > maxErrorTextLength || textBytes + bytes > maxBytes) break;
+    length += char.length;
+    textBytes += bytes;
+  }
+  return { errorText: text.slice(0, length), textBytes };
+}
+
+/** Returns an upper bound on the size of `grpc-status-details-bin`, which repeats the message. */
+function measureDetails(details: readonly ErrorDetail[], errorText: string): number {
+  if (details.length === 0) return 0;
+  if (details.length > rpcLimits.maxHeaderEntries) return Infinity;
+  let bytes = bytesPerDetail + Buffer.byteLength(errorText);
+  for (const { type, value } of details) {
+    if (typeof type !== "string" || !isUint8Array(value))
+      throw new TypeError("an error detail must have a type name and a Uint8Array value");
+    bytes += bytesPerDetail + Buffer.byteLength(type) + value.length;
+  }
+  return Math.ceil((bytes * 4) / 3);
+}
