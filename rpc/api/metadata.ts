@@ -1,5 +1,7 @@
 import { isUint8Array } from "node:util/types";
 import { formatValue } from "../../lib/errors.js";
+import { rpcLimits } from "../options.js";
+import { RpcError, RpcStatus } from "./status.js";
 
 /** Text or, for a name that ends in `-bin`, bytes or their base64 encoding. */
 export type MetadataValue = string | Uint8Array;
@@ -215,4 +217,12 @@ export function readMetadata(headers: readonly string[]): MetadataFields {
     }
   }
   return fields;
+}
+
+/** Returns an error if there are more entries than a request or reply may carry, otherwise null. */
+export function checkEntryCount({ length }: MetadataFields): RpcError | null {
+  const { maxHeaderEntries } = rpcLimits;
+  if (length / 2 <= maxHeaderEntries) return null;
+  const text = `too many metadata entries: ${length / 2} (the limit is ${maxHeaderEntries})`;
+  return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }

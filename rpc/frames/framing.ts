@@ -6,10 +6,9 @@
  *     reply   = 0x00 | varint32(header size) | RpcReplyHeader | message
  */
 import { emptyBuffer } from "../../lib/bytes.js";
-import { rpcLimits } from "../options.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
 import { cancelFlag, creditFlag, replyMark, type FrameLimits } from "./frameHeaders.js";
-import { isBinary, noFields, type MetadataFields } from "../api/metadata.js";
+import { checkEntryCount, isBinary, noFields, type MetadataFields } from "../api/metadata.js";
 import { streamsRequests, type Codec, type MethodDescriptor } from "../api/service.js";
 import {
   noDetails,
@@ -28,11 +27,8 @@ export * from "./frameHeaders.js";
  */
 function encodeEntries(tag: number, metadata: MetadataFields): Buffer {
   if (metadata.length === 0) return emptyBuffer;
-  const { maxHeaderEntries } = rpcLimits;
-  if (metadata.length / 2 > maxHeaderEntries) {
-    const text = `too many metadata entries: ${metadata.length / 2} (the limit is ${maxHeaderEntries})`;
-    throw new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
-  }
+  const error = checkEntryCount(metadata);
+  if (error !== null) throw error;
   const writer = new ByteWriter();
   for (let i = 0; i < metadata.length; i += 2) {
     const name = metadata[i]!;

@@ -1,9 +1,10 @@
 /** The client's side of gRPC's use of HTTP/2: request headers, and the status of a response that has none. */
 import { constants, type ClientHttp2Session, type OutgoingHttpHeaders } from "node:http2";
+import { checkEntryCount } from "../api/metadata.js";
 import { RpcError, RpcStatus, type CallStatus } from "../api/status.js";
 import type { ClientCall } from "../client/clientCall.js";
 import type { RpcOptions } from "../options.js";
-import { formatTimeout, isGrpc, withMetadata } from "./grpcHeaders.js";
+import { formatTimeout, isGrpc } from "./grpcHeaders.js";
 import type { HeaderList } from "./transport.js";
 
 /** What HTTP/2 adds to the size of each header (RFC 9113, 6.5.2). */
@@ -25,8 +26,10 @@ export function createRequestHeaders(
   const path = `/${method.serviceFullName ?? method.serviceName}/${method.name}`;
   const headers: OutgoingHttpHeaders = { ":path": path, ...commonHeaders };
   if (timeoutMs < Infinity) headers["grpc-timeout"] = formatTimeout(timeoutMs);
-  const fields = withMetadata([], controller.metadataFields);
+  const fields = controller.metadataFields;
   if (fields.length === 0) return headers;
+  const tooMany = checkEntryCount(fields);
+  if (tooMany !== null) throw tooMany;
 
   const bytes = measureHeaders([...Object.entries(headers).flat().map(String), ...fields]);
   // Some servers close the connection if their limit is exceeded.

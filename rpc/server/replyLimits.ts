@@ -3,7 +3,7 @@
  * largest encoding, so whatever passes also fits in an mprpc header.
  */
 import { isUint8Array } from "node:util/types";
-import { noFields, type MetadataFields } from "../api/metadata.js";
+import { checkEntryCount, noFields, type MetadataFields } from "../api/metadata.js";
 import {
   noDetails,
   RpcError,
@@ -33,11 +33,8 @@ export function checkMetadata(fields: MetadataFields, maxHeaderBytes: number): M
 }
 
 function findExcess(fields: MetadataFields, maxBytes: number): RpcError | null {
-  const { maxHeaderEntries } = rpcLimits;
-  if (fields.length / 2 > maxHeaderEntries) {
-    const text = `too many metadata entries: ${fields.length / 2} (the limit is ${maxHeaderEntries})`;
-    return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
-  }
+  const tooMany = checkEntryCount(fields);
+  if (tooMany !== null) return tooMany;
   let bytes = transportBytes + (fields.length / 2) * bytesPerHeader;
   for (const field of fields) bytes += field.length;
   if (bytes <= maxBytes) return null;

@@ -1,11 +1,20 @@
 import { describe, expect, test } from "vitest";
+import { GrpcChannel } from "../../rpc/grpc/index.js";
 import { MprpcController, RpcError, RpcStatus } from "../../rpc/index.js";
-import { collect, get, startFeed, texts, watch } from "./streamSupport.js";
-import { deferred } from "./support.js";
+import { startGrpc } from "./grpc/support.js";
+import { collect, Feed, get, startFeed, texts, watch } from "./streamSupport.js";
+import { closeLater, deferred } from "./support.js";
 
 /** Headers, trailers and status behave identically on every transport. */
 
-const transports = { mprpc: startFeed };
+async function startGrpcFeed() {
+  const { service: feed, port } = await startGrpc({}, new Feed());
+  const channel = new GrpcChannel({ host: "127.0.0.1", port });
+  closeLater(() => channel.close());
+  return { feed, channel };
+}
+
+const transports = { mprpc: startFeed, gRPC: startGrpcFeed };
 
 const received = ({ replyMetadata, trailingMetadata }: MprpcController) =>
   [replyMetadata, trailingMetadata].map((metadata) => metadata.get("k"));
