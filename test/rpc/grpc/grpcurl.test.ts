@@ -3,6 +3,7 @@ import { GrpcReflection } from "../../../rpc/grpc/index.js";
 import { HealthService, ServingStatus } from "../../../rpc/services/index.js";
 import { waitTimeoutMs } from "../../support/eventually.js";
 import { hasTool } from "../../support/tools.js";
+import { sameNamedServices } from "./sameNamedServices.js";
 import { startGrpc } from "./support.js";
 import { execute } from "../../support/subprocess.js";
 
@@ -18,7 +19,7 @@ async function start() {
   const health = new HealthService();
   provider.notifyService(health);
   provider.notifyService(new GrpcReflection(provider));
-  return { health, address: `127.0.0.1:${port}` };
+  return { provider, health, address: `127.0.0.1:${port}` };
 }
 
 describe.runIf(hasTool("grpcurl"))("grpcurl", () => {
@@ -33,6 +34,14 @@ describe.runIf(hasTool("grpcurl"))("grpcurl", () => {
     await expect(run(address, "describe", "shop.Shop")).rejects.toThrow(
       "Symbol not found: shop.Shop",
     );
+  });
+
+  test("finds the services of two modules whose files have the same names", async () => {
+    const { provider, address } = await start();
+    for (const service of sameNamedServices) provider.notifyService(service);
+    const services = await run(address, "describe");
+    expect(services).toContain("rpc Call ( .first.Request )");
+    expect(services).toContain("rpc Call ( .second.Request )");
   });
 
   test("makes calls", async () => {

@@ -10,6 +10,7 @@ import type {
 import { ServerReflectionMethods } from "../../../rpc/services/gen/services.js";
 import { HealthMethods, HealthService, ServingStatus } from "../../../rpc/services/index.js";
 import { Feed } from "../streamSupport.js";
+import { sameNamedServices } from "./sameNamedServices.js";
 import { GrpcClient, startGrpc } from "./support.js";
 
 test("gRPC's health service responds to checks and streams changes", async () => {
@@ -35,6 +36,7 @@ async function reflect(
   const { provider, port } = await startGrpc();
   provider.notifyService(new GrpcReflection(provider));
   provider.notifyService(new Feed());
+  for (const service of sameNamedServices) provider.notifyService(service);
   const client = new GrpcClient(port, `grpc.reflection.${version}.ServerReflection`);
   const stream = client.open(ServerReflectionMethods.ServerReflectionInfo);
   for (const request of requests) stream.write(request);
@@ -50,6 +52,8 @@ test.each(["v1", "v1alpha"])("gRPC's reflection service %s lists the services", 
     { name: "raftKVRpcProctoc.kvServerRpc" },
     { name: "grpc.reflection.v1.ServerReflection" },
     { name: "test.Feed" },
+    { name: "first.First" },
+    { name: "second.Second" },
   ]);
 });
 
@@ -79,7 +83,7 @@ test("a lookup without a schema returns NOT_FOUND, and the next request is serve
     "v1",
     { file_containing_symbol: "test.Feed" },
     { file_by_filename: "shop.proto" },
-    { all_extension_numbers_of_type: "raftKVRpcProctoc.GetArgs" },
+    { all_extension_numbers_of_type: "shop.Order" },
     { list_services: "" },
   );
   expect(responses.map(({ error_response }) => error_response?.error_code)).toEqual([
@@ -89,4 +93,42 @@ test("a lookup without a schema returns NOT_FOUND, and the next request is serve
     undefined,
   ]);
   expect(responses[0]?.original_request?.file_containing_symbol).toBe("test.Feed");
+});
+
+const listFiles = ({ file_descriptor_response: found }: ServerReflectionResponse): unknown[] =>
+  (found?.file_descriptor_proto ?? []).map((bytes) =>
+    Reflect.get(descriptor.FileDescriptorProto.decode(bytes), "name"),
+  );
+
+test("files with the same name are served separately, unless they and their imports are identical", async () => {
+  const responses = await reflect(
+    "v1alpha",
+    { file_containing_symbol: "first.First" },
+    { file_containing_symbol: "second.Second.Call" },
+    { file_containing_symbol: "second.Request.shared" },
+    { file_by_filename: "2/types.proto" },
+  );
+  const second = ["2/service.proto", "2/types.proto", "shared.proto"];
+  expect(responses.map(listFiles)).toEqual([
+    ["service.proto", "types.proto", "shared.proto"],
+    second,
+    second.slice(1),
+    second.slice(1),
+  ]);
+});
+
+test("extensions are found by number, in every module", async () => {
+  const [all, none, ...files] = await reflect(
+    "v1",
+    { all_extension_numbers_of_type: "Shared" },
+    { all_extension_numbers_of_type: "first.Request" },
+    { file_containing_extension: { containing_type: "Shared", extension_number: 2 } },
+    { file_containing_extension: { containing_type: "Shared", extension_number: 3 } },
+  );
+  expect(all?.all_extension_numbers_response).toEqual({
+    base_type_name: "Shared",
+    extension_number: [1, 2],
+  });
+  expect(none?.all_extension_numbers_response?.extension_number).toEqual([]);
+  expect(files.map(listFiles)).toEqual([["2/types.proto", "shared.proto"], []]);
 });
