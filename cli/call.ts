@@ -16,15 +16,10 @@ import { loadSharedSecret } from "../lib/secretFile.js";
 import { createSecretTls } from "../rpc/tls/sharedSecret.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
 import { formatDeclaration, findDeclared, formatSignatures } from "../rpc/call/describe.js";
-import {
-  findMethod,
-  findService,
-  findType,
-  decodeToJson,
-  splitPath,
-} from "../rpc/call/dynamicMethod.js";
+import { findMethod, findService, splitPath } from "../rpc/call/dynamicMethod.js";
 import { fromFiles, fromReflection, type SchemaSource } from "../rpc/call/schemas.js";
 import { SchemaError } from "../rpc/gen/schema.js";
+import { findType, parseJson, toJson } from "../rpc/protobuf/json.js";
 import { callUnary } from "../rpc/api/stub.js";
 import { callServerStream } from "../rpc/client/messageStream.js";
 import { toRequestSource } from "../rpc/client/requestSource.js";
@@ -202,7 +197,7 @@ class Caller {
     const schema = await this.#schemas.getSchema(splitPath(path).service);
     const method = findMethod(schema, path);
     const request = streamsRequests(method)
-      ? toRequestSource(argument === "-" ? this.#requests() : [parseJson(argument)])
+      ? toRequestSource(argument === "-" ? this.#requests() : [parseRequest(argument)])
       : await this.#request(argument);
     const controller = new MprpcController(this.#options);
     try {
@@ -220,13 +215,13 @@ class Caller {
   }
 
   async #request(argument: string): Promise<unknown> {
-    if (argument !== "-") return parseJson(argument);
-    return parseJson((await readInput(this.#terminal, maxRequestJsonBytes)).toString());
+    if (argument !== "-") return parseRequest(argument);
+    return parseRequest((await readInput(this.#terminal, maxRequestJsonBytes)).toString());
   }
 
   async *#requests(): AsyncGenerator {
     for await (const line of inputLines(this.#terminal, maxRequestJsonBytes))
-      if (line.trim() !== "") yield parseJson(line);
+      if (line.trim() !== "") yield parseRequest(line);
   }
 
   #showMetadata({ replyMetadata, trailingMetadata }: MprpcController): void {
@@ -248,16 +243,16 @@ class Caller {
 function formatDetail(root: protobuf.Root, { type, value }: ErrorDetail): string {
   const known = findType(root, type);
   try {
-    if (known !== null) return `${type} ${printableJson(decodeToJson(known, value))}`;
+    if (known !== null) return `${type} ${printableJson(toJson(known, value))}`;
   } catch {
     // The detail does not decode as its declared type, so fall back to base64.
   }
   return `${type} ${JSON.stringify(Buffer.from(value).toString("base64"))}`;
 }
 
-function parseJson(text: string): unknown {
+function parseRequest(text: string): unknown {
   try {
-    return JSON.parse(text);
+    return parseJson(text);
   } catch (error) {
     throw new UsageError(`invalid JSON in request: ${getErrorMessage(error)}`);
   }

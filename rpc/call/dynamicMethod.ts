@@ -1,8 +1,8 @@
 import protobuf from "protobufjs";
-import protojson from "protobufjs/ext/protojson.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import { getFullName, getMethodKind, SchemaError } from "../gen/schema.js";
 import { RpcError, RpcStatus, type Codec, type MethodDescriptor } from "../index.js";
+import { fromJson, toJson } from "../protobuf/json.js";
 
 export interface ServiceSchema {
   readonly root: protobuf.Root;
@@ -58,28 +58,19 @@ function listServices(namespace: protobuf.NamespaceBase): readonly protobuf.Serv
   });
 }
 
-export function findType(root: protobuf.Root, fullName: string): protobuf.Type | null {
-  const found = root.lookup(`.${fullName}`);
-  return found instanceof protobuf.Type ? found : null;
-}
-
 /** Uses protobuf's JSON mapping: bytes are base64 and 64-bit integers are strings. */
 function jsonCodec(type: protobuf.Type): Codec<unknown> {
   return {
     encode(value, writer) {
       writer.raw(type.encode(parse(type, value)).finish());
     },
-    decode: (bytes) => decodeToJson(type, bytes),
+    decode: (bytes) => toJson(type, bytes),
   };
-}
-
-export function decodeToJson(type: protobuf.Type, bytes: Uint8Array): unknown {
-  return protojson.toJson(type, type.decode(bytes));
 }
 
 function parse(type: protobuf.Type, value: unknown): protobuf.Message {
   try {
-    return protojson.fromJson(type, value);
+    return fromJson(type, value);
   } catch (error) {
     const why = getErrorMessage(error);
     throw new RpcError(RpcStatus.INVALID_ARGUMENT, why, { cause: error });

@@ -2,7 +2,7 @@ import type protobuf from "protobufjs";
 import { getErrorMessage } from "../../lib/errors.js";
 import { getFullName, loadSchema, SchemaError } from "../gen/schema.js";
 import { RpcError, RpcStatus, type MprpcChannel } from "../index.js";
-import { parseSchema } from "../protobuf/parseSchema.js";
+import { createJsonRoot } from "../protobuf/json.js";
 import { Reflection_Stub } from "../services/index.js";
 import { findService, type ServiceSchema } from "./dynamicMethod.js";
 
@@ -24,7 +24,7 @@ export function fromFiles(
   fullNames: boolean,
 ): SchemaSource {
   const { descriptorSet, services } = loadSchema(files, importPaths);
-  const root = parseSchema(descriptorSet);
+  const root = createJsonRoot(descriptorSet);
   return {
     list: async () => services.map(getFullName),
     async getSchema(service) {
@@ -65,7 +65,7 @@ async function awaitReflection<T>(reply: Promise<T>): Promise<T> {
 
 function parse(fileDescriptorSet: Uint8Array): protobuf.Root {
   try {
-    return parseSchema(fileDescriptorSet);
+    return createJsonRoot(fileDescriptorSet);
   } catch (error) {
     const why = getErrorMessage(error);
     throw new SchemaError(`failed to read server schema: ${why}`, { cause: error });

@@ -5,7 +5,7 @@ import protobuf from "protobufjs";
 import descriptor from "protobufjs/ext/descriptor.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import { fieldTypes, type EnumDescriptor, type FieldDescriptor } from "../protobuf/descriptors.js";
-import { createRoot } from "../protobuf/parseSchema.js";
+import { createRoot, decodeFiles } from "../protobuf/parseSchema.js";
 import { errorIn, Symbols } from "./link.js";
 import { encodeOptions } from "./options.js";
 import { parseFile, type Declaration, type Import, type ParsedFile } from "./parse.js";
@@ -32,7 +32,7 @@ export function loadFiles(paths: readonly string[], importPaths: readonly string
   const serialize = (): Uint8Array =>
     descriptor.FileDescriptorSet.encode({ file: files.map((file) => file.descriptor) }).finish();
   for (const declaration of declarations) encodeOptions(declaration, symbols, null);
-  const root = createRoot(serialize());
+  const root = createRoot(decodeFiles(serialize()));
   for (const declaration of declarations) {
     encodeOptions(declaration, symbols, root);
     completeObject(root, declaration);

@@ -3,6 +3,7 @@ import { KiB } from "../../lib/bytes.js";
 import type { Job } from "../../lib/scheduler.js";
 import type { RpcError } from "../api/status.js";
 import { Gatherer } from "../frames/gatherer.js";
+import { markLongInteger } from "../protobuf/json.js";
 import { tooManyFields, undecodable } from "../server/serverErrors.js";
 
 /** protobufjs nests messages 100 deep, and a repeated field takes two levels of JSON. */
@@ -15,7 +16,7 @@ const scannedBytesPerStep = 64 * KiB;
 const [quote, backslash, comma, colon, space] = Buffer.from('"\\,: ');
 const [openBrace, closeBrace, openBracket, closeBracket] = Buffer.from("{}[]");
 
-/** JSON that is within the limits. Long integers are quoted, because `JSON.parse` would round them. */
+/** JSON that is within the limits. Long integers are marked, because `JSON.parse` would round them. */
 export interface JsonText {
   readonly text: string;
   readonly fields: number;
@@ -146,7 +147,7 @@ export class JsonSplitter {
     for (const [start, end] of longTokens) {
       const token = original.slice(start, end);
       if (!/^-?\d+$/.test(token)) continue;
-      text += `${original.slice(from, start)}"${token}"`;
+      text += `${original.slice(from, start)}${markLongInteger(token)}`;
       from = end;
     }
     return Buffer.from(text + original.slice(from), "latin1").toString();

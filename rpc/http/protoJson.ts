@@ -1,11 +1,10 @@
-/** Translates between protobuf's wire format and its JSON mapping, which protobufjs implements. */
+/** Translates between protobuf's wire format and its JSON mapping. */
 import protobuf from "protobufjs";
-import protojson from "protobufjs/ext/protojson.js";
 import { KiB, noBytes } from "../../lib/bytes.js";
 import type { Job } from "../../lib/scheduler.js";
 import type { ServiceDescriptor } from "../api/service.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
-import { parseSchema } from "../protobuf/parseSchema.js";
+import { createJsonRoot, fromJson, toJson } from "../protobuf/json.js";
 
 /** A message of up to this size is translated in one step. */
 export const bytesPerStep = 8 * KiB;
@@ -36,7 +35,7 @@ export function findMessageTypes(
   if (!cache.has(service)) {
     const { schema, fullName } = service;
     if (schema === undefined) return null;
-    const root = parseSchema(schema).resolveAll();
+    const root = createJsonRoot(schema);
     if (names === "declared") useDeclaredNames(root);
     cache.set(service, root.lookupService(`.${fullName}`));
   }
@@ -72,7 +71,7 @@ export function* encodeFromJson(
 }
 
 function encode(type: protobuf.Type, json: unknown, ignoreUnknownFields: boolean): Uint8Array {
-  return type.encode(protojson.fromJson(type, json, { ignoreUnknownFields })).finish();
+  return type.encode(fromJson(type, json, { ignoreUnknownFields })).finish();
 }
 
 /** Appends a large message to `parts` and returns its size. In one step, protobufjs could take over a second. */
@@ -97,7 +96,7 @@ function* encodeInSteps(
       outline[name] = field.repeated ? [] : field.type === "bytes" ? "" : {};
       separate.push([field, field.repeated ? (value as unknown[]) : [value]]);
     }
-  const message = protojson.fromJson(type, outline, { ignoreUnknownFields });
+  const message = fromJson(type, outline, { ignoreUnknownFields });
   for (const [field] of separate) Reflect.deleteProperty(message, field.name);
   let size = add(type.encode(message).finish());
   for (const [{ id, fullName, resolvedType }, values] of separate)
@@ -130,7 +129,8 @@ function decodeBase64(value: unknown, field: string): Buffer {
  * written the elements of a repeated field consecutively.
  */
 export function* decodeToJson(type: protobuf.Type, input: Parts, size: number): Generator<string> {
-  if (size <= bytesPerStep || isWellKnown(type)) {
+  // A group has no length prefix, so its end is unknown.
+  if (size <= bytesPerStep || isWellKnown(type) || type.fieldsArray.some((f) => f.delimited)) {
     yield stringify(type, input.take(size));
     return;
   }
@@ -160,8 +160,9 @@ export function* decodeToJson(type: protobuf.Type, input: Parts, size: number): 
 }
 
 /** True for the fields at which a large message is split. */
-function isSeparable({ map, type, resolvedType }: protobuf.Field): boolean {
-  if (map) return false;
+function isSeparable(field: protobuf.Field): boolean {
+  const { type, resolvedType } = field;
+  if (field.map || field.delimited || field.declaringField !== null) return false;
   return resolvedType instanceof protobuf.Type ? !isWellKnown(resolvedType) : type === "bytes";
 }
 
@@ -171,7 +172,7 @@ function isWellKnown(type: protobuf.Type): boolean {
 }
 
 function stringify(type: protobuf.Type, bytes: Uint8Array): string {
-  return protojson.toJsonString(type, type.decode(bytes));
+  return JSON.stringify(toJson(type, bytes));
 }
 
 /** Reads from a sequence of buffers without joining them. */

@@ -14,35 +14,10 @@ export function decodeFiles(fileDescriptorSet: Uint8Array): FileDescriptor[] {
 }
 
 /**
- * Loads a serialized google.protobuf.FileDescriptorSet. Fields have their declared names.
- * @throws Error if it is malformed.
+ * Loads decoded files into protobufjs, and may modify them. Fields have their declared names.
+ * @throws Error if they are inconsistent.
  */
-export function createRoot(fileDescriptorSet: Uint8Array): protobuf.Root {
-  return toRoot(decodeFiles(fileDescriptorSet));
-}
-
-/**
- * Like `createRoot`, but for use with the protobufjs JSON mapping, which requires camelCase field names in
- * google.protobuf.Value. With `string_value`, every value in a Struct would become null.
- */
-export function parseSchema(fileDescriptorSet: Uint8Array): protobuf.Root {
-  const files = decodeFiles(fileDescriptorSet);
-  const declaredNames = new Map<string, string>();
-  for (const file of files)
-    forEachMessage(file, (message, fullName) => {
-      if (fullName !== "google.protobuf.Value") return;
-      for (const field of message.field) {
-        const declared = field.name;
-        declaredNames.set((field.name = protobuf.util.camelCase(declared)), declared);
-      }
-    });
-  const root = toRoot(files);
-  for (const [name, declared] of declaredNames)
-    Object.assign(root.lookupType(".google.protobuf.Value").fields[name]!, { protoName: declared });
-  return root;
-}
-
-function toRoot(files: FileDescriptor[]): protobuf.Root {
+export function createRoot(files: FileDescriptor[]): protobuf.Root {
   for (const file of files) {
     const fields = [...file.extension];
     forEachMessage(file, ({ field, extension }) => fields.push(...field, ...extension));

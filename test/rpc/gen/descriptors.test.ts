@@ -39,7 +39,7 @@ test.runIf(protoc)("the descriptors are the same as protoc's", () => {
     `-o${out}`,
     ...files,
   ]);
-  expect(status, String(stderr)).toBe(0);
+  if (status !== 0) throw new Error(String(stderr));
   expect(formatFiles(descriptorSet)).toEqual(formatFiles(readFileSync(out)));
 });
 

@@ -67,7 +67,7 @@ test("a file is returned with its imports, by path or by symbol", async () => {
   const responses = await reflect("v1", ...byName, byPath);
   const schemas = responses.map(({ file_descriptor_response: found }) => {
     const set = new ByteWriter();
-    for (const bytes of found!.file_descriptor_proto!.toReversed()) set.byte(0x0a).bytes(bytes);
+    for (const bytes of found!.file_descriptor_proto.toReversed()) set.byte(0x0a).bytes(bytes);
     const { file } = descriptor.FileDescriptorSet.decode(set.finish());
     return protobuf.Root.fromDescriptor({ file }, { keepCase: true });
   });
