@@ -13,6 +13,7 @@ export { rpcDefaults, type RpcOptions } from "./options.js";
 export { RpcProvider, type Address, type RpcProviderOptions } from "./rpcProvider.js";
 export type { ChannelCredentials } from "./api/authentication.js";
 export type { ServerAddress } from "./client/dial.js";
+export { packAny, unpackAny } from "./api/any.js";
 export { detail, findDetail } from "./api/errorDetail.js";
 export type {
   CallNext,

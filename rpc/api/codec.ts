@@ -120,7 +120,8 @@ function findScalarFault(value: unknown, type: string, scratch: ByteWriter): str
     const fault = `: ${formatValue(value)} is out of range`;
     if (type.startsWith("big"))
       return typeof value === "bigint" ? fault : `${fault}; expected a bigint`;
-    const isWide = typeof value === "bigint" || Math.abs(Number(value)) > Number.MAX_SAFE_INTEGER;
+    const isWide =
+      typeof value === "bigint" || (Number.isInteger(value) && !Number.isSafeInteger(value));
     return type.endsWith("64") && isWide ? fault + bigintAdvice : fault;
   }
 }

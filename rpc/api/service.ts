@@ -97,7 +97,7 @@ export function withMethods(
 }
 
 /**
- * A service that can be registered with an `RpcProvider`. Generated abstract services implement `callMethod` by
+ * A service that can be registered with an `RpcProvider`. Generated base classes implement `callMethod` by
  * dispatching to one handler per RPC. A hot-path service may implement `callMethod` directly to avoid a promise per
  * call.
  */

@@ -24,7 +24,7 @@ it.each([
       "ServerAddress ServerErrorContext ServerTlsOptions ServiceDescriptor StreamFlow StreamOutput " +
       "StreamReply StreamSink StreamSource TlsCredentials TlsFilePaths TlsFiles TlsSource UnaryChannel UnaryReply " +
       "anyNodeName getCertificateExpiry createClientTlsOptions detail findDetail interceptChannel getCertificateNodeIds getNodeDnsName " +
-      "rpcDefaults streamsReplies streamsRequests tlsDirectory traceChannel traceService",
+      "packAny unpackAny rpcDefaults streamsReplies streamsRequests tlsDirectory traceChannel traceService",
   ],
   [
     "runtime.ts",

@@ -1,8 +1,16 @@
 import { mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import protobuf from "protobufjs";
-import { beforeAll, describe, expect, test } from "vitest";
-import { RpcError, type Codec } from "../../../rpc/index.js";
+import { beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import {
+  MprpcChannel,
+  RpcError,
+  RpcProvider,
+  type Codec,
+  type MessageStream,
+  type RpcChannel,
+  type RpcService,
+} from "../../../rpc/index.js";
 import { command } from "../../../cli/gen.js";
 import { runInTerminal } from "../../support/terminal.js";
 import { Protos } from "./support.js";
@@ -154,6 +162,42 @@ describe("mprpc gen", () => {
         { name: "Learn", kind: "client_stream" },
         { name: "Talk", kind: "bidi_stream" },
       ],
+    });
+  });
+
+  test("methods of every kind respond with UNIMPLEMENTED unless they are overridden", async () => {
+    const { Oracle, Oracle_Stub } = generated as {
+      Oracle: new () => RpcService;
+      Oracle_Stub: new (
+        channel: RpcChannel,
+      ) => Record<"Ask" | "Learn", (request: object) => Promise<unknown>> &
+        Record<"Tell" | "Talk", (request: object) => MessageStream<unknown>>;
+    };
+    const provider = new RpcProvider();
+    provider.notifyService(new Oracle());
+    onTestFinished(() => provider.close());
+    const channel = new MprpcChannel(await provider.run("127.0.0.1", 0));
+    onTestFinished(() => channel.close());
+    const stub = new Oracle_Stub(channel);
+    const calls = {
+      Ask: () => stub.Ask({}),
+      Tell: () => stub.Tell({}).next(),
+      Learn: () => stub.Learn([{}]),
+      Talk: () => stub.Talk([{}]).next(),
+    };
+    for (const [name, call] of Object.entries(calls)) {
+      const message = `Oracle.${name} is not implemented`;
+      await expect(call()).rejects.toMatchObject({ code: "UNIMPLEMENTED", message });
+    }
+  });
+
+  test("create fills in defaults at every depth", async () => {
+    const { everything_v1_Everything: type } = (await protos.import("out", "messages")) as {
+      everything_v1_Everything: { create(properties: object): object };
+    };
+    expect(type.create({ inners: [{ deeper: { text: "a" } }] })).toMatchObject({
+      inner: null,
+      inners: [{ count: 0, deeper: { choice: "text", packed: [] } }],
     });
   });
 

@@ -1,7 +1,7 @@
 import { readFile } from "node:fs/promises";
 import { beforeAll, describe, expect, test } from "vitest";
 import descriptor from "protobufjs/ext/descriptor.js";
-import type { ServiceDescriptor } from "../../../rpc/index.js";
+import { packAny, unpackAny, type ServiceDescriptor } from "../../../rpc/index.js";
 import { getCodec, Protos } from "./support.js";
 import { encode } from "../../support/encoding.js";
 
@@ -48,6 +48,20 @@ describe("imports", () => {
     expect(codec.decode(encode(codec, message))).toMatchObject(message);
     expect(Object.keys(services)).toEqual(expect.arrayContaining(["First", "Second", "Third"]));
     expect(await protos.import("out", "messages")).toHaveProperty("Timestamp");
+  });
+
+  test("a message can be packed into an Any field, and unpacked only as its own type", async () => {
+    const include = protos.path("include");
+    await protos.generate("any", "--proto-path", include, protos.path("top.proto"));
+    const services = await protos.import("any");
+    const [top, base] = [getCodec(services, "Top"), getCodec(services, "Base")];
+    const { detail } = top.decode(encode(top, { detail: packAny(base, { text: "a" }) }));
+    const any = detail as ReturnType<typeof packAny>;
+    expect(any).toEqual({ type_url: "type.googleapis.com/base.Base", value: Buffer.of(10, 1, 97) });
+    expect(unpackAny(any, base)).toEqual({ text: "a" });
+    expect(unpackAny({ ...any, type_url: "example.com/a/base.Base" }, base)).toEqual({ text: "a" });
+    expect(unpackAny({ ...any, type_url: "example.com/database.Base" }, base)).toBeNull();
+    expect([unpackAny(any, top), unpackAny(null, top)]).toEqual([null, null]);
   });
 
   test("an input file may be given by its import path, and together with its imports", async () => {

@@ -1,7 +1,7 @@
 import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { afterAll } from "vitest";
-import type { Codec } from "../../../rpc/index.js";
+import type { NamedCodec } from "../../../rpc/index.js";
 import { command } from "../../../cli/gen.js";
 import { runInTerminal, type CommandResult } from "../../support/terminal.js";
 
@@ -43,6 +43,6 @@ export class Protos {
 
 export type AnyMessage = Record<string, unknown>;
 
-export function getCodec(services: Record<string, unknown>, name: string): Codec<AnyMessage> {
-  return services[`${name}Codec`] as Codec<AnyMessage>;
+export function getCodec(services: Record<string, unknown>, name: string): NamedCodec<AnyMessage> {
+  return services[`${name}Codec`] as NamedCodec<AnyMessage>;
 }
