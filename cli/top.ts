@@ -5,7 +5,7 @@ import { clerkDefaults } from "../clerk/options.js";
 import { exitCodes, checkOperands, type Command } from "../lib/commandLine.js";
 import { formatBytes } from "../lib/bytes.js";
 import { escapeBytes, escapeControls, printableJson } from "../lib/escape.js";
-import { KvMaintenance_Stub, mprpc } from "../proto/index.js";
+import { KvMaintenance_Stub } from "../proto/index.js";
 import { getDeployment, type NodeStatus } from "../proto/status.js";
 import type { MprpcChannel } from "../rpc/mprpcChannel.js";
 import { channelsTo, clusterFlags, clusterHelp, parseTimeout, withClerk } from "./openClerk.js";
@@ -104,8 +104,7 @@ async function sample(
   const responses = await Promise.allSettled(counting);
   const counted = responses.flatMap((each) => (each.status === "fulfilled" ? each.value.keys : []));
   const keys = new Map<string, BusyKey>();
-  for (const each of counted) {
-    const { key, reads_per_s, writes_per_s } = mprpc.kv.v1.BusyKey.create(each);
+  for (const { key, reads_per_s, writes_per_s } of counted) {
     const name = escapeBytes(key);
     const { readsPerS, writesPerS } = keys.get(name) ?? { readsPerS: 0, writesPerS: 0 };
     const sum = { readsPerS: readsPerS + reads_per_s, writesPerS: writesPerS + writes_per_s };

@@ -59,8 +59,7 @@ export function readMembers(sent: mprpc.cluster.v1.MemberList.$Properties): Memb
   const list = mprpc.cluster.v1.MemberList.create(sent);
   const leader = optional(list.leader);
   const isFromLeader = leader === list.reported_by;
-  const members = list.members.map((raw): ClusterMember => {
-    const member = mprpc.cluster.v1.Member.create(raw);
+  const members = list.members.map((member): ClusterMember => {
     return {
       id: member.id,
       role: roles.get(member.role) ?? "learner",

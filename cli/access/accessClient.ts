@@ -61,7 +61,7 @@ export class AccessClient {
   }
 
   list(): Promise<AccessDocument> {
-    return this.#call(async (stub, options) => (await stub.List({}, options)) as AccessDocument);
+    return this.#call((stub, options) => stub.List({}, options));
   }
 
   /** Tries the nodes in round-robin order. Retries are safe because changes are idempotent. */

@@ -103,7 +103,7 @@ export class EtcdClient {
     // etcd lists leases from a member's local state. After a linearizable read, that state is up to date.
     const probe = { key: Uint8Array.of(0), count_only: true };
     const { header } = await this.#send(channel, token, KVMethods.Range, probe);
-    if (header!.cluster_id !== (this.#clusterId ??= header!.cluster_id!))
+    if (header!.cluster_id !== (this.#clusterId ??= header!.cluster_id))
       throw new Error("this endpoint belongs to another cluster than the previous one");
     return token;
   }

@@ -1,6 +1,6 @@
 /** Reads the keys, leases, users and roles of an etcd cluster. */
 import { toRangeGrant } from "../../kvserver/api/etcd/authService.js";
-import type { authpb, mvccpb } from "../../kvserver/api/etcd/gen/messages.js";
+import type { mvccpb } from "../../kvserver/api/etcd/gen/messages.js";
 import { AuthMethods, KVMethods, LeaseMethods } from "../../kvserver/api/etcd/gen/services.js";
 import {
   decodeDocument,
@@ -53,7 +53,7 @@ export async function* readPages(
       limit = Math.ceil(limit / 8);
       continue;
     }
-    const pairs = page.kvs as mvccpb.KeyValue[];
+    const pairs = page.kvs;
     yield pairs;
     if (!page.more) return;
     key = keyAfter(pairs.at(-1)!.key);
@@ -64,7 +64,7 @@ export async function* readPages(
 
 export async function listLeases(etcd: EtcdClient): Promise<bigint[]> {
   const { leases } = await etcd.call(LeaseMethods.LeaseLeases, {});
-  return leases.map(({ ID }) => ID!);
+  return leases.map(({ ID }) => ID);
 }
 
 /** Returns the listed leases that still exist. @param advance is called for each ID. */
@@ -101,7 +101,7 @@ export async function readAccess(etcd: EtcdClient): Promise<AccessDocument> {
   for (const name of names) {
     const { perm } = await etcd.call(AuthMethods.RoleGet, { role: name });
     const role = { name, admin: isAuthEnabled && name === rootRole, grants: [], range_grants: [] };
-    roles.push(withRangeGrants(role, (perm as authpb.Permission[]).map(toRangeGrant)));
+    roles.push(withRangeGrants(role, perm.map(toRangeGrant)));
   }
   // In etcd, a user can have the root role although it was never created.
   if (!names.includes(rootRole) && users.some((user) => user.roles.includes(rootRole)))

@@ -42,7 +42,7 @@ export function valueField(value: Uint8Array, lengthOnly: boolean): string {
 
 function formatCheck(command: Uint8Array): string {
   const { from, compared_index, hashes } = decodeCheck(command);
-  const found = hashes.map(({ node, hash }) => `node${node}=${(hash ?? 0).toString(16)}`);
+  const found = hashes.map(({ node, hash }) => `node${node}=${hash.toString(16)}`);
   const head = `time=${getLogTime(command)} from=${escapeBytes(from)} compared=${compared_index}`;
   return ["kind=check", head, ...found].join(" ");
 }

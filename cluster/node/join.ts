@@ -201,12 +201,12 @@ async function checkNoLeftoverData(
   );
   if (names.length === 0) return;
   const { members } = await stub.ListMembers({}, { timeoutMs: maxConnectMs });
-  const lastId = Math.max(...members.map(({ id }) => id ?? 0));
+  const lastId = Math.max(...members.map(({ id }) => id));
   // A learner that was registered in advance with this node's address passes on its ID.
   const registered = members.find(
     (member) =>
       member.role === mprpc.cluster.v1.Member.Role.LEARNER &&
-      member.addresses?.some((at) => addresses.includes(at)),
+      member.addresses.some((at) => addresses.includes(at)),
   );
   for (const name of names) {
     const id = Number(name.slice("node".length));
@@ -271,7 +271,7 @@ async function addToCluster(
         if (!(error instanceof RpcError) || !retryableStatuses.has(error.status)) throw error;
         problem = `${text}: ${error.message}`;
         const known = await stub.ListMembers({}, { timeoutMs: maxConnectMs }).catch(() => null);
-        for (const address of known?.members.flatMap((member) => member.addresses ?? []) ?? []) {
+        for (const address of known?.members.flatMap((member) => member.addresses) ?? []) {
           const parsed = parseAddress(address);
           // Map iteration also visits entries added during the loop.
           if (parsed !== null) candidates.set(formatAddress(parsed.host, parsed.port), parsed);

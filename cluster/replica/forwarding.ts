@@ -1,5 +1,4 @@
 import { delay } from "../../lib/environment.js";
-import type { Decoded } from "../../proto/decoded.js";
 import { Forwarding, ForwardingMethods, type mprpc } from "../../proto/index.js";
 import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
 import type { MethodDescriptor, RpcService } from "../../rpc/api/service.js";
@@ -10,7 +9,7 @@ import { encodeMessage } from "../../rpc/protobuf/byteWriter.js";
 import type { ReplicaParts } from "./replicaParts.js";
 import { notLeaderError } from "../requestError.js";
 
-type ForwardedCall = Decoded<mprpc.forwarding.v1.ForwardedCall.$Properties>;
+type ForwardedCall = mprpc.forwarding.v1.ForwardedCall;
 type ProposeReply = mprpc.forwarding.v1.ProposeReply.$Properties;
 
 /** No client waits for an empty `ProposeReply`, so those of this period share one write to the socket. */

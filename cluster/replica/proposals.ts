@@ -319,8 +319,7 @@ export class Proposals {
     const request = { term, commands, unless_fenced_from: unlessFencedFrom };
     channel.callMethod(ForwardingMethods.Propose, new MprpcController(), request, (reply) => {
       if (reply === null) attempts.forEach((each, at) => this.#forwardLater(each, commands[at]!));
-      else
-        for (const each of reply.not_appended) this.#notAppended(attempts[each.position!]!, each);
+      else for (const each of reply.not_appended) this.#notAppended(attempts[each.position]!, each);
     });
   };
 

@@ -133,7 +133,7 @@ export function findOwnId(
   );
   const byAddress = members.filter((member) => hasAddress(member, address));
   // A replacement may have the address of the member that it replaces, and always has a higher ID.
-  const ids = (byCertificate.length > 0 ? byCertificate : byAddress).map(({ id }) => id ?? 0);
+  const ids = (byCertificate.length > 0 ? byCertificate : byAddress).map(({ id }) => id);
   return ids.length === 0 ? undefined : Math.max(...ids);
 }
 

@@ -10,7 +10,7 @@ const stub = new FiendServiceRpc_Stub(channel);
 try {
   const { result, friends } = await stub.GetFriendsList({ userid }, { timeoutMs: 2_000 });
   if (result?.errcode) {
-    console.error(`error: ${Buffer.from(result.errmsg ?? []).toString()}`);
+    console.error(`error: ${Buffer.from(result.errmsg).toString()}`);
     process.exitCode = 1;
   } else {
     friends.forEach((name, at) => console.log(`${at + 1}. ${Buffer.from(name).toString()}`));

@@ -39,7 +39,7 @@ export function fromReflection(channel: MprpcChannel, timeoutMs: number | undefi
   return {
     async list() {
       const { services } = await awaitReflection(stub.ListServices({}, { timeoutMs }));
-      return services.map(({ full_name }) => full_name ?? "");
+      return services.map(({ full_name }) => full_name);
     },
     async getSchema(service) {
       const { file_descriptor_set, name } = await awaitReflection(

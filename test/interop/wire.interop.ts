@@ -24,7 +24,7 @@ function wrongWith({ method, append, vote, bytes }: SeenRequest): string[] {
   if (method === "RequestVote" && vote!.PreVote && vote!.Term !== 0) wrong.push("a pre-vote");
   if (append === null) return wrong;
   const { PrevLogIndex, Entries, LeaderCommit } = append;
-  const commands = Entries.map(({ Command }) => Buffer.from(Command ?? []));
+  const commands = Entries.map(({ Command }) => Buffer.from(Command));
   const size = commands.reduce((sum, { length }) => sum + length, 0);
   if (size > 50_000 && Entries.length > 1) wrong.push(`a batch of ${size} bytes`);
   if (LeaderCommit > PrevLogIndex + Entries.length) wrong.push(`commit ${LeaderCommit}`);

@@ -26,7 +26,7 @@ async function grow(cluster: ProcessCluster): Promise<Address[]> {
     await waitForVoters(cluster, ...[0, 1, 2].slice(0, id + 1));
   }
   const { members } = await membersAt(cluster.nodes);
-  const ports = members.slice(1).map(({ addresses }) => Number(addresses![0]!.split(":")[1]));
+  const ports = members.slice(1).map(({ addresses }) => Number(addresses[0]!.split(":")[1]));
   return ports.map((port) => ({ host: "127.0.0.1", port }));
 }
 

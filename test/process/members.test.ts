@@ -139,7 +139,7 @@ test("nodes that all restart on new addresses rediscover each other from one see
   const nodes = ports.map((port) => ({ host: "127.0.0.1", port }));
   await eventually("the log has the new addresses", async () => {
     const { members: all } = await membersAt(nodes);
-    return all.every(({ id, addresses }) => addresses?.[0] === `127.0.0.1:${ports[id ?? 0]}`);
+    return all.every(({ id, addresses }) => addresses[0] === `127.0.0.1:${ports[id]}`);
   });
   expect(await cluster.clerk({}, nodes).getString("x")).toBe("1");
 });
@@ -181,7 +181,7 @@ test("a new node whose config file lists more nodes does not stop the only node 
 /** Returns true if the leader is in contact with `member`. */
 async function isHeard(member: number): Promise<boolean> {
   const { members: all } = await membersAt(cluster.nodes);
-  return all.some(({ id, reachable }) => id === member && reachable === true);
+  return all.some(({ id, reachable }) => id === member && reachable);
 }
 
 /** Returns an address with no listener. */

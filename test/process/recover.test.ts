@@ -46,7 +46,7 @@ test("a node that is not in any config file can be recovered as a single-node cl
   const clerk = cluster.client;
   await clerk.put("x", "1");
   await clerk.close();
-  const [own] = (await membersAt(cluster.nodes)).members[1]!.addresses!;
+  const [own] = (await membersAt(cluster.nodes)).members[1]!.addresses;
   await cluster.stopAll("SIGKILL");
 
   const to = path.join(cluster.dir, "new");

@@ -76,7 +76,7 @@ const detail = { type: "shop.v1.Gone", value: Buffer.from([8, 7]) };
 /** Writes each example with `rpc/frames`. */
 const encoders: Readonly<Record<string, (writer: ByteWriter) => unknown>> = {
   "rev1-request": (writer) => check.write(writer, shop, 0, 0, [], limits),
-  "rev1-reply": (writer) => HealthMethods.Check.response.encode(serving as never, writer),
+  "rev1-reply": (writer) => HealthMethods.Check.response.encode(serving, writer),
   request: (writer) => check.write(writer, shop, 1, 1500, token, limits),
   reply: (writer) => reply.write(writer, 1, [], serving, limits),
   "reply-empty": (writer) => reply.write(writer, 2, [], {}, limits),

@@ -155,7 +155,7 @@ async function mayCall(
 test("the table has a row for each method of a node", async () => {
   const { services } = await new Reflection_Stub(cluster.connect(0, roles[0])).ListServices({});
   const offered = services.flatMap((service) =>
-    service.methods!.map((method) => `${service.name}.${method.name}`),
+    service.methods.map((method) => `${service.name}.${method.name}`),
   );
   expect(rows.map(({ name }) => name).toSorted()).toEqual(offered.toSorted());
 });

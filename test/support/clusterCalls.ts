@@ -1,5 +1,5 @@
 import { parseAddress } from "../../lib/address.js";
-import { Cluster_Stub, type mprpc } from "../../proto/index.js";
+import { Cluster_Stub, mprpc } from "../../proto/index.js";
 import { MprpcChannel, RpcError, RpcStatus, type ClientTlsOptions } from "../../rpc/index.js";
 import { eventually } from "./eventually.js";
 import type { Address, ProcessCluster } from "./processCluster.js";
@@ -46,7 +46,9 @@ export async function waitForVoters(
 ): Promise<void> {
   await eventually(`the voters are ${ids.join()}`, async () => {
     const { members: all, old_voters } = await membersAt(nodes);
-    const voters = all.filter(({ role }) => (role ?? 0) === 0).map(({ id }) => id ?? 0);
+    const voters = all
+      .filter(({ role }) => role === mprpc.cluster.v1.Member.Role.VOTER)
+      .map(({ id }) => id);
     return old_voters.length === 0 && String(voters.toSorted((a, b) => a - b)) === String(ids);
   });
 }

@@ -193,10 +193,10 @@ export class AuthService extends Auth {
   ) {
     return this.#change(controller, (document) => {
       if (!request.perm) throw etcdError("permissionNotGiven");
-      const { key, range_end: end } = request.perm as authpb.Permission;
+      const { key, range_end: end } = request.perm;
       if (key.length === 0 || (end.length > 0 && !isBeforeEnd(key, { key, end })))
         throw etcdError("invalidManagement");
-      const grant = toRangeGrant(request.perm as authpb.Permission);
+      const grant = toRangeGrant(request.perm);
       const role = getRole(document, request.name);
       const others = getRangeGrants(role).filter((each) => compareRanges(each, grant) !== 0);
       const grants = [...others, grant].sort(compareRanges);
@@ -219,7 +219,7 @@ export class AuthService extends Auth {
   }
 
   async #read(controller: MprpcController): Promise<Document> {
-    return (await this.#backend.callLeader(AccessMethods.List, {}, controller)) as Document;
+    return await this.#backend.callLeader(AccessMethods.List, {}, controller);
   }
 
   /** @param plan returns the change, or null if none is needed. Called again after a concurrent modification. */

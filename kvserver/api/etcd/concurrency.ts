@@ -98,12 +98,12 @@ export class ElectionService extends Election {
 
   /** Applies `operation` to the leader's key, if it still has its original create revision. */
   #writeLeaderKey(
-    leader: pb.LeaderKey.$Properties | null | undefined,
+    leader: pb.LeaderKey | null,
     operation: Init<KvOperation>,
     controller: MprpcController,
   ) {
     if (!leader) throw new RpcError(RpcStatus.UNKNOWN, '"leader" field must be provided');
-    const { key, rev } = leader as pb.LeaderKey;
+    const { key, rev } = leader;
     const number = toNumber(rev);
     const compares = [{ key, target: Target.createRevision, relation: Relation.equal, number }];
     const txn = { compares, operations: [{ ...operation, key }] };

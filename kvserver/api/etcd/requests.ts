@@ -89,29 +89,29 @@ export function toTxn(request: pb.TxnRequest): { txn: Txn; stale: boolean } {
     if (depth > replicated.maxTxnDepth || items > replicated.maxTxnItems)
       throw etcdError("tooManyOperations");
     return {
-      compares: (compare as pb.Compare[]).map(toCompare),
+      compares: compare.map(toCompare),
       operations: success.map((each) => toOperation(each, depth)),
       otherwise: failure.map((each) => toOperation(each, depth)),
     };
   }
 
-  function toOperation(op: pb.RequestOp.$Properties, depth: number): KvOperation {
+  function toOperation(op: pb.RequestOp, depth: number): KvOperation {
     if (op.request_put) {
-      const put = toPut(op.request_put as pb.PutRequest);
+      const put = toPut(op.request_put);
       const { size } = putKeys;
       if (putKeys.add(toLatin1(put.key)).size === size) mayOverlap = true;
       return put;
     }
     if (op.request_delete_range) {
       mayOverlap = true;
-      return toDelete(op.request_delete_range as pb.DeleteRangeRequest);
+      return toDelete(op.request_delete_range);
     }
     if (op.request_range) {
-      const read = toRead(op.request_range as pb.RangeRequest);
+      const read = toRead(op.request_range);
       return { ...createOperation(OperationKind.read), read };
     }
     if (!op.request_txn) throw etcdError("keyNotFound");
-    const txn = translate(op.request_txn as typeof request, depth + 1);
+    const txn = translate(op.request_txn, depth + 1);
     return { ...createOperation(OperationKind.txn), txn };
   }
 

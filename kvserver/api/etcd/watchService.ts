@@ -109,8 +109,8 @@ export class WatchStream implements StreamSource {
   async #read(): Promise<void> {
     for await (const { create_request, cancel_request, progress_request } of this.#requests) {
       if (this.#hasEnded) return;
-      if (create_request) this.#create(create_request as pb.WatchCreateRequest);
-      else if (cancel_request) this.#cancel(cancel_request.watch_id ?? 0n);
+      if (create_request) this.#create(create_request);
+      else if (cancel_request) this.#cancel(cancel_request.watch_id);
       else if (progress_request)
         this.#backend.store.requestWatchProgress(this.#allWatches, (revision) =>
           this.#respond({ watch_id: noWatch }, revision),

@@ -1,6 +1,5 @@
 import { preconditionError } from "../../../cluster/requestError.js";
 import { equalBytes } from "../../../lib/bytes.js";
-import type { Decoded } from "../../../proto/decoded.js";
 import type { mprpc } from "../../../proto/index.js";
 import { replicated } from "../../../proto/limits.js";
 import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
@@ -12,7 +11,7 @@ import {
   type UserEntry,
 } from "../../state/users/accessDocument.js";
 
-export type ChangeRequest = Decoded<mprpc.access.v1.ChangeRequest.$Properties>;
+export type ChangeRequest = mprpc.access.v1.ChangeRequest;
 
 type Roles = Map<string, Role>;
 type UserEntries = Map<string, UserEntry>;

@@ -41,10 +41,9 @@ export class AccessService extends Access {
   }
 
   override async Change(
-    message: mprpc.access.v1.ChangeRequest,
+    request: ChangeRequest,
     controller: MprpcController,
   ): Promise<mprpc.access.v1.ChangeReply.$Properties> {
-    const request = message as ChangeRequest;
     const { raft, passwords, audit, access, state } = this.#config;
     await requireAdmin(this.#config, "Change", controller);
     if (raft.clusterVersion < nativeVersion)

@@ -1,10 +1,9 @@
-import type { Decoded } from "../../../proto/decoded.js";
 import { DocumentCodec, type mprpc } from "../../../proto/index.js";
 import { isPrefixRange, prefixRange } from "../../../proto/keyValue.js";
 import { encodeMessage } from "../../../rpc/protobuf/byteWriter.js";
 
 /** See proto/access.proto. */
-export type AccessDocument = Omit<Decoded<mprpc.access.v1.Document.$Properties>, "revision">;
+export type AccessDocument = Omit<mprpc.access.v1.Document, "revision">;
 export type Role = AccessDocument["roles"][number];
 /** A role's permissions on a key range. */
 export type RangeGrant = Role["range_grants"][number];
@@ -12,7 +11,7 @@ export type UserEntry = AccessDocument["users"][number];
 export type Secret = UserEntry["secrets"][number];
 
 export function decodeDocument(bytes: Uint8Array): AccessDocument {
-  return DocumentCodec.decode(bytes) as AccessDocument;
+  return DocumentCodec.decode(bytes);
 }
 
 export function encodeDocument(document: mprpc.access.v1.Document.$Properties): Uint8Array {

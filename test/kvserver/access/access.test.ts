@@ -461,7 +461,7 @@ describe("with users", () => {
     const [first] = reply!.users;
     expect(first).toMatchObject({ name: "app", roles: ["a", "log", "see"] });
     expect(first!.secrets).toHaveLength(1);
-    expect(first!.secrets![0]!.hash).toHaveLength(0);
+    expect(first!.secrets[0]!.hash).toHaveLength(0);
   });
 
   test("a user above the rate limit is temporarily rejected", async () => {

@@ -32,7 +32,7 @@ test("no leader returns a member list older than an acknowledged change", async 
     const id = leader - 1;
     await atLeader(cluster.nodes, (stub) => stub.RemoveMember({ id }));
     const { members } = await membersAt(cluster.nodes);
-    const removed = members.find((member) => (member.id ?? 0) === id);
+    const removed = members.find((member) => member.id === id);
     expect([undefined, leaving]).toContain(removed?.role);
   }
 });

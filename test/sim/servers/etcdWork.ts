@@ -222,7 +222,7 @@ export class EtcdWork {
     const problem = referee.acquired(token, () => !isReleased && clock.now < lease.untilMs);
     if (problem !== null) failed(new Error(problem));
     for (let writes = this.#prng.int(0, 3); writes > 0; writes--) {
-      const compare = [{ key, target: CompareTarget.CREATE, create_revision: create_revision! }];
+      const compare = [{ key, target: CompareTarget.CREATE, create_revision }];
       const success = [{ request_put: { key: bytes("fenced"), value: bytes(`${token}`) } }];
       const response = await client.txn({ compare, success }).catch(ignoreRpcError);
       if (response?.succeeded)

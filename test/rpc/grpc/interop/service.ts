@@ -27,13 +27,13 @@ export class InteropService extends TestService {
     requests: AsyncIterable<grpc.testing.StreamingInputCallRequest>,
   ) {
     let size = 0;
-    for await (const { payload } of requests) size += payload?.body?.length ?? 0;
+    for await (const { payload } of requests) size += payload?.body.length ?? 0;
     return { aggregated_payload_size: size };
   }
 
   override async *StreamingOutputCall(request: StreamRequest) {
     echoStatus(request);
-    for (const { size } of request.response_parameters) yield withPayload(size ?? 0);
+    for (const { size } of request.response_parameters) yield withPayload(size);
   }
 
   override async *FullDuplexCall(
@@ -56,5 +56,5 @@ function echoMetadata({ metadata, replyMetadata, trailingMetadata }: MprpcContro
 
 function echoStatus({ response_status }: Pick<StreamRequest, "response_status">): void {
   if (response_status?.code)
-    throw new RpcError(response_status.code as RpcStatus, response_status.message ?? "");
+    throw new RpcError(response_status.code as RpcStatus, response_status.message);
 }
