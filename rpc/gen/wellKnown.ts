@@ -44,7 +44,9 @@ export function readBuiltInFile(target: string): string | null {
   const path = join(protobufjs, target);
   if (!target.startsWith("google/") || !existsSync(path)) return null;
   // protobufjs's descriptor.proto is not valid: it garbles the options of features, and mixes numbers with a name.
+  // Its http.proto lacks a field.
   return readFileSync(path, "utf8")
     .replaceAll(/retention="(\w+)"[^\]]*/g, "retention=$1")
-    .replace('2, "features"', '2; reserved "features"');
+    .replace('2, "features"', '2; reserved "features"')
+    .replace("string body = 7;", "$& string response_body = 12;");
 }

@@ -142,8 +142,10 @@ function prepareField(field: protobuf.Field, message: JsonObject, name: string):
   else replaceMembers(value, (member) => prepareValue(field, member));
 }
 
-function prepareValue({ resolvedType, long }: protobuf.Field, json: unknown): unknown {
+function prepareValue({ resolvedType, type, long }: protobuf.Field, json: unknown): unknown {
   if (resolvedType instanceof protobuf.Type) return prepareMessage(resolvedType, json);
+  // The largest float is usually written as 3.4028235e38, which is in range only after rounding.
+  if (type === "float" && typeof json === "number") return Math.fround(json);
   if (!isMarked(json)) return json;
   return long ? json.slice(1) : Number(json.slice(1));
 }
@@ -173,7 +175,7 @@ function replaceMembers(json: unknown, replace: (member: unknown) => unknown): v
 }
 
 function isMarked(json: unknown): json is string {
-  return typeof json === "string" && json.startsWith(integerMark) && /^.-?\d+$/.test(json);
+  return typeof json === "string" && json.startsWith(integerMark) && /^.-?\d{15,}$/.test(json);
 }
 
 function isObject(json: unknown): json is JsonObject {

@@ -20,7 +20,17 @@ export function decodeFiles(fileDescriptorSet: Uint8Array): FileDescriptor[] {
 export function createRoot(files: FileDescriptor[]): protobuf.Root {
   for (const file of files) {
     const fields = [...file.extension];
-    forEachMessage(file, ({ field, extension }) => fields.push(...field, ...extension));
+    forEachMessage(file, (message, fullName) => {
+      fields.push(...message.field, ...message.extension);
+      // protobufjs recognizes a map by the unqualified name of its entry type, which another type may also have.
+      for (const entry of message.nestedType.filter(
+        ({ options }) => options && Reflect.get(options, "mapEntry"),
+      )) {
+        for (const field of message.field)
+          if (field.typeName === `.${fullName}.${entry.name}`) field.typeName += "$";
+        entry.name += "$";
+      }
+    });
     // protobufjs would also use the group encoding for other fields whose type has the group's name. The equivalent
     // feature, DELIMITED, applies to one field.
     for (const field of fields.filter(({ type }) => type === fieldTypes.group)) {

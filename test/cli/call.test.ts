@@ -1,6 +1,7 @@
 import { Readable } from "node:stream";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { command } from "../../cli/call.js";
+import { readBuiltInFile } from "../../rpc/gen/wellKnown.js";
 import {
   RpcError,
   RpcProvider,
@@ -205,7 +206,20 @@ message Order {
 
   it("sends and prints any JSON as a google.protobuf.Struct", async () => {
     const json = '{"text":"a","number":1.5,"list":[true,null],"object":{"inner":{}}}';
-    expect(await call("Shop.Echo", json)).toEqual({ code: 0, out: `${json}\n`, err: "" });
+    const struct = "google/protobuf/struct.proto";
+    protos.write({ [`include/${struct}`]: readBuiltInFile(struct)! });
+    const fromFiles = [
+      "--proto",
+      protos.path("shop.proto"),
+      "--proto-path",
+      protos.path("include"),
+    ];
+    for (const flags of [[], fromFiles])
+      expect(await call(...flags, "Shop.Echo", json)).toEqual({
+        code: 0,
+        out: `${json}\n`,
+        err: "",
+      });
   });
 
   it("works as a subprocess", async () => {

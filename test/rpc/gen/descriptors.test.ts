@@ -72,6 +72,25 @@ test("the generator sees the encoding and presence of each field", () => {
   expect([text["plain"]!.hasPresence, text["present"]!.hasPresence]).toEqual([false, true]);
 });
 
+test("a list is not mistaken for a map whose entry type has the same name", () => {
+  const { fieldsArray } = root.lookupType("custom.three.LogEntry");
+  expect(fieldsArray.map(({ map }) => map)).toEqual([true, false]);
+});
+
+test("the files that come with protobufjs compile", () => {
+  const imports = ["api/annotations", "protobuf/api", "protobuf/compiler/plugin"].map(
+    (name) => `import "google/${name}.proto";`,
+  );
+  scratch.write({
+    "http.proto": `${imports.join("")} message M {}
+      service S { rpc Get(M) returns (M) { option (google.api.http) = { get: "/m" response_body: "*" }; } }`,
+  });
+  const loaded = loadFiles(["http.proto"], [scratch.directory]);
+  expect(JSON.stringify(formatFiles(loaded.descriptorSet)["http.proto"])).toContain(
+    '"responseBody":"*"',
+  );
+});
+
 test("the fields of the built-in google.protobuf.Value have their declared names", () => {
   expect(root.lookupType("google.protobuf.Value").fields).toHaveProperty("string_value");
 });

@@ -24,7 +24,7 @@ const wellKnown = (name: string, value: string): string =>
 
 /** Every field is tried with every one of these. */
 const values = [
-  ...`null true false 0 1 -1 1.5 1e3 2147483648 4294967296 1e39 1700000000000000 [] {} [null] [[]] [1,"a",{}] {"a":null}
+  ...`null true false 0 1 -1 1.5 1e3 2147483648 4294967296 3.4028235e38 1e39 1700000000000000 [] {} [null] [[]] [1,"a",{}] {"a":null}
     {"a":{"b":[1,true,null,"c"]},"":{}} {"nullValue":0} {"string_value":"a"} {"__proto__":1} {"seconds":1} {"value":1}
     "" "a" "1" "-1" "1.5" "NaN" "-Infinity" "true" "YQ==" "YQ" "-_8" "a*b" "NULL_VALUE" "UNO" "9223372036854775807"
     "9223372036854775808" "18446744073709551616" "1s" "-0.5s" "1.000000001s" "1.0000000001s" "315576000001s" "1m"
