@@ -25,8 +25,8 @@ export class DeadlineTimer {
   }
 
   /** Ensures that `scan` runs at `deadline`. */
-  watch(deadline: number, now: number): void {
-    if (deadline < this.#at) this.#arm(deadline, now);
+  watch(deadline: number, now?: number): void {
+    if (deadline < this.#at) this.#arm(deadline, now ?? performance.now());
   }
 
   clear(): void {

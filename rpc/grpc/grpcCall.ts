@@ -13,8 +13,10 @@ import { checkMetadata } from "../server/replyLimits.js";
 import { ServerCall, type ServerCallOwner } from "../server/serverCall.js";
 import { unsendable } from "../server/serverErrors.js";
 import { StreamSender, type StreamSenderOwner } from "../streams/streamSender.js";
-import { replyHeaders, withMetadata } from "./grpcHeaders.js";
+import { replyHeaders, withMetadata, type RequestHead } from "./grpcHeaders.js";
 import { formatStatus, okTrailers } from "./grpcStatus.js";
+import { gunzip, tryGunzip } from "./gzip.js";
+import { GzipReplies } from "./gzipReplies.js";
 import { InboundWindow, maxUnreservedBytes, messageShare } from "./inboundWindow.js";
 import {
   encodeMessage,
@@ -25,7 +27,7 @@ import {
   type MessageFramesOwner,
 } from "./messageFrames.js";
 import type { Http2Stream, Http2StreamOwner } from "./transport.js";
-import type { WaitingCalls } from "./waitingCalls.js";
+import type { Resource, WaitingCalls } from "./waitingCalls.js";
 
 export interface GrpcCallOwner extends ServerCallOwner {
   readonly options: RpcOptions;
@@ -60,15 +62,19 @@ export const ignored: Http2StreamOwner = {
   onReset() {},
 };
 
-/** A streamed request that has not been decoded yet. */
+/** A request that has not been decoded yet. */
 interface RawMessage {
-  readonly bytes: Buffer;
-  readonly start: number;
-  readonly end: number;
+  bytes: Buffer;
+  start: number;
+  end: number;
+  compressed: boolean;
 }
 
 /** Estimated memory of a call that has not begun, without its metadata and requests. */
 const waitingCallBytes = 2048;
+
+/** The owner of all decompression for unauthenticated callers, who together get the share of one connection. */
+const unauthenticated = {};
 
 /**
  * Transport state of one gRPC call: reassembles its requests and sends its replies. While the call waits for capacity or
@@ -78,8 +84,6 @@ export class GrpcCall
   extends ServerCall
   implements Http2StreamOwner, MessageFramesOwner, RequestWindow, StreamSenderOwner<ServerCall>
 {
-  /** `Infinity`: no deadline. */
-  readonly timeoutMs: number;
   /** True once the call has been dispatched to its handler. */
   begun = false;
   readonly #owner: GrpcCallOwner;
@@ -90,6 +94,11 @@ export class GrpcCall
   #request: Buffer | null = null;
   #start = 0;
   #end = 0;
+  /** A copy of the three fields above, while that request is compressed. */
+  #compressed: RawMessage | null = null;
+  readonly #acceptsGzip: boolean;
+  /** The output so far of the decompression in progress, or -1 if there is none. */
+  #inflatedBytes = -1;
   /** The streamed requests that wait for memory, or for the handler to catch up. */
   #undecoded: Fifo<RawMessage> | null = null;
   #undecodedBytes = 0;
@@ -108,12 +117,16 @@ export class GrpcCall
     http2: Http2Stream,
     offered: RegisteredMethod,
     controller: MprpcController,
-    timeoutMs: number,
+    head: RequestHead,
+    authError: RpcError | null,
   ) {
     super(owner, offered, 0, controller, 0);
     this.#owner = owner;
-    this.#http2 = http2;
-    this.timeoutMs = timeoutMs;
+    this.authError = authError;
+    this.overheadBytes = head.bytes;
+    this.#acceptsGzip = head.encoding === "gzip";
+    const compresses = head.wantsGzipReplies && authError === null;
+    this.#http2 = compresses ? new GzipReplies(http2, this, owner) : http2;
     if (!offered.streams) return;
     const { method } = offered;
     this.stream = {
@@ -155,20 +168,19 @@ export class GrpcCall
   }
 
   onMessage(bytes: Buffer, start: number, end: number, compressed = false): void {
-    if (compressed) {
-      const text = "compressed requests are not supported: use grpc-encoding: identity";
-      this.onBadFrame(new RpcError(RpcStatus.UNIMPLEMENTED, text));
-      return;
-    }
     if (this.replied) return;
-    if (this.stream?.requests) {
-      (this.#undecoded ??= new Fifo()).push({ bytes, start, end });
+    if (compressed && !this.#acceptsGzip) {
+      const text = "received a compressed request without grpc-encoding: gzip";
+      this.onBadFrame(new RpcError(RpcStatus.INTERNAL, text));
+    } else if (this.stream?.requests) {
+      (this.#undecoded ??= new Fifo()).push({ bytes, start, end, compressed });
       this.#undecodedBytes += end - start + streamMessageOverhead;
       this.#getWindow().midFrame = false;
     } else if (this.#request === null) {
       this.#request = bytes;
       this.#start = start;
       this.#end = end;
+      if (compressed) this.#compressed = { bytes, start, end, compressed };
     } else {
       const text = "too many request messages: expected one";
       this.onBadFrame(new RpcError(RpcStatus.UNIMPLEMENTED, text));
@@ -210,7 +222,7 @@ export class GrpcCall
     this.#isHalfClosed = true;
     if (this.#window !== null) this.#window.midFrame = false;
     if (this.#frames !== null && this.#frames.incompleteBytes > 0)
-      this.onBadFrame(new RpcError(RpcStatus.INVALID_ARGUMENT, "truncated request message"));
+      this.onBadFrame(new RpcError(RpcStatus.INTERNAL, "truncated request message"));
     else if (this.#request === null && !this.stream?.requests)
       this.onBadFrame(new RpcError(RpcStatus.UNIMPLEMENTED, "missing request message"));
     else this.advance();
@@ -229,10 +241,20 @@ export class GrpcCall
     this.#charge();
   }
 
+  /** What the call needs in order to begin. */
+  get slot(): Resource {
+    return this.offered.longLived ? "longCall" : "shortCall";
+  }
+
   #advanceSingle(): void {
+    if (!this.#isHalfClosed) return void this.#openWindow();
+    if (this.#compressed !== null) {
+      if (!this.#decompress(this.#compressed, this.slot)) return;
+      ({ bytes: this.#request, start: this.#start, end: this.#end } = this.#compressed);
+      this.#compressed = null;
+    }
     const request = this.#request;
-    if (!this.#isHalfClosed) this.#openWindow();
-    else if (request !== null && this.#owner.admit(this, this.#end - this.#start)) {
+    if (request !== null && this.#owner.admit(this, this.#end - this.#start)) {
       this.releaseBuffers();
       this.#owner.onRequested(this, request, this.#start, this.#end);
     }
@@ -245,7 +267,9 @@ export class GrpcCall
       this.#owner.onOpened(this);
     }
     while (!this.replied && !this.#isHandlerBehind && this.#undecodedBytes > 0) {
-      const { bytes, start, end } = this.#undecoded!.first!;
+      const message = this.#undecoded!.first!;
+      if (!this.#decompress(message, "decoding")) return;
+      const { bytes, start, end } = message;
       if (!waiting.admit(this, "decoding", account.canDecode(end - start))) return;
       this.#undecoded!.shift();
       this.#undecodedBytes -= end - start + streamMessageOverhead;
@@ -257,6 +281,49 @@ export class GrpcCall
     if (this.#isHalfClosed && this.#undecodedBytes === 0) requests.messages.end();
     if (this.#isHalfClosed || this.#isHandlerBehind) return waiting.remove(this);
     if (this.#openWindow() && this.#unreadBytes === 0) this.#window?.grow();
+  }
+
+  /**
+   * Returns true once `message` is uncompressed; until then the call waits in the queue for `resource`. Only the first
+   * call in a queue decompresses, so a backlog of requests stays compressed.
+   */
+  #decompress(message: RawMessage, resource: Resource): boolean {
+    if (!message.compressed) return true;
+    const { account, waiting } = this.#owner;
+    const input = message.bytes.subarray(message.start, message.end);
+    const isNext = waiting.isNext(this, resource) && account.canDecode(input.length);
+    if (isNext && this.#inflatedBytes < 0) {
+      const output = this.authError === null ? tryGunzip(input) : null;
+      if (output === null || this.checkSize(output.length) !== null)
+        void this.#inflate(message, input);
+      else this.#replace(message, output);
+    }
+    if (message.compressed && !this.replied) waiting.admit(this, resource, false);
+    return !message.compressed;
+  }
+
+  async #inflate(message: RawMessage, input: Buffer): Promise<void> {
+    this.#inflatedBytes = 0;
+    const admit = (bytes: number): RpcError | null => {
+      this.#inflatedBytes = bytes;
+      const error = this.checkSize(bytes);
+      if (error === null) this.#charge();
+      return this.replied ? this.controller.cancelReason : error;
+    };
+    const owner = this.authError === null ? this.#owner : unauthenticated;
+    try {
+      this.#replace(message, await gunzip(input, admit, owner));
+    } catch (error) {
+      this.onBadFrame(error as RpcError);
+    }
+    this.#inflatedBytes = -1;
+    this.advance();
+  }
+
+  #replace(message: RawMessage, bytes: Buffer): void {
+    if (this.#undecoded !== null)
+      this.#undecodedBytes += bytes.length - (message.end - message.start);
+    Object.assign(message, { bytes, start: 0, end: bytes.length, compressed: false });
   }
 
   /** Replenishes the client's window. Returns false if a large message has to wait for memory. */
@@ -281,7 +348,8 @@ export class GrpcCall
   #charge(): void {
     if (this.replied) return;
     const complete = this.#request === null ? this.#undecodedBytes : this.#end - this.#start;
-    const received = complete + (this.#frames?.incompleteBytes ?? 0);
+    const received =
+      complete + Math.max(0, this.#inflatedBytes) + (this.#frames?.incompleteBytes ?? 0);
     const bytes =
       (this.begun ? 0 : waitingCallBytes + this.overheadBytes) +
       Math.max(0, received - (this.#window?.reservedBytes ?? 0));
@@ -307,7 +375,7 @@ export class GrpcCall
     this.#window?.close();
     this.#chargedBytes = this.#undecodedBytes = 0;
     this.#window = this.#undecoded = null;
-    this.#request = null;
+    this.#request = this.#compressed = null;
     this.#frames = null;
   }
 

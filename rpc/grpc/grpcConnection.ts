@@ -1,5 +1,6 @@
 import type { Socket } from "node:net";
 import { RpcError, RpcStatus } from "../api/status.js";
+import { DeadlineTimer } from "../connection/deadlineTimer.js";
 import { IdleTimer, type IdleTimerOwner } from "../connection/idleTimer.js";
 import { isSystemError } from "../connection/systemError.js";
 import { acceptHttp } from "../http/http1Connection.js";
@@ -17,9 +18,10 @@ import {
 import type { AcceptedConnection, ClientLoad } from "../server/listener.js";
 import type { RegisteredMethod } from "../server/methodTable.js";
 import { fitRejection } from "../server/replyLimits.js";
-import { shuttingDown } from "../server/serverErrors.js";
+import { ServerCalls } from "../server/serverCall.js";
+import { deadlineExceeded, shuttingDown } from "../server/serverErrors.js";
 import { GrpcCall, ignored, type GrpcCallOwner } from "./grpcCall.js";
-import { readHead, replyHeaders, type RequestHead } from "./grpcHeaders.js";
+import { checkHead, readHead, replyHeaders, type RequestHead } from "./grpcHeaders.js";
 import { formatStatus } from "./grpcStatus.js";
 import {
   Http2Error,
@@ -70,6 +72,9 @@ export class GrpcConnection
   #headers: HeaderList = noHeaders;
   #head: RequestHead = readHead(noHeaders);
   readonly waiting: WaitingCalls<GrpcCall>;
+  /** The calls with a deadline that have not begun. The `CallRunner` watches the deadlines of the others. */
+  readonly #pending = new ServerCalls();
+  readonly #deadlines = new DeadlineTimer((now) => this.#expirePending(now));
   /** Advertised to the client. The kind of a call is not known in advance, so all of them may be streaming calls. */
   readonly #maxStreams: number;
 
@@ -89,9 +94,7 @@ export class GrpcConnection
     });
     this.account = account;
     this.runner = new CallRunner(this.#peer, owner, this, account);
-    this.waiting = new WaitingCalls(owner.limits, (call) =>
-      this.onBroken(call, new RpcError(RpcStatus.DEADLINE_EXCEEDED, "deadline exceeded")),
-    );
+    this.waiting = new WaitingCalls(owner.limits);
     this.#maxStreams = options.maxCallsInFlight + options.maxStreams + rpcLimits.maxWaitingCalls;
     this.#idle = new IdleTimer(this);
     this.#idle.start(options.firstRequestTimeoutMs);
@@ -154,7 +157,7 @@ export class GrpcConnection
       this.#headers = headers;
       this.#head = readHead(headers);
     }
-    const { path, timeoutMs, metadata, bytes, isGrpc } = this.#head;
+    const { path, timeoutMs, metadata, isGrpc } = this.#head;
     const controller = new MprpcController();
     controller.metadata = metadata;
     controller.origin = this.#origin;
@@ -170,19 +173,45 @@ export class GrpcConnection
     }
     const offered = this.#find(path);
     if (offered === null) {
-      const error = new RpcError(RpcStatus.UNIMPLEMENTED, `unknown method ${path}`);
+      this.#reject(stream, new RpcError(RpcStatus.UNIMPLEMENTED, `unknown method ${path}`));
+      return ignored;
+    }
+    const error = checkHead(this.#head);
+    if (error !== null) {
+      this.runner.countRejected(offered, error);
       this.#reject(stream, error);
       return ignored;
     }
-    const call = new GrpcCall(this, stream, offered, controller, timeoutMs);
-    call.authError = authError;
-    call.overheadBytes = bytes;
+    const call = new GrpcCall(this, stream, offered, controller, this.#head, authError);
+    if (timeoutMs < Infinity) {
+      const now = performance.now();
+      controller.deadline = now + timeoutMs;
+      this.#pending.add(call);
+      this.#deadlines.watch(controller.deadline, now);
+    }
     call.advance();
     return call;
   }
 
   #reject(stream: Http2Stream, error: RpcError): void {
-    stream.end([...replyHeaders, ...formatStatus(fitRejection(error, this.maxReplyHeaderBytes))]);
+    const trailers = formatStatus(fitRejection(error, this.maxReplyHeaderBytes));
+    stream.end([...replyHeaders, "grpc-accept-encoding", "gzip", ...trailers]);
+  }
+
+  /** Returns the earliest remaining deadline. */
+  #expirePending(now: number): number {
+    let earliest = Infinity;
+    this.#pending.forEach((call) => {
+      const { deadline } = call.controller;
+      if (deadline > now) earliest = Math.min(earliest, deadline);
+      else (call as GrpcCall).onBadFrame(deadlineExceeded());
+    });
+    return earliest;
+  }
+
+  /** Call only for a call that has not begun. */
+  #removePending(call: GrpcCall): void {
+    if (this.#pending.has(call)) this.#pending.remove(call);
   }
 
   get maxReplyHeaderBytes(): number {
@@ -205,7 +234,7 @@ export class GrpcConnection
       this.account.canDecode(requestBytes + call.overheadBytes) &&
       // The handlers of canceled streams may still be running.
       (!offered.streams || this.runner.count < this.#maxStreams);
-    return this.waiting.admit(call, offered.longLived ? "longCall" : "shortCall", isAvailable);
+    return this.waiting.admit(call, call.slot, isAvailable);
   }
 
   onOpened(call: GrpcCall): void {
@@ -236,15 +265,11 @@ export class GrpcConnection
       this.onBroken(call, rejection);
       return;
     }
+    this.#removePending(call);
     call.begun = true;
     call.requestBytes = requestBytes;
     this.runner.add(call);
-    if (call.timeoutMs < Infinity) {
-      this.runner.chunkArrived();
-      // A call that has waited already has a deadline.
-      const timeoutMs = Math.min(call.timeoutMs, call.controller.remainingMs());
-      this.runner.setDeadline(call.controller, timeoutMs);
-    }
+    this.runner.watchDeadline(call.controller);
     this.runner.run(call, request);
   }
 
@@ -255,14 +280,16 @@ export class GrpcConnection
       return;
     }
     call.replied = true;
+    this.#removePending(call);
     this.runner.countRejected(call.offered, error);
     call.writeStatus();
     call.releaseBuffers();
   }
 
   onCanceled(call: GrpcCall): void {
-    if (call.begun) this.runner.cancel(call);
-    else call.replied = true;
+    if (call.begun) return this.runner.cancel(call);
+    call.replied = true;
+    this.#removePending(call);
   }
 
   hold(bytes: number): RpcError | null {
@@ -305,6 +332,7 @@ export class GrpcConnection
 
   onClosed(error: Error | null): void {
     this.#idle.stop();
+    this.#deadlines.clear();
     this.account.onClosed();
     // Dropped connections are normal; report only client errors.
     if (error !== null && !isSystemError(error)) {

@@ -1,7 +1,9 @@
 /** gRPC's use of HTTP/2 headers and trailers. */
 import { readMetadata, type MetadataFields } from "../api/metadata.js";
+import { RpcError, RpcStatus } from "../api/status.js";
 import type { MetadataDecoder } from "../mprpcController.js";
 import { bytesPerField } from "../server/decodeRequest.js";
+import { deadlineExceeded } from "../server/serverErrors.js";
 import type { HeaderList } from "./transport.js";
 
 export const replyHeaders: HeaderList = [":status", "200", "content-type", "application/grpc"];
@@ -9,8 +11,12 @@ export const replyHeaders: HeaderList = [":status", "200", "content-type", "appl
 /** The parsed headers of a request. */
 export interface RequestHead {
   readonly path: string;
-  /** `Infinity`: no deadline. */
+  /** `Infinity`: no deadline. NaN: the header is malformed. */
   readonly timeoutMs: number;
+  /** The value of `grpc-encoding`. */
+  readonly encoding: string;
+  /** True if the requests may be compressed with gzip, and the client does not rule it out for the replies. */
+  readonly wantsGzipReplies: boolean;
   readonly metadata: MetadataDecoder;
   /** Estimated memory of the headers. */
   readonly bytes: number;
@@ -23,6 +29,8 @@ export function readHead(headers: HeaderList): RequestHead {
   let timeoutMs = Infinity;
   let hasGrpcType = false;
   let isPost = true;
+  let encoding = "identity";
+  let accepted = "";
   let bytes = 0;
   for (let i = 0; i < headers.length; i += 2) {
     const value = headers[i + 1]!;
@@ -34,6 +42,12 @@ export function readHead(headers: HeaderList): RequestHead {
       case "grpc-timeout":
         timeoutMs = parseTimeout(value);
         break;
+      case "grpc-encoding":
+        encoding = value || "identity";
+        break;
+      case "grpc-accept-encoding":
+        accepted += `,${value}`;
+        break;
       case "content-type":
         hasGrpcType ||= isGrpc(value);
         break;
@@ -44,12 +58,36 @@ export function readHead(headers: HeaderList): RequestHead {
   }
   let fields: MetadataFields | undefined;
   const metadata = (): MetadataFields => (fields ??= readMetadata(headers));
-  return { path, timeoutMs, metadata, bytes, isGrpc: hasGrpcType && isPost };
+  const wantsGzipReplies = encoding === "gzip" && /^$|,\s*gzip\s*(,|$)/.test(accepted);
+  return {
+    path,
+    timeoutMs,
+    encoding,
+    wantsGzipReplies,
+    metadata,
+    bytes,
+    isGrpc: hasGrpcType && isPost,
+  };
+}
+
+/** Anything shorter has expired before a handler can start. */
+const minTimeoutMs = 0.1;
+
+/** Returns the error with which a request fails because of its headers, or null. */
+export function checkHead({ timeoutMs, encoding }: RequestHead): RpcError | null {
+  if (Number.isNaN(timeoutMs)) {
+    const text = "malformed grpc-timeout: expected up to 8 digits and one of the units HMSmun";
+    return new RpcError(RpcStatus.INTERNAL, text);
+  }
+  if (timeoutMs < minTimeoutMs) return deadlineExceeded();
+  if (encoding === "identity" || encoding === "gzip") return null;
+  const text = `unsupported grpc-encoding "${encoding}": use gzip or identity`;
+  return new RpcError(RpcStatus.UNIMPLEMENTED, text);
 }
 
 /** `application/grpc`, `application/grpc+proto`, or either with parameters. */
 export function isGrpc(contentType: string): boolean {
-  return /^application\/grpc(\+proto)?(;|$)/.test(contentType);
+  return /^application\/grpc(\+proto)?\s*(;|$)/i.test(contentType);
 }
 
 const msPerUnit: Readonly<Record<string, number>> = {

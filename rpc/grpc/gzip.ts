@@ -16,6 +16,8 @@ const maxSyncCompressedBytes = 8 * KiB;
 const maxSyncPlainBytes = 64 * KiB;
 /** Output per round trip to the thread pool, and therefore the most by which a limit is overshot. */
 const chunkBytes = 256 * KiB;
+/** Synchronous decompression counts as this many requests toward the budget of a tick. */
+const requestsPerGunzip = 32;
 
 /**
  * Decompresses a message.
@@ -34,14 +36,31 @@ export async function gunzip(
     if (error !== null) throw error;
   };
   try {
-    const isSmall = input.length <= maxSyncCompressedBytes;
-    const output = isSmall ? await runOnThread(owner, () => gunzipSmall(input, check)) : null;
+    const output = looksSmall(input)
+      ? await runOnThread(owner, () => gunzipSmall(input, check))
+      : null;
     return output ?? (await runInPool(owner, () => gunzipLarge(input, check)));
   } catch (cause) {
     if (cause instanceof RpcError) throw cause;
     const text = `failed to decompress a gzip message: ${getErrorMessage(cause)}`;
     throw new RpcError(RpcStatus.INTERNAL, text, { cause });
   }
+}
+
+/** Decompresses a small message at once, if this tick has time left. Otherwise, or on any error, returns null: use `gunzip`. */
+export function tryGunzip(input: Uint8Array): Buffer | null {
+  if (!looksSmall(input) || !scheduler.spend(requestsPerGunzip)) return null;
+  try {
+    return gunzipSmall(input, ignore);
+  } catch {
+    return null;
+  }
+}
+
+/** The last four bytes declare the size of the output. They are only a hint, because the sender may lie. */
+function looksSmall({ buffer, byteOffset, length }: Uint8Array): boolean {
+  if (length < 4 || length > maxSyncCompressedBytes) return length < 4;
+  return new DataView(buffer).getUint32(byteOffset + length - 4, true) <= maxSyncPlainBytes;
 }
 
 /** Returns null if the output exceeds `maxSyncPlainBytes`. */

@@ -100,8 +100,6 @@ export interface Http2Stream {
    * request is still open, the stream is reset to stop the client (RFC 9113, 8.1).
    */
   end(trailers: HeaderList): void;
-  /** Equivalent to `respond`, `send` and `end`. Used by unary calls. */
-  reply(headers: HeaderList, body: ByteWriter, trailers: HeaderList): void;
   /** Marks `bytes` of request data as consumed, replenishing the client's window. They need not have arrived yet. */
   consume(bytes: number): void;
   /** Aborts the stream with RST_STREAM. */

@@ -1,11 +1,8 @@
-import { DeadlineTimer } from "../connection/deadlineTimer.js";
 import { scheduler } from "../connection/threadScheduler.js";
 import type { SharedLimits } from "../server/admission.js";
 import type { ServerCall } from "../server/serverCall.js";
 
 export interface WaitingCall extends ServerCall {
-  readonly begun: boolean;
-  readonly timeoutMs: number;
   /** Tries again to take what the call is waiting for. */
   advance(): void;
 }
@@ -16,15 +13,11 @@ export type Resource = "shortCall" | "longCall" | "reservation" | "decoding";
 /** The calls of one connection that wait for capacity. Each resource has its own FIFO queue, so none blocks another. */
 export class WaitingCalls<Call extends WaitingCall> {
   readonly #limits: SharedLimits;
-  readonly #onExpired: (call: Call) => void;
   readonly #queues = new Map<Resource, Set<Call>>();
   readonly #resources = new Map<Call, Resource>();
-  /** The `CallRunner` watches the deadlines of the calls that have begun. */
-  readonly #deadlines = new DeadlineTimer((now) => this.#expire(now));
 
-  constructor(limits: SharedLimits, onExpired: (call: Call) => void) {
+  constructor(limits: SharedLimits) {
     this.#limits = limits;
-    this.#onExpired = onExpired;
   }
 
   get count(): number {
@@ -36,23 +29,22 @@ export class WaitingCalls<Call extends WaitingCall> {
     return [...this.#resources.keys()];
   }
 
+  /** True if no other call is ahead of this one in the queue for `resource`. */
+  isNext(call: Call, resource: Resource): boolean {
+    const [first = call] = this.#queues.get(resource) ?? [];
+    return first === call;
+  }
+
   /** Returns true if the call may take the resource now. Otherwise it is queued, and `call.advance` is called later. */
   admit(call: Call, resource: Resource, isAvailable: boolean): boolean {
     if (isAvailable && this.count === 0) return true;
     const queue = this.#queues.get(resource) ?? new Set();
-    const [first = call] = queue;
-    const isAdmitted = isAvailable && first === call;
+    const isAdmitted = isAvailable && this.isNext(call, resource);
     if (isAdmitted || !queue.has(call)) this.remove(call);
     if (isAdmitted) return true;
     this.#queues.set(resource, queue.add(call));
     this.#resources.set(call, resource);
     this.#limits.waiters.add(this.#retry);
-    const { controller, timeoutMs } = call;
-    if (!call.begun && timeoutMs < Infinity) {
-      const now = performance.now();
-      controller.deadline = Math.min(controller.deadline, now + timeoutMs);
-      this.#deadlines.watch(controller.deadline, now);
-    }
     return false;
   }
 
@@ -65,7 +57,6 @@ export class WaitingCalls<Call extends WaitingCall> {
     // The next call in the queue may need less.
     if (this.count > 0) return this.#limits.wake();
     this.#limits.waiters.delete(this.#retry);
-    this.#deadlines.clear();
   }
 
   readonly #retry = (): boolean => {
@@ -80,15 +71,4 @@ export class WaitingCalls<Call extends WaitingCall> {
     }
     return hasAdmitted;
   };
-
-  #expire(now: number): number {
-    let earliest = Infinity;
-    for (const call of this.all()) {
-      const { deadline } = call.controller;
-      if (call.begun) continue;
-      if (deadline > now) earliest = Math.min(earliest, deadline);
-      else this.#onExpired(call);
-    }
-    return earliest;
-  }
 }

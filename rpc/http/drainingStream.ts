@@ -64,12 +64,6 @@ export class DrainingStream implements Http2Stream, Http2StreamOwner {
     this.consume(this.#unconsumedBytes);
   }
 
-  reply(headers: HeaderList, body: ByteWriter, trailers: HeaderList): void {
-    this.respond(headers);
-    this.send(body);
-    this.end(trailers);
-  }
-
   consume(bytes: number): void {
     this.#unconsumedBytes -= bytes;
     this.#stream.consume(bytes);

@@ -229,12 +229,6 @@ class Exchange implements Http2Stream {
     this.#slowSenderTimer = setTimeout(() => this.reset(), frameTimeoutMs).unref();
   }
 
-  reply(headers: HeaderList, body: ByteWriter, trailers: HeaderList): void {
-    this.respond(headers);
-    this.send(body);
-    this.end(trailers);
-  }
-
   reset(): void {
     this.#connection.destroy();
   }

@@ -253,5 +253,9 @@ function send(request: Request, status: number, others: HeaderList, text: string
   const headers = [":status", String(status), ...others, "content-length", String(body.length)];
   headers.push("x-content-type-options", "nosniff");
   if (fields[":method"] === "HEAD" || text === "") stream.end(addCors(headers));
-  else stream.reply(addCors(headers), body, []);
+  else {
+    stream.respond(addCors(headers));
+    stream.send(body);
+    stream.end([]);
+  }
 }

@@ -150,12 +150,6 @@ export class TranslatedCall implements Http2Stream, Http2StreamOwner {
     this.#startWriter();
   }
 
-  reply(headers: HeaderList, body: ByteWriter, trailers: HeaderList): void {
-    this.respond(headers);
-    this.send(body);
-    this.end(trailers);
-  }
-
   consume(bytes: number): void {
     this.#requests?.consume(bytes);
   }

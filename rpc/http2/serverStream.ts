@@ -59,12 +59,6 @@ export class ServerStream implements Http2Stream, OutgoingResponse {
     this.#host.sender.end(this, trailers);
   }
 
-  reply(headers: HeaderList, body: ByteWriter, trailers: HeaderList): void {
-    this.respond(headers);
-    this.send(body);
-    this.end(trailers);
-  }
-
   consume(bytes: number): void {
     this.#consume += bytes;
     // Update after half a window; most requests end sooner and need no WINDOW_UPDATE.

@@ -224,6 +224,11 @@ export class CallRunner {
     this.#deadlines.watch(controller.deadline, this.#now);
   }
 
+  /** Like `setDeadline`, for a controller whose deadline is already set. */
+  watchDeadline({ deadline }: MprpcController): void {
+    this.#deadlines.watch(deadline);
+  }
+
   /** Runs the handler of an added call. A unary call may be parked until there is capacity. */
   run(call: ServerCall, request: unknown): void {
     if (call.stream !== null) this.#startStream(call, call.stream, request);

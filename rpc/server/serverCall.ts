@@ -151,6 +151,11 @@ export class ServerCalls {
     this.#requestBytes += bytes;
   }
 
+  /** Valid only for a call that is in no other list. */
+  has(call: ServerCall): boolean {
+    return call.previous !== null || call === this.#first;
+  }
+
   remove(call: ServerCall): void {
     if (call.previous === null) this.#first = call.next;
     else call.previous.next = call.next;
@@ -174,6 +179,6 @@ export class ServerCalls {
   forEach(visit: (call: ServerCall) => void): void {
     const calls: ServerCall[] = [];
     for (let call = this.#first; call !== null; call = call.next) calls.push(call);
-    for (const call of calls) if (call.previous !== null || call === this.#first) visit(call);
+    for (const call of calls) if (this.has(call)) visit(call);
   }
 }

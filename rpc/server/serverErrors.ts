@@ -15,6 +15,10 @@ export function shuttingDown(): RpcError {
   return new RpcError(RpcStatus.UNAVAILABLE, "the server is shutting down");
 }
 
+export function deadlineExceeded(): RpcError {
+  return new RpcError(RpcStatus.DEADLINE_EXCEEDED, "deadline exceeded");
+}
+
 export function overloaded(maxCalls: number): RpcError {
   const text = `server overloaded: ${maxCalls} calls in flight (maxTotalCallsInFlight)`;
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);

@@ -4,7 +4,7 @@ import { connect, type ClientHttp2Session } from "node:http2";
 import { expect, test } from "vitest";
 import { Prng } from "../../support/prng.js";
 import { closeLater } from "../support.js";
-import { replyHeaders, TestServer, trailers, written, type TestRequest } from "./support.js";
+import { sendReply, TestServer, type TestRequest } from "./support.js";
 
 function client(port: number, options: Parameters<typeof connect>[1] = {}): ClientHttp2Session {
   const session = connect(`http://127.0.0.1:${port}`, options);
@@ -32,7 +32,7 @@ test("any valid header value is decoded, including Huffman-coded ones", async ()
   const requests: TestRequest[] = [];
   const server = await TestServer.start({}, (request) => {
     requests.push(request);
-    request.stream.reply(replyHeaders, written(Buffer.from("x")), trailers);
+    sendReply(request.stream, Buffer.from("x"));
   });
   // With a header table size of 0, the client verifies that the server uses no dynamic table.
   const session = client(server.port, { settings: { headerTableSize: 0 } });

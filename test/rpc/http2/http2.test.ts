@@ -11,6 +11,7 @@ import {
   post,
   readFrames,
   replyHeaders,
+  sendReply,
   request,
   setting,
   startPair,
@@ -95,7 +96,7 @@ test("a ping after data is acknowledged after small responses, but ahead of a la
 test("streams share the connection window", async () => {
   const server = await TestServer.start({}, ({ stream, body }) => {
     const reply = body.length > 0 ? body : Buffer.alloc(100_000);
-    stream.reply(replyHeaders, written(reply), trailers);
+    sendReply(stream, reply);
   });
   const client = await FrameClient.connect(
     server.port,
@@ -177,7 +178,7 @@ test("a reset from either side affects only its stream", async () => {
   const { server, client } = await startPair({}, () => {});
   client.send(request(1), request(3), frame(type.reset, 0, 1, uint32(Http2Error.CANCEL)));
   await until(() => server.requests[0]?.wasReset === true, "the reset");
-  server.requests[0]!.stream.reply(replyHeaders, written(hello), trailers);
+  sendReply(server.requests[0]!.stream, hello);
   server.requests[1]!.stream.reset(Http2Error.INTERNAL_ERROR);
   server.requests[1]!.stream.end(trailers);
   expect((await client.next(type.reset, 3)).content).toEqual(uint32(Http2Error.INTERNAL_ERROR));
@@ -195,7 +196,7 @@ test("end lets running requests finish and rejects new ones", async () => {
   expect(content).toEqual(Buffer.concat([uint32(1), uint32(Http2Error.NO_ERROR)]));
   client.send(request(3));
   expect((await client.next(type.reset, 3)).content).toEqual(uint32(Http2Error.REFUSED_STREAM));
-  server.requests[0]!.stream.reply(replyHeaders, written(hello), trailers);
+  sendReply(server.requests[0]!.stream, hello);
   await client.responded(1);
   expect(await client.raw.ended()).toBe("FIN");
   await until(() => server.endings.length === 1, "the connection is closed");

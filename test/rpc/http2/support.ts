@@ -60,7 +60,13 @@ export const written = (bytes: Uint8Array): ByteWriter => new ByteWriter().raw(b
 /** Echoes the request body. */
 export function echo({ stream, body }: TestRequest): void {
   stream.consume(body.length);
-  stream.reply(replyHeaders, written(body), trailers);
+  sendReply(stream, body);
+}
+
+export function sendReply(stream: Http2Stream, body: Uint8Array): void {
+  stream.respond(replyHeaders);
+  stream.send(written(body));
+  stream.end(trailers);
 }
 
 export class TestServer {
