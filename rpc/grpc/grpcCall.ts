@@ -45,7 +45,7 @@ export interface GrpcCallOwner extends ServerCallOwner {
   /** Fails a call because of a client or handler error. The handler may still be running. */
   onBroken(call: GrpcCall, error: RpcError): void;
   /**
-   * Adjusts the request bytes that the gateway buffers by `bytes`, which may be negative. Returns an error if a limit
+   * Adjusts the request bytes that the gateway is translating by `bytes`, which may be negative. Returns an error if a limit
    * is exceeded, otherwise null.
    */
   hold(bytes: number): RpcError | null;

@@ -6,6 +6,7 @@ import { ignored } from "../grpc/grpcCall.js";
 import type { HeaderList, Http2Stream, Http2StreamOwner } from "../grpc/transport.js";
 import type { MprpcController } from "../mprpcController.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
+import type { SharedLimits } from "../server/admission.js";
 import type { ProviderContext } from "../server/callRunner.js";
 import { ConnectDialect } from "./connectDialect.js";
 import {
@@ -91,6 +92,7 @@ export class HttpSettings {
  */
 export class HttpGateway implements TranslatedCallOwner {
   readonly host: CallHost;
+  readonly limits: SharedLimits;
   readonly #settings: HttpSettings;
   readonly #provider: ProviderContext;
   readonly #peer: string;
@@ -106,6 +108,7 @@ export class HttpGateway implements TranslatedCallOwner {
   constructor(settings: HttpSettings, host: CallHost, provider: ProviderContext, peer: string) {
     this.#settings = settings;
     this.host = host;
+    this.limits = provider.limits;
     this.#provider = provider;
     this.#peer = peer;
   }

@@ -148,7 +148,7 @@ export function* decodeToJson(type: protobuf.Type, input: Parts, size: number): 
       continue;
     }
     input.take(head.pos);
-    const name = `"${field.jsonName}":${field.repeated ? "[" : ""}`;
+    const name = `${JSON.stringify(field.jsonName)}:${field.repeated ? "[" : ""}`;
     yield field === previous ? "," : `${previous ? `${closePrevious()},` : "{"}${name}`;
     previous = field;
     if (field.type === "bytes") yield `"${input.take(length).toString("base64")}"`;

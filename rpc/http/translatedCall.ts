@@ -5,7 +5,7 @@ import type { Job } from "../../lib/scheduler.js";
 import { readMetadata } from "../api/metadata.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 import { scheduler } from "../connection/threadScheduler.js";
-import { GrpcCall, ignored, type GrpcCallOwner } from "../grpc/grpcCall.js";
+import { GrpcCall, ignored } from "../grpc/grpcCall.js";
 import { parseStatus } from "../grpc/grpcStatus.js";
 import { prefixBytes } from "../grpc/messageFrames.js";
 import {
@@ -17,10 +17,11 @@ import {
 } from "../grpc/transport.js";
 import { maxTransferMs } from "../options.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
+import type { SharedLimits } from "../server/admission.js";
 import { unsendable } from "../server/serverErrors.js";
 import type { CallEnd, Dialect } from "./dialect.js";
 import { bytesPerStep, decodeToJson, Parts } from "./protoJson.js";
-import { TranslatedRequests } from "./translatedRequests.js";
+import { TranslatedRequests, type RequestHost } from "./translatedRequests.js";
 
 /** A reply is written at once up to this size, because some clients parse each HTTP chunk as one object. */
 const maxWriteBytes = 4 * MiB;
@@ -29,12 +30,11 @@ const endOfStream = 2;
 
 /** The gRPC connection that executes the calls. */
 export interface CallHost
-  extends
-    Pick<GrpcCallOwner, "options" | "hold">,
-    Pick<Http2ConnectionOwner, "onRequest" | "onDrain"> {}
+  extends RequestHost, Pick<Http2ConnectionOwner, "onRequest" | "onDrain"> {}
 
 export interface TranslatedCallOwner {
   readonly host: CallHost;
+  readonly limits: SharedLimits;
   /** Adjusts the size of the call's replies that have not been translated yet. */
   addBacklog(call: TranslatedCall, bytes: number): void;
   report(error: unknown): void;
@@ -91,7 +91,13 @@ export class TranslatedCall implements Http2Stream, Http2StreamOwner {
     }
     this.#call = owner.host.onRequest(this, headers);
     if (this.#call instanceof GrpcCall && this.#end === null)
-      this.#requests = new TranslatedRequests(owner.host, this.#stream, this.#call, dialect);
+      this.#requests = new TranslatedRequests(
+        owner.host,
+        owner.limits,
+        this.#stream,
+        this.#call,
+        dialect,
+      );
   }
 
   onData(bytes: Buffer, start: number, end: number): void {

@@ -1,4 +1,3 @@
-import { MiB } from "../../lib/bytes.js";
 import { bytesPerRequest, type Job } from "../../lib/scheduler.js";
 import { streamsRequests } from "../api/service.js";
 import { RpcError, RpcStatus } from "../api/status.js";
@@ -9,16 +8,18 @@ import type { GrpcCall, GrpcCallOwner } from "../grpc/grpcCall.js";
 import { gunzip } from "../grpc/gzip.js";
 import { prefixBytes } from "../grpc/messageFrames.js";
 import type { Http2Stream } from "../grpc/transport.js";
+import type { SharedLimits } from "../server/admission.js";
 import { bytesPerField } from "../server/decodeRequest.js";
 import { undecodable } from "../server/serverErrors.js";
+import { BodyMemory } from "./bodyMemory.js";
 import type { BodySplitter, Dialect, JsonFormat, RawMessage } from "./dialect.js";
 import { JsonSplitter, type JsonText } from "./jsonSplitter.js";
 import { bytesPerStep, encodeFromJson } from "./protoJson.js";
 
 /** Size limits apply to the wire format. Base64 takes four bytes of JSON for three. */
 const wireBytesPerJsonByte = 3 / 4;
-/** Added to the window of a single large request. Its bytes are charged on arrival, so this only saves round trips. */
-const extraWindowBytes = 4 * MiB;
+
+export type RequestHost = Pick<GrpcCallOwner, "options" | "account" | "hold">;
 
 /** A job that may also yield a promise, to continue once that is fulfilled. */
 type Steps<Result = void> = Generator<Promise<unknown> | void, Result, void>;
@@ -27,7 +28,7 @@ type Steps<Result = void> = Generator<Promise<unknown> | void, Result, void>;
 export class TranslatedRequests implements FrameProgress {
   /** The number of complete messages. */
   framesRead = 0;
-  readonly #connection: Pick<GrpcCallOwner, "options" | "hold">;
+  readonly #connection: RequestHost;
   readonly #stream: Http2Stream;
   readonly #call: GrpcCall;
   readonly #json: JsonFormat | null;
@@ -36,19 +37,22 @@ export class TranslatedRequests implements FrameProgress {
   readonly #watch: FrameWatch;
   /** Input that has not been split yet. */
   readonly #input = new Gatherer();
-  /** Bytes of the body that are charged to the connection. */
+  readonly #memory: BodyMemory;
+  /** Bytes of the body that have not been translated yet. */
+  #bufferedBytes = 0;
+  /** The additional memory of the message that is being decompressed or parsed. */
   #heldBytes = 0;
   /** Bytes of the body that have been translated, but not yet returned to the client's window. */
   #translatedBytes = 0;
   /** Bytes of streamed messages that the call has not consumed yet. */
   #forwardedBytes = 0;
-  #hasExtraWindow = false;
   #isTranslating = false;
   #hasEnded = false;
   #isStopped = false;
 
   constructor(
-    connection: Pick<GrpcCallOwner, "options" | "hold">,
+    connection: RequestHost,
+    limits: SharedLimits,
     stream: Http2Stream,
     call: GrpcCall,
     dialect: Dialect,
@@ -60,6 +64,11 @@ export class TranslatedRequests implements FrameProgress {
     this.#json = dialect.json;
     this.#isStream = streamsRequests(call.offered.method);
     this.#splitter = dialect.createSplitter(maxRequestFields, (bytes) => this.#checkSize(bytes));
+    this.#memory = new BodyMemory(connection.account, limits, () => {
+      // Saves round trips. A stream would keep the larger window after its reservation has ended.
+      if (!this.#isStream) this.#translatedBytes += connection.options.maxRequestBytes;
+      this.consume(0);
+    });
     this.#watch = new FrameWatch(this, frameTimeoutMs, () => {
       const text = `incomplete request body after ${frameTimeoutMs} ms (frameTimeoutMs)`;
       call.onBadFrame(new RpcError(RpcStatus.DEADLINE_EXCEEDED, text));
@@ -77,13 +86,13 @@ export class TranslatedRequests implements FrameProgress {
   }
 
   get paused(): boolean {
-    return this.#forwardedBytes > 0 || this.#isTranslating;
+    return this.#forwardedBytes > 0 || this.#isTranslating || this.#memory.isWaiting;
   }
 
   onData(bytes: Buffer, start: number, end: number): void {
     if (this.#isStopped) return;
     this.#input.append(bytes, start, end, 0);
-    this.#hold(this.#heldBytes + end - start);
+    this.#setBuffered(this.#bufferedBytes + end - start);
     this.#schedule();
   }
 
@@ -95,7 +104,7 @@ export class TranslatedRequests implements FrameProgress {
   /** Called when the call has consumed `bytes` of its messages. */
   consume(bytes: number): void {
     if (this.#isStream) this.#forwardedBytes -= bytes;
-    if (this.#forwardedBytes > 0) return;
+    if (this.#forwardedBytes > 0 || this.#memory.isWaiting) return;
     this.#stream.consume(this.#translatedBytes);
     this.#translatedBytes = 0;
   }
@@ -103,12 +112,20 @@ export class TranslatedRequests implements FrameProgress {
   /** Called when the call has ended. */
   stop(): void {
     this.#hold(0);
+    this.#memory.releaseMessage();
+    this.#setBuffered(0);
     this.#isStopped = true;
     this.#watch.stop();
   }
 
   #checkSize(bytes: number): RpcError | null {
     return this.#call.checkSize(this.#json ? Math.floor(bytes * wireBytesPerJsonByte) : bytes);
+  }
+
+  #setBuffered(bytes: number): void {
+    if (this.#isStopped) return;
+    const error = this.#memory.setBuffered((this.#bufferedBytes = bytes));
+    if (error !== null) this.#call.onBadFrame(error);
   }
 
   #hold(bytes: number): void {
@@ -152,19 +169,16 @@ export class TranslatedRequests implements FrameProgress {
       }
       if (this.#isStopped) return;
       this.#watch.onChunk();
-      this.#hold(this.#input.length + this.#splitter.incompleteBytes);
+      this.#memory.onIncomplete(this.frameBytes);
+      this.#setBuffered(this.#input.length + this.frameBytes);
       this.#translatedBytes += chunk.length;
-      if (!this.#isStream && !this.#hasExtraWindow && this.frameBytes > bytesPerStep) {
-        this.#hasExtraWindow = true;
-        this.#translatedBytes += extraWindowBytes;
-      }
       this.consume(0);
     }
     this.#isTranslating = this.#hasEnded;
     if (!this.#hasEnded || this.#isStopped) return;
     const last = this.#splitter.end();
     if (last !== null) yield* this.#translateMessage(last);
-    this.#hold(0);
+    this.#setBuffered(0);
     this.#watch.stop();
     if (!this.#isStopped) this.#call.onEnd();
   }
@@ -181,10 +195,8 @@ export class TranslatedRequests implements FrameProgress {
   }
 
   *#decompress(compressed: Buffer): Steps<Buffer> {
-    let chargedBytes = 0;
     const admit = (bytes: number): RpcError | null => {
-      this.#hold(this.#heldBytes + bytes - chargedBytes);
-      chargedBytes = bytes;
+      this.#hold(bytes);
       if (this.#isStopped) return new RpcError(RpcStatus.CANCELLED, "the call has ended");
       return this.#checkSize(bytes);
     };
@@ -208,6 +220,8 @@ export class TranslatedRequests implements FrameProgress {
   }
 
   #forward(message: Uint8Array): void {
+    this.#hold(0);
+    this.#memory.releaseMessage();
     if (this.#isStopped) return;
     const frame = Buffer.alloc(prefixBytes + message.length);
     frame.writeUInt32BE(message.length, 1);

@@ -14,7 +14,7 @@ import { GrpcServer } from "../../../rpc/grpc/index.js";
 import { RpcError, RpcProvider, RpcStatus, type MprpcController } from "../../../rpc/index.js";
 import { openHttp, requestHttp, type HttpOptions } from "../../support/httpClient.js";
 import { framed, startGrpc } from "../grpc/support.js";
-import { closeLater, deferred } from "../support.js";
+import { closeLater, deferred, until } from "../support.js";
 import { start, waitForCancel } from "./support.js";
 
 const registry = createFileRegistry(fromBinary(FileDescriptorSetSchema, KVDescriptor.schema!));
@@ -82,11 +82,13 @@ describe.each([
     expect(seen).toEqual(["a", null, null, "AP8"]);
   });
 
-  test("receives a stream with metadata", async () => {
+  test("receives a stream's headers before its first reply, and its trailers last", async () => {
     const { url, service } = await start();
     const { seen, options } = recordMetadata();
     service.rangeStream = async function* (_, controller) {
       echoMetadata(controller);
+      controller.sendReplyMetadata();
+      await until(() => seen.length > 0, "the headers");
       yield* [{}, { range_response: { count: 1n } }];
     };
     const replies = await readAll(connect(url).rangeStream({}, options));

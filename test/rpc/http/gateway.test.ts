@@ -101,14 +101,18 @@ describe.each([1, 2] as const)("HTTP/%i", (version) => {
     expect((await post(`${url}/range`, body, { headers: { a: "1" } })).status).toBe(200);
   });
 
-  test("charges incomplete bodies to the server's memory limit", async () => {
-    const { url, getHeldBytes } = await start({ maxTotalRequestBytes: 150_000 });
-    const [first, second] = [open(`${url}/range`), open(`${url}/watch`)];
-    first.output.write(`{"key":"${"A".repeat(100_000)}`);
-    await until(() => getHeldBytes() > 100_000, "the first body");
-    second.output.write(`{"key":"${"A".repeat(100_000)}`);
-    expect(await second.readLine()).toContain("maxTotalRequestBytes");
-    first.abort();
+  test("makes large bodies wait for memory, but not small ones", async () => {
+    const { url, provider, getHeldBytes } = await start({ maxTotalRequestBytes: 400_000 });
+    const { clients, waiters } = provider.shared.limits;
+    const body = `{"key":"${"A".repeat(200_000)}"}`;
+    const stalled = Array.from({ length: 6 }, () => open(`${url}/watch`));
+    for (const { output } of stalled) output.write(body.slice(0, 40_000));
+    await until(() => clients.reserved === 300_000, "the reservations");
+    const others = [1, 2, 3].map(() => post(`${url}/range`, body));
+    await until(() => waiters.size === 3, "the other bodies");
+    expect([(await post(`${url}/range`, "{}")).status, waiters.size]).toEqual([200, 3]);
+    for (const { abort } of stalled) abort();
+    for (const { status } of await Promise.all(others)) expect(status).toBe(200);
     await until(() => getHeldBytes() === 0, "the release of the bodies");
   });
 

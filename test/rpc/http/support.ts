@@ -51,7 +51,8 @@ export async function start(options: RpcProviderOptions = {}, http: HttpOptions 
   const watches = new TestWatch();
   running.provider.notifyService(watches);
   const { clients, unauthenticated } = running.provider.shared.limits;
-  const getHeldBytes = (): number => clients.bytes + unauthenticated.bytes;
+  const getHeldBytes = (): number =>
+    [clients, unauthenticated].reduce((sum, pool) => sum + pool.admitted + pool.queued, 0);
   const url = `${options.tls ? "https" : "http"}://127.0.0.1:${running.port}`;
   return { ...running, watches, url, getHeldBytes };
 }
