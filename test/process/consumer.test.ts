@@ -297,7 +297,10 @@ describe.each([
       cwd: dir,
       timeout: waitTimeoutMs,
     });
-    expect(stdout).toBe("42 a 1 5 [ '7' ]\ndemo.Text.count: 0.5 is out of range true\nr 2\nr 1\n");
+    const advice = suffix === "n" ? "; expected a bigint" : "";
+    expect(stdout).toBe(
+      `42 a 1 5 [ '7' ]\ndemo.Text.count: 0.5 is out of range${advice} true\nr 2\nr 1\n`,
+    );
   });
 });
 
