@@ -83,6 +83,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
       "test/rpc/streamCredit.test.ts",
       "test/rpc/streams.test.ts",
       "test/rpc/tls/tlsDirectory.test.ts",
+      "test/rpc/transports.test.ts",
     ],
   },
   http2: {

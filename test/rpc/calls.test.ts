@@ -1,12 +1,6 @@
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { kvServerRpcMethods, type kvServerRpc_Stub, type GetArgs } from "../../proto/index.js";
-import {
-  MprpcController,
-  RpcError,
-  RpcStatus,
-  type CallOptions,
-  type RpcProviderOptions,
-} from "../../rpc/index.js";
+import { MprpcController, type CallOptions, type RpcProviderOptions } from "../../rpc/index.js";
 import {
   bytes,
   connectKv,
@@ -18,7 +12,6 @@ import {
   type openChannel,
   type Deferred,
   type Running,
-  throwSecret,
 } from "./support.js";
 
 afterEach(() => void vi.restoreAllMocks());
@@ -130,74 +123,6 @@ describe("a call", () => {
 });
 
 describe("a call fails", () => {
-  test("with UNIMPLEMENTED and the name when the method or the service is unknown", async () => {
-    const { channel } = await startProvider();
-    const call = (change: object) => {
-      const controller = new MprpcController();
-      const method = { ...kvServerRpcMethods.Get, ...change };
-      return new Promise<MprpcController>((resolve) => {
-        channel.callMethod(method, controller, {}, () => resolve(controller));
-      });
-    };
-    const noMethod = await call({ name: "Missing" });
-    expect(noMethod.status).toBe(RpcStatus.UNIMPLEMENTED);
-    expect(noMethod.errorText()).toBe("service kvServerRpc has no method Missing");
-    const noService = await call({ serviceName: "raftRpc" });
-    expect(noService.status).toBe(RpcStatus.UNIMPLEMENTED);
-    expect(noService.errorText()).toBe("unknown service raftRpc");
-  });
-
-  test("with INVALID_ARGUMENT when the request can't be decoded, and the connection stays open", async () => {
-    const { channel, stub } = await startProvider();
-    const garbled = {
-      ...kvServerRpcMethods.Get,
-      request: {
-        encode: (_message: object, writer: { byte(value: number): unknown }) =>
-          void writer.byte(0x0a),
-        decode: () => ({}),
-      },
-    };
-    const controller = new MprpcController();
-    await new Promise((resolve) => channel.callMethod(garbled, controller, {}, resolve));
-    expect(controller.status).toBe(RpcStatus.INVALID_ARGUMENT);
-    expect(text((await get(stub, "still here")).Value)).toBe("still here");
-  });
-
-  test("with INTERNAL when the handler throws; the cause is reported only on the server", async () => {
-    const { stub, service, errors } = await pair();
-    service.put = throwSecret;
-    const failure = await stub.PutAppend({}).catch((error: unknown) => error);
-    expect(failure).toBeInstanceOf(RpcError);
-    expect(failure).toMatchObject({ code: "INTERNAL", message: "the handler failed" });
-    expect(String(errors[0]?.message)).toBe("a secret of this server");
-  });
-
-  test("with the status that the handler throws or sets", async () => {
-    const { stub, service, errors } = await pair();
-    service.get = () => {
-      throw new RpcError(RpcStatus.NOT_FOUND, "no such thing");
-    };
-    await expect(get(stub, "k")).rejects.toMatchObject({
-      status: RpcStatus.NOT_FOUND,
-      message: "no such thing",
-    });
-    service.get = (_request, controller) => {
-      controller.setFailed("keep out", RpcStatus.UNAUTHENTICATED);
-      return {};
-    };
-    await expect(get(stub, "k")).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
-    expect(errors).toEqual([]);
-  });
-
-  test("with INTERNAL when the reply can't be encoded", async () => {
-    const { stub, service, errors } = await pair();
-    service.get = () => ({ LeaderHint: 1.5 });
-    await expect(get(stub, "k")).rejects.toMatchObject({ code: "INTERNAL" });
-    expect(errors).toHaveLength(1);
-    service.get = () => null;
-    await expect(get(stub, "k")).rejects.toMatchObject({ code: "INTERNAL" });
-  });
-
   test("without being sent, with INVALID_ARGUMENT and the field name, when the request can't be encoded", async () => {
     const { stub } = await pair();
     const controller = new MprpcController();
@@ -218,51 +143,17 @@ describe("a call fails", () => {
     expect(controller.notSent).toBe(true);
   });
 
-  test("without affecting other calls when its request exceeds the provider's limit", async () => {
-    const running = await pair({ maxRequestBytes: 1000 });
-    await get(running.stub, "first");
-    const { held } = hold(running);
-    const other = get(running.stub, "other");
-    await until(() => held.has("other"), "the other call is running");
-    await expect(get(running.stub, "x".repeat(1 << 20))).rejects.toMatchObject({
-      code: "RESOURCE_EXHAUSTED",
-    });
-    held.get("other")!.resolve();
-    expect(text((await other).Value)).toBe("other");
-  });
-
-  test("with RESOURCE_EXHAUSTED when the reply is over the limit of the provider or the channel", async () => {
-    for (const [server, client] of [
-      [{ maxReplyBytes: 1000 }, {}],
-      [{}, { maxReplyBytes: 1000 }],
-    ] as const) {
-      const { stub, service } = await pair(server, client);
-      service.get = () => ({ Value: new Uint8Array(100_000) });
-      await expect(get(stub, "k")).rejects.toMatchObject({ code: "RESOURCE_EXHAUSTED" });
-      service.get = () => ({ Value: new Uint8Array(10) });
-      expect((await get(stub, "k")).Value).toHaveLength(10);
-      expect(stub.channel).toMatchObject({ state: "ready" });
-    }
+  test("with RESOURCE_EXHAUSTED when the reply exceeds the channel's limit", async () => {
+    const { stub, service } = await pair({}, { maxReplyBytes: 1000 });
+    service.get = () => ({ Value: new Uint8Array(100_000) });
+    await expect(get(stub, "k")).rejects.toMatchObject({ code: "RESOURCE_EXHAUSTED" });
+    service.get = () => ({ Value: new Uint8Array(10) });
+    expect((await get(stub, "k")).Value).toHaveLength(10);
+    expect(stub.channel).toMatchObject({ state: "ready" });
   });
 });
 
 describe("deadlines and cancellation", () => {
-  test("a call fails at its deadline, and its handler is canceled", async () => {
-    const running = await pair();
-    await get(running.stub, "first");
-    const { controllers } = hold(running);
-    const canceled = vi.fn<() => void>();
-    const call = get(running.stub, "slow", { timeoutMs: 60 });
-    await until(() => controllers.has("slow"), "the call is running");
-    const controller = controllers.get("slow")!;
-    controller.notifyOnCancel(canceled);
-    expect(controller.remainingMs()).toBeGreaterThan(0);
-    expect(controller.remainingMs()).toBeLessThanOrEqual(60);
-    await expect(call).rejects.toMatchObject({ code: "DEADLINE_EXCEEDED" });
-    await until(() => controller.isCanceled(), "the handler is canceled");
-    expect(canceled).toHaveBeenCalledTimes(1);
-  });
-
   test("a late reply to a completed call is ignored", async () => {
     const running = await pair();
     await get(running.stub, "first");

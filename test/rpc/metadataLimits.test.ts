@@ -1,9 +1,9 @@
 import { describe, expect, test } from "vitest";
-import { MprpcController, RpcError, RpcStatus } from "../../rpc/index.js";
+import { MprpcController } from "../../rpc/index.js";
 import { rpcLimits } from "../../rpc/options.js";
 import { hold, bytes, openChannel, rawClient, text, until } from "./support.js";
 import { frame } from "./wireFrames.js";
-import { collect, get, getMethod, startFeed, texts, watch } from "./streamSupport.js";
+import { collect, get, getMethod, startFeed, watch } from "./streamSupport.js";
 
 /** Metadata that exceeds the header limit fails only its own call. */
 
@@ -66,23 +66,6 @@ describe("more than 128 metadata entries", () => {
     expect(arrived()).toBe(3);
   });
 
-  test("in a reply: the call fails; an error reply is sent without them", async () => {
-    const { channel, feed, unharmed } = await withCallInFlight();
-    const { get: before } = feed;
-    feed.get = ({ Key }, controller) => {
-      controller.replyMetadata = tooManyEntries;
-      if (text(Key) === "fail") throw new RpcError(RpcStatus.NOT_FOUND, "none");
-      return {};
-    };
-    await expect(get(channel, "k")).rejects.toMatchObject(tooMany);
-    await expect(get(channel, "fail")).rejects.toMatchObject({
-      code: "NOT_FOUND",
-      message: "none",
-    });
-    feed.get = before;
-    await unharmed();
-  });
-
   test("from a faulty client: its connection is reset", async () => {
     const { port } = await startFeed();
     const client = await rawClient(port);
@@ -143,63 +126,5 @@ describe("request metadata over maxHeaderBytes", () => {
     expect(controller.notSent).toBe(true);
     await unharmed();
     expect(arrived()).toBe(3);
-  });
-});
-
-describe("reply metadata over maxHeaderBytes", () => {
-  test("fails the call and is reported to onError; other calls are unaffected", async () => {
-    const { channel, feed, errors, unharmed } = await withCallInFlight();
-    const { get: before } = feed;
-    feed.get = (_request, controller) => {
-      controller.replyMetadata = tooMuch;
-      return {};
-    };
-    const controller = new MprpcController();
-    await expect(get(channel, "k", controller)).rejects.toMatchObject(beyond("reply"));
-    expect(controller.replyMetadata.size).toBe(0);
-    expect(errors).toEqual([expect.objectContaining(beyond("reply"))]);
-    feed.get = before;
-    await unharmed();
-  });
-
-  test("is dropped from an error reply", async () => {
-    const { channel, feed, unharmed } = await withCallInFlight();
-    const { get: before } = feed;
-    feed.get = (_request, controller) => {
-      controller.replyMetadata = tooMuch;
-      throw new RangeError("a secret of this server");
-    };
-    const controller = new MprpcController();
-    await expect(get(channel, "k", controller)).rejects.toMatchObject({ code: "INTERNAL" });
-    expect(controller.replyMetadata.size).toBe(0);
-    feed.get = before;
-    await unharmed();
-  });
-
-  test("fails a stream whose first message carries it", async () => {
-    const { channel, feed, unharmed } = await withCallInFlight();
-    feed.watch = (_request, controller) => {
-      controller.replyMetadata = tooMuch;
-      return texts("one");
-    };
-    const { values, error } = await collect(watch(channel));
-    expect(values).toEqual([]);
-    expect(error).toMatchObject(beyond("reply"));
-    await unharmed();
-  });
-
-  test("fails a stream at its end, after all messages have arrived", async () => {
-    const { channel, feed, errors, unharmed } = await withCallInFlight();
-    feed.watch = async function* (_request, controller) {
-      yield { Value: bytes("one") };
-      controller.trailingMetadata = tooMuch;
-    };
-    const stream = watch(channel);
-    const { values, error } = await collect(stream);
-    expect(values).toEqual(["one"]);
-    expect(error).toMatchObject(beyond("reply"));
-    expect(errors).toEqual([expect.objectContaining(beyond("reply"))]);
-    expect(stream.controller.trailingMetadata.size).toBe(0);
-    await unharmed();
   });
 });

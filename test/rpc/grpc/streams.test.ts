@@ -2,10 +2,9 @@ import { connect } from "node:http2";
 import { createConnection } from "node:net";
 import { status } from "@grpc/grpc-js";
 import { expect, test } from "vitest";
-import { RpcError, RpcStatus } from "../../../rpc/index.js";
-import { echoMethod, joinMethod, keys, Upload, type Texts } from "../requestSupport.js";
+import { joinMethod, keys, Upload, type Texts } from "../requestSupport.js";
 import { endless, Feed, texts, watchMethod } from "../streamSupport.js";
-import { bytes, closeLater, deferred, settled, text, until } from "../support.js";
+import { bytes, closeLater, deferred, settled, until } from "../support.js";
 import { encoded, framed, GrpcClient, postTo, readAll, startGrpc } from "./support.js";
 
 async function startFeed(options = {}) {
@@ -34,21 +33,6 @@ test("a reply stream arrives complete, with its metadata and status", async () =
   expect(values).toEqual(sent);
   expect(ended.code).toBe(status.OK);
   expect([first, ended.metadata.get("last")]).toEqual([["1"], ["2"]]);
-});
-
-test("a stream may end with an error, before or after its first message", async () => {
-  const { client, service } = await startFeed();
-  for (const sent of [[], ["one"]]) {
-    service.watch = async function* () {
-      yield* texts(...sent);
-      throw new RpcError(RpcStatus.ABORTED, "enough");
-    };
-    const stream = client.open(watchMethod);
-    stream.end({});
-    const { values, ended } = await readAll(stream);
-    expect(values).toEqual(sent);
-    expect(ended).toMatchObject({ code: status.ABORTED, details: "enough" });
-  }
 });
 
 test("close terminates long-running streams with a status, even while the client has a backlog", async () => {
@@ -97,16 +81,6 @@ async function settledCount(count: () => number): Promise<number> {
   }
 }
 
-test("streams have deadlines", async () => {
-  const { client, service } = await startFeed();
-  service.watch = () => ({ [Symbol.asyncIterator]: () => ({ next: () => deferred().promise }) });
-  const stream = client.open(watchMethod, { deadline: Date.now() + 2_000 });
-  stream.end({});
-  await until(() => service.controllers.length === 1, "the call");
-  expect((await readAll(stream)).ended.code).toBe(status.DEADLINE_EXCEEDED);
-  await until(() => service.controllers[0]!.isCanceled(), "the end of the call");
-});
-
 test("a client may stream its requests", async () => {
   const { client } = await startUpload();
   const sent = Array.from({ length: 1_000 }, (_, index) => `${index}`);
@@ -116,19 +90,6 @@ test("a client may stream its requests", async () => {
   const { values, ended } = await readAll(stream);
   expect(values).toEqual([sent.join(" ")]);
   expect(ended.code).toBe(status.OK);
-});
-
-test("requests and replies can be interleaved", async () => {
-  const { client } = await startUpload();
-  const stream = client.open(echoMethod);
-  const replies = stream[Symbol.asyncIterator]();
-  for (const request of keys("one", "two", "three")) {
-    stream.write(request);
-    const { value } = await replies.next();
-    expect(text(value.Value)).toBe(text(request.Key as Uint8Array));
-  }
-  stream.end();
-  expect(await replies.next()).toEqual({ value: undefined, done: true });
 });
 
 test("a client can't send far ahead of the handler", async () => {
@@ -165,15 +126,4 @@ test("a handler may reply before the client has sent all requests", async () => 
   const { values, ended } = await readAll(stream);
   expect(values).toEqual(["first"]);
   expect(ended.code).toBe(status.OK);
-});
-
-test("a large streamed request is delivered, and one over the limit fails the call", async () => {
-  const { client } = await startUpload();
-  const stream = client.open(joinMethod);
-  stream.end({ Key: Buffer.alloc(1_000_000, "a") });
-  const { values } = await readAll(stream);
-  expect(values[0]!.length).toBe(1_000_000);
-  const tooLarge = client.open(joinMethod);
-  tooLarge.write({ Key: Buffer.alloc(5_000_000) });
-  expect((await readAll(tooLarge)).ended.code).toBe(status.RESOURCE_EXHAUSTED);
 });

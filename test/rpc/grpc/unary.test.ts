@@ -5,7 +5,6 @@ import protobuf from "protobufjs/minimal.js";
 import { expect, test } from "vitest";
 import { GetArgsCodec, kvServerRpc_Stub, kvServerRpcMethods } from "../../../proto/index.js";
 import { detail, RpcError, RpcStatus } from "../../../rpc/index.js";
-import type { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import { bytes, hold, openChannel, settled, TestService, text, until } from "../support.js";
 import { GrpcClient, postTo, startGrpc } from "./support.js";
 import { rejectionOf } from "../../support/rejection.js";
@@ -77,64 +76,6 @@ function readStatus(bytesOfStatus: Buffer): unknown {
   return { code, message, type, key: text(Key) };
 }
 
-test("an exception in a handler becomes INTERNAL, and is reported only to onError", async () => {
-  const { port, service: kv, errors } = await startGrpc();
-  kv.get = () => {
-    throw new Error("a secret");
-  };
-  const error = await rejectionOf<ServiceError>(new GrpcClient(port, service).call(Get, {}));
-  expect(error).toMatchObject({ code: status.INTERNAL, details: "the handler failed" });
-  expect(errors).toMatchObject([{ message: "a secret" }]);
-});
-
-test("an unknown method is UNIMPLEMENTED", async () => {
-  const { port } = await startGrpc();
-  const client = new GrpcClient(port, "shop.Shop");
-  expect(await rejectionOf<ServiceError>(client.call(Get, {}))).toMatchObject({
-    code: status.UNIMPLEMENTED,
-    details: "unknown method /shop.Shop/Get",
-  });
-});
-
-test("a request that can't be decoded is INVALID_ARGUMENT", async () => {
-  const { port } = await startGrpc();
-  const client = new GrpcClient(port, service);
-  const broken = { ...Get, request: { ...Get.request, encode: encodeHalf } };
-  expect(await rejectionOf<ServiceError>(client.call(broken, {}))).toMatchObject({
-    code: status.INVALID_ARGUMENT,
-  });
-});
-
-function encodeHalf(_: unknown, writer: ByteWriter): void {
-  writer.byte(0x0a);
-}
-
-test("the handler sees the client's deadline and its expiry", async () => {
-  const { port, service: kv } = await startGrpc();
-  const held = hold(kv, "get");
-  const client = new GrpcClient(port, service);
-  const reply = rejectionOf<ServiceError>(client.call(Get, {}, { deadline: Date.now() + 2_000 }));
-  await until(() => held.controllers.length === 1, "the call");
-  expect(held.controllers[0]!.remainingMs()).toBeLessThanOrEqual(2_000);
-  expect(await reply).toMatchObject({ code: status.DEADLINE_EXCEEDED });
-  await until(() => held.controllers[0]!.isCanceled(), "the end of the call");
-  held.release();
-});
-
-test("the handler is notified when the client cancels", async () => {
-  const { port, service: kv } = await startGrpc();
-  const held = hold(kv, "get");
-  const client = new GrpcClient(port, service);
-  const abort = new AbortController();
-  const cancelled = rejectionOf<ServiceError>(client.call(Get, {}, { signal: abort.signal }));
-  await until(() => held.controllers.length === 1, "the call");
-  expect(held.controllers[0]!.isCanceled()).toBe(false);
-  abort.abort();
-  await until(() => held.controllers[0]!.isCanceled(), "the cancellation");
-  expect(await cancelled).toMatchObject({ code: status.CANCELLED });
-  held.release();
-});
-
 test("the handler is notified when the client disconnects", async () => {
   const { port, service: kv, server, errors } = await startGrpc();
   const held = hold(kv, "get");
@@ -157,26 +98,6 @@ test("an mprpc client reports that the port speaks HTTP/2", async () => {
   await expect(reply).rejects.toMatchObject({
     code: "UNAVAILABLE",
     message: `127.0.0.1:${port} speaks HTTP/2 (probably gRPC), not mprpc`,
-  });
-});
-
-test("large messages arrive intact, within the limits", async () => {
-  const limit = 1_000_000;
-  const { port, service: kv } = await startGrpc({ maxRequestBytes: limit, maxReplyBytes: limit });
-  const client = new GrpcClient(port, service);
-  const key = Buffer.alloc(limit - 1000, 7);
-  const { message } = await client.call(Get, { Key: key });
-  expect(key.equals(message.Value)).toBe(true);
-  expect(
-    await rejectionOf<ServiceError>(client.call(Get, { Key: Buffer.alloc(limit) })),
-  ).toMatchObject({
-    code: status.RESOURCE_EXHAUSTED,
-    details: expect.stringContaining("maxRequestBytes is 1000000") as string,
-  });
-  kv.get = () => ({ Value: Buffer.alloc(limit) });
-  expect(await rejectionOf<ServiceError>(client.call(Get, {}))).toMatchObject({
-    code: status.RESOURCE_EXHAUSTED,
-    details: expect.stringContaining("maxReplyBytes is 1000000") as string,
   });
 });
 
@@ -227,17 +148,4 @@ test("close completes running calls and rejects new ones", async () => {
   expect(text((await reply).message.Value)).toBe("key");
   await closed;
   expect(server.connections).toBe(0);
-});
-
-test("close terminates long-running calls with a status", async () => {
-  const { port, service: kv, server } = await startGrpc();
-  const held = hold(kv, "get");
-  const reply = rejectionOf<ServiceError>(new GrpcClient(port, service).call(Get, {}));
-  await until(() => held.controllers.length === 1, "the call");
-  await server.close(10);
-  expect(await reply).toMatchObject({
-    code: status.UNAVAILABLE,
-    details: "the server is shutting down",
-  });
-  expect(held.controllers[0]!.isCanceled()).toBe(true);
 });
