@@ -11,7 +11,6 @@ const sharedOptionNames = {
   tls: true,
   createSocket: true,
   callTimeoutMs: true,
-  connectTimeoutMs: true,
   idleTimeoutMs: true,
   keepaliveTimeoutMs: true,
   minBackoffMs: true,
@@ -29,6 +28,8 @@ export interface GrpcChannelOptions
   readonly authority?: string;
   /** Compresses requests, which the server must support. Compressed replies are always accepted. Default: none. */
   readonly compression?: "gzip" | undefined;
+  /** Timeout of TCP and TLS, and then again of the HTTP/2 handshake. Default: 20 s, as in other gRPC clients. */
+  readonly connectTimeoutMs?: number;
   /**
    * While calls are in flight, a ping is sent after this long without data from the server. Default: 0, for no pings,
    * because most gRPC servers disconnect a client that pings more often than every 5 minutes.
@@ -43,6 +44,7 @@ const optionNames: OptionNames<GrpcChannelOptions> = {
   port: true,
   authority: true,
   compression: true,
+  connectTimeoutMs: true,
   keepaliveMs: true,
   streamWindowBytes: true,
   ...sharedOptionNames,
@@ -63,8 +65,8 @@ export class GrpcChannel extends Channel<GrpcClientConnection> {
     if (compression !== undefined && compression !== "gzip")
       throw new RangeError(`compression must be "gzip", not ${formatValue(compression)}`);
     const { host, port, tls, createSocket = (address) => connect(address) } = shared;
-    const { keepaliveMs = 0, streamWindowBytes = 1 * MiB } = shared;
-    super({ ...shared, createSocket, keepaliveMs, streamWindowBytes }, ["h2"]);
+    const { connectTimeoutMs = 20_000, keepaliveMs = 0, streamWindowBytes = 1 * MiB } = shared;
+    super({ ...shared, createSocket, connectTimeoutMs, keepaliveMs, streamWindowBytes }, ["h2"]);
     this.#authority =
       authority ?? tls?.servername ?? `${isIPv6(host) ? `[${host}]` : host}:${port}`;
     this.#compression = compression;

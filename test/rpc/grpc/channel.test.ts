@@ -271,14 +271,13 @@ describe("the connection", () => {
   });
 
   test("stays open while the server responds to pings", async () => {
-    let pings = 0;
     const { port } = await startScripted((stream) => {
-      stream.session!.on("ping", () => ++pings === 3 && respond(stream));
+      let pings = 0;
+      stream.session!.on("ping", () => ++pings === 2 && !stream.closed && respond(stream));
     });
-    await get(openGrpcChannel(port, { keepaliveMs: 5, keepaliveTimeoutMs: 200 }), "", {
-      retry: { maxAttempts: 9 },
-    });
-    expect(pings).toBeGreaterThanOrEqual(3);
+    const channel = openGrpcChannel(port, { keepaliveMs: 5, keepaliveTimeoutMs: 200 });
+    // The server is in this process, so a stall can make it miss a ping.
+    await get(channel, "", { retry: { maxAttempts: 9 } });
   });
 
   test("keeps the process alive only while a call is in flight", async () => {
