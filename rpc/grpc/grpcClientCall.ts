@@ -224,7 +224,7 @@ export class GrpcClientCall
   #onClosed(): void {
     // If the connection is lost, its owner ends the call with the reason.
     if (this.#streamEnded || this.#owner.session.destroyed) return;
-    const { rstCode = 0 } = this.#http2;
+    const { rstCode } = this.#http2;
     if (rstCode === constants.NGHTTP2_REFUSED_STREAM) this.refuse();
     else if (performance.now() < this.call.deadline)
       this.end(toResetStatus(rstCode, this.#owner.address));

@@ -45,6 +45,8 @@ const allMethods: MethodDescriptor[] = [
 /** Valid as the reply of any method. It is not empty, because protocol v1 has no empty replies. */
 const anyReply = { ...withPayload(1), aggregated_payload_size: 1 };
 
+const rejectedByHttp = { message: expect.stringMatching(/431|ENHANCE_YOUR_CALM/) };
+
 /** Every method reads all requests, and then sends the result of `handler` as its only reply. */
 class ScriptedService implements RpcService {
   readonly descriptor = TestServiceDescriptor;
@@ -219,11 +221,7 @@ describe.each(
       await call(undefined, { metadata: { big: "x".repeat(8_000) } });
       await expect(
         call(undefined, { metadata: { big: "x".repeat(20_000) } }),
-      ).rejects.toMatchObject(
-        isConnect
-          ? { message: expect.stringMatching(/431|ENHANCE_YOUR_CALM/) }
-          : failure("RESOURCE_EXHAUSTED"),
-      );
+      ).rejects.toMatchObject(isConnect ? rejectedByHttp : failure("RESOURCE_EXHAUSTED"));
       await expectUnharmed();
     });
 
@@ -316,7 +314,8 @@ describe.each(
         return anyReply;
       };
       await expect(call()).rejects.toMatchObject(failure("UNAUTHENTICATED", "keep out"));
-      if (!isV1) expect(errors).toEqual([]);
+      // Protocol v1 can't tell the client, so it reports every failure.
+      expect(isV1 ? [] : errors).toEqual([]);
     });
 
     test.runIf(streamsReplies(method))("an error follows the replies before it", async () => {

@@ -65,6 +65,19 @@ function respond(
   stream.on("wantTrailers", () => stream.sendTrailers({ ...trailers })).end(body);
 }
 
+const open = (options: object) => () => new GrpcChannel({ host: "a", port: 1, ...options });
+const http =
+  (status: number): Script =>
+  (stream) => {
+    stream.respond({ ":status": status, "content-type": "text/html" });
+    stream.end("<html>");
+  };
+const reset =
+  (code: number): Script =>
+  (stream) =>
+    stream.close(code);
+const refuse = (stream: ServerHttp2Stream) => stream.close(constants.NGHTTP2_REFUSED_STREAM);
+
 /** Returns the count once it has stopped growing. */
 async function settledCount(count: () => number): Promise<number> {
   for (let before = -1; before !== count(); await settled()) before = count();
@@ -106,23 +119,12 @@ test("floating-point error does not lengthen the timeout", async () => {
 });
 
 test("invalid options are rejected", () => {
-  const open = (options: object) => () => new GrpcChannel({ host: "a", port: 1, ...options });
   expect(open({ compression: "br" })).toThrow(/compression must be "gzip"/);
   expect(open({ maxConnections: 1 })).toThrow(/maxConnections/);
   expect(open({ port: 0 })).toThrow(/invalid port/);
 });
 
 describe("a faulty response fails only its call", () => {
-  const http =
-    (status: number): Script =>
-    (stream) => {
-      stream.respond({ ":status": status, "content-type": "text/html" });
-      stream.end("<html>");
-    };
-  const reset =
-    (code: number): Script =>
-    (stream) =>
-      stream.close(code);
   const gzip = { "grpc-encoding": "gzip" };
   test.each<[string, string, Script]>([
     ["HTTP 200 with HTML", "UNKNOWN", http(200)],
@@ -183,8 +185,6 @@ describe("a faulty response fails only its call", () => {
 });
 
 describe("retries", () => {
-  const refuse = (stream: ServerHttp2Stream) => stream.close(constants.NGHTTP2_REFUSED_STREAM);
-
   test("a refused call is resent once, and then fails as not sent", async () => {
     const { channel, streams } = await startScripted((stream, index) =>
       index === 1 ? respond(stream) : refuse(stream),
@@ -277,7 +277,7 @@ describe("the connection", () => {
     });
     const channel = openGrpcChannel(port, { keepaliveMs: 5, keepaliveTimeoutMs: 200 });
     // The server is in this process, so a stall can make it miss a ping.
-    await get(channel, "", { retry: { maxAttempts: 9 } });
+    expect(text((await get(channel, "", { retry: { maxAttempts: 9 } })).Value)).toBe("ok");
   });
 
   test("keeps the process alive only while a call is in flight", async () => {
@@ -384,12 +384,12 @@ test("a request stream that throws never looks complete to the handler", async (
     }
     return {};
   };
-  async function* requests() {
+  async function* failing() {
     yield* keys("a");
     await read.promise;
     throw new Error("disk error");
   }
-  await expect(join(openGrpcChannel(port), requests())).rejects.toThrow(/disk error/);
+  await expect(join(openGrpcChannel(port), failing())).rejects.toThrow(/disk error/);
   await until(() => outcomes.length > 0, "the end of the handler");
   expect(outcomes).toEqual(["failed"]);
 });

@@ -21,7 +21,7 @@ import { readMetadata } from "../../../rpc/api/metadata.js";
 import { parseStatus } from "../../../rpc/grpc/grpcStatus.js";
 import {
   interceptChannel,
-  Metadata,
+  type Metadata,
   MprpcController,
   RpcError,
   streamsReplies,
@@ -29,7 +29,6 @@ import {
   type MethodDescriptor,
   type RpcChannel,
   type RpcService,
-  type RpcStatus,
 } from "../../../rpc/index.js";
 import { encode } from "../../support/encoding.js";
 import { listenOnLoopback } from "../../support/listen.js";
@@ -122,7 +121,7 @@ export function openGrpcJsChannel(port: number, options: grpc.ClientOptions = {}
     controller.trailingMetadata = () => readMetadata(trailers);
     if (status.code === grpc.status.OK) return;
     const { details } = parseStatus(["grpc-status", "2", ...trailers])!;
-    throw new RpcError(status.code as RpcStatus, status.details, { details });
+    throw new RpcError(status.code, status.details, { details });
   });
 }
 
@@ -149,7 +148,13 @@ export function serveWithGrpcJs(
         call.emit("error", { code: status, details: message });
       }
     };
-    server.register(getPath(method), serve, same, same, "bidi");
+    server.register(
+      getPath(method),
+      (call: Parameters<typeof serve>[0]) => void serve(call),
+      same,
+      same,
+      "bidi",
+    );
   }
   const insecure = grpc.ServerCredentials.createInsecure();
   return promisify(server.bindAsync.bind(server))("127.0.0.1:0", insecure);
@@ -192,7 +197,7 @@ export function openConnectNodeChannel(
     ] as const;
     try {
       const response = await (method.kind === "unary"
-        ? transport.unary(desc as never, ...options, (await last(input)) as never)
+        ? transport.unary(desc as never, ...options, await last(input))
         : transport.stream(desc as never, ...options, input as never));
       controller.replyMetadata = fromHeaders(response.header);
       const replies = (response.stream ? response.message : [response.message]) as Messages<Empty>;
@@ -204,7 +209,7 @@ export function openConnectNodeChannel(
       if (method.kind === "unary") controller.replyMetadata = fromHeaders(metadata);
       controller.trailingMetadata = fromHeaders(metadata);
       const received = details.filter((detail) => "type" in detail);
-      throw new RpcError(code as RpcStatus, rawMessage, { details: received });
+      throw new RpcError(code, rawMessage, { details: received });
     }
   });
 }

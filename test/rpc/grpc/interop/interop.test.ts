@@ -1,6 +1,6 @@
 import { compressionGzip, createGrpcTransport } from "@connectrpc/connect-node";
 import { compressionAlgorithms } from "@grpc/grpc-js";
-import { describe, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import type { RpcChannel, RpcService } from "../../../../rpc/index.js";
 import {
   openGrpcJsChannel,
@@ -38,6 +38,7 @@ describe.each([
 ] as const)("%s calls %s", (client, server) => {
   test.each(Object.entries(interopCases))("%s", async (_, run) => {
     const port = await servers[server](new InteropService());
-    await run(createInteropClient((gzip) => clients[client](port, gzip)));
+    const interopClient = createInteropClient((gzip) => clients[client](port, gzip));
+    await expect(run(interopClient)).resolves.toBeUndefined();
   });
 });
