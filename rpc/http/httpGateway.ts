@@ -115,7 +115,12 @@ export class HttpGateway implements TranslatedCallOwner {
 
   /** See `Http2Connection.outputFull`. */
   get outputFull(): boolean {
-    return this.#backlogBytes > this.#provider.options.maxOutputBytes;
+    const { maxOutputBytes } = this.#provider.options;
+    if (this.#backlogBytes <= maxOutputBytes) return false;
+    // The transport limits the number of unread responses, because it buffers a part of each.
+    let bytes = 0;
+    for (const [call, backlog] of this.#backlogs) if (!call.isUnread) bytes += backlog.bytes;
+    return bytes > maxOutputBytes;
   }
 
   /** Calls `callback` once the current replies have been passed to the transport. */

@@ -127,6 +127,11 @@ export class TranslatedCall implements Http2Stream, Http2StreamOwner {
     while (this.#replies.length > 0) this.#owner.addBacklog(this, -this.#replies.shift()!.bytes);
   }
 
+  /** True while the rest of a large reply waits for the client. */
+  get isUnread(): boolean {
+    return this.#slowReaderTimer !== null;
+  }
+
   get ready(): boolean {
     this.#isCallBlocked = this.#writer !== null || !this.#stream.ready;
     return !this.#isCallBlocked;
@@ -191,6 +196,8 @@ export class TranslatedCall implements Http2Stream, Http2StreamOwner {
       else {
         const ms = this.#owner.host.options.slowReaderTimeoutMs + maxTransferMs(maxWriteBytes);
         this.#slowReaderTimer = setTimeout(() => this.reset(Http2Error.CANCEL), ms).unref();
+        // The replies that were deferred because of this one may proceed.
+        queueMicrotask(() => this.#owner.host.onDrain());
         return;
       }
     }

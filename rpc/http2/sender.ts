@@ -24,6 +24,9 @@ const maxUnreadFactor = 8;
 const maxTotalUnreadBytes = 512 * MiB;
 let totalUnreadBytes = 0;
 
+/** A message's size is unknown until it has been produced, so streams that all started at once could exceed any limit. */
+const maxStartsPerTick = 16;
+
 /** Interval of `Sender.#checkProgress`. A pause of the process counts as one interval. */
 const checkIntervalMs = 250;
 /** Unread streams that block other calls are reset once nothing could be sent for this long. */
@@ -46,6 +49,8 @@ export interface OutgoingResponse {
   wantsDrain: boolean;
   /** True while the response is in the sender's queue. */
   queued: boolean;
+  /** True once the response has been allowed to produce its first message. */
+  hasStarted: boolean;
   onDrain(): void;
   /** Called once the trailers are written. */
   onSent(): void;
@@ -92,6 +97,10 @@ export class Sender {
   readonly #queue = new Fifo<OutgoingResponse>();
   /** Responses that are blocked until the total buffered size falls below the limit. */
   readonly #blockedOnBuffer = new Set<OutgoingResponse>();
+  /** Responses that wait to start. */
+  #starting = new Set<OutgoingResponse>();
+  /** Responses started in this tick. */
+  #starts = 0;
   readonly #backlogs = new Map<OutgoingResponse, Backlog>();
   /** The value of `#sentBytes` at which `run` yields to the event loop. */
   #yieldAtBytes = maxWriteBytesPerTick;
@@ -156,13 +165,30 @@ export class Sender {
 
   /** Returns false if a message would be buffered; `response.onDrain` is then called when sending can resume. */
   isReady(response: OutgoingResponse): boolean {
-    const { outputBytes } = this.#connection;
-    const isFull = outputBytes > rpcLimits.maxStreamOutputBytes || this.#holdsTooMuch;
-    if (!isFull && this.#window > 0 && response.window > 0 && response.waiting.length === 0)
-      return true;
+    if (!response.hasStarted && (this.#starting.size > 0 || !this.#start(response))) {
+      this.#starting.add(response);
+      this.#waitForKernel();
+      return false;
+    }
+    if (this.#isOpen && response.window > 0 && response.waiting.length === 0) return true;
     response.wantsDrain = true;
     this.enqueue(response);
     return false;
+  }
+
+  /** True if the connection can take another message. */
+  get #isOpen(): boolean {
+    const isFull = this.#connection.outputBytes > rpcLimits.maxStreamOutputBytes;
+    return !isFull && !this.#holdsTooMuch && this.#window > 0;
+  }
+
+  /** Returns false if the response cannot start now. */
+  #start(response: OutgoingResponse): boolean {
+    if (this.#starts >= maxStartsPerTick || !this.#isOpen) return false;
+    this.#starts++;
+    this.#yield();
+    response.hasStarted = true;
+    return true;
   }
 
   headers(response: OutgoingResponse, list: HeaderList, endStream: boolean): void {
@@ -176,7 +202,9 @@ export class Sender {
       this.#firstBlock = false;
       writeHeaders(writer, response.id, Buffer.concat([noTable, block]), endStream);
     } else writeHeaders(writer, response.id, block, endStream);
-    if (endStream) response.onSent();
+    if (!endStream) return;
+    if (this.#starting.size > 0) this.#starting.delete(response);
+    response.onSent();
   }
 
   data(response: OutgoingResponse, body: ByteWriter): void {
@@ -271,6 +299,7 @@ export class Sender {
     response.trailers = null;
     response.wantsDrain = false;
     this.#blockedOnBuffer.delete(response);
+    this.#starting.delete(response);
     this.#endBacklog(response);
   }
 
@@ -294,6 +323,7 @@ export class Sender {
   readonly run = (): void => {
     if (this.#running) return;
     this.#running = true;
+    if (this.#starting.size > 0) this.#startWaiting();
     while (this.#window > 0 && this.#queue.length > 0) {
       if (this.#connection.outputBytes > rpcLimits.maxStreamOutputBytes) {
         this.#waitForKernel();
@@ -306,16 +336,22 @@ export class Sender {
       this.#serve(this.#queue.shift()!);
     }
     this.#running = false;
+    if (this.#starting.size > 0) {
+      if (this.#isOpen) this.#yield();
+      else this.#waitForKernel();
+    }
     if (!this.#reportedFull || this.#isFull) return;
     this.#reportedFull = false;
     this.#owner.onDrain();
   };
 
+  /** Runs again in the next tick, with fresh limits. */
   #yield(): void {
     if (this.#isYielding) return;
     this.#isYielding = true;
     setImmediate(() => {
       this.#isYielding = false;
+      this.#starts = 0;
       this.#yieldAtBytes = this.#sentBytes + maxWriteBytesPerTick;
       this.run();
     });
@@ -345,9 +381,11 @@ export class Sender {
     }
     if (this.#idleMs >= this.#limits.slowReaderTimeoutMs)
       for (const { id } of this.#findExpiring()) this.#owner.resetUnread(id);
-    const isBlocking = this.#reportedFull || this.#blockedOnBuffer.size > 0;
+    const isBlocking = this.#reportedFull || this.#blockedOnBuffer.size + this.#starting.size > 0;
     const isAlive = this.#owner.framesRead > this.#framesReadAtPing;
     if (isBlocking && isAlive && this.#idleMs >= maxBlockedMs) {
+      // The older streams are the most likely to stay unread too.
+      this.#starting = new Set([...this.#starting].toSorted((a, b) => b.id - a.id));
       for (const [{ id }, { unreadBytes }] of this.#backlogs)
         if (unreadBytes > 0 && this.#hasTooMuchUnread) this.#owner.resetUnread(id);
     }
@@ -416,6 +454,14 @@ export class Sender {
     const blocked = [...this.#blockedOnBuffer];
     this.#blockedOnBuffer.clear();
     for (const response of blocked) this.enqueue(response);
+  }
+
+  #startWaiting(): void {
+    for (const response of this.#starting) {
+      if (!this.#start(response)) return;
+      this.#starting.delete(response);
+      response.onDrain();
+    }
   }
 
   /** Writes a DATA frame header; the caller appends the payload. */

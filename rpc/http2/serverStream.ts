@@ -33,6 +33,7 @@ export class ServerStream implements Http2Stream, OutgoingResponse {
   trailers: HeaderList | null = null;
   wantsDrain = false;
   queued = false;
+  hasStarted = false;
 
   constructor(host: ServerStreamHost, id: number, window: number, credit: number) {
     this.#host = host;

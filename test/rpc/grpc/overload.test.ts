@@ -12,7 +12,7 @@ import {
 import { encodedHeaders } from "../../../rpc/http2/hpackEncoder.js";
 import { rpcLimits } from "../../../rpc/options.js";
 import { flag, frame, FrameClient, type, uint32 } from "../http2/support.js";
-import { closeLater, deferred, until } from "../support.js";
+import { closeLater, deferred, settled, until } from "../support.js";
 import { framed, postTo, startGrpc } from "./support.js";
 
 const { OK, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED, UNAVAILABLE } = RpcStatus;
@@ -32,7 +32,7 @@ const message = (size: number): Buffer => framed(Buffer.alloc(size));
 /** `Hold` and `Upload` wait for `release`. `Echo` and `Feed` reply with the size of the request, `Feed` three times. */
 async function start(options: RpcProviderOptions = {}) {
   const gate = deferred();
-  const seen = { started: 0, bytes: 0 };
+  const seen = { started: 0, bytes: 0, feeds: 0 };
   const service: RpcService = {
     descriptor: { name: "S", fullName: "S", methods },
     callMethod({ name }, _controller, request, done) {
@@ -46,7 +46,9 @@ async function start(options: RpcProviderOptions = {}) {
       gate.promise.then(read).then(finish, finish);
     },
     async *callStream(_method, _controller, size) {
-      yield* [size, size, size];
+      seen.feeds++;
+      // An empty request asks for large messages.
+      for (let i = 0; i < 3; i++) yield size === 0 ? 100 * KiB : size;
     },
   };
   const { provider, server, port } = await startGrpc(options, service);
@@ -221,6 +223,19 @@ describe("unread streams", () => {
     await Promise.all(unread.map((stream) => once(stream, "response")));
     await expectOk([call("Echo"), call("Echo", 300 * KiB), call("Feed", 100 * KiB)]);
     await expectOk(unread.map(readStatus));
+  });
+
+  test("that are opened together do not all produce a message", async () => {
+    const { session, open, seen } = await start({ maxOutputBytes: 256 * KiB });
+    await once(session, "connect");
+    const streams = times(100, () => open("Feed").end(message(0)));
+    await until(() => seen.feeds > 0, "the first streams");
+    await settled();
+    session.setLocalWindowSize(64 * MiB);
+    await until(() => seen.feeds > 16, "more streams");
+    expect(seen.feeds).toBeLessThan(100);
+    for (const stream of streams) stream.resume();
+    await until(() => seen.feeds === 100, "the other streams");
   });
 
   test("are reset if they hold too much memory, and other calls continue", async () => {

@@ -1,3 +1,5 @@
+import { once } from "node:events";
+import { connect } from "node:http2";
 import { credentials } from "@grpc/grpc-js";
 import { describe, expect, test } from "vitest";
 import { KVMethods } from "../../../kvserver/api/etcd/gen/services.js";
@@ -307,6 +309,19 @@ describe("an HTTP/1.1 connection", () => {
     await until(() => server.connections === 1, "the first connection");
     expect(await (await rawClient(port)).ended()).toBe("RST");
   });
+});
+
+test("an unread JSON reply does not block the other calls on its HTTP/2 connection", async () => {
+  const { url, service } = await start({ maxOutputBytes: 1_000_000 });
+  service.range = ({ limit }) => ({ kvs: [{ value: Buffer.alloc(Number(limit)) }] });
+  const session = connect(url).on("error", () => {});
+  closeLater(() => session.destroy());
+  const call = (limit: number) => {
+    const stream = session.request({ ":method": "POST", ":path": "/range" }).on("error", () => {});
+    return once(stream.end(JSON.stringify({ limit })), "response");
+  };
+  await call(3_300_000);
+  expect((await call(1))[0]).toHaveProperty(":status", 200);
 });
 
 describe.runIf(hasOpenssl)("TLS", () => {
