@@ -1,5 +1,12 @@
 /** The client's side of gRPC's use of HTTP/2: request headers, and the status of a response that has none. */
-import { constants, type ClientHttp2Session, type OutgoingHttpHeaders } from "node:http2";
+import {
+  constants,
+  type ClientHttp2Session,
+  type ClientHttp2Stream,
+  type ClientSessionRequestOptions,
+  type OutgoingHttpHeaders,
+} from "node:http2";
+import { getErrorCode } from "../../lib/errors.js";
 import { checkEntryCount } from "../api/metadata.js";
 import { RpcError, RpcStatus, type CallStatus } from "../api/status.js";
 import type { ClientCall } from "../client/clientCall.js";
@@ -68,6 +75,25 @@ const statusByResetCode: Readonly<Record<number, RpcStatus>> = {
   [constants.NGHTTP2_ENHANCE_YOUR_CALM]: RpcStatus.RESOURCE_EXHAUSTED,
   [constants.NGHTTP2_INADEQUATE_SECURITY]: RpcStatus.PERMISSION_DENIED,
 };
+
+/** Sends the headers of a request. */
+export function openStream(
+  session: ClientHttp2Session,
+  headers: OutgoingHttpHeaders,
+  options: ClientSessionRequestOptions,
+): ClientHttp2Stream {
+  try {
+    return session.request(headers, options);
+  } catch (error) {
+    if (getErrorCode(error) !== "ERR_HTTP2_HEADER_SINGLE_VALUE") throw error;
+    // node:http2 does not repeat headers such as `authorization`. To gRPC, joined values mean the same.
+    const joined = Object.entries(headers).map(([name, values]) => [
+      name,
+      [values].flat().join(", "),
+    ]);
+    return session.request(Object.fromEntries(joined), options);
+  }
+}
 
 function measureHeaders(headers: HeaderList): number {
   return headers.reduce((sum, text) => sum + text.length + headerOverheadBytes / 2, 0);

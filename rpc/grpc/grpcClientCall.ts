@@ -12,6 +12,7 @@ import {
   checkResponse,
   createRequestHeaders,
   findHeader,
+  openStream,
   toResetStatus,
   type RequestContext,
 } from "./clientHeaders.js";
@@ -86,7 +87,11 @@ export class GrpcClientCall
     const headers = createRequestHeaders(owner, call, toTimeoutMs(deadline, now));
     const request = stream?.requests ? null : this.#encode(call.request);
     if (request === null) this.#reset = new AbortController();
-    this.#http2 = owner.session.request(headers, this.#reset ? { signal: this.#reset.signal } : {});
+    this.#http2 = openStream(
+      owner.session,
+      headers,
+      this.#reset ? { signal: this.#reset.signal } : {},
+    );
     this.#listen();
     call.id = this.#http2.id!;
     call.carrier = this;

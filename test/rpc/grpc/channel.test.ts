@@ -102,6 +102,8 @@ test("a request has the service's full name, the deadline and the metadata", asy
   });
   await get(openGrpcChannel(port, { authority: "kv.example" }), "", { timeoutMs: Infinity });
   expect([seen[":authority"], seen["grpc-timeout"]]).toEqual(["kv.example", undefined]);
+  await get(channel, "", { metadata: { authorization: ["a", "b"] } });
+  expect(seen.authorization).toBe("a, b");
 });
 
 test("floating-point error does not lengthen the timeout", async () => {
