@@ -1,6 +1,8 @@
 import { beforeEach, expect, test } from "vitest";
 import { command } from "../../cli/member.js";
+import { fetchClusterState } from "../../cli/member/forecast.js";
 import type { Clerk } from "../../clerk/index.js";
+import { getQuorum } from "../../cluster/admin/diagnosis/reachability.js";
 import { freePorts } from "../support/freePorts.js";
 import { eventually } from "../support/eventually.js";
 import type { ProcessCluster } from "../support/processCluster.js";
@@ -17,11 +19,18 @@ beforeEach(async () => {
   cluster = await startProcesses(3);
   clerk = cluster.client;
   await clerk.put("x", "1");
-  await eventually(
-    "the member list to be committed",
-    async () => (await clerk.members.list()).index > 0,
-  );
+  await waitUntilConnected(3);
 });
+
+/** Until then, a change may reduce the fault tolerance, and the command asks for confirmation. */
+async function waitUntilConnected(count: number): Promise<void> {
+  await eventually(`${count} members to reach each other`, async () => {
+    const { list, reachability } = await fetchClusterState(clerk, {});
+    const ids = list.members.filter(({ reachable }) => reachable === true).map(({ id }) => id);
+    const { min } = reachability.getFaultTolerance(ids);
+    return list.index > 0 && ids.length === count && min === count - getQuorum(count);
+  });
+}
 
 /** Runs `mprpc member`, asserts success and returns its output. */
 function member(...args: readonly string[]): Promise<string> {
@@ -43,11 +52,7 @@ test("a node joins as the member that was added for it", async () => {
 
 test("promoting a learner waits until it is a voter", async () => {
   await cluster.join(3, ["--learner"]);
-  await eventually("the learner to respond", async () =>
-    (await clerk.members.list()).members.some(
-      ({ id, reachable }) => id === 3 && reachable === true,
-    ),
-  );
+  await waitUntilConnected(4);
   expect(await member("promote", "3")).toBe(
     "The cluster tolerates 1 failure now, and 1 afterwards.\n" +
       "4 of 4 voters are reachable: the cluster tolerates 1 failure.\n",
