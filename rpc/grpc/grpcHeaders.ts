@@ -1,7 +1,8 @@
 /** gRPC's use of HTTP/2 headers and trailers. */
-import { readMetadata, type MetadataFields } from "../api/metadata.js";
+import { checkEntryCount, readMetadata, type MetadataFields } from "../api/metadata.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 import type { MetadataDecoder } from "../mprpcController.js";
+import { rpcLimits } from "../options.js";
 import { bytesPerField } from "../server/decodeRequest.js";
 import { deadlineExceeded } from "../server/serverErrors.js";
 import type { HeaderList } from "./transport.js";
@@ -74,7 +75,10 @@ export function readHead(headers: HeaderList): RequestHead {
 const minTimeoutMs = 0.1;
 
 /** Returns the error with which a request fails because of its headers, or null. */
-export function checkHead({ timeoutMs, encoding }: RequestHead): RpcError | null {
+export function checkHead({ timeoutMs, encoding, metadata, bytes }: RequestHead): RpcError | null {
+  // Metadata is decoded lazily, and small headers can't have too many entries.
+  const tooMany = bytes > rpcLimits.maxHeaderEntries * bytesPerField && checkEntryCount(metadata());
+  if (tooMany) return tooMany;
   if (Number.isNaN(timeoutMs)) {
     const text = "malformed grpc-timeout: expected up to 8 digits and one of the units HMSmun";
     return new RpcError(RpcStatus.INTERNAL, text);

@@ -108,6 +108,8 @@ export interface Http2Stream {
 
 /** Receives the events of one request. */
 export interface Http2StreamOwner {
+  /** True if the request has been answered, so that the client may end it before its declared length. */
+  readonly isDiscarding?: boolean;
   /** Called with received data in `bytes[start..end)`. The buffer is immutable and may be retained. */
   onData(bytes: Buffer, start: number, end: number): void;
   /** Called when the client ends its request. Trailers, which gRPC clients don't send, are ignored. */

@@ -22,6 +22,10 @@ export class DrainingStream implements Http2Stream, Http2StreamOwner {
     this.#timeoutMs = timeoutMs;
   }
 
+  get isDiscarding(): boolean {
+    return this.#trailers !== null;
+  }
+
   onData(bytes: Buffer, start: number, end: number): void {
     this.#unconsumedBytes += end - start;
     if (this.#trailers === null) this.owner.onData(bytes, start, end);

@@ -241,7 +241,8 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
   }
 
   #endRequest(stream: ServerStream): void {
-    if (stream.contentLeft !== 0 && stream.contentLeft !== Infinity) {
+    const hasWrongLength = stream.contentLeft !== 0 && stream.contentLeft !== Infinity;
+    if (hasWrongLength && !stream.owner?.isDiscarding) {
       this.#abort(stream, Http2Error.PROTOCOL_ERROR);
       return;
     }

@@ -130,7 +130,7 @@ describe.each(
   transports.flatMap((transport) =>
     transport.methods.map((method) => [transport.name, method.kind, transport, method] as const),
   ),
-)("%s, %s", (_name, _kind, { open, isV1 = false, isConnect = false }, method) => {
+)("%s, %s", (transport, _kind, { open, isV1 = false, isConnect = false }, method) => {
   const failure = (code: string, message: unknown = expect.any(String)) =>
     isV1 ? { message: "disconnected" } : { code, message };
   const exhausted = (limit: string) =>
@@ -216,9 +216,13 @@ describe.each(
       await expectUnharmed();
     });
 
-    test.skipIf(isV1)("request metadata may not exceed maxHeaderBytes", async () => {
+    test.skipIf(isV1)("request metadata may not exceed maxHeaderBytes or 128 entries", async () => {
       const { call, expectUnharmed } = await start();
       await call(undefined, { metadata: { big: "x".repeat(8_000) } });
+      const many = Object.fromEntries(Array.from({ length: 129 }, (_, at) => [`m${at}`, "x"]));
+      await expect(call(undefined, { metadata: many })).rejects.toMatchObject(
+        transport.includes("HTTP/1.1") ? { message: "HTTP 400" } : failure("RESOURCE_EXHAUSTED"),
+      );
       await expect(
         call(undefined, { metadata: { big: "x".repeat(20_000) } }),
       ).rejects.toMatchObject(isConnect ? rejectedByHttp : failure("RESOURCE_EXHAUSTED"));

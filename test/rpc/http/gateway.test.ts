@@ -1,5 +1,5 @@
 import { once } from "node:events";
-import { connect } from "node:http2";
+import { connect, type ClientHttp2Stream } from "node:http2";
 import { credentials } from "@grpc/grpc-js";
 import { describe, expect, test } from "vitest";
 import { KVMethods } from "../../../kvserver/api/etcd/gen/services.js";
@@ -132,6 +132,18 @@ describe.each([1, 2] as const)("HTTP/%i", (version) => {
     closeLater(abort);
     expect((await response).status).toBe(400);
     await until(() => provider.load.receivedBytes > body.length, "the rest of the body");
+  });
+
+  test.runIf(version === 2)("lets the client cut short a body that has been rejected", async () => {
+    const { url } = await start();
+    const headers = { "content-length": "500000" };
+    const { output, response, abort } = openHttp(`${url}/range`, { version, body: null, headers });
+    closeLater(abort);
+    output.write("x");
+    const { status, body } = await response;
+    output.end();
+    await once(body.resume(), "close");
+    expect([status, (output as ClientHttp2Stream).rstCode]).toEqual([400, 0]);
   });
 
   test("fails a request whose body stalls", async () => {
