@@ -1,31 +1,26 @@
 import type { Command } from "../lib/commandLine.js";
 
-/** Command summaries. Each command is exported as `command` by the module of the same name in this directory. */
-export const commands: Readonly<Record<string, string>> = {
-  server: "run a node, or a whole cluster on this machine",
-  kv: "read, write, watch and lock keys",
-  status: "show the status of every node",
-  doctor: "diagnose cluster problems and suggest fixes",
-  top: "show the busiest clients and keys",
-  member: "list, add, promote, remove and replace members",
-  user: "manage users, passwords and tokens",
-  role: "manage roles and their permissions",
-  history: "show or change how much history is retained",
-  bench: "measure put and get performance",
-  cert: "issue TLS certificates for nodes and users",
-  backup: "back up a running cluster",
-  restore: "create a new cluster from a backup",
-  data: "inspect and repair the data of stopped nodes",
-  import: "copy an etcd cluster to a backup",
-  migrate: "migrate and verify the data of a C++ cluster",
-  gen: "generate messages, services and stubs from .proto files",
-  call: "list, describe and call the services of any mprpc server",
-  completion: "print a shell completion script",
-};
+type LoadModule = () => Promise<{ readonly command: Command }>;
 
-export async function loadCommand(name: string): Promise<Command> {
-  // Use a computed path, because the build runs "gen" before the other commands can be compiled.
-  const path = `./${name}.js`;
-  const { command } = (await import(path)) as { command: Command };
-  return command;
-}
+/** Each command's module and summary. A module is loaded on demand, so that a client does not load the server. */
+export const commands: Readonly<Record<string, readonly [load: LoadModule, summary: string]>> = {
+  server: [() => import("./server.js"), "run a node, or a whole cluster on this machine"],
+  kv: [() => import("./kv.js"), "read, write, watch and lock keys"],
+  status: [() => import("./status.js"), "show the status of every node"],
+  doctor: [() => import("./doctor.js"), "diagnose cluster problems and suggest fixes"],
+  top: [() => import("./top.js"), "show the busiest clients and keys"],
+  member: [() => import("./member.js"), "list, add, promote, remove and replace members"],
+  user: [() => import("./user.js"), "manage users, passwords and tokens"],
+  role: [() => import("./role.js"), "manage roles and their permissions"],
+  history: [() => import("./history.js"), "show or change how much history is retained"],
+  bench: [() => import("./bench.js"), "measure put and get performance"],
+  cert: [() => import("./cert.js"), "issue TLS certificates for nodes and users"],
+  backup: [() => import("./backup.js"), "back up a running cluster"],
+  restore: [() => import("./restore.js"), "create a new cluster from a backup"],
+  data: [() => import("./data.js"), "inspect and repair the data of stopped nodes"],
+  import: [() => import("./import.js"), "copy an etcd cluster to a backup"],
+  migrate: [() => import("./migrate.js"), "migrate and verify the data of a C++ cluster"],
+  gen: [() => import("./gen.js"), "generate messages, services and stubs from .proto files"],
+  call: [() => import("./call.js"), "list, describe and call the services of any mprpc server"],
+  completion: [() => import("./completion.js"), "print a shell completion script"],
+};

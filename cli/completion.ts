@@ -1,6 +1,6 @@
 /** `mprpc completion`: shell completion scripts for commands, subcommands and options. */
 import { checkOperands, exitCodes, UsageError, type Command } from "../lib/commandLine.js";
-import { commands, loadCommand } from "./commands.js";
+import { commands } from "./commands.js";
 
 const help = `Usage: mprpc completion SHELL
 
@@ -38,8 +38,8 @@ export const command: Command = {
     const script = Object.hasOwn(shells, name) ? shells[name] : undefined;
     if (script === undefined) throw new UsageError(`SHELL must be bash, zsh or fish, not ${name}`);
     const all: CommandInfo[] = [];
-    for (const [each, about] of Object.entries(commands)) {
-      const { flags, subcommands = {} } = await loadCommand(each);
+    for (const [each, [load, about]] of Object.entries(commands)) {
+      const { flags, subcommands = {} } = (await load()).command;
       all.push({ name: each, about, flags, subcommands: Object.keys(subcommands) });
     }
     await terminal.writeOut(script(all));

@@ -2,9 +2,9 @@
 /** Entry point of `mprpc`: loads and runs the requested command. */
 import { printError, exitCodes, runProcess } from "../lib/commandLine.js";
 import { packageVersion } from "../lib/version.js";
-import { commands, loadCommand } from "./commands.js";
+import { commands } from "./commands.js";
 
-const list = Object.entries(commands).map(([name, what]) => `  ${name.padEnd(12)}${what}\n`);
+const list = Object.entries(commands).map(([name, [, what]]) => `  ${name.padEnd(12)}${what}\n`);
 const help = `Usage: mprpc COMMAND ...
 
 ${list.join("")}
@@ -13,7 +13,8 @@ Run "mprpc COMMAND --help" for details, or "mprpc --version" for the version.
 
 const [name = "--help", ...args] = process.argv.slice(2);
 if (Object.hasOwn(commands, name)) {
-  await runProcess(await loadCommand(name), args);
+  const [load] = commands[name]!;
+  void load().then(({ command }) => runProcess(command, args));
 } else if (name === "--help" || name === "-h") {
   process.stdout.write(help);
 } else if (name === "--version" || name === "-v") {

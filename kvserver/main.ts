@@ -3,4 +3,4 @@
 import { runProcess } from "../lib/commandLine.js";
 import { command } from "./process/serverCommand.js";
 
-await runProcess(command, process.argv.slice(2));
+void runProcess(command, process.argv.slice(2));

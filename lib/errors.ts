@@ -44,10 +44,10 @@ export async function optionalImport<T>(
     return await loading;
   } catch (error) {
     const names = packages.join(" and ");
-    const problem =
-      getErrorCode(error) === "ERR_MODULE_NOT_FOUND"
-        ? `${user} needs ${names}: npm install -D ${packages.join(" ")}`
-        : `failed to load ${names}: ${getErrorMessage(error)}`;
+    // `require` and `import` use different codes.
+    const problem = getErrorCode(error).endsWith("MODULE_NOT_FOUND")
+      ? `${user} needs ${names}: run "npm install ${packages.join(" ")}", with -g if mprpc-raft is installed globally`
+      : `failed to load ${names}: ${getErrorMessage(error)}`;
     throw new Error(problem, { cause: error });
   }
 }

@@ -76,6 +76,9 @@ function copyGenerated(target) {
 
 const holdsTypes = (file) => file.endsWith(".d.ts") || fs.statSync(file).isDirectory();
 
+/** The scripts that start a process. */
+const programs = ["cli/main.js", "clerk/main.js", "kvserver/main.js"];
+
 /**
  * Builds dist/cjs, which Node.js and Jest load for both `import` and `require`, so that `instanceof ClerkError` holds
  * in a program that mixes them. Bundlers use the ES modules in dist instead, through the "module" export condition.
@@ -90,6 +93,7 @@ async function buildEntryPoints() {
     ([name, { module }]) => `exports["${name}"] = () => require("${module.replace("dist/", "")}");`,
   );
   loaders.push('exports.runNodeThread = () => require("./embed/worker/main.js");');
+  for (const file of programs) loaders.push(`exports["${file}"] = () => require("./${file}");`);
   await build({
     stdin: { contents: loaders.join("\n"), resolveDir: "." },
     outfile: bundle,
@@ -111,6 +115,15 @@ async function buildEntryPoints() {
   });
   fs.writeFileSync("dist/cjs/package.json", '{ "type": "commonjs" }\n');
   fs.writeFileSync("dist/cjs/nodeThread.js", 'require("./bundle.js").runNodeThread();\n');
+  // One bundle loads much faster than hundreds of modules. `import` would scan all of it for exports.
+  for (const file of programs) {
+    const lines = [
+      "#!/usr/bin/env node",
+      'import { createRequire } from "node:module";',
+      `createRequire(import.meta.url)("../cjs/bundle.js")["${file}"]();`,
+    ];
+    fs.writeFileSync(`dist/${file}`, `${lines.join("\n")}\n`);
+  }
 
   // Copy the declarations into dist/cjs, where package.json makes TypeScript treat them as CommonJS.
   for (const folder of libraries)
@@ -150,6 +163,8 @@ const licensesFile = "dist/ui/licenses.txt";
 
 async function buildPackage() {
   await generate();
+  // The output of a deleted source file would otherwise be published.
+  fs.rmSync("dist", { recursive: true, force: true });
   await runNode("node_modules/typescript/bin/tsc", ["-p", "tsconfig.build.json"]);
   copyGenerated("dist");
   // Restore the executable bit after a clean build; npm sets it only on the first `npx mprpc`.

@@ -17,7 +17,7 @@ import {
 } from "../../lib/commandLine.js";
 import { ConfigError } from "../../lib/configError.js";
 import { loadSharedSecret } from "../../lib/secretFile.js";
-import { packageVersion } from "../../lib/version.js";
+import { packageVersion, resolvePackageFile } from "../../lib/version.js";
 import { Maintenance_Stub } from "../../proto/index.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
@@ -173,7 +173,7 @@ async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
   if (args.certs !== undefined) checkCertsRoot(args.certs, configFile.nodes);
   if (needsClusterKey(args, settings)) await ClusterKey.loadOrCreate(args.clusterKeyFile);
   for (const warning of configFile.warnings) terminal.writeErr(`${warning}\n`);
-  const script = fileURLToPath(new URL("../main.js", import.meta.url));
+  const script = fileURLToPath(resolvePackageFile("dist/kvserver/main.js"));
   const { certs, secret, secretFile, configPath } = args;
   const root = certs === undefined ? undefined : path.join(certs, "root");
   const client = root ? ` --certs ${root}` : secretFile ? ` --secret-file ${secretFile}` : "";

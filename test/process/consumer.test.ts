@@ -275,7 +275,7 @@ it("only the cert command needs the certificate packages, and reports them as mi
   await expect(mprpc("cert", "init", "certs")).rejects.toMatchObject({
     code: 1,
     stderr:
-      "mprpc: this command needs @peculiar/x509 and reflect-metadata: npm install -D @peculiar/x509 reflect-metadata\n",
+      'mprpc: this command needs @peculiar/x509 and reflect-metadata: run "npm install @peculiar/x509 reflect-metadata", with -g if mprpc-raft is installed globally\n',
   });
   expect((await mprpc("cert", "--help")).stdout).toContain("Usage: mprpc cert");
   for (const name of ["@peculiar/x509", "reflect-metadata"])
