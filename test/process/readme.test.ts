@@ -7,17 +7,22 @@ import { afterAll, beforeAll, expect, it } from "vitest";
 import { freePorts } from "../support/freePorts.js";
 import { startTestCluster } from "../../testing/index.js";
 import { mprpcScript, root } from "../support/processCluster.js";
-import { waitTimeoutMs } from "../support/eventually.js";
+import { eventually, waitTimeoutMs } from "../support/eventually.js";
 import { startProcesses } from "../support/fixtures.js";
-import { execute } from "../support/subprocess.js";
+import { execute, Subprocess } from "../support/subprocess.js";
 
 /** Runs the code of README.md and of some guides; only ports and paths differ. */
 
 let dir: string;
 let readme: string;
+/** The two parts of docs/guides/rpc.md, each of which is a program. */
+let rpcTutorial: string;
+let rpcGuide: string;
 
 beforeAll(async () => {
   readme = await readFile(path.join(root, "README.md"), "utf8");
+  const page = await readFile(path.join(root, "docs/guides/rpc.md"), "utf8");
+  [rpcTutorial = "", rpcGuide = ""] = page.split("\n## Implementing a service\n");
   // Inside the package, so that `mprpc-raft/...` can be imported as in a project that depends on it.
   await mkdir(path.join(root, "build"), { recursive: true });
   dir = await mkdtemp(path.join(root, "build", "readme-"));
@@ -43,9 +48,9 @@ async function generate(name: string, proto: string): Promise<void> {
   await execute(process.execPath, [mprpcScript, "gen", "--out", "gen", name], { cwd: dir });
 }
 
-/** Compiles files with the options given in README.md. */
+/** Compiles files with the options given in the RPC tutorial. */
 async function compile(...files: string[]): Promise<void> {
-  const [, options] = /^npx tsc (.*?) \S+\.ts/m.exec(readme)!;
+  const [, options] = /^npx tsc (.*?) \S+\.ts/m.exec(rpcTutorial)!;
   const compiler = path.join(root, "node_modules/typescript/bin/tsc");
   // A parent directory has a tsconfig.json, as a user's project might.
   await execute(process.execPath, [compiler, ...options!.split(" "), ...files], { cwd: dir });
@@ -57,10 +62,11 @@ async function runTyped(code: string): Promise<string> {
   return run(await readFile(path.join(dir, "typed.js"), "utf8"));
 }
 
-async function run(code: string): Promise<string> {
+async function run(code: string, env = process.env): Promise<string> {
   const file = path.join(dir, "snippet.mjs");
   await writeFile(file, code);
-  return (await execute(process.execPath, [file], { cwd: dir, timeout: waitTimeoutMs })).stdout;
+  return (await execute(process.execPath, [file], { cwd: dir, env, timeout: waitTimeoutMs }))
+    .stdout;
 }
 
 it("the Clerk", async () => {
@@ -69,14 +75,12 @@ it("the Clerk", async () => {
   expect(await runTyped(code)).toBe("true\n1 Grace\n2 Barbara\nreset\n");
 });
 
-it("the RPC service example", async () => {
-  const start = readme.indexOf("## Writing an RPC service");
-  const section = readme.slice(start, readme.indexOf("\n## ", start + 1));
+it("the RPC tutorial", async () => {
   const [port] = await freePorts(1);
-  const [server, client] = [...section.matchAll(/^```ts\n(.*?)^```$/gms)].map(([, code]) =>
+  const [server, client] = [...rpcTutorial.matchAll(/^```ts\n(.*?)^```$/gms)].map(([, code]) =>
     code!.replace("7788", `${port}`),
   );
-  await generate("echo.proto", blocks(section, "proto"));
+  await generate("echo.proto", blocks(rpcTutorial, "proto"));
   await writeFile(path.join(dir, "server.ts"), server!);
   await writeFile(path.join(dir, "client.ts"), client!);
   await compile("server.ts", "client.ts");
@@ -89,7 +93,7 @@ it("the RPC service example", async () => {
     timeout: waitTimeoutMs,
   });
   expect(called).toEqual({ stdout: "hello!\na\nb\nc\n", stderr: "" });
-  const commands = [...section.matchAll(/^npx mprpc call 127.0.0.1:7788 (.*)$/gm)];
+  const commands = [...rpcTutorial.matchAll(/^npx mprpc call 127.0.0.1:7788 (.*)$/gm)];
   const outputs = commands.map(([, words]) => callByHand(port!, words!));
   expect(await Promise.all(outputs)).toEqual([
     expect.stringContaining("demo.Echo\n"),
@@ -106,14 +110,23 @@ async function callByHand(port: number, words: string): Promise<string> {
   return (await execute(process.execPath, command, { timeout: waitTimeoutMs })).stdout;
 }
 
-it("the embedded store and the state machine", async () => {
-  const [port] = await freePorts(1);
-  const code = snippet("Embedding", "ts")
-    .replace(/\["app-1.*?\]/, `["127.0.0.1:${port}"]`)
-    .replace("process.env.ADDRESS", "peers[0]")
-    .replace("process.env.KV_SECRET", `"${"secret".repeat(3)}"`);
-  expect(await runTyped(code)).toBe("");
-  expect(await runTyped(snippet("Replicating a state machine", "ts"))).toBe("5\n");
+it("the three instances of the quick start share a counter and a lock", async () => {
+  const ports = await freePorts(3);
+  const code = snippet("Quick start", "js")
+    .replaceAll(/:710(\d)/g, (_, id: string) => `:${ports[Number(id)]}`)
+    .replace("7200 + id", `[${(await freePorts(3)).join()}][id]`);
+  await writeFile(path.join(dir, "app.mjs"), code);
+  const env = { ...process.env, SECRET: "secret".repeat(3) };
+  const instances = ports.map((_, id) => new Subprocess(["app.mjs", `${id}`], { cwd: dir, env }));
+
+  await Promise.all(instances.map((instance) => instance.prints("the counter is")));
+  const output = (): string => instances.map(({ out }) => out).join("");
+  expect(
+    output()
+      .match(/(?<=the counter is )\d+/g)!
+      .sort(),
+  ).toEqual(["1", "2", "3"]);
+  await eventually("an instance to hold the lock", async () => output().includes("holds the lock"));
 });
 
 it("the first program in docs/guides/embedding.md runs, and the second compiles", async () => {
@@ -140,7 +153,8 @@ it("the Raft class", async () => {
 it.each(["rpc", "grpc"])(
   "the code in docs/guides/%s.md prints the documented output",
   async (name) => {
-    const page = await readFile(path.join(root, `docs/guides/${name}.md`), "utf8");
+    const file = path.join(root, `docs/guides/${name}.md`);
+    const page = name === "rpc" ? rpcGuide : await readFile(file, "utf8");
     await generate("shop.proto", blocks(page, "proto"));
     expect(await run(blocks(page, "js"))).toBe(blocks(page, "text"));
   },
@@ -152,4 +166,12 @@ it.each(["data-model", "locks"])("the code in docs/guides/%s.md runs", async (na
   const nodes = cluster.nodes.map(({ host, port }) => `${host}:${port}`).join();
   const code = blocks(page, "ts").replace("config/nodes.conf", nodes);
   expect(await runTyped(code)).toBe(blocks(page, "text"));
+});
+
+it("the code in docs/guides/adapters.md runs", async () => {
+  await using cluster = await startTestCluster({ nodes: 1 });
+  const page = await readFile(path.join(root, "docs/guides/adapters.md"), "utf8");
+  const { host, port } = cluster.nodes[0]!;
+  const code = blocks(page, "js").replace("config/nodes.conf", `${host}:${port}`);
+  expect(await run(code, { ...process.env, COOKIE_SECRET: "secret" })).toBe(blocks(page, "text"));
 });
