@@ -70,7 +70,7 @@ describe("settings", () => {
     };
     const help = describeSettings();
     const explained = Object.entries(all).filter(([key]) => help.includes(`  ${key}=`));
-    expect(explained).toHaveLength(42);
+    expect(explained).toHaveLength(43);
     expect(help).toContain("  heartbeatMs=25 (an integer from 1 to 60000)\n      Interval between");
     const groups = readSettings(list(...explained.map(([key, value]) => `${key}=${value}`)));
     expect(Object.assign({}, ...Object.values(groups))).toEqual(Object.fromEntries(explained));

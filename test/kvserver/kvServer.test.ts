@@ -288,6 +288,8 @@ describe("a leader that is transferring leadership", () => {
       void each.then(({ response }) => responses.push(response["LeaderHint"]));
     await new Promise(setImmediate);
     expect(responses).toEqual([]);
+    // The node forgets its leader at the next election timeout.
+    vi.spyOn(environment, "random").mockReturnValue(0.999);
     await heartbeatOf(1);
     await Promise.all(calls);
     expect(responses).toEqual([2, 2]);
