@@ -1,16 +1,27 @@
+/**
+ * A session store for Express. Requires the `express-session` package.
+ * @module
+ */
+
 import session, { type SessionData } from "express-session";
 import { json, type Clerk, type Key, type Namespace } from "../clerk/index.js";
 import { checkOptions, checkInteger } from "../clerk/errors.js";
 import type { OptionNames } from "../lib/optionNames.js";
 
+/** Options of the `ClerkStore` constructor. */
 export interface ClerkStoreOptions {
   /** Key prefix for all sessions. Default: `session/`. */
   readonly prefix?: Key | undefined;
-  /** Session TTL, counted from the last request, for cookies without `maxAge`. Default: one day. */
+  /**
+   * Session TTL in milliseconds, counted from the last request, for cookies without `maxAge`. An integer of at least 1.
+   * Default: one day.
+   */
   readonly ttlMs?: number | undefined;
 }
 
+/** @inline */
 type Callback = (error?: unknown) => void;
+/** @inline */
 type Sessions = Record<string, SessionData>;
 
 const optionNames: OptionNames<ClerkStoreOptions> = { prefix: true, ttlMs: true };
@@ -20,7 +31,9 @@ const dayMs = 24 * 60 * 60 * 1000;
  * A store for [express-session](https://github.com/expressjs/session) that lets several web servers share their
  * sessions through a cluster.
  *
- *     app.use(session({ store: new ClerkStore(clerk), secret, resave: false, saveUninitialized: false }));
+ * ```ts
+ * app.use(session({ store: new ClerkStore(clerk), secret, resave: false, saveUninitialized: false }));
+ * ```
  *
  * The cluster deletes expired sessions automatically.
  */
@@ -28,7 +41,10 @@ export class ClerkStore extends session.Store {
   readonly #sessions: Namespace<SessionData, SessionData>;
   readonly #ttlMs: number;
 
-  /** @throws ClerkError INVALID_ARGUMENT for an option that is unknown or out of range. */
+  /**
+   * Stores sessions through `clerk`. The caller is responsible for closing it.
+   * @throws ClerkError INVALID_ARGUMENT for an option that is unknown or out of range.
+   */
   constructor(clerk: Clerk, options: ClerkStoreOptions = {}) {
     super();
     checkOptions("ClerkStore", options, optionNames);
@@ -38,12 +54,14 @@ export class ClerkStore extends session.Store {
     this.#ttlMs = ttlMs;
   }
 
+  /** Loads a session. `done` receives none if it does not exist or has expired. */
   override get(id: string, done: (error: unknown, found?: SessionData | null) => void): void {
     toCallback(this.#sessions.get(id), (error, found) =>
       done(error, found && this.#getTtlMs(found) > 0 ? found : null),
     );
   }
 
+  /** Saves a session as JSON. It expires with its cookie, or else after `ttlMs`. */
   override set(id: string, data: SessionData, done?: Callback): void {
     const ttlMs = this.#getTtlMs(data);
     if (ttlMs > 0) return toCallback(this.#sessions.put(id, data, { ttlMs }), done);
@@ -63,18 +81,22 @@ export class ClerkStore extends session.Store {
     else toCallback(this.#renew(id, data, ttlMs), done);
   }
 
+  /** Deletes a session. A missing session is not an error. */
   override destroy(id: string, done?: Callback): void {
     toCallback(this.#sessions.delete(id), done);
   }
 
+  /** Deletes all keys under `prefix`. */
   override clear(done?: Callback): void {
     toCallback(this.#sessions.delete({ prefix: "" }), done);
   }
 
+  /** Counts the sessions that have not expired. */
   override length(done: (error: unknown, length?: number) => void): void {
     toCallback(this.#sessions.count({ prefix: "" }), done);
   }
 
+  /** Loads all sessions into memory, keyed by session ID. */
   override all(done: (error: unknown, sessions?: Sessions) => void): void {
     toCallback(this.#readAll(), done);
   }

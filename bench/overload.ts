@@ -5,8 +5,8 @@
 import { writeFile } from "node:fs/promises";
 import { parseArgs } from "node:util";
 import { Clerk } from "mprpc-raft/clerk";
-import { kvServerRpc_Stub } from "mprpc-raft/proto";
-import { MprpcChannel, RpcError, RpcStatus } from "mprpc-raft/rpc";
+import { kvServerRpc_Stub } from "../proto/index.js";
+import { MprpcChannel, RpcError, RpcStatus } from "../rpc/index.js";
 import { ProcessCluster } from "../test/support/processCluster.js";
 import { residentBytes } from "./kv/processes.js";
 import { markdownTable } from "./markdown.js";

@@ -47,13 +47,21 @@ export type { NodeStatus };
  * `nodes`, a string such as "10.0.0.1:29016,10.0.0.2:29016", or the path of a config file. The Clerk discovers the
  * remaining nodes automatically.
  */
-export type ClerkNodes = Addresses | { readonly nodes: Addresses } | string;
+export type ClerkNodes =
+  | Addresses
+  | {
+      /** The addresses. `MprpcConfig` and a test cluster have this property. */
+      readonly nodes: Addresses;
+    }
+  | string;
 
+/** @inline */
 type Addresses = readonly (ClerkNode | string)[];
 
 /** Omitted or undefined options take their default values. */
-type Overrides<Options> = { readonly [Name in keyof Options]?: Options[Name] | undefined };
+export type Overrides<Options> = { readonly [Name in keyof Options]?: Options[Name] | undefined };
 
+/** Options of the `Clerk` constructor. Timeouts and limits must be greater than 0. */
 export interface ClerkSettings extends Overrides<ClerkOptions>, Security {
   /**
    * The only cluster to use: 32 hex digits, as in `members.list()`. A restore changes the ID, and is then not followed.
@@ -66,8 +74,9 @@ export interface ClerkSettings extends Overrides<ClerkOptions>, Security {
   readonly rpc?: Overrides<RpcOptions> | undefined;
   /**
    * Creates the stub for one node. Default: a `RaftServerRpcUtil` over TCP. `node` is the node's first address, and
-   * `addresses` returns all of its currently known addresses. Pass `credentials` to the channel: they check the server's
-   * cluster ID and certificate, and log in. Such stubs emit no connection events.
+   * `addresses` returns all of its currently known addresses. Pass `credentials` to the channel: they check the
+   * server's cluster ID and certificate, and log in. Such stubs emit no connection events.
+   * @internal
    */
   readonly connect?:
     | ((
@@ -77,6 +86,7 @@ export interface ClerkSettings extends Overrides<ClerkOptions>, Security {
         credentials: ChannelCredentials,
       ) => ServerNode)
     | undefined;
+  /** @internal */
   readonly environment?: ClerkEnvironment | undefined;
 }
 
@@ -93,15 +103,16 @@ const settingNames: OptionNames<ClerkSettings> = {
   environment: true,
 };
 
+/** Options of `Clerk.status`. */
 export interface StatusOptions {
-  /** Query only the node with this ID. */
+  /** Query only the node with this ID. Default: all nodes. */
   readonly node?: number | undefined;
   /**
    * Let each node probe its peers and report the results in `status.Links`, and detect C++ nodes (`cppRole`). If a node
    * is unresponsive, this takes up to 2 seconds longer than `timeoutMs`. Default: false.
    */
   readonly probe?: boolean | undefined;
-  /** Timeout per node. Default: the Clerk's `attemptTimeoutMs`. */
+  /** Timeout per node, in milliseconds. Default: the Clerk's `attemptTimeoutMs`. */
   readonly timeoutMs?: number | undefined;
 }
 
@@ -115,6 +126,7 @@ export interface Retention {
 
 const retentionNames: OptionNames<Retention> = { maxAgeMs: true, maxBytes: true };
 
+/** @inline */
 type Listener<Name extends keyof ClerkEvents> = (event: ClerkEvents[Name]) => void;
 
 const statusOptionNames: OptionNames<StatusOptions> = {
@@ -130,10 +142,12 @@ export let getInternals: (clerk: Clerk) => { readonly calls: Calls; readonly lea
  * Client of the key-value store. Up to `maxQueuedCalls` calls can be queued. Each write is applied at most once,
  * regardless of retries. Concurrent calls are unordered: await a put before starting a call that depends on it.
  *
- *     const clerk = new Clerk("config/nodes.conf");
- *     await clerk.put("x", "1");
- *     const value = await clerk.getString("x"); // undefined if the key does not exist
- *     await clerk.close();
+ * ```ts
+ * const clerk = new Clerk("config/nodes.conf");
+ * await clerk.put("x", "1");
+ * const value = await clerk.getString("x"); // undefined if the key does not exist
+ * await clerk.close();
+ * ```
  *
  * Keys and values are bytes; strings are encoded as UTF-8. Do not modify a byte array until its call has settled. Calls
  * fail with a `ClerkError`, whose `mayHaveHappened` reports whether a write may have been applied.
@@ -141,18 +155,21 @@ export let getInternals: (clerk: Clerk) => { readonly calls: Calls; readonly lea
  * Every write that modifies the store increments its revision. Revisions order all writes, detect concurrent
  * modifications, and mark the position from which a watch resumes:
  *
- *     const entry = await clerk.getEntry("x");
- *     const changed = await clerk
- *       .transaction()
- *       .check("x", entry?.revision ?? null)
- *       .put("x", "2")
- *       .commit();
- *     if (!changed.ok) console.log("x was modified concurrently");
+ * ```ts
+ * const entry = await clerk.getEntry("x");
+ * const changed = await clerk
+ *   .transaction()
+ *   .check("x", entry?.revision ?? null)
+ *   .put("x", "2")
+ *   .commit();
+ * if (!changed.ok) console.log("x was modified concurrently");
+ * ```
  *
  * A cluster in C++-compatible mode supports only single puts, appends and gets, and always reports revision 1. All
  * other calls fail with NOT_SUPPORTED.
  */
 export class Clerk extends Namespace {
+  /** Calls `close` at the end of an `await using` block. */
   declare readonly [Symbol.asyncDispose]: () => Promise<void>;
   /** Lists and changes the cluster's members. */
   readonly members: ClusterMembers;
@@ -222,7 +239,9 @@ export class Clerk extends Namespace {
   /**
    * Adds a listener for a connection event. The Clerk connects lazily, so there are none before the first call.
    *
-   *     clerk.on("connectionError", ({ address, error }) => console.warn(address, error.message));
+   * ```ts
+   * clerk.on("connectionError", ({ address, error }) => console.warn(address, error.message));
+   * ```
    *
    * Listeners are optional: calls are retried regardless, and report their own errors. An exception in a listener
    * becomes an `uncaughtException`, and does not affect the Clerk.

@@ -2,8 +2,11 @@ import { isPromise } from "node:util/types";
 
 /** Converts between application values and the bytes that are stored. */
 export interface ValueCodec<In, Out = In> {
+  /** Returns the bytes to store; a string is encoded as UTF-8. If it throws, the call fails with INVALID_ARGUMENT. */
   encode(value: In): string | Uint8Array;
-  /** The codec owns `bytes` and may retain them. */
+  /**
+   * Parses a stored value. The codec owns `bytes` and may retain them. If it throws, the read fails with UNDECODABLE.
+   */
   decode(bytes: Buffer): Out;
 }
 

@@ -4,13 +4,15 @@ import type { MprpcChannel } from "../rpc/mprpcChannel.js";
 import type { MprpcController } from "../rpc/mprpcController.js";
 import type { ClerkNode } from "./calls/nodeTable.js";
 
+/** Identifies the node that one of the `ClerkEvents` is about. */
 export interface ConnectionEvent {
   /** The node's address, as `host:port`. */
   readonly address: string;
 }
 
+/** A connection to a node was lost or could not be established. */
 export interface ConnectionFailureEvent extends ConnectionEvent {
-  /** Its `cause` is the system or TLS error, if any. */
+  /** Why the connection failed. Its `cause` is the system or TLS error, if any. */
   readonly error: RpcError;
 }
 

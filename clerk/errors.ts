@@ -56,16 +56,21 @@ export const clerkErrorCodes = {
   SESSION_EXPIRED: "session expired",
 } as const;
 
+/** The values of `ClerkError.code`. `clerkErrorCodes` explains each. */
 export type ClerkErrorCode = keyof typeof clerkErrorCodes;
 
+/** @inline */
 interface ClerkErrorDetails {
   readonly mayHaveHappened?: boolean;
   readonly cause?: unknown;
   readonly key?: string | undefined;
 }
 
+/** The error of a failed Clerk call. Match on `code`; messages may change in any release. */
 export class ClerkError extends Error {
+  /** Identifies the class in logs and stack traces. */
   override readonly name = "ClerkError";
+  /** The kind of failure: see `clerkErrorCodes`. */
   readonly code: ClerkErrorCode;
   /**
    * False: the write was not applied and never will be. True: the write may have been applied or may still be, but at
@@ -75,6 +80,7 @@ export class ClerkError extends Error {
   /** For UNDECODABLE: the key of the value, relative to its namespace and decoded as UTF-8. */
   declare readonly key?: string;
 
+  /** Creates an error whose message is the prefix of `code` followed by `explanation`, for example in a test double. */
   constructor(code: ClerkErrorCode, explanation: string, details: ClerkErrorDetails = {}) {
     super(`${clerkErrorCodes[code]}: ${explanation}`, { cause: details.cause });
     this.code = code;

@@ -1,14 +1,28 @@
+/**
+ * The client of the key-value store: reads, writes, transactions, watches, leases and locks. Start with `Clerk`.
+ * @module
+ */
 export { isBrief } from "../proto/status.js";
+export type {
+  ClientLoad,
+  ClockOffset,
+  LinkStatus,
+  LoadStatus,
+  PeerStatus,
+  ServerStatus,
+  StageTimes,
+} from "../proto/status.js";
+export type { SharedSecret } from "../rpc/tls/sharedSecret.js";
 export type { CallOptions } from "./calls/call.js";
 export type { ItemStream } from "./calls/itemStream.js";
 export type { ClusterMember, MemberList } from "./calls/members.js";
 export type { ClerkNode } from "./calls/nodeTable.js";
-export type { PeerStatus, ServerNode, ServerStatus } from "./calls/serverNode.js";
 export {
   Clerk,
   type ClerkNodes,
   type ClerkSettings,
   type NodeStatus,
+  type Overrides,
   type Retention,
   type StatusOptions,
 } from "./clerk.js";
@@ -18,7 +32,7 @@ export { ClerkError, clerkErrorCodes, type ClerkErrorCode } from "./errors.js";
 export type { Login } from "./login.js";
 export { Election, Leadership } from "./locks/election.js";
 export type { Lease, LeaseOptions } from "./locks/lease.js";
-export type { ReadSettings } from "./list.js";
+export type { ReadSettings, ReadSource } from "./list.js";
 export { Lock, type Held } from "./locks/lock.js";
 export type { LockOptions } from "./locks/lock.js";
 export type { AddOptions, ClusterMembers, RemoveOptions } from "./members.js";
@@ -32,8 +46,13 @@ export {
   type WriteResult,
 } from "./namespace.js";
 export { clerkDefaults, type ClerkOptions } from "./options.js";
-export { RaftServerRpcUtil } from "./raftServerRpcUtil.js";
-export type { PutSettings, Transaction, TransactionResult } from "./transaction.js";
+export type {
+  ComparedField,
+  Operand,
+  PutSettings,
+  Transaction,
+  TransactionResult,
+} from "./transaction.js";
 export type { KeyValue, Key, KeyRange } from "./view.js";
 export type {
   DeleteEvent,

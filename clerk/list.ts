@@ -27,8 +27,8 @@ export interface ReadSource {
    */
   readonly nearest?: boolean | undefined;
   /**
-   * Maximum staleness, in milliseconds. The nearest node can then usually respond without contacting the leader, which
-   * speeds up reads in remote regions. Default: 0.
+   * Maximum staleness in milliseconds, a non-negative integer. The nearest node can then usually respond without
+   * contacting the leader, which speeds up reads in remote regions. Default: 0.
    */
   readonly maxAgeMs?: number | undefined;
 }
@@ -39,10 +39,11 @@ export function toReadSource({ nearest = false, maxAgeMs }: ReadSource): Partial
   return { anyNode: true, maxAgeMs };
 }
 
+/** The order and number of the entries that a range read returns. */
 export interface ReadSettings {
   /** Maximum number of entries, at least 1. Default: unlimited. */
   readonly limit?: number | undefined;
-  /** Return keys in descending order. */
+  /** Return keys in descending order. Default: false. */
   readonly reverse?: boolean | undefined;
 }
 

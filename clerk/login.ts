@@ -18,7 +18,12 @@ import { checkOptions, ClerkError, invalidArgument } from "./errors.js";
 /** Login timeout. Allows for queueing, because a node verifies passwords serially. */
 export const loginTimeoutMs = 10_000;
 
+/**
+ * Credentials that the Clerk presents on each new connection. Without `tls` or `secret`, they are sent only on
+ * loopback.
+ */
 export interface Login {
+  /** The name of a user created with `mprpc user`. */
   readonly user: string;
   /** A password, or a token created with `mprpc user`. */
   readonly password: string;

@@ -30,6 +30,7 @@ const permanentErrors: ReadonlyMap<RpcStatus, ClerkErrorCode> = new Map([
   [RpcStatus.FAILED_PRECONDITION, "REJECTED"],
 ]);
 
+/** Options of `ClusterMembers.add`. */
 export interface AddOptions extends CallOptions {
   /** Keep the new node a learner until it is promoted. Default: it becomes a voter once it has caught up. */
   readonly learner?: boolean | undefined;
@@ -37,8 +38,9 @@ export interface AddOptions extends CallOptions {
 
 const addOptionNames: OptionNames<AddOptions> = { learner: "boolean", ...callOptionNames };
 
+/** Options of `ClusterMembers.remove`. */
 export interface RemoveOptions extends CallOptions {
-  /** Remove the member even if the remaining reachable voters would not form a quorum. */
+  /** Remove the member even if the remaining reachable voters would not form a quorum. Default: false. */
   readonly force?: boolean | undefined;
 }
 
@@ -54,7 +56,7 @@ const listOptionNames: OptionNames<Pick<CallOptions, "timeoutMs">> = { timeoutMs
 export class ClusterMembers {
   readonly #calls: Calls;
 
-  /** Internal; use `Clerk.members`. */
+  /** @internal */
   constructor(calls: Calls) {
     this.#calls = calls;
   }
@@ -103,6 +105,10 @@ export class ClusterMembers {
     return this.#change(ClusterMethods.PromoteMember, () => ({ id }), readMembers, options);
   }
 
+  /**
+   * Removes a voter or a learner permanently. A removed voter has the role `leaving` until the change completes.
+   * @throws ClerkError REJECTED if the remaining reachable voters would not form a quorum, unless `force` is set.
+   */
   async remove(id: number, options: RemoveOptions = {}): Promise<MemberList> {
     checkOptions("members.remove", options, removeOptionNames);
     // Validate the ID, because a missing one would be encoded as node 0.

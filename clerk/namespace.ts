@@ -54,15 +54,18 @@ export interface WriteResult {
   readonly revision: number;
 }
 
+/** The result of `Namespace.delete`. Deleting nothing is not an error. */
 export interface DeleteResult extends WriteResult {
   /** Number of keys deleted. */
   readonly count: number;
 }
 
+/** Options of `Namespace.put`. At most one of `ttlMs`, `lease` and `keepTtl` may be set. */
 export interface PutOptions extends PutSettings, CallOptions {}
 
 const putOptionNames: OptionNames<PutOptions> = { ...putSettingNames, ...callOptionNames };
 
+/** Options of `Namespace.putIfAbsent`: those of `put`, except that a new key has no TTL to keep. */
 export type PutIfAbsentOptions = Omit<PutOptions, "keepTtl">;
 
 const putIfAbsentOptionNames: OptionNames<PutIfAbsentOptions> = {
@@ -71,6 +74,7 @@ const putIfAbsentOptionNames: OptionNames<PutIfAbsentOptions> = {
   ...callOptionNames,
 };
 
+/** Options of all reads. By default, a read is linearizable and goes to the leader. */
 export interface ReadOptions extends CallOptions, ReadSource {
   /** Read at this past revision. Fails with COMPACTED if it is older than the retained history. Default: the latest. */
   readonly revision?: number | undefined;
@@ -83,8 +87,9 @@ const readOptionNames: OptionNames<ReadOptions> = {
   ...callOptionNames,
 };
 
+/** Options of `Namespace.list`. */
 export interface ListOptions extends ReadOptions, ReadSettings {
-  /** Omit the values. */
+  /** Do not transfer the values; `value` is then undefined. Default: false. */
   readonly keysOnly?: boolean | undefined;
 }
 
@@ -98,9 +103,11 @@ const listOptionNames: OptionNames<ListOptions> = {
  * A view of the keys under a prefix, with a codec for their values. The prefix is added and stripped transparently. A
  * `Clerk` is the root namespace, with byte values.
  *
- *     const users = clerk.namespace("user/").withCodec(json<User>());
- *     await users.put("1", { name: "Ada" }, { ttlMs: 60_000 });
- *     for await (const { key, value } of users.list({ prefix: "" })) console.log(key, value.name);
+ * ```ts
+ * const users = clerk.namespace("user/").withCodec(json<User>());
+ * await users.put("1", { name: "Ada" }, { ttlMs: 60_000 });
+ * for await (const { key, value } of users.list({ prefix: "" })) console.log(key, value.name);
+ * ```
  *
  * Failed calls reject with a `ClerkError`. Unknown options fail with INVALID_ARGUMENT.
  */
@@ -110,7 +117,7 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   readonly #updates: Updates;
   readonly #view: View<In, Out>;
 
-  /** Internal; use `Clerk.namespace`. */
+  /** @internal */
   constructor(calls: Calls, leases: LeaseManager, updates: Updates, view: View<In, Out>) {
     this.#calls = calls;
     this.#leases = leases;
@@ -130,7 +137,11 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
 
   // --- writing
 
-  /** Sets `key` to `value`. Without `ttlMs`, `lease` or `keepTtl`, the key never expires. */
+  /**
+   * Sets `key` to `value`. Without `ttlMs`, `lease` or `keepTtl`, the key never expires. A key may have up to 64 KiB,
+   * and a whole request up to `maxRequestBytes` (4 MiB by default).
+   * @throws ClerkError TOO_LARGE, STORE_FULL or LEASE_NOT_FOUND.
+   */
   put(key: Key, value: In, options?: PutOptions): Promise<WriteResult> {
     return this.#calls.run(() => {
       checkOptions("put", options, putOptionNames);
@@ -158,7 +169,10 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
     });
   }
 
-  /** Resets the TTL of `key` to `ttlMs` without resending its value. Returns false if the key does not exist. */
+  /**
+   * Resets the TTL of `key` without resending its value. Returns false if the key does not exist.
+   * @param ttlMs milliseconds from now, an integer of at least 1.
+   */
   touch(key: Key, ttlMs: number, options?: CallOptions): Promise<boolean> {
     return this.#calls.run(() => {
       checkOptions("touch", options, callOptionNames);
@@ -167,7 +181,10 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
     });
   }
 
-  /** Appends bytes to the value of `key`; a missing key counts as empty. */
+  /**
+   * Appends bytes to the value of `key`; a missing key counts as empty.
+   * @throws ClerkError VALUE_TOO_LARGE if the value would exceed 16 MiB.
+   */
   append(key: Key, tail: Key, options?: CallOptions): Promise<WriteResult> {
     return this.#calls.run(() => {
       checkOptions("append", options, callOptionNames);
@@ -179,7 +196,8 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   /**
    * Atomically adds an integer to the value of `key` and returns the sum. A missing key counts as 0. The value is
    * stored in decimal, so `getString` and `json` can read it.
-   * @throws ClerkError NOT_A_NUMBER
+   * @param amount a safe integer, which may be negative.
+   * @throws ClerkError NOT_A_NUMBER if the value is not an integer, or the sum is not a safe integer.
    */
   add(key: Key, amount: number, options?: CallOptions): Promise<number> {
     return this.#calls.run(() => {
@@ -196,7 +214,9 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
    * leave the key unchanged. The TTL is preserved. If `change` throws, the update rejects with that error. Each of
    * these outcomes takes effect only if `change` saw the current value.
    *
-   *     await clerk.withCodec(json<number>()).update("stock", (stock = 0) => stock + 12);
+   * ```ts
+   * await clerk.withCodec(json<number>()).update("stock", (stock = 0) => stock + 12);
+   * ```
    *
    * Concurrent updates of one key by this Clerk are batched into one transaction unless they have options, so other
    * clients may see only the last value. The timeout of a batched update starts when the previous transaction
@@ -218,7 +238,10 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
     return result;
   }
 
-  /** Deletes a key, or all keys in a range. */
+  /**
+   * Atomically deletes a key, or all keys in a range.
+   * @throws ClerkError TOO_MANY_KEYS if the range exceeds the server's `maxKeysPerRequest`.
+   */
   delete(target: Key | KeyRange, options?: CallOptions): Promise<DeleteResult> {
     return this.#calls.run(() => {
       checkOptions("delete", options, callOptionNames);
@@ -248,7 +271,9 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   /**
    * Reads several keys at one revision. Returns one value per key, in order, with `undefined` for a missing key.
    *
-   *     const [ada, grace] = await users.getMany(["ada", "grace"]);
+   * ```ts
+   * const [ada, grace] = await users.getMany(["ada", "grace"]);
+   * ```
    *
    * This takes one request, unless there are more than 1,024 keys or they do not fit in one request or reply. Further
    * requests read the same revision and share `timeoutMs`, and may fail with COMPACTED under heavy write load.
@@ -292,14 +317,18 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
    * Iterates over a range in key order. All entries are read at one revision, however long the iteration takes. Pages
    * are fetched lazily, with one page of read-ahead. `timeoutMs` applies to each page.
    *
-   *     for await (const { key, value } of clerk.list({ prefix: "user/" })) console.log(key, value);
-   *     const newest = await clerk.list({ prefix: "log/" }, { reverse: true, limit: 10 }).toArray();
+   * ```ts
+   * for await (const { key, value } of clerk.list({ prefix: "user/" })) console.log(key, value);
+   * const newest = await clerk.list({ prefix: "log/" }, { reverse: true, limit: 10 }).toArray();
+   * ```
    *
    * A slow iteration under heavy write load may fail with COMPACTED. An undecodable value does not stop the iteration:
    * see `KeyValue.error`.
    */
   list(target: Key | KeyRange, options: ListOptions & KeysOnly): ItemStream<KeyValue<undefined>>;
+  /** Without `keysOnly`, every entry has its decoded value. */
   list(target: Key | KeyRange, options?: ListOptions & WithValues): ItemStream<KeyValue<Out>>;
+  /** If `keysOnly` is not known at compile time, the values may be undefined. */
   list(target: Key | KeyRange, options?: ListOptions): ItemStream<KeyValue<Out | undefined>>;
   list(
     target: Key | KeyRange,
@@ -320,11 +349,13 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
    * Watches keys or ranges for changes, starting at the next revision. Every change is delivered exactly once and in
    * order, even across node failures.
    *
-   *     for await (const event of clerk.watch({ prefix: "config/" }, { initial: true, signal })) {
-   *       if (event.type === "reset") config = new Map(event.entries.map((e) => [e.key, e.value]));
-   *       else if (event.type === "put") config.set(event.key, event.value);
-   *       else config.delete(event.key);
-   *     }
+   * ```ts
+   * for await (const event of clerk.watch({ prefix: "config/" }, { initial: true, signal })) {
+   *   if (event.type === "reset") config = new Map(event.entries.map((e) => [e.key, e.value]));
+   *   else if (event.type === "put") config.set(event.key, event.value);
+   *   else config.delete(event.key);
+   * }
+   * ```
    *
    * If the watch falls so far behind that its next revision has been compacted, it receives a reset event with the
    * current contents of the range instead. A slow consumer applies backpressure, so events do not pile up in memory.
@@ -349,8 +380,10 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
    * Creates a lease, which the Clerk renews while this process runs. Attached keys are deleted when the lease expires
    * or is revoked.
    *
-   *     const lease = await clerk.lease({ ttlMs: 5_000 });
-   *     await clerk.put("online/ada", "", { lease });
+   * ```ts
+   * const lease = await clerk.lease({ ttlMs: 5_000 });
+   * await clerk.put("online/ada", "", { lease });
+   * ```
    */
   lease(options?: LeaseOptions): Promise<Lease> {
     return this.#leases.lease(options);
@@ -360,7 +393,9 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
    * Acquires the lock `name`, calls `work`, and releases the lock once `work` has settled. Resolves to the result of
    * `work`, or rejects with its error. Waits and takes options like `lock`. Locks are not reentrant.
    *
-   *     const version = await clerk.withLock("migrations", (lock) => migrate(lock.signal));
+   * ```ts
+   * const version = await clerk.withLock("migrations", (lock) => migrate(lock.signal));
+   * ```
    *
    * `lock.signal` can't protect a paused process, so also fence each write with `clerk.transaction().holding(lock)`.
    * A failed release is not an error: the lock then expires with its TTL.
@@ -457,10 +492,12 @@ function isPlain({ revision, nearest, maxAgeMs }: ReadOptions): boolean {
   return revision === undefined && nearest !== true && maxAgeMs === undefined;
 }
 
+/** @inline */
 interface KeysOnly {
   readonly keysOnly: true;
 }
 
+/** @inline */
 interface WithValues {
   readonly keysOnly?: false | undefined;
 }

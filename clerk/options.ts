@@ -1,25 +1,31 @@
-/** Options of `Clerk`, with their defaults. */
+/** The default value of each of the `ClerkOptions`. */
 export const clerkDefaults = {
-  /** Default call timeout, including retries. */
+  /** Timeout of a call that sets none, in milliseconds, including retries. */
   timeoutMs: 30_000,
   /**
-   * Timeout per attempt, excluding request transfer time. Extended while a reply is being received. On a slow node,
-   * writes use twice the previous write's latency.
+   * Timeout per attempt in milliseconds, excluding request transfer time. Extended while a reply is being received. On
+   * a slow node, writes use twice the previous write's latency.
    */
   attemptTimeoutMs: 2_000,
   /**
-   * If calls are pending at the leader and no node has responded for this long, the Clerk probes
-   * the other nodes for a new leader. With `Infinity` it waits for `attemptTimeoutMs`.
+   * If calls are pending at the leader and no node has responded for this many milliseconds, the Clerk probes the other
+   * nodes for a new leader. With `Infinity` it waits for `attemptTimeoutMs`.
    */
   silenceMs: 100,
-  /** Bounds of the retry backoff, which applies once every node has failed. */
+  /** Initial retry backoff in milliseconds, which applies once every node has failed. */
   minBackoffMs: 5,
+  /** Upper bound of the retry backoff, in milliseconds. */
   maxBackoffMs: 250,
-  /** Additional calls are queued in order, up to `maxQueuedCalls`. */
+  /** Maximum number of calls that await a reply. Additional calls are queued in order. */
   maxCallsInFlight: 1024,
+  /** Maximum number of queued calls. Additional calls fail with QUEUE_FULL. */
   maxQueuedCalls: 65_536,
 };
 
+/**
+ * A Clerk's timeouts and limits. Each must be greater than 0.
+ * @interface
+ */
 export type ClerkOptions = Readonly<typeof clerkDefaults>;
 
 /** Fixed limits that several modules share. */

@@ -33,7 +33,6 @@ const relations = {
   ">": Relation.greater,
 } as const;
 
-/** The `KeyValue` fields that a transaction can compare. */
 const targets = {
   value: Target.value,
   revision: Target.modRevision,
@@ -42,19 +41,22 @@ const targets = {
   lease: Target.lease,
 } as const;
 
-type Field = keyof typeof targets;
-type Operand<In, Name extends Field> = Name extends "value"
+/** The fields of a `KeyValue` that `Transaction.compare` can test. */
+export type ComparedField = "value" | "revision" | "createRevision" | "version" | "lease";
+/** What a field is compared with: a value of the namespace, a lease ID, or a non-negative integer. */
+export type Operand<In, Name extends ComparedField> = Name extends "value"
   ? In
   : Name extends "lease"
     ? Uint8Array
     : number;
 
+/** When a written key expires. At most one of these may be set. */
 export interface PutSettings {
   /** Time to live in milliseconds, an integer of at least 1. The key never expires earlier. Default: no expiry. */
   readonly ttlMs?: number | undefined;
   /** Attaches the key to a lease, or a lease ID. The key is deleted when the lease expires or is revoked. */
   readonly lease?: Pick<Lease, "id"> | Uint8Array | undefined;
-  /** Preserves the key's existing lease or TTL. */
+  /** Preserves the key's existing lease or TTL. Default: false. */
   readonly keepTtl?: boolean | undefined;
 }
 
@@ -64,19 +66,22 @@ export const putSettingNames: OptionNames<PutSettings> = {
   keepTtl: "boolean",
 };
 
-/** `reads` holds one result per `read`, in order. */
+/** The outcome of `Transaction.commit`. `reads` holds one result per `read`, in order. */
 export type TransactionResult<Reads, OtherwiseReads> =
   | {
       /** All checks passed, and the operations were applied. */
       readonly ok: true;
       /** The store's revision after the transaction. */
       readonly revision: number;
+      /** The results of the `read` operations: an entry or undefined for a key, and an array for a range. */
       readonly reads: Reads;
     }
   | {
       /** A check failed, so only the `otherwise` operations were applied. */
       readonly ok: false;
+      /** The store's revision after the `otherwise` operations. */
       readonly revision: number;
+      /** The results of the `read` operations in `otherwise`. */
       readonly reads: OtherwiseReads;
     };
 
@@ -84,14 +89,16 @@ export type TransactionResult<Reads, OtherwiseReads> =
  * A list of operations that are applied atomically if all checks pass. The transaction is isolated: no client sees
  * partial results, and no other write can come between the checks and the operations.
  *
- *     const entry = await clerk.getEntry("stock");
- *     const done = await clerk
- *       .transaction()
- *       .check("stock", entry?.revision ?? null)
- *       .put("stock", "7")
- *       .delete("reserved:1")
- *       .commit();
- *     if (!done.ok) // "stock" was modified concurrently.
+ * ```ts
+ * const entry = await clerk.getEntry("stock");
+ * const done = await clerk
+ *   .transaction()
+ *   .check("stock", entry?.revision ?? null)
+ *   .put("stock", "7")
+ *   .delete("reserved:1")
+ *   .commit();
+ * if (!done.ok) // "stock" was modified concurrently.
+ * ```
  *
  * Operations execute in order: a read sees earlier writes, but not later ones. A transaction is limited to 8,192
  * checks and operations in total and 16 MiB of results, or to 1,024 reads if it has nothing else. Each `commit` executes
@@ -109,6 +116,7 @@ export class Transaction<
   readonly #operations: Operation[] = [];
   #otherwise: Transaction<In, Out, readonly unknown[]> | null = null;
 
+  /** @internal */
   constructor(calls: Calls, view: View<In, Out>) {
     this.#calls = calls;
     this.#view = view;
@@ -126,10 +134,10 @@ export class Transaction<
    * Adds a condition on a key, or on every key in a range. For a missing key, numeric fields are 0 and value
    * comparisons fail.
    */
-  compare<Name extends Field>(
+  compare<Name extends ComparedField>(
     target: Key | KeyRange,
     field: Name,
-    relation: keyof typeof relations,
+    relation: "=" | "!=" | "<" | ">",
     operand: Operand<In, Name>,
   ): this {
     if (!Object.hasOwn(targets, field) || !Object.hasOwn(relations, relation))
@@ -174,8 +182,9 @@ export class Transaction<
     return this.#add(deleteOperation(this.#view, target));
   }
 
-  /** Reads a key, or all entries in a range. */
+  /** Reads a key. Its entry, or undefined if it does not exist, is appended to the result's `reads`. */
   read(key: Key): Transaction<In, Out, [...Reads, KeyValue<Out> | undefined], OtherwiseReads>;
+  /** Reads a range. The array of its entries is appended to the result's `reads`. */
   read(
     range: KeyRange,
     settings?: ReadSettings,
@@ -227,7 +236,7 @@ export class Transaction<
     return this;
   }
 
-  #encodeOperand(field: Field, operand: unknown): { number?: number; value?: Uint8Array } {
+  #encodeOperand(field: ComparedField, operand: unknown): { number?: number; value?: Uint8Array } {
     if (field === "value") return { value: this.#view.encode(operand as In) };
     if (field === "lease") return { value: operand as Uint8Array };
     checkInteger(operand as number, 0, field);

@@ -12,7 +12,9 @@ import { rpcLimits } from "../rpc/options.js";
 import type { ValueCodec } from "./codecs.js";
 import { checkOptions, ClerkError, invalidArgument } from "./errors.js";
 
-/** Strings are encoded as UTF-8. Keys are sorted bytewise. */
+/**
+ * A key of up to 64 KiB, including the prefix of its namespace. Strings are encoded as UTF-8. Keys are sorted bytewise.
+ */
 export type Key = string | Uint8Array;
 
 /**
@@ -20,9 +22,30 @@ export type Key = string | Uint8Array;
  * `{ prefix: "" }` for all keys.
  */
 export type KeyRange =
-  | { readonly prefix: Key; readonly from?: never; readonly to?: never }
-  | { readonly from: Key; readonly to?: Key | undefined; readonly prefix?: never }
-  | { readonly to: Key; readonly from?: Key | undefined; readonly prefix?: never };
+  | {
+      /** Selects the keys that start with these bytes. */
+      readonly prefix: Key;
+      /** @internal */
+      readonly from?: never;
+      /** @internal */
+      readonly to?: never;
+    }
+  | {
+      /** The first key, inclusive. */
+      readonly from: Key;
+      /** The end, exclusive. Default: the end of the namespace. */
+      readonly to?: Key | undefined;
+      /** @internal */
+      readonly prefix?: never;
+    }
+  | {
+      /** The end, exclusive. Must not be empty. */
+      readonly to: Key;
+      /** The first key, inclusive. Default: the start of the namespace. */
+      readonly from?: Key | undefined;
+      /** @internal */
+      readonly prefix?: never;
+    };
 
 const rangeNames: Record<keyof KeyRange, true> = { prefix: true, from: true, to: true };
 
@@ -32,7 +55,7 @@ export interface KeyValue<Value> {
   readonly key: string;
   /** The raw key, for binary keys. */
   readonly keyBytes: Buffer;
-  /** Accessing this property throws `error`, if it is set. */
+  /** The value, decoded by the namespace's codec. Accessing this property throws `error`, if it is set. */
   readonly value: Value;
   /**
    * UNDECODABLE, if the codec rejected the value. Only `list` and `watch` yield such entries, so that one malformed

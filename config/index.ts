@@ -1,5 +1,12 @@
-export * from "../lib/address.js";
-export * from "../lib/configError.js";
-export * from "../lib/logger.js";
-export * from "./mprpcConfig.js";
-export * from "./settings.js";
+/**
+ * Reads and writes the config file, `nodes.conf`, in the format of the C++ original.
+ * @module
+ */
+export { ConfigError } from "../lib/configError.js";
+export type { Logger } from "../lib/logger.js";
+export {
+  formatConfigFile,
+  MprpcConfig,
+  type ConfigValue,
+  type NodeAddress,
+} from "./mprpcConfig.js";

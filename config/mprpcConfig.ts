@@ -7,8 +7,11 @@ export const maxConfigFileBytes = 1024 * 1024;
 
 /** A node entry of the config file. IDs are consecutive, starting at 0. */
 export interface NodeAddress {
+  /** The `N` in `nodeNip` and `nodeNport`. */
   readonly id: number;
+  /** The value of `nodeNip`: an IP address or a host name. */
   readonly host: string;
+  /** The value of `nodeNport`, from 1 to 65535. */
   readonly port: number;
   /** Line number of the port entry; 0 if the node was not read from a file. */
   readonly line: number;
@@ -16,24 +19,30 @@ export interface NodeAddress {
 
 /** A config file value and its line number. */
 export interface ConfigValue {
+  /** The text after `=`, without surrounding whitespace or a comment. */
   readonly value: string;
+  /** Starts at 1. */
   readonly line: number;
 }
 
 /**
  * The config file, in the format of the C++ implementation:
  *
- *     # three nodes on one machine
- *     node0ip=127.0.0.1
- *     node0port=29016
- *     commandCodec=boost
+ * ```text
+ * # three nodes on one machine
+ * node0ip=127.0.0.1
+ * node0port=29016
+ * commandCodec=boost
+ * ```
  *
  * IDs are consecutive from 0. Lines may be in any order, and may have whitespace around `=` and CRLF endings.
  * `#` starts a comment at the start of a line or after whitespace. The first value of a duplicate
  * key wins. All other keys are settings: see `settings.ts`.
  */
 export class MprpcConfig {
+  /** The name that prefixes errors and warnings. */
   readonly fileName: string;
+  /** The configured nodes, indexed by ID. A `Clerk` accepts the whole config as its list of nodes. */
   readonly nodes: readonly NodeAddress[];
   /** All entries other than node addresses, by key. */
   readonly options: ReadonlyMap<string, ConfigValue>;
@@ -49,7 +58,10 @@ export class MprpcConfig {
     this.options = new Map([...values].filter(([key]) => !nodeKey.test(key)));
   }
 
-  /** @throws ConfigError if the file can't be read or is invalid. */
+  /**
+   * Reads and parses a file synchronously.
+   * @throws ConfigError if the file can't be read or is invalid.
+   */
   static loadFile(path: string): MprpcConfig {
     let text: string;
     try {
@@ -70,6 +82,7 @@ export class MprpcConfig {
   }
 
   /**
+   * Parses the contents of a config file. Settings are not validated.
    * @param fileName used as the prefix of errors and warnings.
    * @throws ConfigError if `text` is not a valid config file.
    */
@@ -91,7 +104,7 @@ export class MprpcConfig {
     return new MprpcConfig(fileName, values, warnings);
   }
 
-  /** @throws ConfigError if the file does not define node `id`. */
+  /** @throws ConfigError if the file does not define node `id`. @internal */
   requireNode(id: number): void {
     const last = this.nodes.length - 1;
     if (id <= last) return;

@@ -1,13 +1,32 @@
+/**
+ * Runs a node inside your application: `startNode` for the key-value store, and `startReplica` for your own state
+ * machine. Also exports everything in `mprpc-raft/clerk`.
+ * @module
+ */
 export * from "../clerk/index.js";
 export { RemovedError } from "../cluster/node/removedError.js";
 export { StateDivergedError } from "../cluster/replica/stateChecks.js";
 export { ConfigError } from "../lib/configError.js";
 export type { Logger } from "../lib/logger.js";
-export { StorageError } from "../raft/persister/disk/storageError.js";
+export {
+  StorageError,
+  storageErrorCodes,
+  type StorageErrorCode,
+} from "../raft/persister/disk/storageError.js";
 export { NodeClosedError, type NodeEvents } from "./nodeWorker.js";
 export type { EmbedOptions } from "./options.js";
-export { startNode, type EmbeddedNode, type StartNodeOptions } from "./startNode.js";
+export {
+  startNode,
+  type EmbeddedNode,
+  type StartNodeOptions,
+  type StoreSettings,
+} from "./startNode.js";
 export { ReplicaError, replicaErrorCodes, type ReplicaErrorCode } from "./replica/replicaError.js";
-export type { ReplicaCallOptions } from "./replica/replicatedMachine.js";
+export type { ReplicaCallOptions, ReplicaCalls } from "./replica/replicatedMachine.js";
 export type { SnapshotChunk, SnapshotData, StateMachine } from "./replica/stateMachine.js";
-export { startReplica, type Replica, type StartReplicaOptions } from "./startReplica.js";
+export {
+  startReplica,
+  type Replica,
+  type ReplicaSettings,
+  type StartReplicaOptions,
+} from "./startReplica.js";

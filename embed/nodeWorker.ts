@@ -19,6 +19,7 @@ import {
 import { resolveOptions, type EmbedOptions } from "./options.js";
 import { createPortSocket } from "./portSocket.js";
 
+/** The events that an `EmbeddedNode` or a `Replica` emits, with their arguments. */
 export interface NodeEvents {
   /** The leader has changed, as far as this node knows. The argument is its ID, or undefined if there is none. */
   leader: [leader: number | undefined];
@@ -33,9 +34,12 @@ export interface NodeEvents {
 
 /** A call was made on a node that has been closed or has failed. The failure, if any, is the `cause`. */
 export class NodeClosedError extends Error {
+  /** Identifies the class in logs and stack traces. */
   override readonly name = "NodeClosedError";
+  /** The same code as that of a `ClerkError` or `ReplicaError` after closing. */
   readonly code = "CLOSED";
 
+  /** @internal */
   constructor(cause?: Error) {
     super(
       cause ? `the node has failed: ${cause.message}` : "the node is closed",
@@ -57,6 +61,7 @@ interface Pending {
  * application can keep all of these threads busy, for example with password hashing, raise `UV_THREADPOOL_SIZE`.
  */
 export class NodeWorker extends EventEmitter<NodeEvents> {
+  /** Calls `close` at the end of an `await using` block. */
   declare readonly [Symbol.asyncDispose]: () => Promise<void>;
   readonly #worker: Worker;
   readonly #log: Logger | undefined;
@@ -82,8 +87,9 @@ export class NodeWorker extends EventEmitter<NodeEvents> {
   }
 
   /**
-   * Internal; use `startNode` or `startReplica`. Resolves once the node has opened its directory and its port. Called on
-   * a subclass, it creates an instance of that class.
+   * Resolves once the node has opened its directory and its port. Called on a subclass, it creates an instance of that
+   * class.
+   * @internal
    */
   static async start<Options extends EmbedOptions<object>, Node extends NodeWorker>(
     this: new (options: Options) => Node,
@@ -95,7 +101,7 @@ export class NodeWorker extends EventEmitter<NodeEvents> {
     return node;
   }
 
-  /** Internal; use `start`. */
+  /** @internal */
   constructor(options: EmbedOptions<object>, application: ApplicationSpec) {
     super();
     const { log, signal } = options;

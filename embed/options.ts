@@ -1,3 +1,4 @@
+import type { Overrides } from "../clerk/index.js";
 import path from "node:path";
 import { canonicalAddress, parseAddress, wildcardHosts } from "../lib/address.js";
 import { ConfigError } from "../lib/configError.js";
@@ -42,8 +43,7 @@ export interface EmbedOptions<Settings = Record<string, string | number | boolea
    * node shares its process, some defaults differ: the admin port is closed unless `adminPort` is set, `heartbeatMs` is
    * 100 unless `minElectionTimeoutMs` is set, `maxConnections` is 1024, and `maxDataBytes` is a quarter of the memory, up to 1 GiB.
    */
-  readonly settings?:
-    { readonly [Name in keyof Settings]?: Settings[Name] | undefined } | undefined;
+  readonly settings?: Overrides<Settings> | undefined;
   /** Receives the node's log, including the audit log: a pino logger, or `console`. Default: no output. */
   readonly log?: Logger | undefined;
   /** Aborting it closes the node. If the node is still starting, the promise rejects with the signal's reason. */

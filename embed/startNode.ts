@@ -14,12 +14,17 @@ import { NodeWorker, type NodeClosedError } from "./nodeWorker.js";
 import { checkOptions, embedOptionNames, type EmbedOptions } from "./options.js";
 import { localRpcOptions } from "./portSocket.js";
 
-type StoreSettings = Settings["rpc"] &
+/**
+ * The settings of a key-value node. Names that end in `Ms` are in milliseconds, and those that end in `Bytes` in bytes.
+ * @interface
+ */
+export type StoreSettings = Settings["rpc"] &
   Settings["raft"] &
   Settings["storage"] &
   Settings["replica"] &
   Settings["node"];
 
+/** Options of `startNode`. Only `dataDir` is required. */
 export interface StartNodeOptions extends EmbedOptions<StoreSettings> {
   /** Options of `node.clerk`. */
   readonly clerk?:
@@ -40,10 +45,12 @@ const clerkOptionNames = {
 /**
  * Starts a node of the key-value store inside this process, in a worker thread.
  *
- *     const peers = ["app-1:7000", "app-2:7000", "app-3:7000"];
- *     const node = await startNode({ dataDir: "data", address: "app-1:7000", peers, secret });
- *     await node.clerk.withLock("migrations", migrate);
- *     await node.close();
+ * ```ts
+ * const peers = ["app-1:7000", "app-2:7000", "app-3:7000"];
+ * const node = await startNode({ dataDir: "data", address: "app-1:7000", peers, secret });
+ * await node.clerk.withLock("migrations", migrate);
+ * await node.close();
+ * ```
  *
  * The promise resolves once the node has opened its directory and its port, without waiting for the other instances.
  * Calls of `node.clerk` wait for a leader until their timeout, and `node.ready()` waits indefinitely.
@@ -72,7 +79,7 @@ export class EmbeddedNode extends NodeWorker {
    */
   readonly clerk: Clerk;
 
-  /** Internal; use `startNode`. */
+  /** @internal */
   constructor(options: StartNodeOptions) {
     // Created first, so that an invalid option leaves no thread behind.
     const clerk = new LocalClerk(options, {

@@ -9,12 +9,17 @@ import {
 } from "./replica/replicatedMachine.js";
 import type { StateMachine } from "./replica/stateMachine.js";
 
-type ReplicaSettings = NodeSettings["rpc"] &
+/**
+ * The settings of a replica. Names that end in `Ms` are in milliseconds, and those that end in `Bytes` in bytes.
+ * @interface
+ */
+export type ReplicaSettings = NodeSettings["rpc"] &
   NodeSettings["raft"] &
   NodeSettings["storage"] &
   NodeSettings["replica"] &
   NodeSettings["node"];
 
+/** Options of `startReplica`. `dataDir` and `stateMachine` are required. */
 export interface StartReplicaOptions<Command, Result> extends EmbedOptions<ReplicaSettings> {
   /** The state machine, in its initial state. */
   readonly stateMachine: StateMachine<Command, Result>;
@@ -28,9 +33,11 @@ export interface StartReplicaOptions<Command, Result> extends EmbedOptions<Repli
 /**
  * Starts a replica of a state machine inside this process.
  *
- *     const replica = await startReplica({ dataDir, address, peers, secret, stateMachine });
- *     const result = await replica.propose(command);
- *     await replica.readBarrier(); // the local state is now up to date
+ * ```ts
+ * const replica = await startReplica({ dataDir, address, peers, secret, stateMachine });
+ * const result = await replica.propose(command);
+ * await replica.readBarrier(); // the local state is now up to date
+ * ```
  *
  * The state machine runs in this thread, and Raft in a worker thread, so neither a slow `apply` nor a busy application
  * causes an election. The promise resolves once the state on the local disk has been loaded, without waiting for the other
@@ -50,7 +57,7 @@ export async function startReplica<Command, Result>(
 export class Replica<Command, Result> extends NodeWorker implements ReplicaCalls<Command, Result> {
   readonly #machine: ReplicatedMachine<Command, Result>;
 
-  /** Internal; use `startReplica`. */
+  /** @internal */
   constructor(options: StartReplicaOptions<Command, Result>) {
     const { stateMachine, codec } = options;
     const machine = new ReplicatedMachine(stateMachine, codec, (error) => this.fail(error));

@@ -1,7 +1,10 @@
 import type { ApplyMsg } from "./applyMsg.js";
 
+/** The capacity of an `ApplyChan`. It is full once either limit is reached. */
 export interface ApplyChanLimits {
+  /** Maximum number of queued messages, at least 1. */
   readonly maxApplyEntries: number;
+  /** Total size of the queued commands in bytes, at least 1. The last command may exceed it. */
   readonly maxApplyBytes: number;
 }
 
@@ -13,7 +16,7 @@ export type ApplyConsumer = (batch: readonly ApplyMsg[]) => void | Promise<void>
  * it to `Raft.init`. A full queue applies backpressure: committed entries remain in the log until it drains.
  */
 export class ApplyChan {
-  /** Set by the producer. Called when capacity becomes available after `push` returned false. */
+  /** Set by the producer. Called when capacity becomes available after `push` returned false. @internal */
   onDrain: () => void = () => {};
   readonly #limits: ApplyChanLimits;
   #messages: ApplyMsg[] = [];
@@ -25,20 +28,23 @@ export class ApplyChan {
   #needsDrain = false;
   #closed = false;
 
+  /** Creates an empty queue. `raftDefaults` has suitable limits. */
   constructor(limits: ApplyChanLimits) {
     this.#limits = limits;
   }
 
+  /** Number of messages that have not been delivered yet. */
   get length(): number {
     return this.#messages.length;
   }
 
+  /** @internal */
   get hasCapacity(): boolean {
     const { maxApplyEntries, maxApplyBytes } = this.#limits;
     return this.#messages.length < maxApplyEntries && this.#bytes < maxApplyBytes;
   }
 
-  /** Enqueues a message. Returns false if the queue is now full. */
+  /** Enqueues a message. Returns false if the queue is now full. @internal */
   push(message: ApplyMsg): boolean {
     if (this.#closed) return false;
     this.#messages.push(message);
@@ -47,7 +53,7 @@ export class ApplyChan {
     return !this.#needsDrain;
   }
 
-  /** Wakes the consumer. This is separate from `push` so that messages are delivered in batches. */
+  /** Wakes the consumer. This is separate from `push` so that messages are delivered in batches. @internal */
   flush(): void {
     if (this.#consumer !== null) this.#deliver(this.#consumer);
     if (this.#waiting === null || this.#messages.length === 0) return;

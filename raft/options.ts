@@ -18,6 +18,7 @@ export const raftTable = {
   commitNoticeMs: 5,
   /** Maximum entries per AppendEntries request. */
   maxAppendEntries: 1024,
+  /** Size at which an AppendEntries request is full. A larger entry is still sent. */
   maxAppendBytes: 256 * KiB,
   /** Unacknowledged AppendEntries requests per follower. */
   maxInflightAppends: 64,
@@ -47,6 +48,7 @@ export const raftTable = {
   maxLeaseClockDriftPpm: 20_000,
   /** Peer request timeout, excluding transfer time and vote persistence. At least one election timeout. */
   peerCallTimeoutMs: 1_000,
+  /** Snapshot bytes per InstallSnapshot request. */
   snapshotChunkBytes: 256 * KiB,
   /** Unacknowledged snapshot bytes per follower. Allows 80 MB/s at a 50 ms round-trip time. */
   snapshotWindowBytes: 4 * MiB,
@@ -74,8 +76,14 @@ export const raftTable = {
   ),
   /** Maximum number of committed entries queued for the state machine. */
   maxApplyEntries: 8192,
+  /** Maximum size of the committed entries queued for the state machine. */
   maxApplyBytes: 16 * MiB,
 };
 
-export type RaftOptions = OptionValues<typeof raftTable>;
+/**
+ * The timing and limits of `Raft`, which does not validate them. Names that end in `Ms` are in milliseconds, and those
+ * that end in `Bytes` in bytes.
+ */
+export interface RaftOptions extends OptionValues<typeof raftTable> {}
+/** The default value of each of the `RaftOptions`. The timing matches the C++ original. */
 export const raftDefaults: RaftOptions = getDefaults(raftTable);

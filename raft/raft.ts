@@ -47,24 +47,29 @@ import { createSecret } from "./transport/secrets.js";
 const noSnapshot: SnapshotMeta = { index: 0, term: 0 };
 
 /**
- * One member of a Raft group. This class drives `RaftCore` by connecting it to a clock, storage, peers and a state
- * machine.
+ * One member of a Raft group: a replicated log, with the interface of the C++ original. To replicate a state machine,
+ * prefer `startReplica`, which adds forwarding, deduplication, snapshots and membership changes.
  *
- *     requests, start, timers, disk -> core --(end of the tick)--> Ready -> peers, persister, applyChan
+ * This class drives the deterministic core by connecting it to a clock, storage, peers and a state machine.
  *
- * Inputs only update the core's state. At the end of each event-loop iteration, `#drain` sends, persists and applies
- * the resulting output as one batch.
+ * ```text
+ * requests, start, timers, disk -> core --(end of the tick)--> Ready -> peers, persister, applyChan
+ * ```
+ *
+ * Inputs only update the core's state. At the end of each event-loop iteration, the resulting output is sent, persisted
+ * and applied as one batch.
  */
 export class Raft {
   /** Called when the role, term or leader changes. */
   onSoftState: (state: SoftState) => void = () => {};
-  /** Called when a membership change is appended to the log, and again when it is committed. */
+  /** Called when a membership change is appended to the log, and again when it is committed. @internal */
   onMembers: () => void = () => {};
   /**
    * Called once on a fatal error: a disk failure or an invariant violation. The node stops acknowledging requests, and
    * the owner should exit the process.
    */
   onFailure: (error: Error) => void = () => {};
+  /** @internal */
   readonly putTimes = new PutTimes();
   /** The effective options, including defaults. */
   readonly options: RaftOptions;
@@ -98,6 +103,7 @@ export class Raft {
   #noticedIndex = 0;
   #cancelNotice: Timer | null = null;
 
+  /** Creates a node that does nothing until `init` is called. */
   constructor(config: RaftConfig = {}) {
     this.#config = config;
     this.options = { ...raftDefaults, ...config.options };
@@ -109,8 +115,8 @@ export class Raft {
 
   /**
    * Starts node `me` from the state that `persister` recovered. `peers[id]` is the RPC client for node `id`, and
-   * `peers[me]` is null. Clients for other members are created with `RaftConfig.connect`. A recovered snapshot is
-   * delivered as the first message in `applyChan`, followed by the entries up to `recoveredCommitIndex`.
+   * `peers[me]` is null. A recovered snapshot is delivered as the first message in `applyChan`, followed by the entries
+   * up to `recoveredCommitIndex`.
    */
   init(
     peers: readonly (RaftPeer | null)[],
@@ -189,7 +195,16 @@ export class Raft {
     return { index: result.lastIndex, term: result.term, isLeader: true, rejection: null };
   }
 
-  getState(): { term: number; isLeader: boolean } {
+  /**
+   * Returns the current term, and whether this node believes that it is the leader. A deposed leader may not know it
+   * yet.
+   */
+  getState(): {
+    /** The latest term that this node has seen. */
+    term: number;
+    /** Whether its role is "leader". */
+    isLeader: boolean;
+  } {
     if (this.#state === "new") return { term: 0, isLeader: false };
     return { term: this.#core.term, isLeader: this.#core.role === "leader" };
   }
@@ -229,8 +244,9 @@ export class Raft {
   // --- Extensions to the C++ API
 
   /**
-   * Call on the leader when a client of node `member` is waiting for that node to apply `index`. The node then learns of
-   * the commit at once, instead of up to `commitNoticeMs` later. See `RaftCore.notifyOnCommit`.
+   * Call on the leader when a client of node `member` is waiting for that node to apply `index`. The node then learns
+   * of the commit at once, instead of up to `commitNoticeMs` later. See `RaftCore.notifyOnCommit`.
+   * @internal
    */
   notifyOnCommit(member: number, index: number): void {
     if (this.#state !== "running") return;
@@ -268,7 +284,7 @@ export class Raft {
     else peer.ReadIndex(this.#me, this.isJoining ? 0 : this.term, done);
   }
 
-  /** Handles a ReadIndex request. See `RaftPeer.ReadIndex`. */
+  /** Handles a ReadIndex request. See `RaftPeer.ReadIndex`. @internal */
   readIndexForFollower(from: number, term: number, done: (index: number) => void): void {
     const respond = (index: number): void => {
       // The follower serves the read only after it has applied the read index.
@@ -309,7 +325,7 @@ export class Raft {
     return begun;
   }
 
-  /** The time that a transfer target has to catch up, in ms. Scales with commit latency. */
+  /** The time that a transfer target has to catch up, in ms. Scales with commit latency. @internal */
   get transferTimeoutMs(): number {
     return this.#core.transferTimeoutMs;
   }
@@ -317,17 +333,18 @@ export class Raft {
   /**
    * The cluster version, which determines the entry formats allowed in the log. It is 1 until a
    * version entry is committed. See `CommandMsg.clusterVersion`.
+   * @internal
    */
   get clusterVersion(): number {
     return this.#state === "new" ? firstVersion.version : this.#core.clusterVersion;
   }
 
-  /** The highest cluster version that this binary supports. */
+  /** The highest cluster version that this binary supports. @internal */
   get knownVersion(): number {
     return this.#config.knownVersion ?? firstVersion.version;
   }
 
-  /** Records the highest cluster version that a member supports, as reported in its handshake. */
+  /** Records the highest cluster version that a member supports, as reported in its handshake. @internal */
   setSupportedVersion(member: number, version: number): void {
     this.#input((core) => core.setSupportedVersion(member, version));
   }
@@ -336,6 +353,7 @@ export class Raft {
    * Forces a cluster version upgrade even though a member is down; that member must be upgraded before it can rejoin.
    * Normally the leader upgrades automatically once all members support the new version. Returns null on success, or an
    * error message.
+   * @internal
    */
   raiseClusterVersion(): string | null {
     if (this.#state !== "running") return "this node is starting or stopping";
@@ -345,22 +363,22 @@ export class Raft {
     return rejection;
   }
 
-  /** Returns a channel for small non-Raft calls to a member; undefined for this node and for C++ nodes. */
+  /** Returns a channel for small non-Raft calls to a member; undefined for this node and for C++ nodes. @internal */
   channelTo(member: number): UnaryChannel | undefined {
     return this.#peers.get(member)?.channel;
   }
 
-  /** See `RaftPeer.probe`. Undefined for this node, and for a peer that can't be probed. */
+  /** See `RaftPeer.probe`. Undefined for this node, and for a peer that can't be probed. @internal */
   probe(member: number): Promise<string> | undefined {
     return this.#peers.get(member)?.probe?.(this.#me);
   }
 
-  /** The latest member list in the log, which may be uncommitted. */
+  /** The latest member list in the log, which may be uncommitted. @internal */
   get members(): Members {
     return this.#core.log.configurations.newest.value.record;
   }
 
-  /** The latest committed member list. Its index is 0 until the log contains a membership entry. */
+  /** The latest committed member list. Its index is 0 until the log contains a membership entry. @internal */
   get committedMembers(): Members {
     const { configurations, commitIndex } = this.#core.log;
     return configurations.at(commitIndex).record;
@@ -370,6 +388,7 @@ export class Raft {
    * Proposes a membership change if this node is the leader (Raft §6). `next` must not contain "leaving" members: omit
    * a voter to remove it through joint consensus. Returns the index of the log entry, or an error message if the change
    * is rejected.
+   * @internal
    */
   changeMembers(next: Members): number | string {
     if (this.#state !== "running") return "this node is starting or stopping";
@@ -380,6 +399,7 @@ export class Raft {
     return result;
   }
 
+  /** Returns this node's role and log positions, for monitoring. Makes no network request. */
   status(): RaftStatus {
     const core = this.#core;
     return {
@@ -394,7 +414,7 @@ export class Raft {
     };
   }
 
-  /** Returns true if the follower has responded within the maximum election timeout. */
+  /** Returns true if the follower has responded within the maximum election timeout. @internal */
   isResponsive({ hasResponded, lastAckAt }: FollowerStatus): boolean {
     const activeSince = this.#environment.now() - this.options.maxElectionTimeoutMs;
     return hasResponded && lastAckAt > activeSince;
@@ -410,7 +430,7 @@ export class Raft {
     return this.#state === "running";
   }
 
-  /** The leader's ID plus 1, or 0 if there is no leader. Sent on the wire as LeaderHint. */
+  /** The leader's ID plus 1, or 0 if there is no leader. Sent on the wire as LeaderHint. @internal */
   get leaderHint(): number {
     return this.#state === "running" ? this.#core.currentLeader + 1 : 0;
   }
@@ -418,6 +438,7 @@ export class Raft {
   /**
    * True if the current leader, which may be this node, is known to have committed an entry in its term. Until then, a
    * new leader's commit index may be stale.
+   * @internal
    */
   get hasSettledLeader(): boolean {
     if (this.#state !== "running") return false;
@@ -425,16 +446,17 @@ export class Raft {
     return currentLeader !== -1 && log.term(log.commitIndex) === term;
   }
 
-  /** Like `hasSettledLeader`, but true only if this node is a follower. */
+  /** Like `hasSettledLeader`, but true only if this node is a follower. @internal */
   get followsSettledLeader(): boolean {
     return this.hasSettledLeader && this.#core.role === "follower";
   }
 
-  /** Read-only access to the core's state, for tests and tools. */
+  /** Read-only access to the core's state, for tests and tools. @internal */
   get consensus(): Pick<RaftCore, "term" | "role" | "log"> {
     return this.#core;
   }
 
+  /** This node's ID: the `me` that was passed to `init`. */
   get id(): number {
     return this.#me;
   }
@@ -452,11 +474,12 @@ export class Raft {
     return this.#recoveredCommitIndex;
   }
 
+  /** The latest term that this node has seen. It never decreases. */
   get term(): number {
     return this.#core.term;
   }
 
-  /** See `RaftCore.admissionNonce`. */
+  /** See `RaftCore.admissionNonce`. @internal */
   get admissionNonce(): number | undefined {
     return this.#core.admissionNonce;
   }
@@ -478,33 +501,38 @@ export class Raft {
   /**
    * Called when node `from` connects, possibly after a restart. Connects back immediately, so that a leader's
    * heartbeats reach `from` before it starts an election.
+   * @internal
    */
   nodeConnected(from: number): void {
     this.#peers.get(from)?.connectNow?.();
   }
 
-  /** See `RaftCore.bootstrap`. */
+  /** See `RaftCore.bootstrap`. @internal */
   bootstrap(members: Members): void {
     this.#input((core) => core.bootstrap(members));
   }
 
   // --- Peer requests, already validated by `RaftService`
 
+  /** @internal */
   appendEntries(request: AppendEntries, done: (reply: AppendEntriesReply) => void): void {
     const token = this.#registerReply(done as (reply: Reply) => void);
     this.#input((core) => core.appendEntries(request, token));
   }
 
+  /** @internal */
   requestVote(request: RequestVote, done: (reply: RequestVoteReply) => void): void {
     const token = this.#registerReply(done as (reply: Reply) => void);
     this.#input((core) => core.requestVote(request, token));
   }
 
+  /** @internal */
   timeoutNow(request: TimeoutNow, done: (reply: TimeoutNowReply) => void): void {
     const token = this.#registerReply(done as (reply: Reply) => void);
     this.#input((core) => core.timeoutNow(request, token));
   }
 
+  /** @internal */
   async installSnapshot(request: InstallSnapshot): Promise<InstallSnapshotReply> {
     const { term, from, clusterVersion } = request;
     this.#input((core) => core.snapshotChunk(term, from, clusterVersion));
@@ -522,7 +550,7 @@ export class Raft {
     return this.#replyToChunk(!stale, result.nextOffset);
   }
 
-  /** Rejects a snapshot that this node cannot install, but still accepts the sender as leader. */
+  /** Rejects a snapshot that this node cannot install, but still accepts the sender as leader. @internal */
   rejectSnapshot(term: number, from: number): Promise<InstallSnapshotReply> {
     this.#input((core) => core.snapshotChunk(term, from));
     return this.#replyToChunk(false, 0);

@@ -14,44 +14,55 @@ import type { UnaryChannel } from "../rpc/api/service.js";
  * The RPC client for one peer. Each method sends one request and later calls `done` exactly once, with the reply or
  * with null on failure or timeout. Non-empty AppendEntries requests and snapshot chunks may be lost but are never
  * reordered. All other requests, including heartbeats (empty AppendEntries), are small and may overtake them.
+ *
+ * Implemented by `RaftRpcUtil`. Only `close` is meant for applications.
  */
 export interface RaftPeer {
-  /** Maximum size of a command that fits in one request, in bytes; undefined if there is no limit. */
+  /** Maximum size of a command that fits in one request, in bytes; undefined if there is no limit. @internal */
   readonly maxCommandBytes?: number | undefined;
-  /** @param inflightBytes bytes in flight, including this request, that must arrive before the reply. */
+  /** @param inflightBytes bytes in flight, including this request, that must arrive before the reply. @internal */
   AppendEntries(
     request: AppendEntries,
     done: (reply: AppendEntriesReply | null) => void,
     inflightBytes?: number,
   ): void;
-  /** Sends a heartbeat to which the peer does not respond. If this method is missing, `AppendEntries` is used. */
+  /**
+   * Sends a heartbeat to which the peer does not respond. If this method is missing, `AppendEntries` is used.
+   * @internal
+   */
   notifyCommit?(request: AppendEntries): void;
+  /** @internal */
   RequestVote(request: RequestVote, done: (reply: RequestVoteReply | null) => void): void;
+  /** @internal */
   InstallSnapshot(
     request: InstallSnapshot,
     done: (reply: InstallSnapshotReply | null) => void,
     inflightBytes?: number,
   ): void;
+  /** @internal */
   TimeoutNow(request: TimeoutNow, done: (reply: TimeoutNowReply | null) => void): void;
   /**
    * Requests the read index for a linearizable read. `done` receives -1 if the peer is not the leader or does not
    * respond. If this method is missing, only the leader can serve linearizable reads.
    * @param from the ID of the requesting node.
    * @param term see `RaftCore.confirmFollowerRead`.
+   * @internal
    */
   ReadIndex?(from: number, term: number, done: (index: number) => void): void;
   /**
    * Checks that the peer is responsive. Resolves to "" on success or to an error message. Never rejects.
    * @param from the ID of the requesting node.
+   * @internal
    */
   probe?(from: number): Promise<string>;
-  /** Opens any missing connections immediately, skipping the reconnect backoff. */
+  /** Opens any missing connections immediately, skipping the reconnect backoff. @internal */
   connectNow?(): void;
-  /** Closes and reopens all connections, which forces the peer to reauthenticate. */
+  /** Closes and reopens all connections, which forces the peer to reauthenticate. @internal */
   reconnect?(): void;
-  /** A channel for small calls to the peer's other services; undefined for a C++ node. */
+  /** A channel for small calls to the peer's other services; undefined for a C++ node. @internal */
   readonly channel?: UnaryChannel;
-  /** Set by `Raft`. Called when the peer's process is known to have exited. */
+  /** Set by `Raft`. Called when the peer's process is known to have exited. @internal */
   onDown: () => void;
+  /** Closes the connections to the peer. Requests in flight fail. */
   close(): void;
 }

@@ -42,16 +42,19 @@ const voteSyncsMs = 3 * maxSyncMs;
 /** The peer's address and connection options. */
 export type RaftRpcUtilOptions = PeerOptions & (ServerAddress | SeveralAddresses);
 
+/** How a `RaftRpcUtil` connects to its peer. */
 export interface PeerOptions {
+  /** Overrides of the channels' limits and timeouts. */
   readonly rpc?: Partial<RpcOptions>;
+  /** The options of the local `Raft`, from which request timeouts are derived. Default: `raftDefaults`. */
   readonly raft?: Partial<RaftOptions>;
-  /** Default: connections are not encrypted. */
+  /** Encrypts the connections, and verifies the peer's certificate. Default: no encryption. */
   readonly tls?: ClientTlsOptions | undefined;
   /** The result of `NodeHandshake.credentialsFor`. The peer rejects unauthenticated calls. */
   readonly credentials?: ChannelCredentials | undefined;
   /** Receives warnings about TLS handshake failures, which persist until a certificate is replaced. */
   readonly log?: Logger;
-  /** This Raft group's AppendEntries method. If all peers share it, entries are encoded only once. */
+  /** This Raft group's AppendEntries method. If all peers share it, entries are encoded only once. @internal */
   readonly appendEntries?: AppendEntriesMethod;
 }
 
@@ -71,7 +74,9 @@ export interface PeerChannel extends UnaryChannel, Pick<MprpcChannel, "notify"> 
  * is the earliest sign that the peer's process has exited.
  */
 export class RaftRpcUtil implements RaftPeer {
+  /** @internal */
   onDown: () => void = () => {};
+  /** @internal */
   readonly maxCommandBytes: number;
   /** Carries heartbeats, votes and other small messages. */
   #channel: PeerChannel;
@@ -85,8 +90,12 @@ export class RaftRpcUtil implements RaftPeer {
   readonly #reconnects = new Map<PeerChannel, NodeJS.Timeout>();
   #probe: Promise<string> | null = null;
 
-  /** @param open creates a channel to the peer. It is called twice and may return the same channel. */
-  constructor(options: RaftRpcUtilOptions, open = () => openChannel(options)) {
+  /** Creates the client for `Raft.init`. The peer need not be running yet. */
+  constructor(
+    options: RaftRpcUtilOptions,
+    /** Creates a channel to the peer. It is called twice and may return the same channel. @internal */
+    open = () => openChannel(options),
+  ) {
     const { rpc, raft, log = silentLogger } = options;
     this.#warnings = new ThrottledLog((fields, text) => log.warn(fields, text));
     this.#options = { ...raftDefaults, ...raft };
@@ -109,6 +118,7 @@ export class RaftRpcUtil implements RaftPeer {
     return [channel, bulk];
   }
 
+  /** @internal */
   AppendEntries(
     request: AppendEntries,
     done: (reply: AppendEntriesReply | null) => void,
@@ -119,10 +129,12 @@ export class RaftRpcUtil implements RaftPeer {
     channel.callMethod(this.#appendEntries, controller, request, done);
   }
 
+  /** @internal */
   notifyCommit(request: AppendEntries): void {
     this.#channel.notify(this.#appendEntries, request, this.newController(this.callTimeoutMs(0)));
   }
 
+  /** @internal */
   RequestVote(request: RequestVote, done: (reply: RequestVoteReply | null) => void): void {
     this.#channel.callMethod(
       raftRpcMethods.RequestVote,
@@ -132,6 +144,7 @@ export class RaftRpcUtil implements RaftPeer {
     );
   }
 
+  /** @internal */
   InstallSnapshot(
     request: InstallSnapshot,
     done: (reply: InstallSnapshotReply | null) => void,
@@ -147,6 +160,7 @@ export class RaftRpcUtil implements RaftPeer {
     );
   }
 
+  /** @internal */
   TimeoutNow(request: TimeoutNow, done: (reply: TimeoutNowReply | null) => void): void {
     this.#channel.callMethod(
       raftRpcMethods.TimeoutNow,
@@ -156,6 +170,7 @@ export class RaftRpcUtil implements RaftPeer {
     );
   }
 
+  /** @internal */
   ReadIndex(from: number, term: number, done: (index: number) => void): void {
     this.#channel.callMethod(
       raftRpcMethods.ReadIndex,
@@ -168,6 +183,7 @@ export class RaftRpcUtil implements RaftPeer {
   /**
    * Checks the peer with a term query, which has no side effects but is validated like a vote request. Concurrent
    * callers share one request, so that clients can't flood the heartbeat connection.
+   * @internal
    */
   probe(from: number): Promise<string> {
     const request = toVoteArgs(createTermQuery(from));
@@ -178,15 +194,18 @@ export class RaftRpcUtil implements RaftPeer {
     return this.#probe;
   }
 
+  /** @internal */
   get channel(): UnaryChannel {
     return this.#channel;
   }
 
+  /** @internal */
   connectNow(): void {
     this.#channel.connectNow();
     this.#bulk.connectNow();
   }
 
+  /** @internal */
   reconnect(): void {
     this.close();
     [this.#channel, this.#bulk] = this.#openBoth();

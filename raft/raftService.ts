@@ -37,11 +37,13 @@ export class RaftService implements RpcService {
   protected readonly raft: Raft;
   readonly #errorLog: ThrottledLog;
 
+  /** Creates the service for `RpcProvider.notifyService`. By default, nothing is logged. */
   constructor(raft: Raft, log: Logger = silentLogger) {
     this.raft = raft;
     this.#errorLog = new ThrottledLog((fields, text) => log.error(fields, text));
   }
 
+  /** @internal */
   callMethod(
     method: MethodDescriptor,
     controller: MprpcController,

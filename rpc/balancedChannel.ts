@@ -22,10 +22,11 @@ const silentServerTrialMs = 30_000;
  */
 export type BalancePolicy = "pick_first" | "round_robin";
 
+/** The servers of a `BalancedChannel`. The other options apply to the channel to each of them. */
 export interface BalancedChannelOptions extends ChannelOptions {
   /** Servers that offer the same services; at least one. */
   readonly addresses: readonly ServerAddress[];
-  /** Default: `pick_first`. */
+  /** How calls are distributed. Default: `pick_first`. */
   readonly policy?: BalancePolicy;
 }
 
@@ -49,16 +50,20 @@ interface FailoverState<Req = unknown> {
  * executed is never retried.
  */
 export class BalancedChannel implements RpcChannel {
+  /** One channel per address, in the order of `addresses`. */
   readonly channels: readonly MprpcChannel[];
   readonly #policy: BalancePolicy;
-  /** Default timeout for calls that do not set one. */
+  /** Timeout of calls that do not set one, in milliseconds. */
   readonly callTimeoutMs: number;
   /** Index of the current server for `pick_first`, or of the next one for `round_robin`. */
   #at = 0;
   /** Earliest time at which `round_robin` may probe each unresponsive server. */
   readonly #nextProbeTimes = new Map<MprpcChannel, number>();
 
-  /** @throws RangeError for an empty list, an invalid port, or an option that is out of range. */
+  /**
+   * Connects lazily, on the first call to each server.
+   * @throws RangeError for an empty list, an invalid port, or an option that is out of range.
+   */
   constructor(options: BalancedChannelOptions) {
     checkOptionNames("BalancedChannel", options, optionNames);
     const { addresses, policy = "pick_first", ...rest } = options;
@@ -68,6 +73,7 @@ export class BalancedChannel implements RpcChannel {
     this.callTimeoutMs = rest.callTimeoutMs ?? rpcDefaults.callTimeoutMs;
   }
 
+  /** True once `close` has been called. */
   get isClosed(): boolean {
     return this.channels.every((channel) => channel.isClosed);
   }
@@ -138,6 +144,7 @@ export class BalancedChannel implements RpcChannel {
     this.#pick(new Set()).notify(method, request, options);
   }
 
+  /** Closes all channels. In-flight calls fail with CANCELLED, later calls with UNAVAILABLE. */
   close(): void {
     for (const channel of this.channels) channel.close();
   }

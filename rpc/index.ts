@@ -1,4 +1,7 @@
-/** Public API for RPC servers and clients. Generated code imports `runtime.ts` instead. */
+/**
+ * Protobuf RPC servers and clients. Start with `RpcProvider` and `MprpcChannel`.
+ * @module
+ */
 export { BalancedChannel } from "./balancedChannel.js";
 export type { BalancedChannelOptions, BalancePolicy } from "./balancedChannel.js";
 export {
@@ -6,14 +9,15 @@ export {
   type ChannelOptions,
   type ChannelState,
   type MprpcChannelOptions,
+  type SeveralAddresses,
 } from "./mprpcChannel.js";
 export { MprpcController } from "./mprpcController.js";
 export type { CallOptions, CallOrigin, RetryPolicy } from "./mprpcController.js";
 export { rpcDefaults, type RpcOptions } from "./options.js";
 export { RpcProvider, type Address, type RpcProviderOptions } from "./rpcProvider.js";
-export type { ChannelCredentials } from "./api/authentication.js";
+export type { ChannelCredentials, ManagedConnection, NewConnection } from "./api/authentication.js";
 export type { ServerAddress } from "./client/dial.js";
-export { packAny, unpackAny } from "./api/any.js";
+export { packAny, unpackAny, type Any } from "./api/any.js";
 export { detail, findDetail } from "./api/errorDetail.js";
 export type {
   CallNext,
@@ -48,13 +52,7 @@ export type { Authenticator } from "./server/admission.js";
 export type { ServerErrorContext } from "./server/serverErrors.js";
 export { traceChannel, traceService } from "./tracing.js";
 export { TlsFiles } from "./tls/tlsFiles.js";
-export {
-  anyNodeName,
-  getCertificateExpiry,
-  createClientTlsOptions,
-  getCertificateNodeIds,
-  getNodeDnsName,
-  tlsDirectory,
-} from "./tls/tlsDirectory.js";
+export { createClientTlsOptions, tlsDirectory } from "./tls/tlsDirectory.js";
 export type { TlsCredentials, TlsFilePaths, TlsSource } from "./tls/tlsFiles.js";
-export type { ClientTlsOptions, ServerTlsOptions } from "./tls/tlsOptions.js";
+export type { ByteWriter } from "./protobuf/byteWriter.js";
+export type { ClientTlsOptions, ServerTlsOptions, TlsOptions } from "./tls/tlsOptions.js";

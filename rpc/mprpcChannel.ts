@@ -16,6 +16,7 @@ import { rpcDefaults } from "./options.js";
 
 export type { ChannelOptions, ChannelState, SeveralAddresses } from "./client/channel.js";
 
+/** The server's address, as `host` and `port` or as `addresses`, and how to connect to it. */
 export type MprpcChannelOptions = ChannelOptions & (ServerAddress | SeveralAddresses);
 
 export const channelOptionNames: OptionNames<ChannelOptions> = {
@@ -37,11 +38,15 @@ const optionNames: OptionNames<ChannelOptions & ServerAddress & SeveralAddresses
 };
 
 /**
- * A client's channel to one mprpc server, like `MprpcChannel` in the C++ implementation. See `Channel` for `callMethod`
- * and the connection's life cycle.
+ * A client's channel to one mprpc server, like `MprpcChannel` in the C++ implementation. Pass it to a generated stub.
+ * It multiplexes calls over one connection, reconnects on demand, and queues up to `maxQueuedCalls` calls. An idle
+ * connection does not keep the process alive.
  */
 export class MprpcChannel extends Channel<ClientConnection> {
-  /** @throws RangeError for an invalid port, or an option that is out of range; TypeError for an unknown option. */
+  /**
+   * Connects lazily, on the first call.
+   * @throws RangeError for an invalid port, or an option that is out of range; TypeError for an unknown option.
+   */
   constructor(options: MprpcChannelOptions) {
     checkOptionNames("MprpcChannel", options, optionNames);
     super(options);

@@ -13,12 +13,16 @@ import {
   type ErrorDetail,
 } from "./api/status.js";
 
-/** Received metadata, decoded on first access. */
+/**
+ * Received metadata, decoded on first access.
+ * @inline
+ */
 export type MetadataDecoder = () => MetadataFields;
 
 /** Most calls never access their metadata, so the `Metadata` is allocated on demand. */
 type MetadataSlot = Metadata | MetadataDecoder | undefined;
 
+/** The deadline, metadata, cancellation and retries of one RPC. */
 export interface CallOptions {
   /**
    * Timeout for the reply or for the entire stream, in ms. With 0 or less, the call fails with DEADLINE_EXCEEDED
@@ -35,7 +39,7 @@ export interface CallOptions {
    * client disconnect, propagate to the new call.
    */
   readonly parent?: MprpcController | undefined;
-  /** While the server is unreachable, wait until the deadline instead of failing with UNAVAILABLE. */
+  /** While the server is unreachable, wait until the deadline instead of failing with UNAVAILABLE. Default: false. */
   readonly waitForReady?: boolean | undefined;
   /** Retry policy. Default: a call that the server may have executed is never retried. */
   readonly retry?: RetryPolicy | undefined;
@@ -51,9 +55,9 @@ export interface CallOptions {
 export interface RetryPolicy {
   /** Maximum number of attempts, including the first. */
   readonly maxAttempts: number;
-  /** The first retry waits a random time between this and twice this. Default: 50. */
+  /** The first retry waits a random time between this and twice this, in milliseconds. Default: 50. */
   readonly initialBackoffMs?: number;
-  /** Cap on the backoff, whose upper bound doubles with each attempt. Default: 1000. */
+  /** Cap on the backoff in milliseconds, whose upper bound doubles with each attempt. Default: 1000. */
   readonly maxBackoffMs?: number;
   /** Statuses that trigger a retry. Default: UNAVAILABLE. */
   readonly retryableStatusCodes?: readonly RpcStatus[];
@@ -134,18 +138,21 @@ const noOptions: CallOptions = {};
  * per call or reuses it after `reset`; the server passes one to each handler.
  */
 export class MprpcController {
-  /** Client: see `CallOptions`. */
+  /** Client: the call's timeout in milliseconds. See `CallOptions.timeoutMs`. */
   timeoutMs: number | undefined;
+  /** Client: aborting it cancels the call. Handlers use `abortSignal` instead. */
   signal: AbortSignal | undefined;
   /** Client, after a failure: true if the server is known not to have executed the call, so it is safe to retry. */
   notSent = false;
   /**
    * Client: see `CallOptions`. Uses `declare` so that controllers without retry options, including all server-side
    * ones, do not allocate the field.
+   * @internal
    */
   declare retryOptions?: RetryOptions | undefined;
   /** Server: the call's deadline in `performance.now` time, or Infinity. */
   deadline = Infinity;
+  /** Server: the connection that the call arrived on, with the client's address and identity. */
   origin: CallOrigin = noOrigin;
 
   #metadata: MetadataSlot;
@@ -160,7 +167,10 @@ export class MprpcController {
   #listeners: (() => void)[] | null = null;
   #running: RunningCall | null = null;
 
-  /** @throws TypeError for an unknown option or invalid metadata. */
+  /**
+   * Creates a controller to pass to a stub instead of `options`, which gives access to the reply's metadata.
+   * @throws TypeError for an unknown option or invalid metadata.
+   */
   constructor(options: CallOptions = noOptions) {
     this.timeoutMs = options.timeoutMs;
     this.signal = options.signal;
@@ -227,29 +237,31 @@ export class MprpcController {
     return this.replyMetadata;
   }
 
-  /** For channels: resolves `waitForReplyMetadata`. Assigning to `replyMetadata` does this too. */
+  /** For channels: resolves `waitForReplyMetadata`. Assigning to `replyMetadata` does this too. @internal */
   settleReplyMetadata(): void {
     const waiters = this.#replyWaiters;
     this.#replyWaiters = true;
     if (typeof waiters === "object") for (const resolve of waiters) resolve();
   }
 
-  /** For channels: discards the metadata of a previous attempt's response. */
+  /** For channels: discards the metadata of a previous attempt's response. @internal */
   clearReplyMetadata(): void {
     this.#replyMetadata = undefined;
     this.#trailingMetadata = undefined;
     if (this.#replyWaiters === true) this.#replyWaiters = false;
   }
 
-  /** For transports: these three read the metadata without allocating if there is none. */
+  /** For transports: these three read the metadata without allocating if there is none. @internal */
   get metadataFields(): MetadataFields {
     return toFields(this.#metadata);
   }
 
+  /** @internal */
   get replyMetadataFields(): MetadataFields {
     return toFields(this.#replyMetadata);
   }
 
+  /** @internal */
   get trailingMetadataFields(): MetadataFields {
     return toFields(this.#trailingMetadata);
   }
@@ -270,16 +282,18 @@ export class MprpcController {
     this.#running = null;
   }
 
-  /** Prepares the controller for another attempt. */
+  /** Prepares the controller for another attempt. @internal */
   clearFailure(): void {
     this.notSent = false;
     this.#failure = null;
   }
 
+  /** Returns true if `status` is not OK. */
   failed(): boolean {
     return this.#failure !== null;
   }
 
+  /** The outcome of the call. OK until it fails. */
   get status(): RpcStatus {
     return this.#failure === null ? RpcStatus.OK : this.#failure.status;
   }
@@ -400,12 +414,13 @@ export class MprpcController {
   /**
    * Client: if true, the deadline is extended while a reply is being received on the connection, since large replies
    * are slow on slow links. A subclass that returns true must enforce its own timeout.
+   * @internal
    */
   get waitsForProgress(): boolean {
     return false;
   }
 
-  /** Sets the call that `startCancel` and `sendReplyMetadata` act on; null once the call has completed. */
+  /** Sets the call that `startCancel` and `sendReplyMetadata` act on; null once the call has completed. @internal */
   setRunning(running: RunningCall | null): void {
     this.#running = running;
   }

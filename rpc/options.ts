@@ -26,6 +26,7 @@ export const rpcTable = {
   ),
   /** Maximum size of a request from an authenticated peer. Must fit the largest WAL record (32 MiB). */
   maxPeerRequestBytes: size(32 * MiB + 64 * KiB),
+  /** Maximum size of a reply message. A call with a larger reply fails. */
   maxReplyBytes: size(17 * MiB),
   /** Authenticated peers are not counted, and can still connect when the limit is reached. */
   maxConnections: count(
@@ -52,7 +53,7 @@ export const rpcTable = {
   maxStreams: integer(512, 0, 1_000_000),
   /** Flow-control window of a stream: bytes that the server may send ahead of the consumer. */
   streamWindowBytes: integer(64 * KiB, 1, 2 ** 31 - 1),
-  /** Time allowed between the first and last byte of a request or v2 reply, plus `maxTransferMs`. */
+  /** Time allowed between the first and last byte of a request or v2 reply, plus its transfer time at 128 KiB/s. */
   frameTimeoutMs: duration(30_000),
   /** A peer that reads none of its pending output for this long is disconnected. */
   slowReaderTimeoutMs: duration(30_000),
@@ -60,7 +61,7 @@ export const rpcTable = {
   connectTimeoutMs: duration(2_000),
   /** Server-side TLS handshake timeout. */
   tlsHandshakeTimeoutMs: duration(5_000),
-  /** Default call timeout. */
+  /** Timeout of a unary call that sets none. */
   callTimeoutMs: duration(30_000, undefined, 1, Infinity),
   /** Both sides of a v2 connection send pings. */
   keepaliveMs: optionalDuration(
@@ -83,12 +84,18 @@ export const rpcTable = {
   halfClosedTimeoutMs: duration(30_000),
   /** A new client that does not send its first request within this time is disconnected. */
   firstRequestTimeoutMs: optionalDuration(10_000),
-  /** Bounds of the reconnect backoff: see `backoffMs`. */
+  /** Initial delay before a channel reconnects after a failed attempt. It grows exponentially. */
   minBackoffMs: duration(10),
+  /** Upper bound of the reconnect delay. At least `minBackoffMs`. */
   maxBackoffMs: duration(1_000),
 };
 
-export type RpcOptions = OptionValues<typeof rpcTable>;
+/**
+ * The limits and timeouts of `RpcProvider` and `MprpcChannel`. Names that end in `Ms` are in milliseconds, and those
+ * that end in `Bytes` in bytes. Where a timeout may be 0, that disables it.
+ */
+export interface RpcOptions extends OptionValues<typeof rpcTable> {}
+/** The default value of each of the `RpcOptions`. */
 export const rpcDefaults: RpcOptions = getDefaults(rpcTable);
 
 /**

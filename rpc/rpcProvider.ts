@@ -20,6 +20,7 @@ import { serverTlsOptionNames, type ServerTlsOptions } from "./tls/tlsOptions.js
 
 export type { Address } from "./server/listener.js";
 
+/** Options of the `RpcProvider` constructor. Omitted limits take their values from `rpcDefaults`. */
 export interface RpcProviderOptions extends Partial<RpcOptions> {
   /** Called when a handler fails unexpectedly, or a client violates the protocol or a limit. */
   readonly onError?: (error: Error, context: ServerErrorContext) => void;
@@ -65,11 +66,14 @@ export interface SharedProvider extends ProviderContext {
 
 /** The RPC server: serves registered services on a port. */
 export class RpcProvider {
-  /** State that lets other servers serve the same services; see `GrpcServer`. */
+  /** State that lets other servers serve the same services; see `GrpcServer`. @internal */
   readonly shared: SharedProvider;
   readonly #listener: Listener<ServerConnection>;
 
-  /** @throws RangeError for an out-of-range option, TypeError for an unknown one, Error for invalid TLS credentials. */
+  /**
+   * Creates a server without services. It does not listen until `run` is called.
+   * @throws RangeError for an out-of-range option, TypeError for an unknown one, Error for invalid TLS credentials.
+   */
   constructor(providerOptions: RpcProviderOptions = {}) {
     checkOptionNames("RpcProvider", providerOptions, optionNames);
     checkOptionNames("tls", providerOptions.tls ?? undefined, serverTlsOptionNames);
@@ -101,11 +105,12 @@ export class RpcProvider {
     return this.shared.limits.listeners.reduce((sum, { clients }) => sum + clients, 0);
   }
 
+  /** The limit on `clients`. */
   get maxConnections(): number {
     return this.shared.limits.options.maxConnections;
   }
 
-  /** Cumulative call and traffic statistics, including gRPC. */
+  /** Cumulative call and traffic statistics, including gRPC. @internal */
   get load(): ProviderLoad {
     const { listeners, load, methods } = this.shared;
     const traffic = listeners.map((listener) => listener.traffic);
@@ -158,6 +163,7 @@ export class RpcProvider {
   /**
    * Stops accepting connections and calls, waits up to `graceMs` for in-flight calls to complete, then closes. Repeated
    * calls return the same promise.
+   * @param graceMs in milliseconds. Default: 5,000.
    */
   close(graceMs: number = rpcLimits.closeGraceMs): Promise<void> {
     return this.#listener.close(graceMs);

@@ -2,6 +2,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import type { ClerkNode } from "../clerk/index.js";
 import type { ClusterNode, NodeConfig } from "../cluster/node/clusterNode.js";
 import { createBootstrap } from "../cluster/node/nodeBootstrap.js";
 import type { ReplicaServer } from "../cluster/replicaServer.js";
@@ -14,8 +15,9 @@ import { ClusterKey } from "../raft/transport/clusterKey.js";
 import { NodeGroup } from "./nodeGroup.js";
 import { PartitionablePeer, type Traffic } from "./partitionablePeer.js";
 
+/** Options of `startTestCluster`. */
 export interface TestClusterOptions {
-  /** Number of nodes. Default: 3. */
+  /** Number of nodes, a positive integer. Default: 3. */
   readonly nodes?: number;
   /**
    * Node settings, such as `{ minElectionTimeoutMs: 100, maxElectionTimeoutMs: 200 }`. See `mprpc server --help` for
@@ -68,8 +70,8 @@ export abstract class LocalCluster<
     this.defer(() => rm(common.dataDir, { recursive: true, force: true }));
   }
 
-  /** Node addresses, indexed by node ID. */
-  get nodes(): readonly { readonly host: string; readonly port: number }[] {
+  /** Node addresses on loopback, indexed by node ID. */
+  get nodes(): readonly ClerkNode[] {
     return this.#common.config.nodes;
   }
 

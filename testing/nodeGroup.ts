@@ -6,6 +6,7 @@ const pollMs = 2;
 
 /** Manages a group of in-process Raft nodes: startup, shutdown, partitions and cleanup. */
 export abstract class NodeGroup<Node extends { readonly raft: Raft; stop(): Promise<void> }> {
+  /** Calls `close` at the end of an `await using` block. */
   declare readonly [Symbol.asyncDispose]: () => Promise<void>;
   /** Indexed by node ID; null while a node is stopped. */
   protected readonly slots: (Node | null)[];

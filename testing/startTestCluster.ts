@@ -15,9 +15,11 @@ const optionNames: OptionNames<TestReplicaClusterOptions<StateMachine>> = {
 /**
  * Starts an in-process cluster that replicates your state machine. Resolves once a leader has been elected.
  *
- *     const cluster = await startTestCluster({ stateMachine: () => new Counter() });
- *     await cluster.replica(0).propose({ add: 1 });
- *     await cluster.close();
+ * ```ts
+ * const cluster = await startTestCluster({ stateMachine: () => new Counter() });
+ * await cluster.replica(0).propose({ add: 1 });
+ * await cluster.close();
+ * ```
  */
 export function startTestCluster<Machine extends StateMachine>(
   options: TestReplicaClusterOptions<Machine>,
@@ -25,9 +27,11 @@ export function startTestCluster<Machine extends StateMachine>(
 /**
  * Starts an in-process cluster of the key-value store. Resolves once a leader has been elected.
  *
- *     const cluster = await startTestCluster();
- *     await cluster.clerk().put("x", "1");
- *     await cluster.close();
+ * ```ts
+ * const cluster = await startTestCluster();
+ * await cluster.clerk().put("x", "1");
+ * await cluster.close();
+ * ```
  *
  * @throws ConfigError for an unknown or out-of-range setting; TypeError for an unknown option.
  */

@@ -16,6 +16,7 @@ export class TestCluster extends LocalCluster<KvServer, Settings> {
   /** The latest `advanceTime`, used to serialize them so that they add up. Never rejects. */
   #advanced = Promise.resolve();
 
+  /** @internal */
   static async create(options: TestClusterOptions): Promise<TestCluster> {
     return new TestCluster(await prepareCluster(options, readSettings)).bootstrap();
   }
@@ -30,9 +31,11 @@ export class TestCluster extends LocalCluster<KvServer, Settings> {
   /**
    * Advances the clock that TTLs follow by `ms`, and resolves once the keys and leases that were due have expired.
    *
-   *     await clerk.put("session", "ada", { ttlMs: 3_600_000 });
-   *     await cluster.advanceTime(3_600_000);
-   *     await clerk.get("session"); // undefined
+   * ```ts
+   * await clerk.put("session", "ada", { ttlMs: 3_600_000 });
+   * await cluster.advanceTime(3_600_000);
+   * await clerk.get("session"); // undefined
+   * ```
    *
    * Clerks from `clerk()` keep their leases and locks, as if they had been renewing them. Other clients lose those that
    * were due, as if they had been paused. The history ages too. Timers and `Date` are not affected. Needs a quorum, and waits for a leader.

@@ -12,15 +12,18 @@ import {
   type TestClusterOptions,
 } from "./localCluster.js";
 
-type CommandOf<Machine extends StateMachine> = Parameters<Machine["apply"]>[0];
-type ResultOf<Machine extends StateMachine> = Awaited<ReturnType<Machine["apply"]>>;
+/** The type of the commands that a state machine applies. */
+export type CommandOf<Machine extends StateMachine> = Parameters<Machine["apply"]>[0];
+/** The type that `propose` resolves to for a state machine. */
+export type ResultOf<Machine extends StateMachine> = Awaited<ReturnType<Machine["apply"]>>;
 
+/** Options of `startTestCluster` for a cluster that replicates your own state machine. */
 export interface TestReplicaClusterOptions<
   Machine extends StateMachine,
 > extends TestClusterOptions {
   /** Creates a state machine in its initial state. Called for every start of every node. */
   readonly stateMachine: (id: number) => Machine;
-  /** Default: JSON. */
+  /** Encodes commands for the log. Default: JSON. */
   readonly codec?: ValueCodec<CommandOf<Machine>> | undefined;
 }
 
@@ -29,6 +32,7 @@ export interface TestReplica<Machine extends StateMachine> extends ReplicaCalls<
   CommandOf<Machine>,
   ResultOf<Machine>
 > {
+  /** The instance that this run applies commands to. Call `readBarrier` before inspecting it. */
   readonly stateMachine: Machine;
 }
 
@@ -48,6 +52,7 @@ export class TestReplicaCluster<Machine extends StateMachine> extends LocalClust
     this.#options = options;
   }
 
+  /** @internal */
   static async create<Machine extends StateMachine>(
     options: TestReplicaClusterOptions<Machine>,
   ): Promise<TestReplicaCluster<Machine>> {

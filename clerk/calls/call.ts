@@ -6,12 +6,14 @@ import type { Session } from "./session.js";
 
 function ignore(): void {}
 
+/** The deadline and cancellation of one Clerk call. */
 export interface CallOptions {
   /**
-   * Timeout for the whole call, including time in the Clerk's queue. `Infinity` disables it. With 0 or less, the call
-   * fails with TIMEOUT without being sent. Default: the Clerk's `timeoutMs`.
+   * Timeout for the whole call in milliseconds, including retries and time in the Clerk's queue. `Infinity` disables
+   * it. With 0 or less, the call fails with TIMEOUT without being sent. Default: the Clerk's `timeoutMs`.
    */
   readonly timeoutMs?: number | undefined;
+  /** Aborting it fails the call with CANCELLED. A write may still be applied: see `ClerkError.mayHaveHappened`. */
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -20,8 +22,10 @@ export const callOptionNames: OptionNames<CallOptions> = { timeoutMs: true, sign
 /**
  * State of one Clerk call, from submission until it settles. requests.ts has a subclass for each RPC method.
  *
- *     queued --> trying <--> sleeping (backoff) --> settled
- *        ^---------' (requeued: its session expired, or the node uses protocol v1)
+ * ```text
+ * queued --> trying <--> sleeping (backoff) --> settled
+ *    ^---------' (requeued: its session expired, or the node uses protocol v1)
+ * ```
  */
 export abstract class Call<Result = never> implements AbortListener {
   /** Operation name for error messages, such as "put". */

@@ -14,14 +14,17 @@ export class ItemStream<Item> implements AsyncIterableIterator<Item, undefined> 
   #filling: Promise<void> | null = null;
   #ended = false;
 
+  /** @internal */
   constructor(source: ItemSource<Item>) {
     this.#source = source;
   }
 
+  /** Returns the stream itself, so a second loop does not start over. */
   [Symbol.asyncIterator](): this {
     return this;
   }
 
+  /** Resolves to the next item, fetching a batch if necessary. Rejects with a `ClerkError` if that fails. */
   next(): Promise<IteratorResult<Item, undefined>> {
     if (this.#filling === null && this.#taken < this.#items.length) {
       return Promise.resolve({ value: this.#items[this.#taken++]!, done: false });
@@ -29,6 +32,7 @@ export class ItemStream<Item> implements AsyncIterableIterator<Item, undefined> 
     return this.#nextLater();
   }
 
+  /** Ends the stream and cancels its requests. `for await` calls this when the loop exits early. */
   return(): Promise<IteratorResult<Item, undefined>> {
     this.#finish();
     return Promise.resolve({ value: undefined, done: true });

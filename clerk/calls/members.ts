@@ -1,6 +1,6 @@
 import { mprpc } from "../../proto/index.js";
 
-/** A cluster member. */
+/** One node in a `MemberList`. */
 export interface ClusterMember {
   /** Member ID. IDs are never reused after a removal. */
   readonly id: number;
@@ -31,7 +31,7 @@ export interface MemberList {
   readonly leader: number | undefined;
   /** Log index of this configuration; 0 for the initial members from the config file. Higher is newer. */
   readonly index: number;
-  /** Sorted by ID. */
+  /** All voters and learners, sorted by ID. */
   readonly members: readonly ClusterMember[];
   /** The outgoing voters during joint consensus, whose majority is also required. Otherwise empty. */
   readonly oldVoters: readonly number[];

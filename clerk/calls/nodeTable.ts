@@ -10,7 +10,9 @@ const noMember = -1;
 
 /** A node's network address. */
 export interface ClerkNode {
+  /** A host name or an IP address. */
   readonly host: string;
+  /** The node's RPC port, from 1 to 65535. */
   readonly port: number;
 }
 

@@ -11,6 +11,7 @@ import type { QueueClient } from "./queueClient.js";
 
 /** Leadership held by this process after winning an election. */
 export class Leadership extends Held {
+  /** Calls `resign` at the end of an `await using` block. */
   declare readonly [Symbol.asyncDispose]: () => Promise<void>;
 
   static {
@@ -28,16 +29,18 @@ export class Leadership extends Held {
 /**
  * Elects a leader among several processes, in the order in which they started campaigning.
  *
- *     const election = clerk.election("workers");
- *     const leadership = await election.campaign("10.0.0.7:4000", { signal });
- *     await work(leadership.signal);
+ * ```ts
+ * const election = clerk.election("workers");
+ * const leadership = await election.campaign("10.0.0.7:4000", { signal });
+ * await work(leadership.signal);
+ * ```
  */
 export class Election {
   readonly #client: QueueClient;
   readonly #queue: WaitQueue;
   readonly #view: View<string, string>;
 
-  /** Internal; use `Clerk.election`. */
+  /** @internal */
   constructor(client: QueueClient, name: Uint8Array, view: View<string, string>) {
     this.#client = client;
     this.#queue = new WaitQueue(name);

@@ -9,6 +9,7 @@ import type { Waiter } from "../../proto/waitQueue.js";
 import { withoutStack } from "../../rpc/api/status.js";
 import { ClerkError } from "../errors.js";
 
+/** Options for acquiring a lease, or leadership in an election. */
 export interface LeaseOptions {
   /**
    * Time to live in milliseconds: how long the lease outlives this process. An integer of at least 1,000. Default:
@@ -23,6 +24,7 @@ export const leaseOptionNames: OptionNames<LeaseOptions> = { ttlMs: true, signal
 
 /** A lease that the Clerk renews automatically. Attached keys are deleted when it expires or is revoked. */
 export interface Lease {
+  /** Calls `revoke` at the end of an `await using` block. */
   readonly [Symbol.asyncDispose]: () => Promise<void>;
   /** Lease ID (8 bytes), for the `lease` option of `put`. */
   readonly id: Uint8Array;

@@ -7,10 +7,11 @@ import { checkInteger, checkOptions, ClerkError, invalidArgument } from "../erro
 import { leaseOptionNames, type LeaseOptions, type ManagedLease } from "./lease.js";
 import type { Holder, QueueClient } from "./queueClient.js";
 
+/** Options of `withLock`, `lock` and `tryLock`. To limit the wait, pass `signal: AbortSignal.timeout(ms)`. */
 export interface LockOptions extends LeaseOptions {
   /**
-   * Maximum number of concurrent holders. Above 1, the lock acts as a semaphore. All clients must use the same value.
-   * Default: 1.
+   * Maximum number of concurrent holders, an integer of at least 1. Above 1, the lock acts as a semaphore. All clients
+   * must use the same value. Default: 1.
    */
   readonly permits?: number | undefined;
 }
@@ -25,7 +26,7 @@ export class Held {
   readonly key: Uint8Array;
   readonly #lease: ManagedLease;
 
-  /** Internal; use `withLock`, `lock`, `tryLock` or `campaign`. */
+  /** @internal */
   constructor({ lease, key, token }: Holder) {
     this.token = token;
     this.key = key;
@@ -45,7 +46,9 @@ export class Held {
   }
 }
 
+/** A lock or semaphore permit from `lock` or `tryLock`. The Clerk renews it until it is released. */
 export class Lock extends Held {
+  /** Calls `release` at the end of an `await using` block. */
   declare readonly [Symbol.asyncDispose]: () => Promise<void>;
 
   static {

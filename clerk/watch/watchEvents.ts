@@ -15,6 +15,7 @@ import { Changes } from "./changes.js";
 
 /** A key was written by a put, append or add. */
 export interface PutEvent<Value> extends KeyValue<Value> {
+  /** Distinguishes the kinds of `WatchEvent`. */
   readonly type: "put";
   /** The previous entry, if the watch has the `previous` option. Undefined for a new key. */
   readonly previous: KeyValue<Value> | undefined;
@@ -22,10 +23,15 @@ export interface PutEvent<Value> extends KeyValue<Value> {
 
 /** A key was deleted or has expired. */
 export interface DeleteEvent<Value> {
+  /** Distinguishes the kinds of `WatchEvent`. */
   readonly type: "delete";
+  /** The key, decoded as UTF-8. */
   readonly key: string;
+  /** The raw key, for binary keys. */
   readonly keyBytes: Buffer;
+  /** Always undefined. The deleted value is in `previous`. */
   readonly value: undefined;
+  /** Always undefined, because there is no value to decode. */
   readonly error?: undefined;
   /** The revision that deleted the key. */
   readonly revision: number;
@@ -38,19 +44,24 @@ export interface DeleteEvent<Value> {
  * `entries` do not exist. Later events continue from this revision.
  */
 export interface ResetEvent<Value> {
+  /** Distinguishes the kinds of `WatchEvent`. */
   readonly type: "reset";
+  /** The revision at which `entries` were read. */
   readonly revision: number;
+  /** All keys that exist in the watched ranges. */
   readonly entries: readonly KeyValue<Value>[];
 }
 
+/** What `Namespace.watch` yields. Switch on `type`. */
 export type WatchEvent<Value> = PutEvent<Value> | DeleteEvent<Value> | ResetEvent<Value>;
 
+/** Options of `Namespace.watch`. `timeoutMs` applies only to establishing the watch. */
 export interface WatchOptions extends CallOptions, Pick<ReadSource, "nearest"> {
   /** First revision to report, typically the last one seen plus 1. Default: the next revision. */
   readonly fromRevision?: number | undefined;
-  /** Start with a reset event that holds the current state. Mutually exclusive with `fromRevision`. */
+  /** Start with a reset event that holds the current state. Mutually exclusive with `fromRevision`. Default: false. */
   readonly initial?: boolean | undefined;
-  /** Include the previous entry in each event. */
+  /** Include the previous entry in each event. Default: false. */
   readonly previous?: boolean | undefined;
 }
 

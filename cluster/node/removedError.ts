@@ -2,9 +2,12 @@ import path from "node:path";
 
 /** This node was removed from the cluster. */
 export class RemovedError extends Error {
+  /** Identifies the class in logs and stack traces. */
   override readonly name = "RemovedError";
+  /** Stable across releases, unlike the message. */
   readonly code = "REMOVED";
 
+  /** @internal */
   constructor(node: number, dataDir: string) {
     const directory = path.join(dataDir, `node${node}`);
     super(

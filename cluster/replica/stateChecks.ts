@@ -14,9 +14,12 @@ type VoterHash = mprpc.maintenance.v1.VoterHash.$Properties;
 
 /** This node's data has diverged from the majority, so the node must stop serving it. */
 export class StateDivergedError extends Error {
+  /** Identifies the class in logs and stack traces. */
   override readonly name = "StateDivergedError";
+  /** Stable across releases, unlike the message. */
   readonly code = "DIVERGED";
 
+  /** @internal */
   constructor(index: number, advice?: string) {
     const problem = `this node's data has diverged from the majority at log entry ${index}`;
     super(advice === undefined ? problem : `${problem}: ${advice}`);
@@ -50,9 +53,11 @@ interface LastCheck {
 /**
  * Detects replica divergence, caused for example by a bug or a memory bit flip.
  *
- *     leader: Check at index I, from position P -> each node hashes the part at P, as of I
- *     leader collects the voters' hashes
- *     leader: next Check, with all the hashes   -> each node compares its hash with the majority's
+ * ```text
+ * leader: Check at index I, from position P -> each node hashes the part at P, as of I
+ * leader collects the voters' hashes
+ * leader: next Check, with all the hashes   -> each node compares its hash with the majority's
+ * ```
  *
  * A state machine can keep the parts small, to avoid pauses. Checks stop after a full pass and resume after the next
  * write. The hashes are logged, so all nodes see the same ones:

@@ -1,3 +1,4 @@
+/** Error codes of a `Replica`. The codes are stable. */
 export const replicaErrorCodes = {
   /** The command could not be encoded, or is too large, or an option is invalid. */
   INVALID_ARGUMENT: "INVALID_ARGUMENT",
@@ -13,15 +14,19 @@ export const replicaErrorCodes = {
   CLOSED: "CLOSED",
 } as const;
 
+/** The values of `ReplicaError.code`. `replicaErrorCodes` explains each. */
 export type ReplicaErrorCode = keyof typeof replicaErrorCodes;
 
 /** A failed call to a `Replica`. An error that `apply` throws is passed on as it is. */
 export class ReplicaError extends Error {
+  /** Identifies the class in logs and stack traces. */
   override readonly name = "ReplicaError";
+  /** The kind of failure: see `replicaErrorCodes`. */
   readonly code: ReplicaErrorCode;
   /** True if the command may have been applied, or may still be. It is never applied twice. */
   readonly mayHaveHappened: boolean;
 
+  /** Creates an error, for example in a test double. `mayHaveHappened` defaults to false. */
   constructor(
     code: ReplicaErrorCode,
     message: string,

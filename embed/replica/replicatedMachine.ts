@@ -10,9 +10,11 @@ import { MachineRunner, toBytes } from "./machineRunner.js";
 import { ReplicaError, type ReplicaErrorCode } from "./replicaError.js";
 import type { StateMachine } from "./stateMachine.js";
 
+/** The deadline and cancellation of `propose` or `readBarrier`. */
 export interface ReplicaCallOptions {
   /** Deadline in ms, including elections and retries. Above 0; `Infinity` disables it. Default: 30,000. */
   readonly timeoutMs?: number | undefined;
+  /** Aborting it fails the call with ABORTED. A command may still be applied: see `ReplicaError.mayHaveHappened`. */
   readonly signal?: AbortSignal | undefined;
 }
 

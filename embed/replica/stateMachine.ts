@@ -1,6 +1,6 @@
 import type { Readable } from "node:stream";
 
-/** Strings are encoded as UTF-8. */
+/** A part of a serialized state. Strings are encoded as UTF-8. */
 export type SnapshotChunk = string | Uint8Array;
 /** The whole state at once, or a generator or stream of its parts. */
 export type SnapshotData = SnapshotChunk | Iterable<SnapshotChunk> | AsyncIterable<SnapshotChunk>;

@@ -32,15 +32,19 @@ import type {
 
 /** A follower's replication status, for monitoring. */
 export interface FollowerStatus {
+  /** The follower's member ID. */
   readonly id: number;
+  /** The highest log index known to be stored on the follower. */
   readonly matchIndex: number;
+  /** Index of the next entry to send to it. */
   readonly nextIndex: number;
+  /** "replicate" in normal operation. */
   readonly state: ProgressState;
-  /** Time of the follower's last response, in ms. */
+  /** Time of the follower's last response, in milliseconds on the leader's monotonic clock. */
   readonly lastAckAt: number;
   /** False until the first response. Until then, `lastAckAt` is the time at which replication started. */
   readonly hasResponded: boolean;
-  /** True while the follower does not count toward a quorum. See `Joining`. */
+  /** True while the follower does not count toward a quorum, because it started without data. */
   readonly joining: boolean;
 }
 

@@ -52,17 +52,23 @@ export interface CommitHint {
 
 /** Snapshot metadata, as of the last log entry that the snapshot includes. */
 export interface SnapshotMeta {
+  /** The entry's position in the log. */
   readonly index: number;
+  /** The term in which the entry was appended. */
   readonly term: number;
-  /** The cluster version as of this entry; absent for version 1. */
+  /** The cluster version as of this entry; absent for version 1. @internal */
   readonly clusterVersion?: ClusterVersion;
-  /** The member list as of this entry; absent if the log has no membership entry yet. */
+  /** The member list as of this entry; absent if the log has no membership entry yet. @internal */
   readonly members?: Members;
 }
 
+/** A node's role. A pre-candidate checks that it could win before it starts an election (thesis §9.6). */
 export type RaftRole = "follower" | "pre-candidate" | "candidate" | "leader";
 
-/** The replication state of a follower. See `Progress`. */
+/**
+ * How the leader replicates to a follower: "probe" searches for the last matching entry, "replicate" pipelines new
+ * entries, and "snapshot" sends a snapshot.
+ */
 export type ProgressState = "probe" | "replicate" | "snapshot";
 
 /**
@@ -221,7 +227,9 @@ export interface LeaseRead {
 
 /** Volatile node state that is reported to observers. */
 export interface SoftState {
+  /** Only a leader accepts proposals. */
   readonly role: RaftRole;
+  /** The latest term that the node has seen. */
   readonly term: number;
   /** ID of the leader of `term`, or -1. */
   readonly leader: number;

@@ -30,9 +30,11 @@ export const storageTable = {
   maxFilledBatchBytes: 48 * KiB,
   /** Larger batches are written on the thread pool instead of the event loop. */
   maxWriteInlineBytes: 1 * MiB,
-  /** Syncs run on the event loop while the average batch and sync latency stay within these limits. */
+  /** Syncs run on the event loop only while the average batch has at most this many entries. */
   maxSyncInlineEntries: 8,
+  /** Larger batches are never synced on the event loop. */
   maxSyncInlineBytes: 64 * KiB,
+  /** Syncs move to the thread pool once their average latency exceeds this. */
   maxSyncInlineMs: 2,
   /** Batches synced on the thread pool before an inline sync is tried again. */
   syncRetryBatches: 500,
@@ -42,11 +44,17 @@ export const storageTable = {
   spaceCheckMs: 1_000,
   /** Initial size of the snapshot write buffer. It doubles after each write slower than `maxSnapshotWriteMs`. */
   snapshotBufferBytes: 64 * KiB,
+  /** Size at which the snapshot write buffer stops growing. */
   maxSnapshotBufferBytes: 1 * MiB,
+  /** A slower snapshot write doubles the buffer. */
   maxSnapshotWriteMs: 4,
   /** Snapshot bytes written between syncs. */
   snapshotSyncBytes: 2 * MiB,
 };
 
+/**
+ * The sizes and intervals of a `WalPersister`.
+ * @interface
+ */
 export type StorageOptions = OptionValues<typeof storageTable>;
 export const storageDefaults: StorageOptions = getDefaults(storageTable);

@@ -47,11 +47,13 @@ export interface SnapshotWriter {
 
 /** An open snapshot. It remains readable after a newer snapshot replaces it. */
 export interface SnapshotReader {
+  /** The last log entry that the snapshot includes. */
   readonly meta: SnapshotMeta;
   /** Size of the state in bytes, excluding the file header and trailer. */
   readonly size: number;
   /** Reads up to `length` bytes at `offset`. The result is short only at the end of the state. */
   read(offset: number, length: number): Promise<Uint8Array>;
+  /** Releases the file. Call it once the state has been read. */
   close(): Promise<void>;
 }
 
@@ -70,30 +72,35 @@ export interface DiskSpace {
  *
  * A failed write or fsync is fatal: `onFailure` is called once, no further `save` callbacks run, and all later calls
  * fail. The owner must stop the node.
+ *
+ * Implemented by `WalPersister`. The methods that `Raft` calls are not part of the public API.
  */
 export interface Persister {
+  /** @internal */
   readonly recovered: RecoveredState;
   /** Maximum command size per entry, in bytes. */
   readonly maxCommandBytes: number;
   /** Size of the uncompacted log records, in bytes. */
   readonly logBytes: number;
-  /** Number of WAL fsyncs since startup. */
+  /** Number of WAL fsyncs since startup. @internal */
   readonly logSyncs: number;
-  /** Latency of WAL writes, including the fsync. */
+  /** Latency of WAL writes, including the fsync. @internal */
   readonly syncTimes: Histogram;
-  /** Elapsed time of the write in progress, or 0 if idle. */
+  /** Elapsed time of the write in progress, or 0 if idle. @internal */
   readonly syncingMs: number;
-  /** A counter that increases whenever WAL I/O makes progress. Used to detect a hung disk. */
+  /** A counter that increases whenever WAL I/O makes progress. Used to detect a hung disk. @internal */
   readonly diskSteps: number;
-  /** Set by the owner. Called with the error that stopped the persister. */
+  /** Set by the owner. Called with the error that stopped the persister. @internal */
   onFailure: (error: Error) => void;
+  /** @internal */
   readonly space: DiskSpace;
-  /** Set by the owner. Called when `space.isLow` changes. */
+  /** Set by the owner. Called when `space.isLow` changes. @internal */
   onSpace: (space: DiskSpace) => void;
 
   /**
    * Persists a batch. Batches become durable in call order, and those from the same tick share one write and fsync
    * (group commit). `onDurable` is always called asynchronously.
+   * @internal
    */
   save(batch: SaveBatch, onDurable: () => void): void;
 
@@ -101,16 +108,18 @@ export interface Persister {
    * Reads consecutive entries, starting at `from` and ending at `through` or earlier. They must be durable. The result
    * has at least one entry and roughly `maxBytes` at most, but is empty if `from` has been compacted. A failed read or
    * a corrupt record is fatal, like a failed write.
+   * @internal
    */
   readEntries(from: number, through: number, maxBytes: number): Promise<readonly LogEntry[]>;
 
   /**
    * Persists `hint` on a best-effort basis, without an fsync of its own. Writes are rate-limited, so call this
    * periodically even if the hint is unchanged. `close` persists the latest hint. Never throws.
+   * @internal
    */
   saveCommitHint(hint: CommitHint): void;
 
-  /** Starts a new snapshot file. At most one snapshot of each kind can be in progress. */
+  /** Starts a new snapshot file. At most one snapshot of each kind can be in progress. @internal */
   createSnapshot(meta: SnapshotMeta, kind: SnapshotKind): Promise<SnapshotWriter>;
   /** Opens the latest committed snapshot. Resolves to null if there is none. */
   openSnapshot(): Promise<SnapshotReader | null>;
@@ -118,11 +127,13 @@ export interface Persister {
   /**
    * Deletes the WAL segments that contain only entries up to `throughIndex`, which must not exceed `meta.index`. The
    * snapshot `meta` must be committed.
+   * @internal
    */
   compact(meta: SnapshotMeta, throughIndex: number): Promise<void>;
   /**
    * Clears the log after the received snapshot `meta` has been committed and accepted. The next saved entry must have
    * index `meta.index + 1`. Ordered with respect to `save` calls; resolves when the reset is durable.
+   * @internal
    */
   resetLog(meta: SnapshotMeta): Promise<void>;
 

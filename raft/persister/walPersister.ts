@@ -29,6 +29,10 @@ import type {
 import { reconcile } from "./reconcile.js";
 import { SnapshotStore } from "./snapshot/snapshotStore.js";
 
+/**
+ * Options of `WalPersister.open`, which does not validate them. Names that end in `Ms` are in milliseconds, and those
+ * that end in `Bytes` in bytes.
+ */
 export interface WalPersisterOptions extends Partial<StorageOptions> {
   /** The node's member ID. A directory can be opened only with the ID that created it. */
   readonly nodeId: number;
@@ -43,14 +47,17 @@ export interface WalPersisterOptions extends Partial<StorageOptions> {
    * new cluster, even if it knows of no peers. Default: false.
    */
   readonly clusterExists?: boolean;
+  /** @internal */
   readonly fs?: StorageFs;
-  /** Calls `task` once, at the end of the current event-loop iteration. Default: setImmediate. */
+  /** Calls `task` once, at the end of the current event-loop iteration. Default: setImmediate. @internal */
   readonly schedule?: (task: () => void) => void;
-  /** A monotonic clock, in milliseconds. */
+  /** A monotonic clock, in milliseconds. @internal */
   readonly now?: () => number;
-  /** Calls `task` every `ms` until the returned function is called. Default: setInterval. */
+  /** Calls `task` every `ms` until the returned function is called. Default: setInterval. @internal */
   readonly every?: (ms: number, task: () => void) => () => void;
+  /** @internal */
   readonly randomBytes?: (count: number) => Uint8Array;
+  /** @internal */
   readonly syncPolicy?: SyncPolicy;
   /** Logs the repairs made during recovery. */
   readonly log?: StorageLog;
@@ -66,9 +73,14 @@ const ampleSpaceFactor = 4;
 const emptyHardState: HardState = { term: 0, votedFor: -1 };
 const beginning = { index: 0, term: 0 };
 
+/**
+ * Stores a node's term, vote and log in a checksummed write-ahead log, next to its snapshots. The data directory is
+ * locked until `close`.
+ */
 export class WalPersister implements Persister {
-  /** A random ID generated with the data directory, and stored in each of its files. */
+  /** A random ID generated with the data directory, and stored in each of its files. @internal */
   readonly storageId: Uint8Array;
+  /** @internal */
   readonly recovered: RecoveredState;
   readonly #latch: FailureLatch;
   readonly #wal: Wal;
@@ -128,6 +140,7 @@ export class WalPersister implements Persister {
     }
   }
 
+  /** @internal */
   get diskSteps(): number {
     return this.#wal.diskSteps;
   }
@@ -136,14 +149,17 @@ export class WalPersister implements Persister {
     return this.#wal.maxCommandBytes;
   }
 
+  /** @internal */
   get logSyncs(): number {
     return this.#wal.syncs;
   }
 
+  /** @internal */
   get syncingMs(): number {
     return this.#wal.syncingMs;
   }
 
+  /** @internal */
   get syncTimes(): Histogram {
     return this.#wal.syncTimes;
   }
@@ -152,41 +168,49 @@ export class WalPersister implements Persister {
     return this.#wal.bytes;
   }
 
+  /** @internal */
   get onFailure(): (error: Error) => void {
     return this.#latch.onFailure;
   }
 
+  /** @internal */
   set onFailure(handler: (error: Error) => void) {
     this.#latch.onFailure = handler;
   }
 
+  /** @internal */
   get space(): DiskSpace {
     return this.#reserve.space;
   }
 
+  /** @internal */
   get onSpace(): (space: DiskSpace) => void {
     return this.#reserve.onChange;
   }
 
+  /** @internal */
   set onSpace(handler: (space: DiskSpace) => void) {
     this.#reserve.onChange = handler;
   }
 
-  /** @throws StorageError if the persister has failed, or MISUSE if the entries are not contiguous. */
+  /** @throws StorageError if the persister has failed, or MISUSE if the entries are not contiguous. @internal */
   save(batch: SaveBatch, onDurable: () => void): void {
     this.#check();
     this.#wal.save(batch, onDurable);
   }
 
+  /** @internal */
   async readEntries(from: number, through: number, maxBytes: number): Promise<LogEntry[]> {
     this.#check();
     return this.#wal.readEntries(from, through, maxBytes);
   }
 
+  /** @internal */
   saveCommitHint(hint: CommitHint): void {
     if (this.#closing === null) this.#wal.saveCommitHint(hint);
   }
 
+  /** @internal */
   async createSnapshot(meta: SnapshotMeta, kind: SnapshotKind): Promise<SnapshotWriter> {
     this.#check();
     void this.#reserve.check();
@@ -198,12 +222,14 @@ export class WalPersister implements Persister {
     return this.#snapshots.openNewest();
   }
 
+  /** @internal */
   async compact(meta: SnapshotMeta, throughIndex: number): Promise<void> {
     this.#check();
     this.#assertSnapshotCommitted(meta);
     await this.#wal.compactThrough(Math.min(throughIndex, meta.index));
   }
 
+  /** @internal */
   async resetLog(meta: SnapshotMeta): Promise<void> {
     this.#check();
     this.#assertSnapshotCommitted(meta);

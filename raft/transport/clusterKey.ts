@@ -46,7 +46,10 @@ export class ClusterKey {
     await writeOnce(file, `${explanation}key=${randomBytes(keyBytes).toString("hex")}\n`);
   }
 
-  /** Reads a key file, and creates it first if it is missing. */
+  /**
+   * Reads a key file, and creates it first if it is missing.
+   * @throws ConfigError if the file is invalid, or cannot be read or written.
+   */
   static async loadOrCreate(file: string): Promise<ClusterKey> {
     try {
       return await ClusterKey.load(file);
@@ -60,11 +63,12 @@ export class ClusterKey {
     return ClusterKey.load(file);
   }
 
+  /** @internal */
   find(id: string): Uint8Array | undefined {
     return this.#keys.get(id);
   }
 
-  /** Returns true if this key set contains all keys of `other`. */
+  /** Returns true if this key set contains all keys of `other`. @internal */
   includes(other: ClusterKey): boolean {
     return [...other.#keys.keys()].every((keyId) => this.#keys.has(keyId));
   }

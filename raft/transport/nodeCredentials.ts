@@ -32,6 +32,7 @@ export class NodeCredentials implements ChannelCredentials {
   readonly #options: CredentialsOptions;
   readonly #warnings: ThrottledLog;
 
+  /** @internal */
   constructor(
     node: LocalNode,
     member: number | null,
@@ -44,7 +45,10 @@ export class NodeCredentials implements ChannelCredentials {
     this.#warnings = warnings;
   }
 
-  /** @param options applied to each of the two handshake calls. */
+  /**
+   * Proves this node's identity and checks the peer's. Rejects with an `RpcError` if either is not accepted.
+   * @param options applied to each of the two handshake calls.
+   */
   async authenticate(connection: NewConnection, options: CallOptions = {}): Promise<void> {
     try {
       await this.#handshake(connection, options);

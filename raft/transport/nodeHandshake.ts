@@ -69,10 +69,12 @@ interface Challenge {
 /**
  * Mutual authentication between nodes, on every new connection:
  *
- *     client ── hello ─────────────────────────► server
- *            ◄─ hello and proof ────────────────
- *            ── proof and introduction ────────►        the client is now authenticated
- *            ◄─ introduction ───────────────────
+ * ```text
+ * client ── hello ─────────────────────────► server
+ *        ◄─ hello and proof ────────────────
+ *        ── proof and introduction ────────►        the client is now authenticated
+ *        ◄─ introduction ───────────────────
+ * ```
  *
  * A node is admitted if it runs the same application and has a node certificate, the shared secret or, without TLS, the
  * cluster key. It is a member if it also has the right cluster ID and member key: see `PeerDirectory.check`. No secret
@@ -82,6 +84,7 @@ interface Challenge {
  * messages from an active man-in-the-middle attacker. Use TLS for that.
  */
 export class NodeHandshake extends nodeHandshake {
+  /** @internal */
   readonly authenticates = true;
   readonly #node: LocalNode;
   readonly #log: Logger;
@@ -91,6 +94,7 @@ export class NodeHandshake extends nodeHandshake {
   /** Per connection; null once consumed, because each connection gets only one handshake. */
   readonly #challenges = new WeakMap<CallOrigin, Challenge | null>();
 
+  /** Creates the service. Register it with the same `RpcProvider` as the `RaftService`. */
   constructor(options: NodeHandshakeOptions) {
     super();
     this.#node = { ...options, memberKey: options.memberKey ?? MemberKey.generate() };
@@ -98,11 +102,16 @@ export class NodeHandshake extends nodeHandshake {
   }
 
   /** Returns credentials for a channel that accepts only node `member`. Null accepts any, for probes and joins. */
-  credentialsFor(member: number | null, options: CredentialsOptions = {}): NodeCredentials {
+  credentialsFor(
+    member: number | null,
+    /** @internal */
+    options: CredentialsOptions = {},
+  ): NodeCredentials {
     const warnings = options.onProbed ? this.#probeWarnings : this.#createThrottledLog();
     return new NodeCredentials(this.#node, member, options, warnings);
   }
 
+  /** @internal */
   override Hello(
     { Hello }: raftRpcProctoc.HelloArgs,
     { origin }: MprpcController,
@@ -119,6 +128,7 @@ export class NodeHandshake extends nodeHandshake {
     });
   }
 
+  /** @internal */
   override Prove(
     args: raftRpcProctoc.ProveArgs,
     { origin }: MprpcController,

@@ -39,6 +39,7 @@ export const noIntroduction: Introduction = { addresses: [], members: null };
 /** How a peer was reached: it connected, or this node dialed its address or a seed address. */
 export type Contact = "inbound" | "member" | "seed";
 
+/** The identity and credentials with which a node authenticates to its peers. */
 export interface NodeHandshakeOptions {
   /**
    * Admits peers on unencrypted connections; over TLS, a node certificate or the shared secret does. If a function, it
@@ -49,14 +50,18 @@ export interface NodeHandshakeOptions {
   readonly me: number;
   /** The name of the state machine. Peers with another name are rejected. Default: "kv", the key-value store. */
   readonly application?: string | undefined;
-  /** Default: a new key. */
+  /** Default: a new key. @internal */
   readonly memberKey?: MemberKey;
-  /** Decides which peers are members. By default, every admitted peer is the member that it claims to be. */
+  /**
+   * Decides which peers are members. By default, every admitted peer is the member that it claims to be.
+   * @internal
+   */
   readonly directory?: PeerDirectory | undefined;
-  /** Returns the current contents of the revocation list file. If it throws, the handshake fails. */
+  /** Returns the current contents of the revocation list file. If it throws, the handshake fails. @internal */
   readonly readRevocationList?: (() => ReadonlySet<string>) | undefined;
+  /** @internal */
   readonly introduce?: (to: Peer) => Introduction;
-  /** Called after each handshake with an admitted peer, whether or not it is a member. */
+  /** Called after each handshake with an admitted peer, whether or not it is a member. @internal */
   readonly onPeer?: (
     peer: Peer,
     introduction: Introduction,
@@ -65,16 +70,17 @@ export interface NodeHandshakeOptions {
   ) => void;
   /** The software version, which peers include in their logs. */
   readonly version?: string;
-  /** Receives peer connection events and provides the cluster version that peers must support. */
+  /** Receives peer connection events and provides the cluster version that peers must support. @internal */
   readonly raft?: Pick<
     Raft,
     "clusterVersion" | "knownVersion" | "setSupportedVersion" | "nodeConnected"
   >;
-  /** Exchanges storage limits with peers. */
+  /** Exchanges storage limits with peers. @internal */
   readonly dataLimit?: {
     readonly maxOwnBytes: number;
     setMemberLimit(member: number, maxBytes: number): void;
   };
+  /** Receives reports about handshakes with peers. Default: nothing is logged. */
   readonly log?: Logger;
 }
 

@@ -2,8 +2,10 @@ import { encodeMessage } from "../protobuf/byteWriter.js";
 import type { NamedCodec } from "./service.js";
 
 /** The fields of a google.protobuf.Any: a serialized message, and a URL that ends with its fully qualified name. */
-interface Any {
+export interface Any {
+  /** For example `type.googleapis.com/shop.v1.Order`. */
   readonly type_url: string;
+  /** The message in protobuf's binary encoding. */
   readonly value: Uint8Array;
 }
 

@@ -11,6 +11,7 @@ export interface NewConnection extends UnaryChannel {
 
 /** Lets credentials end a connection after the handshake, for example when they no longer trust its server. */
 export interface ManagedConnection extends NewConnection {
+  /** Returns true once the connection has been closed, by either side. */
   isClosed(): boolean;
   /** Closes the connection immediately. Its calls fail with UNAVAILABLE and the message `reason`. */
   close(reason: string): void;
@@ -22,10 +23,12 @@ export interface ManagedConnection extends NewConnection {
  * Client-side authentication for a channel. The handshake consists of ordinary calls, so each scheme is a service on
  * the server plus a `ChannelCredentials` on the client:
  *
- *     MprpcChannel                              RpcProvider
- *     connected: credentials.authenticate() ──► a service with `authenticates` checks the proof and
- *                                               calls controller.origin.authenticate(principal)
- *     ready: all other calls ─────────────────► handlers read controller.origin.principal
+ * ```text
+ * MprpcChannel                              RpcProvider
+ * connected: credentials.authenticate() ──► a service with `authenticates` checks the proof and
+ *                                           calls controller.origin.authenticate(principal)
+ * ready: all other calls ─────────────────► handlers read controller.origin.principal
+ * ```
  *
  * Later calls on the connection carry no credentials. One instance may be shared by several channels.
  */

@@ -18,7 +18,7 @@ const bigintAdvice = '; to use all 64 bits, generate the code with "mprpc gen --
 /** Shared by all codecs, because decoding is synchronous and never nested. */
 const reader = new MessageReader(noBytes);
 
-/** Completes a generated class with its defaults, its codec and its static methods. */
+/** Completes a generated class with its defaults, its codec and its static methods. @internal */
 export function defineMessage(
   type: MessageClass,
   fullName: string,

@@ -3,25 +3,31 @@ import type { MethodDescriptor } from "./service.js";
 
 /** A call as seen by client and server interceptors. */
 export interface InterceptedCall {
+  /** The method being called, with its service, name and kind. */
   readonly method: MethodDescriptor;
   /** All interceptors of a call share one controller. */
   readonly controller: MprpcController;
+  /** The request message, or an AsyncIterable of messages if the client streams. */
   readonly request: unknown;
 }
 
+/** The outcome of an intercepted call that has a single reply. */
 export interface UnaryReply {
+  /** Distinguishes the kinds of `InterceptedReply`. */
   readonly kind: "unary";
-  /** `undefined` for a one-way call, which has no reply. */
+  /** The reply message; `undefined` for a one-way call, which has no reply. */
   readonly message: unknown;
 }
 
+/** The outcome of an intercepted call whose replies are streamed. */
 export interface StreamReply {
+  /** Distinguishes the kinds of `InterceptedReply`. */
   readonly kind: "server_stream";
-  /** Can be iterated only once. */
+  /** The replies, in order. Can be iterated only once. */
   readonly messages: AsyncIterable<unknown>;
 }
 
-/** `kind` must match the method's kind. */
+/** What an interceptor returns. `kind` must match the method's kind. */
 export type InterceptedReply = UnaryReply | StreamReply;
 
 /** Invokes the rest of the chain. Rejects with an RpcError if the call fails; iterating a stream may also throw one. */
@@ -31,14 +37,16 @@ export type CallNext = (call: InterceptedCall) => Promise<InterceptedReply>;
  * Middleware that wraps calls, for authentication, logging, metrics or retries. An interceptor is invoked once with
  * `next` and returns the function that handles each call:
  *
- *     const timed: Interceptor = (next) => async (call) => {
- *       const start = performance.now();
- *       try {
- *         return await next(call);
- *       } finally {
- *         record(call.method.name, performance.now() - start);
- *       }
- *     };
+ * ```ts
+ * const timed: Interceptor = (next) => async (call) => {
+ *   const start = performance.now();
+ *   try {
+ *     return await next(call);
+ *   } finally {
+ *     record(call.method.name, performance.now() - start);
+ *   }
+ * };
+ * ```
  *
  * That function may modify the call, reply without calling `next`, call `next` several times, or throw. A thrown
  * RpcError becomes the call's status; any other exception becomes INTERNAL.

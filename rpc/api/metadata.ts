@@ -14,6 +14,7 @@ export type MetadataInit =
 /**
  * Valid metadata as transports handle it: `[name, value, name, value, …]`, with binary values in unpadded base64. These
  * are also its HTTP headers.
+ * @inline
  */
 export type MetadataFields = readonly string[];
 
@@ -31,19 +32,22 @@ export class Metadata implements Iterable<[name: string, value: string]> {
   /** Replaced on every change, so that copies and transports can share it. */
   #fields = noFields;
 
-  /** @throws TypeError for an invalid name or value. */
+  /**
+   * Copies `init`. Without it, the metadata is empty.
+   * @throws TypeError for an invalid name or value.
+   */
   constructor(init?: MetadataInit) {
     if (init !== undefined) this.#fields = init instanceof Metadata ? init.#fields : toFields(init);
   }
 
-  /** For transports: wraps the result of `readMetadata` without validating it again. */
+  /** For transports: wraps the result of `readMetadata` without validating it again. @internal */
   static fromFields(fields: MetadataFields): Metadata {
     const metadata = new Metadata();
     metadata.#fields = fields;
     return metadata;
   }
 
-  /** For transports. */
+  /** For transports. @internal */
   get fields(): MetadataFields {
     return this.#fields;
   }
@@ -65,6 +69,7 @@ export class Metadata implements Iterable<[name: string, value: string]> {
     return joined;
   }
 
+  /** Returns the values of `name` in insertion order, or an empty array if there are none. */
   getAll(name: string): string[] {
     const key = name.toLowerCase();
     return this.#fields.filter((_, i, fields) => i % 2 === 1 && fields[i - 1] === key);
@@ -75,13 +80,17 @@ export class Metadata implements Iterable<[name: string, value: string]> {
     return this.getAllBytes(name)[0] ?? null;
   }
 
-  /** @throws TypeError if `name` does not end in `-bin`. */
+  /**
+   * Returns all values of a `-bin` name, in insertion order.
+   * @throws TypeError if `name` does not end in `-bin`.
+   */
   getAllBytes(name: `${string}-bin`): Uint8Array[] {
     if (!isBinary(name.toLowerCase()))
       throw new TypeError(`metadata ${name} holds text: use get() or getAll()`);
     return this.getAll(name).map((value) => Buffer.from(value, "base64"));
   }
 
+  /** Returns whether `name` has at least one value, which may be empty. */
   has(name: string): boolean {
     return this.get(name) !== null;
   }
@@ -98,6 +107,7 @@ export class Metadata implements Iterable<[name: string, value: string]> {
     this.#fields = this.#fields.concat(toField(name, value));
   }
 
+  /** Removes all values of `name`, if there are any. */
   delete(name: string): void {
     const key = name.toLowerCase();
     this.#fields = this.#fields.filter((_, i, fields) => fields[i - (i % 2)] !== key);
@@ -109,6 +119,7 @@ export class Metadata implements Iterable<[name: string, value: string]> {
     for (let i = 0; i < fields.length; i += 2) yield [fields[i]!, fields[i + 1]!];
   }
 
+  /** Returns one pair per value, in a form that the constructor accepts. */
   toJSON(): [name: string, value: string][] {
     return [...this];
   }

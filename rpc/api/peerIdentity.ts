@@ -22,6 +22,7 @@ export interface PeerIdentity {
   readonly subjectAltNames: readonly string[];
   /** SHA-256 of the certificate, as `AB:CD:...`. */
   readonly fingerprint256: string;
+  /** The parsed certificate, for checks that the other fields do not cover. */
   readonly certificate: X509Certificate;
 }
 

@@ -44,17 +44,21 @@ export interface NamedCodec<T, Init = T> extends Codec<T, Init> {
 /** Specifies which sides of a call are streamed. */
 export type MethodKind = "unary" | "server_stream" | "client_stream" | "bidi_stream";
 
+/** The names and codecs of one RPC method. `mprpc gen` exports them as `<Service>Methods`. */
 export interface MethodDescriptor<Req = unknown, Res = unknown> {
   /** The service name on the wire: `kvServerRpc`, or fully qualified if generated with `--full-names`. */
   readonly serviceName: string;
   /** The fully qualified service name, which gRPC always uses. Default: `serviceName`. */
   readonly serviceFullName?: string;
+  /** The method name as written in the .proto file. */
   readonly name: string;
-  /** Position of the method in its service. */
+  /** Position of the method in its service, starting at 0. */
   readonly index: number;
+  /** Encodes requests on the client, and decodes them on the server. */
   readonly request: Codec<Req>;
+  /** Encodes replies on the server, and decodes them on the client. */
   readonly response: Codec<Res>;
-  /** Default: unary. */
+  /** Which sides of the call are streamed. Default: unary. */
   readonly kind?: MethodKind;
   /**
    * True for a method that may block on other clients, for example to acquire a lock. Its calls do not count toward the
@@ -73,10 +77,13 @@ export function streamsReplies({ kind }: MethodDescriptor): boolean {
   return kind === "server_stream" || kind === "bidi_stream";
 }
 
+/** The names and methods of one service. `mprpc gen` exports it as `<Service>Descriptor`. */
 export interface ServiceDescriptor {
+  /** The name on the wire: see `MethodDescriptor.serviceName`. */
   readonly name: string;
   /** Fully qualified name, such as `raftKVRpcProctoc.kvServerRpc`. */
   readonly fullName: string;
+  /** In declaration order, so that `MethodDescriptor.index` is a position in this array. */
   readonly methods: readonly MethodDescriptor[];
   /**
    * A serialized google.protobuf.FileDescriptorSet with the service and its dependencies. Present only for generated
@@ -102,6 +109,7 @@ export function withMethods(
  * call.
  */
 export interface RpcService {
+  /** Tells the provider which calls to route to this service. */
   readonly descriptor: ServiceDescriptor;
   /**
    * If true, a response may reference memory that is reused after `done` returns. It is encoded before then;
@@ -180,11 +188,13 @@ export interface StreamSink<Res> {
   onEnd(): void;
 }
 
+/** Lets the receiver of a stream apply backpressure. */
 export interface StreamFlow {
   /** Grants the server `bytes` of additional flow-control credit. */
   grant(bytes: number): void;
 }
 
+/** A transport for calls with a single reply. It suffices for the stubs of services without streams. */
 export interface UnaryChannel {
   /**
    * Starts a call with a single reply. `request` is an AsyncIterable of messages if the client streams. Calls `done`

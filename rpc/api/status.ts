@@ -1,5 +1,6 @@
 /** Call status codes. Names and numbers match gRPC's. */
 export const RpcStatus = {
+  /** The call succeeded. */
   OK: 0,
   /** The client canceled the call. */
   CANCELLED: 1,
@@ -9,13 +10,19 @@ export const RpcStatus = {
   INVALID_ARGUMENT: 3,
   /** The deadline expired before a reply arrived. The server may have executed the call. */
   DEADLINE_EXCEEDED: 4,
+  /** The entity that the request names does not exist. */
   NOT_FOUND: 5,
+  /** The entity that the request would create exists. */
   ALREADY_EXISTS: 6,
+  /** The caller is known, but may not perform the operation. */
   PERMISSION_DENIED: 7,
   /** A limit was exceeded, such as the frame size or the number of calls in flight. */
   RESOURCE_EXHAUSTED: 8,
+  /** The server's state does not allow the operation. Do not retry until that state has changed. */
   FAILED_PRECONDITION: 9,
+  /** The operation conflicted with a concurrent one. Retry the whole read-modify-write sequence. */
   ABORTED: 10,
+  /** The request refers to a position outside the currently valid range. */
   OUT_OF_RANGE: 11,
   /** The server has no such service or method. */
   UNIMPLEMENTED: 12,
@@ -23,11 +30,15 @@ export const RpcStatus = {
   INTERNAL: 13,
   /** The connection failed. The call is safe to retry if `MprpcController.notSent` is true. */
   UNAVAILABLE: 14,
+  /** Data was lost or corrupted, and cannot be recovered. */
   DATA_LOSS: 15,
+  /** The caller's credentials are missing or invalid. */
   UNAUTHENTICATED: 16,
 } as const;
 
+/** A numeric status code, from 0 to 16. */
 export type RpcStatus = (typeof RpcStatus)[keyof typeof RpcStatus];
+/** A status code as a string, such as "UNAVAILABLE". */
 export type RpcStatusName = keyof typeof RpcStatus;
 
 const statuses: readonly RpcStatus[] = Object.values(RpcStatus);
@@ -59,18 +70,22 @@ export interface CallStatus {
   readonly details?: readonly ErrorDetail[];
 }
 
+/** The `cause` of an `RpcError`, which stays in this process, and the details that are sent to the client. */
 export interface RpcErrorOptions extends ErrorOptions {
+  /** Machine-readable messages, created with `detail`. Default: none. */
   readonly details?: readonly ErrorDetail[];
 }
 
 /** The error of a call that completed with a non-OK status. */
 export class RpcError extends Error {
+  /** The numeric gRPC status code. */
   readonly status: RpcStatus;
   /** The name of `status`. */
   readonly code: RpcStatusName;
   /** Messages attached by the handler. Those that do not fit in the reply header are dropped. */
   readonly details: readonly ErrorDetail[];
 
+  /** Creates an error for a handler to throw. The client receives its status, message and details. */
   constructor(status: RpcStatus, message: string, options: RpcErrorOptions = {}) {
     super(message, options);
     this.name = "RpcError";

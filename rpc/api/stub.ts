@@ -3,7 +3,7 @@ import { MprpcController, type CallOptions } from "../mprpcController.js";
 import type { MethodDescriptor, UnaryChannel } from "./service.js";
 import { RpcError, RpcStatus } from "./status.js";
 
-/** Performs a unary call. Rejects with an RpcError on failure. */
+/** Performs a unary call. Rejects with an RpcError on failure. @internal */
 export function callUnary<Req, Res>(
   channel: UnaryChannel,
   method: MethodDescriptor<Req, Res>,
@@ -20,7 +20,7 @@ export function callUnary<Req, Res>(
   });
 }
 
-/** Passes a handler's result to `done`, awaiting it first if it is a promise. */
+/** Passes a handler's result to `done`, awaiting it first if it is a promise. @internal */
 export function settle(
   result: unknown,
   controller: MprpcController,
@@ -49,6 +49,7 @@ async function settleLater(
   done(response);
 }
 
+/** @internal */
 export function unimplemented(serviceName: string, methodName: string): never {
   throw new RpcError(RpcStatus.UNIMPLEMENTED, `${serviceName}.${methodName} is not implemented`);
 }

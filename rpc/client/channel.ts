@@ -33,6 +33,7 @@ import { clientTlsOptionNames, type ClientTlsOptions } from "../tls/tlsOptions.j
 /** Maximum number of draining connections per channel. Above it, the oldest is closed. */
 export const maxRetiredConnections = 16;
 
+/** Names a server that has several addresses, or whose address changes. */
 export interface SeveralAddresses {
   /**
    * Returns the server's candidate addresses; called before each connection attempt. If an attempt fails or the server
@@ -41,6 +42,7 @@ export interface SeveralAddresses {
   readonly addresses: () => readonly ServerAddress[];
 }
 
+/** How a channel connects and authenticates, and its limits. Omitted limits take their values from `rpcDefaults`. */
 export interface ChannelOptions extends Partial<RpcOptions> {
   /** Use TLS, and verify the server's certificate. Default: plain TCP. */
   readonly tls?: ClientTlsOptions;
@@ -104,12 +106,14 @@ export type ChannelState = "idle" | "connecting" | "ready" | "backoff" | "closed
  * The protocol-independent part of a client's channel to one server. It connects lazily and reconnects on demand,
  * queuing up to `maxQueuedCalls` calls. An idle connection does not keep the process alive.
  *
- *     idle ── call ──► connecting ── connected ──► ready
- *      ▲                  │  ▲                       │
- *      │           failed │  │ connectNow            │ lost
- *      └─── expired ──── backoff ◄── without reply ──┤
- *      ▲                                             │ after a reply
- *      └─────────────────────────────────────────────┘
+ * ```text
+ * idle ── call ──► connecting ── connected ──► ready
+ *  ▲                  │  ▲                       │
+ *  │           failed │  │ connectNow            │ lost
+ *  └─── expired ──── backoff ◄── without reply ──┤
+ *  ▲                                             │ after a reply
+ *  └─────────────────────────────────────────────┘
+ * ```
  */
 export abstract class Channel<Connection extends ChannelConnection> implements RpcChannel {
   /** Called when a connection is established, after the queued calls are sent. */
@@ -198,15 +202,17 @@ export abstract class Channel<Connection extends ChannelConnection> implements R
     return this.#dialer.address.host;
   }
 
+  /** The port that belongs to `host`. */
   get port(): number {
     return this.#dialer.address.port;
   }
 
-  /** True if the last connection closed without a reply and the current one has not received any. */
+  /** True if the last connection closed without a reply and the current one has not received any. @internal */
   get silent(): boolean {
     return this.#consecutiveSilent > 0 && this.#connection?.isNegotiating !== false;
   }
 
+  /** Where the channel is in its life cycle. Reading it does not start a connection. */
   get state(): ChannelState {
     if (this.#closed) return "closed";
     if (this.#connection !== null) return "ready";
@@ -214,11 +220,12 @@ export abstract class Channel<Connection extends ChannelConnection> implements R
     return performance.now() < this.#retryAt ? "backoff" : "idle";
   }
 
+  /** True once `close` has been called. */
   get isClosed(): boolean {
     return this.#closed;
   }
 
-  /** Default timeout for calls that do not set one. */
+  /** Timeout of calls that do not set one, in milliseconds. */
   get callTimeoutMs(): number {
     return this.#options.callTimeoutMs;
   }

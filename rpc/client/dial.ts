@@ -23,9 +23,11 @@ export interface DialOwner {
   onConnectFailed(error: RpcError): void;
 }
 
+/** The TCP endpoint that a channel connects to. */
 export interface ServerAddress {
   /** A host name or an IP address. */
   readonly host: string;
+  /** From 1 to 65535. */
   readonly port: number;
 }
 

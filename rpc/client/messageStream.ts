@@ -5,7 +5,9 @@ import { MessageQueue } from "../streams/messageQueue.js";
 /**
  * The replies of a `returns (stream Res)` method, in order. Can be iterated only once.
  *
- *     for await (const event of stub.Watch({ prefix })) show(event);
+ * ```ts
+ * for await (const event of stub.Watch({ prefix })) show(event);
+ * ```
  *
  * If the stream fails, the loop throws an RpcError after yielding the messages already received. Exiting the loop early
  * cancels the call and its handler. The server sends at most `streamWindowBytes` ahead of the consumer. A message's
@@ -17,7 +19,7 @@ export class MessageStream<Res> implements AsyncIterableIterator<Res, undefined>
   readonly #messages: MessageQueue<Res>;
   #ended = false;
 
-  /** Starts the call. */
+  /** Starts the call. @internal */
   constructor(start: (sink: StreamSink<Res>) => StreamFlow, controller: MprpcController) {
     this.controller = controller;
     const messages = new MessageQueue<Res>((cost) => flow.grant(cost));
@@ -33,6 +35,7 @@ export class MessageStream<Res> implements AsyncIterableIterator<Res, undefined>
     this.controller.startCancel();
   }
 
+  /** Returns the stream itself, so a second loop does not start over. */
   [Symbol.asyncIterator](): this {
     return this;
   }
@@ -60,6 +63,7 @@ export class MessageStream<Res> implements AsyncIterableIterator<Res, undefined>
   }
 }
 
+/** @internal */
 export function callServerStream<Req, Res>(
   channel: RpcChannel,
   method: MethodDescriptor<Req, Res>,

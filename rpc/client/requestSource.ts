@@ -101,7 +101,7 @@ export function releaseRequests(request: unknown): void {
   if (request instanceof RequestSource) request.release();
 }
 
-/** Wraps the application's request stream for passing to a channel. */
+/** Wraps the application's request stream for passing to a channel. @internal */
 export function toRequestSource<Req>(requests: Requests<Req>): RequestSource<Req> {
   return requests instanceof RequestSource ? requests : new RequestSource(requests);
 }

@@ -114,12 +114,16 @@ function declare(object: protobuf.ReflectionObject, int64: Int64, modifiers = ""
     ...formatComment(object.comment),
     ...declareDecoded(object, int64, `${modifiers}type ${name} =`),
     ...block(`${modifiers}namespace ${name}`, [
+      "/** The message as an input, in which fields may be omitted. */",
       ...block(
         "interface $Properties",
         object.fieldsArray.flatMap((field) => declareInput(field, int64)),
       ),
+      "/** Returns a message in which omitted fields have their defaults. */",
       `function create(properties?: ${input}): ${decoded};`,
+      "/** Appends the message to `writer`, or to a new one. Throws if a value does not fit its field. */",
       `function encode(message: ${input}, writer?: $.ByteWriter): $.ByteWriter;`,
+      "/** Parses a message, whose `bytes` fields may be views of the input. Throws if it is malformed. */",
       `function decode(bytes: globalThis.Uint8Array): ${decoded};`,
       ...nested,
     ]),

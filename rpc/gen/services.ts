@@ -76,9 +76,12 @@ function generateDescriptor(service: protobuf.Service, name: string, wireName: s
 }
 
 function declareDescriptor(service: protobuf.Service, name: string): string[] {
-  const methods = service.methodsArray.map((method) => {
+  const methods = service.methodsArray.flatMap((method) => {
     const types = `${getInputType(method.resolvedRequestType!)}, ${getDecodedType(method.resolvedResponseType!)}`;
-    return `readonly ${method.name}: $.MethodDescriptor<${types}>;`;
+    return [
+      ...formatComment(method.comment),
+      `readonly ${method.name}: $.MethodDescriptor<${types}>;`,
+    ];
   });
   return [
     `/** The methods of ${name}, for \`RpcChannel.callMethod\`. */`,
@@ -173,7 +176,9 @@ function declareStub(service: protobuf.Service, name: string): string[] {
   return [
     `/** Calls ${name} through a channel. Promises reject with RpcError, and streams throw it. */`,
     ...block(`export declare class ${name}_Stub`, [
+      "/** Stubs hold no state, and any number of them may share a channel. */",
       `constructor(channel: ${channel});`,
+      "/** Carries the calls. The stub never closes it. */",
       `readonly channel: ${channel};`,
       ...methods,
     ]),

@@ -22,6 +22,7 @@ const sharedOptionNames = {
   maxReplyBytes: true,
 } as const;
 
+/** The server of a `GrpcChannel`, and how to connect to it. Durations are in milliseconds, and sizes in bytes. */
 export interface GrpcChannelOptions
   extends ServerAddress, Pick<ChannelOptions, keyof typeof sharedOptionNames> {
   /** The `:authority` header, by which proxies route calls. Default: `tls.servername`, or else `host:port`. */
@@ -58,7 +59,10 @@ export class GrpcChannel extends Channel<GrpcClientConnection> {
   readonly #authority: string;
   readonly #compression: "gzip" | undefined;
 
-  /** @throws RangeError for an invalid port, or an option that is out of range; TypeError for an unknown option. */
+  /**
+   * Connects lazily, on the first call.
+   * @throws RangeError for an invalid port, or an option that is out of range; TypeError for an unknown option.
+   */
   constructor(options: GrpcChannelOptions) {
     checkOptionNames("GrpcChannel", options, optionNames);
     const { authority, compression, ...shared } = options;

@@ -6,6 +6,7 @@ import { Listener, type Address } from "../server/listener.js";
 import { serverTlsOptionNames, type ServerTlsOptions } from "../tls/tlsOptions.js";
 import { GrpcConnection, type GrpcConnectionOwner } from "./grpcConnection.js";
 
+/** What a `GrpcServer` does not take from its provider. */
 export interface GrpcServerOptions {
   /** Default: the provider's TLS options. `null` selects cleartext, in which HTTP/2 requires prior knowledge (h2c). */
   readonly tls?: ServerTlsOptions | null;
@@ -22,7 +23,10 @@ const optionNames: OptionNames<GrpcServerOptions> = { tls: true, http: true };
 export class GrpcServer {
   readonly #listener: Listener<GrpcConnection>;
 
-  /** @throws Error for invalid TLS credentials, RangeError for an invalid origin. */
+  /**
+   * Creates a server for the services of `provider`. It accepts no connections until `listen` is called.
+   * @throws Error for invalid TLS credentials, RangeError for an invalid origin.
+   */
   constructor(provider: RpcProvider, options: GrpcServerOptions = {}) {
     checkOptionNames("GrpcServer", options, optionNames);
     const { tls, http } = options;
@@ -69,6 +73,7 @@ export class GrpcServer {
   /**
    * Stops accepting connections and calls, waits up to `graceMs` for in-flight calls to complete, then closes. The
    * provider stays open.
+   * @param graceMs in milliseconds. Default: 5,000.
    */
   close(graceMs: number = rpcLimits.closeGraceMs): Promise<void> {
     return this.#listener.close(graceMs);

@@ -17,11 +17,13 @@ export class GrpcReflection extends ServerReflection {
   readonly #provider: Reflected;
   #index: SchemaIndex | null = null;
 
+  /** Describes the services of `provider`, with which it must also be registered. */
   constructor(provider: Reflected) {
     super();
     this.#provider = provider;
   }
 
+  /** @internal */
   override async *ServerReflectionInfo(
     requests: AsyncIterable<ServerReflectionRequest>,
   ): AsyncGenerator<Response> {

@@ -2,10 +2,12 @@ import { RpcStatus } from "../api/status.js";
 
 /** An error that is returned to the client with the given HTTP status. */
 export class HttpError extends Error {
+  /** The HTTP status code, such as 404. */
   readonly status: number;
   /** Additional response headers: alternating lowercase names and values. */
   readonly headers: readonly string[];
 
+  /** Creates an error for an `HttpPage` to throw. `text` becomes the response body. */
   constructor(status: number, text: string, headers: readonly string[] = []) {
     super(text);
     this.status = status;

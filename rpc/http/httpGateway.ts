@@ -42,6 +42,7 @@ const maxPendingPages = 16;
  */
 export type HttpPage = (query: URLSearchParams, controller: MprpcController) => unknown;
 
+/** How a `GrpcServer` handles Connect, JSON and plain HTTP requests. */
 export interface HttpOptions {
   /**
    * The origins whose web pages may call the server (CORS), such as `https://app.example.com`, or `*` for all. By

@@ -38,7 +38,7 @@ export class ByteWriter {
   readonly #borrowed: BorrowedPart[] = [];
   #borrowedBytes = 0;
 
-  /** @param borrows Enables zero-copy `borrow`. The content must then be read with `parts`. */
+  /** @param borrows Enables zero-copy `borrow`. The content must then be read with `parts`. @internal */
   constructor(capacity: number = defaultCapacity, borrows = false) {
     this.#bytes = Buffer.allocUnsafeSlow(capacity);
     this.#borrows = borrows;
@@ -49,17 +49,17 @@ export class ByteWriter {
     return this.#length + this.#borrowedBytes;
   }
 
-  /** True if there are borrowed values, which only `parts` and `finish` include. */
+  /** True if there are borrowed values, which only `parts` and `finish` include. @internal */
   get hasBorrowed(): boolean {
     return this.#borrowedBytes > 0;
   }
 
-  /** Size of the buffer. */
+  /** Size of the buffer. @internal */
   get capacity(): number {
     return this.#bytes.length;
   }
 
-  /** Returns a view of the buffer, which the next write may invalidate. */
+  /** Returns a view of the buffer, which the next write may invalidate. @internal */
   view(start = 0, end: number = this.#length): Buffer {
     return this.#bytes.subarray(start, end);
   }
@@ -69,7 +69,7 @@ export class ByteWriter {
     return this.hasBorrowed ? Buffer.concat(this.parts()) : Buffer.from(this.view());
   }
 
-  /** Replaces the borrowed values in the given range with copies. */
+  /** Replaces the borrowed values in the given range with copies. @internal */
   copyBorrowed(start: number, end: number): void {
     let before = 0;
     for (const part of this.#borrowed) {
@@ -79,12 +79,12 @@ export class ByteWriter {
     }
   }
 
-  /** Returns the content in order, as buffer views interleaved with borrowed values. */
+  /** Returns the content in order, as buffer views interleaved with borrowed values. @internal */
   parts(): Uint8Array[] {
     return this.#interleave(this.view());
   }
 
-  /** Like `parts`, but copies the buffer, so the writer can be reused. Borrowed values are not copied. */
+  /** Like `parts`, but copies the buffer, so the writer can be reused. Borrowed values are not copied. @internal */
   finishParts(): Uint8Array[] {
     return this.#interleave(Buffer.from(this.view()));
   }
@@ -101,7 +101,7 @@ export class ByteWriter {
     return parts;
   }
 
-  /** Like `view`, but returns a plain Uint8Array, which is several times faster to create. */
+  /** Like `view`, but returns a plain Uint8Array, which is several times faster to create. @internal */
   plainView(start = 0, end: number = this.#length): Uint8Array {
     if (this.#memory === null) {
       this.#memory = this.#bytes.buffer;
@@ -110,7 +110,7 @@ export class ByteWriter {
     return new Uint8Array(this.#memory, this.#offset + start, end - start);
   }
 
-  /** Returns the content without copying, and resets the writer to unused memory. */
+  /** Returns the content without copying, and resets the writer to unused memory. @internal */
   take(): Buffer {
     const taken = this.view();
     this.#bytes = this.#bytes.subarray(this.#length);
@@ -119,6 +119,7 @@ export class ByteWriter {
     return taken;
   }
 
+  /** @internal */
   reset(): this {
     return this.truncate(0);
   }
@@ -138,20 +139,20 @@ export class ByteWriter {
     return this;
   }
 
-  /** Moves the write position, to overwrite earlier content or to return to the end. */
+  /** Moves the write position, to overwrite earlier content or to return to the end. @internal */
   seek(position: number): this {
     this.#length = this.#toBufferOffset(position);
     return this;
   }
 
-  /** Reserves `count` bytes, to be filled in later after a `seek`. */
+  /** Reserves `count` bytes, to be filled in later after a `seek`. @internal */
   skip(count: number): this {
     this.#reserve(count);
     this.#length += count;
     return this;
   }
 
-  /** Moves the content at and after `position` by `distance` bytes, which may be negative. */
+  /** Moves the content at and after `position` by `distance` bytes, which may be negative. @internal */
   shift(position: number, distance: number): this {
     this.#shift(this.#toBufferOffset(position), distance);
     let before = 0;
@@ -192,6 +193,7 @@ export class ByteWriter {
     this.#memory = null;
   }
 
+  /** Writes one byte, from 0 to 255. The range is not checked. */
   byte(value: number): this {
     this.#reserve(1);
     this.#bytes[this.#length++] = value;
@@ -213,7 +215,7 @@ export class ByteWriter {
     return this;
   }
 
-  /** Writes a varint field with a one-byte tag, omitting it if 0. `value` must be a safe integer >= 0. */
+  /** Writes a varint field with a one-byte tag, omitting it if 0. `value` must be a safe integer >= 0. @internal */
   field(tag: number, value: number): this {
     if (value === 0) return this;
     this.#reserve(1 + maxVarintBytes);
@@ -230,13 +232,16 @@ export class ByteWriter {
     return this.uint32(value.length).raw(value);
   }
 
-  /** Like `bytes`, but large values are not copied if borrowing is enabled. `value` must not be modified afterwards. */
+  /**
+   * Like `bytes`, but large values are not copied if borrowing is enabled. `value` must not be modified afterwards.
+   * @internal
+   */
   borrow(value: Uint8Array): this {
     if (!this.#borrows || value.length < rpcLimits.minZeroCopyBytes) return this.bytes(value);
     return this.uint32(value.length).borrowRaw(value);
   }
 
-  /** Like `borrow`, without the length prefix. */
+  /** Like `borrow`, without the length prefix. @internal */
   borrowRaw(value: Uint8Array): this {
     if (!this.#borrows || value.length < rpcLimits.minZeroCopyBytes) return this.raw(value);
     this.#borrowed.push({ at: this.#length, bytes: value });
@@ -244,7 +249,10 @@ export class ByteWriter {
     return this;
   }
 
-  /** Appends the content of `other`. Its borrowed values stay zero-copy if this writer allows borrowing. */
+  /**
+   * Appends the content of `other`. Its borrowed values stay zero-copy if this writer allows borrowing.
+   * @internal
+   */
   append(other: ByteWriter): this {
     let start = 0;
     for (const { at, bytes } of other.#borrowed) {
@@ -272,6 +280,7 @@ export class ByteWriter {
     return this;
   }
 
+  /** Writes an integer from 0 to 2^32 - 1 as a varint. */
   uint32(value: number): this {
     if (value >>> 0 !== value) throw new RangeError(`${value} is not an unsigned 32-bit integer`);
     this.#reserve(maxVarintBytes);
@@ -279,6 +288,7 @@ export class ByteWriter {
     return this;
   }
 
+  /** Writes an integer from -2^31 to 2^31 - 1 as a varint; a negative one takes ten bytes. */
   int32(value: number): this {
     if ((value | 0) !== value) throw new RangeError(`${value} is not a 32-bit integer`);
     this.#reserve(maxVarintBytes);
@@ -287,6 +297,7 @@ export class ByteWriter {
     return this;
   }
 
+  /** Writes an integer from -2^31 to 2^31 - 1 as a ZigZag varint. */
   sint32(value: number): this {
     if ((value | 0) !== value) throw new RangeError(`${value} is not a 32-bit integer`);
     return this.uint32(((value << 1) ^ (value >> 31)) >>> 0);
@@ -301,11 +312,13 @@ export class ByteWriter {
     return this;
   }
 
+  /** Writes an integer from 0 to 2^53 - 1 as a varint. */
   uint64(value: number): this {
     if (value < 0) throw new RangeError(`${value} is negative`);
     return this.int64(value);
   }
 
+  /** Writes a safe integer as a ZigZag varint. */
   sint64(value: number): this {
     if (!Number.isSafeInteger(value)) throw new RangeError(`${value} is not a safe integer`);
     this.#reserve(maxVarintBytes);
@@ -316,10 +329,12 @@ export class ByteWriter {
     return this;
   }
 
+  /** Writes one byte: 1 for true, 0 for false. */
   bool(value: boolean): this {
     return this.byte(value ? 1 : 0);
   }
 
+  /** Writes an integer from 0 to 2^32 - 1 as 4 little-endian bytes. */
   fixed32(value: number): this {
     if (value >>> 0 !== value) throw new RangeError(`${value} is not an unsigned 32-bit integer`);
     this.#reserve(4);
@@ -327,16 +342,19 @@ export class ByteWriter {
     return this;
   }
 
+  /** Writes an integer from -2^31 to 2^31 - 1 as 4 little-endian bytes. */
   sfixed32(value: number): this {
     if ((value | 0) !== value) throw new RangeError(`${value} is not a 32-bit integer`);
     return this.fixed32(value >>> 0);
   }
 
+  /** Writes an integer from 0 to 2^53 - 1 as 8 little-endian bytes. */
   fixed64(value: number): this {
     if (value < 0) throw new RangeError(`${value} is negative`);
     return this.sfixed64(value);
   }
 
+  /** Writes a safe integer as 8 little-endian bytes. */
   sfixed64(value: number): this {
     if (!Number.isSafeInteger(value)) throw new RangeError(`${value} is not a safe integer`);
     return this.fixed32(low32(value)).fixed32(high32(value));
@@ -347,19 +365,23 @@ export class ByteWriter {
     return this.#bigVarint(signed64(value));
   }
 
+  /** Writes a bigint from 0 to 2^64 - 1 as a varint. */
   bigUint64(value: bigint): this {
     return this.#bigVarint(unsigned64(value));
   }
 
+  /** Writes a bigint from -2^63 to 2^63 - 1 as a ZigZag varint. */
   bigSint64(value: bigint): this {
     return this.#bigVarint(BigInt.asUintN(64, (value << 1n) ^ (signed64(value) >> 63n)));
   }
 
+  /** Writes a bigint from 0 to 2^64 - 1 as 8 little-endian bytes. */
   bigFixed64(value: bigint): this {
     const bits = unsigned64(value);
     return this.fixed32(bigLow32(bits)).fixed32(bigHigh32(bits));
   }
 
+  /** Writes a bigint from -2^63 to 2^63 - 1 as 8 little-endian bytes. */
   bigSfixed64(value: bigint): this {
     return this.bigFixed64(BigInt.asUintN(64, signed64(value)));
   }
@@ -370,12 +392,14 @@ export class ByteWriter {
     return this;
   }
 
+  /** Rounds to IEEE 754 single precision, and writes 4 little-endian bytes. */
   float(value: number): this {
     this.#reserve(4);
     this.#length = this.#bytes.writeFloatLE(value, this.#length);
     return this;
   }
 
+  /** Writes an IEEE 754 double as 8 little-endian bytes. */
   double(value: number): this {
     this.#reserve(8);
     this.#length = this.#bytes.writeDoubleLE(value, this.#length);
@@ -394,6 +418,10 @@ export class ByteWriter {
     return this;
   }
 
+  /**
+   * Ends the field that the latest `fork` started.
+   * @throws Error if there is none.
+   */
   ldelim(): this {
     const prefixBytes = this.#forks.pop();
     const start = this.#forks.pop();
@@ -408,57 +436,75 @@ export class ByteWriter {
     return this;
   }
 
+  /** @internal */
   uint32s(values: readonly number[]): this {
     return this.#packed(values, (value) => this.uint32(value));
   }
+  /** @internal */
   int32s(values: readonly number[]): this {
     return this.#packed(values, (value) => this.int32(value));
   }
+  /** @internal */
   sint32s(values: readonly number[]): this {
     return this.#packed(values, (value) => this.sint32(value));
   }
+  /** @internal */
   uint64s(values: readonly number[]): this {
     return this.#packed(values, (value) => this.uint64(value));
   }
+  /** @internal */
   int64s(values: readonly number[]): this {
     return this.#packed(values, (value) => this.int64(value));
   }
+  /** @internal */
   sint64s(values: readonly number[]): this {
     return this.#packed(values, (value) => this.sint64(value));
   }
+  /** @internal */
   fixed32s(values: readonly number[]): this {
     return this.#packed(values, (value) => this.fixed32(value));
   }
+  /** @internal */
   sfixed32s(values: readonly number[]): this {
     return this.#packed(values, (value) => this.sfixed32(value));
   }
+  /** @internal */
   fixed64s(values: readonly number[]): this {
     return this.#packed(values, (value) => this.fixed64(value));
   }
+  /** @internal */
   sfixed64s(values: readonly number[]): this {
     return this.#packed(values, (value) => this.sfixed64(value));
   }
+  /** @internal */
   bigInt64s(values: readonly bigint[]): this {
     return this.#packed(values, (value) => this.bigInt64(value));
   }
+  /** @internal */
   bigUint64s(values: readonly bigint[]): this {
     return this.#packed(values, (value) => this.bigUint64(value));
   }
+  /** @internal */
   bigSint64s(values: readonly bigint[]): this {
     return this.#packed(values, (value) => this.bigSint64(value));
   }
+  /** @internal */
   bigFixed64s(values: readonly bigint[]): this {
     return this.#packed(values, (value) => this.bigFixed64(value));
   }
+  /** @internal */
   bigSfixed64s(values: readonly bigint[]): this {
     return this.#packed(values, (value) => this.bigSfixed64(value));
   }
+  /** @internal */
   floats(values: readonly number[]): this {
     return this.#packed(values, (value) => this.float(value));
   }
+  /** @internal */
   doubles(values: readonly number[]): this {
     return this.#packed(values, (value) => this.double(value));
   }
+  /** @internal */
   bools(values: readonly boolean[]): this {
     return this.#packed(values, (value) => this.bool(value));
   }

@@ -41,19 +41,25 @@ export type Oneof<Name extends string, Members> =
 /** The same nesting limit as in protobuf's C++ library. */
 export const maxDepth = 100;
 
+/** @internal */
 export function checkDepth(depth: number): void {
   if (depth > maxDepth) throw new RangeError("max depth exceeded");
 }
 
+/** @internal */
 export function checkGroupEnded(endTag: number): void {
   if (endTag !== -1) throw new RangeError("missing end group");
 }
 
+/** @internal */
 export function checkRequired(message: Fields, name: string): void {
   if (!Object.hasOwn(message, name)) throw new RangeError(`missing required '${name}'`);
 }
 
-/** Like an assignment, but also works for `__proto__`, and for the read-only `name` and `length` of a class. */
+/**
+ * Like an assignment, but also works for `__proto__`, and for the read-only `name` and `length` of a class.
+ * @internal
+ */
 export function setEntry(target: Fields, key: string, value: unknown): void {
   if (key !== "__proto__" && typeof target !== "function") target[key] = value;
   else Object.defineProperty(target, key, { value, ...plainProperty });
@@ -64,6 +70,7 @@ const plainProperty = { enumerable: true, writable: true, configurable: true };
 /**
  * Converts a map key from a property name to the argument of the `ByteWriter` method `type`.
  * @throws RangeError
+ * @internal
  */
 export function parseKey(text: string, type: string): boolean | number | bigint {
   if (type === "bool") {
@@ -74,6 +81,7 @@ export function parseKey(text: string, type: string): boolean | number | bigint 
   return type.startsWith("big") ? BigInt(text) : Number(text);
 }
 
+/** @internal */
 export function defineEnum(values: Readonly<Record<string, number>>): Enum {
   const names: Record<number, string> = Object.create(null);
   for (const [name, value] of Object.entries(values)) names[value] ??= name;
@@ -102,7 +110,7 @@ export function definePrototype(type: MessageClass): void {
   }
 }
 
-/** Copies the fields that are set in `properties`, converting nested plain objects to messages. */
+/** Copies the fields that are set in `properties`, converting nested plain objects to messages. @internal */
 export function assignFields(message: Fields, properties: Fields, type: MessageClass): void {
   const converted = convertFields(properties, type, (value, { type: inner }) =>
     typeof inner !== "function" || value instanceof inner ? value : new inner(value as object),

@@ -20,8 +20,11 @@ const surplusConnectionMs = 5_000;
 const graceMsWhenFull = 2_000;
 const maxInGrace = 2 * maxSurplusConnections;
 
+/** The endpoint that a server is listening on. */
 export interface Address {
+  /** The local address that was bound. */
   readonly host: string;
+  /** The bound port. If 0 was requested, the one that the operating system chose. */
   readonly port: number;
 }
 

@@ -2,10 +2,15 @@ import { HealthCheckResponse, type HealthCheckRequest } from "./gen/messages.js"
 import { Health } from "./gen/services.js";
 import { RpcError, RpcStatus, type MprpcController } from "../index.js";
 
+/** The health of a service: UNKNOWN, SERVING, NOT_SERVING or, from `Watch` only, SERVICE_UNKNOWN. */
 export const ServingStatus = HealthCheckResponse.ServingStatus;
+/** One of the values of `ServingStatus`. */
 export type ServingStatus = HealthCheckResponse.ServingStatus;
 
-/** The gRPC health service: reports whether a server and its services are accepting calls. */
+/**
+ * The gRPC health service: reports whether a server and its services are accepting calls. The server as a whole is
+ * initially SERVING.
+ */
 export class HealthService extends Health {
   /** Keyed by service name; the empty name stands for the whole server. */
   readonly #statuses = new Map<string, ServingStatus>([["", ServingStatus.SERVING]]);

@@ -15,6 +15,7 @@ import {
 
 /** The subset of `RpcProvider` that reflection needs. */
 export interface Reflected {
+  /** Read for each request, so services that are registered later are included. */
   readonly services: readonly ServiceDescriptor[];
 }
 
@@ -22,6 +23,7 @@ export interface Reflected {
 export class ReflectionService extends Reflection {
   readonly #provider: Reflected;
 
+  /** Describes the services of `provider`, with which it must also be registered. */
   constructor(provider: Reflected) {
     super();
     this.#provider = provider;

@@ -7,6 +7,7 @@ const maxTlsFileBytes = 1024 * 1024;
 export interface TlsCredentials {
   /** The certificate, followed by any intermediate certificates. */
   readonly cert?: string | Buffer | undefined;
+  /** The unencrypted private key of `cert`. */
   readonly key?: string | Buffer | undefined;
   /** CAs trusted to issue the peer's certificate. Default: Node's root CAs. */
   readonly ca?: string | Buffer | undefined;
@@ -24,9 +25,13 @@ export interface TlsSource {
   load(): TlsCredentials;
 }
 
+/** The PEM files that `TlsFiles` reads. */
 export interface TlsFilePaths {
+  /** The certificate, followed by any intermediate certificates. */
   readonly cert?: string | undefined;
+  /** The unencrypted private key of `cert`. */
   readonly key?: string | undefined;
+  /** CAs trusted to issue the peer's certificate. Default: Node's root CAs. */
   readonly ca?: string | undefined;
 }
 
@@ -41,13 +46,16 @@ export class TlsFiles implements TlsSource {
   /** Fingerprint of the files' metadata at the last load; empty before the first. */
   #version = "";
 
-  /** If `ownRequired` is false, `cert` and `key` may both be missing. */
+  /** The files are not read until `load` is called. If `ownRequired` is false, `cert` and `key` may both be missing. */
   constructor(paths: TlsFilePaths, ownRequired = true) {
     this.paths = paths;
     this.#ownRequired = ownRequired;
   }
 
-  /** @throws Error if a file can't be read or exceeds `maxTlsFileBytes`. */
+  /**
+   * Returns the current credentials, as the same object until a file changes.
+   * @throws Error if a file can't be read or is too large.
+   */
   load(): TlsCredentials {
     const { ca } = this.paths;
     const [cert, key] = [this.paths.cert, this.paths.key].map((path) =>

@@ -4,10 +4,11 @@ import type { PeerIdentity } from "../api/peerIdentity.js";
 import { checkCredentials } from "./tlsCheck.js";
 import type { TlsCredentials, TlsSource } from "./tlsFiles.js";
 
-interface TlsOptions {
+/** The TLS options that clients and servers have in common. */
+export interface TlsOptions {
   /** Static PEM data, or a reloadable source such as `TlsFiles`. */
   readonly credentials: TlsCredentials | TlsSource;
-  /** Default: TLSv1.2. */
+  /** The oldest protocol version to accept. Default: TLSv1.2. */
   readonly minVersion?: SecureVersion;
 }
 

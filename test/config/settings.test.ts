@@ -1,5 +1,6 @@
 import { describe, expect, test } from "vitest";
-import { ConfigError, environmentName, MprpcConfig } from "../../config/index.js";
+import { ConfigError, MprpcConfig } from "../../config/index.js";
+import { environmentName } from "../../config/settings.js";
 import { kvDefaults, kvNodeDefaults } from "../../kvserver/options.js";
 import { describeSettings, readSettings } from "../../kvserver/settings.js";
 import { raftDefaults } from "../../raft/options.js";

@@ -16,6 +16,7 @@ export const storageErrorCodes = {
   FOREIGN: "file belongs to another data directory",
   /** A newer release or a pre-release build wrote the file. */
   UNSUPPORTED_FORMAT: "unsupported file format",
+  /** A write failed for lack of disk space. */
   DISK_FULL: "the disk is full",
   /** A read, write or sync failed. */
   IO: "disk I/O error",
@@ -25,6 +26,7 @@ export const storageErrorCodes = {
   MISUSE: "invalid use of the persister",
 } as const;
 
+/** The values of `StorageError.code`. `storageErrorCodes` explains each. */
 export type StorageErrorCode = keyof typeof storageErrorCodes;
 
 export interface StorageErrorDetails {
@@ -36,13 +38,18 @@ export interface StorageErrorDetails {
 
 /** The error type for all persister failures, including those passed to `onFailure`. */
 export class StorageError extends Error {
+  /** Identifies the class in logs and stack traces. */
   override readonly name = "StorageError";
+  /** The kind of failure: see `storageErrorCodes`. */
   readonly code: StorageErrorCode;
   /** The problem description, without the file and offset. */
   readonly explanation: string;
+  /** The path of the affected file or directory, if known. */
   readonly file: string | null;
+  /** The offset of the first invalid byte in `file`, if known. */
   readonly offset: number | null;
 
+  /** @internal */
   constructor(code: StorageErrorCode, explanation: string, details: StorageErrorDetails = {}) {
     super(message(code, explanation, details), { cause: details.cause });
     this.code = code;

@@ -23,7 +23,10 @@ export function getQuarantinePath(path: string, names: readonly string[]): strin
   return quarantinePath;
 }
 
-/** Logs the repairs made during recovery. */
+/**
+ * Logs the repairs made during recovery.
+ * @inline
+ */
 export type StorageLog = (message: string, fields: Readonly<Record<string, unknown>>) => void;
 
 export interface LogRecoveryOptions {

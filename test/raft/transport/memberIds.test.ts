@@ -10,7 +10,8 @@ import { createCluster } from "../../../raft/transport/bootstrap.js";
 import { MemberKey } from "../../../raft/transport/memberKey.js";
 import { PeerDirectory } from "../../../raft/transport/peerDirectory.js";
 import { NodeHandshake } from "../../../raft/transport/nodeHandshake.js";
-import { getNodeDnsName, type RpcError } from "../../../rpc/index.js";
+import type { RpcError } from "../../../rpc/index.js";
+import { getNodeDnsName } from "../../../rpc/tls/tlsDirectory.js";
 import { eventually } from "../../support/eventually.js";
 import { openChannel, serve } from "../../rpc/support.js";
 

@@ -2,15 +2,13 @@ import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
+import { createClientTlsOptions, tlsDirectory, type PeerIdentity } from "../../../rpc/index.js";
 import {
   anyNodeName,
   getCertificateExpiry,
-  createClientTlsOptions,
   getCertificateNodeIds,
   getNodeDnsName,
-  tlsDirectory,
-  type PeerIdentity,
-} from "../../../rpc/index.js";
+} from "../../../rpc/tls/tlsDirectory.js";
 import { hasOpenssl, TestCa, type Identity } from "../../support/certificates.js";
 import { connectKv, openChannel, startProvider } from "../support.js";
 import { closeLater } from "../../support/cleanup.js";
