@@ -25,15 +25,17 @@ export class Timeline {
   /** Active findings that have been recorded in `events`. */
   readonly #noted = new Map<string, string>();
 
+  /** Inserts by time, because starts and backups are reported after the fact. */
   add(kind: TimelineEvent["kind"], text: string, atMs = Date.now()): void {
-    this.events.unshift({ atMs, kind, text });
+    const newer = this.events.findLastIndex((event) => event.atMs > atMs);
+    this.events.splice(newer + 1, 0, { atMs, kind, text });
     this.events.length = Math.min(this.events.length, maxEvents);
   }
 
   compare({ nodes, atMs }: Observation, members: Members, { findings }: Verdict): void {
     for (const node of nodes) {
       this.#compareStart(node, atMs);
-      this.#compareBackup(node);
+      this.#compareBackup(node, atMs);
     }
     this.#compareLeader(nodes, atMs);
     this.#compareMembers(members, atMs);
@@ -66,11 +68,13 @@ export class Timeline {
     this.add("start", `Node ${id} started`, atMs - status!.UptimeMs);
   }
 
-  #compareBackup({ id, status }: NodeStatus): void {
+  #compareBackup({ id, status }: NodeStatus, atMs: number): void {
     const backupMs = status?.LastBackupMs ?? 0;
     if (backupMs === 0 || backupMs === this.#backupMs.get(id)) return;
     this.#backupMs.set(id, backupMs);
-    this.add("backup", `A backup was taken from node ${id}`, backupMs);
+    // The other node's clock may be skewed, so only its difference is used.
+    const agoMs = Math.max(0, status!.ClockMs - backupMs);
+    this.add("backup", `A backup was taken from node ${id}`, atMs - agoMs);
   }
 
   #compareLeader(nodes: readonly NodeStatus[], atMs: number): void {
@@ -78,9 +82,12 @@ export class Timeline {
     if (leader === undefined || (leader.status!.Term === this.#term && leader.id === this.#leader))
       return;
     const { Term } = leader.status!;
+    // The first leader that this node sees may have been elected long ago.
+    const isFirst = this.#leader < 0;
     this.#term = Term;
     this.#leader = leader.id;
-    this.add("election", `Node ${leader.id} became the leader in term ${Term}`, atMs);
+    if (isFirst) this.add("start", `Node ${leader.id} is the leader in term ${Term}`, atMs);
+    else this.add("election", `Node ${leader.id} became the leader in term ${Term}`, atMs);
   }
 
   #compareMembers(now: Members, atMs: number): void {
