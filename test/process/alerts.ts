@@ -26,7 +26,7 @@ export async function expectAlerts(page: string, expected: readonly string[]): P
   let last = "";
   const areExpected = async (): Promise<boolean> => {
     const metrics = await fetch(new URL("metrics", page));
-    const series = toSeries(await metrics.text());
+    const series = toSeries(await metrics.text(), rulesText, 130);
     const text = JSON.stringify(series);
     // promtool is slow, so rerun it only when a metric used by the rules has changed.
     if (text !== last)
@@ -45,12 +45,12 @@ interface Series {
   readonly values: string;
 }
 
-/** Extends the current values of the metrics used by the rules into two-hour series. */
-function toSeries(metrics: string): Series[] {
+/** Extends the current values of the metrics that occur in `queries` into constant series. */
+export function toSeries(metrics: string, queries: string, minutes: number): Series[] {
   return metrics.split("\n").flatMap((line) => {
-    const [, name, labels = "", value] = /^(mprpc_\w+)(?:\{(.*)\})? (\S+)$/.exec(line) ?? [];
-    if (name === undefined || !rulesText.includes(name)) return [];
-    return [{ series: `${name}{job="mprpc",${labels}}`, values: `${value}+0x130` }];
+    const [, name, labels = "", value] = /^(\w+)(?:\{(.*)\})? (\S+)$/.exec(line) ?? [];
+    if (name === undefined || !queries.includes(name)) return [];
+    return [{ series: `${name}{job="mprpc",${labels}}`, values: `${value}+0x${minutes}` }];
   });
 }
 
@@ -60,19 +60,27 @@ export async function alertsFor(series: readonly Series[]): Promise<string[]> {
   const firing = 'group by (alertname) (ALERTS{alertstate="firing"})';
   const expected = { labels: '{alertname="none"}', value: 1 };
   const test = { expr: firing, eval_time: "2h", exp_samples: [expected] };
-  const tests = [{ interval: "1m", input_series: series, promql_expr_test: [test] }];
-  const file = path.join(tempDir(), "test.json");
-  const text = JSON.stringify({ rule_files: [rules], evaluation_interval: "1m", tests });
-  await writeFile(file, text);
-  const output = await captureOutput("promtool", ["test", "rules", file]);
+  const output = await runPromtool([rules], series, [test]);
   const [, got] = /got:(.*)/s.exec(output) ?? [];
   if (got === undefined) throw new Error(`promtool: ${output}`);
   return [...got.matchAll(/alertname="(\w+)"/g)].map(([, name]) => name!).sort();
 }
 
-/** Returns the output despite the non-zero exit code that the deliberate mismatch causes. */
-function captureOutput(executable: string, args: readonly string[]): Promise<string> {
+/** Runs `promtool test rules` on series with one sample per minute. Returns its output, even if a check fails. */
+export async function runPromtool(
+  ruleFiles: readonly string[],
+  series: readonly Series[],
+  checks: readonly object[],
+): Promise<string> {
+  const tests = [{ interval: "1m", input_series: series, promql_expr_test: checks }];
+  const file = path.join(tempDir(), "test.json");
+  await writeFile(
+    file,
+    JSON.stringify({ rule_files: ruleFiles, evaluation_interval: "1m", tests }),
+  );
   return new Promise((resolve) =>
-    execFile(executable, args, (_error, stdout, stderr) => resolve(stdout + stderr)),
+    execFile("promtool", ["test", "rules", file], (_error, stdout, stderr) =>
+      resolve(stdout + stderr),
+    ),
   );
 }

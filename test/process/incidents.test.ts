@@ -16,6 +16,7 @@ import {
 import { eventually, waitTimeoutMs } from "../support/eventually.js";
 import { runInTerminal } from "../support/terminal.js";
 import { expectAlerts } from "./alerts.js";
+import { expectDashboardData } from "./dashboard.js";
 import { closeAfterTest } from "../support/fixtures.js";
 import type { ProcessCluster } from "../support/processCluster.js";
 
@@ -127,6 +128,8 @@ test("one certificate expires soon, and then another has expired", async ({ skip
   const expiresSoon = (leader + 2) % 3;
   await reissueCertificate(cluster, expiresSoon, { days: 5 });
   await expectAlerts(cluster.adminUrl(leader), ["MprpcCertificateExpiring"]);
+  // In this state, every panel of the Grafana dashboard has something to show.
+  await expectDashboardData(cluster);
   await reissueCertificate(cluster, expiresSoon);
 
   await expectSymptoms(cluster, await strike(), {
