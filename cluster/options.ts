@@ -64,6 +64,12 @@ export const nodeTable = {
     isClusterId,
     "The only cluster that the node may belong to. With this setting, a node that has lost its data never bootstraps a new cluster. A restore changes the ID.",
   ),
+  clusterName: text(
+    "",
+    "1 to 64 printable characters",
+    (name) => /^\P{C}{1,64}$/u.test(name),
+    "A name such as production or staging, which the admin UI shows in its header and tab title. Without it, the UI shows the start of the cluster ID.",
+  ),
   cppSourceAddresses: text(
     "",
     "a comma-separated list of IP addresses or CIDR subnets",

@@ -79,7 +79,10 @@ export function usePolled<T>(path: string | null, everyMs: number): PollResult<T
 }
 
 /** Returns null if the node did not respond. */
-async function fetchResult<T>(path: string, signal: AbortSignal): Promise<PollResult<T> | null> {
+export async function fetchResult<T>(
+  path: string,
+  signal: AbortSignal,
+): Promise<PollResult<T> | null> {
   try {
     const response = await fetch(path, { signal });
     const body = (await response.json()) as T | ApiError;

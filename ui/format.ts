@@ -28,6 +28,7 @@ export function latency(ms: number): string {
 }
 
 const units: readonly (readonly [name: string, ms: number])[] = [
+  ["year", 365 * 86_400_000],
   ["day", 86_400_000],
   ["hour", 3_600_000],
   ["min", 60_000],
@@ -38,17 +39,12 @@ const units: readonly (readonly [name: string, ms: number])[] = [
 export function span(ms: number): string {
   const [name, size] = units.find(([, unitMs]) => ms >= unitMs) ?? units.at(-1)!;
   const value = Math.max(0, Math.floor(ms / size));
-  const hasPlural = name === "day" || name === "hour";
+  const hasPlural = name !== "min" && name !== "s";
   return `${value} ${name}${hasPlural && value !== 1 ? "s" : ""}`;
 }
 
-/** Formats a relative time: "3 min ago" or "in 3 min". */
-export function relative(atMs: number, nowMs: number): string {
-  return atMs > nowMs ? `in ${span(atMs - nowMs)}` : `${span(nowMs - atMs)} ago`;
-}
-
-export function clockTime(atMs: number, hasSeconds = true): string {
+export function clockTime(atMs: number): string {
   const at = new Date(atMs);
-  const parts = [at.getHours(), at.getMinutes(), at.getSeconds()].slice(0, hasSeconds ? 3 : 2);
+  const parts = [at.getHours(), at.getMinutes(), at.getSeconds()];
   return parts.map((part) => `${part}`.padStart(2, "0")).join(":");
 }

@@ -5,7 +5,6 @@ interface TableProps {
   readonly ifEmpty?: string;
   readonly rows: readonly {
     readonly key: string;
-    readonly hasTrouble?: boolean;
     readonly cells: readonly ComponentChildren[];
   }[];
 }
@@ -14,7 +13,7 @@ interface TableProps {
 export function Table({ columns, rows, ifEmpty }: TableProps) {
   if (rows.length === 0) return <p class="quiet">{ifEmpty}</p>;
   return (
-    <table>
+    <table class="records">
       <thead>
         <tr>
           {columns.map((column) => (
@@ -25,8 +24,8 @@ export function Table({ columns, rows, ifEmpty }: TableProps) {
         </tr>
       </thead>
       <tbody>
-        {rows.map(({ key, hasTrouble, cells }) => (
-          <tr key={key} class={hasTrouble ? "trouble" : ""}>
+        {rows.map(({ key, cells }) => (
+          <tr key={key}>
             {cells.map((cell, at) => (
               <td key={columns[at]} data-column={columns[at]}>
                 {cell}

@@ -17,6 +17,7 @@ import { Trends } from "./trends.js";
 export interface ClusterViewConfig {
   readonly replica: ObserverConfig;
   readonly meter: LoadMeter;
+  readonly clusterName: string;
   /** Without an admin port, nothing reads the view, so only the meter is updated. */
   readonly isServed: boolean;
 }

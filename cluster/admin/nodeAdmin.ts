@@ -68,7 +68,8 @@ export class NodeAdmin {
     });
     replica.load = () => meter.report;
     this.#config = config;
-    this.view = new ClusterView({ replica, meter, isServed: config.options.adminPort !== 0 });
+    const { clusterName = "", adminPort } = config.options;
+    this.view = new ClusterView({ replica, meter, clusterName, isServed: adminPort !== 0 });
     this.metrics = new Metrics({
       raft,
       replica,

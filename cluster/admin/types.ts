@@ -39,6 +39,12 @@ export interface Stage extends Latency {
   name: StageName;
 }
 
+export interface Link {
+  to: number;
+  /** The connection error; empty if the link works. */
+  problem: string;
+}
+
 export interface NodeView {
   id: number;
   addresses: string[];
@@ -46,6 +52,8 @@ export interface NodeView {
   isSelf: boolean;
   /** Whether the node has responded to the leader within the last election timeout. */
   reachable: boolean;
+  /** The results of this node's probes of its peers. A link that is not listed is in an unknown state. */
+  links: Link[];
   lagEntries: number;
   /** Empty until the node has reported its status. The numeric fields below are -1 until then. */
   version: string;
@@ -72,6 +80,8 @@ export interface Overview {
   node: number;
   /** ID of that node's cluster; empty until it belongs to one. */
   clusterId: string;
+  /** That node's `clusterName` setting; empty if it is not set. */
+  clusterName: string;
   /** The name of the custom state machine, or null for the key-value store. */
   stateMachine: string | null;
   leader: number | null;

@@ -8,6 +8,7 @@ import type { KvOptions } from "../options.js";
 import { encodeHistoryEntry, type Retention } from "../state/log/historyEntry.js";
 import type { KvStateMachine } from "../state/stateMachine.js";
 import type { DataLimit } from "./dataLimit.js";
+import { RevisionTimes, type RevisionAge } from "./revisionTimes.js";
 
 export type RetentionPolicy = Pick<Retention, "maxAgeMs" | "maxBytes">;
 
@@ -16,19 +17,10 @@ export interface CompactorConfig extends ReplicaParts<KvStateMachine> {
   readonly dataLimit: Pick<DataLimit, "maxBytes">;
 }
 
-/** The store had reached `revision` by the log time `timeMs`. */
-interface Mark {
-  readonly revision: number;
-  readonly timeMs: number;
-}
-
 /** The age and the size limit may deviate from the policy by this fraction, so that few entries are needed. */
 const tolerance = 1 / 8;
 /** A full store still retains this much history, so that watches and paginated reads keep working. */
 const minHistoryBytes = 4 * MiB;
-/** Marks are at least this far apart, and at least this fraction of their total span, which bounds their number. */
-const minMarkGapMs = 100;
-const minMarkGapShare = 1 / 256;
 const freedPerTick = 4 * keysPerStep;
 
 /**
@@ -41,8 +33,7 @@ const freedPerTick = 4 * keysPerStep;
  */
 export class Compactor {
   readonly #config: CompactorConfig;
-  /** In ascending order, from the floor on. */
-  readonly #marks: Mark[] = [];
+  readonly #times = new RevisionTimes();
   /** The leader decides nothing until it has applied its last History entry, which may change the policy. */
   #proposed = { term: 0, index: 0 };
   #cancelFreeing: Timer | null = null;
@@ -62,9 +53,12 @@ export class Compactor {
 
   /** A lower bound on how far back the history reaches, in log time. */
   get ageMs(): number {
-    const { floor } = this.#config.state.machine.data;
-    const oldest = this.#marks.find(({ revision }) => revision >= floor);
-    return oldest === undefined ? 0 : Math.max(0, this.#nowMs - oldest.timeMs);
+    return this.getAge(this.#config.state.machine.data.floor).minMs;
+  }
+
+  /** Also works for a revision that has been compacted. */
+  getAge(revision: number): RevisionAge {
+    return this.#times.getAge(revision, this.#nowMs);
   }
 
   /** Returns the size limit for a policy: the history gets only the part of the quota that the data leaves. */
@@ -92,7 +86,7 @@ export class Compactor {
   /** Called periodically on every node, once it has loaded its state. */
   check(): void {
     const { raft, state } = this.#config;
-    this.#mark();
+    this.#times.record(state.machine.data.revision, this.#nowMs);
     if (this.#cancelFreeing === null) this.#free();
     const { isLeader, term } = raft.getState();
     const isWaiting = this.#proposed.term === term && this.#proposed.index > state.lastApplied;
@@ -110,18 +104,6 @@ export class Compactor {
     return Math.max(clock.estimateMs, state.machine.logTimeMs);
   }
 
-  #mark(): void {
-    const { revision, floor } = this.#config.state.machine.data;
-    const marks = this.#marks;
-    while (marks.length > 0 && marks[0]!.revision < floor) marks.shift();
-    const [last, timeMs] = [marks.at(-1), this.#nowMs];
-    if (last !== undefined) {
-      const gapMs = Math.max(minMarkGapMs, (last.timeMs - marks[0]!.timeMs) * minMarkGapShare);
-      if (revision === last.revision || timeMs < last.timeMs + gapMs) return;
-    }
-    marks.push({ revision, timeMs });
-  }
-
   /** If Raft rejects the entry, the next check retries it. */
   #proposeIfDue(): void {
     const { raft, clock } = this.#config;
@@ -136,9 +118,10 @@ export class Compactor {
     const { floor } = this.#config.state.machine.data;
     const { maxAgeMs } = this.policy;
     const cutoffMs = this.#nowMs - maxAgeMs;
-    const oldest = this.#marks.find(({ revision }) => revision > floor);
+    const { marks } = this.#times;
+    const oldest = marks.find(({ revision }) => revision > floor);
     if (oldest === undefined || oldest.timeMs > cutoffMs - maxAgeMs * tolerance) return 0;
-    return this.#marks.findLast(({ timeMs }) => timeMs <= cutoffMs)!.revision;
+    return marks.findLast(({ timeMs }) => timeMs <= cutoffMs)!.revision;
   }
 
   /** Returns the size limit to log, or 0. None is logged while the history is far below both the old and the new one. */

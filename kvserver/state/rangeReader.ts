@@ -172,7 +172,8 @@ export class RangeReader {
     const bytes = entryOverheadBytes + entry.key.length + (keysOnly ? 0 : entry.value.length);
     if (cost.bytes > 0 && cost.bytes + bytes > maxPageBytes) return false;
     cost.addBytes(bytes);
-    output?.add(keysOnly ? { ...entry, value: noBytes } : entry, kind);
+    const valueBytes = entry.value.length;
+    output?.add(keysOnly ? { ...entry, value: noBytes, valueBytes } : entry, kind);
     return true;
   }
 

@@ -8,12 +8,17 @@ import { copyBytes } from "../../lib/freshBytes.js";
 import type { Version, VersionedStore } from "../mvcc/versionedStore.js";
 import { isSharedLease, type LeaseTable } from "./leases.js";
 
+export interface ResultEntry extends KvEntry {
+  /** For a `keysOnly` read in key order: the size of the omitted value. */
+  readonly valueBytes?: number;
+}
+
 /**
  * Writes one entry of a result. The entry is valid only during the call, but large values may be passed to
  * `ByteWriter.borrow`.
  * @param kind the operation that returns the entry: a read, or a put or delete with `previous`.
  */
-export type EntryFormat = (entry: KvEntry, writer: ByteWriter, kind: OperationKind) => void;
+export type EntryFormat = (entry: ResultEntry, writer: ByteWriter, kind: OperationKind) => void;
 
 /** The result of one operation. See `Result` in proto/keyValue.proto. */
 export interface EncodedResult {
@@ -93,7 +98,7 @@ export class Output {
     else this.drop();
   }
 
-  add(entry: KvEntry, kind: OperationKind): void {
+  add(entry: ResultEntry, kind: OperationKind): void {
     if (this.#isDropped) return;
     if (openChunks !== this.#chunks && openChunks !== null) closeChunk();
     openChunks = this.#chunks;

@@ -32,7 +32,7 @@ class Gate {
 
 async function start() {
   const [adminPort] = await freePorts(1);
-  const settings = { adminPort: adminPort! };
+  const settings = { adminPort: adminPort!, clusterName: "staging" };
   const cluster = await startTestCluster({ nodes: 1, stateMachine: () => new Gate(), settings });
   const address = `127.0.0.1:${cluster.nodes[0]!.port}`;
   return {
@@ -58,7 +58,7 @@ describe("a cluster with a custom state machine", () => {
       ...["/api/overview", "/api/forecast", "/metrics"].map(get),
     ]);
     expect(texts[0]).toContain("State machine: gate\n");
-    expect(JSON.parse(texts[3]!)).toMatchObject({ stateMachine: "gate" });
+    expect(JSON.parse(texts[3]!)).toMatchObject({ stateMachine: "gate", clusterName: "staging" });
     expect(texts[5]).toMatch(/^mprpc_snapshot_bytes \d/m);
     // The runtime's metrics and the request counters name whatever exists or was called.
     const lines = texts.join("\n").replaceAll(/^.*nodejs_.*$/gm, "");

@@ -12,7 +12,11 @@ import { BackgroundLoad } from "./backgroundLoad.js";
 import { mountSmallDisks } from "./tmpfs.js";
 
 const MiB = 1024 * 1024;
-const settings = [`segmentBytes=${8 * MiB}`, `diskReserveBytes=${64 * MiB}`];
+const settings = [
+  `segmentBytes=${8 * MiB}`,
+  `diskReserveBytes=${64 * MiB}`,
+  "clusterName=production",
+];
 const smallDiskKiB = 256 * 1024;
 /** Free space to leave; below the disk reserve. */
 const leftBytes = 20 * MiB;

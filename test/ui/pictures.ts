@@ -1,10 +1,12 @@
 /**
  * Captures the screenshots for docs/guides/admin-ui.md from real clusters. Pass names to capture only some of them.
- * Review the images before committing.
+ * It requires pngquant, which shrinks the files to a third. Review the images before committing.
  */
-import { mkdir } from "node:fs/promises";
+import { execFileSync } from "node:child_process";
+import { writeFile } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Browser } from "playwright-core";
+import { BackgroundLoad } from "../support/backgroundLoad.js";
 import { startScenario, type IncidentName } from "../support/incidents.js";
 import { openPage, startBrowser } from "./browser.js";
 import type { ProcessCluster } from "../support/processCluster.js";
@@ -12,25 +14,25 @@ import type { ProcessCluster } from "../support/processCluster.js";
 interface Screenshot {
   readonly name: string;
   readonly incident: IncidentName;
+  /** The picture ends below this element. */
+  readonly last: string;
   readonly view?: string;
   readonly colorScheme?: "dark";
 }
 
+const keysView = `#keys?prefix=${base64("shop/")}&key=${base64("shop/limits")}`;
 const screenshots: readonly Screenshot[] = [
-  { name: "healthy", incident: "none" },
-  { name: "keys", incident: "none", view: `#keys?key=${base64("config/limits")}` },
-  { name: "locks", incident: "none", view: "#locks" },
-  { name: "full-disk", incident: "fullDisk" },
-  { name: "slow-disk", incident: "slowDisk" },
-  { name: "expired-certificate", incident: "expiredCertificate" },
-  { name: "flood", incident: "flood" },
-  { name: "nodes-gone", incident: "nodesDown", colorScheme: "dark" },
+  { name: "healthy", incident: "none", last: ".rates" },
+  { name: "keys", incident: "none", last: ".key", view: keysView },
+  { name: "locks", incident: "none", last: "main > *", view: "#locks" },
+  { name: "slow-disk", incident: "slowDisk", last: ".nodes" },
+  { name: "nodes-gone", incident: "nodesDown", last: ".nodes", colorScheme: "dark" },
 ];
 
 const directory = "docs/pictures";
-const viewport = { width: 1080, height: 860 };
-/** How long the cluster runs before and after the fault is injected. */
-const [beforeMs, afterMs] = [60_000, 40_000];
+const screen = { viewport: { width: 1160, height: 1200 }, deviceScaleFactor: 1.5 };
+/** The healthy cluster runs until its graphs are full, and the others until the fault has been diagnosed. */
+const [healthyMs, incidentMs] = [172_000, 30_000];
 
 function base64(text: string): string {
   return Buffer.from(text).toString("base64url");
@@ -38,18 +40,40 @@ function base64(text: string): string {
 
 /** Creates sample data for the keys and locks views. */
 async function fill({ client: clerk }: ProcessCluster): Promise<void> {
-  await clerk.put("config/currency", "EUR");
-  for (const perMinute of [300, 450, 600])
-    await clerk.put("config/limits", JSON.stringify({ orders: { perMinute }, itemsPerOrder: 50 }));
-  await clerk.put("config/features/search", "true");
+  await clerk.put("shop/currency", "EUR");
+  for (const perMinute of [300, 450, 600]) {
+    const limits = { orders: { perMinute, maxItems: 50 }, regions: ["eu", "us"], isStrict: true };
+    await clerk.put("shop/limits", JSON.stringify(limits));
+  }
+  for (const name of ["search", "reviews"]) await clerk.put(`shop/features/${name}`, "true");
+  await clerk.put("services/search/10.0.7.4", "ready", {
+    lease: await clerk.lease({ ttlMs: 30_000 }),
+  });
   await clerk.lock("nightly-report");
+  await clerk.election("scheduler").campaign("scheduler-2");
+  await sleep(60_000, undefined, { ref: false });
   await clerk.lock("import");
-  void clerk.lock("import").catch(() => {});
-  void watchConfig(clerk).catch(() => {});
+  await Promise.all([clerk.lock("import"), clerk.lock("import"), watchFeatures(clerk)]);
 }
 
-async function watchConfig(clerk: ProcessCluster["client"]): Promise<void> {
-  for await (const event of clerk.watch({ prefix: "config/" })) void event;
+/** Sends requests at a rate that rises and falls slowly. */
+function startTraffic({ client: clerk }: ProcessCluster): BackgroundLoad {
+  let next = 0;
+  const visit = async (): Promise<void> => {
+    const id = next++;
+    const [kind, count] = id % 4 === 0 ? ["products", 2_400] : ["carts", 18_000];
+    const key = `shop/${kind}/${id % count}`;
+    await clerk.put(key, JSON.stringify({ id, note: "x".repeat(kind === "carts" ? 120 : 900) }));
+    await Promise.all([key, "shop/limits", "shop/currency", key].map((each) => clerk.get(each)));
+  };
+  return new BackgroundLoad(() => {
+    const length = 30 + 6 * Math.sin(Date.now() / 17_000) + 3 * Math.sin(Date.now() / 5_000);
+    return Promise.allSettled(Array.from({ length }, visit));
+  }, 15);
+}
+
+async function watchFeatures(clerk: ProcessCluster["client"]): Promise<void> {
+  for await (const event of clerk.watch({ prefix: "shop/features/" })) void event;
 }
 
 async function take(browser: Browser, incident: IncidentName, wanted: readonly Screenshot[]) {
@@ -57,24 +81,35 @@ async function take(browser: Browser, incident: IncidentName, wanted: readonly S
   if (typeof scenario === "string") throw new Error(scenario);
   const { cluster } = scenario;
   try {
-    await fill(cluster);
-    await sleep(beforeMs);
+    // It keeps waiting for locks until the cluster closes.
+    fill(cluster).catch(() => {});
+    const isHealthy = incident === "none";
+    const traffic = isHealthy ? startTraffic(cluster) : null;
+    await sleep(isHealthy ? healthyMs - incidentMs : 5_000);
     const leader = await scenario.injectFault();
-    await sleep(afterMs);
-    for (const { name, view = "", colorScheme = "light" } of wanted) {
+    await sleep(incidentMs);
+    for (const { name, last, view = "", colorScheme = "light" } of wanted) {
       const address = `${cluster.adminUrl(leader)}${view}`;
-      const { page } = await openPage(browser, address, { viewport, colorScheme });
-      await page.locator("section").last().waitFor();
-      await sleep(1000);
-      await page.screenshot({ path: `${directory}/${name}.png` });
+      const { page } = await openPage(browser, address, { ...screen, colorScheme });
+      await page.locator(last).waitFor();
+      await sleep(2000);
+      const { y, height } = (await page.locator(last).boundingBox())!;
+      const clip = { x: 0, y: 0, width: screen.viewport.width, height: y + height + 15 };
+      const input = await page.screenshot({ clip });
+      await writeFile(
+        `${directory}/${name}.png`,
+        execFileSync("pngquant", ["--nofs", "-"], { input }),
+      );
+      await page.context().close();
       console.log(`${directory}/${name}.png`);
     }
+    await traffic?.stop();
   } finally {
     await cluster.close();
   }
 }
 
-await mkdir(directory, { recursive: true });
+execFileSync("pngquant", ["--version"]);
 const names = process.argv.slice(2);
 const chosen = screenshots.filter(({ name }) => names.length === 0 || names.includes(name));
 const browser = await startBrowser();

@@ -161,6 +161,7 @@ const incidents: Readonly<Record<string, (nowMs: number) => Incident>> = {
   }),
   stuckStateMachine: () => ({
     overview: {
+      clusterName: "",
       stateMachine: "counter",
       usage: [{ name: "Last snapshot", value: 5000, isBytes: true }],
       ...trouble("critical", "The state machine of node 1 is stuck. Tolerates 1 node failure.", 1, [
@@ -208,6 +209,7 @@ export function recordedState(name: string, nowMs = Date.now()): RecordedState {
       nowMs,
       node: 0,
       clusterId: "5f0c2a9e41d7b3686ab1c04e9d27f853",
+      clusterName: "production",
       stateMachine: null,
       leader: 0,
       term: 8,
@@ -239,12 +241,6 @@ export function recordedState(name: string, nowMs = Date.now()): RecordedState {
       { atMs: nowMs - 12 * dayMs, kind: "start", text: "Node 0 started" },
     ],
     forecasts: [
-      {
-        what: "The certificate of node 2 has expired",
-        atMs: nowMs,
-        why: "with an expired certificate, neither clients nor the other nodes can connect to the node",
-        remedy: "Renew it",
-      },
       ...(incident.forecasts ?? []),
       {
         what: "Storage quota is reached",
@@ -252,6 +248,12 @@ export function recordedState(name: string, nowMs = Date.now()): RecordedState {
         why: "3.1 GiB of 8 GiB used",
         remedy: "Delete keys, or raise maxDataBytes on all nodes",
       },
+      ...[0, 1, 2].flatMap((node) =>
+        [
+          { what: `The certificate of node ${node} expires`, atMs: nowMs + 350 * dayMs },
+          { what: `The CA certificate of node ${node} expires`, atMs: nowMs + 3640 * dayMs },
+        ].map((forecast) => ({ ...forecast, why: "", remedy: "" })),
+      ),
       { what: "The disk of node 0 is full", atMs: null, why: "181 GiB free", remedy: "" },
     ],
   };
@@ -267,12 +269,17 @@ function trouble(
 }
 
 function nodesOf(nowMs: number, { size = 3, nodes = {} }: Incident): NodeView[] {
-  return Array.from({ length: size }, (_, id) => ({
+  const ids = Array.from({ length: size }, (_, id) => id);
+  const isGone = (id: number): boolean => nodes[id]?.reachable === false;
+  return ids.map((id) => ({
     id,
     addresses: [`10.0.0.${id + 11}:8000`],
     role: id === 0 ? "leader" : "follower",
     isSelf: id === 0,
     reachable: true,
+    links: ids
+      .filter((to) => to !== id && !isGone(id))
+      .map((to) => ({ to, problem: isGone(to) ? "the request timed out" : "" })),
     lagEntries: 0,
     unappliedEntries: 0,
     version: "0.2.0",

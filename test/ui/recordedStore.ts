@@ -1,5 +1,11 @@
 /** Fixture keys, locks and watchers. Some contain XSS payloads. */
-import type { KeyEntry, KeyPage, KeyView, LeaseList } from "../../kvserver/api/admin/types.js";
+import type {
+  KeyEntry,
+  KeyPage,
+  KeyView,
+  LeaseList,
+  PrefixSize,
+} from "../../kvserver/api/admin/types.js";
 
 const script = `<script>document.title="taken"</script><img src=x onerror='document.title="taken"'>`;
 
@@ -7,7 +13,7 @@ const values: Readonly<Record<string, string>> = {
   "config/currency": "EUR",
   "config/features/dark-mode": "true",
   "config/features/search": "false",
-  "config/limits": `{"ordersPerMinute":600,"itemsPerOrder":50}`,
+  "config/limits": `{"id":9007199254740993,"tiers":["a, b: {c}",{}],"isStrict":true}`,
   [`guests/${script}`]: script,
   "orders/100233": `{"customer":"b81f","items":[{"id":17,"count":2}],"total":3980}`,
   "orders/100234": `{"customer":"77aa","items":[{"id":4,"count":1}],"total":1250}`,
@@ -25,12 +31,14 @@ export function keyPage(parameters: URLSearchParams): KeyPage {
     const slash = key.indexOf("/", prefix.length);
     const name = slash < 0 ? key : key.slice(0, slash + 1);
     const seen = entries.get(name);
+    const bytes = key.length + values[key]!.length;
     if (slash < 0)
       entries.set(name, {
         kind: "key",
         name,
         keyBase64: base64(key),
         revision: 18_204_001,
+        bytes,
       });
     else
       entries.set(name, {
@@ -38,10 +46,27 @@ export function keyPage(parameters: URLSearchParams): KeyPage {
         name,
         prefixBase64: base64(name),
         keys: (seen?.kind === "prefix" ? seen.keys : 0) + 1,
-        hasMore: false,
+        bytes: (seen?.bytes ?? 0) + bytes,
+        afterBase64: name === "orders/" ? base64("0") : null,
       });
   }
-  return { prefix, entries: [...entries.values()], afterBase64: null, readableRanges: null };
+  const breadcrumbs = Array.from(prefix.matchAll(/[^/]*\/|[^/]+/g), ({ 0: name, index }) => ({
+    name,
+    prefixBase64: base64(prefix.slice(0, index) + name),
+  }));
+  return {
+    prefix,
+    breadcrumbs,
+    entries: [...entries.values()],
+    afterBase64: null,
+    readableRanges: null,
+  };
+}
+
+/** The prefix "orders/" takes ten requests to count. */
+export function prefixSize(parameters: URLSearchParams): PrefixSize {
+  const done = Number(textOf(parameters.get("after"))) + 1;
+  return { keys: 32_000, bytes: 3 * 1024 ** 2, afterBase64: done < 10 ? base64(`${done}`) : null };
 }
 
 export function keyView(parameters: URLSearchParams): KeyView | null {
@@ -72,23 +97,35 @@ export function leases(nowMs: number): LeaseList {
   return {
     leases: [
       {
-        id: "5f3a91",
+        id: "5f3a91c07d2e44b8",
         owner: "reports",
         ttlMs: 10_000,
         leftMs,
         keys: [],
-        locks: [{ name: "locks/nightly-report", isHeld: true, waiting: 0 }],
+        locks: [
+          {
+            name: "locks/nightly-report",
+            waiting: 0,
+            holder: { value: "", token: 17_950_204, ageMs: 7_300_000, isOlder: true },
+          },
+        ],
       },
       {
-        id: "0b77e2",
+        id: "0b77e2a1935cf06d",
         owner: "import",
         ttlMs: 10_000,
         leftMs,
         keys: [],
-        locks: [{ name: "locks/import", isHeld: true, waiting: 3 }],
+        locks: [
+          {
+            name: "locks/import",
+            waiting: 3,
+            holder: { value: "worker-2 4711", token: 18_203_977, ageMs: 200_000, isOlder: false },
+          },
+        ],
       },
       {
-        id: "c41d08",
+        id: "441d08e6b2709a3f",
         owner: "search",
         ttlMs: 30_000,
         leftMs: leftMs * 3,

@@ -6,7 +6,7 @@ import { readFile } from "node:fs/promises";
 import { createServer, type Server, type ServerResponse } from "node:http";
 import { contentSecurityPolicy } from "../../cluster/admin/http/adminServer.js";
 import { recordedState, stateNames } from "./recordedStates.js";
-import { keyPage, keyView, leases } from "./recordedStore.js";
+import { keyPage, keyView, leases, prefixSize } from "./recordedStore.js";
 
 const types: Readonly<Record<string, string>> = {
   "index.html": "text/html; charset=utf-8",
@@ -38,6 +38,7 @@ async function respond(
     "api/forecast": () => ({ forecasts: recorded.forecasts }),
     "api/leases": () => leases(Date.now()),
     "api/keys": () => keyPage(parameters),
+    "api/size": () => prefixSize(parameters),
     "api/key": () => keyView(parameters),
   };
   if (path === "api/events") return stream(state, response);

@@ -43,6 +43,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
       expect(text).toContain(what.toLowerCase());
       expect(text).toContain(`${why}.What to do: `.toLowerCase());
     }
+    await eventually("the tab title", async () => (await page.title()).includes("node 0"));
     expect((await page.title()).startsWith("⚠")).toBe(verdict !== "ok");
     expect(warnings).toEqual([]);
   });
@@ -50,16 +51,23 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
   test("shows a custom state machine's name and backlog, and none of the store's views", async () => {
     const { page } = await openPage(browser, `${address}/stuckStateMachine/#keys`);
     await page.getByText("State machine “counter”").waitFor();
+    // It has no name, so the start of its ID identifies it.
+    await page.getByRole("banner").getByText("cluster 5f0c2a9e").waitFor();
     await page.getByRole("cell", { name: "4,711" }).waitFor();
     expect(await page.getByRole("navigation").getByRole("link").allTextContents()).toEqual([
       "Health",
     ]);
   });
 
-  test("lists unreachable nodes, even without a leader", async () => {
+  test("lists unreachable nodes and broken links, even without a leader", async () => {
     const { page } = await openPage(browser, `${address}/noLeader/`);
     await page.getByRole("heading", { name: "no leader" }).waitFor();
     expect(await page.getByRole("row", { name: "unreachable" }).count()).toBe(3);
+    const matrix = page.getByRole("region", { name: "Connectivity" });
+    const countLinks = (name: RegExp) => matrix.getByRole("img", { name }).count();
+    expect(await countLinks(/^Node [01] reaches node [01]$/)).toBe(2);
+    expect(await countLinks(/^Node [01] can't reach node [234]: the request timed out$/)).toBe(6);
+    expect(await countLinks(/^It is unknown whether node [234] reaches/)).toBe(12);
   });
 
   test("reports that its node is unreachable, and links to the other nodes", async () => {
@@ -77,6 +85,8 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
     const { page } = await openPage(browser, `${address}/slowDisk/`);
     await page.getByText("Node 2 joined").waitFor();
     await page.getByText("Storage quota is reached").waitFor();
+    // Certificates that expire in a year or more are not worth a line.
+    expect(await page.getByText("certificate").count()).toBe(0);
     await page.evaluate(`
       globalThis.moved = [];
       new PerformanceObserver((list) => {
@@ -95,13 +105,13 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
   test("shows the metrics at a time selected with the arrow keys", async () => {
     const { page } = await openPage(browser, `${address}/flood/`);
     const total = page.getByRole("row", { name: "total" }).getByRole("cell").nth(1);
-    await page.getByRole("table", { name: "Latency and load" }).focus();
+    await page.getByRole("table", { name: "Write latency" }).focus();
     await eventually("a time before the load spike", async () => {
       await page.keyboard.press("ArrowLeft");
       return /^\d\.\d ms$/.test((await total.textContent()) ?? "");
     });
-    expect(await page.getByRole("heading", { name: "Last 15 minutes" }).textContent()).toMatch(
-      /At \d\d:\d\d:\d\d\./,
+    expect(await page.getByRole("region", { name: "Requests" }).textContent()).toMatch(
+      /at \d\d:\d\d:\d\dWrites per second/,
     );
     await page.keyboard.press("Escape");
     expect(await total.textContent()).toMatch(/^\d{3} ms$/);
@@ -113,11 +123,11 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
     await page.keyboard.press("/");
     await page.locator("input:focus").waitFor();
     await page.keyboard.type("config/f");
-    await page.getByRole("link", { name: "config/features/" }).waitFor();
-    await page.getByRole("link", { name: "Up" }).focus();
-    await page.keyboard.press("ArrowDown");
+    await page.getByRole("link", { name: "f", exact: true }).waitFor();
+    await page.getByRole("link", { name: "features/ 2 keys" }).focus();
     await page.keyboard.press("Enter");
-    await page.getByRole("link", { name: "config/features/search" }).focus();
+    await page.getByRole("link", { name: "dark-mode" }).focus();
+    await page.keyboard.press("ArrowDown");
     await page.keyboard.press("Enter");
     await page.getByRole("heading", { name: "config/features/search" }).waitFor();
     expect(await page.locator("pre").first().textContent()).toBe("false");
@@ -128,6 +138,25 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
     });
   });
 
+  test("formats JSON without changing it, and leads back to the prefixes and their sizes", async () => {
+    const { page } = await openPage(browser, `${address}/healthy/#keys`);
+    await page.getByRole("link", { name: "config/ 4 keys" }).click();
+    await page.getByRole("link", { name: "limits" }).click();
+    const value = page.locator("pre").first();
+    expect(await value.textContent()).toBe(
+      '{\n  "id": 9007199254740993,\n  "tiers": [\n    "a, b: {c}",\n    {}\n  ],\n  "isStrict": true\n}',
+    );
+    await page.getByRole("button", { name: "Show raw" }).click();
+    await page.getByRole("button", { name: "Format JSON" }).waitFor();
+    expect(await value.textContent()).not.toContain("\n");
+    const breadcrumbs = page.getByRole("navigation", { name: "Breadcrumb" }).getByRole("link");
+    expect(await breadcrumbs.allTextContents()).toEqual(["All keys", "config/"]);
+    await breadcrumbs.first().click();
+    await page.getByRole("link", { name: "orders/ ≥ 256,002 keys ≥ 24.0 MiB" }).waitFor();
+    await page.getByRole("button", { name: "Continue counting" }).click();
+    await page.getByRole("link", { name: "orders/ 320,002 keys 30.0 MiB" }).waitFor();
+  });
+
   test("renders untrusted keys and values as text", async () => {
     const { page, warnings } = await openPage(browser, `${address}/healthy/#keys`);
     await page.getByRole("link", { name: "guests/" }).click();
@@ -135,19 +164,26 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
     await page.getByRole("link", { name: "onerror" }).click();
     await page.getByRole("heading", { name: "<script>" }).waitFor();
     expect(await page.locator("pre").first().textContent()).toContain("<img src=x onerror=");
-    expect(await page.title()).toBe("mprpc node 0");
+    expect(await page.title()).toBe("production · node 0 · mprpc-raft");
     expect(warnings).toEqual([]);
   });
 
   test("shows lock holders and watchers", async () => {
     const { page } = await openPage(browser, `${address}/healthy/#locks`);
     const lock = page.getByRole("row", { name: "locks/import" });
-    expect(await lock.getByRole("cell").nth(1).textContent()).toBe("3");
+    await lock.waitFor();
+    expect((await lock.getByRole("cell").allTextContents()).slice(1, 5)).toEqual([
+      expect.stringContaining("worker-2, PID 4711"),
+      "import",
+      "3 min",
+      "3",
+    ]);
+    await page.getByRole("cell", { name: "≥ 2 hours" }).waitFor();
     const watcher = page.getByRole("row", { name: "10.0.7.4:40112" });
     expect(await watcher.getByRole("cell").allTextContents()).toEqual([
+      "config/*",
       "10.0.7.4:40112",
       "search",
-      "config/*",
       "0",
     ]);
   });

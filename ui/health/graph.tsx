@@ -5,7 +5,7 @@ interface GraphProps {
   readonly times: readonly number[];
   /** Negative values are unknown, and leave a gap. */
   readonly line: readonly number[];
-  readonly area?: readonly number[];
+  readonly area: readonly number[];
   readonly max: number;
   readonly format: (value: number) => string;
   /** Times to mark with a vertical line. */
@@ -15,7 +15,7 @@ interface GraphProps {
   readonly choose: (at: number | null) => void;
 }
 
-/** A line and area chart. Hidden from screen readers, because the enclosing table has the same data as text. */
+/** A line and area chart. Hidden from screen readers, because its values are shown as text next to it. */
 export function Graph(props: GraphProps) {
   const { shownMs, times, line, area, max, format, marks, chosen, choose } = props;
   const end = times.at(-1) ?? 0;
@@ -46,10 +46,10 @@ export function Graph(props: GraphProps) {
         onPointerMove={follow}
         onPointerLeave={() => choose(null)}
       >
-        <path class="grid" d={`M0 50H100M0 100H100${grid}`} />
-        {isShown && area !== undefined && (
+        {isShown && (
           <path class="area" d={`M${x(times[0]!)} 100L${area.map(point).join("L")}L100 100Z`} />
         )}
+        <path class="grid" d={`M0 50H100M0 100H100${grid}`} />
         {isShown && <path class="line" d={linePath} />}
         <path class="marks" d={marks.map(vertical).join("")} />
         {chosen !== null && <path class="chosen" d={vertical(times[chosen] ?? end)} />}

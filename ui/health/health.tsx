@@ -1,16 +1,19 @@
 import type { Forecasts, Overview, TimelineResponse } from "../../cluster/admin/types.js";
-import { clockTime, relative } from "../format.js";
+import { Card } from "../card.js";
+import { clockTime, span } from "../format.js";
 import { type Live, usePolled } from "../api.js";
+import { Connectivity } from "./connectivity.js";
 import { Load } from "./load.js";
 import { Nodes } from "./nodes.js";
 import { Usage } from "./usage.js";
-import { Verdict } from "./verdict.js";
+import { Verdict, WithCommands } from "./verdict.js";
 
 /** Polling interval for data that rarely changes. */
 const slowPollMs = 5000;
 const entriesShown = 10;
-/** Forecasts within this period are shown with their cause and remedy. */
-const soonMs = 30 * 24 * 3600 * 1000;
+const dayMs = 24 * 3600 * 1000;
+/** Only forecasts within this period are listed. */
+const soonDays = 60;
 /** Forecasts within this period are labeled "now". */
 const nowWithinMs = 60_000;
 
@@ -22,7 +25,12 @@ export function Health({ live }: { readonly live: Live }) {
       <Verdict live={live} />
       {overview !== null && (
         <div class={live.isLive ? "" : "stale"}>
-          <Nodes overview={overview} />
+          <div class="row">
+            <Nodes overview={overview} />
+            {!overview.isBrief && overview.nodes.length > 1 && (
+              <Connectivity nodes={overview.nodes} />
+            )}
+          </div>
           {!overview.isBrief && <Details overview={overview} />}
         </div>
       )}
@@ -35,68 +43,76 @@ function Details({ overview }: { readonly overview: Overview }) {
   return (
     <>
       <Load overview={overview} events={timeline?.events ?? []} />
-      <div class="columns">
+      <div class="row">
+        <div class="stack">
+          <ForecastList nowMs={overview.nowMs} />
+          <RecentEvents nowMs={overview.nowMs} timeline={timeline} />
+        </div>
         <Usage figures={overview.usage} />
-        <ForecastList overview={overview} />
-        <RecentEvents overview={overview} timeline={timeline} />
       </div>
     </>
   );
 }
 
-function ForecastList({ overview: { nowMs } }: { readonly overview: Overview }) {
+function ForecastList({ nowMs }: { readonly nowMs: number }) {
   const forecasts = usePolled<Forecasts>("api/forecast", slowPollMs).value?.forecasts;
-  const ahead = forecasts?.filter(({ atMs }) => atMs !== null).slice(0, entriesShown);
+  const ahead = forecasts?.flatMap(({ atMs, ...rest }) =>
+    atMs === null ? [] : [{ ...rest, leftMs: atMs - nowMs }],
+  );
+  const soon = ahead?.filter(({ leftMs }) => leftMs < soonDays * dayMs);
+  const next = ahead?.[0];
   return (
-    <section>
-      <h2>Expiry and capacity forecast</h2>
-      {ahead?.length === 0 && <p class="quiet">Nothing upcoming.</p>}
+    <Card title="Expiry and capacity forecast">
+      {soon?.length === 0 && (
+        <p class="quiet">
+          Nothing is expected within {soonDays} days.{" "}
+          {next && `${next.what} in ${span(next.leftMs)}.`}
+        </p>
+      )}
       <ul class="entries">
-        {ahead?.map(({ what, atMs, why, remedy }) => {
-          const leftMs = atMs! - nowMs;
+        {soon?.slice(0, entriesShown).map(({ what, leftMs, why, remedy }) => {
           const isNow = leftMs < nowWithinMs;
           return (
             <li key={what}>
-              {isNow ? <b class="trouble">now</b> : <Time atMs={atMs!} nowMs={nowMs} />}
+              {isNow ? <b class="trouble">now</b> : <span class="quiet">in {span(leftMs)}</span>}
               <div>
                 {what}
-                {!isNow && leftMs < soonMs && <p class="quiet">{`${why}. ${remedy}.`}</p>}
+                {!isNow && (
+                  <p class="quiet">
+                    <WithCommands text={`${why}. ${remedy}.`} />
+                  </p>
+                )}
               </div>
             </li>
           );
         })}
       </ul>
-    </section>
+    </Card>
   );
 }
 
 interface RecentEventsProps {
-  readonly overview: Overview;
+  readonly nowMs: number;
   readonly timeline: TimelineResponse | null;
 }
 
-function RecentEvents({ overview, timeline }: RecentEventsProps) {
+function RecentEvents({ nowMs, timeline }: RecentEventsProps) {
   return (
-    <section>
-      <h2>Recent events</h2>
+    <Card title="Recent events" note="newest first">
       {timeline?.events.length === 0 && <p class="quiet">No events since this node started.</p>}
       <ul class="entries">
-        {timeline?.events.slice(0, entriesShown).map(({ atMs, text }) => (
-          <li key={`${atMs} ${text}`}>
-            <Time atMs={atMs} nowMs={overview.nowMs} />
-            <div>{text}</div>
-          </li>
-        ))}
+        {timeline?.events.slice(0, entriesShown).map(({ atMs, text }) => {
+          const iso = new Date(atMs).toISOString();
+          return (
+            <li key={`${atMs} ${text}`}>
+              <time dateTime={iso} title={iso}>
+                {nowMs - atMs < dayMs ? clockTime(atMs) : `${span(nowMs - atMs)} ago`}
+              </time>
+              <div>{text}</div>
+            </li>
+          );
+        })}
       </ul>
-    </section>
-  );
-}
-
-function Time({ atMs, nowMs }: { readonly atMs: number; readonly nowMs: number }) {
-  const iso = new Date(atMs).toISOString();
-  return (
-    <time dateTime={iso} title={`${clockTime(atMs)}, ${iso}`}>
-      {relative(atMs, nowMs)}
-    </time>
+    </Card>
   );
 }

@@ -1,5 +1,6 @@
 import { useState } from "preact/hooks";
 import type { Latency, Overview, Point, Series, TimelineEvent } from "../../cluster/admin/types.js";
+import { Card } from "../card.js";
 import { clockTime, count, latency } from "../format.js";
 import { usePolled } from "../api.js";
 import { Graph } from "./graph.js";
@@ -11,16 +12,16 @@ const minuteMs = 60_000;
 type Moment = Pick<Point, "put" | "stages" | "writesPerS" | "readsPerS">;
 
 const latencies: Readonly<Record<string, (moment: Moment) => Latency>> = {
-  total: ({ put }) => put,
-  queue: ({ stages }) => findStage(stages, "queue"),
-  disk: ({ stages }) => findStage(stages, "disk"),
-  replication: ({ stages }) => findStage(stages, "network"),
-  apply: ({ stages }) => findStage(stages, "apply"),
+  Total: ({ put }) => put,
+  Queue: ({ stages }) => findStage(stages, "queue"),
+  Disk: ({ stages }) => findStage(stages, "disk"),
+  Replication: ({ stages }) => findStage(stages, "network"),
+  Apply: ({ stages }) => findStage(stages, "apply"),
 };
 
 const rates: Readonly<Record<string, (moment: Moment) => number>> = {
-  writes: ({ writesPerS }) => writesPerS,
-  reads: ({ readsPerS }) => readsPerS,
+  Writes: ({ writesPerS }) => writesPerS,
+  Reads: ({ readsPerS }) => readsPerS,
 };
 
 interface LoadProps {
@@ -47,70 +48,67 @@ export function Load({ overview, events }: LoadProps) {
     .filter((atMs) => atMs > last - minutes * minuteMs && atMs < last);
   const maxLatency = roundUp(Math.max(1, ...points.map(({ put }) => put.p99Ms)));
   const common = { shownMs: minutes * minuteMs, times, marks: elections, chosen, choose };
+  const period = past === undefined ? `last ${minutes} minutes` : `at ${clockTime(past.atMs)}`;
   return (
-    <section>
-      <h2>
-        Last {minutes} minutes
-        <small>
-          {past !== undefined && `At ${clockTime(past.atMs)}. `}
-          {elections.length > 0 && "Dashed lines mark leader elections."}
-        </small>
-      </h2>
-      <table
-        class="load"
-        tabIndex={0}
-        aria-label="Latency and load. The left and right arrow keys select a time."
-        onKeyDown={({ key }) => choose(moveSelection(key, chosen, points.length))}
-      >
-        <tbody>
-          <tr>
-            <th scope="col">Write latency</th>
-            <th scope="col">p50</th>
-            <th scope="col">p99</th>
-            <th>
-              <TimeAxis minutes={minutes} />
-            </th>
-          </tr>
-          {Object.entries(latencies).map(([title, of]) => (
-            <tr key={title}>
-              <th scope="row">{title}</th>
-              <td>{latency(of(shown).p50Ms)}</td>
-              <td>{latency(of(shown).p99Ms)}</td>
+    <div class="row">
+      <Card title="Write latency" note={period}>
+        <table
+          class="load"
+          tabIndex={0}
+          aria-label="Write latency by stage. The left and right arrow keys select a time."
+          onKeyDown={({ key }) => choose(moveSelection(key, chosen, points.length))}
+        >
+          <thead>
+            <tr>
+              <th scope="col">Stage</th>
+              <th scope="col">
+                <span class="swatch area" /> p50
+              </th>
+              <th scope="col">
+                <span class="swatch" /> p99
+              </th>
               <td>
-                <Graph
-                  {...common}
-                  line={points.map((point) => of(point).p99Ms)}
-                  area={points.map((point) => of(point).p50Ms)}
-                  max={maxLatency}
-                  format={latency}
-                />
+                <TimeAxis minutes={minutes} />
               </td>
             </tr>
-          ))}
-        </tbody>
-        <tbody>
-          <tr>
-            <th scope="col">Requests per second</th>
-            <th colSpan={3} />
-          </tr>
-          {Object.entries(rates).map(([title, of]) => (
-            <tr key={title}>
-              <th scope="row">{title}</th>
-              <td />
-              <td>{count(of(shown))}</td>
-              <td>
-                <Graph
-                  {...common}
-                  line={points.map(of)}
-                  max={roundUp(Math.max(10, ...points.map(of)))}
-                  format={count}
-                />
-              </td>
-            </tr>
-          ))}
-        </tbody>
-      </table>
-    </section>
+          </thead>
+          <tbody>
+            {Object.entries(latencies).map(([title, of]) => (
+              <tr key={title}>
+                <th scope="row">{title}</th>
+                <td>{latency(of(shown).p50Ms)}</td>
+                <td>{latency(of(shown).p99Ms)}</td>
+                <td>
+                  <Graph
+                    {...common}
+                    line={points.map((point) => of(point).p99Ms)}
+                    area={points.map((point) => of(point).p50Ms)}
+                    max={maxLatency}
+                    format={latency}
+                  />
+                </td>
+              </tr>
+            ))}
+          </tbody>
+        </table>
+        {elections.length > 0 && <p class="legend">Dashed lines mark leader elections.</p>}
+      </Card>
+      <Card title="Requests" note={period} class="rates">
+        {Object.entries(rates).map(([title, of]) => (
+          <div key={title}>
+            <p class="quiet">{title} per second</p>
+            <b>{count(of(shown))}</b>
+            <Graph
+              {...common}
+              line={points.map(of)}
+              area={points.map((point) => Math.max(0, of(point)))}
+              max={roundUp(Math.max(10, ...points.map(of)))}
+              format={count}
+            />
+          </div>
+        ))}
+      </Card>
+    </div>
   );
 }
 
@@ -118,9 +116,12 @@ export function Load({ overview, events }: LoadProps) {
 function TimeAxis({ minutes }: { readonly minutes: number }) {
   return (
     <div class="axis">
-      {[`${minutes} min`, `${(minutes * 2) / 3}`, `${minutes / 3}`, "now"].map((label) => (
-        <span key={label}>{label}</span>
-      ))}
+      {[3, 2, 1]
+        .map((thirds) => `−${(minutes * thirds) / 3} min`)
+        .concat("now")
+        .map((label) => (
+          <span key={label}>{label}</span>
+        ))}
     </div>
   );
 }

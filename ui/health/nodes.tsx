@@ -1,13 +1,18 @@
-import type { NodeView, Overview } from "../../cluster/admin/types.js";
+import type { Finding, NodeView, Overview } from "../../cluster/admin/types.js";
+import { Card } from "../card.js";
 import { bytes, count, latency, span } from "../format.js";
+import { Icon } from "../icon.js";
 import { Table } from "../table.js";
 
 export function Nodes({ overview }: { readonly overview: Overview }) {
-  const { nodes, nowMs, findings } = overview;
+  const { nodes, nowMs, findings, term, clusterId } = overview;
   const isCustom = overview.stateMachine !== null;
   return (
-    <section class="nodes">
-      <h2>Nodes</h2>
+    <Card
+      title="Nodes"
+      class="nodes"
+      note={`term ${count(term)}${clusterId && ` · cluster ID ${clusterId}`}`}
+    >
       <Table
         columns={[
           "Node",
@@ -16,19 +21,15 @@ export function Nodes({ overview }: { readonly overview: Overview }) {
           ...(isCustom ? ["Unapplied"] : []),
           "Fsync p99",
           "Disk free",
-          "Process memory",
+          "Memory",
           "Uptime",
           "Version",
         ]}
         rows={nodes.map((node) => ({
           key: `${node.id}`,
-          hasTrouble: !node.reachable,
           cells: [
-            <Name
-              node={node}
-              hasTrouble={findings.some((one) => one.node === node.id && one.severity !== "notice")}
-            />,
-            !node.reachable ? "unreachable" : node.role,
+            <Name node={node} findings={findings} />,
+            <Role node={node} />,
             count(node.lagEntries),
             ...(isCustom ? [count(node.unappliedEntries)] : []),
             latency(node.syncP99Ms),
@@ -39,20 +40,30 @@ export function Nodes({ overview }: { readonly overview: Overview }) {
           ],
         }))}
       />
-    </section>
+    </Card>
   );
 }
 
 interface NameProps {
   readonly node: NodeView;
-  readonly hasTrouble: boolean;
+  readonly findings: readonly Finding[];
 }
 
-function Name({ node: { id, addresses, isSelf }, hasTrouble }: NameProps) {
+function Name({ node: { id, addresses, isSelf, reachable }, findings }: NameProps) {
+  const worst = findings.find(({ node }) => node === id);
+  const severity = reachable ? (worst?.severity ?? "ok") : "critical";
   return (
-    <>
-      <b class={hasTrouble ? "trouble" : ""}>{id}</b>{" "}
-      <span class="quiet">{isSelf ? "this node" : addresses.join(", ")}</span>
-    </>
+    <div class="node">
+      <Icon name={severity} label={worst?.what ?? (reachable ? "Responding" : "Not responding")} />
+      <div>
+        <b>Node {id}</b> {isSelf && <small>this node</small>}
+        <small class="line">{addresses.join(", ")}</small>
+      </div>
+    </div>
   );
+}
+
+function Role({ node: { role, reachable } }: { readonly node: NodeView }) {
+  if (!reachable) return <span class="badge critical">unreachable</span>;
+  return role === "leader" ? <span class="badge leader">leader</span> : <>{role}</>;
 }

@@ -1,4 +1,5 @@
 import type { Figure } from "../../cluster/admin/types.js";
+import { Card } from "../card.js";
 import { bytes, count } from "../format.js";
 
 /** Fraction of a limit at which usage is highlighted. */
@@ -6,14 +7,13 @@ const nearlyFull = 0.9;
 
 export function Usage({ figures }: { readonly figures: readonly Figure[] }) {
   return (
-    <section>
-      <h2>Usage</h2>
+    <Card title="Usage">
       <dl>
         {figures.map((figure) => (
           <FigureItem key={figure.name} {...figure} />
         ))}
       </dl>
-    </section>
+    </Card>
   );
 }
 

@@ -1,66 +1,67 @@
+import type { ComponentChildren } from "preact";
 import type { Finding, Overview, Severity } from "../../cluster/admin/types.js";
 import { clockTime } from "../format.js";
 import type { Live } from "../api.js";
-
-const severityNames = { ok: "", notice: "Notice", warning: "Warning", critical: "Critical" };
+import { Icon, severityNames } from "../icon.js";
 
 export function Verdict({ live }: { readonly live: Live }) {
   const { overview, isLive } = live;
   if (!isLive) return <Disconnected live={live} />;
-  if (overview === null) return <h1>Connecting…</h1>;
-  if (overview.isBrief && overview.leader !== null)
+  if (overview === null) return <Banner severity="notice" headline="Connecting…" />;
+  const { isBrief, leader, verdict, sentence, findings } = overview;
+  if (isBrief && leader !== null)
     return (
-      <div role="status">
-        <h1>Node {overview.leader} is the leader.</h1>
-        <p class="quiet">Health, load and usage require read permission for all keys.</p>
-      </div>
+      <Banner severity="notice" headline={`Node ${leader} is the leader.`}>
+        <p>Health, load and usage require read permission for all keys.</p>
+      </Banner>
     );
   return (
-    <div role="status">
-      <Headline severity={overview.verdict}>{overview.sentence}</Headline>
-      <ul class="findings">
-        {overview.findings.map((finding) => (
-          <FindingItem
-            key={`${finding.id} ${finding.node}`}
-            finding={finding}
-            isAlone={overview.findings.length === 1}
-          />
-        ))}
-      </ul>
-    </div>
+    <Banner severity={verdict === "notice" ? "ok" : verdict} headline={sentence}>
+      {findings.length > 0 && (
+        <ul class="findings">
+          {findings.map((finding) => (
+            <FindingItem
+              key={`${finding.id} ${finding.node}`}
+              finding={finding}
+              isAlone={findings.length === 1 && verdict !== "notice"}
+            />
+          ))}
+        </ul>
+      )}
+    </Banner>
   );
 }
 
-interface HeadlineProps {
+interface BannerProps {
   readonly severity: Severity;
-  readonly children: string;
+  readonly headline: string;
+  readonly children?: ComponentChildren;
 }
 
-function Headline({ severity, children }: HeadlineProps) {
-  const isFine = severity === "ok" || severity === "notice";
+function Banner({ severity, headline, children }: BannerProps) {
   return (
-    <h1 class={severity}>
-      <svg viewBox="0 0 24 24" aria-hidden="true">
-        <circle cx="12" cy="12" r="10" />
-        <path d={isFine ? "M7 12.5l3.5 3.5L17 9" : "M12 6.5v7M12 17v.5"} />
-      </svg>
-      <span>{children}</span>
-    </h1>
+    <div role="status" class={`verdict ${severity}`}>
+      <h1>
+        <Icon name={severity} />
+        <span>{headline}</span>
+      </h1>
+      {children}
+    </div>
   );
 }
 
 interface FindingItemProps {
   readonly finding: Finding;
-  /** True if this is the only finding. Its title is then omitted, because the headline repeats it. */
+  /** True if the headline names this finding and no other, so that its title can be omitted. */
   readonly isAlone: boolean;
 }
 
 function FindingItem({ finding: { severity, what, why, remedy }, isAlone }: FindingItemProps) {
   return (
-    <li class={severity}>
+    <li>
       {!isAlone && (
         <h2>
-          <small>{severityNames[severity]}</small> {what}
+          <span class={`badge ${severity}`}>{severityNames[severity]}</span> {what}
         </h2>
       )}
       <p>{why}.</p>
@@ -72,7 +73,7 @@ function FindingItem({ finding: { severity, what, why, remedy }, isAlone }: Find
 }
 
 /** Renders quoted commands as code. Quoted text that starts with a capital letter is a title, not a command. */
-function WithCommands({ text }: { readonly text: string }) {
+export function WithCommands({ text }: { readonly text: string }) {
   const parts = text.split(/"([a-z][^"]*)"/);
   return <>{parts.map((part, at) => (at % 2 === 0 ? part : <code>{part}</code>))}</>;
 }
@@ -80,17 +81,15 @@ function WithCommands({ text }: { readonly text: string }) {
 /** Shown while disconnected. Lists the other nodes, because the node serving the UI may be the one that failed. */
 function Disconnected({ live: { overview, receivedMs } }: { readonly live: Live }) {
   if (overview === null)
-    return <Headline severity="critical">This node is not responding.</Headline>;
+    return <Banner severity="critical" headline="This node is not responding." />;
+  const headline = `Node ${overview.node} has not responded since ${clockTime(receivedMs)}.`;
   return (
-    <div role="status">
-      <Headline severity="critical">
-        {`Node ${overview.node} has not responded since ${clockTime(receivedMs)}.`}
-      </Headline>
+    <Banner severity="critical" headline={headline}>
       <p>
         The data below is stale. Open the admin UI of another node
         {otherAddresses(overview)}, or run <code>mprpc doctor</code>.
       </p>
-    </div>
+    </Banner>
   );
 }
 

@@ -10,12 +10,6 @@ export function encodeKey(typed: string): string {
   return encode(String.fromCharCode(...bytes));
 }
 
-/** Returns the parent prefix: `a/` for `a/b/`. */
-export function getParentPrefix(prefixBase64: string): string {
-  const prefix = atob(prefixBase64.replaceAll("-", "+").replaceAll("_", "/"));
-  return encode(prefix.slice(0, prefix.lastIndexOf("/", prefix.length - 2) + 1));
-}
-
 /** @param latin1 a binary string with one character per byte. */
 function encode(latin1: string): string {
   return btoa(latin1).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");

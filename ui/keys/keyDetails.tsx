@@ -1,6 +1,8 @@
+import { useMemo, useState } from "preact/hooks";
 import type { KeyVersion, KeyView } from "../../kvserver/api/admin/types.js";
-import { bytes, count, counted, span } from "../format.js";
+import { bytes, count, span } from "../format.js";
 import { usePolled } from "../api.js";
+import { formatJson } from "./json.js";
 
 const pollMs = 2000;
 
@@ -12,9 +14,9 @@ interface KeyDetailsProps {
 export function KeyDetails({ keyBase64, backLink }: KeyDetailsProps) {
   const { value: view, error } = usePolled<KeyView>(`api/key?key=${keyBase64}`, pollMs);
   return (
-    <section class="key" aria-live="off">
+    <section class="card key" aria-label="Selected key">
       <a class="back" href={backLink}>
-        Back to the list
+        ← Back to the list
       </a>
       {error !== null && <p class="trouble">{error}</p>}
       {view !== null && <Details view={view} />}
@@ -25,17 +27,27 @@ export function KeyDetails({ keyBase64, backLink }: KeyDetailsProps) {
 function Details({ view }: { readonly view: KeyView }) {
   const { revision, createRevision, version, valueBytes, ttlMs, lease, history } = view;
   const older = history?.filter((one) => one.revision < revision);
+  const facts = {
+    "Value size": bytes(valueBytes),
+    Version: count(version),
+    "Created at revision": count(createRevision),
+    "Modified at revision": count(revision),
+    ...(ttlMs !== null && { "Expires in": span(ttlMs) }),
+    ...(lease !== null && { Lease: lease }),
+  };
   return (
     <>
       <h2>
         <code>{view.key}</code>
       </h2>
-      <p class="quiet">
-        {bytes(valueBytes)}, written {counted(version, "time")} since revision{" "}
-        {count(createRevision)}, last at {count(revision)}
-        {ttlMs !== null && `, expires in ${span(ttlMs)}`}
-        {lease !== null && `, attached to lease ${lease}`}
-      </p>
+      <dl class="facts">
+        {Object.entries(facts).map(([name, text]) => (
+          <div key={name}>
+            <dt>{name}</dt>
+            <dd>{text}</dd>
+          </div>
+        ))}
+      </dl>
       <Value text={view.value} isTruncated={view.isTruncated} />
       <h3>Previous values</h3>
       {older?.map((one) => (
@@ -52,11 +64,11 @@ function Details({ view }: { readonly view: KeyView }) {
 }
 
 function Version({ version: { revision, value, isTruncated } }: { readonly version: KeyVersion }) {
-  if (value === null) return <p>Deleted at revision {count(revision)}</p>;
+  if (value === null) return <p class="deleted">Deleted at revision {count(revision)}</p>;
   return (
     <details>
       <summary>
-        <span class="quiet">{count(revision)}</span> <code>{value.slice(0, 200)}</code>
+        <span class="quiet">Revision {count(revision)}</span> <code>{value.slice(0, 200)}</code>
       </summary>
       <Value text={value} isTruncated={isTruncated} />
     </details>
@@ -64,10 +76,15 @@ function Version({ version: { revision, value, isTruncated } }: { readonly versi
 }
 
 function Value({ text, isTruncated }: { readonly text: string; readonly isTruncated: boolean }) {
+  const json = useMemo(() => formatJson(text), [text]);
+  const [isRaw, setIsRaw] = useState(false);
   return (
-    <>
-      <pre tabIndex={0}>{text}</pre>
+    <div class="value">
+      {json !== null && (
+        <button onClick={() => setIsRaw(!isRaw)}>{isRaw ? "Format JSON" : "Show raw"}</button>
+      )}
+      <pre tabIndex={0}>{isRaw ? text : (json ?? text)}</pre>
       {isTruncated && <p class="quiet">The value is truncated.</p>}
-    </>
+    </div>
   );
 }

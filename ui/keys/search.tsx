@@ -34,18 +34,16 @@ export function Search({ shown }: { readonly shown: string }) {
     location.replace(linkTo("keys", { prefix: encodeKey(typed) }));
   };
   return (
-    <label>
-      Key prefix
-      <input
-        ref={field}
-        type="search"
-        value={text}
-        placeholder="press / to search"
-        autoComplete="off"
-        autoCapitalize="off"
-        spellcheck={false}
-        onInput={({ currentTarget }) => search(currentTarget.value)}
-      />
-    </label>
+    <input
+      ref={field}
+      type="search"
+      aria-label="Key prefix"
+      value={text}
+      placeholder="Search by prefix (press /)"
+      autoComplete="off"
+      autoCapitalize="off"
+      spellcheck={false}
+      onInput={({ currentTarget }) => search(currentTarget.value)}
+    />
   );
 }

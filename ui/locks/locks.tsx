@@ -1,4 +1,5 @@
-import type { LeaseList, LeaseView } from "../../kvserver/api/admin/types.js";
+import type { LeaseList, LeaseView, LockHolder } from "../../kvserver/api/admin/types.js";
+import { Card } from "../card.js";
 import { count, span } from "../format.js";
 import { usePolled } from "../api.js";
 import { Table } from "../table.js";
@@ -11,69 +12,85 @@ export function Locks() {
     return <p class={error === null ? "quiet" : "trouble"}>{error ?? "Loading…"}</p>;
   const { leases, showsAll } = value;
   const held = leases.flatMap((lease) =>
-    lease.locks.filter(({ isHeld }) => isHeld).map((lock) => ({ lease, ...lock })),
+    lease.locks.flatMap(({ holder, ...lock }) => (holder ? [{ lease, holder, ...lock }] : [])),
   );
   // Exclude the leases that only serve a lock. Waiters are counted in the lock's row.
   const others = leases.filter(({ keys, locks }) => keys.length > 0 || locks.length === 0);
   const isComplete = value.omittedCount === 0 && showsAll;
   const hasOwners = showsAll && leases.some(({ owner }) => owner !== "");
-  const leaseColumns = ["Expires", ...(hasOwners ? ["Owner"] : []), "Lease"];
-  const getLeaseCells = ({ id, owner, leftMs }: LeaseView) => [
-    `in ${span(leftMs)}`,
-    ...(hasOwners ? [owner || "–"] : []),
-    <code>{id}</code>,
-  ];
+  const ownerColumn = hasOwners ? ["User"] : [];
+  const getOwnerCell = ({ owner }: LeaseView) => (hasOwners ? [owner || "–"] : []);
   return (
-    <>
-      {!showsAll && <section class="quiet">Only your own leases and watchers are shown.</section>}
+    <div class="stack">
+      {!showsAll && <p class="quiet">Only your own leases and watchers are shown.</p>}
       {value.omittedCount > 0 && (
         <p class="trouble">
           {`Only the oldest leases are shown: ${count(value.omittedCount)} are omitted and may hold locks.`}
         </p>
       )}
-      <section class="leases">
-        <h2>Locks</h2>
+      <Card title="Locks and elections" note="age counts from the holder's request" class="locks">
         <Table
-          columns={["Lock", "Waiters", ...leaseColumns]}
+          columns={["Name", "Holder", ...ownerColumn, "Age", "Waiters", "Token", "Expires in"]}
           ifEmpty={isComplete ? "No locks are held." : "None of the leases shown holds a lock."}
           rows={held
             .sort((a, b) => b.waiting - a.waiting)
-            .map(({ lease, name, waiting }) => ({
+            .map(({ lease, holder, name, waiting }) => ({
               key: name,
-              cells: [<code>{name}</code>, count(waiting), ...getLeaseCells(lease)],
+              cells: [
+                <code>{name}</code>,
+                <>
+                  {describeHolder(name, holder)}
+                  <small class="line">lease {lease.id}</small>
+                </>,
+                ...getOwnerCell(lease),
+                `${holder.isOlder ? "≥ " : ""}${span(holder.ageMs)}`,
+                count(waiting),
+                count(holder.token),
+                span(lease.leftMs),
+              ],
             }))}
         />
-      </section>
-      <section class="leases">
-        <h2>Other leases</h2>
+      </Card>
+      <Card title="Other leases">
         <Table
-          columns={["Attached keys", ...leaseColumns]}
+          columns={["Attached keys", "Lease", ...ownerColumn, "TTL", "Expires in"]}
           ifEmpty={isComplete ? "No other leases." : "None to show."}
           rows={others.map((lease) => ({
             key: lease.id,
-            cells: [<Codes texts={lease.keys} />, ...getLeaseCells(lease)],
+            cells: [
+              <Codes texts={lease.keys} />,
+              <code>{lease.id}</code>,
+              ...getOwnerCell(lease),
+              span(lease.ttlMs),
+              span(lease.leftMs),
+            ],
           }))}
         />
-      </section>
-      <section>
-        <h2>Watchers on this node</h2>
+      </Card>
+      <Card title="Watchers" note="on this node">
         <Table
-          columns={["Client", "User", "Key ranges", "Lag (revisions)"]}
+          columns={["Key ranges", "Client", "User", "Lag (revisions)"]}
           ifEmpty={showsAll ? "No watchers." : "None to show."}
           rows={value.watchers.map(({ peer, user, ranges, lagRevisions }, at) => ({
             key: `${peer} ${at}`,
-            cells: [peer, user || "–", <Codes texts={ranges} />, count(lagRevisions)],
+            cells: [<Codes texts={ranges} />, peer, user || "–", count(lagRevisions)],
           }))}
         />
-      </section>
-    </>
+      </Card>
+    </div>
   );
+}
+
+/** A Clerk stores "HOST PID" in the key of a lock. etcd's clients store nothing, and a candidate stores any value. */
+function describeHolder(name: string, { value }: LockHolder): string {
+  return name.includes("locks/") ? value.replace(/^(\S+) (\d+)$/, "$1, PID $2") : value;
 }
 
 /** Renders each string as code on its own line. */
 function Codes({ texts }: { readonly texts: readonly string[] }) {
   return (
     <>
+      {texts.length === 0 && "–"}
       {texts.map((text) => (
         <code key={text} class="line">
           {text}

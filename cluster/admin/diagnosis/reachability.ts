@@ -1,5 +1,6 @@
 import type { NodeStatus } from "../../../proto/status.js";
 import { uninitialized } from "../../../raft/transport/peerDirectory.js";
+import type { Link } from "../types.js";
 
 /** A failed connection from node `from` to node `to`. */
 export interface BrokenLink {
@@ -57,6 +58,11 @@ export class Reachability {
   reaches(from: number, to: number): boolean | undefined {
     const problem = this.#problems.get(from)?.get(to);
     return problem === undefined ? undefined : problem === "";
+  }
+
+  /** Returns the links of known state that start at `from`. */
+  getLinks(from: number): Link[] {
+    return Array.from(this.#problems.get(from) ?? [], ([to, problem]) => ({ to, problem }));
   }
 
   /** Whether the node has responded to the caller. */

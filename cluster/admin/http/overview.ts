@@ -3,6 +3,7 @@ import type { Member } from "../../../raft/core/members.js";
 import type { StatusDetail } from "../../auth/accessPolicy.js";
 import { getLatency, getStages, sumReadsPerS, type ClusterView } from "../clusterView.js";
 import { diagnose } from "../diagnosis/diagnosis.js";
+import { Reachability } from "../diagnosis/reachability.js";
 import type { AdminExtension } from "../extension.js";
 import { findLeader, type Observation } from "../observer.js";
 import type { Figure, NodeView, Overview } from "../types.js";
@@ -17,6 +18,7 @@ export function buildOverview(
   const { nodes, atMs } = latest;
   const { severity, sentence, faultTolerance, findings } = diagnose(nodes, atMs);
   const leader = findLeader(nodes);
+  const reachability = new Reachability(nodes);
   const own = nodes.find(({ id }) => id === raft.id)?.status ?? null;
   const isBrief = detail === "brief";
   const status = isBrief ? null : (leader?.status ?? own);
@@ -28,6 +30,7 @@ export function buildOverview(
     nowMs: atMs,
     node: raft.id,
     clusterId: raft.committedMembers.clusterId ?? "",
+    clusterName: view.config.clusterName,
     stateMachine: getStateMachineName(view.config.replica.status.Application ?? ""),
     leader: leader?.id ?? null,
     term: raft.term,
@@ -36,7 +39,10 @@ export function buildOverview(
     sentence,
     faultTolerance,
     findings: [...findings],
-    nodes: raft.members.members.map((member) => toNodeView(member, latest, leader, raft.id)),
+    nodes: raft.members.members.map((member) => ({
+      ...toNodeView(member, latest, leader, raft.id),
+      links: reachability.getLinks(member.id),
+    })),
     rates: {
       readsPerS: isBrief ? -1 : sumReadsPerS(nodes),
       writesPerS: load?.WritesPerS ?? -1,
@@ -60,7 +66,7 @@ function toNodeView(
   { nodes, atMs }: Observation,
   leader: NodeStatus | undefined,
   me: number,
-): NodeView {
+): Omit<NodeView, "links"> {
   const status = nodes.find((node) => node.id === id)?.status ?? null;
   const load = status?.Load ?? null;
   const peer = leader?.status?.Peers.find(({ NodeId }) => NodeId === id);

@@ -17,10 +17,10 @@ import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import { toAsyncIterable } from "../../../rpc/streams/streamSource.js";
 import type { User } from "../../state/users/users.js";
-import { type EncodedResult, type Store, type StoreReply } from "../../store.js";
+import { type EncodedResult, type EntryFormat, type Store, type StoreReply } from "../../store.js";
 import { nativeWatchOptions, type EncodedReply } from "../../watch/events.js";
 import { HttpError } from "../../../rpc/http/httpError.js";
-import type { KeyEntry, KeyPage, KeyVersion, KeyView } from "./types.js";
+import type { KeyEntry, KeyPage, KeyVersion, KeyView, NamedPrefix, PrefixSize } from "./types.js";
 
 export interface StoreCaller {
   readonly user: User;
@@ -28,6 +28,7 @@ export interface StoreCaller {
 }
 
 const maxEntries = 200;
+const maxBreadcrumbs = 16;
 /** Each read counts against the user's rate limit, and a large prefix takes up to two. */
 const maxReadsPerPage = 32;
 const maxKeysPerRead = 1_000;
@@ -40,29 +41,28 @@ const maxHistoryMs = 5_000;
 const maxHistoryAttempts = 8;
 const separator = "/".charCodeAt(0);
 
-/**
- * Lists one level of the key hierarchy under `prefix`, with "/" as the delimiter. The store denies a range unless all
- * of it is permitted, so only the user's own ranges are read, and the page cannot depend on any other key.
- */
+interface ListedKey {
+  readonly key: Uint8Array;
+  readonly revision: number;
+  /** Size of the key and its value. */
+  readonly bytes: number;
+}
+
+/** Lists one level of the key hierarchy under `prefix`, with "/" as the delimiter. */
 export async function listKeys(
   store: Store,
-  { user, controller }: StoreCaller,
+  caller: StoreCaller,
   prefix: Uint8Array,
   after: Uint8Array,
 ): Promise<KeyPage> {
+  const { user } = caller;
   const { end } = prefixRange(prefix);
   const entries: KeyEntry[] = [];
   let from: Uint8Array | null = Buffer.compare(after, prefix) > 0 ? after : prefix;
   for (let count = 0; from !== null && count < maxReadsPerPage; count++) {
-    const reads = user.read
-      .intersect({ key: from, end })
-      .map((range) => ({ ...createRead(), ...range, keysOnly: true, limit: maxKeysPerRead }));
     try {
-      const results = await readRanges(store, controller, reads);
-      const truncated = results.findIndex(({ more }) => more);
-      const contiguous = truncated < 0 ? results : results.slice(0, truncated + 1);
-      const found = decodeEntries(contiguous.flatMap(({ chunks }) => chunks));
-      from = addEntries(entries, found, truncated >= 0, prefix.length);
+      const { found, more } = await readKeys(store, caller, { key: from, end });
+      from = addEntries(entries, found, more, prefix.length);
     } catch (error) {
       // Let a user with a low rate limit advance by shorter pages.
       if (entries.length > 0) break;
@@ -73,6 +73,7 @@ export async function listKeys(
   const permitted = user.read.isAll ? null : user.read.intersect(prefixRange(noBytes));
   return {
     prefix: toDisplayText(prefix),
+    breadcrumbs: splitPrefix(prefix),
     entries,
     afterBase64: from && toBase64(from),
     readableRanges:
@@ -83,20 +84,69 @@ export async function listKeys(
   };
 }
 
+/** Adds up the keys under `prefix` from `after` on, as far as one request may read. */
+export async function measurePrefix(
+  store: Store,
+  caller: StoreCaller,
+  prefix: Uint8Array,
+  after: Uint8Array,
+): Promise<PrefixSize> {
+  const { end } = prefixRange(prefix);
+  let [keys, bytes] = [0, 0];
+  let from: Uint8Array | null = Buffer.compare(after, prefix) > 0 ? after : prefix;
+  for (let count = 0; from !== null && count < maxReadsPerPage; count++) {
+    const { found, more } = await readKeys(store, caller, { key: from, end });
+    keys += found.length;
+    bytes += sumBytes(found);
+    from = more ? keyAfter(found.at(-1)!.key) : null;
+  }
+  return { keys, bytes, afterBase64: from && toBase64(from) };
+}
+
+/**
+ * Reads the first keys of `range`, with their sizes but without their values. The store denies a range unless all of it
+ * is permitted, so only the user's own ranges are read, and the result cannot depend on any other key.
+ */
+async function readKeys(
+  store: Store,
+  { user, controller }: StoreCaller,
+  range: Range,
+): Promise<{ found: ListedKey[]; more: boolean }> {
+  const reads = user.read
+    .intersect(range)
+    .map((part) => ({ ...createRead(), ...part, keysOnly: true, limit: maxKeysPerRead }));
+  const results = await readRanges(store, controller, reads, writeSizedKey);
+  const truncated = results.findIndex(({ more }) => more);
+  const contiguous = truncated < 0 ? results : results.slice(0, truncated + 1);
+  const found = decodeEntries(contiguous.flatMap(({ chunks }) => chunks)).map(
+    ({ key, modRevision, version }) => ({ key, revision: modRevision, bytes: version }),
+  );
+  return { found, more: truncated >= 0 };
+}
+
+/** An entry has no field for a size, so `version` carries it to `readKeys`. */
+const writeSizedKey: EntryFormat = ({ key, modRevision, valueBytes = 0 }, writer) =>
+  writeResultEntry({ key, modRevision, version: key.length + valueBytes }, writer);
+
+function sumBytes(keys: readonly ListedKey[]): number {
+  return keys.reduce((sum, { bytes }) => sum + bytes, 0);
+}
+
 /** Groups keys by their next path segment. Returns the key to continue from, or null at the end. */
 function addEntries(
   entries: KeyEntry[],
-  found: readonly KvEntry[],
+  found: readonly ListedKey[],
   more: boolean,
   prefixBytes: number,
 ): Uint8Array | null {
   for (let at = 0; at < found.length;) {
-    const { key, modRevision: revision } = found[at]!;
+    const { key, revision, bytes } = found[at]!;
     if (entries.length === maxEntries) return key;
     const path = Buffer.from(key.subarray(0, key.indexOf(separator, prefixBytes) + 1));
     const first = at++;
     if (path.length === 0) {
-      entries.push({ kind: "key", name: toDisplayText(key), keyBase64: toBase64(key), revision });
+      const name = toDisplayText(key);
+      entries.push({ kind: "key", name, keyBase64: toBase64(key), revision, bytes });
       continue;
     }
     while (at < found.length && path.equals(found[at]!.key.subarray(0, path.length))) at++;
@@ -104,7 +154,9 @@ function addEntries(
     // Give the prefix a read of its own, so that its count is exact unless it is large.
     if (hasMore && first > 0) return key;
     const [name, prefixBase64] = [toDisplayText(path), toBase64(path)];
-    entries.push({ kind: "prefix", name, prefixBase64, keys: at - first, hasMore });
+    const size = { keys: at - first, bytes: sumBytes(found.slice(first, at)) };
+    const afterBase64 = hasMore ? toBase64(keyAfter(found[at - 1]!.key)) : null;
+    entries.push({ kind: "prefix", name, prefixBase64, ...size, afterBase64 });
     if (hasMore) return prefixRange(path).end;
   }
   return more ? keyAfter(found.at(-1)!.key) : null;
@@ -115,9 +167,10 @@ export async function readRanges(
   store: Store,
   controller: MprpcController,
   reads: readonly RangeRead[],
+  format: EntryFormat = writeResultEntry,
 ): Promise<readonly EncodedResult[]> {
   const request = { reads, revision: 0, stale: true, anyNode: true, maxAgeMs: 0 };
-  const options = { format: writeResultEntry, maxPageBytes: maxReadBytes };
+  const options = { format, maxPageBytes: maxReadBytes };
   const { outcome, results } = await toPromise<StoreReply>((done) =>
     store.range(request, controller, options, done),
   );
@@ -203,6 +256,18 @@ async function readHistory(
     history.push({ revision, ...shown, ...(version === 0 && { value: null }) });
   }
   return { history, historyFloor: from - 1 };
+}
+
+/** Splits a prefix after each delimiter. Segments beyond the limit stay joined. */
+function splitPrefix(prefix: Uint8Array): NamedPrefix[] {
+  const segments: NamedPrefix[] = [];
+  for (let start = 0, end = 0; start < prefix.length; start = end) {
+    const isLast = segments.length === maxBreadcrumbs - 1;
+    end = (isLast ? 0 : prefix.indexOf(separator, start) + 1) || prefix.length;
+    const name = toDisplayText(prefix.subarray(start, end));
+    segments.push({ name, prefixBase64: toBase64(prefix.subarray(0, end)) });
+  }
+  return segments;
 }
 
 function formatValue(value: Uint8Array, maxBytes: number): { value: string; isTruncated: boolean } {

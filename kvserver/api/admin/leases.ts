@@ -1,19 +1,23 @@
 import { toPromise } from "../../../cluster/requestError.js";
-import { equalBytes, toHex, toLatin1 } from "../../../lib/bytes.js";
+import { noBytes, toHex, toLatin1 } from "../../../lib/bytes.js";
 import { prefixRange, SortBy, type Range } from "../../../proto/keyValue.js";
 import { decodeEntries } from "../../../proto/keyValueCodecs.js";
 import { createRead } from "../../../proto/keyValueParts.js";
 import { isQueueKey } from "../../../proto/waitQueue.js";
+import type { RevisionAge } from "../../requests/revisionTimes.js";
 import type { FrontEndParts } from "../../requests/serviceParts.js";
 import type { User } from "../../state/users/users.js";
-import { type LeaseInfo, type LeaseListing, type Store } from "../../store.js";
-import type { LeaseList, LeaseView, WatcherView } from "./types.js";
+import { type LeaseInfo, type LeaseListing } from "../../store.js";
+import type { LeaseList, LeaseView, LockHolder, WatcherView } from "./types.js";
 import { formatRange, readRanges, toDisplayText, type StoreCaller } from "./keys.js";
 
-type Server = Pick<FrontEndParts, "store" | "watches" | "access">;
+type Server = Pick<FrontEndParts, "store" | "watches" | "access" | "compactor">;
 
 const query = { maxLeases: 1_000, maxKeysPerLease: 20, stale: true };
 const maxWatchers = 1_000;
+const holderBytesShown = 200;
+/** An age is reported as a lower bound if its uncertainty exceeds both of these. */
+const [ageToleranceMs, ageToleranceShare] = [5_000, 1 / 8];
 
 /** Lists locks, other leases, and this node's watchers. */
 export async function listLeases(server: Server, caller: StoreCaller): Promise<LeaseList> {
@@ -22,7 +26,7 @@ export async function listLeases(server: Server, caller: StoreCaller): Promise<L
     store.describeLeases(query, caller.controller, done),
   );
   return {
-    leases: await toLeaseViews(store, caller, leases),
+    leases: await toLeaseViews(server, caller, leases),
     omittedCount,
     watchers: watcherViews(server, caller.user),
     showsAll: caller.user.isAdmin,
@@ -31,7 +35,7 @@ export async function listLeases(server: Server, caller: StoreCaller): Promise<L
 
 /** Reads the queue of each lock that a lease has joined, because the other contenders' leases may not be listed. */
 async function toLeaseViews(
-  store: Store,
+  { store, compactor }: Server,
   { user, controller }: StoreCaller,
   leases: readonly LeaseInfo[],
 ): Promise<LeaseView[]> {
@@ -42,7 +46,17 @@ async function toLeaseViews(
   const oldest = { sortBy: SortBy.createRevision, limit: 1, keysOnly: true, withCount: true };
   const reads = [...queues.values()].map((range) => ({ ...createRead(), ...range, ...oldest }));
   const results = reads.length === 0 ? [] : await readRanges(store, controller, reads);
-  const heads = new Map([...queues.keys()].map((queue, at) => [queue, results[at]!]));
+  const counts = new Map([...queues.keys()].map((queue, at) => [queue, results[at]!.count]));
+  const heads = decodeEntries(results.flatMap(({ chunks }) => chunks));
+  // A sorted read would hold the values of all waiters in memory, so those of the holders are read separately.
+  const valueReads = heads.map(({ key }) => createRead(key));
+  const found = heads.length === 0 ? [] : await readRanges(store, controller, valueReads);
+  const holders = new Map(
+    heads.map(({ key, createRevision }, at) => {
+      const value = decodeEntries(found[at]!.chunks)[0]?.value ?? noBytes;
+      return [toLatin1(key), toHolder(value, createRevision, compactor.getAge(createRevision))];
+    }),
+  );
   return leases.map(({ id, owner, ttlMs, leftMs, keys }) => ({
     id: toHex(id),
     owner,
@@ -52,14 +66,24 @@ async function toLeaseViews(
     locks: keys
       .filter((key) => isLockKey(key, id))
       .map((key) => {
-        const { chunks, count } = heads.get(getQueueId(key))!;
+        const holder = holders.get(toLatin1(key)) ?? null;
         return {
           name: toDisplayText(getQueue(key).key.subarray(0, -1)),
-          isHeld: decodeEntries(chunks).some((first) => equalBytes(first.key, key)),
-          waiting: Math.max(0, count - 1),
+          waiting: Math.max(0, counts.get(getQueueId(key))! - 1),
+          holder,
         };
       }),
   }));
+}
+
+function toHolder(value: Uint8Array, token: number, { minMs, maxMs }: RevisionAge): LockHolder {
+  const isOlder = maxMs - minMs > Math.max(ageToleranceMs, minMs * ageToleranceShare);
+  return {
+    value: toDisplayText(value.subarray(0, holderBytesShown)),
+    token,
+    ageMs: minMs,
+    isOlder,
+  };
 }
 
 function getQueue(lockKey: Uint8Array): Range {

@@ -2,7 +2,7 @@ import type { AdminExtension } from "../../../cluster/admin/extension.js";
 import type { HttpCaller } from "../../../cluster/admin/http/httpAuth.js";
 import type { FrontEndParts } from "../../requests/serviceParts.js";
 import { getStoreMetrics, getStoreUsage } from "./figures.js";
-import { getKeyView, listKeys, type StoreCaller } from "./keys.js";
+import { getKeyView, listKeys, measurePrefix, type StoreCaller } from "./keys.js";
 import { listLeases } from "./leases.js";
 
 /** The store's figures, and the routes through which the admin UI browses it. */
@@ -18,6 +18,8 @@ export function extendAdmin(server: FrontEndParts): AdminExtension {
     "/api/leases": (_, caller) => listLeases(server, identify(caller)),
     "/api/keys": (query, caller) =>
       listKeys(store, identify(caller), getBytes(query, "prefix"), getBytes(query, "after")),
+    "/api/size": (query, caller) =>
+      measurePrefix(store, identify(caller), getBytes(query, "prefix"), getBytes(query, "after")),
     "/api/key": (query, caller) => getKeyView(store, identify(caller), getBytes(query, "key")),
   };
   return { routes, getMetrics: () => getStoreMetrics(server), getUsage: getStoreUsage };

@@ -5,23 +5,40 @@
  * | path                         | response                                    |
  * | ---------------------------- | ------------------------------------------- |
  * | `/api/keys?prefix=P&after=K` | `KeyPage`; P and K in base64url, or omitted |
+ * | `/api/size?prefix=P&after=K` | `PrefixSize` of up to 32,000 keys           |
  * | `/api/key?key=K`             | `KeyView`, or status 404                    |
  * | `/api/leases`                | `LeaseList`                                 |
  */
 
+/** The keys under a prefix that the user may read. */
+export interface PrefixSize {
+  keys: number;
+  /** Total size of the keys and their current values. */
+  bytes: number;
+  /** Null if all keys were counted. Otherwise, pass it as `after` to `/api/size`, and add the results. */
+  afterBase64: string | null;
+}
+
+export interface NamedPrefix {
+  name: string;
+  prefixBase64: string;
+}
+
 export type KeyEntry =
-  /** `keys` counts the keys that the user may read. With `hasMore`, counting stopped there. */
-  | { kind: "prefix"; name: string; prefixBase64: string; keys: number; hasMore: boolean }
-  | { kind: "key"; name: string; keyBase64: string; revision: number };
+  | ({ kind: "prefix" } & NamedPrefix & PrefixSize)
+  /** `bytes` is the size of the key and its value. */
+  | { kind: "key"; name: string; keyBase64: string; revision: number; bytes: number };
 
 /** One level of the key hierarchy, with `/` as the delimiter. */
 export interface KeyPage {
   prefix: string;
+  /** The segments of `prefix`, each with the prefix that ends with it. */
+  breadcrumbs: NamedPrefix[];
   entries: KeyEntry[];
   /** Pagination cursor to pass as `after`; null on the last page. */
   afterBase64: string | null;
   /** The ranges that the user may read, each with a prefix that contains it. Null if the user may read all keys. */
-  readableRanges: { name: string; prefixBase64: string }[] | null;
+  readableRanges: NamedPrefix[] | null;
 }
 
 export interface KeyVersion {
@@ -50,6 +67,25 @@ export interface KeyView {
   historyFloor: number;
 }
 
+export interface LockView {
+  name: string;
+  /** Number of contenders after the first. The nodes do not know how many permits a semaphore has. */
+  waiting: number;
+  /** Null unless the lease is first in the lock's queue. */
+  holder: LockHolder | null;
+}
+
+export interface LockHolder {
+  /** The start of the holder's value. A Clerk stores its host name and process ID, or its value in an election. */
+  value: string;
+  /** The fencing token. */
+  token: number;
+  /** Time since the holder requested the lock, which includes its wait in the queue. */
+  ageMs: number;
+  /** True if the age may be much greater, usually because the lock is older than this node's process. */
+  isOlder: boolean;
+}
+
 export interface LeaseView {
   id: string;
   /** Empty if the lease was granted without authentication. */
@@ -59,8 +95,8 @@ export interface LeaseView {
   leftMs: number;
   /** Up to 20 attached keys, excluding those of `locks`. */
   keys: string[];
-  /** The locks that the lease holds or waits for. `waiting` counts all contenders but the first. */
-  locks: { name: string; isHeld: boolean; waiting: number }[];
+  /** The locks that the lease holds or waits for. */
+  locks: LockView[];
 }
 
 export interface WatcherView {

@@ -1,6 +1,7 @@
 import { text as readText } from "node:stream/consumers";
 import { once } from "node:events";
 import { request as httpRequest, type IncomingMessage } from "node:http";
+import { hostname } from "node:os";
 import { afterAll, beforeAll, expect, it } from "vitest";
 import type { Overview } from "../../../cluster/admin/types.js";
 import type { KeyPage, KeyView, LeaseList } from "../../../kvserver/api/admin/types.js";
@@ -17,7 +18,8 @@ let port: number;
 
 beforeAll(async () => {
   [port] = (await freePorts(1)) as [number];
-  cluster = await startTestCluster({ nodes: 1, settings: { adminPort: port } });
+  const settings = { adminPort: port, clusterName: "Zürich staging" };
+  cluster = await startTestCluster({ nodes: 1, settings });
 });
 
 afterAll(() => cluster.close());
@@ -63,6 +65,7 @@ it("serves a cluster overview and streams updates", async () => {
   });
   expect(overview.findings).toEqual([]);
   expect(overview).toMatchObject({ node: 0, leader: 0, verdict: "ok", faultTolerance: 0 });
+  expect(overview.clusterName).toBe("Zürich staging");
   expect(overview.nodes).toMatchObject([{ id: 0, role: "leader", isSelf: true, reachable: true }]);
 
   const events = await fetch(`http://127.0.0.1:${port}/api/events`);
@@ -81,12 +84,16 @@ it("shows the key tree, a value and its history", async () => {
   await clerk.put("x", "new");
   const root = await json<KeyPage>("/api/keys");
   expect(root.entries).toMatchObject([
-    { kind: "prefix", name: "jobs/", keys: 3 },
-    { kind: "key", name: "x" },
+    { kind: "prefix", name: "jobs/", keys: 3, bytes: 32, afterBase64: null },
+    { kind: "key", name: "x", bytes: 4 },
   ]);
   expect(root.afterBase64).toBeNull();
   const jobs = await json<KeyPage>(`/api/keys?prefix=${base64("jobs/")}`);
   expect(jobs.entries.map(({ name }) => name)).toEqual(["jobs/1", "jobs/2", "jobs/done/"]);
+  expect((await json<KeyPage>(`/api/keys?prefix=${base64("jobs/do")}`)).breadcrumbs).toEqual([
+    { name: "jobs/", prefixBase64: base64("jobs/") },
+    { name: "do", prefixBase64: base64("jobs/do") },
+  ]);
   const view = await json<KeyView>(`/api/key?key=${base64("x")}`);
   expect(view).toMatchObject({ key: "x", value: "new", valueBytes: 3, version: 1 });
   expect(view.history!.map(({ value }) => value)).toEqual(["new", null, "old"]);
@@ -109,7 +116,7 @@ it("paginates keys", async () => {
   expect(seen).toEqual(names);
 });
 
-it("shows locks, their waiters, and watchers", async () => {
+it("shows locks, their holders and waiters, and watchers", async () => {
   const [first, second] = [cluster.clerk(), cluster.clerk()];
   const lock = await first.lock("door");
   const stopped = new AbortController();
@@ -122,10 +129,14 @@ it("shows locks, their waiters, and watchers", async () => {
       found
     );
   });
-  expect(leases.flatMap(({ locks }) => locks)).toEqual([
-    { name: "locks/door", isHeld: true, waiting: 1 },
-    { name: "locks/door", isHeld: false, waiting: 1 },
+  const holder = { value: `${hostname()} ${process.pid}`, token: lock.token };
+  expect(leases.flatMap(({ locks }) => locks)).toMatchObject([
+    { name: "locks/door", holder, waiting: 1 },
+    { name: "locks/door", holder: null, waiting: 1 },
   ]);
+  await eventually("the lock to age", async () => {
+    return (await json<LeaseList>("/api/leases")).leases[0]!.locks[0]!.holder!.ageMs > 0;
+  });
   expect(leases[0]!.leftMs).toBeGreaterThan(0);
   expect(watchers[0]!.ranges[0]).toContain("door");
   stopped.abort();

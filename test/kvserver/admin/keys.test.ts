@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
 import type { Overview } from "../../../cluster/admin/types.js";
-import type { KeyPage, KeyView, LeaseList } from "../../../kvserver/api/admin/types.js";
+import type { KeyPage, KeyView, LeaseList, PrefixSize } from "../../../kvserver/api/admin/types.js";
 import { AccessMethods } from "../../../proto/index.js";
 import { OperationKind } from "../../../proto/keyValue.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
@@ -73,14 +73,25 @@ describe("with access control enabled", () => {
     const pages = await listPages("app", "app/");
     const names = pages.flatMap(({ entries }) => entries.map(({ name }) => name));
     expect(names).toEqual(["app/a", "app/big/", ...numbered("app/k", 250)]);
-    expect(pages[0]!.entries[1]).toMatchObject({ keys: 1_000, hasMore: true });
+    expect(pages[0]!.entries[1]).toMatchObject({ keys: 1_000, bytes: 18_000 });
     expect(pages.map(({ afterBase64 }) => afterBase64)).toEqual([base64("app/k10198"), null]);
   });
 
   it("a partly permitted prefix counts only the permitted keys", async () => {
     const [page] = await listPages("ada", "");
-    expect(page!.entries).toMatchObject([{ name: "m1" }, { name: "team/", keys: 2 }]);
+    expect(page!.entries).toMatchObject([{ name: "m1" }, { name: "team/", keys: 2, bytes: 30 }]);
     expect(page!.readableRanges!.map(({ name }) => name)).toEqual(["m*", "team/ada/*", "unused/*"]);
+  });
+
+  const measure = (user: string, prefix: string, after = "") =>
+    admin.json<PrefixSize>(`/api/size?prefix=${base64(prefix)}&after=${after}`, user);
+
+  it("sizes include only permitted keys, and continue where the listing stopped", async () => {
+    expect(await measure("ada", "team/")).toEqual({ keys: 2, bytes: 30, afterBase64: null });
+    expect(await measure("ada", "secret/")).toEqual({ keys: 0, bytes: 0, afterBase64: null });
+    expect(await measure("app", "app/big/")).toMatchObject({ keys: 1_100, bytes: 19_800 });
+    const { afterBase64 } = (await listPages("app", "app/"))[0]!.entries[1] as PrefixSize;
+    expect(await measure("app", "app/big/", afterBase64!)).toMatchObject({ keys: 100 });
   });
 
   it("a forbidden key is denied whether or not it exists", async () => {

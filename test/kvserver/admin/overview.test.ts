@@ -33,3 +33,12 @@ test("a node's start time does not depend on its wall clock", () => {
   const nodes = createStatuses(2, { UptimeMs: 40_000, Load: { StartedMs: 9_000_000 } });
   expect(createOverview(nodes).nodes[0]!.startedMs).toBe(60_000);
 });
+
+test("each node lists the links that it has probed, and one that has not responded lists none", () => {
+  const { nodes } = createOverview(createStatuses(3, {}, {}, "timed out"));
+  expect(nodes[0]!.links).toEqual([
+    { to: 1, problem: "" },
+    { to: 2, problem: "timed out" },
+  ]);
+  expect(nodes[2]!.links).toEqual([]);
+});
