@@ -11,7 +11,11 @@
 import type { SnapshotMeta } from "../../raft/core/types.js";
 import { getU32, getU64, putU32, putU64 } from "../../lib/bytes.js";
 import { crc32 } from "../../lib/crc32.js";
-import { describeUnsupportedFormat, fileFormat } from "../../raft/persister/fileFormat.js";
+import {
+  describeUnsupportedFormat,
+  fileFormat,
+  parseFileFormat,
+} from "../../raft/persister/fileFormat.js";
 import { storageIdBytes } from "../../raft/persister/identity.js";
 
 export const backupHeaderBytes = 64;
@@ -95,10 +99,8 @@ export function decodeBackupHeader(bytes: Uint8Array, file: string): BackupHeade
       "create one with mprpc backup or mprpc data export",
     );
   }
-  const isIntact =
-    bytes.length === backupHeaderBytes && headerCrc(bytes) === crc32(bytes, 0, HEADER_CRC_AT);
-  if (!isIntact) throw new BackupError("header checksum mismatch", file, 0);
-  const format = getU32(bytes, 8);
+  const format = parseFileFormat(bytes, MAGIC);
+  if (format === null) throw new BackupError("header checksum mismatch", file, 0);
   if (format !== fileFormat)
     throw new BackupError("unsupported backup format", file, 8, describeUnsupportedFormat(format));
   const meta = { index: getU64(bytes, 32), term: getU64(bytes, 40) };

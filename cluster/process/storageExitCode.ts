@@ -2,6 +2,7 @@ import { RemovedError } from "../node/removedError.js";
 import { exitCodes } from "../../lib/commandLine.js";
 import { UnknownVersionError } from "../../raft/core/clusterVersions.js";
 import { StorageError, type StorageErrorCode } from "../../raft/persister/disk/storageError.js";
+import { UnknownCommandError } from "../replica/entries.js";
 import { StateDivergedError } from "../replica/stateChecks.js";
 
 const exitCodeByStorageError: Readonly<Record<StorageErrorCode, number>> = {
@@ -20,8 +21,8 @@ const exitCodeByStorageError: Readonly<Record<StorageErrorCode, number>> = {
 
 /** Maps an error to an exit code that tells a process supervisor whether a restart can help. */
 export function storageExitCode(error: unknown, otherwise: number = exitCodes.failed): number {
-  const isCorrupt = [UnknownVersionError, StateDivergedError].some((kind) => error instanceof kind);
-  if (isCorrupt) return exitCodes.corrupt;
+  const unusableData = [UnknownVersionError, UnknownCommandError, StateDivergedError];
+  if (unusableData.some((kind) => error instanceof kind)) return exitCodes.corrupt;
   if (error instanceof RemovedError) return exitCodes.removed;
   return error instanceof StorageError ? exitCodeByStorageError[error.code] : otherwise;
 }

@@ -5,6 +5,7 @@
  *     command   head (see entries.ts) | bytes
  */
 import { getU32, putU32 } from "../../lib/bytes.js";
+import { describeUnsupportedFormat, fileFormat } from "../../raft/persister/fileFormat.js";
 import { getU48, hasHead, putU48 } from "./entries.js";
 import { SnapshotFormatError } from "./snapshotFormatError.js";
 
@@ -36,8 +37,7 @@ export function decodeOpaqueHeader(
   if (!isOpaqueState(bytes))
     throw new SnapshotFormatError("not the snapshot of a custom state machine");
   const [format, nameBytes] = [getU32(bytes, 8), getU32(bytes, 12)];
-  if (format !== 1)
-    throw new SnapshotFormatError(`unsupported state format ${format}: use a newer version`);
+  if (format !== fileFormat) throw new SnapshotFormatError(describeUnsupportedFormat(format));
   if (nameBytes > maxNameBytes) throw new SnapshotFormatError("invalid application name length");
   const end = fixedBytes + nameBytes;
   if (bytes.length < end) return null;
@@ -47,7 +47,7 @@ export function decodeOpaqueHeader(
 
 export function encodeOpaqueHeader({ name, applied, failed }: OpaqueHeader): Uint8Array {
   const bytes = Buffer.concat([magic, Buffer.alloc(fixedBytes - magic.length), Buffer.from(name)]);
-  putU32(bytes, 8, 1);
+  putU32(bytes, 8, fileFormat);
   putU32(bytes, 12, bytes.length - fixedBytes);
   putU48(bytes, 16, applied);
   putU48(bytes, 22, failed);

@@ -6,6 +6,7 @@ import { ConfigError } from "../../lib/configError.js";
 import { getErrorCode, getErrorMessage } from "../../lib/errors.js";
 import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
 import { replaceFile } from "../../raft/persister/disk/storageFs.js";
+import { checkFileFormat, fileFormat } from "../../raft/persister/fileFormat.js";
 import { isQuarantined } from "./quarantine.js";
 
 /** The content of `joined.json`. */
@@ -20,20 +21,22 @@ export interface JoinState {
 /** Returns null if the node has not joined yet. */
 export async function readJoined(dataDir: string): Promise<JoinState | null> {
   const file = getJoinedPath(dataDir);
-  let joined: JoinState;
+  let stored: JoinState & { readonly format?: number };
   try {
-    joined = JSON.parse(await readFile(file, "utf8")) as JoinState;
+    stored = JSON.parse(await readFile(file, "utf8")) as typeof stored;
   } catch (error) {
     if (getErrorCode(error) === "ENOENT") return null;
     throw new ConfigError(file, 0, getErrorMessage(error), { cause: error });
   }
+  const { format = 0, ...joined } = stored;
+  checkFileFormat(format, file, 0);
   if (joined.id === undefined) return joined;
   const directory = path.join(dataDir, `node${joined.id}`);
   return existsSync(directory) || (await isQuarantined(directory)) ? joined : null;
 }
 
 export function writeJoined(dataDir: string, joined: JoinState): Promise<void> {
-  const text = Buffer.from(`${JSON.stringify(joined, null, 2)}\n`);
+  const text = Buffer.from(`${JSON.stringify({ format: fileFormat, ...joined }, null, 2)}\n`);
   return replaceFile(nodeFs, getJoinedPath(dataDir), (written) => written.write(text, 0));
 }
 

@@ -173,7 +173,7 @@ export class KvStateMachine implements RawStateMachine<Output> {
     if (command[0] === writeKind) return this.#applyWrite(command, index, output);
     if (command[0] === leaseKind) return this.#renewAndExpire(command);
     if (command[0] === accessKind) return this.#replaceAccess(command);
-    if (command[0] === sessionKind) return this.#applySession(command);
+    if (command[0] === sessionKind) return this.#applySession(command, index);
     if (command[0] === historyKind) return this.#applyHistory(command);
     if (!isBoostOp(command)) throw new UnknownCommandError(index);
     const op = this.#decode(command, index);
@@ -265,9 +265,10 @@ export class KvStateMachine implements RawStateMachine<Output> {
     return this.#done(Outcome.ok);
   }
 
-  #applySession(command: Uint8Array): PackedOutcome {
-    this.sessions.advanceClock(getLogTime(command));
+  #applySession(command: Uint8Array, index: number): PackedOutcome {
     const { action, credential, clientId } = decodeSession(command);
+    if (!Object.values(SessionAction).includes(action)) throw new UnknownCommandError(index);
+    this.sessions.advanceClock(getLogTime(command));
     const user = resolveCredential(credential, this.users);
     if (user.rejection !== null || (!user.isAdmin && checkWriter(user) !== null))
       return this.#done(Outcome.denied);

@@ -4,7 +4,7 @@ import { getU32, putU32 } from "../../lib/bytes.js";
 import { crc32 } from "../../lib/crc32.js";
 import { corruptionAdvice, corruptionError, StorageError } from "./disk/storageError.js";
 import { readPart, replaceFile, type StorageFs, withFile } from "./disk/storageFs.js";
-import { checkFileFormat, fileFormat } from "./fileFormat.js";
+import { checkFileFormat, fileFormat, parseFileFormat } from "./fileFormat.js";
 
 export const storageIdBytes = 16;
 
@@ -33,13 +33,10 @@ function encodeIdentity(identity: Identity): Uint8Array {
 }
 
 function decodeIdentity(bytes: Uint8Array, file: string): Identity {
-  if (bytes.length !== BYTES || Buffer.compare(bytes.subarray(0, MAGIC.length), MAGIC) !== 0) {
-    throw corruptionError("invalid identity file", file, 0);
-  }
-  if (getU32(bytes, CRC_AT) !== crc32(bytes, 0, CRC_AT)) {
-    throw corruptionError("checksum mismatch in the identity file", file, 0);
-  }
-  checkFileFormat(getU32(bytes, 8), file);
+  const format = parseFileFormat(bytes, MAGIC);
+  if (format !== null) checkFileFormat(format, file);
+  if (format === null || bytes.length !== BYTES)
+    throw corruptionError("corrupt identity file", file, 0);
   return {
     nodeId: getU32(bytes, 12),
     storageId: bytes.slice(16, 16 + storageIdBytes),

@@ -10,6 +10,7 @@ import { parseClusterVersion } from "../core/clusterVersions.js";
 import type { Members } from "../core/members.js";
 import { corruptionAdvice, corruptionError, StorageError } from "../persister/disk/storageError.js";
 import { readPart, replaceFile, withFile, type StorageFs } from "../persister/disk/storageFs.js";
+import { checkFileFormat, fileFormat } from "../persister/fileFormat.js";
 import type { RecoveredState } from "../persister/persister.js";
 import { MemberKey } from "./memberKey.js";
 
@@ -22,13 +23,15 @@ export interface MemberState {
   readonly application?: string | undefined;
 }
 
+type StoredState = Omit<MemberState, "key"> & { readonly format: number; readonly key: string };
+
 export function getMemberFilePath(directory: string): string {
   return join(directory, "member");
 }
 
 /**
  * Returns null if the file does not exist.
- * @throws StorageError CORRUPT or IO.
+ * @throws StorageError CORRUPT, UNSUPPORTED_FORMAT or IO.
  */
 export async function readMemberFile(fs: StorageFs, file: string): Promise<MemberState | null> {
   let bytes: Uint8Array;
@@ -40,16 +43,20 @@ export async function readMemberFile(fs: StorageFs, file: string): Promise<Membe
   }
   const text = Buffer.from(bytes).toString();
   const [json = ""] = text.split("\n");
+  // Pre-release builds wrote no format number, and some used another checksum.
+  if (json.startsWith('{"key":')) checkFileFormat(0, file, 0);
   if (text !== withChecksum(json))
     throw corruptionError("checksum mismatch in the member file", file, 0);
-  const state = JSON.parse(json) as Omit<MemberState, "key"> & { key: string };
-  return { ...state, key: MemberKey.import(state.key) };
+  const { format, key, ...state } = JSON.parse(json) as StoredState;
+  checkFileFormat(format, file, 0);
+  return { ...state, key: MemberKey.import(key) };
 }
 
 /** Replaces the file atomically and durably. */
 export function writeMemberFile(fs: StorageFs, file: string, state: MemberState): Promise<void> {
   const { key, members, application } = state;
-  const text = withChecksum(JSON.stringify({ key: key.export(), members, application }));
+  const stored: StoredState = { format: fileFormat, key: key.export(), members, application };
+  const text = withChecksum(JSON.stringify(stored));
   return replaceFile(fs, file, (opened) => opened.write(Buffer.from(text), 0));
 }
 

@@ -25,7 +25,7 @@ const data = (...argv: string[]): Promise<CommandResult> => runInTerminal(dataCo
 function encodeState(name: string, applied: number, content: Uint8Array): Buffer {
   const header = Buffer.alloc(28);
   header.write("APPSTATE");
-  header.writeUInt32LE(1, 8);
+  header.writeUInt32LE(8, 8);
   header.writeUInt32LE(name.length, 12);
   header.writeUIntLE(applied, 16, 6);
   return Buffer.concat([header, Buffer.from(name), content]);

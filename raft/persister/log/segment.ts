@@ -6,13 +6,12 @@ import { getU32, getU64, putU32, putU64 } from "../../../lib/bytes.js";
 import { crc32 } from "../../../lib/crc32.js";
 import type { CommitHint } from "../../core/types.js";
 import { corruptionError, StorageError } from "../disk/storageError.js";
-import { checkFileFormat, fileFormat } from "../fileFormat.js";
+import { checkFileFormat, fileFormat, parseFileFormat } from "../fileFormat.js";
 import { storageIdBytes } from "../identity.js";
 
 /** Combined size of the header and the sync mark. Records start at this offset. */
 export const segmentHeaderBytes = 128;
 const MAGIC = Buffer.from("RAFTWAL\0", "latin1");
-/** Offset of the header checksum. Like the magic and version fields, it is fixed across format versions. */
 const CRC_AT = 60;
 
 const SIZE_AT = 40;
@@ -76,14 +75,9 @@ export function checkSegmentHeader(
   file: string,
 ): void {
   if (bytes.length < segmentHeaderBytes) throw corruptionError("missing segment header", file, 0);
-  if (Buffer.compare(bytes.subarray(0, MAGIC.length), MAGIC) !== 0) {
-    throw corruptionError("not a log segment", file, 0);
-  }
-  // Verify the checksum first, so that a bit flip is not mistaken for a newer version.
-  if (getU32(bytes, CRC_AT) !== crc32(bytes, 0, CRC_AT)) {
-    throw corruptionError("checksum mismatch in the segment header", file, 0);
-  }
-  checkFileFormat(getU32(bytes, 8), file);
+  const format = parseFileFormat(bytes, MAGIC);
+  if (format === null) throw corruptionError("corrupt segment header", file, 0);
+  checkFileFormat(format, file);
   const id = bytes.subarray(16, 16 + storageIdBytes);
   if (Buffer.compare(id, storageId) !== 0) {
     throw new StorageError("FOREIGN", "storage ID mismatch in the segment header", {
@@ -105,11 +99,7 @@ export function checkSegmentHeader(
 
 /** Returns the storage ID from a segment header, or null if the header is corrupt. */
 export function readStorageId(header: Uint8Array): Uint8Array | null {
-  const isIntact =
-    header.length >= CRC_AT + 4 &&
-    Buffer.compare(header.subarray(0, MAGIC.length), MAGIC) === 0 &&
-    getU32(header, CRC_AT) === crc32(header, 0, CRC_AT);
-  return isIntact ? header.slice(16, 16 + storageIdBytes) : null;
+  return parseFileFormat(header, MAGIC) === null ? null : header.slice(16, 16 + storageIdBytes);
 }
 
 /** The contents of the sync mark, which is rewritten in place periodically. */

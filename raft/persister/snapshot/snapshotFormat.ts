@@ -12,7 +12,7 @@ import { decodeMembers, encodeMembers } from "../../core/members.js";
 import { getU32, getU64, noBytes, putU32, putU64 } from "../../../lib/bytes.js";
 import { crc32 } from "../../../lib/crc32.js";
 import { corruptionError, StorageError } from "../disk/storageError.js";
-import { checkFileFormat, fileFormat } from "../fileFormat.js";
+import { checkFileFormat, fileFormat, parseFileFormat } from "../fileFormat.js";
 import { storageIdBytes } from "../identity.js";
 
 export const snapshotHeaderBytes = 64;
@@ -89,12 +89,9 @@ export function checkSnapshotHeader(
   meta: SnapshotMeta,
   file: string,
 ): void {
-  const isHeader =
-    bytes.length === snapshotHeaderBytes &&
-    Buffer.compare(bytes.subarray(0, MAGIC.length), MAGIC) === 0 &&
-    getU32(bytes, HEADER_CRC_AT) === crc32(bytes, 0, HEADER_CRC_AT);
-  if (!isHeader) throw corruptionError("corrupt snapshot header", file, 0);
-  checkFileFormat(getU32(bytes, 8), file);
+  const format = parseFileFormat(bytes, MAGIC);
+  if (format === null) throw corruptionError("corrupt snapshot header", file, 0);
+  checkFileFormat(format, file);
   if (getU32(bytes, 12) !== snapshotBlockBytes)
     throw corruptionError("unsupported snapshot block size", file, 12);
   const id = bytes.subarray(16, 16 + storageIdBytes);

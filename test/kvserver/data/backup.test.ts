@@ -35,7 +35,7 @@ function readAsDocumented(backup: Uint8Array): {
 } {
   const view = Buffer.from(backup);
   expect(view.subarray(0, 8).toString()).toBe("KVBACKUP");
-  expect(view.readUInt32LE(8)).toBe(7);
+  expect(view.readUInt32LE(8)).toBe(8);
   let crc = view.readUInt32LE(60);
   expect(crc).toBe(crc32(view, 0, 60));
   const payloads = [];
@@ -61,7 +61,7 @@ function readAsDocumented(backup: Uint8Array): {
   const payload = Buffer.concat(payloads.slice(1));
   const pairs = [];
   // These states have no users, leases or changes.
-  expect(payload.subarray(0, 12).toString()).toBe("KVSTATE\n\x07\0\0\0");
+  expect(payload.subarray(0, 12).toString()).toBe("KVSTATE\n\x08\0\0\0");
   expect([payload.readBigUInt64LE(80), payload.readBigUInt64LE(88)]).toEqual([0n, 0n]);
   let p = 120;
   for (let sessions = payload.readUInt32LE(24); sessions > 0; sessions--)
@@ -391,15 +391,15 @@ describe("restore", () => {
     expect(machine.get(bytes("a"))).toEqual(new Uint8Array(bytes("1")));
   });
 
-  test.each([1, 2, 3, 4])("rejects format %i of pre-release builds", async (format) => {
+  test("rejects the format of a pre-release build, whatever its checksum", async () => {
     const disk = backupOf([]);
     const backup = Buffer.from(disk.contents(file));
-    backup.writeUInt32LE(format, 8);
-    backup.writeUInt32LE(crc32(backup, 0, 60), 60);
+    backup.writeUInt32LE(7, 8);
+    backup.writeUInt32LE(crc32(backup, 0, 60, 1), 60);
     disk.replace(file, backup);
     const { code, err } = await restoreBackup(disk);
     expect(code).toBe(65);
-    expect(err).toContain(`format ${format} was written by a pre-release build`);
+    expect(err).toContain("was written by a pre-release build");
     expect(await created()).toEqual([]);
   });
 

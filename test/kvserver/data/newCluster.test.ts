@@ -149,6 +149,8 @@ describe("mprpc data", () => {
 
   test.each([
     ["CORRUPT", (file: string) => writeFile(file, "{}\n0\n")],
+    ["UNSUPPORTED_FORMAT", (file: string) => writeFile(file, '{"key":"pre-release"}\n0\n')],
+    ["UNSUPPORTED_FORMAT", (file: string) => writeFile(file, '{"format":9}\n67c74931\n')],
     ["MISSING", (file: string) => rm(file)],
     [
       "FOREIGN",

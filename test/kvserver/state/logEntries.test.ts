@@ -1,6 +1,11 @@
 import { expect, test } from "vitest";
+import { storageExitCode } from "../../../cluster/process/storageExitCode.js";
 import { UnknownCommandError } from "../../../cluster/replica/entries.js";
-import { encodeAccess } from "../../../kvserver/state/log/entries.js";
+import {
+  encodeAccess,
+  encodeSession,
+  type SessionAction,
+} from "../../../kvserver/state/log/entries.js";
 import { encodeLeaseEntry } from "../../../kvserver/state/log/leaseEntry.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { unpackOutcome } from "../../../kvserver/state/packedOutcome.js";
@@ -16,9 +21,13 @@ test("a replica stops on an unknown entry, because its peers have applied it", (
   const newKind = Uint8Array.of(7, 0, 0, 0, 0, 0, 0);
   // An unknown WriteRequest field (15), as a later version might add.
   const newField = Uint8Array.from([...createWrite(put({ key: bytes("a") })), 0x78, 1]);
-  for (const command of [newKind, newField])
+  const session = { credential: bytes(""), clientId: bytes("c") };
+  const newAction = encodeSession({ ...session, action: 3 as SessionAction });
+  for (const command of [newKind, newField, newAction])
     expect(() => machine.apply(command, 1)).toThrow(UnknownCommandError);
   expect(stateDigest(machine)).toBe(before);
+  // A restart can't help, which the exit code tells a supervisor.
+  expect(storageExitCode(new UnknownCommandError(1))).toBe(65);
 });
 
 test("a TTL starts at the log time even if the entry's timestamp is older", () => {

@@ -234,8 +234,8 @@ describe("a corrupt snapshot", () => {
   const pairAt = valid.length - (versionHeadBytes + "k1v1".length);
   test.each([
     ["a wrong magic number", 0, [0x58], /not a key-value snapshot/],
-    ["a later format", 8, [8], /format 8 .* newer release/],
-    ["an earlier format", 8, [2], /format 2 .* pre-release build/],
+    ["a later format", 8, [9], /format 9 .* newer release/],
+    ["an earlier format", 8, [2], /pre-release build/],
     ["too many sessions", 24, [0xff, 0xff, 0xff], /session count/],
     ["a negative key count", 39, [0x80], /number|key count/],
     ["an empty client id", headerBytes, [0, 0], /client ID/],

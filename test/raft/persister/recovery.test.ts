@@ -318,8 +318,7 @@ describe("missing and wrong files", () => {
   });
 
   test.each([
-    [1, "a pre-release build"],
-    [2, "a pre-release build"],
+    [fileFormat - 1, "a pre-release build"],
     [fileFormat + 1, "a newer release"],
   ])("format %i, of %s, is rejected and not reported as corruption", async (format, writer) => {
     const disk = await manySegments();
@@ -330,11 +329,12 @@ describe("missing and wrong files", () => {
       const whole = disk.contents(file);
       const newer = whole.slice();
       putU32(newer, 8, format);
-      putU32(newer, 60, crc32(newer, 0, 60));
+      // Another format may have another checksum algorithm.
+      putU32(newer, 60, crc32(newer, 0, 60, 1));
       disk.replace(file, newer);
       const error = await getOpenError(disk);
       expect(error).toMatchObject({ code: "UNSUPPORTED_FORMAT", file });
-      expect(error.message).toContain(`format ${format} was written by ${writer}`);
+      expect(error.message).toContain(`was written by ${writer}`);
       disk.replace(file, whole);
     }
   });
