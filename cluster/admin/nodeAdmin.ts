@@ -121,8 +121,7 @@ export class NodeAdmin {
       const url = `${tls === null ? "http" : "https"}://${formatAddress(address, server.port)}/`;
       log.info({ node: raft.id, url }, "admin server is listening");
     } catch (error) {
-      const { adminHost } = { ...nodeDefaults, ...options };
-      const port = getAdminPort(options, this.#config.port);
+      const { adminHost, port } = getAdminAddress(options, this.#config.port);
       const text = `admin server is disabled: can't listen on port ${port} of ${adminHost}: ${getErrorMessage(error)}`;
       log.warn({ node: raft.id }, text);
     }
@@ -189,9 +188,9 @@ export async function resolveAdminAddress(
   nodePort: number,
   security: NodeAdminConfig["security"],
 ): Promise<{ host: string; port: number; tls: TlsFiles | undefined } | null> {
-  const port = getAdminPort(options, nodePort);
+  const { adminHost, port } = getAdminAddress(options, nodePort);
   if (port === 0) return null;
-  const { address: host } = await lookup({ ...nodeDefaults, ...options }.adminHost);
+  const { address: host } = await lookup(adminHost);
   if (security.exposesDataAt(host))
     throw new Error(
       "it would expose the data to unauthenticated clients on that network. Configure a certificate for the node (browsers can't use a shared secret), or set adminHost=127.0.0.1 and use a tunnel",
@@ -199,9 +198,9 @@ export async function resolveAdminAddress(
   return { host, port, tls: isLoopback(host) ? undefined : (security.files ?? undefined) };
 }
 
-function getAdminPort(options: Partial<NodeOptions>, nodePort: number): number {
-  const { adminPort } = { ...nodeDefaults, ...options };
-  return adminPort < 0 ? nodePort + 1000 : adminPort;
+function getAdminAddress(options: Partial<NodeOptions>, nodePort: number) {
+  const { adminHost, adminPort } = { ...nodeDefaults, ...options };
+  return { adminHost, port: adminPort < 0 ? nodePort + 1000 : adminPort };
 }
 
 function withFullStatus(respond: () => unknown): Handler {

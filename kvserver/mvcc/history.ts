@@ -84,14 +84,9 @@ export class History {
 
   /** Returns the lowest revision at which a compaction leaves at most `maxBytes`. The history must be larger. */
   findFloor(maxBytes: number): number {
-    let low = this.#first;
-    let high = this.#events.end;
-    while (low < high) {
-      const middle = Math.floor((low + high) / 2);
-      if (this.#events.costFrom(middle) <= maxBytes) high = middle;
-      else low = middle + 1;
-    }
-    return this.#events.revision(low - 1) + 1;
+    const events = this.#events;
+    const first = findFirst(this.#first, events.end, (at) => events.costFrom(at) <= maxBytes);
+    return events.revision(first - 1) + 1;
   }
 
   /** @param revision must be at least `pinnedFloor`. */
@@ -124,16 +119,10 @@ export class History {
 
   /** Returns the first event after `revision`, which must be at least `pinnedFloor`. */
   after(revision: number): number {
-    let low = this.#events.begin;
-    let high = this.#events.end;
+    const { begin, end } = this.#events;
     // Fast path: most reads are at the latest revision, and the binary search causes cache misses.
-    if (low < high && this.#events.revision(high - 1) <= revision) return high;
-    while (low < high) {
-      const middle = Math.floor((low + high) / 2);
-      if (this.#events.revision(middle) > revision) high = middle;
-      else low = middle + 1;
-    }
-    return low;
+    if (begin < end && this.#events.revision(end - 1) <= revision) return end;
+    return findFirst(begin, end, (at) => this.#events.revision(at) > revision);
   }
 
   /** Returns the version that an event replaced. `id` is from `Versions.event`, and survives relocation. */
@@ -301,4 +290,14 @@ export class History {
 
 function deletion(key: Uint8Array, modRevision: number): Version {
   return { key, value: noBytes, createRevision: 0, modRevision, version: 0, lease: 0 };
+}
+
+/** Returns the first number in [low, high) that passes `test`, or `high`. All later ones must pass it too. */
+function findFirst(low: number, high: number, test: (at: number) => boolean): number {
+  while (low < high) {
+    const middle = Math.floor((low + high) / 2);
+    if (test(middle)) high = middle;
+    else low = middle + 1;
+  }
+  return low;
 }
