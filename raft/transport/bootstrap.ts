@@ -10,7 +10,7 @@
  */
 import { createClusterId } from "../../lib/clusterId.js";
 import { nativeVersion } from "../core/clusterVersions.js";
-import type { Member, Members } from "../core/members.js";
+import { findMember, type Member, type Members } from "../core/members.js";
 import { isRevoked, type Peer } from "./peerDirectory.js";
 import { createSecret } from "./secrets.js";
 
@@ -74,7 +74,15 @@ export function chooseCluster(situation: Situation): Members | string {
 
 function findOwnCluster({ self, clusterId }: Situation, all: readonly Report[]): Members | string {
   const dialed = all.filter(({ isDialed }) => isDialed);
-  const reports = dialed.length > 0 ? dialed : all;
+  // A dialed peer may be outdated, or removed without knowing it, so the members that it lists count too.
+  const isListed = ({ peer }: Report): boolean =>
+    dialed.some(
+      ({ members }) =>
+        members !== null &&
+        members.clusterId === peer.clusterId &&
+        findMember(members, peer.id)?.publicKey === peer.publicKey,
+    );
+  const reports = dialed.length > 0 ? all.filter((it) => it.isDialed || isListed(it)) : all;
   // A removed node may invent a member list, and may accuse the others of having been removed.
   const isTrusted = ({ peer }: Report): boolean => {
     const accuses = ({ members }: Report): boolean => members !== null && isRevoked(members, peer);

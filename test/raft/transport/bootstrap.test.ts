@@ -120,6 +120,15 @@ describe("an existing cluster", () => {
     expect(choose({ reports: [...copies, accuser] })).toContain("found an existing cluster");
   });
 
+  test("is adopted from a member that connected, if the only configured peer is outdated but lists it", () => {
+    const outdated = report(1, withIdentities(real, [peer(0, { publicKey: "old" })]));
+    const current = without(real, 1);
+    const inbound = { ...report(3, current), isDialed: false };
+    expect(choose({ reports: [outdated, inbound] })).toBe(current);
+    const impostor = { ...report(3, current, { publicKey: "x" }), isDialed: false };
+    expect(choose({ reports: [outdated, impostor] })).toContain("waiting for its leader");
+  });
+
   test("is not adopted from a node that merely connected, if a configured peer has another", () => {
     const inbound = { ...report(2, createCluster(view(3, all))), isDialed: false };
     const reports = [inbound, report(1, withIdentities(real, [peer(0, { publicKey: "old" })]))];
