@@ -11,6 +11,7 @@ const clusters = [
   "test/{process,security,ui}/**/*.test.ts",
   "test/cli/{doctor,import,kvCluster,member}.test.ts",
   "test/clerk/identity.test.ts",
+  "test/formats/formats.test.ts",
   "test/embed/{operating,startReplica,stateMachine}.test.ts",
   "test/rpc/{gen/fullNames,gen/imports,gen/int64,http/gateway}.test.ts",
   "test/kvserver/{admin/startup,service/survival}.test.ts",

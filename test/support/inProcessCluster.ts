@@ -52,6 +52,8 @@ export interface InProcessOptions {
   readonly secret?: KvNodeConfig["secret"];
   /** Addresses, such as those of proxies, at which the nodes reach each other. Default: their own. */
   readonly routes?: readonly { readonly host: string; readonly port: number }[];
+  /** Default: free ports. */
+  readonly ports?: readonly number[];
   /** Serves the etcd API at `etcdAddresses`. */
   readonly etcd?: boolean;
   /** Per-node environment variables that override settings. */
@@ -105,7 +107,7 @@ export class InProcessCluster extends TestCluster {
     const { tls, etcd } = options;
     const dataDir = options.dataDir ?? (await mkdtemp(path.join(tmpdir(), "mprpc-in-process-")));
     // The default etcd port is 2000 above the node's, which could be in another test's reserved block.
-    const ports = await (etcd ? unreservedPorts : freePorts)(size);
+    const ports = options.ports ?? (await (etcd ? unreservedPorts : freePorts)(size));
     const all = { ...defaultSettings, ...(etcd && { etcdPort: -1 }), ...settings };
     const lines = Object.entries(all).map(([key, value]) => `${key}=${value}\n`);
     const file =
