@@ -1,6 +1,6 @@
 /**
  * Captures the screenshots for docs/guides/admin-ui.md from real clusters. Pass names to capture only some of them.
- * It requires pngquant, which shrinks the files to a third. Review the images before committing.
+ * It requires pngquant, and an idle machine for typical latencies. Review the images before committing.
  */
 import { execFileSync } from "node:child_process";
 import { writeFile } from "node:fs/promises";
@@ -93,6 +93,7 @@ async function take(browser: Browser, incident: IncidentName, wanted: readonly S
       const { page } = await openPage(browser, address, { ...screen, colorScheme });
       await page.locator(last).waitFor();
       await sleep(2000);
+      await page.getByText("≥").first().waitFor({ state: "detached" });
       const { y, height } = (await page.locator(last).boundingBox())!;
       const clip = { x: 0, y: 0, width: screen.viewport.width, height: y + height + 15 };
       const input = await page.screenshot({ clip });
