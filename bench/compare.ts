@@ -12,11 +12,10 @@ import { parseArgs } from "node:util";
 import type * as RpcModule from "mprpc-raft/rpc";
 import type * as ServicesModule from "mprpc-raft/rpc/services";
 import type * as ClerkModule from "mprpc-raft/clerk";
-import { eventually } from "./kv/processes.js";
-import { formatKey, findStride } from "./kv/keys.js";
-import { markdownTable } from "./markdown.js";
-import { median } from "./median.js";
-import { orUsage } from "./usage.js";
+import { keys, runAll } from "./support/load.js";
+import { retry } from "./support/processes.js";
+import { median } from "./support/results.js";
+import { orUsage } from "./support/usage.js";
 
 const help = `usage: npm run bench -- compare --with DIR [options]
 
@@ -50,8 +49,6 @@ const values = orUsage(help, () => {
 });
 const workloads = values.work.split(",");
 const value = Buffer.alloc(Number(values.value), 7);
-const keys = 10_000;
-const stride = findStride(keys);
 const tickMs = 30;
 const warmUpMs = 1_000;
 /** JIT warm-up time for a freshly started node. */
@@ -80,8 +77,8 @@ async function start(checkout: string, isWatched = false): Promise<Side> {
     stdio: ["ignore", "ignore", "inherit"],
   });
   // Retry until the launcher has written the config file.
-  const clerk = await eventually(async () => new Clerk(nodesFile));
-  await inFlight(16, keys, (n) => clerk.put(formatKey(n), value));
+  const clerk = await retry(async () => new Clerk(nodesFile));
+  await runAll(keys.length, (n) => clerk.put(keys[n]!, value));
   // The watch fails when the Clerk is closed.
   if (isWatched) takeAll(clerk.watch({ prefix: "" })).catch(() => {});
 
@@ -91,8 +88,8 @@ async function start(checkout: string, isWatched = false): Promise<Side> {
   const health = new Health_Stub(channel);
   return {
     calls: {
-      put: (n) => clerk.put(formatKey((n * stride) % keys), value),
-      get: (n) => clerk.get(formatKey((n * stride) % keys)),
+      put: (n) => clerk.put(keys[n % keys.length]!, value),
+      get: (n) => clerk.get(keys[n % keys.length]!),
       rpc: () => health.Check({}),
     },
     async stop() {
@@ -108,14 +105,6 @@ async function start(checkout: string, isWatched = false): Promise<Side> {
 
 async function takeAll(events: AsyncIterator<unknown>): Promise<void> {
   while ((await events.next()).done !== true);
-}
-
-async function inFlight(count: number, total: number, call: Call): Promise<void> {
-  let next = 0;
-  const one = async (): Promise<void> => {
-    while (next < total) await call(next++);
-  };
-  await Promise.all(Array.from({ length: count }, one));
 }
 
 /** Measures calls per second for `ms`, with `count` calls in flight. */
@@ -157,12 +146,11 @@ for (let i = 0; i < Number(values.starts); i++) {
   }
   await Promise.all([ours.stop(), other.stop()]);
 }
-const rows = [...results].map(([work, ratios]) => [
-  work,
-  median(ratios).toFixed(3),
-  `${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)}`,
-]);
-console.log(
-  markdownTable([["workload:in flight", "this / other", "range across starts"], ...rows], 1),
+console.table(
+  [...results].map(([work, ratios]) => ({
+    "workload:in flight": work,
+    "this / other": median(ratios).toFixed(3),
+    "range across starts": `${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)}`,
+  })),
 );
 process.exit(0);

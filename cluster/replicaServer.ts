@@ -168,7 +168,7 @@ export abstract class ReplicaServer<
     return this.state.loading;
   }
 
-  /** Called after each command and each installed snapshot. Tests and benchmarks replace it. */
+  /** Called after each command and each installed snapshot. Tests replace it. */
   onApplied(_index: number, _machine: Machine): void {}
 
   /** Counters for metrics and the diagnosis. */

@@ -7,31 +7,14 @@ const vitest = (variable, value, command) =>
 
 const groups = {
   bench: {
-    etcd: [tool("bench/etcd/main"), "etcd's own benchmark program, against etcd"],
-    large: [
-      tool("bench/etcd/large"),
-      "disk writes, memory and restarts with gigabytes, against etcd",
+    report: [
+      `npm run -s prepare && ${tool("bench/report/main")}`,
+      "compares with etcd, Redis and gRPC, and writes docs/evidence/performance.md",
     ],
-    kv: [tool("bench/kv/main"), "put and get throughput and latency, against etcd and Redis"],
-    data: [
-      tool("bench/data/main", "--initial-old-space-size=256"),
-      "transactions, ranges, watches and locks",
+    compare: [
+      `npm run -s prepare && ${tool("bench/compare")}`,
+      "this checkout against another one",
     ],
-    rpc: [tool("bench/rpc/main"), "RPC calls, against grpc-js and a raw socket"],
-    storage: [tool("bench/storage/main"), "the WAL, against better-sqlite3 and classic-level"],
-    compare: [tool("bench/compare"), "this checkout against another one"],
-    floor: [tool("bench/floor/main"), "sequential writes vs. a raw socket and fsync baseline"],
-    embedded: [
-      `npm run -s prepare && ${tool("bench/embedded/main")}`,
-      "start-up time, idle CPU and memory of an embedded node, and puts while its application blocks",
-    ],
-    failover: [tool("bench/failover"), "write downtime after a leader failure"],
-    members: [tool("bench/members"), "write downtime while nodes are replaced"],
-    snapshot: [tool("bench/snapshot/main"), "write latency during a snapshot of a million keys"],
-    connections: [tool("bench/kv/connections"), "ten thousand connections, against etcd"],
-    slow: [tool("bench/kv/slow"), "throughput with a slow or paused follower"],
-    overload: [tool("bench/overload"), "behavior under sustained overload"],
-    profile: [tool("bench/profile/main"), "CPU time per write, by layer"],
     sim: [tool("test/sim/speed", "--max-semi-space-size=64"), "simulated seconds per real second"],
   },
   soak: {

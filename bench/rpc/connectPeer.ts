@@ -9,8 +9,9 @@ import {
   createConnectTransport,
   Http2SessionManager,
 } from "@connectrpc/connect-node";
+import { failed } from "../support/load.js";
 import { echoDescriptor } from "./gen/services.js";
-import { failed, type Caller, type Peer } from "./peer.js";
+import type { Caller, Peer } from "./peer.js";
 
 /** protobuf-es encodes by reflection, so its generated code is this same descriptor. */
 const registry = createFileRegistry(fromBinary(FileDescriptorSetSchema, echoDescriptor.schema!));

@@ -7,8 +7,9 @@ import {
   type ServiceDefinition,
 } from "@grpc/grpc-js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import { failed } from "../support/load.js";
 import { EchoMessage } from "./gen/messages.js";
-import { failed, type Caller, type Peer } from "./peer.js";
+import type { Caller, Peer } from "./peer.js";
 
 type Message = EchoMessage.$Properties;
 

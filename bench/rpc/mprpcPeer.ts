@@ -1,9 +1,9 @@
 import { GrpcChannel, GrpcServer } from "../../rpc/grpc/index.js";
-import { MprpcChannel, RpcProvider, RpcStatus, type RpcChannel } from "../../rpc/index.js";
+import { MprpcChannel, RpcProvider } from "../../rpc/index.js";
+import { failed } from "../support/load.js";
 import type { EchoMessage } from "./gen/messages.js";
-import { echo, echo_Stub, echoMethods } from "./gen/services.js";
-import { MprpcController } from "../../rpc/index.js";
-import { failed, type Caller, type Peer } from "./peer.js";
+import { echo, echo_Stub } from "./gen/services.js";
+import type { Caller, Peer } from "./peer.js";
 
 /** Echo service with the default deadlines, limits and status handling. */
 class EchoService extends echo {
@@ -45,43 +45,10 @@ class StubCaller implements Caller {
   }
 }
 
-/** Uses `callMethod` directly, as hot paths do. */
-class MethodCaller implements Caller {
-  readonly #channel: RpcChannel & { close(): void };
-  readonly #payload: Uint8Array;
-  #sequence = 0;
-
-  constructor(channel: MprpcChannel, payload: Uint8Array) {
-    this.#channel = channel;
-    this.#payload = payload;
-  }
-
-  call(done: () => void): void {
-    const controller = new MprpcController();
-    const request = { sequence: ++this.#sequence, payload: this.#payload };
-    this.#channel.callMethod(echoMethods.Echo, controller, request, (reply) => {
-      if (reply === null || controller.status !== RpcStatus.OK) failed(controller.error());
-      done();
-    });
-  }
-
-  close(): void {
-    this.#channel.close();
-  }
-}
-
-function open(port: number): MprpcChannel {
-  return new MprpcChannel({ host: "127.0.0.1", port });
-}
-
 export const mprpcPeer: Peer = {
   serve,
-  connect: (port, payload) => Promise.resolve(new MethodCaller(open(port), payload)),
-};
-
-export const mprpcStubPeer: Peer = {
-  serve,
-  connect: (port, payload) => Promise.resolve(new StubCaller(open(port), payload)),
+  connect: (port, payload) =>
+    Promise.resolve(new StubCaller(new MprpcChannel({ host: "127.0.0.1", port }), payload)),
 };
 
 /** The same stub and service over gRPC. */

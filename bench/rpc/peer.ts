@@ -10,11 +10,3 @@ export interface Caller {
   call(done: () => void): void;
   close(): void;
 }
-
-/** Exits the process, because a failed call invalidates the measurement. */
-export function failed(error: unknown): never {
-  process.nextTick(() => {
-    throw error;
-  });
-  throw error;
-}

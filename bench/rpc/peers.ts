@@ -1,28 +1,13 @@
 import { connectPeer } from "./connectPeer.js";
 import { grpcPeer } from "./grpcPeer.js";
-import { mprpcGrpcPeer, mprpcPeer, mprpcStubPeer } from "./mprpcPeer.js";
+import { mprpcGrpcPeer, mprpcPeer } from "./mprpcPeer.js";
 import type { Peer } from "./peer.js";
 import { socketPeer } from "./socketPeer.js";
 
-export const kinds = [
-  "grpc-js",
-  "connect-node",
-  "socket",
-  "mprpc",
-  "mprpc stub",
-  "mprpc grpc",
-] as const;
-export type Kind = (typeof kinds)[number];
-
-export const peers: Readonly<Record<Kind, Peer>> = {
+export const peers: Readonly<Record<string, Peer>> = {
+  mprpc: mprpcPeer,
+  "mprpc over gRPC": mprpcGrpcPeer,
   "grpc-js": grpcPeer,
   "connect-node": connectPeer,
-  socket: socketPeer,
-  mprpc: mprpcPeer,
-  "mprpc stub": mprpcStubPeer,
-  "mprpc grpc": mprpcGrpcPeer,
+  "raw socket": socketPeer,
 };
-
-export function isKind(text: string): text is Kind {
-  return kinds.some((kind) => kind === text);
-}

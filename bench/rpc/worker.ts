@@ -1,42 +1,21 @@
-/** A benchmark child process: either a server, or a client that generates load on request. */
-import { load, type LoadResult } from "./load.js";
-import { isKind, peers, type Kind } from "./peers.js";
+/** A child process of the RPC section: either a server, or a client that generates load on request. */
+import { measureLoad, type Load } from "../support/load.js";
+import { peers } from "./peers.js";
 
-export interface LoadRequest {
+export interface LoadRequest extends Load {
   readonly port: number;
-  readonly inFlight: number;
   readonly payloadBytes: number;
-  readonly warmUpMs: number;
-  readonly durationMs: number;
 }
 
-/** Requests a server's CPU time. */
-export interface CpuRequest {
-  readonly cpu: true;
-}
+const [role, name] = process.argv.slice(2);
+const peer = peers[name!]!;
 
-export type WorkerRequest = LoadRequest | CpuRequest;
-
-function respond(message: unknown): void {
-  process.send!(message);
-}
-
-async function runLoad(kind: Kind, order: LoadRequest): Promise<LoadResult> {
-  const payload = Buffer.alloc(order.payloadBytes, "mprpc");
-  const caller = await peers[kind].connect(order.port, payload);
-  await load(caller, order.inFlight, order.warmUpMs);
-  respond("warm");
-  const result = await load(caller, order.inFlight, order.durationMs);
+async function runLoad(request: LoadRequest): Promise<void> {
+  const caller = await peer.connect(request.port, Buffer.alloc(request.payloadBytes, "mprpc"));
+  const sample = await measureLoad((done) => caller.call(done), request);
   caller.close();
-  return result;
+  process.send!(sample);
 }
 
-const [role, kind = ""] = process.argv.slice(2);
-if (!isKind(kind)) throw new Error(`unknown implementation ${kind}`);
-process.on("disconnect", () => process.exit());
-process.on("message", (order: WorkerRequest) => {
-  if ("cpu" in order) respond(process.cpuUsage());
-  else void runLoad(kind, order).then(respond);
-});
-if (role === "server") respond(await peers[kind].serve());
-else respond("ready");
+process.on("message", (request: LoadRequest) => void runLoad(request));
+process.send!(role === "server" ? await peer.serve() : "ready");

@@ -62,12 +62,6 @@ export class Appenders {
     this.#loads = Array.from({ length: count }, (_, i) => new BackgroundLoad(append(i), pauseMs));
   }
 
-  /** Returns the longest gap between acknowledgments since `from`, in ms. */
-  longestPause(from: number): number {
-    const times = [from, ...this.acknowledgedAt.filter((at) => at >= from)];
-    return times.reduce((longest, at, i) => Math.max(longest, at - (times[i - 1] ?? at)), 0);
-  }
-
   /** @throws Error unless each acknowledged append was applied exactly once. */
   async finish(): Promise<void> {
     await Promise.all(this.#loads.map((load) => load.stop()));
