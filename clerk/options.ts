@@ -22,11 +22,8 @@ export const clerkDefaults = {
   maxQueuedCalls: 65_536,
 };
 
-/**
- * A Clerk's timeouts and limits. Each must be greater than 0.
- * @interface
- */
-export type ClerkOptions = Readonly<typeof clerkDefaults>;
+/** A Clerk's timeouts and limits. Each must be greater than 0. */
+export interface ClerkOptions extends Readonly<typeof clerkDefaults> {}
 
 /** Fixed limits that several modules share. */
 export const clerkLimits = {

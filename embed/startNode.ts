@@ -16,6 +16,10 @@ import { localRpcOptions } from "./portSocket.js";
 
 /**
  * The settings of a key-value node. Names that end in `Ms` are in milliseconds, and those that end in `Bytes` in bytes.
+ * An embedded node has the defaults of `mprpc server`, except for `adminPort`, `heartbeatMs`, `maxConnections` and
+ * `maxDataBytes`: see `EmbedOptions.settings`.
+ *
+ * Some settings constrain each other, and `maxRequestBytes` must be below 32 MiB. A violation is a `ConfigError`.
  * @interface
  */
 export type StoreSettings = Settings["rpc"] &
@@ -69,7 +73,10 @@ export async function startNode(options: StartNodeOptions): Promise<EmbeddedNode
   return EmbeddedNode.start(options);
 }
 
-/** A node of the key-value store that runs inside the application. See `startNode`. */
+/**
+ * A node of the key-value store that runs inside the application. See `startNode`. It is an `EventEmitter` of
+ * `NodeEvents`, and keeps the process alive until it is closed.
+ */
 export class EmbeddedNode extends NodeWorker {
   /**
    * A client that talks to this node in memory; the node forwards to the leader. It is closed with the node, which

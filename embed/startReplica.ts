@@ -10,7 +10,11 @@ import {
 import type { StateMachine } from "./replica/stateMachine.js";
 
 /**
- * The settings of a replica. Names that end in `Ms` are in milliseconds, and those that end in `Bytes` in bytes.
+ * The settings of a replica. Names that end in `Ms` are in milliseconds, and those that end in `Bytes` in bytes. A
+ * replica has the defaults of `mprpc server`, except for `adminPort`, `heartbeatMs` and `maxConnections`: see
+ * `EmbedOptions.settings`.
+ *
+ * Some settings constrain each other, and `maxRequestBytes` must be below 32 MiB. A violation is a `ConfigError`.
  * @interface
  */
 export type ReplicaSettings = NodeSettings["rpc"] &
@@ -53,7 +57,10 @@ export async function startReplica<Command, Result>(
   return (Replica<Command, Result>).start(options);
 }
 
-/** A replica of a state machine that runs inside the application. See `startReplica`. */
+/**
+ * A replica of a state machine that runs inside the application. See `startReplica`. It is an `EventEmitter` of
+ * `NodeEvents`, and keeps the process alive until it is closed.
+ */
 export class Replica<Command, Result> extends NodeWorker implements ReplicaCalls<Command, Result> {
   readonly #machine: ReplicatedMachine<Command, Result>;
 

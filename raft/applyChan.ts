@@ -12,7 +12,7 @@ export interface ApplyChanLimits {
 export type ApplyConsumer = (batch: readonly ApplyMsg[]) => void | Promise<void>;
 
 /**
- * The bounded queue between Raft and the state machine (LockQueue in C++). `KvServer` creates it and passes
+ * The bounded queue between Raft and the state machine (LockQueue in C++). Create one and pass
  * it to `Raft.init`. A full queue applies backpressure: committed entries remain in the log until it drains.
  */
 export class ApplyChan {

@@ -185,7 +185,16 @@ async function buildTools() {
 
 /** Exits with 1 if a source file is newer than the build. */
 function checkFresh() {
-  const ignored = new Set(["node_modules", "dist", "build", ".git", "test", "docs", "data"]);
+  const ignored = new Set([
+    "node_modules",
+    "dist",
+    "build",
+    ".git",
+    "test",
+    "docs",
+    "site",
+    "data",
+  ]);
   const builtMs = fs.statSync(licensesFile, { throwIfNoEntry: false })?.mtimeMs ?? 0;
   const hasChanges = (dir) =>
     fs.readdirSync(dir, { withFileTypes: true }).some((entry) => {

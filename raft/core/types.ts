@@ -217,7 +217,7 @@ export interface ReadState {
   readonly index: number;
 }
 
-/** A lease-based read. See `RaftCore.leaseRead`. */
+/** A lease-based read in progress, as returned by `Raft.leaseRead`. */
 export interface LeaseRead {
   /** The state machine must apply this index before serving the read. */
   readonly index: number;

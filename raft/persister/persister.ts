@@ -70,7 +70,7 @@ export interface DiskSpace {
 /**
  * Durable storage for one node's term, vote, log and snapshots.
  *
- * A failed write or fsync is fatal: `onFailure` is called once, no further `save` callbacks run, and all later calls
+ * A failed write or fsync is fatal: nothing more is acknowledged, `Raft.onFailure` is called once, and all later calls
  * fail. The owner must stop the node.
  *
  * Implemented by `WalPersister`. The methods that `Raft` calls are not part of the public API.

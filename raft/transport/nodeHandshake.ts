@@ -77,7 +77,7 @@ interface Challenge {
  * ```
  *
  * A node is admitted if it runs the same application and has a node certificate, the shared secret or, without TLS, the
- * cluster key. It is a member if it also has the right cluster ID and member key: see `PeerDirectory.check`. No secret
+ * cluster key. It is a member if it also has the right cluster ID and member key. No secret
  * is sent.
  *
  * This class is the server side; `credentialsFor` provides the client side. The handshake does not protect later

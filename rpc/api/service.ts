@@ -117,7 +117,7 @@ export interface RpcService {
    */
   readonly borrowsBytes?: boolean;
   /**
-   * Marks an authentication service (see `authentication.ts`). Its calls are exempt from `maxConnections` and
+   * Marks an authentication service (see `ChannelCredentials`). Its calls are exempt from `maxConnections` and
    * `maxTotalCallsInFlight`, so its handlers must be fast.
    */
   readonly authenticates?: boolean;
