@@ -67,11 +67,12 @@ describe("settings", () => {
       etcdKeyFile: "tls.key",
       etcdTrustedCaFile: "ca.crt",
       clusterId: "0".repeat(32),
+      clusterName: "staging",
       cppSourceAddresses: "10.0.0.0/8",
     };
     const help = describeSettings();
     const explained = Object.entries(all).filter(([key]) => help.includes(`  ${key}=`));
-    expect(explained).toHaveLength(43);
+    expect(explained).toHaveLength(44);
     expect(help).toContain("  heartbeatMs=25 (an integer from 1 to 60000)\n      Interval between");
     const groups = readSettings(list(...explained.map(([key, value]) => `${key}=${value}`)));
     expect(Object.assign({}, ...Object.values(groups))).toEqual(Object.fromEntries(explained));
