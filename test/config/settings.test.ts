@@ -66,6 +66,7 @@ describe("settings", () => {
       etcdCertFile: "tls.crt",
       etcdKeyFile: "tls.key",
       etcdTrustedCaFile: "ca.crt",
+      etcdCors: "*",
       clusterId: "0".repeat(32),
       clusterName: "staging",
       cppSourceAddresses: "10.0.0.0/8",
