@@ -25,7 +25,7 @@ const help = `Usage: mprpc cert COMMAND ...
 
 Issues the certificates that the nodes and users of a cluster use for TLS
 encryption and authentication. Issuing requires two optional packages:
-npm install @peculiar/x509 reflect-metadata
+npm install -g @peculiar/x509 reflect-metadata (in a project, omit -g)
 
   init DIR [-f NODES]
                      create a certificate authority (CA), valid for 10 years:

@@ -22,5 +22,6 @@ export const commands: Readonly<Record<string, readonly [load: LoadModule, summa
   migrate: [() => import("./migrate.js"), "migrate and verify the data of a C++ cluster"],
   gen: [() => import("./gen.js"), "generate messages, services and stubs from .proto files"],
   call: [() => import("./call.js"), "list, describe and call the services of any mprpc server"],
+  docs: [() => import("./docs.js"), "list and print the guides"],
   completion: [() => import("./completion.js"), "print a shell completion script"],
 };

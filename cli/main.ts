@@ -9,6 +9,7 @@ const help = `Usage: mprpc COMMAND ...
 
 ${list.join("")}
 Run "mprpc COMMAND --help" for details, or "mprpc --version" for the version.
+To set up a cluster on three machines, run "mprpc docs cluster".
 `;
 
 const [name = "--help", ...args] = process.argv.slice(2);

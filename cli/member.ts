@@ -230,9 +230,8 @@ async function change(
   const print = (lines: string): Promise<void> => terminal.writeOut(escapeControls(lines, "\n"));
   const certs = getCertsDirectory(values, terminal.env);
   const usesSecret = Boolean(values["secret-file"] || terminal.env["KV_SECRET"]);
-  const usesClusterKey =
-    (certs === undefined && !usesSecret) ||
-    now.reachability.nodes.some(({ status }) => status?.Insecure);
+  const isInsecure = now.reachability.nodes.some(({ status }) => status?.Insecure);
+  const usesClusterKey = (certs === undefined && !usesSecret) || isInsecure;
   const added = after.members.find((member) => member.id === addedId);
   const { stateMachine, isEmbedded } = getDeployment(now.reachability.nodes);
   if (added?.reachable === false && isEmbedded) await print(describeEmbeddedStart(added, after));
@@ -240,9 +239,12 @@ async function change(
     const credentialFlags = [
       usesClusterKey ? " --cluster-key FILE" : "",
       usesSecret ? " --secret-file FILE" : "",
-      certs === undefined ? "" : " --certs DIR",
+      certs === undefined ? "" : " --certs CERTS",
+      isInsecure ? " --set insecure=true" : "",
     ];
     await print(describeStart(added, after, credentialFlags.join("")));
+    if (certs !== undefined)
+      await print('CERTS is a new certificate directory from "mprpc cert node DIR --new NAME".\n');
   } else await print(`${summarize(await fetchClusterState(clerk, {}, after))}\n`);
   if (removed === undefined) return exitCodes.done;
   const { timeoutMs = clerkDefaults.timeoutMs } = parseTimeout(values);

@@ -1,4 +1,5 @@
 /** `mprpc restore`: creates a new cluster from a backup. */
+import { existsSync } from "node:fs";
 import path from "node:path";
 import { DataError, type DataContext } from "../cluster/backup/context.js";
 import { describeCluster, type NewCluster } from "../cluster/backup/newCluster.js";
@@ -10,6 +11,7 @@ import { resolveDataDir } from "../kvserver/process/serverCommand.js";
 import { readSettings } from "../kvserver/settings.js";
 import { canonicalAddress, parseAddress, wildcardHosts } from "../lib/address.js";
 import { checkOperands, exitCodes, UsageError, type Command } from "../lib/commandLine.js";
+import { isLoopbackHost } from "../lib/loopback.js";
 import { createDataContext, getExitCode } from "./data.js";
 
 const help = `Usage: mprpc restore FILE (-f NODES | --peers LIST) [options]
@@ -23,7 +25,7 @@ data from node 0.
 
 First stop all nodes of the old cluster, and move their data directories away on
 every machine. This command never overwrites data. If only one node has lost its
-data, use "mprpc server --rebuild" instead.
+data, add --rebuild to that node's usual command line instead.
 
   -f, --file NODES   the config file of nodes that run as "mprpc server"
   --peers LIST       for nodes that are embedded in an application: their
@@ -87,14 +89,28 @@ async function restoreServers(
   }
   const { members } = createBootstrap(config, 0).members;
   const cluster = await restore({ file, dataDir, members, storage }, kvFormat, context);
-  const start = `mprpc server -f ${configPath} --data-dir ${dataDir}`;
   return describeNextSteps(dataDir, cluster, [
     ...(node.clusterId ? [`Set clusterId=${cluster.clusterId} for all nodes and clients.`] : []),
-    members.length === 1
-      ? `Start the node: ${start}`
-      : "Start node 0 and then the other nodes as usual, without --new-cluster. They copy the data from node 0,\n" +
-        `   so don't restore them. To run all nodes on this machine: ${start}`,
+    ...describeStart(config, dataDir),
   ]);
+}
+
+/** A backup does not record how its cluster was secured, so the flags are inferred from the config file. */
+function describeStart({ fileName, nodes }: MprpcConfig, dataDir: string): string[] {
+  const start = `mprpc server -f ${fileName} --data-dir ${dataDir}`;
+  // `mprpc cert` stores a copy of the config file with each node's certificate.
+  const certs = path.dirname(fileName);
+  const hasCerts = existsSync(path.join(certs, "tls.crt"));
+  if (!hasCerts && nodes.every(({ host }) => isLoopbackHost(host)))
+    return [`Start the cluster, with its --certs or --secret-file if it has one:\n     ${start}`];
+  const others =
+    "Start the other nodes as usual, without --new-cluster. They copy the data from node 0, so don't restore them.";
+  return [
+    hasCerts
+      ? `Start node 0:\n     ${start} -i 0 --certs ${certs}`
+      : `Start node 0 with its certificate directory, or with its usual --secret-file or --cluster-key instead:\n     ${start} -i 0 --certs CERTS`,
+    ...(nodes.length > 1 ? [others] : []),
+  ];
 }
 
 /** Returns the next steps. */

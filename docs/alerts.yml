@@ -1,4 +1,4 @@
-# Prometheus alerting rules: add this file to rule_files. The metrics are described in docs/guides/operating.md.
+# Prometheus alerting rules: add this file to rule_files. The metrics are described in "mprpc docs operating metrics".
 # All nodes usually report the same `mprpc_finding` series, so `max` deduplicates them into one alert per problem.
 # The admin UI and "mprpc doctor" show the cause and the remedy.
 groups:

@@ -167,7 +167,7 @@ async function buildPackage() {
   fs.rmSync("dist", { recursive: true, force: true });
   await runNode("node_modules/typescript/bin/tsc", ["-p", "tsconfig.build.json"]);
   copyGenerated("dist");
-  // Restore the executable bit after a clean build; npm sets it only on the first `npx mprpc`.
+  // Restore the executable bit after a clean build; npm sets it only on the first `npx mprpc-raft`.
   fs.chmodSync("dist/cli/main.js", 0o755);
   await buildEntryPoints();
   await buildUi();

@@ -46,7 +46,7 @@ export async function finishRemoval(removal: Removal): Promise<string> {
   if (removal.usesSecret === true)
     steps.push(
       "It has the shared secret, with which it can still read and modify all data, and join again. To prevent that, " +
-        "rotate the secret (docs/guides/security.md).",
+        'rotate the secret (see "mprpc docs security rotating-the-secret").',
     );
   else if (certificateId !== undefined)
     steps.push(

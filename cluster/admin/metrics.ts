@@ -194,7 +194,7 @@ export class Metrics {
       ),
       gauge(
         "mprpc_finding",
-        "1 for each active finding: see docs/guides/operating.md.",
+        '1 for each active finding: see "mprpc docs operating".',
         ...findings.map(({ id, severity, node }): Value => {
           const member = node === undefined ? "" : String(node);
           return [1, { finding: id, severity, member }];

@@ -62,7 +62,9 @@ export async function recover(
     // The node may be in no config file. This lets it start with `--join`.
     const [address] = seed.members[0]!.addresses;
     await writeJoined(dataDir, { port: parseAddress(address ?? "")?.port ?? 0, id: seed.nodeId });
-    await context.writeOut(describeNextSteps(cluster, seed.nodeId, dataDir, address));
+    const usesCerts = membersAfter(newest.start)?.members.some((each) => each.certificateId);
+    const steps = describeNextSteps(cluster, seed.nodeId, dataDir, usesCerts === true, address);
+    await context.writeOut(steps);
     return 0;
   };
   // Nest the locks, so that all directories stay locked until the work is done.
@@ -163,18 +165,23 @@ function describeNextSteps(
   cluster: NewCluster,
   id: number,
   dataDir: string,
+  usesCerts: boolean,
   address = "HOST:PORT",
 ): string {
+  const certs = usesCerts ? " --certs CERTS" : "";
+  const security = usesCerts
+    ? `CERTS is each node's own certificate directory. Run "mprpc cert revoke" for each old node that will not return.`
+    : `Give each node its usual --secret-file, or its usual --cluster-key and, on a network, --set insecure=true.\nThe default cluster key is the file cluster.key in the old --data-dir.`;
   return `
 Created ${describeCluster(cluster)}, with node ${id} as its only member.
 1. Stop all nodes of the old cluster. If you have set clusterId, update it for all nodes and clients.
-2. Start node ${id} with its usual --certs DIR or secret or, without either, copy the old cluster.key to ${dataDir}:
-     mprpc server -f NODES -i ${id} --data-dir ${dataDir}
+2. Start node ${id}:
+     mprpc server -f NODES -i ${id} --data-dir ${dataDir}${certs}
    If the node is in no config file:
-     mprpc server --join ${address} --data-dir ${dataDir}
+     mprpc server --join ${address} --data-dir ${dataDir}${certs}
 3. Add each other node with an empty data directory. With its old directory, it remains in the old cluster.
-     mprpc server --join ${address} --data-dir DIR
-4. With certificates, run "mprpc cert revoke" for each old node that will not return.
+     mprpc server --join ${address} --data-dir DIR${certs}
+${security}
 For nodes that are embedded in an application, instead of steps 2 and 3: start the instance of node ${id} with
 ${dataDir} as its dataDir, and the other instances with an empty dataDir. They join through their peers.
 `;

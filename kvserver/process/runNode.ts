@@ -156,7 +156,7 @@ async function loadClusterKey(file: string): Promise<ClusterKey> {
     return await ClusterKey.load(file);
   } catch (error) {
     if (!isMissing(error)) throw error;
-    const command = `npx mprpc server --create-cluster-key ${file}`;
+    const command = `mprpc server --create-cluster-key ${file}`;
     const advice = `copy this file from another machine in the cluster; for a new cluster, create it on one machine with: ${command}`;
     throw new ConfigError(file, 0, `cluster key is missing; ${advice}`, { cause: error });
   }

@@ -177,6 +177,8 @@ async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
   const { certs, secret, secretFile, configPath } = args;
   const root = certs === undefined ? undefined : path.join(certs, "root");
   const client = root ? ` --certs ${root}` : secretFile ? ` --secret-file ${secretFile}` : "";
+  // `mprpc` is on the PATH only if the package is installed globally.
+  const mprpc = path.basename(process.argv[1] ?? "") === "mprpc" ? "mprpc" : "npx mprpc-raft";
   return launch({
     nodes: configFile.nodes,
     dataDir: args.dataDir,
@@ -185,9 +187,9 @@ async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
       queryStatus(node, certs && getNodeCertsDirectory(certs, node.id), secret),
     signals: signalsFor(args),
     hints: [
-      ...(root === undefined || existsSync(root) ? [] : [`npx mprpc cert client ${certs} root`]),
-      `npx mprpc kv put x 1 -f ${configPath}${client}`,
-      `npx mprpc kv get x -f ${configPath}${client}`,
+      ...(root === undefined || existsSync(root) ? [] : [`${mprpc} cert client ${certs} root`]),
+      `${mprpc} kv put x 1 -f ${configPath}${client}`,
+      `${mprpc} kv get x -f ${configPath}${client}`,
     ],
     print: (line) => void terminal.writeOut(`${line}\n`),
     printError: (line) => terminal.writeErr(`${line}\n`),
@@ -198,7 +200,7 @@ async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
 function checkCertsRoot(certs: string, nodes: readonly NodeAddress[]): void {
   const missing = nodes.find(({ id }) => !existsSync(getNodeCertsDirectory(certs, id)));
   if (missing === undefined) return;
-  const advice = `create it with "npx mprpc cert node". To start the nodes without certificates, unset KV_CERTS and omit --certs`;
+  const advice = `create it with "mprpc cert node". To start the nodes without certificates, unset KV_CERTS and omit --certs`;
   throw new ConfigError(certs, 0, `subdirectory node${missing.id} is missing: ${advice}`);
 }
 

@@ -42,7 +42,7 @@ const ticksPerProgress = 5;
 
 const noLeaderText = "the node has lost contact with the leader";
 const noWatchesText =
-  "watches are not supported in C++-compatible mode (see docs/guides/migrating-from-cpp.md)";
+  'watches are not supported in C++-compatible mode (see "mprpc docs migrating-from-cpp")';
 
 export interface WatchHubConfig {
   readonly raft: Pick<Raft, "status">;

@@ -4,6 +4,7 @@ import { command as bench } from "../../cli/bench.js";
 import { command as call } from "../../cli/call.js";
 import { command as cert } from "../../cli/cert.js";
 import { command as data } from "../../cli/data.js";
+import { command as docs } from "../../cli/docs.js";
 import { command as doctor } from "../../cli/doctor.js";
 import { command as gen } from "../../cli/gen.js";
 import { command as importCommand } from "../../cli/import.js";
@@ -36,6 +37,7 @@ const commands = {
   cert,
   user,
   role,
+  docs,
 };
 
 /** Checks the conventions that all commands share. */

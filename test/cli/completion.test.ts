@@ -7,7 +7,7 @@ import { execute } from "../support/subprocess.js";
 const scriptFor = (shell: string) => outputOf(runInTerminal(command, [shell]));
 
 test.each([
-  ["mprpc doc", "doctor"],
+  ["mprpc doct", "doctor"],
   ["mprpc backup --st", "--stale"],
   ["mprpc member rem", "remove"],
   ["mprpc member remove 1 --fo", "--force"],
@@ -24,7 +24,7 @@ test.runIf(hasTool("fish"))("fish completes a command and its options", async ()
   const script = await scriptFor("fish");
   const complete = (line: string): Promise<{ stdout: string }> =>
     execute("fish", ["--no-config", "-c", `${script}\ncomplete -C "${line}"`]);
-  expect((await complete("mprpc doc")).stdout).toMatch(/^doctor\t/);
+  expect((await complete("mprpc doct")).stdout).toMatch(/^doctor\t/);
   expect((await complete("mprpc backup --st")).stdout).toMatch(/^--stale/);
 });
 

@@ -92,9 +92,7 @@ test("the manifests type-check against the Kubernetes API", async () => {
 });
 
 test.runIf(hasTool("systemd-analyze"))("systemd accepts the unit", async () => {
-  const text = await readFile(path.join(deploy, "mprpc.service"), "utf8");
-  const unit = path.join(dir, "mprpc.service");
-  await writeFile(unit, text.replace("/opt/mprpc/node_modules/.bin/mprpc", mprpcScript));
+  const unit = path.join(deploy, "mprpc.service");
   const { stdout, stderr } = await execute("systemd-analyze", ["verify", "--man=no", unit]);
   // Ignore problems in unrelated units on this machine.
   const about = `${stdout}${stderr}`.split("\n").filter((line) => line.includes("mprpc"));
@@ -126,8 +124,6 @@ class Pods {
     const pods = new Pods((await freePorts(1))[0]!, set);
     await mkdir(path.join(dir, "bin"));
     await symlink(mprpcScript, path.join(dir, "bin/mprpc"));
-    const npx = `#!/bin/sh\nshift\nexec node ${mprpcScript} "$@"\n`;
-    await writeFile(path.join(dir, "bin/npx"), npx, { mode: 0o755 });
     await pods.move(0);
     await execute(path.join(deploy, "kubernetes/makeSecret.sh"), ["4"], {
       cwd: dir,

@@ -12,7 +12,7 @@ import { guessDataDirectory, describeLogLocation } from "./disks.js";
 import { getQuorum, type BrokenLink, type Reachability } from "./reachability.js";
 
 const maxListedLinks = 4;
-const cppWarning = "a restart erases the data of a C++ node (docs/guides/migrating-from-cpp.md)";
+const cppWarning = 'a restart erases the data of a C++ node (see "mprpc docs migrating-from-cpp")';
 
 export function availabilityFindings(
   reachability: Reachability,
@@ -122,7 +122,7 @@ function describeNoLeader(
       ...finding,
       why: `no data on ${formatNodes(joining)}. An uninitialized node does not vote until it has caught up with a leader, and the remaining voters can't form a quorum of ${quorum}`,
       remedy:
-        'Start the voters that have data, and check that each node uses its own data directory. A rebuilt node keeps its old data in node*.broken-*; if that is lost too, see "Recovering from quorum loss" in docs/guides/backup.md. Do not delete any data directory',
+        'Start the voters that have data, and check that each node uses its own data directory. A rebuilt node keeps its old data in node*.broken-*; if that is lost too, see "mprpc docs backup recovering-from-quorum-loss". Do not delete any data directory',
     };
   if (reachability.getFaultTolerance(voters).max < 0)
     return {
@@ -181,7 +181,7 @@ function describeSilentNode(
     advice,
     isEmbedded
       ? `If the application has exited, or its node has stopped with an "error" event, check the application's log, then restart it`
-      : 'If the process has exited, check its exit code and last log line (docs/guides/cluster.md, "Exit codes"), then restart it',
+      : 'If the process has exited, check its exit code and last log line (see "mprpc docs cluster exit-codes"), then restart it',
   ];
   const directory = isEmbedded ? null : guessDataDirectory(node, reports);
   if (directory !== null)
@@ -192,7 +192,7 @@ function describeSilentNode(
     steps.push(
       isEmbedded
         ? `If the instance is permanently lost, start one at the same address with an empty dataDir, or run "mprpc member remove ${node}"`
-        : "If the machine is permanently lost, replace the node (docs/guides/members.md)",
+        : 'If the machine is permanently lost, replace the node (see "mprpc docs members replacing-a-node")',
     );
   return { ...down, remedy: steps.join(". ") };
 }

@@ -27,7 +27,7 @@ const causes: readonly ConnectionCause[] = [
     advice:
       "Check that --secret-file (or KV_SECRET) has the cluster's secret, or use --certs if the cluster has certificates",
     peerAdvice:
-      "Use the same secret on all nodes. During a rotation, every node must accept the first secret of every other node (docs/guides/security.md)",
+      'Use the same secret on all nodes. During a rotation, every node must accept the first secret of every other node (see "mprpc docs security rotating-the-secret")',
   },
   {
     pattern: /different applications/,
@@ -44,7 +44,8 @@ const causes: readonly ConnectionCause[] = [
   {
     pattern: /revoked\.txt/,
     isRejection: true,
-    advice: "Make revoked.txt readable, with one certificate ID per line (docs/guides/members.md)",
+    advice:
+      'Make revoked.txt readable, with one certificate ID per line (see "mprpc docs members after-a-removal")',
   },
   {
     pattern: /is revoked|was removed from the cluster/,
@@ -56,7 +57,7 @@ const causes: readonly ConnectionCause[] = [
     pattern: /certificate does not belong|has no node certificate/,
     isRejection: true,
     advice:
-      'Start the node with its registered certificate (see "mprpc member list"). If that certificate is lost, replace the node (docs/guides/members.md)',
+      'Start the node with its registered certificate (see "mprpc member list"). If that certificate is lost, replace the node (see "mprpc docs members replacing-a-node")',
   },
   {
     pattern: /member key/,
@@ -95,7 +96,7 @@ const causes: readonly ConnectionCause[] = [
   {
     pattern: /upgrade its binary|handshake version mismatch/,
     isRejection: true,
-    advice: "Upgrade the node that runs the older software (docs/upgrading.md)",
+    advice: 'Upgrade the node that runs the older software (see "mprpc docs upgrading")',
   },
   {
     pattern: /cluster key/,

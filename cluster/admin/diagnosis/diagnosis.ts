@@ -263,7 +263,7 @@ function dataFindings(reports: readonly NodeStatusReply[]): Finding[] {
         ? `Storage is full (${usage}): writes are rejected`
         : `Storage is nearly full (${usage})`,
       why: `at the limit (${LowMemoryNode > 0 ? `what fits in the memory of node ${LowMemoryNode - 1}` : "maxDataBytes"}), the cluster rejects writes that add data. Reads and deletes still work`,
-      remedy: `Delete keys, or ${LowMemoryNode > 0 ? "give that node more memory" : "raise maxDataBytes on every node"} (docs/guides/cluster.md, "Storage quota")`,
+      remedy: `Delete keys, or ${LowMemoryNode > 0 ? "give that node more memory" : "raise maxDataBytes on every node"} (see "mprpc docs cluster storage-quota")`,
     });
   }
   findings.push(...historyFindings(leader?.status), ...divergenceFindings(reports));
@@ -293,7 +293,7 @@ function divergenceFindings(reports: readonly NodeStatusReply[]): Finding[] {
       : "no majority agrees, so the correct state is unknown, and all nodes keep running";
     const repair = isMinority
       ? `Then move the dataDir of node ${names} away and restart it, so that it copies the state from its peers`
-      : "Then start any stopped nodes. If there is still no majority, back up the node with the correct state, and restore the cluster from it (docs/guides/backup.md)";
+      : 'Then start any stopped nodes. If there is still no majority, back up the node with the correct state, and restore the cluster from it (see "mprpc docs backup restoring-a-backup")';
     return [
       {
         ...finding,
@@ -310,7 +310,7 @@ function divergenceFindings(reports: readonly NodeStatusReply[]): Finding[] {
         : "no majority agrees, so the correct state is unknown. No data was modified",
       remedy: isMinority
         ? "The node will rebuild its state from its peers automatically. If this recurs, run a memory test on the host"
-        : 'Start any stopped nodes: divergent nodes are rebuilt automatically once a majority agrees. If all nodes are running, compare their data manually (docs/guides/cluster.md, "Replica divergence")',
+        : 'Start any stopped nodes: divergent nodes are rebuilt automatically once a majority agrees. If all nodes are running, compare their data manually (see "mprpc docs cluster replica-divergence")',
     },
   ];
 }

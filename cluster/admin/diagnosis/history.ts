@@ -14,7 +14,7 @@ export function historyFindings(leader: ServerStatus | undefined): Finding[] {
       severity: "warning",
       what: `The history reaches back ${formatDuration(HistoryMs)} instead of ${formatDuration(MaxHistoryMs)}`,
       why: `it has reached ${lacksSpace ? "what the data leaves of the storage quota" : "its size limit"}, ${formatBytes(HistoryLimitBytes)}. Paginated reads and watches that lag further behind fail as compacted`,
-      remedy: `${lacksSpace ? "Delete keys, or give the nodes more memory and a higher maxDataBytes" : 'Raise the limit with "mprpc history --max-bytes"'}. If clients need less history, lower the time with "mprpc history --max-age"`,
+      remedy: `${lacksSpace ? "Delete keys, or give the nodes more memory and a higher maxDataBytes" : 'Raise the limit with "mprpc history --max-bytes SIZE"'}. If clients need less history, lower the time with "mprpc history --max-age TIME"`,
     },
   ];
 }

@@ -19,7 +19,7 @@ const waitingRemedies: readonly (readonly [RegExp, string])[] = [
   ],
   [
     /commandCodec=boost|has data/,
-    "Finish the migration on all nodes (docs/guides/migrating-from-cpp.md)",
+    'Finish the migration on all nodes (see "mprpc docs migrating-from-cpp")',
   ],
 ];
 const admissionRemedy =

@@ -162,7 +162,7 @@ export class MaintenanceService extends Maintenance {
   }
 
   override Downgrade(): never {
-    throw unsupported("Downgrade; see docs/upgrading.md");
+    throw unsupported('Downgrade; see "mprpc docs upgrading"');
   }
 }
 

@@ -1,0 +1,72 @@
+/** `mprpc docs`: prints the documentation that is installed with the package. */
+import { readdirSync, readFileSync } from "node:fs";
+import path from "node:path";
+import { fileURLToPath } from "node:url";
+import { checkOperands, exitCodes, UsageError, type Command } from "../lib/commandLine.js";
+import { resolvePackageFile } from "../lib/version.js";
+
+const help = `Usage: mprpc docs [PAGE [SECTION]]
+
+Prints a page of the documentation as Markdown, or one of its sections. Without
+PAGE, lists the pages and shows where they are installed. SECTION is a heading
+in lowercase with hyphens, as in "mprpc docs cluster exit-codes".
+
+  -h, --help
+
+Exit codes: 0 success; 2 usage error.
+`;
+
+export const command: Command = {
+  help,
+  flags: {},
+  async run(_values, operands, terminal) {
+    checkOperands("docs", ["[PAGE]", "[SECTION]"], operands);
+    const [name, section] = operands;
+    const directory = fileURLToPath(resolvePackageFile("docs"));
+    const pages = readPages(directory);
+    if (name === undefined) {
+      const list = [...pages].map(
+        ([each, text]) => `  ${each.padEnd(30)} ${/^# (.*)/m.exec(text)?.[1] ?? ""}\n`,
+      );
+      await terminal.writeOut(`Pages in ${directory}:\n\n${list.join("")}`);
+      return exitCodes.done;
+    }
+    const page = pages.get(name);
+    if (page === undefined) throw new UsageError(`unknown page "${name}": "mprpc docs" lists them`);
+    await terminal.writeOut(section === undefined ? page : findSection(page, section));
+    return exitCodes.done;
+  },
+};
+
+/** Returns the pages by name, with the guides first. A guide's name omits its directory. */
+function readPages(directory: string): Map<string, string> {
+  const files = readdirSync(directory, { recursive: true, encoding: "utf8" })
+    .filter((file) => file.endsWith(".md"))
+    .map((file) => file.replaceAll(path.sep, "/"))
+    .sort((a, b) => +b.startsWith("guides/") - +a.startsWith("guides/") || a.localeCompare(b));
+  return new Map(
+    files.map((file) => [
+      file.replaceAll(/^guides\/|\.md$/g, ""),
+      readFileSync(path.join(directory, file), "utf8"),
+    ]),
+  );
+}
+
+/** Returns a section with its subsections. */
+function findSection(page: string, name: string): string {
+  const headings = [...page.matchAll(/^(##+) (.*)$/gm)].map(({ 1: marks, 2: title, index }) => ({
+    level: marks!.length,
+    anchor: title!
+      .toLowerCase()
+      .replaceAll(/[^\w -]/g, "")
+      .replaceAll(" ", "-"),
+    index,
+  }));
+  const start = headings.find(({ anchor }) => anchor === name);
+  if (start === undefined) {
+    const names = headings.map(({ anchor }) => anchor).join(", ");
+    throw new UsageError(`unknown section "${name}": the page has ${names}`);
+  }
+  const end = headings.find(({ level, index }) => index > start.index && level <= start.level);
+  return page.slice(start.index, end?.index);
+}
