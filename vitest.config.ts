@@ -24,6 +24,8 @@ const files: Readonly<Record<string, string[]>> = {
   clusters,
   /** Interop with C++ nodes. Requires a C++ compiler; see `npm run test:interop`. */
   interop: ["test/interop/**/*.interop.ts"],
+  /** The packed and installed package, and the commands of the guides; see `npm run test:package`. */
+  package: ["test/package/*.package.ts"],
   /** Other people's programs for etcd, against a cluster; see `npm run test:ecosystem`. */
   ecosystem: ["test/ecosystem/*.ecosystem.ts"],
   /** Nodes in network namespaces. Requires `unshare --net`; see `npm run soak -- network`. */
@@ -37,7 +39,7 @@ export default defineConfig(({ mode }) => ({
     hookTimeout: 300_000,
     // Many tests mostly wait, so four workers keep two cores busy.
     maxWorkers: 4,
-    globalSetup: "test/support/nodeBundle.ts",
+    globalSetup: mode === "package" ? "test/package/install.ts" : "test/support/nodeBundle.ts",
     setupFiles: "test/support/setup.ts",
     projects: [
       {

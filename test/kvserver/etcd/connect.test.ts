@@ -1,8 +1,5 @@
-import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { requestHttp } from "../../support/httpClient.js";
-import { execute } from "../../support/subprocess.js";
-import { hasTool } from "../../support/tools.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 
 const origin = "https://app.example";
@@ -29,19 +26,6 @@ async function watch(headers: object): Promise<string> {
   });
   return text;
 }
-
-test.runIf(hasTool("curl"))("the commands in docs/guides/http.md work on a follower", async () => {
-  const page = readFileSync("docs/guides/http.md", "utf8");
-  const getBlocks = (language: string): string =>
-    Array.from(
-      page.matchAll(new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\`$`, "gms")),
-      ([, block]) => block,
-    ).join("");
-  const commands = getBlocks("sh").replace("127.0.0.1:2379", await findFollower());
-  const curl = `curl() { command curl -q -sS --noproxy '*' -w '\\n' "$@"; }`;
-  const { stdout } = await execute("sh", ["-c", `${curl}\n${commands}`]);
-  expect(stdout).toBe(getBlocks("text"));
-});
 
 test("a misspelled operation is rejected instead of becoming a put", async () => {
   const operations = [{ kind: "delete", key: "YQ==" }];

@@ -1,28 +1,19 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdir, mkdtemp, readFile, rm, symlink, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { mkdir, rm, symlink, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { build } from "esbuild";
-import { afterAll, beforeAll, describe, expect, it } from "vitest";
+import { beforeAll, describe, expect, it } from "vitest";
 import { waitTimeoutMs } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";
 import { hasTool } from "../support/tools.js";
-import { root } from "../support/processCluster.js";
 import { execute } from "../support/subprocess.js";
+import { installed } from "./installed.js";
 
 /** Verifies that the CLI and generated code work in a project that has installed only this package. */
 
-const compiler = path.join(root, "node_modules/typescript/bin/tsc");
-let dir: string;
-
-/** Output of `npm pack --json`. */
-interface Packed {
-  readonly filename: string;
-  readonly unpackedSize: number;
-  readonly files: readonly { readonly path: string }[];
-}
-let packed: Packed;
+const compiler = path.resolve("node_modules/typescript/bin/tsc");
+const dir = installed.project;
 
 const proto = `syntax = "proto3";
 package demo;
@@ -88,48 +79,19 @@ channel.close();
 await provider.close();
 `;
 
-async function linkPackage(name: string, target: string): Promise<void> {
+/** Adds one of our development dependencies to the project. */
+async function linkPackage(name: string): Promise<void> {
   const link = path.join(dir, "node_modules", name);
   await mkdir(path.dirname(link), { recursive: true });
-  await symlink(target, link);
+  await symlink(path.resolve("node_modules", name), link);
 }
 
-const installed = (name: string): string => path.join(root, "node_modules", name);
-
-beforeAll(async () => {
-  dir = await mkdtemp(path.join(tmpdir(), "mprpc-consumer-"));
-  const own = path.join(dir, "node_modules/mprpc-raft");
-  const packing = ["pack", "--ignore-scripts", "--json", "--pack-destination", dir];
-  const { stdout } = await execute("npm", packing, { cwd: root, maxBuffer: 16 * 1024 * 1024 });
-  packed = (JSON.parse(stdout) as [Packed])[0];
-  await mkdir(own, { recursive: true });
-  await execute("tar", ["xf", path.join(dir, packed.filename), "--strip=1", "-C", own]);
-  const manifest = await readFile(path.join(root, "package.json"), "utf8");
-  const { dependencies } = JSON.parse(manifest) as { dependencies: Record<string, string> };
-  for (const name of Object.keys(dependencies)) await linkPackage(name, installed(name));
-  await writeFile(path.join(dir, "package.json"), '{ "type": "module" }');
-  await writeFile(path.join(dir, "demo.proto"), proto);
-});
-
-afterAll(() => rm(dir, { recursive: true, force: true }));
+beforeAll(() => writeFile(path.join(dir, "demo.proto"), proto));
 
 function mprpc(...args: string[]) {
-  const script = path.join(dir, "node_modules/mprpc-raft/dist/cli/main.js");
+  const script = path.join(dir, "node_modules/.bin/mprpc");
   return execute(process.execPath, [script, ...args], { cwd: dir, timeout: waitTimeoutMs });
 }
-
-it("the package has what users need, and no sources, tests or examples", () => {
-  const names = packed.files.map((file) => file.path);
-  const parts = new Set(names.map((name) => name.split("/").slice(0, 2).join("/")));
-  const others = [...parts].filter((part) => !/^proto\/\w+\.proto$/.test(part));
-  const files = ["CHANGELOG.md", "LICENSE", "README.md", "config/nodes.conf", "package.json"];
-  const directories =
-    "adapters cjs cli clerk cluster config embed kvserver lib proto raft rpc testing ui".split(" ");
-  const expected = [...files, ...directories.map((name) => `dist/${name}`)];
-  expect(new Set(others)).toEqual(new Set(expected));
-  expect(names.filter((name) => /(?<!\.d)\.ts$|\.test\./.test(name))).toEqual([]);
-  expect(packed.unpackedSize).toBeLessThan(10_000_000);
-});
 
 /** A sample application test. `test` is provided by the test runner. */
 const applicationTest = `
@@ -193,7 +155,12 @@ describe("the client and the test cluster", () => {
   });
 
   it("work under Vitest", async () => {
-    const command = [process.execPath, installed("vitest/vitest.mjs"), "run", "--globals"];
+    const command = [
+      process.execPath,
+      path.resolve("node_modules/vitest/vitest.mjs"),
+      "run",
+      "--globals",
+    ];
     expect(await runTestFile("vitest.test.mjs", imports, command)).toContain("1 passed");
   });
 
@@ -278,9 +245,6 @@ it("only the cert command needs the certificate packages, and reports them as mi
       'mprpc: this command needs @peculiar/x509 and reflect-metadata: run "npm install @peculiar/x509 reflect-metadata", with -g if mprpc-raft is installed globally\n',
   });
   expect((await mprpc("cert", "--help")).stdout).toContain("Usage: mprpc cert");
-  for (const name of ["@peculiar/x509", "reflect-metadata"])
-    await linkPackage(name, installed(name));
-  expect((await mprpc("cert", "init", "certs")).stdout).toContain("Created certs/ca.crt");
 });
 
 describe.each([
@@ -305,7 +269,7 @@ describe.each([
 });
 
 it("the generated declarations pass tsc without --skipLibCheck", async () => {
-  await linkPackage("@types/node", installed("@types/node"));
+  await linkPackage("@types/node");
   const options = "--noEmit --strict --target es2022 --module nodenext --types node main.ts";
   const checked = execute(process.execPath, [compiler, ...options.split(" ")], { cwd: dir });
   await expect(checked).resolves.toMatchObject({ stdout: "" });
