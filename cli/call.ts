@@ -60,8 +60,8 @@ Reflection service unless --proto is given.
   --full-names          with --proto: the server's code was generated with
                         "mprpc gen --full-names"
   --timeout MS          deadline of each call (default 30000; none for streams)
-  --metadata KEY=VALUE  add request metadata (base64 if KEY ends in -bin); may be
-                        repeated
+  --metadata KEY=VALUE  add request metadata (base64 if KEY ends in -bin); may
+                        be repeated
   -v, --verbose         print response metadata to standard error
 
   --tls                 use TLS; implied by each of the following options

@@ -10,7 +10,6 @@ import { Page } from "./page.js";
 const exemptPages: Record<string, string> = {
   "CONTRIBUTING.md": "for a clone of the repository",
   "test/README.md": "for a clone of the repository",
-  "docs/evidence/performance.md": "for a clone of the repository",
 };
 const exemptBlocks: Record<string, Record<string, string>> = {
   "README.md": { "npm ci": "for a clone of the repository" },
@@ -320,7 +319,7 @@ testPage("docs/guides/migrating-from-cpp.md", async (page, machines) => {
   await old.retry(`{ ${page.shell("migrate check")} } >out 2>&1 || grep "is not a C++ node" out`);
   await old.run("kill $(cat pid)");
   await replacement.exitCode;
-  await old.start(page.shell("--new-cluster")).prints("listening");
+  await old.start(page.shell("--new-cluster")).prints("node 0 connected");
 });
 
 testPage("docs/guides/rpc.md", async (page, { own }) => {
