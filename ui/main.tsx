@@ -48,7 +48,11 @@ function App() {
         </nav>
         <span class="quiet">
           {isCustom && `State machine “${stateMachine}” · `}
-          {overview !== null && `Served by node ${overview.node}`}
+          {overview !== null && (
+            <>
+              <span class="optional">Served by </span>node {overview.node}
+            </>
+          )}
         </span>
       </header>
       <main>
