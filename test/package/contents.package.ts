@@ -2,9 +2,11 @@
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { expect, test } from "vitest";
+import { command as docs } from "../../cli/docs.js";
 import { execute } from "../support/subprocess.js";
+import { outputOf, runInTerminal } from "../support/terminal.js";
 import { hasTool } from "../support/tools.js";
-import { installed, mprpc, packageDir, startServer } from "./installed.js";
+import { installed, packageDir, startServer } from "./installed.js";
 
 const read = (file: string): string => readFileSync(path.join(packageDir, file), "utf8");
 const bundle = "dist/cjs/bundle.js";
@@ -39,7 +41,7 @@ test("messages cite the docs as commands that work, and not as paths", async () 
   const cited = [code, ...texts.map(read)].join().matchAll(/"mprpc (docs[ a-z/-]*)\\?"/g);
   const commands = new Set([...cited].map(([, command]) => command!));
   expect(commands.size).toBeGreaterThan(10);
-  for (const command of commands) await execute(mprpc, command.split(" "));
+  for (const command of commands) await outputOf(runInTerminal(docs, command.split(" ").slice(1)));
 });
 
 test("nothing tells the reader to run npx with the name of another package", () => {

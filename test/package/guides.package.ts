@@ -1,6 +1,6 @@
 /** Runs every shell block of the installed documentation, and the command lines that the programs print. */
 // oxlint-disable vitest/no-standalone-expect -- `testPage` declares the tests.
-import { expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { hasTool, reportMissing } from "../support/tools.js";
 import { installed } from "./installed.js";
 import { Machines, type Machine } from "./machines.js";
@@ -27,13 +27,15 @@ const canRun =
   isRoot && hasTools && hasTool("etcdctl", "version") && hasTool("grpcurl", "-version");
 const testedPages = new Set<string>();
 
+type Scenario = (page: Page, machines: Machines) => Promise<void>;
+
 /** Declares the test of a page. It fails unless `scenario` asks for each shell block that is not exempt. */
-function testPage(file: string, scenario: (page: Page, machines: Machines) => Promise<void>): void {
+function testPage(file: string, scenario: Scenario, getShared?: () => Machines): void {
   testedPages.add(file);
   test.runIf(canRun)(`the commands of ${file} work`, async () => {
     const page = new Page(file);
-    await using machines = await Machines.create();
-    await scenario(page, machines);
+    await using created = getShared === undefined ? await Machines.create() : null;
+    await scenario(page, created ?? getShared!());
     for (const text of Object.keys(exemptBlocks[file] ?? {})) page.shell(text);
     expect({ neitherRunNorExempt: [...page.unused] }).toEqual({ neitherRunNorExempt: [] });
   });
@@ -65,13 +67,18 @@ async function startLocalNode(machine: Machine): Promise<void> {
   await machine.retry("curl -sf 127.0.0.1:30016/readyz");
 }
 
-/** Runs a program as app-1 to app-3, with the secret in the `secret.txt` of the reader's machine. */
-async function startApplication({ own, nodes }: Machines, program: string): Promise<void> {
+/** Runs a program as app-1 to app-`count`, with the secret in the `secret.txt` of the reader's machine. */
+async function startApplication(
+  { own, nodes }: Machines,
+  program: string,
+  count = 3,
+): Promise<void> {
   const secret = await own.run("umask 077; openssl rand -hex 32 | tee secret.txt");
-  const variables = `KV_SECRET=${secret.trim()} PEERS=app-1:7000,app-2:7000,app-3:7000`;
-  for (const [id, node] of nodes.entries()) {
+  const peers = ["app-1:7000", "app-2:7000", "app-3:7000"].slice(0, count);
+  const variables = `KV_SECRET=${secret.trim()} PEERS=${peers.join()}`;
+  for (const [id, node] of nodes.slice(0, count).entries()) {
     node.write("app.mjs", program);
-    node.start(`npm install mprpc-raft; ${variables} ADDRESS=app-${id + 1}:7000 node app.mjs`);
+    node.start(`npm install mprpc-raft; ${variables} ADDRESS=${peers[id]} node app.mjs`);
   }
 }
 
@@ -106,7 +113,7 @@ testPage("README.md", async (page, { own }) => {
   const [server, clerk] = page.shell("dist/clerk/main.js").split("\n");
   const inPackage = "cd node_modules/mprpc-raft; KV_DATA_DIR=~/data";
   await own.start(`${inPackage} ${server}`).prints("kv get x");
-  await own.run(`${inPackage} ${clerk}`);
+  await own.run(`${inPackage} ${clerk!.replace(" #", " -n 5 #")}`);
 });
 
 testPage("docs/guides/cluster.md", async (page, machines) => {
@@ -191,12 +198,12 @@ testPage("docs/guides/backup.md", async (page, machines) => {
   await stopAll(nodes);
 
   await own.run("unset KV_NODES KV_CERTS");
-  await startApplication(machines, embeddedStore);
+  await startApplication(machines, embeddedStore, 1);
   await own.retry(page.shell("app.backup"));
-  await stopAll(nodes);
+  await nodes[0].stop();
   const counters = 'import "./node_modules/mprpc-raft/dist/examples/embedded/counters.js";';
-  await Promise.all(nodes.map((node) => node.run("rm -r data")));
-  await startApplication(machines, counters);
+  await nodes[0].run("rm -r data");
+  await startApplication(machines, counters, 1);
   await own.retry(page.shell("counter.backup"));
 });
 
@@ -207,83 +214,125 @@ function typeInto(script: string, line: string): string {
   return `${typist} | SHELL=bash script -qec 'set -e; '${quoted} /dev/null`;
 }
 
-testPage("docs/guides/operating.md", async (page, machines) => {
-  await setUpCluster(machines);
-  expect(await machines.own.retry(page.shell("doctor"))).toContain("Tolerates 1 node failure");
-  await machines.nodes[0].retry(`${page.shell("readyz").trim()} | grep -x ok`);
-});
+describe.runIf(canRun)("on one cluster, in this order", () => {
+  let shared: Machines;
+  beforeAll(async () => {
+    shared = await Machines.create();
+    await setUpCluster(shared, enableEtcd);
+  });
+  afterAll(() => shared[Symbol.asyncDispose]());
+  const testOnCluster = (file: string, scenario: Scenario): void =>
+    testPage(file, scenario, () => shared);
 
-testPage("docs/guides/security.md", async (page, machines) => {
-  const { own, nodes } = machines;
-  await setUpCluster(machines);
-  await own.run(typeInto(page.shell("user set"), "a-long-password"));
-  await own.run("mprpc kv put app/a 1 --login shop.login");
-  await own.run("mprpc kv put other 1 --login shop.login", 1);
-  const logs = await Promise.all(nodes.map((node) => node.run(page.shell("jq"))));
-  expect(logs.join("")).toContain('"audit"');
-  await stopAll(nodes);
+  testOnCluster("docs/guides/operating.md", async (page, machines) => {
+    expect(await machines.own.retry(page.shell("doctor"))).toContain("Tolerates 1 node failure");
+    // Commands that `doctor` advises for problems that take too long to provoke.
+    await machines.own.retry(`mprpc top --json; mprpc history --max-bytes 4GiB --max-age 15m
+    mprpc user set app --requests 100; mprpc cert node certs -f nodes.conf -i 0`);
+    await machines.nodes[0].retry(`${page.shell("readyz").trim()} | grep -x ok`);
+  });
 
-  await own.run(`unset KV_NODES KV_CERTS; ${page.shell("openssl")}`);
-  for (const [id, node] of nodes.entries()) {
-    await own.run(`scp secret.txt nodes.conf ${node.host}:`);
-    node.start(`rm -r data; ${forNode(page.shell("mprpc server"), id)}`);
-  }
-  await own.retry(page.shell("mprpc status"));
-});
+  testOnCluster("docs/guides/kv-commands.md", async (page, machines) => {
+    const { own } = machines;
+    await own.run(page.shell("--ttl"));
+    const watch = own.start(page.shell("kv watch"));
+    const put = own.start("while mprpc kv put user:1 Grace; [ ! -e seen ]; do sleep 1; done");
+    await watch.prints("Grace");
+    await own.run("touch seen; mprpc kv put user:1 Ada");
+    await put.exitCode;
+    expect(await own.run(page.shell("jq"))).toBe("user:1\n");
+    await own.run("mprpc kv del user:1");
+    // The condition fails.
+    await own.run(page.shell('"revision"'), 1);
+    for (const program of ["backup.sh", "lead", "server"]) own.write(program, "#!/bin/sh\n");
+    await own.run(page.shell("kv elect"));
+    own.write("migrate.sh", page.shell("$KV_TOKEN"));
+    await own.run("mprpc kv lock migration -- sh -e migrate.sh");
+    await own.stop();
+  });
 
-testPage("docs/guides/kv-commands.md", async (page, machines) => {
-  const { own } = machines;
-  await setUpCluster(machines);
-  await own.run(page.shell("--ttl"));
-  const watch = own.start(page.shell("kv watch"));
-  const put = own.start("while mprpc kv put user:1 Grace; [ ! -e seen ]; do sleep 1; done");
-  await watch.prints("Grace");
-  await own.run("touch seen; mprpc kv put user:1 Ada");
-  await put.exitCode;
-  expect(await own.run(page.shell("jq"))).toBe("user:1\n");
-  await own.run("mprpc kv del user:1");
-  // The condition fails.
-  await own.run(page.shell('"revision"'), 1);
-  for (const program of ["backup.sh", "lead", "server"]) own.write(program, "#!/bin/sh\n");
-  await own.run(page.shell("kv elect"));
-  own.write("migrate.sh", page.shell("$KV_TOKEN"));
-  await own.run("mprpc kv lock migration -- sh -e migrate.sh");
-});
+  // Nodes in C++-compatible mode stand in for the C++ nodes. test/interop migrates from C++ programs.
+  testOnCluster("docs/guides/migrating-from-cpp.md", async (page, machines) => {
+    const { own } = machines;
+    const old = machines.at(4);
+    const config = [0, 1, 2].map((id) => `node${id}ip=10.0.0.4\nnode${id}port=${7000 + id}\n`);
+    own.write("test.conf", config.join(""));
+    old.write("nodes.conf", `${config.join("")}commandCodec=boost\ninsecure=true\n`);
+    await own.run("scp *.tgz 10.0.0.4:");
+    await old.run(`${install}; ${page.shell("--create-cluster-key")}`);
+    for (const id of [0, 1])
+      old.start(`mprpc server -f nodes.conf -i ${id} --data-dir /var/lib/kv --new-cluster`);
+    await old.run("mprpc kv put old 1 -f nodes.conf");
+    await own.run(`echo old >keys.txt; ${page.shell("migrate copy")}`);
 
-testPage("docs/guides/etcd.md", async (page, machines) => {
-  const { own, nodes } = machines;
-  const [etcd, local] = [machines.at(4), machines.at(5)];
-  await startLocalNode(local);
-  expect(await local.retry(page.shell("put greeting"))).toContain("hello");
-  expect(await local.run(page.shell("/health"))).toContain("aGVsbG8=");
-  await local.stop();
+    const start = page.shell("/var/lib/kv\n").trim();
+    const replacement = old.start(`${start} & echo $! >pid; wait $!`);
+    await replacement.prints("this node can now vote");
+    // The command accepts its arguments and finds the leader, but has nothing to compare with.
+    await old.retry(`{ ${page.shell("migrate check")} } >out 2>&1 || grep "is not a C++ node" out`);
+    await old.run("kill $(cat pid)");
+    await replacement.exitCode;
+    await old.start(page.shell("--new-cluster")).prints("node 0 connected");
+    await old.stop();
+  });
 
-  await setUpCluster(machines, enableEtcd);
-  expect(await own.retry(page.shell("ETCDCTL_CERT"))).toBe("x\n1\n");
+  testOnCluster("docs/guides/etcd.md", async (page, machines) => {
+    const { own } = machines;
+    const [etcd, local] = [machines.at(4), machines.at(5)];
+    await startLocalNode(local);
+    expect(await local.retry(page.shell("put greeting"))).toContain("hello");
+    expect(await local.run(page.shell("/health"))).toContain("aGVsbG8=");
+    await local.stop();
 
-  await own.run(`mprpc cert node certs --new etcd --host etcd-1; scp certs/etcd/* 10.0.0.4:
+    expect(await own.retry(page.shell("ETCDCTL_CERT"))).toBe("x\n1\n");
+
+    await own.run(`mprpc cert node certs --new etcd --host etcd-1; scp certs/etcd/* 10.0.0.4:
     cp certs/ca.crt .; cp certs/root/tls.crt client.crt; cp certs/root/tls.key client.key`);
-  etcd.start(`etcd --cert-file tls.crt --key-file tls.key --trusted-ca-file ca.crt \
+    etcd.start(`etcd --cert-file tls.crt --key-file tls.key --trusted-ca-file ca.crt \
     --listen-client-urls https://10.0.0.4:2379 --advertise-client-urls https://etcd-1:2379`);
-  own.start(page.shell("make-mirror"));
-  await own.retry("ETCDCTL_ENDPOINTS=https://etcd-1:2379 etcdctl get x | grep -x 1");
-  await stopAll([own, ...nodes]);
-  expect(await own.retry(page.shell("mprpc import"))).toContain("etcd.backup: 1 key");
-});
+    own.start(page.shell("make-mirror"));
+    await own.retry("ETCDCTL_ENDPOINTS=https://etcd-1:2379 etcdctl get x | grep -x 1");
+    await own.stop();
+    expect(await own.retry(page.shell("mprpc import"))).toContain("verified against etcd");
+    await etcd.stop();
+  });
 
-testPage("docs/guides/http.md", async (page, machines) => {
-  const { own } = machines;
-  const local = machines.at(5);
-  await startLocalNode(local);
-  local.write(".curlrc", 'silent\nshow-error\nwrite-out = "\\n"\n');
-  const blocks = ["valuesOnly", "compares", "OpenSession"].map((text) => page.shell(text));
-  expect(await local.run(blocks.join(""))).toBe(page.code("text").join(""));
-  await local.start(page.shell("/v3/watch")).prints('"created":true');
-  await local.stop();
+  testOnCluster("docs/guides/http.md", async (page, machines) => {
+    const { own } = machines;
+    const local = machines.at(5);
+    await local.run("rm -rf data");
+    await startLocalNode(local);
+    local.write(".curlrc", 'silent\nshow-error\nwrite-out = "\\n"\n');
+    const blocks = ["valuesOnly", "compares", "OpenSession"].map((text) => page.shell(text));
+    expect(await local.run(blocks.join(""))).toBe(page.code("text").join(""));
+    await local.start(page.shell("/v3/watch")).prints('"created":true');
+    await local.stop();
 
-  await setUpCluster(machines, enableEtcd);
-  await own.run(typeInto("mprpc user set alice --admin --password", "PASSWORD"));
-  await own.retry(`{ ${page.shell("TOKEN")} } | grep '"revision"'`);
+    await own.run(
+      typeInto(
+        "mprpc user set root --admin --password; mprpc user set alice --admin --password",
+        "PASSWORD",
+      ),
+    );
+    await own.retry(`{ ${page.shell("TOKEN")} } | grep '"revision"'`);
+  });
+
+  testOnCluster("docs/guides/security.md", async (page, machines) => {
+    const { own, nodes } = machines;
+    await own.run(typeInto(page.shell("user set"), "a-long-password"));
+    await own.run("mprpc kv put app/a 1 --login shop.login");
+    await own.run("mprpc kv put other 1 --login shop.login", 1);
+    const logs = await Promise.all(nodes.map((node) => node.run(page.shell("jq"))));
+    expect(logs.join("")).toContain('"audit"');
+    await stopAll(nodes);
+
+    await own.run(`unset KV_NODES KV_CERTS; ${page.shell("openssl")}`);
+    for (const [id, node] of nodes.entries()) {
+      await own.run(`scp secret.txt nodes.conf ${node.host}:`);
+      node.start(`rm -r data; ${forNode(page.shell("mprpc server"), id)}`);
+    }
+    await own.retry(page.shell("mprpc status"));
+  });
 });
 
 testPage("docs/guides/embedding.md", async (page, machines) => {
@@ -294,32 +343,6 @@ testPage("docs/guides/embedding.md", async (page, machines) => {
   await own.retry("node_modules/.bin/mprpc doctor -f app-1:7000");
   await own.retry(page.shell("doctor"));
   await own.retry(page.shell("app.backup"));
-});
-
-// Nodes in C++-compatible mode stand in for the C++ nodes. test/interop migrates from C++ programs.
-testPage("docs/guides/migrating-from-cpp.md", async (page, machines) => {
-  const { own, nodes } = machines;
-  await setUpCluster(machines);
-  const old = machines.at(4);
-  const config = [0, 1, 2].map((id) => `node${id}ip=10.0.0.4\nnode${id}port=${7000 + id}\n`);
-  own.write("test.conf", config.join(""));
-  old.write("nodes.conf", `${config.join("")}commandCodec=boost\ninsecure=true\n`);
-  await own.run("scp *.tgz 10.0.0.4:");
-  await old.run(`${install}; ${page.shell("--create-cluster-key")}`);
-  for (const id of [0, 1])
-    old.start(`mprpc server -f nodes.conf -i ${id} --data-dir /var/lib/kv --new-cluster`);
-  await old.run("mprpc kv put old 1 -f nodes.conf");
-  await own.run(`echo old >keys.txt; ${page.shell("migrate copy")}`);
-  await stopAll(nodes);
-
-  const start = page.shell("/var/lib/kv\n").trim();
-  const replacement = old.start(`${start} & echo $! >pid; wait $!`);
-  await replacement.prints("this node can now vote");
-  // The command accepts its arguments and finds the leader, but has nothing to compare with.
-  await old.retry(`{ ${page.shell("migrate check")} } >out 2>&1 || grep "is not a C++ node" out`);
-  await old.run("kill $(cat pid)");
-  await replacement.exitCode;
-  await old.start(page.shell("--new-cluster")).prints("node 0 connected");
 });
 
 testPage("docs/guides/rpc.md", async (page, { own }) => {

@@ -74,7 +74,8 @@ export class Machine {
         return await this.run(script);
       } catch (error) {
         if (performance.now() > deadline) throw error;
-        await sleep(1_000);
+        // Each attempt starts a process.
+        await sleep(2_000);
       }
     }
   }
