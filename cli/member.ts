@@ -13,6 +13,8 @@ import {
 } from "../lib/commandLine.js";
 import { ClerkError } from "../clerk/errors.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
+import { parseAddress } from "../lib/address.js";
+import { isLoopbackHost } from "../lib/loopback.js";
 import { fetchClusterState, forecast, summarize, type PlannedChange } from "./member/forecast.js";
 import { Cluster_Stub } from "../proto/index.js";
 import { getDeployment } from "../proto/status.js";
@@ -236,11 +238,12 @@ async function change(
   const { stateMachine, isEmbedded } = getDeployment(now.reachability.nodes);
   if (added?.reachable === false && isEmbedded) await print(describeEmbeddedStart(added, after));
   else if (added?.reachable === false) {
+    const isLocal = isLoopbackHost(parseAddress(added.addresses[0] ?? "")?.host ?? "");
     const credentialFlags = [
       usesClusterKey ? " --cluster-key FILE" : "",
       usesSecret ? " --secret-file FILE" : "",
       certs === undefined ? "" : " --certs CERTS",
-      isInsecure ? " --set insecure=true" : "",
+      isInsecure && !isLocal ? " --set insecure=true" : "",
     ];
     await print(describeStart(added, after, credentialFlags.join("")));
     if (certs !== undefined)
