@@ -329,7 +329,9 @@ describe.runIf(canRun)("on one cluster, in this order", () => {
     await own.run(`unset KV_NODES KV_CERTS; ${page.shell("openssl")}`);
     for (const [id, node] of nodes.entries()) {
       await own.run(`scp secret.txt nodes.conf ${node.host}:`);
-      node.start(`rm -r data; ${forNode(page.shell("mprpc server"), id)}`);
+      node.start(
+        `rm -r data; unset KV_ETCD_PORT KV_ETCD_HOST; ${forNode(page.shell("mprpc server"), id)}`,
+      );
     }
     await own.retry(page.shell("mprpc status"));
   });
