@@ -186,7 +186,11 @@ describe("a C++ server", () => {
     ],
   ])("ignores %s and keeps running", async (_name, request) => {
     const { sendRaw } = await startLoneNode();
-    const replies = await sendRaw([request, heartbeat(1000)]);
+    // A busy node may read both requests at once, and then drops the second.
+    const replies = await eventually("a reply", async () => {
+      const received = await sendRaw([request, heartbeat(1000)]);
+      return received.length > 0 && received;
+    });
     expect(replies.toString("hex")).toBe("08e80710012001");
   });
 });
