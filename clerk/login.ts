@@ -83,7 +83,7 @@ export function mayConnect(
 export function assertLoopback(nodes: readonly { readonly host: string }[]): void {
   const remote = nodes.find(({ host }) => !isLoopbackHost(host));
   if (remote === undefined) return;
-  const problem = `cannot send a password to ${remote.host} without encryption: use TLS`;
+  const problem = `cannot send a password to ${remote.host} without encryption: use TLS, by giving a directory that contains ca.crt as the tls option or with --certs`;
   throw invalidArgument(problem);
 }
 

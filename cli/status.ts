@@ -118,7 +118,9 @@ export function formatStatus(nodes: readonly NodeStatus[]): string {
       return `details require ${stateMachine === null ? "permission to read all keys" : "a client certificate"}`;
     return problem ?? findings.find(({ node }) => node === id)?.what ?? null;
   });
-  const more = findings.length === 0 ? "" : "Run mprpc doctor for causes and fixes.\n";
+  const isRestricted = nodes.some(({ status }) => status !== null && isBrief(status));
+  const advice = `Run mprpc doctor${isRestricted ? " as an administrator" : ""} for causes and fixes.\n`;
+  const more = findings.length === 0 ? "" : advice;
   const columns = {
     ...logColumns,
     ...(stateMachine === null ? storeColumns : customColumns),
@@ -153,15 +155,12 @@ function formatRow({ id, address, status, cppRole }: NodeStatus, columns: Column
   return [String(id), address, ...cells];
 }
 
-/** Formats the "tls" column: days until expiry, such as "364/3649 d", or "plain", or both, or "secret". */
+/** Formats the "tls" column: days until expiry, such as "364 d (CA 3649 d)", or "plain", or both, or "secret". */
 function formatTls(status: ServerStatus): string {
   const { CertificateExpiresAtMs, CaExpiresAtMs, Insecure, UsesSecret } = status;
   if (UsesSecret) return "secret";
-  const days = [CertificateExpiresAtMs, CaExpiresAtMs].map(daysUntil).join("/");
-  const parts = [
-    ...(CertificateExpiresAtMs > 0 ? [`${days} d`] : []),
-    ...(Insecure ? ["plain"] : []),
-  ];
+  const days = `${daysUntil(CertificateExpiresAtMs)} d (CA ${daysUntil(CaExpiresAtMs)} d)`;
+  const parts = [...(CertificateExpiresAtMs > 0 ? [days] : []), ...(Insecure ? ["plain"] : [])];
   return parts.join(", ");
 }
 

@@ -70,7 +70,9 @@ function rewriteLinks(file, text, files, errors) {
 /** Checks paths in backticks. Only those under a top-level directory count: `raft/raft.ts`, but not the key `a/b`. */
 function findMissingPaths(file) {
   return [...fs.readFileSync(file, "utf8").matchAll(/`([\w.-]+)(\/[\w./-]*)`/g)]
-    .filter(([, directory]) => fs.readdirSync(".").includes(directory))
+    .filter(
+      ([, directory]) => directory !== "node_modules" && fs.readdirSync(".").includes(directory),
+    )
     .map(([, directory, rest]) => directory + rest)
     .filter(
       (named) => !fs.existsSync(named) && !fs.existsSync(path.join(path.dirname(file), named)),

@@ -246,8 +246,7 @@ export class Dispatcher {
   }
 
   #error(code: ClerkErrorCode, call: Call, cause?: unknown): ClerkError {
-    const isTimeout = code === "TIMEOUT" || code === "UNREACHABLE";
-    const failure = describeFailures(this.#diagnosis(call), isTimeout ? this.#table.all : []);
+    const failure = describeFailures(this.#diagnosis(call), isTimeout(code) ? this.#table.all : []);
     return callError(code, call, failure, cause);
   }
 }
@@ -267,10 +266,13 @@ function callError(
   });
 }
 
+function isTimeout(code: ClerkErrorCode): boolean {
+  return code === "TIMEOUT" || code === "UNREACHABLE";
+}
+
 function outcome(call: Call, code: ClerkErrorCode): string {
   const { name, mayHaveHappened } = call;
-  if (!call.isWrite)
-    return `the ${name} ${code === "NOT_SUPPORTED" ? "failed" : "received no response"}`;
+  if (!call.isWrite) return `the ${name} ${isTimeout(code) ? "received no response" : "failed"}`;
   if (mayHaveHappened) return `the ${name} may have been applied`;
   return `the ${name} was not applied`;
 }

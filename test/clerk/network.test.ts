@@ -99,7 +99,7 @@ describe("over TCP", () => {
     const [week, years] = [7.5, 3000.5].map((days) => Date.now() + days * 24 * 3600 * 1000);
     const expiry = { CertificateExpiresAtMs: week!, CaExpiresAtMs: years!, Insecure: true };
     expect(formatStatus([{ ...first!, status: { ...first!.status!, ...expiry } }])).toMatch(
-      / 7\/3000 d, plain {2}The certificate of node 0 expires in 7 days\n/,
+      / 7 d \(CA 3000 d\), plain {2}The certificate of node 0 expires in 7 days\n/,
     );
     const status = { Keys: 1, Leases: 0, Peers: [{ NodeId: 5, NextIndex: 0 }] };
     expect(JSON.parse(jsonLines([first!]))).toMatchObject({ id: 0, problem: null, status });

@@ -186,13 +186,13 @@ function describeSilentNode(
   const directory = isEmbedded ? null : guessDataDirectory(node, reports);
   if (directory !== null)
     steps.push(
-      `Expected data directory: ${directory}. Node logs: ${describeLogLocation(directory)}`,
+      `Data directory, if its machine is set up like the others: ${directory}. Node logs: ${describeLogLocation(directory)}`,
     );
   if (isConfirmed && hasLeader)
     steps.push(
       isEmbedded
         ? `If the instance is permanently lost, start one at the same address with an empty dataDir, or run "mprpc member remove ${node}"`
-        : 'If the machine is permanently lost, replace the node (see "mprpc docs members replacing-a-node")',
+        : 'If only its data is lost, start it with --rebuild. If the machine is permanently lost, replace the node (see "mprpc docs members replacing-a-node")',
     );
   return { ...down, remedy: steps.join(". ") };
 }

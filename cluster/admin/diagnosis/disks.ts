@@ -64,7 +64,7 @@ function slowDiskFindings(
 
 /** Describes the default locations of a node's log output. */
 export function describeLogLocation(directory: string): string {
-  return `"journalctl -u mprpc" or ${directory}.log`;
+  return `its standard output ("journalctl -u mprpc" under systemd), or ${directory}.log if it was started without -i`;
 }
 
 /** Infers the data directory of an unresponsive node from those of its peers, assuming identical directory layouts. */
