@@ -246,6 +246,11 @@ export class GrpcCall
     return this.offered.longLived ? "longCall" : "shortCall";
   }
 
+  /** Whose turn in the thread pool the decompression of a request uses. */
+  get gzipOwner(): object {
+    return this.authError === null ? this.#owner : unauthenticated;
+  }
+
   #advanceSingle(): void {
     if (!this.#isHalfClosed) return void this.#openWindow();
     if (this.#compressed !== null) {
@@ -310,9 +315,8 @@ export class GrpcCall
       if (error === null) this.#charge();
       return this.replied ? this.controller.cancelReason : error;
     };
-    const owner = this.authError === null ? this.#owner : unauthenticated;
     try {
-      this.#replace(message, await gunzip(input, admit, owner));
+      this.#replace(message, await gunzip(input, admit, this.gzipOwner));
     } catch (error) {
       this.onBadFrame(error as RpcError);
     }

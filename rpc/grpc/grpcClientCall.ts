@@ -21,6 +21,7 @@ import { gunzip, gzip } from "./gzip.js";
 import {
   encodeMessage,
   MessageFrames,
+  addPrefix,
   prefixBytes,
   releaseMessage,
   type MessageFramesOwner,
@@ -159,9 +160,7 @@ export class GrpcClientCall
     const message = await gzip(framed.subarray(prefixBytes), this.#owner);
     this.#compressing = false;
     if (this.#streamEnded) return;
-    const prefix = Buffer.alloc(prefixBytes, 1);
-    prefix.writeUInt32BE(message.length, 1);
-    this.#http2.write(Buffer.concat([prefix, message]));
+    this.#http2.write(addPrefix(message, true));
     if (isLast) this.#http2.end();
     else this.#resumeSending();
   }

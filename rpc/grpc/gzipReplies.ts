@@ -1,7 +1,7 @@
 import { MiB } from "../../lib/bytes.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
 import { gzip, minGzipBytes } from "./gzip.js";
-import { prefixBytes } from "./messageFrames.js";
+import { addPrefix, prefixBytes } from "./messageFrames.js";
 import type { HeaderList, Http2Error, Http2Stream, Http2StreamOwner } from "./transport.js";
 
 const encodingHeaders: HeaderList = ["grpc-encoding", "gzip", "grpc-accept-encoding", "gzip"];
@@ -45,10 +45,7 @@ export class GzipReplies implements Http2Stream {
     // zlib fails only if it runs out of memory.
     const packed = await gzip(plain.subarray(prefixBytes), this.#connection).catch(() => plain);
     backlogBytes -= plain.length;
-    if (prefixBytes + packed.length >= plain.length) return plain;
-    const prefix = Buffer.alloc(prefixBytes, 1);
-    prefix.writeUInt32BE(packed.length, 1);
-    return Buffer.concat([prefix, packed]);
+    return prefixBytes + packed.length < plain.length ? addPrefix(packed, true) : plain;
   }
 
   end(trailers: HeaderList): void {

@@ -8,6 +8,13 @@ import { RpcError, RpcStatus } from "../api/status.js";
 /** Size of the flag and length that precede each message. */
 export const prefixBytes = 5;
 
+/** Returns a copy of an encoded message, with its prefix. */
+export function addPrefix(message: Uint8Array, isCompressed: boolean): Buffer {
+  const prefix = Buffer.alloc(prefixBytes, Number(isCompressed));
+  prefix.writeUInt32BE(message.length, 1);
+  return Buffer.concat([prefix, message]);
+}
+
 export interface MessageFramesOwner {
   /** Called for each complete message. `bytes` is immutable. */
   onMessage(bytes: Buffer, start: number, end: number, compressed: boolean): void;

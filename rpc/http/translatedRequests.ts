@@ -6,7 +6,7 @@ import { scheduler } from "../connection/threadScheduler.js";
 import { Gatherer } from "../frames/gatherer.js";
 import type { GrpcCall, GrpcCallOwner } from "../grpc/grpcCall.js";
 import { gunzip } from "../grpc/gzip.js";
-import { prefixBytes } from "../grpc/messageFrames.js";
+import { addPrefix } from "../grpc/messageFrames.js";
 import type { Http2Stream } from "../grpc/transport.js";
 import type { SharedLimits } from "../server/admission.js";
 import { bytesPerField } from "../server/decodeRequest.js";
@@ -201,7 +201,7 @@ export class TranslatedRequests implements FrameProgress {
       return this.#checkSize(bytes);
     };
     let output!: Buffer;
-    yield gunzip(compressed, admit, this.#connection).then(
+    yield gunzip(compressed, admit, this.#call.gzipOwner).then(
       (bytes) => (output = bytes),
       // Unlike gRPC, Connect blames the client for corrupt input.
       (error: RpcError) =>
@@ -223,9 +223,7 @@ export class TranslatedRequests implements FrameProgress {
     this.#hold(0);
     this.#memory.releaseMessage();
     if (this.#isStopped) return;
-    const frame = Buffer.alloc(prefixBytes + message.length);
-    frame.writeUInt32BE(message.length, 1);
-    frame.set(message, prefixBytes);
+    const frame = addPrefix(message, false);
     if (this.#isStream) this.#forwardedBytes += frame.length;
     this.#call.onData(frame, 0, frame.length);
   }

@@ -192,7 +192,7 @@ function describeSilentNode(
     steps.push(
       isEmbedded
         ? `If the instance is permanently lost, start one at the same address with an empty dataDir, or run "mprpc member remove ${node}"`
-        : 'If only its data is lost, start it with --rebuild. If the machine is permanently lost, replace the node (see "mprpc docs members replacing-a-node")',
+        : 'If only its data is lost, see "mprpc docs cluster rebuilding-a-node". If the machine is permanently lost, replace the node (see "mprpc docs members replacing-a-node")',
     );
   return { ...down, remedy: steps.join(". ") };
 }

@@ -95,10 +95,15 @@ export async function measurePrefix(
   let [keys, bytes] = [0, 0];
   let from: Uint8Array | null = Buffer.compare(after, prefix) > 0 ? after : prefix;
   for (let count = 0; from !== null && count < maxReadsPerPage; count++) {
-    const { found, more } = await readKeys(store, caller, { key: from, end });
-    keys += found.length;
-    bytes += sumBytes(found);
-    from = more ? keyAfter(found.at(-1)!.key) : null;
+    try {
+      const { found, more } = await readKeys(store, caller, { key: from, end });
+      keys += found.length;
+      bytes += sumBytes(found);
+      from = more ? keyAfter(found.at(-1)!.key) : null;
+    } catch (error) {
+      if (keys > 0) break;
+      throw error;
+    }
   }
   return { keys, bytes, afterBase64: from && toBase64(from) };
 }

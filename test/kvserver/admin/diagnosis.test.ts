@@ -163,7 +163,7 @@ it("detects frequent elections, but not when a single node has merely missed ter
 it("prints the data and log locations, and the full certificate command", () => {
   const stopped = doNextIn(3, { Directory: "/data/node0" }, {}, "connect ECONNREFUSED");
   expect(stopped).toContain("if its machine is set up like the others: /data/node2");
-  expect(stopped).toContain("--rebuild");
+  expect(stopped).toContain("rebuilding-a-node");
   expect(stopped).toContain("/data/node2.log");
   const full = doNextIn(3, {}, { Directory: "/data/node1", DiskIsLow: true });
   expect(full).toContain("/data/node1");

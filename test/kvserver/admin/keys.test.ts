@@ -107,6 +107,14 @@ describe("with access control enabled", () => {
     expect(limited).toContain("1 requests per second");
   });
 
+  it("a user with a low rate limit gets sizes in parts", async () => {
+    const size = await eventually("a partial size", async () => {
+      const response = await admin.get("/api/size", "slow");
+      return response.ok && response.json();
+    });
+    expect(size).toMatchObject({ keys: expect.any(Number) });
+  });
+
   const list = (user: string) => admin.json<LeaseList>("/api/leases", user);
 
   it("users see their own leases, and administrators all of them with their owners", async () => {
