@@ -6,16 +6,20 @@ delete process.env["NODE_EXTRA_CA_CERTS"];
 const all = ["test/**/*.test.ts"];
 /** The server simulation replaces its process's global timers. */
 const withoutTimers = ["test/sim/{servers,labs/kv}/*.test.ts"];
-/** The slow tests: they inject faults into whole clusters, attack them, or drive a browser or etcd's programs. */
+/** The slow tests: they start many clusters, inject faults, attack servers, or drive a browser or etcd's programs. */
 const clusters = [
   "test/{process,security,ui}/**/*.test.ts",
-  "test/cli/{doctor,import,kvCluster,member}.test.ts",
+  "test/cli/{cert,doctor,import,kvCluster,member,top,users}.test.ts",
   "test/clerk/identity.test.ts",
+  "test/raft/persister/proof/*.test.ts",
+  "test/linearizability/limits.test.ts",
+  "test/rpc/{fuzz/handshakeFuzz,http2/floods,server/fairness}.test.ts",
   "test/formats/formats.test.ts",
   "test/embed/{operating,startReplica,stateMachine}.test.ts",
   "test/rpc/{gen/fullNames,gen/imports,gen/int64,http/gateway}.test.ts",
-  "test/kvserver/{admin/startup,service/survival}.test.ts",
-  "test/kvserver/etcd/{certificates,etcdctl,gateway,httpPages,leaderCheck,likeEtcd,limits,methods,permissions,rangeStream,watches}.test.ts",
+  "test/kvserver/{access/access,service/largeRequests,service/survival}.test.ts",
+  "test/kvserver/admin/{findings,keys,loadMeter,startup}.test.ts",
+  "test/kvserver/etcd/{certificates,etcdctl,gateway,httpPages,kvService,leaderCheck,likeEtcd,limits,methods,permissions,rangeStream,watches}.test.ts",
 ];
 const files: Readonly<Record<string, string[]>> = {
   test: all,

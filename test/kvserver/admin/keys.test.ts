@@ -110,9 +110,10 @@ describe("with access control enabled", () => {
   it("a user with a low rate limit gets sizes in parts", async () => {
     const size = await eventually("a partial size", async () => {
       const response = await admin.get("/api/size", "slow");
-      return response.ok && response.json();
+      const part = (await response.json()) as PrefixSize;
+      return response.ok && part.afterBase64 !== null && part;
     });
-    expect(size).toMatchObject({ keys: expect.any(Number) });
+    expect(size.keys).toBe(1_000);
   });
 
   const list = (user: string) => admin.json<LeaseList>("/api/leases", user);
