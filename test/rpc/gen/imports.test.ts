@@ -107,7 +107,8 @@ describe("imports", () => {
     }
     const services = await readFile(protos.path("doc/services.d.ts"), "utf8");
     expect(services).toContain("Two lines\n * of a service.");
-    expect(services.split("/** Says it. */")).toHaveLength(3);
+    // In the base class, the stub and the table of methods.
+    expect(services.split("/** Says it. */")).toHaveLength(4);
     expect(await readFile(protos.path("doc/messages.js"), "utf8")).not.toContain("/**");
   });
 });
