@@ -160,8 +160,11 @@ export class HttpGateway implements TranslatedCallOwner {
     const origin = this.#findAllowedOrigin(fields.origin);
     const addCors = (all: HeaderList): HeaderList => (origin ? addCorsHeaders(all, origin) : all);
     const request = { stream, headers, fields, addCors };
-    // A body of unknown length may be a stream that never ends.
-    if (fields["content-length"] === undefined) return this.#route(request, controller);
+    const path = fields[":path"]?.split("?", 1)[0] ?? "";
+    const isCall =
+      this.#settings.routes.has(path) || this.#provider.methods.findPath(path) !== null;
+    // A call's body of unknown length may be a stream that never ends.
+    if (isCall && fields["content-length"] === undefined) return this.#route(request, controller);
     const draining = new DrainingStream(stream, this.#provider.options.frameTimeoutMs);
     draining.owner = this.#route({ ...request, stream: draining }, controller);
     return draining;

@@ -241,8 +241,9 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
   }
 
   #endRequest(stream: ServerStream): void {
-    const hasWrongLength = stream.contentLeft !== 0 && stream.contentLeft !== Infinity;
-    if (hasWrongLength && !stream.owner?.isDiscarding) {
+    const { contentLeft, owner } = stream;
+    const isTruncated = contentLeft > 0 && contentLeft < Infinity && !owner?.isDiscarding;
+    if (isTruncated || contentLeft < 0) {
       this.#abort(stream, Http2Error.PROTOCOL_ERROR);
       return;
     }
