@@ -13,6 +13,7 @@ const exemptPages: Record<string, string> = {
 };
 const exemptBlocks: Record<string, Record<string, string>> = {
   "README.md": { "npm ci": "for a clone of the repository" },
+  "docs/evidence/performance.md": { "benchmark put": "run by the benchmark that writes the page" },
   "docs/guides/admin-ui.md": { "ssh -L": "needs an SSH server" },
   "docs/guides/deploying.md": {
     "podman build": "needs a container registry",
