@@ -160,13 +160,14 @@ export class HttpGateway implements TranslatedCallOwner {
     const origin = this.#findAllowedOrigin(fields.origin);
     const addCors = (all: HeaderList): HeaderList => (origin ? addCorsHeaders(all, origin) : all);
     const request = { stream, headers, fields, addCors };
-    const path = fields[":path"]?.split("?", 1)[0] ?? "";
+    const [, path = "", query = ""] = /^([^?]*)\??(.*)/s.exec(fields[":path"] ?? "")!;
     const isCall =
       this.#settings.routes.has(path) || this.#provider.methods.findPath(path) !== null;
     // A call's body of unknown length may be a stream that never ends.
-    if (isCall && fields["content-length"] === undefined) return this.#route(request, controller);
+    if (isCall && fields["content-length"] === undefined)
+      return this.#route(request, path, query, controller);
     const draining = new DrainingStream(stream, this.#provider.options.frameTimeoutMs);
-    draining.owner = this.#route({ ...request, stream: draining }, controller);
+    draining.owner = this.#route({ ...request, stream: draining }, path, query, controller);
     return draining;
   }
 
@@ -176,10 +177,14 @@ export class HttpGateway implements TranslatedCallOwner {
     return origin && [origin, "*"].find((entry) => allowedOrigins.has(entry));
   }
 
-  #route(request: Request, controller: MprpcController): Http2StreamOwner {
+  #route(
+    request: Request,
+    path: string,
+    query: string,
+    controller: MprpcController,
+  ): Http2StreamOwner {
     const { stream, fields, addCors } = request;
     const method = fields[":method"];
-    const [, path = "", query] = /^([^?]*)\??(.*)/s.exec(fields[":path"] ?? "")!;
     const fail = (error: unknown): void => this.#sendError(request, error);
     try {
       if (!this.#findAllowedOrigin(fields.origin)) {
