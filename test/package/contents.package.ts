@@ -50,7 +50,7 @@ test("nothing tells the reader to run npx with the name of another package", () 
   expect(installed.files.filter((file) => pattern.test(read(file)))).toEqual([]);
 });
 
-test.runIf(hasTool("publint"))("publint has no complaint", async () => {
+test.runIf(hasTool("publint"))("publint reports no warnings", async () => {
   expect((await execute("publint", ["--strict", installed.tarball])).stdout).toContain("All good");
 });
 

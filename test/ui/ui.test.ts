@@ -138,7 +138,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
     });
   });
 
-  test("formats JSON without changing it, and leads back to the prefixes and their sizes", async () => {
+  test("formats JSON without changing it, and links back to the prefixes and their sizes", async () => {
     const { page } = await openPage(browser, `${address}/healthy/#keys`);
     await page.getByRole("link", { name: "config/ 4 keys" }).click();
     await page.getByRole("link", { name: "limits" }).click();
