@@ -14,6 +14,7 @@ import { crc32 } from "../../lib/crc32.js";
 import {
   describeUnsupportedFormat,
   fileFormat,
+  finishHeader,
   parseFileFormat,
 } from "../../raft/persister/fileFormat.js";
 import { storageIdBytes } from "../../raft/persister/identity.js";
@@ -30,7 +31,6 @@ const MAGIC = Buffer.from("KVBACKUP", "latin1");
 const END_MAGIC = Buffer.from("KVBKEND\0", "latin1");
 /** The magic number of bbolt, etcd's database, which follows a 16-byte page header. */
 const ETCD_MAGIC = 0xed0cdaed;
-const HEADER_CRC_AT = 60;
 const throughLogFlag = 1;
 
 /** The file is not a backup, or is corrupt. */
@@ -68,20 +68,12 @@ export interface BackupTrailer {
 export function encodeBackupHeader(header: BackupHeader): Uint8Array {
   const { meta, storageId, throughLog } = header;
   const bytes = new Uint8Array(backupHeaderBytes);
-  bytes.set(MAGIC);
-  putU32(bytes, 8, fileFormat);
   putU32(bytes, 12, maxBlockPayloadBytes);
   if (storageId !== undefined) bytes.set(storageId, 16);
   putU64(bytes, 32, meta.index);
   putU64(bytes, 40, meta.term);
   putU32(bytes, 48, throughLog ? throughLogFlag : 0);
-  putU32(bytes, HEADER_CRC_AT, crc32(bytes, 0, HEADER_CRC_AT));
-  return bytes;
-}
-
-/** Returns the header's CRC, which seeds the CRC chain of the blocks. */
-export function headerCrc(header: Uint8Array): number {
-  return getU32(header, HEADER_CRC_AT);
+  return finishHeader(bytes, MAGIC);
 }
 
 /** @throws BackupError. */

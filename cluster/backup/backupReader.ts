@@ -1,6 +1,7 @@
 import { createHash } from "node:crypto";
 import { equalBytes, getU32 } from "../../lib/bytes.js";
 import { readPart, type StorageFile, type StorageFs } from "../../raft/persister/disk/storageFs.js";
+import { getHeaderChecksum } from "../../raft/persister/fileFormat.js";
 import {
   BackupError,
   backupHeaderBytes,
@@ -13,7 +14,6 @@ import {
   decodeRevokedCertificates,
   digestBytes,
   encodeBackupEnd,
-  headerCrc,
   type BackupHeader,
   type BackupTrailer,
 } from "./backupFormat.js";
@@ -44,7 +44,7 @@ export class BackupReader {
       const header = await readPart(file, 0, backupHeaderBytes);
       const end = await readPart(file, Math.max(0, size - backupTrailerBytes), backupTrailerBytes);
       const reader = new BackupReader(file, size, header, end);
-      const first = await reader.#readBlock(backupHeaderBytes, headerCrc(header));
+      const first = await reader.#readBlock(backupHeaderBytes, getHeaderChecksum(header));
       reader.#revokedCertificates = decodeRevokedCertificates(first.subarray(blockHeadBytes), path);
       return reader;
     } catch (error) {
@@ -64,7 +64,7 @@ export class BackupReader {
    */
   async *payloads(): AsyncGenerator<Uint8Array, void, undefined> {
     const hash = createHash("sha256").update(this.#rawHeader);
-    let crc = headerCrc(this.#rawHeader);
+    let crc = getHeaderChecksum(this.#rawHeader);
     let at = backupHeaderBytes;
     let bytes = 0;
     while (bytes < this.trailer.payloadBytes) {

@@ -1,11 +1,11 @@
 import { createHash } from "node:crypto";
+import { getHeaderChecksum } from "../../raft/persister/fileFormat.js";
 import {
   blockHeadBytes,
   maxBlockPayloadBytes,
   encodeBackupHeader,
   encodeBackupEnd,
   encodeRevokedCertificates,
-  headerCrc,
   sealBlock,
   type BackupHeader,
 } from "./backupFormat.js";
@@ -28,7 +28,7 @@ export class BackupWriter {
 
   constructor(header: BackupHeader, revokedCertificates: readonly string[]) {
     const bytes = encodeBackupHeader(header);
-    this.#crc = headerCrc(bytes);
+    this.#crc = getHeaderChecksum(bytes);
     this.#add(bytes);
     this.append(encodeRevokedCertificates(revokedCertificates));
     this.#endBlock();

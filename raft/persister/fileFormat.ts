@@ -10,6 +10,19 @@ const CRC_AT = 60;
 /** A larger number is more likely to be garbage than the work of a later release. */
 const maxFormat = 255;
 
+/** Completes the header of a binary file with its magic, the format number and its checksum. */
+export function finishHeader(header: Uint8Array, magic: Buffer): Uint8Array {
+  header.set(magic);
+  putU32(header, 8, fileFormat);
+  putU32(header, CRC_AT, crc32(header, 0, CRC_AT));
+  return header;
+}
+
+/** Returns the checksum in a header. It seeds the other checksums of a snapshot or a backup, to bind them to the header. */
+export function getHeaderChecksum(header: Uint8Array): number {
+  return getU32(header, CRC_AT);
+}
+
 /** Returns the format number in the header of a binary file, or null if the header is corrupt. */
 export function parseFileFormat(bytes: Uint8Array, magic: Buffer): number | null {
   if (bytes.length < CRC_AT + 4 || !magic.equals(bytes.subarray(0, magic.length))) return null;
@@ -18,7 +31,7 @@ export function parseFileFormat(bytes: Uint8Array, magic: Buffer): number | null
   // our format, and the number itself is corrupt.
   const header = Uint8Array.from(bytes.subarray(0, CRC_AT));
   putU32(header, 8, fileFormat);
-  const isOurs = crc32(header) === getU32(bytes, CRC_AT);
+  const isOurs = crc32(header) === getHeaderChecksum(bytes);
   if (format === fileFormat) return isOurs ? format : null;
   return isOurs || format === 0 || format > maxFormat ? null : format;
 }

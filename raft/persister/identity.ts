@@ -1,17 +1,15 @@
 /** The `identity` file records the node that owns a data directory and the storage ID used in its other files. */
 import { join } from "node:path";
 import { getU32, putU32 } from "../../lib/bytes.js";
-import { crc32 } from "../../lib/crc32.js";
 import { corruptionAdvice, corruptionError, StorageError } from "./disk/storageError.js";
 import { readPart, replaceFile, type StorageFs, withFile } from "./disk/storageFs.js";
-import { checkFileFormat, fileFormat, parseFileFormat } from "./fileFormat.js";
+import { checkFileFormat, finishHeader, parseFileFormat } from "./fileFormat.js";
 
 export const storageIdBytes = 16;
 
 const FILE = "identity";
 const MAGIC = Buffer.from("RAFTNODE", "latin1");
 const BYTES = 64;
-const CRC_AT = 60;
 
 export interface Identity {
   readonly nodeId: number;
@@ -23,13 +21,10 @@ export interface Identity {
 
 function encodeIdentity(identity: Identity): Uint8Array {
   const bytes = new Uint8Array(BYTES);
-  bytes.set(MAGIC);
-  putU32(bytes, 8, fileFormat);
   putU32(bytes, 12, identity.nodeId);
   bytes.set(identity.storageId, 16);
   putU32(bytes, 32, identity.initialised ? 1 : 0);
-  putU32(bytes, CRC_AT, crc32(bytes, 0, CRC_AT));
-  return bytes;
+  return finishHeader(bytes, MAGIC);
 }
 
 function decodeIdentity(bytes: Uint8Array, file: string): Identity {

@@ -6,14 +6,12 @@ import { getU32, getU64, putU32, putU64 } from "../../../lib/bytes.js";
 import { crc32 } from "../../../lib/crc32.js";
 import type { CommitHint } from "../../core/types.js";
 import { corruptionError, StorageError } from "../disk/storageError.js";
-import { checkFileFormat, fileFormat, parseFileFormat } from "../fileFormat.js";
+import { checkFileFormat, finishHeader, parseFileFormat } from "../fileFormat.js";
 import { storageIdBytes } from "../identity.js";
 
 /** Combined size of the header and the sync mark. Records start at this offset. */
 export const segmentHeaderBytes = 128;
 const MAGIC = Buffer.from("RAFTWAL\0", "latin1");
-const CRC_AT = 60;
-
 const SIZE_AT = 40;
 /**
  * Offset of the sync mark. It is in the header's sector, so that a torn write at the tail of the log cannot affect it.
@@ -57,14 +55,11 @@ export function encodeSegmentHeader(
   size: number,
 ): Uint8Array {
   const header = new Uint8Array(segmentHeaderBytes);
-  header.set(MAGIC);
-  putU32(header, 8, fileFormat);
   putU32(header, 12, segmentHeaderBytes);
   header.set(storageId, 16);
   putU64(header, 32, sequence);
   putU64(header, SIZE_AT, size);
-  putU32(header, CRC_AT, crc32(header, 0, CRC_AT));
-  return header;
+  return finishHeader(header, MAGIC);
 }
 
 /** @throws StorageError unless `bytes` starts with a valid header for this storage ID and sequence. */

@@ -12,7 +12,7 @@ import { decodeMembers, encodeMembers } from "../../core/members.js";
 import { getU32, getU64, noBytes, putU32, putU64 } from "../../../lib/bytes.js";
 import { crc32 } from "../../../lib/crc32.js";
 import { corruptionError, StorageError } from "../disk/storageError.js";
-import { checkFileFormat, fileFormat, parseFileFormat } from "../fileFormat.js";
+import { checkFileFormat, finishHeader, parseFileFormat } from "../fileFormat.js";
 import { storageIdBytes } from "../identity.js";
 
 export const snapshotHeaderBytes = 64;
@@ -24,7 +24,6 @@ const END_MAGIC = Buffer.from("SNAPEND\0", "latin1");
 const CLUSTER_VERSION_AT = 48;
 const CLUSTER_BYTES_AT = 52;
 const CLUSTER_CRC_AT = 56;
-const HEADER_CRC_AT = 60;
 const TRAILER_CRC_AT = 28;
 
 export function snapshotName(meta: SnapshotMeta): string {
@@ -42,8 +41,6 @@ export function encodeSnapshotHeader(storageId: Uint8Array, meta: SnapshotMeta):
   const { clusterVersion = firstVersion, members } = meta;
   const cluster = Buffer.concat([clusterVersion.id, members ? encodeMembers(members) : noBytes]);
   const header = new Uint8Array(snapshotHeaderBytes + cluster.length);
-  header.set(MAGIC);
-  putU32(header, 8, fileFormat);
   putU32(header, 12, snapshotBlockBytes);
   header.set(storageId, 16);
   putU64(header, 32, meta.index);
@@ -52,8 +49,7 @@ export function encodeSnapshotHeader(storageId: Uint8Array, meta: SnapshotMeta):
   putU32(header, CLUSTER_BYTES_AT, cluster.length);
   putU32(header, CLUSTER_CRC_AT, crc32(cluster));
   header.set(cluster, snapshotHeaderBytes);
-  putU32(header, HEADER_CRC_AT, crc32(header, 0, HEADER_CRC_AT));
-  return header;
+  return finishHeader(header, MAGIC);
 }
 
 /** Returns the size of the cluster section that follows the header. */
@@ -75,11 +71,6 @@ export function decodeCluster(
     ...(version > 1 && { clusterVersion: { version, id: cluster.slice(0, clusterIdBytes) } }),
     ...(record.length > 0 && { members: decodeMembers(record) }),
   };
-}
-
-/** Returns the seed of the file's other checksums, which binds its blocks, table and trailer to the header. */
-export function snapshotSeed(header: Uint8Array): number {
-  return getU32(header, HEADER_CRC_AT);
 }
 
 /** @throws StorageError unless `bytes` is a valid header for this storage ID, index and term. */

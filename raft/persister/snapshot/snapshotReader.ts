@@ -4,6 +4,7 @@ import { getU32, noBytes } from "../../../lib/bytes.js";
 import { crc32 } from "../../../lib/crc32.js";
 import type { SnapshotReader } from "../persister.js";
 import { readAhead } from "../../../lib/readAhead.js";
+import { getHeaderChecksum } from "../fileFormat.js";
 import {
   blockCount,
   checkSnapshotHeader,
@@ -12,7 +13,6 @@ import {
   decodeSnapshotTrailer,
   snapshotBlockBytes,
   snapshotHeaderBytes,
-  snapshotSeed,
   snapshotTrailerBytes,
 } from "./snapshotFormat.js";
 import { corruptionError, StorageError } from "../disk/storageError.js";
@@ -66,7 +66,7 @@ export class FileSnapshotReader implements SnapshotReader {
       const cluster = await readPart(file, snapshotHeaderBytes, clusterPartBytes(header));
       const whole = { ...meta, ...decodeCluster(header, cluster, path) };
       const stateAt = snapshotHeaderBytes + cluster.length;
-      const seed = snapshotSeed(header);
+      const seed = getHeaderChecksum(header);
       const fileBytes = await file.size();
       const end = fileBytes - snapshotTrailerBytes;
       const trailer = await readPart(file, Math.max(0, end), snapshotTrailerBytes);

@@ -3,12 +3,12 @@ import type { SnapshotMeta } from "../../core/types.js";
 import { crc32 } from "../../../lib/crc32.js";
 import type { FailureLatch } from "../disk/failureLatch.js";
 import type { SnapshotWriter } from "../persister.js";
+import { getHeaderChecksum } from "../fileFormat.js";
 import {
   encodeSnapshotEnd,
   encodeSnapshotHeader,
   snapshotBlockBytes,
   snapshotHeaderBytes,
-  snapshotSeed,
 } from "./snapshotFormat.js";
 import { StorageError } from "../disk/storageError.js";
 import { dataSync, type StorageFile } from "../disk/storageFs.js";
@@ -77,7 +77,7 @@ export class FileSnapshotWriter implements SnapshotWriter {
     this.#buffer = new Uint8Array(this.#bufferBytes);
     this.#buffer.set(header);
     this.#buffered = header.length;
-    this.#seed = snapshotSeed(header);
+    this.#seed = getHeaderChecksum(header);
     this.#crc = this.#seed;
   }
 
