@@ -15,6 +15,7 @@ import { decodeEntries, watchReplyCodec, writeResultEntry } from "../../../proto
 import { createRead } from "../../../proto/keyValueParts.js";
 import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
+import { MessageReader } from "../../../rpc/protobuf/messageReader.js";
 import { toAsyncIterable } from "../../../rpc/streams/streamSource.js";
 import type { User } from "../../state/users/users.js";
 import { type EncodedResult, type EntryFormat, type Store, type StoreReply } from "../../store.js";
@@ -56,26 +57,17 @@ export async function listKeys(
   after: Uint8Array,
 ): Promise<KeyPage> {
   const { user } = caller;
-  const { end } = prefixRange(prefix);
   const entries: KeyEntry[] = [];
-  let from: Uint8Array | null = Buffer.compare(after, prefix) > 0 ? after : prefix;
-  for (let count = 0; from !== null && count < maxReadsPerPage; count++) {
-    try {
-      const { found, more } = await readKeys(store, caller, { key: from, end });
-      from = addEntries(entries, found, more, prefix.length);
-    } catch (error) {
-      // Let a user with a low rate limit advance by shorter pages.
-      if (entries.length > 0) break;
-      throw error;
-    }
-    if (entries.length === maxEntries) break;
-  }
+  const afterBase64 = await scanPage(store, caller, prefix, after, (found, more) => {
+    const next = addEntries(entries, found, more, prefix.length);
+    return { next, isFull: entries.length === maxEntries };
+  });
   const permitted = user.read.isAll ? null : user.read.intersect(prefixRange(noBytes));
   return {
     prefix: toDisplayText(prefix),
     breadcrumbs: splitPrefix(prefix),
     entries,
-    afterBase64: from && toBase64(from),
+    afterBase64,
     readableRanges:
       permitted?.map((range) => ({
         name: formatRange(range),
@@ -91,21 +83,42 @@ export async function measurePrefix(
   prefix: Uint8Array,
   after: Uint8Array,
 ): Promise<PrefixSize> {
-  const { end } = prefixRange(prefix);
   let [keys, bytes] = [0, 0];
-  let from: Uint8Array | null = Buffer.compare(after, prefix) > 0 ? after : prefix;
-  for (let count = 0; from !== null && count < maxReadsPerPage; count++) {
+  const afterBase64 = await scanPage(store, caller, prefix, after, (found, more) => {
+    keys += found.length;
+    bytes += sumBytes(found);
+    return { next: more ? keyAfter(found.at(-1)!.key) : null, isFull: false };
+  });
+  return { keys, bytes, afterBase64 };
+}
+
+/**
+ * Passes the keys under `prefix` from `after` on to `add`, one read at a time. Returns where the next page starts.
+ * @param add returns the key to continue from, or null at the end, and whether the page is full.
+ */
+async function scanPage(
+  store: Store,
+  caller: StoreCaller,
+  prefix: Uint8Array,
+  after: Uint8Array,
+  add: (found: readonly ListedKey[], more: boolean) => { next: Uint8Array | null; isFull: boolean },
+): Promise<string | null> {
+  const { end } = prefixRange(prefix);
+  let from = Buffer.compare(after, prefix) > 0 ? after : prefix;
+  for (let count = 0; count < maxReadsPerPage; count++) {
     try {
       const { found, more } = await readKeys(store, caller, { key: from, end });
-      keys += found.length;
-      bytes += sumBytes(found);
-      from = more ? keyAfter(found.at(-1)!.key) : null;
+      const { next, isFull } = add(found, more);
+      if (next === null) return null;
+      from = next;
+      if (isFull) break;
     } catch (error) {
-      if (keys > 0) break;
+      // Let a user with a low rate limit advance by shorter pages.
+      if (count > 0) break;
       throw error;
     }
   }
-  return { keys, bytes, afterBase64: from && toBase64(from) };
+  return toBase64(from);
 }
 
 /**
@@ -120,18 +133,22 @@ async function readKeys(
   const reads = user.read
     .intersect(range)
     .map((part) => ({ ...createRead(), ...part, keysOnly: true, limit: maxKeysPerRead }));
-  const results = await readRanges(store, controller, reads, writeSizedKey);
+  const results = await readRanges(store, controller, reads, writeListedKey);
   const truncated = results.findIndex(({ more }) => more);
   const contiguous = truncated < 0 ? results : results.slice(0, truncated + 1);
-  const found = decodeEntries(contiguous.flatMap(({ chunks }) => chunks)).map(
-    ({ key, modRevision, version }) => ({ key, revision: modRevision, bytes: version }),
-  );
+  const reader = new MessageReader(Buffer.concat(contiguous.flatMap(({ chunks }) => chunks)));
+  const found: ListedKey[] = [];
+  while (reader.pos < reader.len)
+    found.push({ key: reader.bytes(), revision: reader.uint64(), bytes: reader.uint32() });
   return { found, more: truncated >= 0 };
 }
 
-/** An entry has no field for a size, so `version` carries it to `readKeys`. */
-const writeSizedKey: EntryFormat = ({ key, modRevision, valueBytes = 0 }, writer) =>
-  writeResultEntry({ key, modRevision, version: key.length + valueBytes }, writer);
+const writeListedKey: EntryFormat = ({ key, modRevision, valueBytes = 0 }, writer) => {
+  writer
+    .bytes(key)
+    .uint64(modRevision)
+    .uint32(key.length + valueBytes);
+};
 
 function sumBytes(keys: readonly ListedKey[]): number {
   return keys.reduce((sum, { bytes }) => sum + bytes, 0);
