@@ -139,7 +139,10 @@ class WholeBody implements BodySplitter {
   }
 }
 
-/** The body of a streaming request, in which each message follows its flags and its length, as in gRPC. */
+/**
+ * The body of a streaming request, in which each message follows its flags and its length, as in gRPC. Unlike
+ * `MessageFrames` it splits lazily, because the translation yields to the event loop between two messages.
+ */
 class EnvelopeSplitter implements BodySplitter {
   readonly #checkSize: (bytes: number) => RpcError | null;
   readonly #isGzip: boolean;
