@@ -1,5 +1,6 @@
 /** A node's settings: the option tables of all layers, and the constraints between them. */
 import type { Conflict, SettingValues } from "../config/settings.js";
+import type { Option, OptionTable } from "../lib/options.js";
 import { raftDefaults, raftTable } from "../raft/options.js";
 import { storageDefaults, storageTable } from "../raft/persister/options.js";
 import { rpcDefaults, rpcTable } from "../rpc/options.js";
@@ -14,6 +15,16 @@ export const nodeTables = {
 };
 
 export type NodeSettings = SettingValues<typeof nodeTables>;
+
+/** The settings of a node: the options of its five tables that have a description. */
+export type SettingsOf<
+  Tables extends Readonly<Record<string, OptionTable>>,
+  T = Tables["rpc"] & Tables["raft"] & Tables["storage"] & Tables["replica"] & Tables["node"],
+> = {
+  readonly [
+    Name in keyof T as T[Name] extends Option<unknown, string> ? Name : never
+  ]?: T[Name] extends Option<infer Value> ? Value : never;
+};
 
 /** Upper bound on the framing overhead of an AppendEntries request or a WAL record. */
 const overheadBytes = 512;

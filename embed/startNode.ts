@@ -5,7 +5,8 @@ import { loginTimeoutMs, type Login } from "../clerk/login.js";
 import { NodeChannels } from "../clerk/nodeChannels.js";
 import { clerkDefaults, type ClerkOptions } from "../clerk/options.js";
 import { RaftServerRpcUtil } from "../clerk/raftServerRpcUtil.js";
-import type { Settings } from "../kvserver/settings.js";
+import type { SettingsOf } from "../cluster/settings.js";
+import type { kvTables } from "../kvserver/settings.js";
 import { AccessMethods } from "../proto/index.js";
 import type { ChannelCredentials } from "../rpc/api/authentication.js";
 import { callUnary } from "../rpc/api/stub.js";
@@ -20,13 +21,8 @@ import { localRpcOptions } from "./portSocket.js";
  * `maxDataBytes`: see `EmbedOptions.settings`.
  *
  * Some settings constrain each other, and `maxRequestBytes` must be below 32 MiB. A violation is a `ConfigError`.
- * @interface
  */
-export type StoreSettings = Settings["rpc"] &
-  Settings["raft"] &
-  Settings["storage"] &
-  Settings["replica"] &
-  Settings["node"];
+export interface StoreSettings extends SettingsOf<typeof kvTables> {}
 
 /** Options of `startNode`. Only `dataDir` is required. */
 export interface StartNodeOptions extends EmbedOptions<StoreSettings> {

@@ -1,5 +1,5 @@
 import type { ValueCodec } from "../clerk/codecs.js";
-import type { NodeSettings } from "../cluster/settings.js";
+import type { nodeTables, SettingsOf } from "../cluster/settings.js";
 import { NodeWorker } from "./nodeWorker.js";
 import { checkOptions, embedOptionNames, type EmbedOptions } from "./options.js";
 import {
@@ -15,13 +15,8 @@ import type { StateMachine } from "./replica/stateMachine.js";
  * `EmbedOptions.settings`.
  *
  * Some settings constrain each other, and `maxRequestBytes` must be below 32 MiB. A violation is a `ConfigError`.
- * @interface
  */
-export type ReplicaSettings = NodeSettings["rpc"] &
-  NodeSettings["raft"] &
-  NodeSettings["storage"] &
-  NodeSettings["replica"] &
-  NodeSettings["node"];
+export interface ReplicaSettings extends SettingsOf<typeof nodeTables> {}
 
 /** Options of `startReplica`. `dataDir` and `stateMachine` are required. */
 export interface StartReplicaOptions<Command, Result> extends EmbedOptions<ReplicaSettings> {

@@ -3,9 +3,9 @@ import { findConflict, nodeTables } from "../cluster/settings.js";
 import { SettingsSchema, type Conflict, type SettingValues } from "../config/settings.js";
 import { kvDefaults, kvNodeTable, kvTable, type KvNodeOptions } from "./options.js";
 
-const tables = { ...nodeTables, replica: kvTable, node: kvNodeTable };
+export const kvTables = { ...nodeTables, replica: kvTable, node: kvNodeTable };
 const schema = new SettingsSchema(
-  tables,
+  kvTables,
   (values) => findConflict(values, kvDefaults.maxKeyBytes) ?? findEtcdConflict(values.node),
 );
 
@@ -18,7 +18,7 @@ function findEtcdConflict(node: Partial<KvNodeOptions>): Conflict | undefined {
   return undefined;
 }
 
-export type Settings = SettingValues<typeof tables>;
+export type Settings = SettingValues<typeof kvTables>;
 /** Reads and validates the server's settings: see `SettingsSchema.read`. */
 export const readSettings = schema.read.bind(schema);
 export const describeSettings = (): string => schema.describe();

@@ -7,13 +7,15 @@
 import { maxTimerMs } from "./environment.js";
 
 /** An option with a validated value. */
-export interface Option<T> {
+export interface Option<T, Description extends Help = Help> {
   readonly default: T;
   /** The valid values, for errors and help: "an integer from 1 to 100". */
   readonly expected: string;
   readonly isValid: (value: unknown) => boolean;
-  readonly description: string | undefined;
+  readonly description: Description;
 }
+
+type Help = string | undefined;
 
 /** The options of one layer. A plain number is the default of an option that is not validated. */
 export type OptionTable = Readonly<Record<string, Option<unknown> | number>>;
@@ -21,41 +23,62 @@ export type OptionValues<T extends OptionTable> = {
   readonly [Name in keyof T]: T[Name] extends Option<infer Value> ? Value : number;
 };
 
-export function integer(initial: number, min: number, max: number, help?: string): Option<number> {
+export function integer<H extends Help = undefined>(
+  initial: number,
+  min: number,
+  max: number,
+  help?: H,
+): Option<number, NoInfer<H>> {
   return {
     default: initial,
     expected: `an integer from ${min} to ${max}`,
     isValid: (value) => Number.isInteger(value) && Number(value) >= min && Number(value) <= max,
-    description: help,
+    description: help as H,
   };
 }
 
-export const size = (initial: number, help?: string) => integer(initial, 1, 0xffff_ffff, help);
-export const count = (initial: number, help?: string) => integer(initial, 1, 1_000_000, help);
+export function size<H extends Help = undefined>(
+  initial: number,
+  help?: H,
+): Option<number, NoInfer<H>> {
+  return integer(initial, 1, 0xffff_ffff, help);
+}
+
+export function count<H extends Help = undefined>(
+  initial: number,
+  help?: H,
+): Option<number, NoInfer<H>> {
+  return integer(initial, 1, 1_000_000, help);
+}
 
 /** A duration in milliseconds. */
-export function duration(
+export function duration<H extends Help = undefined>(
   initial: number,
-  help?: string,
+  help?: H,
   min = 1,
   max = maxTimerMs,
-): Option<number> {
+): Option<number, NoInfer<H>> {
   return {
     default: initial,
     expected: `a number from ${min} to ${max}`,
     isValid: (value) => typeof value === "number" && value >= min && value <= max,
-    description: help,
+    description: help as H,
   };
 }
 
 /** A duration in milliseconds, where 0 disables the timer. */
-export const optionalDuration = (initial: number, help?: string) => duration(initial, help, 0);
+export function optionalDuration<H extends Help = undefined>(
+  initial: number,
+  help?: H,
+): Option<number, NoInfer<H>> {
+  return duration(initial, help, 0);
+}
 
 /** One of `values`. The first is the default. */
 export function choice<T extends string | boolean>(
   values: readonly [T, ...T[]],
   help: string,
-): Option<T> {
+): Option<T, string> {
   return {
     default: values[0],
     expected: `one of ${values.join(", ")}`,
@@ -69,13 +92,13 @@ export function text(
   expected: string,
   test: (value: string) => boolean,
   help: string,
-): Option<string> {
+): Option<string, string> {
   const isValid = (value: unknown) => typeof value === "string" && value !== "" && test(value);
   return { default: initial, expected, isValid, description: help };
 }
 
 /** A file or directory that is unset by default. */
-export function optionalPath(help: string): Option<string> {
+export function optionalPath(help: string): Option<string, string> {
   return text("", "a path of 1 to 4096 characters", (path) => path.length <= 4096, help);
 }
 

@@ -105,11 +105,6 @@ function simplify(project) {
 /** Adds an option's help text, range and default from its table, so that they can't differ from the code. */
 function describeOption(reflection, option) {
   const { description, expected, default: initial = option } = option;
-  // A node accepts only the options that have a help text: see lib/options.ts.
-  if (isSetting(reflection) && description === undefined) {
-    reflection.comment = new Comment([], [], new Set(["@internal"]));
-    return;
-  }
   if (description !== undefined) {
     reflection.comment ??= new Comment();
     reflection.comment.summary.unshift({ kind: "text", text: `${description}\n\n` });

@@ -111,4 +111,7 @@ test("invalid options are rejected", async () => {
   );
   const unknown = startReplica({ ...options, settings: { etcdPort: 2379 } as never });
   await expect(unknown).rejects.toBeInstanceOf(ConfigError);
+  // @ts-expect-error An option of the RPC layer that is not a setting.
+  const internal = startReplica({ ...options, settings: { maxHeaderBytes: 1_000 } });
+  await expect(internal).rejects.toBeInstanceOf(ConfigError);
 });
