@@ -6,6 +6,7 @@
  *
  * Only tests whose names contain TEST run. With an empty NAME, the source stays as it is.
  */
+import { readdirSync, readFileSync } from "node:fs";
 import { relative } from "node:path";
 import { startVitest, type TestCase, type Vitest } from "vitest/node";
 import { applyEdit, getEdits, type Edit, type Mutant } from "./mutant.js";
@@ -60,11 +61,23 @@ function broken(test: string, message: string, tests: number): SuiteResult {
   return { failure: { test, message: message.split("\n")[0]! }, tests };
 }
 
+/** Returns the files that contain the test's name, if any do: importing a whole suite can take minutes. */
+function narrowFiles(paths: string[], test: string): string[] {
+  const matches = paths
+    .flatMap((path) =>
+      path.endsWith("/")
+        ? readdirSync(path, { recursive: true, encoding: "utf8" }).map((file) => path + file)
+        : path,
+    )
+    .filter((file) => file.endsWith(".test.ts") && readFileSync(file, "utf8").includes(test));
+  return matches.length > 0 ? matches : paths;
+}
+
 async function main(): Promise<void> {
   const [layer, suite, name, test] = process.argv.slice(2);
   process.env["THOROUGH"] = "1";
   const mutant = mutants.find((each) => each.name === name);
-  const files = getSuiteFiles(layer as Mutant["layer"], suite as SuiteName);
+  const files = narrowFiles(getSuiteFiles(layer as Mutant["layer"], suite as SuiteName), test!);
   const vitest = await startVitest(
     "test",
     files,
