@@ -87,18 +87,17 @@ test("a cluster restored from a backup has its data and accepts writes", async (
   expect(await second.getString("log")).toBe("before, after");
 });
 
-test("a Clerk keeps its lock through a restore, and can release it", async () => {
+test("a Clerk gives up its lock when it reaches the restored cluster, long before it would expire", async () => {
   const cluster = await startProcesses(1);
-  const lock = await cluster.clerk().lock("job", { ttlMs: 3_600_000 });
+  const holder = cluster.clerk();
+  const lock = await holder.lock("job", { ttlMs: 3_600_000 });
   const backup = await backupOf(cluster, 0);
   await rm(cluster.nodeDir(0), { recursive: true });
   await restoreTo(cluster, backup);
   cluster.start(0);
-  const other = cluster.clerk();
-  expect(await other.tryLock("job")).toBeUndefined();
-  expect(lock.signal.aborted).toBe(false);
-  await lock.release();
-  expect((await other.tryLock("job"))?.token).toBeGreaterThan(lock.token);
+  await holder.get("any key");
+  expect(String(lock.signal.reason)).toContain("restored from a backup");
+  expect((await cluster.clerk().lock("job")).token).toBeGreaterThan(lock.token);
 });
 
 test("a restored cluster keeps its users and still requires authentication", async () => {
