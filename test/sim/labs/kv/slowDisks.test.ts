@@ -46,6 +46,15 @@ async function expectStableWrites(cluster: ServerCluster, minSyncMs: number): Pr
   expect([leader.core?.role, leader.core?.term]).toEqual(["leader", term]);
 }
 
+/** A candidate that is still persisting a higher term will depose the winner of an earlier election. */
+async function waitForLastElection(cluster: ServerCluster): Promise<void> {
+  for (;;) {
+    const { term } = (await waitForLeader(cluster)).core!;
+    if (cluster.nodes.every(({ core }) => (core?.term ?? 0) <= term)) return;
+    await cluster.sleep(raftDefaults.heartbeatMs);
+  }
+}
+
 /** Crashes the leader after a write, and returns the other servers. */
 async function crashLeader(cluster: ServerCluster): Promise<SimServer[]> {
   await cluster.kind.clients[0]!.put("first", "");
@@ -70,7 +79,7 @@ describe.each(seeds)("seed %s", (seed) => {
         const others = await crashLeader(cluster);
         for (const server of others.splice(0, down)) server.holdDown();
         slowDown(others.slice(0, slow), min, max);
-        const electionMs = await measure(cluster, () => waitForLeader(cluster));
+        const electionMs = await measure(cluster, () => waitForLastElection(cluster));
         expect(electionMs).toBeGreaterThan(min);
         // An election takes up to three sequential fsyncs: one already in progress, one on the candidate, and one on
         // each voter. Uneven disk latency may force a second election.
