@@ -162,6 +162,9 @@ describe("a forwarded write is applied exactly once", () => {
 
   test("if its reply is lost while the follower lags", async () => {
     cluster.cutOffRaft(follower);
+    // The follower applies this backlog in several batches before it reaches the write.
+    const backlog = { operations: [{ key: bytes("backlog"), value: new Uint8Array(1_000_000) }] };
+    for (let i = 0; i < 4; i++) await clientOf(leader).txn(backlog);
     const { write, call } = await startWrite();
     await call.deliver();
     const held = holdPropose();

@@ -63,6 +63,7 @@ const mixes: readonly Mix[] = [
     name: "a hostile removed node",
     nodes: 5,
     faults: ["remove", "join", "crash", "attack"],
+    seeds: 15,
     expected: ["remove", "hostile handshake"],
   },
 ];
