@@ -62,6 +62,8 @@ interface Opened {
   cost: number;
   replyCost: number;
   ended: boolean;
+  /** A later call has the same ID, and may receive this stream's frames. */
+  isIdReused?: true;
 }
 
 /** The expected behavior of a provider for one input. */
@@ -147,7 +149,7 @@ class Predictor {
     if ((flags & lastOne) === 0 || opened.ended) return;
     opened.ended = true;
     const all = this.forId(callId);
-    if (opened.replyCost <= opened.window) all.min++;
+    if (opened.replyCost <= opened.window && !opened.isIdReused) all.min++;
   }
 
   #mirror(callId: number, opened: Opened, request: GetArgs): void {
@@ -183,6 +185,8 @@ class Predictor {
     else if ((frame.flags & notify) !== 0) this.#oneWay(frame, request);
     else {
       this.framed++;
+      const earlier = this.#opened.get(frame.callId);
+      if (earlier !== undefined) earlier.isIdReused = true;
       if (!known) this.#final(frame.callId, 1, RpcStatus.UNIMPLEMENTED);
       else if (frame.method === "Watch") this.#stream(frame, request);
       else if (opensStream(frame.method)) this.#open(frame, request);

@@ -89,13 +89,8 @@ class ProviderFuzz {
     while (this.#next < this.#options.end) {
       const end = Math.min(this.#next + batchInputs, this.#options.end);
       const calling = { over: false };
-      const calls = this.#callOn(calling);
-      try {
-        await Promise.all(Array.from({ length: concurrency }, () => this.#lane(end)));
-      } finally {
-        calling.over = true;
-      }
-      await calls;
+      const lanes = Promise.all(Array.from({ length: concurrency }, () => this.#lane(end)));
+      await Promise.all([this.#callOn(calling), lanes.finally(() => (calling.over = true))]);
       await this.#checkProvider();
       this.#options.onBatch?.(this.#report);
     }
