@@ -1,4 +1,5 @@
 import { describe, expect, test } from "vitest";
+import { reliableNetwork } from "../network.js";
 import { SimCluster } from "../simCluster.js";
 import { Servers } from "./servers.js";
 import { faultKinds, plainClients } from "./serverTuning.js";
@@ -16,6 +17,8 @@ describe("a lock has at most one holder under any server fault", () => {
       runMs: 40_000,
       raft: {},
       kv: {},
+      // Some seeds would draw a network so slow that hardly any request succeeds.
+      network: { ...reliableNetwork, maxDelayMs: 20, lossChance: 0.01, duplicateChance: 0.01 },
       links: null,
       steady: null,
       // Within the clock drift that the Clerk tolerates.
