@@ -31,7 +31,7 @@ const groups = {
       vitest(
         "COST_RUNS",
         20,
-        "COST_CALLS=${COST_CALLS:-300} vitest run test/security/cost/cost.test.ts",
+        "COST_CALLS=${COST_CALLS:-300} vitest run --reporter verbose test/security/cost/cost.test.ts",
       ),
       "sends expensive requests to every method, and counts work and memory",
     ],
