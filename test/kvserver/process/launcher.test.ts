@@ -38,6 +38,7 @@ class FakeNodes {
   onLine: (line: string) => void = () => {};
   readonly #modes: readonly string[];
   readonly #script: string;
+  #areAllUp = false;
 
   constructor(...modes: string[]) {
     this.#modes = modes;
@@ -84,8 +85,9 @@ class FakeNodes {
   }
 
   async #statusOf({ id }: NodeAddress): Promise<LaunchedStatus | undefined> {
-    const allUp = this.#modes.every((_, each) => this.log(each).includes("up"));
-    if (!allUp) throw new Error("no connection");
+    // Decided once per poll, so that all nodes respond or none does.
+    if (id === 0) this.#areAllUp = this.#modes.every((_, each) => this.log(each).includes("up"));
+    if (!this.#areAllUp) throw new Error("no connection");
     return { role: id === this.leader ? "leader" : "follower", term: 7, ...this.identities[id] };
   }
 }
