@@ -121,10 +121,9 @@ function assertValue(found: string | undefined, expected: string): void {
 
 async function checkLogs(cluster: ServerCluster, snapshotLogBytes: number): Promise<void> {
   await cluster.sleep(electionMs / 2);
-  const snapshotBytes = Math.max(...cluster.nodes.map((server) => server.snapshotBytes));
-  if (snapshotBytes === 0) throw new Error("no server has taken a snapshot");
+  if (cluster.nodes.every(({ snapshotBytes }) => snapshotBytes === 0))
+    throw new Error("no server has taken a snapshot");
   const logBytes = Math.max(...cluster.nodes.map((server) => server.logBytes));
-  // Unlike in the lab, a snapshot is not due until the log has also grown by the size of the previous one.
-  const maxBytes = logBytesFactor * snapshotLogBytes + snapshotBytes;
-  if (logBytes > maxBytes) throw new Error(`the log has ${logBytes} bytes, more than ${maxBytes}`);
+  if (logBytes > logBytesFactor * snapshotLogBytes)
+    throw new Error(`the log has ${logBytes} bytes, but snapshotLogBytes is ${snapshotLogBytes}`);
 }
