@@ -9,8 +9,9 @@ import { PendingRequests, type PendingRequest } from "../../../cluster/replica/p
 import { ResultMemory } from "../../../kvserver/requests/resultMemory.js";
 import { History } from "../../../kvserver/mvcc/history.js";
 import { MiB } from "../../../lib/bytes.js";
-import { AccessMethods, KeyValueMethods } from "../../../proto/index.js";
+import { AccessMethods, KeyValueMethods, KvMaintenanceMethods } from "../../../proto/index.js";
 import { Outcome } from "../../../proto/keyValue.js";
+import { replicated } from "../../../proto/limits.js";
 import { streamsReplies, type Codec, type MethodDescriptor } from "../../../rpc/api/service.js";
 import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
 import { callUnary } from "../../../rpc/api/stub.js";
@@ -43,6 +44,8 @@ const maxTickWork = 7_000;
 const maxCallWork = 10 * limits.maxKeysPerRequest;
 /** Results, the history and the log, which the in-process client's own buffers add to. */
 const maxBytes = 128 * MiB;
+
+const retention = { max_age_ms: 3_600_000, max_bytes: replicated.initialHistoryBytes };
 
 const weights: Record<string, number> = {
   Write: 6,
@@ -124,7 +127,7 @@ test.each(seeds)(
         expect(reply.outcome).toBe(Outcome.ok);
       }
     };
-    /** Undoes what earlier requests did to the users and the data. */
+    /** Undoes what earlier requests did to the users, the retention and the data. */
     const restore = async (): Promise<void> => {
       if (!kvServer.access.users.isAuthEnabled) {
         for (const change of createAccessChanges())
@@ -133,9 +136,11 @@ test.each(seeds)(
       }
       const { data } = kvServer.machine;
       if (data.size > fullSize * 0.6 && data.floor <= pastRevision) return;
+      await callUnary(clients[2]!.channel, KvMaintenanceMethods.SetRetention, retention);
       await write(createData());
       pastRevision = data.revision;
       await write(createHistory());
+      expect(data.floor, "the history is retained").toBeLessThanOrEqual(pastRevision);
       fullSize = data.size;
       meter.resetMemory();
     };
