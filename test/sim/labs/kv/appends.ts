@@ -31,13 +31,14 @@ export const logBytesFactor = 8;
 /** Clients write and read back their writes under fault injection. */
 export async function checkAppends(options: AppendsOptions): Promise<void> {
   const { seed, clients, servers: nodes = 5, unreliable = false, snapshotLogBytes } = options;
-  // The log may also grow to half the size of the state, which includes the history.
+  // The log also grows to the size of the last snapshot, so the lab's bound holds only for a small state. The history is
+  // therefore short, and clients clear their values after each round.
   const tuning = {
     nodes,
     clients,
     unreliable,
     snapshotLogBytes,
-    kv: { defaultHistoryBytes: 4_000 },
+    kv: { defaultHistoryBytes: 500 },
   };
   await runScenario(seed, tuning, async (cluster) => {
     for (let round = 0; round < rounds; round++) {
@@ -92,7 +93,7 @@ async function write(
   { randomKeys = false }: AppendsOptions,
 ): Promise<void> {
   const clerk = cluster.kind.clients[client]!;
-  const own = `of ${client} in ${round}`;
+  const own = `of ${client}`;
   let expected = "";
   let done = 0;
   await clerk.put(own, "");
@@ -113,6 +114,7 @@ async function write(
     await cluster.sleep(cluster.operatorPrng.between(0, maxPauseMs));
   }
   assertValue(await clerk.get(own), expected);
+  await clerk.put(own, "");
 }
 
 function assertValue(found: string | undefined, expected: string): void {
