@@ -24,7 +24,13 @@ import { closeAfterTest, startNodes } from "../../support/fixtures.js";
 import { steadyLeader } from "../../support/inProcessCluster.js";
 import { Prng } from "../../support/prng.js";
 import { intercept, Meter } from "./meter.js";
-import { createData, createHistory, maxRequestBytes, RequestGenerator } from "./requests.js";
+import {
+  createData,
+  createHistory,
+  maxRequestBytes,
+  RequestGenerator,
+  revokeLeases,
+} from "./requests.js";
 
 /** The cost fuzzer: see docs/evidence/README.md. */
 
@@ -120,26 +126,30 @@ test.each(seeds)(
     };
     let clients: Client[] = [];
     let [pastRevision, fullSize] = [0, Infinity];
-    const write = async (batches: Iterable<object[]>): Promise<void> => {
-      // As the limited user, who must own the leases in order to use them.
+    const write = async (channel: MprpcChannel, batches: Iterable<object[]>): Promise<void> => {
       for (const operations of batches) {
-        const reply = await callUnary(clients[1]!.channel, KeyValueMethods.Write, { operations });
+        const reply = await callUnary(channel, KeyValueMethods.Write, { operations });
         expect(reply.outcome).toBe(Outcome.ok);
       }
     };
-    /** Undoes what earlier requests did to the users, the retention and the data. */
+    /** Undoes what earlier requests did to the users, the alarms, the retention and the data. */
     const restore = async (): Promise<void> => {
       if (!kvServer.access.users.isAuthEnabled) {
         for (const change of createAccessChanges())
           await cluster.call(AccessMethods.Change, change);
         clients = await Promise.all(users.map(logIn));
       }
+      const root = clients[2]!.channel;
+      for (const alarm of kvServer.raft.committedMembers.alarms ?? [])
+        await callUnary(root, KvMaintenanceMethods.SetAlarm, { ...alarm, is_raised: false });
       const { data } = kvServer.machine;
       if (data.size > fullSize * 0.6 && data.floor <= pastRevision) return;
-      await callUnary(clients[2]!.channel, KvMaintenanceMethods.SetRetention, retention);
-      await write(createData());
+      await callUnary(root, KvMaintenanceMethods.SetRetention, retention);
+      await write(root, [revokeLeases()]);
+      // As the limited user, who must own the leases in order to use them.
+      await write(clients[1]!.channel, createData());
       pastRevision = data.revision;
-      await write(createHistory());
+      await write(root, createHistory());
       expect(data.floor, "the history is retained").toBeLessThanOrEqual(pastRevision);
       fullSize = data.size;
       meter.resetMemory();
@@ -280,7 +290,9 @@ const callMprpc: Transport = async (_path, original, request, { channel, user },
 
 const callGrpc: Transport = (path, { kind }, request, { etcdAddress, token }, isOver) =>
   new Promise((resolve) => {
-    const session = connect(`http://${etcdAddress}`).on("error", () => {});
+    // Node.js discards the response while more than `maxSessionMemory` megabytes wait to be sent.
+    const session = connect(`http://${etcdAddress}`, { maxSessionMemory: 1024 });
+    session.on("error", () => {});
     const headers = { ":method": "POST", ":path": path, "content-type": "application/grpc" };
     const stream = session.request({ ...headers, te: "trailers", ...(token && { token }) });
     const prefix = Buffer.alloc(5);

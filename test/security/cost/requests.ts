@@ -13,11 +13,15 @@ const counts = { "a/": 12_000, "b/": 6_000, "c/": 3_000, "d/": 40, [`e/${padding
 const getKey = (prefix: string, at: number): Buffer => Buffer.from(`${prefix}${100_000 + at}`);
 /** The 8 bytes of a numeric etcd lease ID. */
 const getLease = (id: number): Buffer => Buffer.from(id.toString(16).padStart(16, "0"), "hex");
+const leases = Array.from({ length: 1000 }, (_, at) => getLease(at + 1));
+
+/** Returns the operations that free the lease IDs which `createData` uses. */
+export function revokeLeases(): object[] {
+  return leases.map((lease) => ({ kind: OperationKind.revoke, lease }));
+}
 
 /** Returns the operations that restore the data, in batches that fit a request. */
 export function* createData(): Generator<object[]> {
-  const leases = Array.from({ length: 1000 }, (_, at) => getLease(at + 1));
-  yield leases.map((lease) => ({ kind: OperationKind.revoke, lease }));
   yield leases.map((lease) => ({ kind: OperationKind.grant, lease, ttl_ms: 1e9 }));
   for (const [prefix, count] of Object.entries(counts)) {
     const value = prefix === "d/" ? bigValue : Buffer.from("1");
