@@ -126,12 +126,6 @@ test.each(seeds)(
     };
     let clients: Client[] = [];
     let [pastRevision, fullSize] = [0, Infinity];
-    const write = async (channel: MprpcChannel, batches: Iterable<object[]>): Promise<void> => {
-      for (const operations of batches) {
-        const reply = await callUnary(channel, KeyValueMethods.Write, { operations });
-        expect(reply.outcome).toBe(Outcome.ok);
-      }
-    };
     /** Undoes what earlier requests did to the users, the alarms, the retention and the data. */
     const restore = async (): Promise<void> => {
       if (!kvServer.access.users.isAuthEnabled) {
@@ -193,6 +187,13 @@ test.each(seeds)(
     expect(failures).toEqual([]);
   },
 );
+
+async function write(channel: MprpcChannel, batches: Iterable<object[]>): Promise<void> {
+  for (const operations of batches) {
+    const reply = await callUnary(channel, KeyValueMethods.Write, { operations });
+    expect(reply.outcome).toBe(Outcome.ok);
+  }
+}
 
 function* createAccessChanges(): Generator<object> {
   const grants = ["a", "b", "c", "d", "e", "f"].map((prefix) => ({
