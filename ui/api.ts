@@ -2,7 +2,7 @@
 import { useEffect, useState } from "preact/hooks";
 import type { ApiError, Overview } from "../cluster/admin/types.js";
 
-/** The event stream is considered dead after this long without a message. */
+/** The event stream or a request is considered dead after this long without a message. */
 const maxSilenceMs = 10_000;
 const reconnectPauseMs = 2000;
 
@@ -57,10 +57,9 @@ export interface PollResult<T> {
 }
 
 /** Polls `path`. The previous response is kept while a request is in flight. */
-export function usePolled<T>(path: string | null, everyMs: number): PollResult<T> {
+export function usePolled<T>(path: string, everyMs: number): PollResult<T> {
   const [result, setResult] = useState<PollResult<T>>({ value: null, error: null });
   useEffect(() => {
-    if (path === null) return setResult({ value: null, error: null });
     const stopped = new AbortController();
     let timer = 0;
     const poll = async (): Promise<void> => {
@@ -84,7 +83,9 @@ export async function fetchResult<T>(
   signal: AbortSignal,
 ): Promise<PollResult<T> | null> {
   try {
-    const response = await fetch(path, { signal });
+    const response = await fetch(path, {
+      signal: AbortSignal.any([signal, AbortSignal.timeout(maxSilenceMs)]),
+    });
     const body = (await response.json()) as T | ApiError;
     return response.ok
       ? { value: body as T, error: null }

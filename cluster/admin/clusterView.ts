@@ -111,7 +111,6 @@ export class ClusterView {
       stages: getStages(load),
       writesPerS: load?.WritesPerS ?? -1,
       readsPerS: sumReadsPerS(nodes),
-      syncP99Ms: load?.SyncP99Ms ?? 0,
     });
     if (this.points.length > maxPoints) this.points.shift();
   }

@@ -108,7 +108,6 @@ export interface Point {
   stages: Stage[];
   writesPerS: number;
   readsPerS: number;
-  syncP99Ms: number;
 }
 
 /** The last 15 minutes at 5 s resolution, oldest first. */

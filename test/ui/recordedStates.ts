@@ -315,6 +315,5 @@ function pointAt(atMs: number, { slower = {}, busier = 1, sinceMs = Infinity }: 
     put: { p50Ms: sum(({ p50Ms }) => p50Ms), p99Ms: sum(({ p99Ms }) => p99Ms) * 0.9 },
     writesPerS: 1300 * noise(1) * (isNow ? busier : 1),
     readsPerS: 8400 * noise(2),
-    syncP99Ms: stages[1]!.p99Ms,
   };
 }

@@ -2,9 +2,11 @@ import { readdirSync, statSync } from "node:fs";
 import type { Server } from "node:http";
 import type { Browser } from "playwright-core";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import { maxListed } from "../../kvserver/api/admin/types.js";
 import { eventually } from "../support/eventually.js";
 import { chromiumPath, openPage, startBrowser } from "./browser.js";
 import { recordedState, stateNames } from "./recordedStates.js";
+import { keyView, leases } from "./recordedStore.js";
 import { createStateServer } from "./stateServer.js";
 import { listenOnLoopback } from "../support/listen.js";
 
@@ -76,7 +78,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
     await page.context().setOffline(true);
     server.closeAllConnections();
     await page.getByRole("heading", { name: "Node 0 has not responded since" }).waitFor();
-    expect(await page.getByRole("status").textContent()).toContain("node 1 at 10.0.0.12:8000");
+    expect(await page.getByRole("status").textContent()).toContain("node 1 on 10.0.0.12,");
     await page.context().setOffline(false);
     await page.getByRole("heading", { name: "Healthy" }).waitFor();
   });
@@ -186,6 +188,47 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
       "search",
       "0",
     ]);
+  });
+
+  test("says that the locks are stale when its node stops responding", async () => {
+    const { page } = await openPage(browser, `${address}/healthy/#locks`);
+    await page.getByRole("row", { name: "locks/import" }).waitFor();
+    await page.route("**/api/leases", (route) => route.abort());
+    expect(await page.getByText("is not responding").textContent()).toContain("stale");
+  });
+
+  test("does not show the previous key while the selected one loads", async () => {
+    const { page } = await openPage(browser, `${address}/healthy/#keys`);
+    await page.getByRole("link", { name: "config/ 4 keys" }).click();
+    await page.getByRole("link", { name: "features/" }).click();
+    await page.getByRole("link", { name: "dark-mode" }).click();
+    const heading = page.getByRole("heading", { name: "dark-mode" });
+    await heading.waitFor();
+    await page.route("**/api/key?*", () => {});
+    await page.getByRole("link", { name: "search" }).click();
+    await page.locator("[aria-current=true]", { hasText: "search" }).waitFor();
+    expect(await heading.count()).toBe(0);
+  });
+
+  test("says when a list may be incomplete", async () => {
+    const { page } = await openPage(browser, `${address}/healthy/`);
+    const list = leases(Date.now());
+    list.leases[0]!.keys = Array.from({ length: maxListed.keysPerLease }, (_, at) => `k${at}`);
+    list.watchers = Array.from({ length: maxListed.watchers }, () => list.watchers[0]!);
+    await page.route("**/api/leases", (route) => route.fulfill({ json: list }));
+    await page.goto(`${address}/healthy/#locks`);
+    await page.getByText("Only 20 keys of each lease are examined").waitFor();
+    await page.getByText("the 1,000 with the most lag").waitFor();
+
+    const view = keyView(new URLSearchParams({ key: btoa("config/limits") }))!;
+    view.history = Array.from({ length: maxListed.versions }, (_, at) => ({
+      revision: view.revision - at,
+      value: "",
+      isTruncated: false,
+    }));
+    await page.route("**/api/key?*", (route) => route.fulfill({ json: view }));
+    await page.goto(`${address}/healthy/#keys?key=eA`);
+    expect(await page.getByText("Only the latest").textContent()).toContain("50 versions");
   });
 
   test("fits on a phone", async () => {

@@ -87,15 +87,19 @@ function Disconnected({ live: { overview, receivedMs } }: { readonly live: Live 
     <Banner severity="critical" headline={headline}>
       <p>
         The data below is stale. Open the admin UI of another node
-        {otherAddresses(overview)}, or run <code>mprpc doctor</code>.
+        {listOtherHosts(overview)}, or run <code>mprpc doctor</code>.
       </p>
     </Banner>
   );
 }
 
-function otherAddresses({ nodes }: Overview): string {
+/** Omits the ports, which are not those of the admin UI. */
+function listOtherHosts({ nodes }: Overview): string {
   const hosts = nodes
     .filter(({ isSelf }) => !isSelf)
-    .map(({ id, addresses }) => `node ${id} at ${addresses[0] ?? "an unknown address"}`);
+    .map(
+      ({ id, addresses }) =>
+        `node ${id} on ${addresses[0]?.replace(/:\d+$/, "") ?? "an unknown host"}`,
+    );
   return hosts.length === 0 ? "" : ` (${hosts.join(", ")})`;
 }

@@ -1,5 +1,5 @@
 import { useMemo, useState } from "preact/hooks";
-import type { KeyVersion, KeyView } from "../../kvserver/api/admin/types.js";
+import { maxListed, type KeyVersion, type KeyView } from "../../kvserver/api/admin/types.js";
 import { bytes, count, span } from "../format.js";
 import { usePolled } from "../api.js";
 import { formatJson } from "./json.js";
@@ -56,6 +56,8 @@ function Details({ view }: { readonly view: KeyView }) {
       <p class="quiet">
         {older === undefined && "Unavailable: the node is busy, or you have reached a rate limit."}
         {older?.length === 0 && "None. "}
+        {history?.length === maxListed.versions &&
+          `Only the latest ${maxListed.versions} versions are shown. `}
         {view.historyFloor > 1 &&
           `Revisions before ${count(view.historyFloor)} have been compacted.`}
       </p>

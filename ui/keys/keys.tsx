@@ -31,7 +31,7 @@ export function Keys({ parameters }: { readonly parameters: URLSearchParams }) {
         )}
       </section>
       {key ? (
-        <KeyDetails keyBase64={key} backLink={linkTo("keys", place)} />
+        <KeyDetails key={key} keyBase64={key} backLink={linkTo("keys", place)} />
       ) : (
         <p class="placeholder">Select a key to see its value and its history.</p>
       )}
@@ -80,7 +80,7 @@ function Entries({ page, place, selected }: EntriesProps) {
           const { kind, name } = entry;
           const bound = kind === "prefix" && entry.afterBase64 !== null ? "≥ " : "";
           return (
-            <li key={`${kind} ${name}`}>
+            <li key={linkFor(entry)}>
               <a
                 href={linkFor(entry)}
                 aria-current={kind === "key" && entry.keyBase64 === selected ? "true" : undefined}

@@ -21,7 +21,15 @@ import type { User } from "../../state/users/users.js";
 import { type EncodedResult, type EntryFormat, type Store, type StoreReply } from "../../store.js";
 import { nativeWatchOptions, type EncodedReply } from "../../watch/events.js";
 import { HttpError } from "../../../rpc/http/httpError.js";
-import type { KeyEntry, KeyPage, KeyVersion, KeyView, NamedPrefix, PrefixSize } from "./types.js";
+import {
+  maxListed,
+  type KeyEntry,
+  type KeyPage,
+  type KeyVersion,
+  type KeyView,
+  type NamedPrefix,
+  type PrefixSize,
+} from "./types.js";
 
 export interface StoreCaller {
   readonly user: User;
@@ -35,7 +43,6 @@ const maxReadsPerPage = 32;
 const maxKeysPerRead = 1_000;
 const maxReadBytes = 256 * KiB;
 const valueBytesShown = 64 * KiB;
-const versionsShown = 50;
 /** Display limit for a key's previous values, in bytes. */
 const oldValueBytesShown = 16 * KiB;
 const maxHistoryMs = 5_000;
@@ -241,7 +248,7 @@ async function readHistory(
   const keep = (entry: KvEntry): void => {
     // Copy the value, so that it does not retain its reply. One extra byte is kept to detect truncation.
     const value = Uint8Array.from(entry.value.subarray(0, oldValueBytesShown + 1));
-    if (versions.push({ ...entry, key: noBytes, value }) > versionsShown) versions.shift();
+    if (versions.push({ ...entry, key: noBytes, value }) > maxListed.versions) versions.shift();
   };
   /** Returns the oldest available revision if `from` has been compacted, and otherwise null. */
   const replay = async (from: number): Promise<number | null> => {
@@ -292,9 +299,13 @@ function splitPrefix(prefix: Uint8Array): NamedPrefix[] {
   return segments;
 }
 
-function formatValue(value: Uint8Array, maxBytes: number): { value: string; isTruncated: boolean } {
+/** Decodes up to `maxBytes` of a value for display. */
+export function formatValue(
+  value: Uint8Array,
+  maxBytes: number,
+): { value: string; isTruncated: boolean } {
   const isTruncated = value.length > maxBytes;
-  return { value: toDisplayText(value.subarray(0, maxBytes), "\n\t"), isTruncated };
+  return { value: toDisplayText(value.subarray(0, maxBytes), "\n\t", isTruncated), isTruncated };
 }
 
 /** Formats a range as "key", "prefix*" or "start … end". */
@@ -315,10 +326,11 @@ function toBase64(bytes: Uint8Array): string {
 }
 
 /** Decodes bytes for display, escaping non-printable characters other than those in `except`. */
-export function toDisplayText(bytes: Uint8Array, except = ""): string {
+export function toDisplayText(bytes: Uint8Array, except = "", isTruncated = false): string {
   try {
-    // Streaming mode tolerates a truncated multi-byte character at the end.
-    const text = new TextDecoder("utf-8", { fatal: true }).decode(bytes, { stream: true });
+    const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+    // Streaming mode drops an incomplete character at the end.
+    const text = decoder.decode(bytes, { stream: isTruncated });
     return escapeControls(text, except);
   } catch {
     return escapeBytes(bytes);

@@ -1,5 +1,5 @@
 import { toPromise } from "../../../cluster/requestError.js";
-import { noBytes, toHex, toLatin1 } from "../../../lib/bytes.js";
+import { toHex, toLatin1 } from "../../../lib/bytes.js";
 import { prefixRange, SortBy, type Range } from "../../../proto/keyValue.js";
 import { decodeEntries } from "../../../proto/keyValueCodecs.js";
 import { createRead } from "../../../proto/keyValueParts.js";
@@ -8,13 +8,18 @@ import type { RevisionAge } from "../../requests/revisionTimes.js";
 import type { FrontEndParts } from "../../requests/serviceParts.js";
 import type { User } from "../../state/users/users.js";
 import { type LeaseInfo, type LeaseListing } from "../../store.js";
-import type { LeaseList, LeaseView, LockHolder, WatcherView } from "./types.js";
-import { formatRange, readRanges, toDisplayText, type StoreCaller } from "./keys.js";
+import {
+  maxListed,
+  type LeaseList,
+  type LeaseView,
+  type LockHolder,
+  type WatcherView,
+} from "./types.js";
+import { formatRange, formatValue, readRanges, toDisplayText, type StoreCaller } from "./keys.js";
 
 type Server = Pick<FrontEndParts, "store" | "watches" | "access" | "compactor">;
 
-const query = { maxLeases: 1_000, maxKeysPerLease: 20, stale: true };
-const maxWatchers = 1_000;
+const query = { maxLeases: maxListed.leases, maxKeysPerLease: maxListed.keysPerLease, stale: true };
 const holderBytesShown = 200;
 /** An age is reported as a lower bound if its uncertainty exceeds both of these. */
 const [ageToleranceMs, ageToleranceShare] = [5_000, 1 / 8];
@@ -53,7 +58,7 @@ async function toLeaseViews(
   const found = heads.length === 0 ? [] : await readRanges(store, controller, valueReads);
   const holders = new Map(
     heads.map(({ key, createRevision }, at) => {
-      const value = decodeEntries(found[at]!.chunks)[0]?.value ?? noBytes;
+      const value = decodeEntries(found[at]!.chunks)[0]?.value ?? null;
       return [toLatin1(key), toHolder(value, createRevision, compactor.getAge(createRevision))];
     }),
   );
@@ -76,10 +81,14 @@ async function toLeaseViews(
   }));
 }
 
-function toHolder(value: Uint8Array, token: number, { minMs, maxMs }: RevisionAge): LockHolder {
+function toHolder(
+  value: Uint8Array | null,
+  token: number,
+  { minMs, maxMs }: RevisionAge,
+): LockHolder {
   const isOlder = maxMs - minMs > Math.max(ageToleranceMs, minMs * ageToleranceShare);
   return {
-    value: toDisplayText(value.subarray(0, holderBytesShown)),
+    value: value && formatValue(value, holderBytesShown).value,
     token,
     ageMs: minMs,
     isOlder,
@@ -99,14 +108,16 @@ function watcherViews({ watches, access }: Server, user: User): WatcherView[] {
   const watchers = watches.watchers.map((watcher) => ({
     watcher,
     name: access.getUser(watcher.controller).name,
+    lagRevisions: watches.getLag(watcher),
   }));
   return watchers
     .filter(({ name }) => user.isAdmin || name === user.name)
-    .slice(0, maxWatchers)
-    .map(({ watcher, name }) => ({
+    .sort((a, b) => b.lagRevisions - a.lagRevisions)
+    .slice(0, maxListed.watchers)
+    .map(({ watcher, name, lagRevisions }) => ({
       peer: watcher.controller.peer,
       user: name,
       ranges: watcher.request.ranges.map(formatRange),
-      lagRevisions: watches.getLag(watcher),
+      lagRevisions,
     }));
 }

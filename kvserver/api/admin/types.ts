@@ -10,6 +10,9 @@
  * | `/api/leases`                | `LeaseList`                                 |
  */
 
+/** A list that has reached its maximum length may be incomplete. */
+export const maxListed = { versions: 50, leases: 1_000, keysPerLease: 20, watchers: 1_000 };
+
 /** The keys under a prefix that the user may read. */
 export interface PrefixSize {
   keys: number;
@@ -61,7 +64,7 @@ export interface KeyView {
   ttlMs: number | null;
   /** The lease ID in hexadecimal. */
   lease: string | null;
-  /** The versions of this key that have not been compacted, newest first. Null if the node cannot serve them now. */
+  /** The latest versions of this key that have not been compacted, newest first. Null if the node is too busy. */
   history: KeyVersion[] | null;
   /** Revisions below this one have been compacted. */
   historyFloor: number;
@@ -76,8 +79,11 @@ export interface LockView {
 }
 
 export interface LockHolder {
-  /** The start of the holder's value. A Clerk stores its host name and process ID, or its value in an election. */
-  value: string;
+  /**
+   * The start of the holder's value. A Clerk stores its host name and process ID, or its value in an election. Null if
+   * the holders' values are too large to be read in one request, or if the lock has just been released.
+   */
+  value: string | null;
   /** The fencing token. */
   token: number;
   /** Time since the holder requested the lock, which includes its wait in the queue. */
@@ -93,7 +99,7 @@ export interface LeaseView {
   ttlMs: number;
   /** Remaining TTL. On a follower, it is an estimate. */
   leftMs: number;
-  /** Up to 20 attached keys, excluding those of `locks`. */
+  /** Attached keys, excluding those of `locks`. */
   keys: string[];
   /** The locks that the lease holds or waits for. */
   locks: LockView[];
@@ -107,11 +113,11 @@ export interface WatcherView {
 }
 
 export interface LeaseList {
-  /** Up to 1000 leases, oldest first. */
+  /** Oldest first. */
   leases: LeaseView[];
   /** Number of newer leases omitted from `leases`. */
   omittedCount: number;
-  /** Watchers on the node that served this response. */
+  /** Watchers on the node that served this response, in descending order of lag. */
   watchers: WatcherView[];
   /** True for an administrator. Other users see only their own leases and watchers. */
   showsAll: boolean;

@@ -170,6 +170,30 @@ it("shows a key's latest 50 versions, truncated, as far as they have not been co
   expect(compacted.historyFloor).toBe(revision - 2);
 });
 
+it("shows every byte of a binary key or value, and omits only a character that truncation has split", async () => {
+  const { cluster, json } = await start();
+  onTestFinished(() => cluster.close());
+  const values = [Uint8Array.of(0, 200), bytes("\uFEFFa"), bytes("€".repeat(30_000))];
+  const keys = [Uint8Array.of(97, 0xc3), Uint8Array.of(97, 0xc4), bytes("b")];
+  await cluster.write({ operations: keys.map((key, at) => ({ key, value: values[at]! })) });
+  const { entries } = await json<KeyPage>("/api/keys");
+  expect(entries.map(({ name }) => name)).toEqual(["a\\xc3", "a\\xc4", "b"]);
+  const views = await Promise.all(
+    keys.map((key) => json<KeyView>(`/api/key?key=${Buffer.from(key).toString("base64url")}`)),
+  );
+  expect(views.map(({ value }) => value)).toEqual(["\\x00\\xc8", "\uFEFFa", "€".repeat(21_845)]);
+});
+
+it("marks the holders whose values exceed the size of one read", async () => {
+  const { cluster, json } = await start();
+  onTestFinished(() => cluster.close());
+  const clerk = cluster.clerk();
+  for (const name of ["a", "b", "c"]) await clerk.election(name).campaign(name.repeat(200_000));
+  const { leases } = await json<LeaseList>("/api/leases");
+  const values = leases.flatMap(({ locks }) => locks.map(({ holder }) => holder!.value));
+  expect(values).toEqual(["a".repeat(200), null, null]);
+});
+
 it("serves keys and their history without a leader", async () => {
   const { cluster, get, json, put } = await start(3);
   onTestFinished(() => cluster.close());
