@@ -56,9 +56,11 @@ const noiseFactor = 1.2;
 
 export function summarizeEtcd(rows: readonly Row[]): string {
   const ratios = listRatios(rows);
-  const faster = ratios.filter(({ ratio, min }) => ratio >= noiseFactor && min > 1);
-  const slower = ratios.filter(({ ratio, max }) => ratio <= 1 / noiseFactor && max < 1);
-  const similar = ratios.filter((one) => !faster.includes(one) && !slower.includes(one));
+  const repeated = listRatios(rows.filter((row) => row.samples[ours]!.length > 1));
+  const faster = repeated.filter(({ ratio, min }) => ratio >= noiseFactor && min > 1);
+  const slower = repeated.filter(({ ratio, max }) => ratio <= 1 / noiseFactor && max < 1);
+  const decided = new Set([...faster, ...slower].map(({ name }) => name));
+  const similar = ratios.filter(({ name }) => !decided.has(name));
   const count = (group: Ratio[]): string => `${group.length} of ${ratios.length} workloads`;
   const lines: string[] = [];
   if (faster.length > 0)

@@ -25,15 +25,22 @@ export interface ClusterNode {
   child: ChildProcess;
 }
 
-type Ports = readonly Pick<ClusterNode, "port" | "etcdPort">[];
+type Ports = readonly Readonly<Record<"port" | "etcdPort" | "adminPort", number>>[];
 
 async function prepareMprpcRaft(dir: string, ports: Ports): Promise<string[][]> {
   const file = path.join(dir, "nodes.conf");
   await writeFile(file, formatConfigFile(ports.map(({ port }) => ({ host, port }))));
   await ClusterKey.create(path.join(dir, "cluster.key"));
   const command = [process.execPath, "dist/kvserver/main.js", "-f", file, "--data-dir", dir];
-  return ports.map(({ etcdPort }, id) =>
-    command.concat("-i", `${id}`, "--set", `etcdPort=${etcdPort}`, "--set", "adminPort=0"),
+  return ports.map(({ etcdPort, adminPort }, id) =>
+    command.concat(
+      "-i",
+      `${id}`,
+      "--set",
+      `etcdPort=${etcdPort}`,
+      "--set",
+      `adminPort=${adminPort}`,
+    ),
   );
 }
 
@@ -67,8 +74,10 @@ export class Cluster {
   /** Starts an empty cluster, and resolves when every node serves reads. */
   static async start(name: StoreName): Promise<Cluster> {
     const dir = await mkdtemp(path.join(tmpdir(), `${name}-`));
-    const free = await freePorts(2 * clusterSize);
-    const ports = free.splice(0, clusterSize).map((port, id) => ({ port, etcdPort: free[id]! }));
+    const free = await freePorts(3 * clusterSize);
+    const ports = free
+      .splice(0, clusterSize)
+      .map((port, id) => ({ port, etcdPort: free[id]!, adminPort: free[clusterSize + id]! }));
     const commands = name === "etcd" ? prepareEtcd(dir, ports) : await prepareMprpcRaft(dir, ports);
     const nodes = commands.map((command, id) => ({
       ...ports[id]!,

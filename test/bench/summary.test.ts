@@ -14,11 +14,12 @@ test("the report claims a difference only if it exceeds the noise and all rounds
     createRow("small gain", [110, 110, 110]),
     createRow("unsteady", [90, 150, 160]),
     createRow("put", [190, 200, 400]),
+    createRow("one round", [130]),
     createRow("get", [300, 300, 300]),
   ]);
   expect(summary.split("\n")).toEqual([
-    "- **Faster than etcd** in 2 of 5 workloads, at 2.00× to 3.00× its throughput.",
-    "- **No clear difference** in 2 of 5 workloads: unsteady (1.50×); small gain (1.10×).",
-    "- **Slower than etcd** in 1 of 5 workloads: lock (0.70×).",
+    "- **Faster than etcd** in 2 of 6 workloads, at 2.00× to 3.00× its throughput.",
+    "- **No clear difference** in 3 of 6 workloads: unsteady (1.50×); one round (1.30×); small gain (1.10×).",
+    "- **Slower than etcd** in 1 of 6 workloads: lock (0.70×).",
   ]);
 });
