@@ -1,6 +1,4 @@
-import { existsSync } from "node:fs";
-import path from "node:path";
-import { defineConfig, type Plugin } from "vitest/config";
+import { defineConfig } from "vitest/config";
 
 // Node parses this file whenever a process starts, which can take 100 ms. The tests trust only their own CAs.
 delete process.env["NODE_EXTRA_CA_CERTS"];
@@ -38,22 +36,7 @@ const files: Readonly<Record<string, string[]>> = {
   netns: ["test/process/network/*.netns.ts"],
 };
 
-/** Imports the built package instead of its sources. Node.js runs it about 10% faster than Vite's module runner does. */
-const useBuild: Plugin = {
-  name: "use-build",
-  enforce: "pre",
-  resolveId(source, importer) {
-    if (importer === undefined || !source.startsWith(".")) return null;
-    const built = path.resolve(
-      "dist",
-      path.relative(".", path.join(path.dirname(importer), source)),
-    );
-    return built.endsWith(".js") && existsSync(built) ? built : null;
-  },
-};
-
 export default defineConfig(({ mode }) => ({
-  plugins: mode === "clusters" ? [useBuild] : [],
   test: {
     // Meant to catch only hangs: a busy machine can be fifty times slower than an idle one.
     testTimeout: 300_000,
@@ -61,7 +44,6 @@ export default defineConfig(({ mode }) => ({
     // Many tests mostly wait, so four workers keep two cores busy.
     maxWorkers: 4,
     globalSetup: mode === "package" ? "test/package/install.ts" : "test/support/nodeBundle.ts",
-    server: { deps: { external: [/\/dist\//] } },
     setupFiles: "test/support/setup.ts",
     projects: [
       {
