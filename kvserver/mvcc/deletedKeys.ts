@@ -21,6 +21,8 @@ export class DeletedKeys {
   #low = 0;
   #high = 0;
   #end: number;
+  /** Fixed at the first key, so that a reader is not charged for merging what others delete while it reads. */
+  #workPerKey: number | undefined;
 
   constructor(history: History, revision: number, reverse: boolean) {
     this.#history = history;
@@ -65,9 +67,11 @@ export class DeletedKeys {
     return run === undefined ? noBlock : this.#history.deletedBy(run.next);
   }
 
-  shift(): void {
+  /** Removes the next key. Returns the work of restoring the order, in units of reading one key. */
+  shift(): number {
     const run = this.#runs.shift()!;
     run.next += this.#direction;
     if (--run.remaining > 0) this.#runs.push(run);
+    return (this.#workPerKey ??= this.#runs.height >> 1);
   }
 }

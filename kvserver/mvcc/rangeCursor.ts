@@ -33,8 +33,8 @@ export class RangeCursor implements Cursor<Version> {
   #lastKeyLength = -1;
   /** After a pause within a version chain: the ID of the event that replaced the next version to visit. */
   #pausedAt: number | null = null;
-  /** Versions newer than the revision that have been skipped. The cursor pauses after each step's worth. */
-  #skipped = 0;
+  /** The work of skipping newer versions and of merging deletions, in keys. The cursor pauses after each step's worth. */
+  #work = 0;
 
   constructor(
     keys: OrderedKeys,
@@ -60,6 +60,7 @@ export class RangeCursor implements Cursor<Version> {
     if (this.#revision < this.#history.pinnedFloor)
       throw new RangeError(`revision ${this.#revision} has been compacted`);
     if (this.#isEmpty) return null;
+    if (this.#work >= keysPerStep) return this.#pause();
     if (!this.#deleted.isUpToDate && !this.#deleted.search(this.#from(), this.#end()))
       return undefined;
     const versions = this.#versions;
@@ -69,13 +70,18 @@ export class RangeCursor implements Cursor<Version> {
       if (block === noBlock) return null;
       const isVisible = versions.modRevision(block) <= this.#revision;
       const hasOlder = !isVisible && versions.createRevision(block) <= this.#revision;
-      if (isVisible || ++this.#skipped % keysPerStep === 0) {
+      if (isVisible || ++this.#work >= keysPerStep) {
         this.#saveLastKey(block);
         this.#pausedAt = hasOlder ? versions.event(block) : null;
-        return isVisible ? versions.read(block) : undefined;
+        return isVisible ? versions.read(block) : this.#pause();
       }
       block = hasOlder ? versions.older(block) : noBlock;
     }
+  }
+
+  #pause(): undefined {
+    this.#work -= keysPerStep;
+    return undefined;
   }
 
   /** Advances to the next key, live or deleted, and returns its most recent version. */
@@ -85,7 +91,7 @@ export class RangeCursor implements Cursor<Version> {
     const existing = node === 0 ? noBlock : this.#keys.newest(node);
     const deleted = this.#deleted.first();
     if (deleted !== noBlock && (existing === noBlock || this.#isBefore(deleted, existing))) {
-      this.#deleted.shift();
+      this.#work += this.#deleted.shift();
       return deleted;
     }
     if (node !== 0) this.#walk.advance();

@@ -76,6 +76,18 @@ test.each([false, true])(
   },
 );
 
+test("a cursor reports the work of merging unordered deletions by pausing", () => {
+  const list = createStore();
+  for (const n of allNumbers) list.delete(toKey((n * 7_919) % keyCount));
+  list.commit();
+  const cursor = list.range(everything, 2);
+  const compares = countCompares();
+  let chargedKeys = 0;
+  for (let version = cursor.next(); version !== null; version = cursor.next())
+    chargedKeys += version === undefined ? keysPerStep : 1;
+  expect(compares() / chargedKeys).toBeLessThan(5);
+});
+
 test("a cursor keeps up with a range delete that overtakes it", () => {
   const list = createStore();
   const cursor = list.range(everything, 2);
