@@ -32,7 +32,6 @@ export interface Denial {
   readonly target: string;
 }
 
-/** Longer keys are truncated in error messages. */
 const forbiddenKeys = "has keys that it may not write";
 
 /** Checks both branches, as etcd does. Revoking a lease also requires access to its keys; see `Evaluation`. */
@@ -85,7 +84,7 @@ function checkOperation(operation: KvOperation, user: User, checkLease: LeaseChe
   return (
     (writes === undefined ? null : checkRangeAccess("write", writes, user)) ??
     (reads === undefined ? null : checkRangeAccess("read", reads, user)) ??
-    (lease === undefined ? null : checkLease(lease)) ??
+    (lease === undefined || lease.length === 0 ? null : checkLease(lease)) ??
     (txn === undefined ? null : checkBranches(txn, user, checkLease))
   );
 }
