@@ -48,8 +48,7 @@ export function Load({ overview, events }: LoadProps) {
     .filter((atMs) => atMs > last - minutes * minuteMs && atMs < last);
   const maxLatency = roundUp(Math.max(1, ...points.map(({ put }) => put.p99Ms)));
   const common = { shownMs: minutes * minuteMs, times, marks: elections, chosen, choose };
-  const period =
-    past === undefined ? `now and last ${minutes} min` : `at ${clockTime(past.atMs)}`;
+  const period = past === undefined ? `now and last ${minutes} min` : `at ${clockTime(past.atMs)}`;
   return (
     <div class="row">
       <Card title="Write latency" note={period}>
