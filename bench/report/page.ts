@@ -39,12 +39,18 @@ function formatComparison(ratio: number): string {
 }
 
 /** Returns the throughput ratios to etcd, in descending order. */
-function listRatios(rows: readonly Row[]): Ratio[] {
+function listRatios(rows: readonly Row[]): (Ratio & { readonly rounds: number })[] {
   const ratios = rows.map((row) => {
     const theirs = listFigures(row, "etcd", "perSecond");
     const rounds = listFigures(row, ours, "perSecond").map((rate, i) => rate / theirs[i]!);
     const ratio = getRatio(row, "perSecond");
-    return { name: row.name, ratio, min: Math.min(...rounds), max: Math.max(...rounds) };
+    return {
+      name: row.name,
+      ratio,
+      min: Math.min(...rounds),
+      max: Math.max(...rounds),
+      rounds: rounds.length,
+    };
   });
   return ratios.toSorted((a, b) => b.ratio - a.ratio);
 }
@@ -56,11 +62,10 @@ const noiseFactor = 1.2;
 
 export function summarizeEtcd(rows: readonly Row[]): string {
   const ratios = listRatios(rows);
-  const repeated = listRatios(rows.filter((row) => row.samples[ours]!.length > 1));
+  const repeated = ratios.filter(({ rounds }) => rounds > 1);
   const faster = repeated.filter(({ ratio, min }) => ratio >= noiseFactor && min > 1);
   const slower = repeated.filter(({ ratio, max }) => ratio <= 1 / noiseFactor && max < 1);
-  const decided = new Set([...faster, ...slower].map(({ name }) => name));
-  const similar = ratios.filter(({ name }) => !decided.has(name));
+  const similar = ratios.filter((one) => !faster.includes(one) && !slower.includes(one));
   const count = (group: Ratio[]): string => `${group.length} of ${ratios.length} workloads`;
   const lines: string[] = [];
   if (faster.length > 0)
