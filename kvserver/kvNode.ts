@@ -4,9 +4,9 @@ import { platform } from "../lib/platform.js";
 import { extendAdmin } from "./api/admin/routes.js";
 import { KvServer } from "./kvServer.js";
 import { kvFormat } from "./offline/kvFormat.js";
-import { mixedNoop } from "./requests/mixedCluster.js";
+import { mixedNoop } from "./cpp/opEntries.js";
 import type { Settings } from "./settings.js";
-import { isBoostOp } from "./state/cpp/boostOp.js";
+import { isBoostOp } from "./cpp/boostOp.js";
 
 export type KvNodeConfig = NodeConfig<Settings>;
 /** A complete node of the key-value store. */

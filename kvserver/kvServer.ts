@@ -10,7 +10,7 @@ import type { mprpc } from "../proto/index.js";
 import { nativeVersion } from "../raft/core/clusterVersions.js";
 import type { RecoveredState } from "../raft/persister/persister.js";
 import type { RpcService } from "../rpc/api/service.js";
-import { KvServerRpcService } from "./api/cpp/kvServerRpcService.js";
+import { KvServerRpcService } from "./cpp/kvServerRpcService.js";
 import { AccessService } from "./api/native/accessService.js";
 import { KeyValueService } from "./api/native/keyValueService.js";
 import { KvMaintenanceService } from "./api/native/kvMaintenanceService.js";
@@ -22,11 +22,11 @@ import { Compactor } from "./requests/compactor.js";
 import { DataLimit } from "./requests/dataLimit.js";
 import { LeaseExpiry } from "./requests/expiry.js";
 import { KeepAlives } from "./requests/keepAlives.js";
-import { toTxn } from "./requests/mixedCluster.js";
+import { toTxn } from "./cpp/opEntries.js";
 import { Passwords } from "./requests/passwords.js";
 import { ReplicatedStore } from "./requests/replicatedStore.js";
 import type { ServiceParts } from "./requests/serviceParts.js";
-import { decodeBoostOp, isBoostOp } from "./state/cpp/boostOp.js";
+import { decodeBoostOp, isBoostOp } from "./cpp/boostOp.js";
 import {
   accessKind,
   decodeWrite,

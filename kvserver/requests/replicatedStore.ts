@@ -20,7 +20,7 @@ import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { AccessCheck } from "./accessControl.js";
 import { checkLeases, checkReads, checkTxn, checkWriter } from "../state/users/permissions.js";
-import { encodeSessionOp, encodeWriteOp } from "./mixedCluster.js";
+import { encodeSessionOp, encodeWriteOp } from "../cpp/opEntries.js";
 import { decodeWrite, encodeSession, encodeWrite, SessionAction } from "../state/log/entries.js";
 import { canWrite, hasResults } from "../state/log/operationRules.js";
 import {

@@ -21,9 +21,9 @@ import { decodeDocument } from "./users/accessDocument.js";
 import { decodeCredential, resolveCredential } from "./users/clients.js";
 import { checkTxn, checkWriter } from "./users/permissions.js";
 import { Users, type User } from "./users/users.js";
-import { decodeBoostOp, isBoostOp, OpCodecError, type Op } from "./cpp/boostOp.js";
-import { CppLeaderOps, isFromCppLeader } from "./cpp/cppLeaderOps.js";
-import { toSessionRequestId } from "./cpp/incarnations.js";
+import { decodeBoostOp, isBoostOp, OpCodecError, type Op } from "../cpp/boostOp.js";
+import { CppLeaderOps, isFromCppLeader } from "../cpp/opApplier.js";
+import { toSessionRequestId } from "../cpp/incarnations.js";
 import {
   accessKind,
   decodeAccess,

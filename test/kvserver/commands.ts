@@ -1,9 +1,9 @@
 import { createHash } from "node:crypto";
 import { setLogTime } from "../../cluster/replica/entries.js";
 import { noBytes } from "../../lib/bytes.js";
-import { encodeBoostOp, type Op } from "../../kvserver/state/cpp/boostOp.js";
-import { toSessionRequestId } from "../../kvserver/state/cpp/incarnations.js";
-import { toTxn } from "../../kvserver/requests/mixedCluster.js";
+import { encodeBoostOp, type Op } from "../../kvserver/cpp/boostOp.js";
+import { toSessionRequestId } from "../../kvserver/cpp/incarnations.js";
+import { toTxn } from "../../kvserver/cpp/opEntries.js";
 import {
   encodeSession,
   encodeWrite,

@@ -7,9 +7,9 @@ import {
   incarnationSuffixBytes,
   maxStampableId,
   stampedId,
-} from "../../../kvserver/state/cpp/incarnations.js";
+} from "../../../kvserver/cpp/incarnations.js";
 import { Outcome } from "../../../proto/keyValue.js";
-import type { Op } from "../../../kvserver/state/cpp/boostOp.js";
+import type { Op } from "../../../kvserver/cpp/boostOp.js";
 import { packOutcome } from "../../../kvserver/state/packedOutcome.js";
 import { Sessions } from "../../../kvserver/state/sessions.js";
 import { replicated } from "../../../proto/limits.js";

@@ -1,7 +1,7 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { Outcome } from "../../../proto/keyValue.js";
-import { incarnationSuffixBytes } from "../../../kvserver/state/cpp/incarnations.js";
+import { incarnationSuffixBytes } from "../../../kvserver/cpp/incarnations.js";
 import { packOutcome, type PackedOutcome } from "../../../kvserver/state/packedOutcome.js";
 import { Sessions, type SessionLimits } from "../../../kvserver/state/sessions.js";
 import type { SessionRecord } from "../../../kvserver/state/sessionTable.js";

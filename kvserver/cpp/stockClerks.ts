@@ -1,14 +1,14 @@
-import { canceledError, toPromise } from "../../../cluster/requestError.js";
-import { equalBytes, noBytes, toLatin1 } from "../../../lib/bytes.js";
-import { KvMaintenanceMethods } from "../../../proto/index.js";
-import { probeTimeoutMs } from "../../../proto/limits.js";
-import { nativeVersion } from "../../../raft/core/clusterVersions.js";
-import { MprpcController, type CallOrigin } from "../../../rpc/mprpcController.js";
-import { SessionAction } from "../../state/log/entries.js";
-import type { ReplicatedStore } from "../../requests/replicatedStore.js";
-import type { ServiceParts } from "../../requests/serviceParts.js";
-import type { Op } from "../../state/cpp/boostOp.js";
-import { findIncarnations, incarnationName } from "../../state/cpp/incarnations.js";
+import { canceledError, toPromise } from "../../cluster/requestError.js";
+import { equalBytes, noBytes, toLatin1 } from "../../lib/bytes.js";
+import { KvMaintenanceMethods } from "../../proto/index.js";
+import { probeTimeoutMs } from "../../proto/limits.js";
+import { nativeVersion } from "../../raft/core/clusterVersions.js";
+import { MprpcController, type CallOrigin } from "../../rpc/mprpcController.js";
+import { SessionAction } from "../state/log/entries.js";
+import type { ReplicatedStore } from "../requests/replicatedStore.js";
+import type { ServiceParts } from "../requests/serviceParts.js";
+import type { Op } from "./boostOp.js";
+import { findIncarnations, incarnationName } from "./incarnations.js";
 
 export interface V1SessionsConfig extends Pick<
   ServiceParts,

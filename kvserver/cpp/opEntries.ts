@@ -9,8 +9,8 @@ import { createOperation } from "../../proto/writeRequestCodec.js";
 import { SessionAction } from "../state/log/entries.js";
 import type { KvOptions } from "../options.js";
 import { RequestError } from "../../cluster/requestError.js";
-import { encodeBoostOp, maxCommandBytes, OpCodecError, type Op } from "../state/cpp/boostOp.js";
-import { toPlainRequestId } from "../state/cpp/incarnations.js";
+import { encodeBoostOp, maxCommandBytes, OpCodecError, type Op } from "./boostOp.js";
+import { toPlainRequestId } from "./incarnations.js";
 
 type CommandCodec = KvOptions["commandCodec"];
 

@@ -1,7 +1,7 @@
-import { toLatin1 } from "../../../lib/bytes.js";
-import { Outcome } from "../../../proto/keyValue.js";
-import { packOutcome } from "../packedOutcome.js";
-import type { Sessions } from "../sessions.js";
+import { toLatin1 } from "../../lib/bytes.js";
+import { Outcome } from "../../proto/keyValue.js";
+import { packOutcome } from "../state/packedOutcome.js";
+import type { Sessions } from "../state/sessions.js";
 import type { Op } from "./boostOp.js";
 import { stampedId } from "./incarnations.js";
 

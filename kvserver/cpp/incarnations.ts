@@ -2,11 +2,11 @@
  * Session names for protocol v1 clients. All C++ clerks share one ClientId and number their requests from 1, so a
  * node assigns each client process its own session, called an incarnation of the ClientId.
  */
-import { equalBytes, noBytes } from "../../../lib/bytes.js";
-import { crc32 } from "../../../lib/crc32.js";
-import { freshBytes } from "../../../lib/freshBytes.js";
+import { equalBytes, noBytes } from "../../lib/bytes.js";
+import { crc32 } from "../../lib/crc32.js";
+import { freshBytes } from "../../lib/freshBytes.js";
 import type { Op } from "./boostOp.js";
-import type { Sessions } from "../sessions.js";
+import type { Sessions } from "../state/sessions.js";
 
 /** Length of the suffix `#<server>.<counter>`, both in base 36, that follows the ClientId. */
 export const incarnationSuffixBytes = 19;

@@ -2,32 +2,32 @@ import {
   notLeaderError,
   RequestError,
   type RequestCallback,
-} from "../../../cluster/requestError.js";
-import { noBytes } from "../../../lib/bytes.js";
-import { varintBytes } from "../../../lib/varint.js";
-import { Err, errBytes, writeReply } from "../../../proto/err.js";
-import { kvServerRpcDescriptor, type GetArgs, type PutAppendArgs } from "../../../proto/index.js";
-import { Outcome } from "../../../proto/keyValue.js";
-import { decodeEntries, writeResultEntry } from "../../../proto/keyValueCodecs.js";
-import { createRead } from "../../../proto/keyValueParts.js";
-import { probeTimeoutMs } from "../../../proto/limits.js";
-import { parseWriteOp } from "../../../proto/operations.js";
-import type { MethodDescriptor, RpcService } from "../../../rpc/api/service.js";
-import { RpcStatus } from "../../../rpc/api/status.js";
-import { MprpcController, type CallOrigin } from "../../../rpc/mprpcController.js";
-import { rejectCall } from "../../../rpc/server/rejectCall.js";
-import { checkReads } from "../../state/users/permissions.js";
-import type { Op } from "../../state/cpp/boostOp.js";
-import { maxStampableId, toSessionRequestId } from "../../state/cpp/incarnations.js";
-import { toTxn } from "../../requests/mixedCluster.js";
-import { V1Sessions } from "./v1Sessions.js";
-import { type ResultOptions } from "../../store.js";
-import { copyBytes } from "../../../lib/freshBytes.js";
-import { hasLeader } from "../../../cluster/replica/linearizableReads.js";
-import type { PendingRequest } from "../../../cluster/replica/pendingRequests.js";
-import type { ReplicatedStore } from "../../requests/replicatedStore.js";
-import { checkClientId, checkRequestId } from "../../requests/requestChecks.js";
-import { maxRequestBytesInFlight, type ServiceParts } from "../../requests/serviceParts.js";
+} from "../../cluster/requestError.js";
+import { noBytes } from "../../lib/bytes.js";
+import { varintBytes } from "../../lib/varint.js";
+import { Err, errBytes, writeReply } from "../../proto/err.js";
+import { kvServerRpcDescriptor, type GetArgs, type PutAppendArgs } from "../../proto/index.js";
+import { Outcome } from "../../proto/keyValue.js";
+import { decodeEntries, writeResultEntry } from "../../proto/keyValueCodecs.js";
+import { createRead } from "../../proto/keyValueParts.js";
+import { probeTimeoutMs } from "../../proto/limits.js";
+import { parseWriteOp } from "../../proto/operations.js";
+import type { MethodDescriptor, RpcService } from "../../rpc/api/service.js";
+import { RpcStatus } from "../../rpc/api/status.js";
+import { MprpcController, type CallOrigin } from "../../rpc/mprpcController.js";
+import { rejectCall } from "../../rpc/server/rejectCall.js";
+import { checkReads } from "../state/users/permissions.js";
+import type { Op } from "./boostOp.js";
+import { maxStampableId, toSessionRequestId } from "./incarnations.js";
+import { toTxn } from "./opEntries.js";
+import { V1Sessions } from "./stockClerks.js";
+import { type ResultOptions } from "../store.js";
+import { copyBytes } from "../../lib/freshBytes.js";
+import { hasLeader } from "../../cluster/replica/linearizableReads.js";
+import type { PendingRequest } from "../../cluster/replica/pendingRequests.js";
+import type { ReplicatedStore } from "../requests/replicatedStore.js";
+import { checkClientId, checkRequestId } from "../requests/requestChecks.js";
+import { maxRequestBytesInFlight, type ServiceParts } from "../requests/serviceParts.js";
 
 type ReplyCallback = (response: unknown) => void;
 
