@@ -107,7 +107,6 @@ export abstract class ReplicaServer<
       requests,
       getLastApplied: () => this.lastApplied,
       admit: (command) => this.admit(command),
-      isFence: (command) => this.isFence(command),
     }));
     const state = (this.state = new AppliedState({
       raft,
@@ -177,7 +176,13 @@ export abstract class ReplicaServer<
   /** Whether a follower may pass this command to the leader. */
   abstract canForward(command: Uint8Array): boolean;
 
-  /** Ends the calls that would never complete on their own. Called first during shutdown. */
+  /**
+   * Completes the requests that their clients can't retry safely, within `requestTimeoutMs`, and accepts no more of
+   * them. Called first during shutdown, while the node still takes part in the cluster.
+   */
+  async drain(): Promise<void> {}
+
+  /** Ends the calls that would never complete on their own. Called before the ports are closed. */
   stopStreams(): void {}
 
   /** Fails in-flight requests. Stop Raft first. */
@@ -194,11 +199,6 @@ export abstract class ReplicaServer<
   /** Called on the leader before it appends a proposal. Returns null, or the reason to reject it. */
   protected admit(_command: Uint8Array): RequestError | null {
     return null;
-  }
-
-  /** See `Proposal.isFenceable`. */
-  protected isFence(_command: Uint8Array): boolean {
-    return false;
   }
 
   /** Returns the status fields that describe the state machine. */

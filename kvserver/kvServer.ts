@@ -31,7 +31,6 @@ import {
   accessKind,
   decodeWrite,
   getWriteCredential,
-  isFence,
   sessionKind,
   writeKind,
 } from "./state/log/entries.js";
@@ -110,7 +109,7 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
       this.kvServerRpc,
       this.keyValue,
       new AccessService(this),
-      new KvMaintenanceService(this, (name) => this.kvServerRpc.sessions.holds(name)),
+      new KvMaintenanceService(this),
     ];
   }
 
@@ -124,6 +123,10 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
 
   canForward(command: Uint8Array): boolean {
     return hasHead(command) && (command[0] === writeKind || command[0] === sessionKind);
+  }
+
+  override drain(): Promise<void> {
+    return this.kvServerRpc.drain();
   }
 
   override stopStreams(): void {
@@ -145,10 +148,6 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
     }
     const full = this.#checkQuota(command);
     return full === null ? null : RequestError.of("storageFull", full);
-  }
-
-  protected override isFence(command: Uint8Array): boolean {
-    return isFence(command);
   }
 
   protected override describeState(): mprpc.maintenance.v1.StatusReply.$Properties {

@@ -28,8 +28,6 @@ export const replicated = {
   maxClientIdBytes: 256,
   /** Maximum size of a user name, and so of a session's owner. */
   maxUserNameBytes: 64,
-  /** Maximum session name size: the client ID plus, for protocol v1, a per-process suffix. */
-  maxSessionNameBytes: 256 + 19,
   /** Maximum number of reads, ranges or leases in a `KeyValue` request. */
   maxRequestItems: 1024,
   /** Maximum number of comparisons and operations in a transaction, including nested ones. */

@@ -103,11 +103,8 @@ export interface CallOrigin {
   principal?: Principal | undefined;
   /** Called by an authentication service to set `principal` for all later calls. */
   authenticate?: ((principal: Principal) => void) | undefined;
-  /**
-   * Set by a handler; called once when a protocol v1 connection closes. `finished` is true if the client closed it
-   * after every request had received a reply.
-   */
-  onClosed?: ((finished: boolean) => void) | undefined;
+  /** Set by a handler; called once when a protocol v1 connection closes. */
+  onClosed?: (() => void) | undefined;
 }
 
 /** An in-flight call. A client's can be canceled, and a server's can send its reply metadata. */

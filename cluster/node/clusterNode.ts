@@ -337,6 +337,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
 
   async #shutDown(): Promise<void> {
     this.#health.shutdown();
+    if (this.raft.isRunning) await this.server.drain();
     await this.#admin?.stop();
     await this.#backups?.stop();
     await this.#transferLeadership();

@@ -76,7 +76,7 @@ export class ForwardingService extends Forwarding {
   ): ProposeReply | Promise<ProposeReply> {
     const member = requireMember(controller);
     const { environment, proposals } = this.#config;
-    const { term, commands, unless_fenced_from } = request;
+    const { term, commands } = request;
     if (!commands.every((command) => this.#config.canForward(command)))
       throw new RpcError(
         RpcStatus.INVALID_ARGUMENT,
@@ -84,7 +84,7 @@ export class ForwardingService extends Forwarding {
       );
     const notAppended = [];
     for (const [position, command] of commands.entries()) {
-      const result = proposals.receive(member, term, command, unless_fenced_from);
+      const result = proposals.receive(member, term, command);
       if (result !== null) notAppended.push({ ...result, position });
     }
     if (notAppended.length > 0) return { not_appended: notAppended };

@@ -30,8 +30,6 @@ export interface Proposal {
   readonly command: Uint8Array;
   /** Fail unless this node is and remains the leader. Required for a command without a head. */
   readonly leaderOnly: boolean;
-  /** Whether a fence cancels the proposal while it is being forwarded. Default: false. */
-  readonly isFenceable?: boolean;
   /** Passed to `RawStateMachine.begin`, to receive the results. */
   readonly output: unknown;
   readonly applied: (outcome: number) => void;
@@ -52,7 +50,6 @@ class Attempt implements Proposal {
   readonly request: PendingRequest;
   readonly command: Uint8Array;
   readonly leaderOnly: boolean;
-  readonly isFenceable: boolean;
   readonly output: unknown;
   readonly applied: Proposal["applied"];
 
@@ -62,7 +59,6 @@ class Attempt implements Proposal {
     this.request = proposal.request;
     this.command = proposal.command;
     this.leaderOnly = proposal.leaderOnly;
-    this.isFenceable = proposal.isFenceable === true;
     this.output = proposal.output;
     this.applied = proposal.applied;
   }
@@ -72,7 +68,6 @@ class Attempt implements Proposal {
 interface Batch {
   readonly channel: UnaryChannel;
   readonly term: number;
-  readonly unlessFencedFrom: number;
   readonly attempts: Attempt[];
   readonly commands: Uint8Array[];
   bytes: number;
@@ -88,7 +83,6 @@ export interface ProposalsConfig {
   readonly getLastApplied: () => number;
   /** Called on the leader. Returns null, or the reason to reject the command. */
   readonly admit: (command: Uint8Array) => RequestError | null;
-  readonly isFence: (command: Uint8Array) => boolean;
 }
 
 const leaderChanged = RequestError.of(
@@ -112,10 +106,6 @@ const resultLost = RequestError.of(
  *   that the leader had appended by then.
  *
  * Forwarded writes therefore need no session, and no replicated state.
- *
- * A client that retries at another node without being recognizable there, as C++ clerks do, needs its abandoned attempt
- * not to arrive late. The leader rejects a fenceable command if the follower sent it before it had applied the latest
- * fence.
  */
 export class Proposals {
   readonly #config: ProposalsConfig;
@@ -127,12 +117,10 @@ export class Proposals {
   readonly #waitingByIndex = new WaitApplyCh<Attempt>();
   #appliedTerm = 0;
   /** Whether any attempt may have a finite `lastIndex`. */
-  #hasFenced = false;
+  #hasLastIndexes = false;
   /** On the leader: the highest sequence number that each proposer has forwarded in `#forwardedTerm`. */
   readonly #forwarded = new Map<number, number>();
   #forwardedTerm = 0;
-  /** The latest fence that this node has appended. */
-  #fence = { term: 0, index: 0 };
   #batch: Batch | null = null;
 
   constructor(config: ProposalsConfig) {
@@ -179,12 +167,12 @@ export class Proposals {
 
   /** Called after a batch of entries has been applied, with the last one. Repeats the attempts that have failed. */
   applied(index: number, term: number): void {
-    if (term === this.#appliedTerm && !this.#hasFenced) return;
+    if (term === this.#appliedTerm && !this.#hasLastIndexes) return;
     this.#appliedTerm = term;
-    this.#hasFenced = false;
+    this.#hasLastIndexes = false;
     for (const attempt of this.#waitApplyCh.values()) {
       if (attempt.term < term || attempt.lastIndex <= index) this.#abandon(attempt);
-      else if (attempt.lastIndex < Infinity) this.#hasFenced = true;
+      else if (attempt.lastIndex < Infinity) this.#hasLastIndexes = true;
     }
   }
 
@@ -212,12 +200,7 @@ export class Proposals {
   }
 
   /** Handles one command of `Forwarding.Propose`. Returns null if the log will tell the follower its outcome. */
-  receive(
-    from: number,
-    term: number,
-    command: Uint8Array,
-    unlessFencedFrom = 0,
-  ): NotAppended | null {
+  receive(from: number, term: number, command: Uint8Array): NotAppended | null {
     const { raft } = this.#config;
     if (!raft.getState().isLeader || raft.term !== term) return null;
     if (term !== this.#forwardedTerm) this.#forwarded.clear();
@@ -225,9 +208,7 @@ export class Proposals {
     const [proposer, sequence] = [getProposer(command), getSequence(command)];
     const isNew = sequence > (this.#forwarded.get(proposer) ?? 0);
     if (isNew) this.#forwarded.set(proposer, sequence);
-    const isFenced =
-      unlessFencedFrom > 0 && this.#fence.term === term && this.#fence.index >= unlessFencedFrom;
-    const index = isNew && !isFenced ? this.#append(copyBytes(command)) : notLeaderError;
+    const index = isNew ? this.#append(copyBytes(command)) : notLeaderError;
     if (index instanceof RequestError && index !== notLeaderError)
       return { reason: index.reason, message: index.message };
     const lastIndex = index instanceof RequestError ? raft.status().lastLogIndex : index;
@@ -251,14 +232,13 @@ export class Proposals {
 
   /** Returns the index of the new entry. */
   #append(command: Uint8Array): number | RequestError {
-    const { raft, persister, clock, redirects, admit, isFence } = this.#config;
+    const { raft, persister, clock, redirects, admit } = this.#config;
     const rejected = admit(command);
     if (rejected !== null) return rejected;
     if (hasHead(command)) setLogTime(command, clock.timeMs);
     const { index, rejection } = raft.start(command);
     switch (rejection) {
       case null:
-        if (index > 0 && isFence(command)) this.#fence = { term: raft.term, index };
         return index < 0 ? notLeaderError : index;
       case "handingOver":
         redirects.transferStarted();
@@ -276,27 +256,15 @@ export class Proposals {
 
   /** Sends the attempt until the leader responds. If the term ends first, the log decides. */
   #forward(attempt: Attempt, command: Uint8Array): void {
-    const { raft, environment, getLastApplied } = this.#config;
+    const { raft, environment } = this.#config;
     const { request, term } = attempt;
     if (request.controller.isCanceled()) return request.finish(canceledError);
     const channel = raft.channelTo(raft.leaderHint - 1);
     if (channel === undefined) return this.#forwardLater(attempt, command);
-    const unlessFencedFrom = attempt.isFenceable ? getLastApplied() + 1 : 0;
     let batch = this.#batch;
-    if (
-      batch?.term !== term ||
-      batch.unlessFencedFrom !== unlessFencedFrom ||
-      batch.bytes + command.length > maxBatchBytes
-    ) {
+    if (batch?.term !== term || batch.bytes + command.length > maxBatchBytes) {
       this.#sendBatch();
-      this.#batch = batch = {
-        channel,
-        term,
-        unlessFencedFrom,
-        attempts: [],
-        commands: [],
-        bytes: 0,
-      };
+      this.#batch = batch = { channel, term, attempts: [], commands: [], bytes: 0 };
       environment.schedule(this.#sendBatch);
     }
     batch.attempts.push(attempt);
@@ -314,9 +282,9 @@ export class Proposals {
 
   readonly #sendBatch = (): void => {
     if (this.#batch === null) return;
-    const { channel, term, unlessFencedFrom, attempts, commands } = this.#batch;
+    const { channel, term, attempts, commands } = this.#batch;
     this.#batch = null;
-    const request = { term, commands, unless_fenced_from: unlessFencedFrom };
+    const request = { term, commands };
     channel.callMethod(ForwardingMethods.Propose, new MprpcController(), request, (reply) => {
       if (reply === null) attempts.forEach((each, at) => this.#forwardLater(each, commands[at]!));
       else for (const each of reply.not_appended) this.#notAppended(attempts[each.position]!, each);
@@ -329,7 +297,7 @@ export class Proposals {
       return attempt.request.finish(RequestError.of(reason as RequestErrorReason, message!));
     if (last_index! <= this.#config.getLastApplied()) return this.#abandon(attempt);
     attempt.lastIndex = last_index!;
-    this.#hasFenced = true;
+    this.#hasLastIndexes = true;
   }
 
   #isWaiting(attempt: Attempt): boolean {

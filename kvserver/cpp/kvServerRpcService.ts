@@ -1,8 +1,4 @@
-import {
-  notLeaderError,
-  RequestError,
-  type RequestCallback,
-} from "../../cluster/requestError.js";
+import { notLeaderError, RequestError, type RequestCallback } from "../../cluster/requestError.js";
 import { noBytes } from "../../lib/bytes.js";
 import { varintBytes } from "../../lib/varint.js";
 import { Err, errBytes, writeReply } from "../../proto/err.js";
@@ -10,7 +6,6 @@ import { kvServerRpcDescriptor, type GetArgs, type PutAppendArgs } from "../../p
 import { Outcome } from "../../proto/keyValue.js";
 import { decodeEntries, writeResultEntry } from "../../proto/keyValueCodecs.js";
 import { createRead } from "../../proto/keyValueParts.js";
-import { probeTimeoutMs } from "../../proto/limits.js";
 import { parseWriteOp } from "../../proto/operations.js";
 import type { MethodDescriptor, RpcService } from "../../rpc/api/service.js";
 import { RpcStatus } from "../../rpc/api/status.js";
@@ -18,16 +13,16 @@ import { MprpcController, type CallOrigin } from "../../rpc/mprpcController.js";
 import { rejectCall } from "../../rpc/server/rejectCall.js";
 import { checkReads } from "../state/users/permissions.js";
 import type { Op } from "./boostOp.js";
-import { maxStampableId, toSessionRequestId } from "./incarnations.js";
 import { toTxn } from "./opEntries.js";
-import { V1Sessions } from "./stockClerks.js";
+import { isStockClientId, StockSessions } from "./stockClerks.js";
 import { type ResultOptions } from "../store.js";
-import { copyBytes } from "../../lib/freshBytes.js";
 import { hasLeader } from "../../cluster/replica/linearizableReads.js";
 import type { PendingRequest } from "../../cluster/replica/pendingRequests.js";
 import type { ReplicatedStore } from "../requests/replicatedStore.js";
 import { checkClientId, checkRequestId } from "../requests/requestChecks.js";
 import { maxRequestBytesInFlight, type ServiceParts } from "../requests/serviceParts.js";
+import { SessionAction } from "../state/log/entries.js";
+import { nativeVersion } from "../../raft/core/clusterVersions.js";
 
 type ReplyCallback = (response: unknown) => void;
 
@@ -46,20 +41,32 @@ const okReplyBytes = 5;
 /**
  * The adapter for C++ clerks: see proto/kvServerRPC.proto. In a native cluster, any node serves a protocol v1 client.
  * A protocol v2 client is redirected to the leader.
+ *
+ * A write is applied once per (ClientId, RequestId), as in the original. The exception is a stock clerk, whose writes
+ * are applied at least once: see `StockSessions`.
  */
 export class KvServerRpcService implements RpcService {
   readonly descriptor = kvServerRpcDescriptor;
   readonly maxRequestBytesInFlight = maxRequestBytesInFlight;
-  readonly sessions: V1Sessions;
   readonly #parts: ServiceParts;
   readonly #store: ReplicatedStore;
   /** The timeout of each protocol v1 connection whose last call has timed out. */
   readonly #raisedTimeoutsMs = new WeakMap<CallOrigin, number>();
+  readonly #stockSessions: StockSessions;
+  /** The writes of stock clerks that have no reply yet. */
+  readonly #stockWrites = new Set<Promise<void>>();
+  #isDraining = false;
 
   constructor(parts: ServiceParts, store: ReplicatedStore) {
     this.#parts = parts;
     this.#store = store;
-    this.sessions = new V1Sessions({ ...parts, store });
+    this.#stockSessions = new StockSessions(() => parts.environment.random());
+  }
+
+  /** Redirects further writes of stock clerks, and waits for the replies to those in flight, which must not be retried. */
+  async drain(): Promise<void> {
+    this.#isDraining = true;
+    await Promise.all(this.#stockWrites);
   }
 
   callMethod(
@@ -82,38 +89,36 @@ export class KvServerRpcService implements RpcService {
     if (invalid !== null) return done(RequestError.of("invalid", invalid));
     const op: Op = { operation, key, value, clientId, requestId, firstUnfinished: 0, logTimeMs: 0 };
     if (client.protocolVersion === 2) return this.#write(op, client, done);
-    this.#serveV1(client, true, done, (controller, request) => {
-      const write = (assigned: Op): void =>
-        this.#write(assigned, controller, (reply) => request.finish(reply));
-      if (clientId.length === 0 || requestId > maxStampableId) return write(op);
-      const session = this.sessions.assign(op, client.origin);
-      if (session !== null) return write({ ...op, clientId: session });
-      // Copy the bytes: the connection may reuse its buffer while the write is deferred.
-      const kept = {
-        ...op,
-        key: copyBytes(key),
-        value: copyBytes(value),
-        clientId: copyBytes(clientId),
-      };
-      this.sessions
-        .identify(kept, controller, () => void (request.timeLeftMs += probeTimeoutMs))
-        .then(
-          (name) =>
-            name === null
-              ? request.finish(writeReply(Outcome.ok))
-              : write({ ...kept, clientId: name }),
-          (cause: unknown) =>
-            request.finish(
-              cause instanceof RequestError
-                ? cause
-                : RequestError.of("internal", "the write failed", { cause }),
-            ),
-        );
+    if (isStockClientId(clientId)) return this.#writeForStockClerk(op, client, done);
+    this.#serveV1(client, done, (controller, request) =>
+      this.#write(op, controller, (reply) => request.finish(reply)),
+    );
+  }
+
+  /** Waits for all of `requestTimeoutMs`, because a retry at the next node may be applied as a second write. */
+  #writeForStockClerk(op: Op, client: MprpcController, done: RequestCallback<object>): void {
+    if (this.#isDraining || !this.#canServeV1) return done(notLeaderError);
+    const { origin } = client;
+    const clientId = this.#stockSessions.getName(op.clientId, origin);
+    origin.onClosed = () => this.#closeSession(clientId, origin);
+    const replied = new Promise<object>((resolve) =>
+      this.#write({ ...op, clientId }, client, resolve),
+    ).then((reply) => {
+      this.#stockWrites.delete(replied);
+      done(reply);
     });
+    this.#stockWrites.add(replied);
+  }
+
+  /** If this fails, the session expires later. */
+  #closeSession(name: Uint8Array, origin: CallOrigin): void {
+    const controller = Object.assign(new MprpcController(), { origin });
+    const options = this.#getOptions(controller);
+    this.#store.changeSession(SessionAction.close, name, controller, options, () => {});
   }
 
   #write(op: Op, controller: MprpcController, done: RequestCallback<object>): void {
-    const request = { ...toTxn(op), clientId: op.clientId, requestId: toSessionRequestId(op) };
+    const request = { ...toTxn(op), clientId: op.clientId, requestId: op.requestId };
     this.#store.txn(request, controller, this.#getOptions(controller), (reply) =>
       done(reply instanceof RequestError ? reply : writeReply(reply.outcome)),
     );
@@ -124,7 +129,7 @@ export class KvServerRpcService implements RpcService {
       return this.#read(Key, client, (value) =>
         done(value instanceof RequestError ? value : toGetReply(value)),
       );
-    this.#serveV1(client, false, done, (controller, request) =>
+    this.#serveV1(client, done, (controller, request) =>
       this.#read(Key, controller, (value) => {
         if (value instanceof RequestError) return request.finish(value);
         const { length } = value ?? noBytes;
@@ -164,11 +169,11 @@ export class KvServerRpcService implements RpcService {
    */
   #serveV1(
     client: MprpcController,
-    isWrite: boolean,
     done: RequestCallback<object>,
     serve: (controller: MprpcController, request: PendingRequest<object>) => void,
   ): void {
-    const { raft, options, requests } = this.#parts;
+    if (!this.#canServeV1) return done(notLeaderError);
+    const { options, requests } = this.#parts;
     const { origin } = client;
     const timeoutMs = this.#raisedTimeoutsMs.get(origin) ?? options.consensusTimeoutMs;
     const controller = Object.assign(new MprpcController(), { origin });
@@ -176,30 +181,34 @@ export class KvServerRpcService implements RpcService {
     const request = requests.add<object>(client, (reply) => {
       if (!(reply instanceof RequestError)) {
         this.#raisedTimeoutsMs.delete(origin);
-        // After ErrNoKey a C++ clerk returns to its previous node, which matters only if followers serve it.
-        if (reply !== noKeyReply || !this.sessions.isNative) this.sessions.succeeded(origin);
         return done(reply);
       }
       controller.startCancel();
-      this.sessions.failed(origin, isWrite);
       if (reply.reason === "timeout")
         this.#raisedTimeoutsMs.set(origin, Math.min(2 * timeoutMs, options.requestTimeoutMs));
-      if (reply.status === RpcStatus.RESOURCE_EXHAUSTED) this.#throttle(() => done(reply));
-      else done(reply);
+      done(reply);
     });
     request.timeLeftMs = timeoutMs;
-    if (this.sessions.isNative ? hasLeader(raft) : raft.getState().isLeader)
-      serve(controller, request);
-    else request.finish(notLeaderError);
+    serve(controller, request);
   }
 
-  /** Delays a rejection, because a C++ clerk retries at once and forever, and each retry of a write logs a fence. */
+  /** Until the cluster version is raised, the leader may be a C++ node, to which a follower can't forward. */
+  get #canForward(): boolean {
+    return this.#parts.raft.clusterVersion >= nativeVersion;
+  }
+
+  get #canServeV1(): boolean {
+    const { raft } = this.#parts;
+    return this.#canForward ? hasLeader(raft) : raft.getState().isLeader;
+  }
+
+  /** Delays a rejection, because a C++ clerk retries at once and forever. */
   #throttle(respond: () => void): void {
     this.#parts.environment.setTimer(this.#parts.options.consensusTimeoutMs, respond);
   }
 
   #getOptions({ protocolVersion }: MprpcController): ResultOptions {
-    return protocolVersion === 1 && this.sessions.isNative ? anyNode : leaderOnly;
+    return protocolVersion === 1 && this.#canForward ? anyNode : leaderOnly;
   }
 
   /** Protocol v1 has no status codes, so its clients are redirected if a retry may succeed. */
@@ -211,9 +220,12 @@ export class KvServerRpcService implements RpcService {
     const isPermanent = status !== RpcStatus.UNAVAILABLE && status !== RpcStatus.RESOURCE_EXHAUSTED;
     if (reason !== "notLeader" && (isPermanent || controller.protocolVersion === 2))
       return rejectCall(controller, done, status, message);
-    this.#parts.redirects.redirect((LeaderHint) =>
-      done({ Err: errBytes(Err.wrongLeader), LeaderHint }),
-    );
+    const redirect = (): void =>
+      this.#parts.redirects.redirect((LeaderHint) =>
+        done({ Err: errBytes(Err.wrongLeader), LeaderHint }),
+      );
+    if (status === RpcStatus.RESOURCE_EXHAUSTED) this.#throttle(redirect);
+    else redirect();
   }
 }
 

@@ -10,7 +10,6 @@ import { SessionAction } from "../state/log/entries.js";
 import type { KvOptions } from "../options.js";
 import { RequestError } from "../../cluster/requestError.js";
 import { encodeBoostOp, maxCommandBytes, OpCodecError, type Op } from "./boostOp.js";
-import { toPlainRequestId } from "./incarnations.js";
 
 type CommandCodec = KvOptions["commandCodec"];
 
@@ -28,7 +27,6 @@ export const mixedNoop = encodeBoostOp({ operation: "Get", ...nothing, logTimeMs
 const sessionOperations = {
   [SessionAction.open]: "OpenSession",
   [SessionAction.close]: "CloseSession",
-  [SessionAction.fence]: "Get",
 } as const;
 
 /** The equivalent of a Session entry. */
@@ -55,7 +53,7 @@ export function encodeWriteOp(
   }
   const { kind, key, value } = request.operations[0]!;
   const operation = kind === OperationKind.put ? "Put" : "Append";
-  const stamped: Op = {
+  const op: Op = {
     operation,
     key,
     value,
@@ -64,7 +62,6 @@ export function encodeWriteOp(
     firstUnfinished,
     logTimeMs: toOpTime(logTimeMs),
   };
-  const op = { ...stamped, requestId: toPlainRequestId(stamped) };
   if (codec === "boost" && (clientId.length === 0 || op.requestId <= 0)) {
     const text =
       "in a cluster with C++ nodes, a write requires a ClientId and a RequestId of at least 1";

@@ -19,7 +19,6 @@ import {
   type WriteRequest,
 } from "../../proto/keyValue.js";
 import { equalBytes } from "../../lib/bytes.js";
-import { replicated } from "../../proto/limits.js";
 import {
   operationFields,
   operationRules,
@@ -32,7 +31,7 @@ export function checkWrite(request: WriteRequest, maxKeyBytes: number): string |
   const { clientId, requestId, firstUnfinished } = request;
   return (
     checkRequestId(requestId, firstUnfinished) ??
-    checkClientId(clientId, replicated.maxSessionNameBytes) ??
+    checkClientId(clientId) ??
     checkTxn(request, maxKeyBytes)
   );
 }

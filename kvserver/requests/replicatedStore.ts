@@ -481,8 +481,7 @@ export class ReplicatedStore implements Store {
       if (unpackOutcome(packed) !== Outcome.denied) request.finish(createReply(packed, none));
       else request.finish(this.#explainDenial(decodeWrite(command), controller));
     };
-    const isFenceable = controller.protocolVersion === 1;
-    proposals.propose({ request, command, leaderOnly, isFenceable, output: null, applied });
+    proposals.propose({ request, command, leaderOnly, output: null, applied });
   }
 
   #writeWithResults(write: Write, command: Uint8Array, leaderOnly: boolean): void {

@@ -6,10 +6,8 @@ export function checkKey(key: Uint8Array, maxKeyBytes: number): string | null {
   return `key too long (${key.length} bytes, maxKeyBytes is ${maxKeyBytes})`;
 }
 
-export function checkClientId(
-  clientId: Uint8Array,
-  maxBytes: number = replicated.maxClientIdBytes,
-): string | null {
+export function checkClientId(clientId: Uint8Array): string | null {
+  const maxBytes = replicated.maxClientIdBytes;
   if (clientId.length <= maxBytes) return null;
   return `ClientId too long (${clientId.length} bytes, max ${maxBytes})`;
 }

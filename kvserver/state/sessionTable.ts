@@ -159,15 +159,6 @@ export class SessionTable {
     return this.#floors[slot]!;
   }
 
-  /** Returns the slots of all sessions with this floor. Takes about 0.1 ms for 100,000 sessions. */
-  findByFloor(id: number): number[] {
-    const floors = this.#floors.subarray(0, this.#clientIds.length);
-    const slots = [];
-    for (let slot = floors.indexOf(id); slot >= 0; slot = floors.indexOf(id, slot + 1))
-      if (this.clientId(slot).length > 0) slots.push(slot);
-    return slots;
-  }
-
   setFloor(slot: number, id: number): void {
     this.#floors[slot] = id;
   }

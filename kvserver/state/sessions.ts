@@ -16,7 +16,6 @@ export interface SessionLimits {
   readonly maxSessionOutcomes: number;
   readonly maxSessionDropsPerCommand: number;
   readonly maxClientIdBytes: number;
-  readonly maxSessionNameBytes: number;
 }
 
 /** Placeholder outcome for a request that the client has already finished, and whose reply it will ignore. */
@@ -101,15 +100,6 @@ export class Sessions {
     return Outcome.ok;
   }
 
-  /** Returns the IDs of the owner's clients with an implicit session whose last request is `id`. Scans all sessions. */
-  findByLastRequest(id: number, owner: Uint8Array): Uint8Array[] {
-    const table = this.#table;
-    return table
-      .findByFloor(id)
-      .filter((slot) => !table.isOpened(slot) && this.#find(table.clientId(slot), owner) === slot)
-      .map((slot) => table.clientId(slot));
-  }
-
   /**
    * Deduplicates a request. Returns null if it is new, in which case the caller must apply it and call `record`.
    * Otherwise returns the outcome to reply with.
@@ -122,7 +112,7 @@ export class Sessions {
   ): PackedOutcome | null {
     this.#admittedSlot = 0;
     if (clientId.length === 0 && firstUnfinished === 0) return null;
-    if (clientId.length > this.#limits.maxSessionNameBytes) return sessionExpired;
+    if (clientId.length > this.#limits.maxClientIdBytes) return sessionExpired;
     const slot = this.#acquire(clientId, owner);
     if (slot !== 0 && this.#table.isOpened(slot)) {
       return this.#admitOpened(slot, requestId, firstUnfinished);

@@ -184,7 +184,7 @@ export function sessionBodyBytes(bytes: Uint8Array, at: number): number {
   const idBytes = getU32(bytes, at);
   const outcomes = getU32(bytes, at + 4);
   const ownerBytes = getU32(bytes, at + 28);
-  check(idBytes > 0 && idBytes <= replicated.maxSessionNameBytes, "the client ID length");
+  check(idBytes > 0 && idBytes <= replicated.maxClientIdBytes, "the client ID length");
   check(outcomes <= replicated.maxSessionWindow, "a session's outcome count");
   check(ownerBytes <= replicated.maxUserNameBytes, "the length of a session's owner");
   return idBytes + ownerBytes + 8 * outcomes;

@@ -21,9 +21,8 @@ import { decodeDocument } from "./users/accessDocument.js";
 import { decodeCredential, resolveCredential } from "./users/clients.js";
 import { checkTxn, checkWriter } from "./users/permissions.js";
 import { Users, type User } from "./users/users.js";
-import { decodeBoostOp, isBoostOp, OpCodecError, type Op } from "../cpp/boostOp.js";
-import { CppLeaderOps, isFromCppLeader } from "../cpp/opApplier.js";
-import { toSessionRequestId } from "../cpp/incarnations.js";
+import { isBoostOp } from "../cpp/boostOp.js";
+import { OpApplier } from "../cpp/opApplier.js";
 import {
   accessKind,
   decodeAccess,
@@ -63,14 +62,18 @@ export class KvStateMachine implements RawStateMachine<Output> {
   readonly leases = new LeaseTable();
   readonly data = new SkipList(this.leases, replicated.cppHistoryBytes);
   readonly sessions = new Sessions();
-  readonly cppLeaderOps = new CppLeaderOps(this.sessions, (op) => this.#write("Put", op, noBytes));
-  /** Called for the first `Op` that can't be decoded. All replicas skip such commands. */
-  onUndecodable: (index: number, error: OpCodecError) => void = () => {};
+  /** See `OpApplierConfig.onUndecodable`. */
+  onUndecodable: (index: number, error: Error) => void = () => {};
+  readonly #ops = new OpApplier({
+    sessions: this.sessions,
+    data: this.data,
+    write: (kind, op) => this.#write(kind, op, noBytes),
+    onUndecodable: (index, error) => this.onUndecodable(index, error),
+  });
   #access = noAccessRecord;
   #users: Users | null = null;
   #retention = noRetention;
   #clusterVersion = firstVersion;
-  #hasSkipped = false;
 
   constructor() {
     this.data.enableRevisions();
@@ -175,15 +178,8 @@ export class KvStateMachine implements RawStateMachine<Output> {
     if (command[0] === accessKind) return this.#replaceAccess(command);
     if (command[0] === sessionKind) return this.#applySession(command, index);
     if (command[0] === historyKind) return this.#applyHistory(command);
-    if (!isBoostOp(command)) throw new UnknownCommandError(index);
-    const op = this.#decode(command, index);
-    if (op === null) return this.#done(Outcome.ok);
-    if (isFromCppLeader(op)) {
-      this.cppLeaderOps.apply(op);
-      return this.#done(Outcome.ok);
-    }
-    this.sessions.advanceClock(op.logTimeMs);
-    return this.#execute(op);
+    if (isBoostOp(command)) return this.#ops.apply(command, index);
+    throw new UnknownCommandError(index);
   }
 
   /** Returns a copy of the value, or undefined. */
@@ -274,22 +270,7 @@ export class KvStateMachine implements RawStateMachine<Output> {
       return this.#done(Outcome.denied);
     if (action === SessionAction.open)
       return this.#done(this.sessions.open(clientId, user.sessionOwner));
-    if (action === SessionAction.close) this.sessions.close(clientId, user.sessionOwner);
-    return this.#done(Outcome.ok);
-  }
-
-  #execute(op: Op): PackedOutcome {
-    switch (op.operation) {
-      case "OpenSession":
-        return this.#done(this.sessions.open(op.clientId));
-      case "CloseSession":
-        return this.#done(this.sessions.close(op.clientId));
-      case "Get":
-      case "Unknown":
-        return this.#done(Outcome.ok);
-      default:
-        return this.#write(op.operation, { ...op, requestId: toSessionRequestId(op) }, noBytes);
-    }
+    return this.#done(this.sessions.close(clientId, user.sessionOwner));
   }
 
   #write(write: Write, operation: PlainPut, owner: Uint8Array): PackedOutcome {
@@ -322,17 +303,6 @@ export class KvStateMachine implements RawStateMachine<Output> {
       return decodeWrite(command);
     } catch (error) {
       throw new UnknownCommandError(index, error);
-    }
-  }
-
-  #decode(command: Uint8Array, index: number): Op | null {
-    try {
-      return decodeBoostOp(command);
-    } catch (error) {
-      if (!(error instanceof OpCodecError)) throw error;
-      if (!this.#hasSkipped) this.onUndecodable(index, error);
-      this.#hasSkipped = true;
-      return null;
     }
   }
 }

@@ -217,7 +217,7 @@ export class ServerConnection
     }
     const endCalls = (): void => {
       const { callsRunning } = this.#dispatch;
-      this.#dispatch.onClosed(error === null);
+      this.#dispatch.onClosed();
       // Canceling a call costs about as much as starting one.
       scheduler.spend(callsRunning);
       this.#owner.onConnectionClosed(this);

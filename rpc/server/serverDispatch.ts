@@ -191,9 +191,9 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     this.#v1?.onHalfClosed();
   }
 
-  /** Cancels all calls after the connection has closed. `orderly` is true for a clean close. */
-  onClosed(orderly: boolean): void {
-    this.#v1?.onClosed(orderly);
+  /** Cancels all calls after the connection has closed. */
+  onClosed(): void {
+    this.#v1?.onClosed();
     this.#runner.onClosed();
   }
 

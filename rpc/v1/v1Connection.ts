@@ -63,8 +63,6 @@ export class V1Connection<Call extends V1Call> {
   /** The earliest time for the next reply. */
   #nextAt = 0;
   #gapTimer: NodeJS.Timeout | null = null;
-  /** True when the client sent its FIN after it had received all replies. */
-  #finished = false;
   #halfClosedTimer: NodeJS.Timeout | null = null;
 
   constructor(
@@ -123,19 +121,18 @@ export class V1Connection<Call extends V1Call> {
    * handler may never finish, so the connection is reset after a timeout.
    */
   onHalfClosed(): void {
-    this.#finished = this.idle && this.#connection.outputBytes === 0;
     const { halfClosedTimeoutMs } = this.#options;
     this.#halfClosedTimer ??= setTimeout(() => this.#connection.reset(), halfClosedTimeoutMs);
   }
 
-  /** Drops the pending replies after the connection has closed. `orderly` is true for a clean close. */
-  onClosed(orderly: boolean): void {
+  /** Drops the pending replies after the connection has closed. */
+  onClosed(): void {
     if (this.#gapTimer !== null) clearTimeout(this.#gapTimer);
     if (this.#halfClosedTimer !== null) clearTimeout(this.#halfClosedTimer);
     for (const { call, encode } of this.#outcomes.splice(0)) {
       if (call !== null && encode !== null) this.#owner.onReplied(call);
     }
-    this.origin.onClosed?.(orderly && this.#finished);
+    this.origin.onClosed?.();
   }
 
   #add(outcome: PendingReply<Call>): void {

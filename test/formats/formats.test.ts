@@ -233,6 +233,21 @@ async function startLaggingNode(version: string): Promise<{ node: KvNode; port: 
   return { node, port: nodes[2]!.port };
 }
 
+describe("the first backups", () => {
+  const directory = "test/formats/firstBackups";
+  const expected = JSON.parse(readFileSync(`${directory}/expected.json`, "utf8")) as Expected;
+
+  test("restore a store", async () => {
+    const dataDir = await restoreBackup(`${directory}/cluster.backup`);
+    await expectStore(await startNodes(1, settings, { dataDir }), expected);
+  });
+
+  test("restore a custom state machine", async () => {
+    const dataDir = await restoreBackup(`${directory}/replica.backup`);
+    expect(await readJournal(dataDir)).toEqual(expected.journalBackup);
+  });
+});
+
 describe.each(readdirSync(fixturesDir))("version %s", (version) => {
   const expected = readExpected(version);
   const load = (name: string): string => loadDirectory(version, name, tempDir());

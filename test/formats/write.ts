@@ -10,7 +10,6 @@ import { writeJoined } from "../../cluster/storage/joinedFile.js";
 import { startNode, startReplica } from "../../embed/index.js";
 import { encodeSession, SessionAction } from "../../kvserver/state/log/entries.js";
 import { encodeHistoryEntry } from "../../kvserver/state/log/historyEntry.js";
-import { noBytes } from "../../lib/bytes.js";
 import { packageVersion } from "../../lib/version.js";
 import {
   Access_Stub,
@@ -126,7 +125,6 @@ async function writeRound(cluster: InProcessCluster, clerk: Clerk, round: string
   const closed = key("closed");
   node.raft.start(encodeSession({ action: SessionAction.open, credential, clientId: closed }));
   node.raft.start(encodeSession({ action: SessionAction.close, credential, clientId: closed }));
-  node.raft.start(encodeSession({ action: SessionAction.fence, credential, clientId: noBytes }));
   const { compactedRevision } = node.server.store.getStatus();
   node.raft.start(encodeHistoryEntry(0, { revision: compactedRevision + 1 }));
   await store.txn({ operations: [{ kind: Kind.compact, number: compactedRevision + 2 }] });

@@ -8,7 +8,7 @@ import type { ProcessCluster } from "../support/processCluster.js";
 import { frame } from "../rpc/wireFrames.js";
 import { startProcesses } from "../support/fixtures.js";
 
-/** Protocol v1 clerks over raw sockets. All share one ClientId and number their requests from 1. */
+/** Protocol v1 clerks over raw sockets. They number their requests from 1. */
 
 const sharedId = Buffer.from("171463691516816927778469308861804289383");
 
@@ -16,11 +16,13 @@ const sharedId = Buffer.from("171463691516816927778469308861804289383");
 class V1Clerk {
   readonly #ports: readonly number[];
   readonly #sockets: (Socket | null)[];
+  readonly #clientId: Buffer;
   #node = 0;
   #requestId = 0;
   #last: Buffer = Buffer.alloc(0);
 
-  constructor(ports: readonly number[]) {
+  constructor(ports: readonly number[], clientId = sharedId) {
+    this.#clientId = clientId;
     this.#ports = ports;
     this.#sockets = ports.map(() => null);
   }
@@ -32,7 +34,7 @@ class V1Clerk {
         Key: Buffer.from("log"),
         Value: Buffer.from(value),
         Op: Buffer.from("Append"),
-        ClientId: sharedId,
+        ClientId: this.#clientId,
         RequestId: ++this.#requestId,
       },
       writer,
@@ -107,8 +109,9 @@ describe("protocol v1 clerks", () => {
     expect(await clerk.getString("log")).toBe("a;b;a;b;c;c;d;d;");
   });
 
-  it("can retry a write on another connection or leader without it being applied twice", async () => {
-    const [one, other] = [new V1Clerk(cluster.ports), new V1Clerk(cluster.ports)];
+  it("with unique IDs can retry a write on another connection or leader without it being applied twice", async () => {
+    const one = new V1Clerk(cluster.ports, Buffer.from("one"));
+    const other = new V1Clerk(cluster.ports, Buffer.from("other"));
     await one.append("a;");
     await other.append("b;");
     one.lose();

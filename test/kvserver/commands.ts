@@ -2,7 +2,6 @@ import { createHash } from "node:crypto";
 import { setLogTime } from "../../cluster/replica/entries.js";
 import { noBytes } from "../../lib/bytes.js";
 import { encodeBoostOp, type Op } from "../../kvserver/cpp/boostOp.js";
-import { toSessionRequestId } from "../../kvserver/cpp/incarnations.js";
 import { toTxn } from "../../kvserver/cpp/opEntries.js";
 import {
   encodeSession,
@@ -40,13 +39,13 @@ export function createCommand(
 ): Uint8Array {
   const op = createOp(fields);
   const { operation, clientId, firstUnfinished, logTimeMs } = op;
-  if (codec === "boost") return encodeBoostOp(op);
+  // A native cluster has no entry for a read.
+  if (codec === "boost" || operation === "Get" || operation === "Unknown") return encodeBoostOp(op);
   if (operation === "Put" || operation === "Append") {
-    const ids = { clientId, requestId: toSessionRequestId(op), firstUnfinished };
+    const ids = { clientId, requestId: op.requestId, firstUnfinished };
     return createWrite({ ...toTxn(op), ...ids }, logTimeMs);
   }
-  const { open, close, fence } = SessionAction;
-  const action = { OpenSession: open, CloseSession: close, Get: fence, Unknown: fence }[operation];
+  const action = operation === "OpenSession" ? SessionAction.open : SessionAction.close;
   const command = encodeSession({ action, credential: noBytes, clientId });
   setLogTime(command, logTimeMs);
   return command;

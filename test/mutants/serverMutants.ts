@@ -13,6 +13,22 @@ export const serverMutants: readonly Mutant[] = [
     to: "if (known === undefined) return known; const { maxKeyBytes",
   },
   {
+    name: "every v1 client is a stock clerk",
+    breaks: "a unique client's retry on another connection is applied twice",
+    layer,
+    file: "kvserver/cpp/kvServerRpcService.ts",
+    from: "if (isStockClientId(clientId))",
+    to: "if (clientId.length > 0)",
+  },
+  {
+    name: "stock clerks share a session",
+    breaks: "the writes of a second stock clerk are acknowledged and discarded",
+    layer,
+    file: "kvserver/cpp/stockClerks.ts",
+    from: "return Buffer.concat([clientId, suffix]);",
+    to: "return Buffer.concat([clientId]);",
+  },
+  {
     name: "snapshot without the sessions",
     breaks: "a node restored from a snapshot loses its deduplication state",
     layer,

@@ -20,12 +20,10 @@ const maxRetentionMs = 366 * 86_400_000;
 /** Implements the `KvMaintenance` service: see proto/keyValue.proto. */
 export class KvMaintenanceService extends KvMaintenance {
   readonly #parts: Parts;
-  readonly #holdsSession: (name: Uint8Array) => boolean;
 
-  constructor(parts: Parts, holdsSession: (name: Uint8Array) => boolean) {
+  constructor(parts: Parts) {
     super();
     this.#parts = parts;
-    this.#holdsSession = holdsSession;
   }
 
   override async BusyKeys(
@@ -82,13 +80,5 @@ export class KvMaintenanceService extends KvMaintenance {
   ): object {
     this.#parts.dataLimit.setMemberCapacity(requireMember(controller), capacity_bytes);
     return {};
-  }
-
-  override FindHeldSessions(
-    { names }: mprpc.kv.v1.SessionNames,
-    controller: MprpcController,
-  ): mprpc.kv.v1.SessionNames.$Properties {
-    requireMember(controller);
-    return { names: names.filter(this.#holdsSession) };
   }
 }

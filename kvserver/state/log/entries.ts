@@ -63,12 +63,7 @@ export function encodeAccess(
   return command;
 }
 
-export const SessionAction = {
-  open: 0,
-  close: 1,
-  /** Changes nothing. Once it is applied, no write of a protocol v1 client that has been given up can still take effect. */
-  fence: 2,
-} as const;
+export const SessionAction = { open: 0, close: 1 } as const;
 export type SessionAction = (typeof SessionAction)[keyof typeof SessionAction];
 
 export interface SessionEntry {
@@ -94,10 +89,6 @@ export function decodeSession(command: Uint8Array): SessionEntry {
     credential,
     clientId: command.subarray(clientIdAt),
   };
-}
-
-export function isFence(command: Uint8Array): boolean {
-  return command[0] === sessionKind && command[headBytes] === SessionAction.fence;
 }
 
 export function getWriteLimits(command: Uint8Array): CostLimits {

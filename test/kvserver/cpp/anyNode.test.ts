@@ -4,11 +4,13 @@ import { eventually } from "../../support/eventually.js";
 import { startNodes } from "../../support/fixtures.js";
 import type { InProcessCluster } from "../../support/inProcessCluster.js";
 import { V1Process } from "./v1Process.js";
+import { RpcError, RpcStatus } from "../../../rpc/index.js";
 
 /** Avoids elections on a busy machine. */
 const patient = {
   minElectionTimeoutMs: 1_000,
   maxElectionTimeoutMs: 3_000,
+  requestTimeoutMs: 120_000,
 };
 
 let cluster: InProcessCluster;
@@ -74,25 +76,24 @@ test("identical writes of processes at different nodes are all applied, and thei
   await eventually("all sessions to close", async () => (await cluster.status()).Sessions === 0);
 });
 
-test("a retry at another node is deduplicated, although the process has a session there", async () => {
+test("a unique client's retries and late duplicates are applied once, at any node", async () => {
   await startNative();
-  const clerk = new V1Process(at(leader));
+  const clerk = new V1Process(at(leader), Buffer.from("unique"));
   await append(clerk, "a;");
-  // A failed call makes a C++ clerk try the next node.
-  vi.spyOn(cluster.node(leader).raft, "status").mockReturnValueOnce({ role: "candidate" } as never);
-  expect(await clerk.get()).toBe("ErrWrongLeader");
-  clerk.getServer = at(follower);
+  for (const id of [0, 1, 2]) {
+    clerk.getServer = at(id);
+    await retry(clerk, "a;");
+  }
   await append(clerk, "b;");
-  await cluster.stop(follower);
-  clerk.getServer = at(leader);
-  await retry(clerk, "b;");
-  await append(clerk, "c;");
-  expect(await cluster.getString("log")).toBe("a;b;c;");
+  clerk.exit();
+  clerk.requestId = 1;
+  await retry(clerk, "a;");
+  expect(await cluster.getString("log")).toBe("a;b;");
 });
 
-test("a forwarded write that reaches the leader after the client's retry is not applied", async () => {
+test("a forwarded write that reaches the leader after a unique client's retry is not applied", async () => {
   await startNative();
-  const clerk = new V1Process(at(follower));
+  const clerk = new V1Process(at(follower), Buffer.from("unique"));
   await append(clerk, "a;");
   const forwarding = cluster.node(leader).server.forwarding;
   const delayed = vi.spyOn(forwarding, "Propose").mockReturnValue({});
@@ -105,6 +106,25 @@ test("a forwarded write that reaches the leader after the client's retry is not 
   await forwarding.Propose(...late!);
   await append(clerk, "c;");
   expect(await cluster.getString("log")).toBe("a;b;c;");
+});
+
+test("a stock clerk's write outlasts consensusTimeoutMs, and a stopping node completes it", async () => {
+  await startNative();
+  const { server } = cluster.node(follower);
+  const { forwarding } = cluster.node(leader).server;
+  const delayed = vi.spyOn(forwarding, "Propose").mockImplementation(() => {
+    throw new RpcError(RpcStatus.UNAVAILABLE, "the link is down");
+  });
+  const pending = new V1Process(() => server).append("a;");
+  const stopped = cluster.stop(follower);
+  // This write starts later, and times out.
+  const unique = new V1Process(() => server, Buffer.from("unique"));
+  expect(await unique.append("x", "other")).toBe("ErrWrongLeader");
+  expect(await new V1Process(() => server).append("b;")).toBe("ErrWrongLeader");
+  delayed.mockRestore();
+  expect(await pending).toBe("OK");
+  await stopped;
+  expect(await cluster.getString("log")).toBe("a;");
 });
 
 test("followers return ErrWrongLeader with commandCodec=boost", async () => {

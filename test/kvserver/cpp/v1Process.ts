@@ -3,20 +3,21 @@ import { kvServerRpcMethods } from "../../../proto/index.js";
 import type { MethodDescriptor } from "../../../rpc/api/service.js";
 import { MprpcController, type CallOrigin } from "../../../rpc/mprpcController.js";
 
+/** The first ClientId of every stock clerk process. */
 export const sharedId = Buffer.from("171463691516816927778469308861804289383");
 
 /** Simulates a process that runs a C++ clerk. It calls servers in-process, and keeps a connection to each. */
 export class V1Process {
   /** Returns the server for the next call. */
   getServer: () => KvServer;
-  readonly birth: number;
+  readonly #clientId: Uint8Array;
   requestId = 0;
   readonly #connections = new Map<KvServer, CallOrigin>();
   readonly #running = new Set<MprpcController>();
 
-  constructor(getServer: () => KvServer, birth = 0) {
+  constructor(getServer: () => KvServer, clientId: Uint8Array = sharedId) {
     this.getServer = getServer;
-    this.birth = birth;
+    this.#clientId = clientId;
   }
 
   /** Resolves to the reply's `Err`. */
@@ -43,15 +44,11 @@ export class V1Process {
   reconnect(): void {
     // The server cancels in-flight calls when a connection closes.
     for (const controller of this.#running) controller.startCancel();
-    this.#close(false);
+    this.exit();
   }
 
   exit(): void {
-    this.#close(true);
-  }
-
-  #close(finished: boolean): void {
-    for (const connection of this.#connections.values()) connection.onClosed?.(finished);
+    for (const connection of this.#connections.values()) connection.onClosed?.();
     this.#connections.clear();
   }
 
@@ -64,7 +61,7 @@ export class V1Process {
     controller.origin = this.#connections.get(server) ?? { protocolVersion: 1, peer: "test" };
     this.#connections.set(server, controller.origin);
     this.#running.add(controller);
-    const request = { ...fields, ClientId: sharedId, RequestId: this.requestId };
+    const request = { ...fields, ClientId: this.#clientId, RequestId: this.requestId };
     return new Promise((resolve) =>
       server.kvServerRpc.callMethod(method, controller, request, (response) => {
         this.#running.delete(controller);

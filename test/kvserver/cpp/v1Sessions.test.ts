@@ -10,7 +10,7 @@ import { getSampleSize } from "../../support/thorough.js";
 import { tempDir } from "../../support/tempDir.js";
 import { sharedId, V1Process } from "./v1Process.js";
 
-/** Tests C++ clerks that share one ClientId against a single node that is occasionally restarted. */
+/** Tests protocol v1 clients against a single node that is occasionally restarted. */
 
 let dir: string;
 let server: TestServer;
@@ -42,9 +42,11 @@ beforeEach(() => void (dir = tempDir()));
 afterEach(() => server.stop());
 
 /** A C++ clerk process that is connected to whichever server is running. */
-function createProcess(birth = 0): V1Process {
-  return new V1Process(() => server.kvServer, birth);
+function createProcess(clientId: Uint8Array = sharedId): V1Process {
+  return new V1Process(() => server.kvServer, clientId);
 }
+
+const uniqueId = Buffer.from("unique");
 
 async function sessions(): Promise<number> {
   return (await server.status()).Sessions;
@@ -104,14 +106,13 @@ describe.each([
       expect(await server.read("log")).toBe("a1;a2;b1;b2;a3;");
     });
 
-    it("is not mistaken for a retry if it writes different data", async () => {
+    it("is not mistaken for a retry of a process that lost its node", async () => {
       await start();
       const vanished = createProcess();
       await vanished.append("a;");
-      vanished.reconnect();
-      const next = createProcess();
-      await next.append("b;");
-      expect(await server.read("log")).toBe("a;b;");
+      await restart();
+      await createProcess().append("a;");
+      expect(await server.read("log")).toBe("a;a;");
     });
 
     it("is not mistaken for a retry after a read on the same connection", async () => {
@@ -127,9 +128,9 @@ describe.each([
   });
 
   describe("a retried request", () => {
-    it("is applied once on the same connection", async () => {
+    it.each([sharedId, uniqueId])("is applied once on the same connection: %s", async (id) => {
       await start();
-      const clerk = createProcess();
+      const clerk = createProcess(id);
       await Promise.all([clerk.append("a;"), clerk.retry("a;")]);
       await clerk.retry("a;");
       expect(await server.read("log")).toBe("a;");
@@ -137,7 +138,7 @@ describe.each([
 
     it("is applied once on another connection, before or after it was applied", async () => {
       await start();
-      const clerk = createProcess();
+      const clerk = createProcess(uniqueId);
       const first = clerk.append("a;");
       clerk.reconnect();
       await Promise.all([first, clerk.retry("a;")]);
@@ -150,7 +151,7 @@ describe.each([
 
     it("is applied once on a later leader, after writes from another process", async () => {
       await start();
-      const clerk = createProcess();
+      const clerk = createProcess(uniqueId);
       await clerk.append("a;");
       await restart();
       const other = createProcess();
@@ -163,7 +164,7 @@ describe.each([
 
     it("is applied once after a snapshot has replaced the log", async () => {
       await start({ snapshotLogBytes: 5_000, trailingEntries: 0 });
-      const clerk = createProcess();
+      const clerk = createProcess(uniqueId);
       await clerk.append("a;");
       const other = createProcess();
       for (let i = 0; i < 30; i++) await other.append("x".repeat(300), `other${i}`);
@@ -175,26 +176,25 @@ describe.each([
     });
   });
 
-  it("every write of every process is applied exactly once under random faults", async () => {
+  it("every write of every unique client is applied exactly once under random faults", async () => {
     await start();
     let run = 0;
     let births = 0;
+    const spawn = () => createProcess(Buffer.from(`client ${++births}`));
     await fc.assert(
       fc.asyncProperty(fc.array(step, { minLength: 5, maxLength: 30 }), async (steps) => {
         const key = `log ${run++}`;
-        const clerks = [0, 1, 2, 3].map(() => createProcess(++births));
+        const clerks = [0, 1, 2, 3].map(spawn);
         const expected: string[] = [];
         for (const { clerk: at, event } of steps) {
           const clerk = clerks[at]!;
-          // Each process uses a unique value, because an identical request from another process would be treated as a
-          // retry.
-          const mark = `${clerk.birth};`;
+          const mark = `${at};`;
           if (event === "restart") {
             await restart();
             for (const each of clerks) each.reconnect();
           } else if (event === "exit") {
             clerk.exit();
-            clerks[at] = createProcess(++births);
+            clerks[at] = spawn();
           } else if (event === "reconnect") clerk.reconnect();
           else {
             const first = clerk.append(mark, key);
@@ -219,7 +219,7 @@ describe.each([
 it("a retry is deduplicated across the cluster version upgrade", async () => {
   [commandCodec, knownVersion] = ["boost", 1];
   await start();
-  const clerk = createProcess();
+  const clerk = createProcess(uniqueId);
   await clerk.append("a;");
   await clerk.append("b;");
   [commandCodec, knownVersion] = ["compact", 2];
@@ -232,35 +232,43 @@ it("a retry is deduplicated across the cluster version upgrade", async () => {
 });
 
 /** Starts the node with a log that holds a C++ leader's entry followed by another client's write. */
-async function startAfterCppLeader(requestId: number): Promise<void> {
+async function startAfterCppLeader(clientId: Uint8Array): Promise<void> {
   [commandCodec, knownVersion] = ["boost", 1];
   await start();
-  const write = { key: Buffer.from("log"), value: Buffer.from("a;"), clientId: sharedId };
-  server.raft.start(createCommand({ operation: "Append", ...write, requestId }, "boost"));
+  const write = { key: Buffer.from("log"), value: Buffer.from("a;"), clientId };
+  server.raft.start(createCommand({ operation: "Append", ...write, requestId: 1 }, "boost"));
   await server.putAppend({ Key: "log", Value: "b;", ClientId: "other", RequestId: 1 });
 }
 
 describe("a write that is identical to the last one under a C++ leader", () => {
-  it("is a retry, and is not applied again", async () => {
-    await startAfterCppLeader(7);
-    const clerk = createProcess();
-    clerk.requestId = 7;
+  it("is a retry if the ClientId is unique", async () => {
+    await startAfterCppLeader(uniqueId);
+    const clerk = createProcess(uniqueId);
+    clerk.requestId = 1;
     expect(await clerk.retry("a;")).toBe("OK");
     await clerk.append("c;");
     expect(await server.read("log")).toBe("b;c;");
   });
 
-  it("is applied if it is the first request of a process", async () => {
-    await startAfterCppLeader(1);
+  it("is applied if it comes from a stock clerk", async () => {
+    await startAfterCppLeader(sharedId);
     await createProcess().append("a;");
     expect(await server.read("log")).toBe("b;a;");
   });
+});
 
-  it("is applied if its process has read on the same connection", async () => {
-    await startAfterCppLeader(2);
-    const clerk = createProcess();
-    await clerk.get();
-    await clerk.append("a;");
-    expect(await server.read("log")).toBe("b;a;");
-  });
+// The IDs were generated with glibc 2.36.
+it.each([
+  ["a process's first ID", "a;a;", "171463691516816927778469308861804289383"],
+  ["its second ID", "a;a;", "16497604927198853864242383351957747793"],
+  ["the other order of evaluation", "a;a;", "180428938384693088616816927771714636915"],
+  ["an ID after one call to rand()", "a;a;", "195774779317146369151681692777846930886"],
+  ["the last recognized ID", "a;a;", "78209158317360341902186405871449508341"],
+  ["the ID after that", "a;", "173603419021864058714495083411397401777"],
+  ["a prefix of a stock ID", "a;", "17146369151681692777846930886"],
+])("two connections that send the same append with %s store %s", async (_name, expected, id) => {
+  [commandCodec, knownVersion] = ["compact", 2];
+  await start();
+  for (let i = 0; i < 2; i++) await createProcess(Buffer.from(id)).append("a;");
+  expect(await server.read("log")).toBe(expected);
 });

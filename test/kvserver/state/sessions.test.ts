@@ -1,7 +1,6 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { Outcome } from "../../../proto/keyValue.js";
-import { incarnationSuffixBytes } from "../../../kvserver/cpp/incarnations.js";
 import { packOutcome, type PackedOutcome } from "../../../kvserver/state/packedOutcome.js";
 import { Sessions, type SessionLimits } from "../../../kvserver/state/sessions.js";
 import type { SessionRecord } from "../../../kvserver/state/sessionTable.js";
@@ -14,7 +13,6 @@ const limits: SessionLimits = {
   maxSessionOutcomes: 1000,
   maxSessionDropsPerCommand: 2,
   maxClientIdBytes: 4,
-  maxSessionNameBytes: 4 + incarnationSuffixBytes,
 };
 
 const client = (name: string): Uint8Array => new TextEncoder().encode(name);

@@ -283,23 +283,26 @@ describe("a provider with a protocol v1 client", () => {
   test.each([
     ["after", true],
     ["before", false],
-  ])("reports to onEnded that the client has closed %s its last reply", async (_name, finished) => {
-    const { port, service } = await startProvider();
-    const ended: boolean[] = [];
-    service.get = ({ Key }, { origin }) => {
-      origin.onClosed = (value) => ended.push(value);
-      return { Err: bytes("OK"), Value: Key };
-    };
-    const { release } = hold(service, "get", finished ? "" : "k");
-    const client = await rawClient(port);
-    client.send(get({ Key: bytes("k") }));
-    if (finished) await client.receive(1);
-    client.socket.end();
-    await settled();
-    release();
-    await until(() => ended.length > 0, "the end of the connection");
-    expect(ended).toEqual([finished]);
-  });
+  ])(
+    "calls onClosed once when the client has closed %s its last reply",
+    async (_name, finished) => {
+      const { port, service } = await startProvider();
+      const ended: boolean[] = [];
+      service.get = ({ Key }, { origin }) => {
+        origin.onClosed = () => ended.push(true);
+        return { Err: bytes("OK"), Value: Key };
+      };
+      const { release } = hold(service, "get", finished ? "" : "k");
+      const client = await rawClient(port);
+      client.send(get({ Key: bytes("k") }));
+      if (finished) await client.receive(1);
+      client.socket.end();
+      await settled();
+      release();
+      await until(() => ended.length > 0, "the end of the connection");
+      expect(ended).toHaveLength(1);
+    },
+  );
 
   test("resets a half-closed connection after halfClosedTimeoutMs", async () => {
     const { port, service, provider } = await startProvider({ halfClosedTimeoutMs: 50 });

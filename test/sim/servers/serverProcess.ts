@@ -23,7 +23,7 @@ import { NodeHandshake } from "../../../raft/transport/nodeHandshake.js";
 import type { Principal } from "../../../rpc/api/peerIdentity.js";
 import type { MethodDescriptor, RpcService } from "../../../rpc/api/service.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
-import { MprpcController } from "../../../rpc/mprpcController.js";
+import { MprpcController, type CallOrigin } from "../../../rpc/mprpcController.js";
 import { RpcProvider } from "../../../rpc/rpcProvider.js";
 import { createNodeIdentity } from "../../support/nodeIdentity.js";
 import type { Prng } from "../../support/prng.js";
@@ -225,9 +225,10 @@ export class ServerProcess implements SimProcess {
     bytes: Uint8Array,
     respond: Respond,
     principal?: Principal,
+    origin: CallOrigin = { protocolVersion: 2, peer: "", principal },
   ): boolean {
     if (this.#raft === null) return false;
-    this.run(() => call(this.#services, method, bytes, respond, principal));
+    this.run(() => call(this.#services, method, bytes, respond, origin));
     return true;
   }
 
@@ -336,10 +337,10 @@ function call(
   method: MethodDescriptor,
   bytes: Uint8Array,
   respond: Respond,
-  principal: Principal | undefined,
+  origin: CallOrigin,
 ): void {
   const controller = new MprpcController();
-  controller.origin = { protocolVersion: 2, peer: "", principal };
+  controller.origin = origin;
   const service = services.find(({ descriptor }) => descriptor.name === method.serviceName);
   if (service === undefined) {
     respond(null, RpcStatus.UNIMPLEMENTED, `unknown service ${method.serviceName}`);

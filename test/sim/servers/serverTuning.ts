@@ -54,6 +54,8 @@ export interface ClientTuning {
   readonly clients: number;
   /** Number of clients that also use the etcd API: see `EtcdWork`. Ignored with `commandCodec=boost`. */
   readonly etcdClients: number;
+  /** Number of clients that also use protocol v1: see `V1Client`. */
+  readonly v1Clients: number;
   readonly maxThinkMs: number;
   readonly keys: number;
   readonly readChance: number;
@@ -114,6 +116,7 @@ export interface ServerTuning extends ClusterTuning {
 export const plainClients: ClientTuning = {
   clients: 3,
   etcdClients: 0,
+  v1Clients: 0,
   maxThinkMs: 200,
   keys: 3,
   readChance: 0.5,
@@ -140,7 +143,10 @@ const membersChance = 0.5;
 
 export function drawTuning(prng: Prng): ServerTuning {
   const tuning = drawCluster(prng);
-  return { ...tuning, client: { ...tuning.client, etcdClients: prng.int(0, 2) } };
+  return {
+    ...tuning,
+    client: { ...tuning.client, etcdClients: prng.int(0, 2), v1Clients: prng.int(0, 2) },
+  };
 }
 
 function drawCluster(prng: Prng): ServerTuning {
@@ -300,5 +306,6 @@ function drawClient(prng: Prng): ClientTuning {
     locks: prng.chance(0.5),
     timeoutMs: prng.pick([500, 3_000]),
     etcdClients: 0,
+    v1Clients: 0,
   };
 }

@@ -32,6 +32,7 @@ import { SimClient } from "./simClient.js";
 import { SimServer, type ServerContext } from "./simServer.js";
 import type { SimWatcher } from "./simWatcher.js";
 import { checkSteadyLoad } from "./steadyLoad.js";
+import { V1Client } from "./v1Client.js";
 
 /** Deadline for watchers to catch up. Detecting a crashed server takes them 10 to 20 seconds. */
 const maxWatcherMs = 60_000;
@@ -48,7 +49,7 @@ const maxOperationsToCrash = 20;
 
 export type ServerCluster = SimCluster<SimServer, ServerTuning, Servers>;
 
-/** Simulates full servers with real Clerks and etcd clients, whose history must be linearizable. */
+/** Simulates full servers with real Clerks, etcd clients and protocol v1 clients, whose history must be linearizable. */
 export class Servers implements NodeKind<SimServer> {
   static readonly drawTuning = drawTuning;
   readonly replayCommand = "npm run sim --";
@@ -59,6 +60,7 @@ export class Servers implements NodeKind<SimServer> {
   readonly #context: ServerContext;
   readonly #recorder: HistoryRecorder;
   readonly #etcd: readonly EtcdWork[];
+  readonly v1Clients: readonly V1Client[];
   readonly #changes = new ChangeLog();
   /** The client used by `#access`. */
   readonly #watched: SimClient | null = null;
@@ -138,6 +140,9 @@ export class Servers implements NodeKind<SimServer> {
             prng.fork(),
           ),
       );
+    this.v1Clients = this.clientEndpoints
+      .slice(0, tuning.client.v1Clients)
+      .map((endpoint) => new V1Client(endpoint, context, this.#recorder, prng.fork()));
     if (!hasUsers) return;
     this.#watched = new SimClient(endpoints - 1, context, this.#recorder, prng.fork(), watchedUser);
     const viaEtcd = etcdClients > 0 ? [createEtcdClient(endpoints - 1, watchedUser)] : [];
@@ -211,14 +216,14 @@ export class Servers implements NodeKind<SimServer> {
   }
 
   startLoad(): void {
-    for (const client of [...this.clients, ...this.#etcd]) client.start();
+    for (const client of [...this.clients, ...this.#etcd, ...this.v1Clients]) client.start();
     this.#access?.start();
     if (this.#hasWatches) this.#watcher = this.clients[0]!.watch();
     if (this.#cluster.hasMemberChanges) startMoves(this.#cluster);
   }
 
   stopLoad(): void {
-    for (const client of [...this.clients, ...this.#etcd]) client.stop();
+    for (const client of [...this.clients, ...this.#etcd, ...this.v1Clients]) client.stop();
     this.#access?.stop();
     for (const server of this.#cluster.nodes) {
       server.diskFaults.mend(healthyDisk);
