@@ -1,7 +1,7 @@
 /** `mprpc restore`: creates a new cluster from a backup. */
 import { existsSync } from "node:fs";
 import path from "node:path";
-import { DataError, type DataContext } from "../cluster/backup/context.js";
+import { type DataContext } from "../cluster/backup/context.js";
 import { describeCluster, type NewCluster } from "../cluster/backup/newCluster.js";
 import { restore } from "../cluster/backup/restore.js";
 import { createBootstrap } from "../cluster/node/nodeBootstrap.js";
@@ -13,6 +13,7 @@ import { canonicalAddress, parseAddress, wildcardHosts } from "../lib/address.js
 import { checkOperands, exitCodes, UsageError, type Command } from "../lib/commandLine.js";
 import { isLoopbackHost } from "../lib/loopback.js";
 import { createDataContext, getExitCode } from "./data.js";
+import { chooseCompatibility } from "../kvserver/cpp/compatibility.js";
 
 const help = `Usage: mprpc restore FILE (-f NODES | --peers LIST) [options]
 
@@ -83,10 +84,7 @@ async function restoreServers(
   const config = MprpcConfig.loadFile(configPath);
   config.requireNode(0);
   const { replica, storage, node } = readSettings(config, context.env);
-  if (replica.commandCodec === "boost") {
-    const why = "a restore creates a native cluster, which C++ nodes can't join";
-    throw new DataError(`${why}: remove the setting commandCodec=boost`);
-  }
+  chooseCompatibility(replica).assertSupported("restore");
   const { members } = createBootstrap(config, 0).members;
   const cluster = await restore({ file, dataDir, members, storage }, kvFormat, context);
   return describeNextSteps(dataDir, cluster, [

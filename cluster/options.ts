@@ -1,4 +1,4 @@
-import { parseHost, parseSubnets } from "../lib/address.js";
+import { parseHost } from "../lib/address.js";
 import { MiB, TiB } from "../lib/bytes.js";
 import { isClusterId } from "../lib/clusterId.js";
 import {
@@ -36,10 +36,6 @@ export const replicaTable = {
     1_000,
     "Interval between hash checks, which compare the state across nodes, part by part, after it has changed.",
   ),
-  commandCodec: choice(
-    ["compact", "boost"],
-    "Encoding of log entries. Use boost if the cluster includes C++ nodes.",
-  ),
   allowAnonymous: choice<boolean>(
     [false, true],
     "Give TLS clients without a certificate or login full access while no administrator exists (server-only TLS).",
@@ -69,12 +65,6 @@ export const nodeTable = {
     "1 to 64 printable characters",
     (name) => /^\P{C}{1,64}$/u.test(name),
     "A name such as production or staging, which the admin UI shows in its header and tab title. Without it, the UI shows the start of the cluster ID.",
-  ),
-  cppSourceAddresses: text(
-    "",
-    "a comma-separated list of IP addresses or CIDR subnets",
-    (list) => parseSubnets(list) !== null,
-    "With commandCodec=boost: additional source addresses from which C++ nodes may send Raft requests, for NAT or multi-homed hosts. Anyone who can send from these addresses can overwrite all data.",
   ),
   adminPort: integer(
     -1,

@@ -28,8 +28,6 @@ export type SettingsOf<
 
 /** Upper bound on the framing overhead of an AppendEntries request or a WAL record. */
 const overheadBytes = 512;
-/** The election timeout of a C++ node is fixed at 300 to 500 ms. */
-const maxCppHeartbeatMs = 100;
 
 /** @param minPayloadBytes what a request must be able to hold. */
 export function findConflict(settings: NodeSettings, minPayloadBytes = 0): Conflict | undefined {
@@ -37,11 +35,9 @@ export function findConflict(settings: NodeSettings, minPayloadBytes = 0): Confl
     heartbeatMs,
     minElectionTimeoutMs: min,
     maxElectionTimeoutMs: max,
-    readMode,
   } = { ...raftDefaults, ...settings.raft };
   const { maxRequestBytes } = { ...rpcDefaults, ...settings.rpc };
   const { segmentBytes, diskReserveBytes } = { ...storageDefaults, ...settings.storage };
-  const { commandCodec } = settings.replica;
   // One lost heartbeat must not trigger an election (Raft §5.6).
   if (min <= 2 * heartbeatMs)
     return [
@@ -66,16 +62,6 @@ export function findConflict(settings: NodeSettings, minPayloadBytes = 0): Confl
     return [
       ["diskReserveBytes", "segmentBytes"],
       `diskReserveBytes (${diskReserveBytes}) must be 0 or at least twice segmentBytes (${segmentBytes})`,
-    ];
-  if (commandCodec === "boost" && heartbeatMs > maxCppHeartbeatMs)
-    return [
-      ["heartbeatMs"],
-      `heartbeatMs (${heartbeatMs}) must be at most ${maxCppHeartbeatMs} with commandCodec=boost`,
-    ];
-  if (commandCodec === "boost" && readMode !== "readIndex")
-    return [
-      ["readMode"],
-      "readMode must be readIndex with commandCodec=boost: C++ nodes do not honor leader leases",
     ];
   return undefined;
 }

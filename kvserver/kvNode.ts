@@ -4,9 +4,8 @@ import { platform } from "../lib/platform.js";
 import { extendAdmin } from "./api/admin/routes.js";
 import { KvServer } from "./kvServer.js";
 import { kvFormat } from "./offline/kvFormat.js";
-import { mixedNoop } from "./cpp/opEntries.js";
 import type { Settings } from "./settings.js";
-import { isBoostOp } from "./cpp/boostOp.js";
+import { chooseCompatibility } from "./cpp/compatibility.js";
 
 export type KvNodeConfig = NodeConfig<Settings>;
 /** A complete node of the key-value store. */
@@ -22,7 +21,7 @@ export const kvApplication: Application<KvServer, Settings> = {
     new KvServer({ ...config, measureMemory: () => platform.measureMemory() }),
   getDataLimit: ({ dataLimit }) => dataLimit,
   extendAdmin,
-  cpp: { noop: mixedNoop, isCommand: isBoostOp },
+  choosePeerMode: (config) => chooseCompatibility(config.settings.replica).createPeerMode(config),
   extraPort: {
     setting: "etcdPort",
     isEnabled: ({ node }) => Boolean(node.etcdPort),

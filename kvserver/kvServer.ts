@@ -14,7 +14,7 @@ import { KvServerRpcService } from "./cpp/kvServerRpcService.js";
 import { AccessService } from "./api/native/accessService.js";
 import { KeyValueService } from "./api/native/keyValueService.js";
 import { KvMaintenanceService } from "./api/native/kvMaintenanceService.js";
-import { resolveKvOptions, type KvOptions } from "./options.js";
+import { kvDefaults, type KvOptions } from "./options.js";
 import { AccessControl } from "./requests/accessControl.js";
 import { checkAlarm, findAlarm } from "./requests/alarms.js";
 import { BusyKeys } from "./requests/busyKeys.js";
@@ -40,6 +40,7 @@ import { resolveCredential } from "./state/users/clients.js";
 import { unrestrictedUser } from "./state/users/users.js";
 import type { Store } from "./store.js";
 import { WatchHub } from "./watch/watchHub.js";
+import { chooseCompatibility, type Compatibility } from "./cpp/compatibility.js";
 
 export interface KvServerConfig extends ReplicaServerConfig<KvOptions> {
   /** Default: the memory is unlimited, and only `maxDataBytes` applies. */
@@ -71,6 +72,7 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
   readonly dataLimit: DataLimit;
   readonly compactor: Compactor;
   readonly busyKeys: BusyKeys;
+  readonly compatibility: Compatibility;
   readonly #expiry: LeaseExpiry;
   readonly #services: readonly RpcService[];
   readonly #measureMemory: () => MemoryUsage;
@@ -78,7 +80,13 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
   #cancelCheck: Timer | null = null;
 
   constructor(config: KvServerConfig) {
-    super(config, resolveKvOptions(config.options ?? {}), createKvFactory(config.log));
+    const compatibility = chooseCompatibility(config.options ?? {});
+    super(
+      config,
+      { ...kvDefaults, ...compatibility.defaults, ...config.options },
+      createKvFactory(config.log),
+    );
+    this.compatibility = compatibility;
     const { raft, persister, environment, options, state, audit } = this;
     const { recovered } = persister;
     const mayHaveUsers = raft.knownVersion >= nativeVersion;
@@ -154,6 +162,7 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
     const { keyCount, sessionCount, data, dataBytes, leases, isNative } = this.machine;
     const { policy, ageMs } = this.compactor;
     return {
+      AllowsCppNodes: this.compatibility.allowsCppNodes,
       Keys: keyCount,
       Sessions: sessionCount,
       Revision: data.revision,

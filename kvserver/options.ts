@@ -3,6 +3,8 @@ import { KiB, MiB, TiB } from "../lib/bytes.js";
 import { getDefaults, integer, optionalPath, text, type OptionValues } from "../lib/options.js";
 import { replicated } from "../proto/limits.js";
 import { isValidOrigin } from "../rpc/http/crossSite.js";
+import { cppPeerTable } from "../raft/cpp/options.js";
+import { cppTable } from "./cpp/options.js";
 
 /** Options of `KvServer`, which does not validate them. */
 export const kvTable = {
@@ -28,14 +30,6 @@ export const kvTable = {
     2047 * MiB,
     "Maximum size of one request's results, counting 64 bytes extra per entry. Large results that have not been sent yet may take this much memory per user, and twice as much per node.",
   ),
-  /** A protocol v1 call that takes longer fails with ErrWrongLeader. Doubled for a retry on the same connection. */
-  consensusTimeoutMs: 500,
-  maxV1ReplyBytes: integer(
-    1024,
-    64,
-    64 * MiB,
-    "Maximum size of a reply to a protocol v1 client. The C++ client reads at most 1024 bytes.",
-  ),
   maxKeyBytes: 64 * KiB,
   maxWatchBytes: integer(
     64 * MiB,
@@ -49,25 +43,11 @@ export const kvTable = {
     TiB,
     "Like maxWatchBytes, for the watches of one user on one node. Applies only if access control is enabled.",
   ),
-  v1User: text(
-    "",
-    "a name of 1 to 256 characters",
-    (name) => name.length <= 256,
-    "User whose permissions apply to unencrypted protocol v1 (C++) clients, which cannot log in. If users exist and this is unset, such clients are denied access.",
-  ),
+  ...cppTable,
 };
 
 export type KvOptions = OptionValues<typeof kvTable>;
 export const kvDefaults: KvOptions = getDefaults(kvTable);
-
-/**
- * Fills in defaults. With `commandCodec` "boost", snapshots are disabled by default because C++
- * nodes cannot install them and need the whole log.
- */
-export function resolveKvOptions(overrides: Partial<KvOptions>): KvOptions {
-  const wholeLog = overrides.commandCodec === "boost" ? { snapshotLogBytes: -1 } : {};
-  return { ...kvDefaults, ...wholeLog, ...overrides };
-}
 
 export const kvNodeTable = {
   ...nodeTable,
@@ -93,6 +73,7 @@ export const kvNodeTable = {
     (origins) => origins.split(",").every(isValidOrigin),
     "Origins whose web pages may call the etcd port (CORS), separated by commas, or * for all. Default: none.",
   ),
+  ...cppPeerTable,
 };
 
 export type KvNodeOptions = OptionValues<typeof kvNodeTable>;

@@ -2,11 +2,15 @@
 import { findConflict, nodeTables } from "../cluster/settings.js";
 import { SettingsSchema, type Conflict, type SettingValues } from "../config/settings.js";
 import { kvDefaults, kvNodeTable, kvTable, type KvNodeOptions } from "./options.js";
+import { chooseCompatibility } from "./cpp/compatibility.js";
 
 export const kvTables = { ...nodeTables, replica: kvTable, node: kvNodeTable };
 const schema = new SettingsSchema(
   kvTables,
-  (values) => findConflict(values, kvDefaults.maxKeyBytes) ?? findEtcdConflict(values.node),
+  (values) =>
+    findConflict(values, kvDefaults.maxKeyBytes) ??
+    chooseCompatibility(values.replica).findConflict(values.raft) ??
+    findEtcdConflict(values.node),
 );
 
 function findEtcdConflict(node: Partial<KvNodeOptions>): Conflict | undefined {

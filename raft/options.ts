@@ -58,22 +58,6 @@ export const raftTable = {
   snapshotInstallTimeoutMs: 120_000,
   /** A partly received snapshot is deleted after this long without a chunk from the leader. */
   snapshotReceiveTimeoutMs: 60_000,
-  /**
-   * A C++ node crashes on a request that arrives during its startup. Requests to node i of n are
-   * withheld for `cppStartMs + (n - i) * cppStartMsPerNode`, or until it sends a request itself.
-   */
-  cppStartMs: integer(
-    6_150,
-    1,
-    3_600_000,
-    "With commandCodec=boost: how long Raft requests to a C++ node are withheld after it opens its port.",
-  ),
-  cppStartMsPerNode: integer(
-    1_000,
-    0,
-    600_000,
-    "Added to cppStartMs once for the C++ node and once for each node after it in the config file.",
-  ),
   /** Maximum number of committed entries queued for the state machine. */
   maxApplyEntries: 8192,
   /** Maximum size of the committed entries queued for the state machine. */

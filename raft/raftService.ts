@@ -148,7 +148,7 @@ export class RaftService implements RpcService {
       // UNAUTHENTICATED causes a node that is still a member to reauthenticate.
       const text =
         principal instanceof NodeIdentity
-          ? `node ${principal.member} is no longer authorized: it was removed, or its key or certificate is outdated`
+          ? `node ${principal.member} must authenticate again: ${principal.rejection}`
           : this.describeUnauthenticated(from, origin);
       this.#rejectRequest(text, controller, done, RpcStatus.UNAUTHENTICATED);
     }

@@ -116,7 +116,6 @@ export function fullStatus(parts: ReplicaParts, reports: NodeReports): Reply {
     WaitingFor: reports.waitingFor(),
     Loading: parts.state.loading,
     Joining: raft.isJoining,
-    AllowsCppNodes: parts.options.commandCodec === "boost",
     Peers: state.followers.map((follower) => ({
       NodeId: follower.id,
       MatchIndex: follower.matchIndex,

@@ -1,6 +1,4 @@
 import type { Logger } from "../../lib/logger.js";
-import { nativeVersion } from "../../raft/core/clusterVersions.js";
-import type { RaftConfig } from "../../raft/raftConfig.js";
 import type { NodeHandshakeOptions } from "../../raft/transport/nodeHello.js";
 import type { RpcService } from "../../rpc/api/service.js";
 import type { RpcError } from "../../rpc/api/status.js";
@@ -9,11 +7,10 @@ import type { AdminExtension } from "../admin/extension.js";
 import type { StateFormat } from "../backup/stateFormat.js";
 import type { ReplicaServer, ReplicaServerConfig } from "../replicaServer.js";
 import type { NodeSettings } from "../settings.js";
-import type { NodeSecurity } from "./nodeSecurity.js";
+import type { NodeSecurity, NodeSecurityOptions } from "./nodeSecurity.js";
 import type { ProbeAddress } from "./recoveryReport.js";
-
-/** The highest cluster version that this binary supports. See docs/upgrading.md for when to increase it. */
-export const knownVersion: number = nativeVersion;
+import type { NodeBootstrap } from "./nodeBootstrap.js";
+import type { PeerMode } from "./peerMode.js";
 
 /** What a `ClusterNode` runs: the key-value store, or another state machine. */
 export interface Application<
@@ -35,12 +32,14 @@ export interface Application<
   rejectUnknownService?(name: string): RpcError | null;
   /** A second port for clients. */
   readonly extraPort?: ExtraPort<Server, Settings>;
-  /** Required for `commandCodec=boost`: the commands that C++ nodes can decode, and one without effect. */
-  readonly cpp?: {
-    readonly noop: RaftConfig["noop"] & {};
-    readonly isCommand: (command: Uint8Array) => boolean;
-  };
+  /** Default: `nativePeerMode`. @throws ConfigError if the mode can't be combined with the node's security. */
+  choosePeerMode?(config: PeerModeConfig<Settings>): Promise<PeerMode>;
 }
+
+export type PeerModeConfig<Settings> = NodeSecurityOptions & {
+  readonly bootstrap: NodeBootstrap;
+  readonly settings: Settings;
+};
 
 export interface ExtraPort<Server, Settings> {
   /** The name of the setting that selects the port, for error messages. */

@@ -3,13 +3,11 @@ import { ConfigError, type Logger } from "../../config/index.js";
 import type { WalPersister } from "../../raft/persister/walPersister.js";
 import type { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { createCallErrorLogger } from "../../raft/transport/throttledLog.js";
-import type { CppCluster } from "../../raft/cpp/cppCluster.js";
 import { Peers } from "../../raft/transport/peers.js";
 import { newAppendEntriesMethod } from "../../raft/transport/raftMethods.js";
 import { Raft } from "../../raft/raft.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
 import type { RaftRpcUtilOptions } from "../../raft/raftRpcUtil.js";
-import { RaftService } from "../../raft/raftService.js";
 import { rpcDefaults } from "../../rpc/options.js";
 import { RpcProvider, type ProviderLoad } from "../../rpc/rpcProvider.js";
 import { traceService } from "../../rpc/tracing.js";
@@ -21,17 +19,14 @@ import { BackupSchedule } from "../backup/backupSchedule.js";
 import { createOpaqueFormat } from "../backup/opaqueFormat.js";
 import type { ReplicaServer } from "../replicaServer.js";
 import type { NodeSettings } from "../settings.js";
-import { knownVersion, type Application, type OpenPort } from "./application.js";
+import { type Application, type OpenPort } from "./application.js";
 import { NodeSecurity } from "./nodeSecurity.js";
 import { openNodeStorage, type NodeStorage, type StorageConfig } from "./nodeStorage.js";
 import { platform } from "../../lib/platform.js";
 import { reportRecovery } from "./recoveryReport.js";
 import { RemovedError } from "./removedError.js";
+import { nativePeerMode, type PeerMode } from "./peerMode.js";
 
-/** Default of `maxRequestBytes` in a cluster with C++ nodes. */
-const maxCppRequestBytes = 32 * 1024 * 1024 - 64 * 1024;
-/** A C++ node connects at startup but may send its first request much later. */
-const cppFirstRequestTimeoutMs = 60 * 60_000;
 /** How long a removed node keeps serving the member list to connected clients before it exits. */
 const removedNodeDrainMs = 8_000;
 
@@ -57,13 +52,6 @@ export interface NodeConfig<Settings extends NodeSettings = NodeSettings> extend
 
 /** Maximum time that a stopping leader waits for the leadership transfer. */
 const maxHandoverMs = 500;
-/** C++ nodes send all of a follower's missing entries in one request, so they need higher limits. */
-const cppConnections = {
-  maxRequestBytes: maxCppRequestBytes,
-  maxRequestFields: 1_000_000,
-  maxTotalRequestBytes: 32 * maxCppRequestBytes,
-  firstRequestTimeoutMs: cppFirstRequestTimeoutMs,
-};
 const drainPollMs = 50;
 /** Grace period for in-flight calls at shutdown. */
 const closeGraceMs = 1_000;
@@ -115,6 +103,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
         0,
         "can't be combined with a cluster key: remove one of them",
       );
+    const mode = (await application.choosePeerMode?.(config)) ?? nativePeerMode;
     const security = new NodeSecurity(config);
     const address = await security.address();
     const { extraPort } = application;
@@ -126,21 +115,20 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
           : null,
     ];
     const storage = await reportRecovery(
-      openNodeStorage({ ...config, application: application.name }, security.certificateId),
-      settings.replica.commandCodec === "boost" ? [] : httpPorts,
+      openNodeStorage(
+        { ...config, application: application.name, isNative: mode.isNative },
+        security.certificateId,
+      ),
+      mode.isNative ? httpPorts : [],
       log,
     );
     const { persister, initialMembers: members } = storage;
-    const cppCluster =
-      settings.replica.commandCodec === "boost" ? await loadCppCluster(config) : null;
     const raft = new Raft({
       options: settings.raft,
       log,
       members,
       connect: (member) => node.#peers!.connect(member.id),
-      ...(cppCluster === null
-        ? { knownVersion }
-        : { noop: application.cpp!.noop, peerPolicy: cppCluster.policy }),
+      ...mode.raftConfig,
     });
     const server = application.createServer({
       raft,
@@ -159,7 +147,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     const tls = security.serverTls;
     const provider = new RpcProvider({
       ...(tls && { tls }),
-      ...(cppCluster === null ? {} : cppConnections),
+      ...mode.rpcOptions,
       ...settings.rpc,
       maxConnections: getMaxConnections(settings, log),
       authenticate: createAuthenticator(server.access),
@@ -168,7 +156,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     });
     const node: ClusterNode<Server> = new ClusterNode(raft, server, provider, persister);
     try {
-      await node.#serve(config, application, storage, security, address, cppCluster);
+      await node.#serve(config, application, storage, security, address, mode);
     } catch (error) {
       await node.stop();
       throw error;
@@ -222,7 +210,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     storage: NodeStorage,
     security: NodeSecurity,
     address: string,
-    cppCluster: CppCluster | null,
+    mode: PeerMode,
   ): Promise<void> {
     const { bootstrap, settings, clusterKey: key, version, log, connect } = config;
     const { id: me } = bootstrap;
@@ -254,7 +242,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       onFailure: (error) => this.#fail(error),
     });
     this.#peers = peers;
-    this.#provider.notifyService(cppCluster?.raftService(raft, log) ?? new RaftService(raft, log));
+    this.#provider.notifyService(mode.createRaftService(raft, log));
     this.#provider.notifyService(peers.handshake);
     for (const service of this.server.services) this.#provider.notifyService(traceService(service));
     this.#provider.notifyService(this.#health);
@@ -263,8 +251,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     if (bootstrap.port !== 0) await this.#provider.run(address, bootstrap.port);
     const createStub = (id: number): RaftPeer | null => {
       if (id === me || peers.directory.find(id) === undefined) return null;
-      if (cppCluster === null) return peers.connect(id);
-      return cppCluster.peer(id, peers.handshake, options, application.cpp!.isCommand, log);
+      return mode.connect(id, peers, options);
     };
     raft.onMembers = () => {
       peers.followLog();
@@ -276,7 +263,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       this.#persister,
       this.server.applyChan,
     );
-    if (cppCluster !== null) return;
+    if (!mode.isNative) return;
     peers.start();
     this.#backups = new BackupSchedule({
       format: application.stateFormat ?? createOpaqueFormat(application.name),
@@ -286,7 +273,6 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       maintenance: this.server.maintenance,
       log,
     });
-    // The admin server is disabled in clusters with C++ nodes, which can't report their status.
     await this.#openAdmin(config, security, application.extendAdmin?.(this.server));
     if (application.extraPort?.isEnabled(settings) !== true) return;
     this.#extraPort = await application.extraPort.open({
@@ -378,10 +364,4 @@ function getMaxConnections({ rpc }: NodeSettings, log: Logger): number {
   if (maxConnections < wanted)
     log.warn({ maxFiles, maxConnections }, "connection limit reduced to fit ulimit -n");
   return maxConnections;
-}
-
-/** Lazily loads the C++ compatibility code, which native clusters don't need. */
-async function loadCppCluster({ bootstrap, settings }: NodeConfig): Promise<CppCluster> {
-  const { CppCluster } = await import("../../raft/cpp/cppCluster.js");
-  return CppCluster.of(bootstrap.nodes, settings.node.cppSourceAddresses);
 }

@@ -26,7 +26,8 @@ import type { ServerAddress } from "../../rpc/client/dial.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { defaultNodePort } from "../options.js";
 import type { NodeSettings } from "../settings.js";
-import { knownVersion, type Application } from "./application.js";
+import type { Application } from "./application.js";
+import { knownVersion } from "./peerMode.js";
 import { readJoined, writeJoined, type JoinState } from "../storage/joinedFile.js";
 import type { NodeBootstrap } from "./nodeBootstrap.js";
 import { NodeSecurity } from "./nodeSecurity.js";
@@ -80,12 +81,7 @@ export async function joinCluster(
   options: JoinOptions,
   context: JoinContext,
 ): Promise<{ bootstrap: NodeBootstrap; isNew: boolean }> {
-  const { dataDir, settings } = context;
-  if (settings.replica.commandCodec === "boost") {
-    const problem =
-      "membership changes are not supported in a cluster with C++ nodes (commandCodec=boost)";
-    throw new ConfigError("--join", 0, `${problem}: finish the migration first`);
-  }
+  const { dataDir } = context;
   const before = await readJoined(dataDir);
   const getDirectory = (id: number): string => path.join(dataDir, `node${id}`);
   let id = before?.id;

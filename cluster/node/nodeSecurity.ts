@@ -132,11 +132,10 @@ export class NodeSecurity {
   }
 
   #loadSecret(secret: SharedSecret): ReturnType<typeof createSecretTls> {
-    const { certs, settings } = this.#options;
+    const { certs } = this.#options;
     const conflict = Object.entries({
       certificates: certs !== undefined,
       "insecure=true": this.isInsecure,
-      "commandCodec=boost": settings.replica.commandCodec === "boost",
     }).find(([, isSet]) => isSet)?.[0];
     if (conflict !== undefined)
       throw new ConfigError("secret", 0, `can't be combined with ${conflict}: remove one of them`);
@@ -145,11 +144,6 @@ export class NodeSecurity {
 
   /** Returns the certificate's ID. */
   #checkCertificate(certs: string): string {
-    const { bootstrap, settings } = this.#options;
-    if (settings.replica.commandCodec === "boost" && !this.isInsecure) {
-      const problem = "C++ nodes don't support TLS: commandCodec=boost requires insecure=true";
-      throw new ConfigError(bootstrap.source.name, 0, problem);
-    }
     const { cert } = load(certs, () => this.files!.load());
     if (cert === undefined)
       throw new ConfigError(certs, 0, `tls.crt is missing: create it with "mprpc cert node"`);

@@ -29,6 +29,7 @@ import {
   quarantine,
   readMemberState,
 } from "../storage/quarantine.js";
+import type { PeerMode } from "./peerMode.js";
 
 /**
  * Startup mode for a node with an empty data directory.
@@ -63,16 +64,15 @@ export interface NodeStorage {
  * @throws StorageError if the directory can't be used or belongs to another application, ConfigError if it belongs to another cluster than `clusterId`.
  */
 export async function openNodeStorage(
-  config: StorageConfig & Pick<MemberState, "application">,
+  config: StorageConfig & Pick<MemberState, "application"> & Pick<PeerMode, "isNative">,
   certificateId: string | undefined,
   overrides: Partial<WalPersisterOptions> = {},
 ): Promise<NodeStorage> {
-  const { bootstrap, dataDir, newNode, settings, log, application } = config;
+  const { bootstrap, dataDir, newNode, settings, log, application, isNative } = config;
   const { id, members: listed } = bootstrap;
   const { fs = nodeFs } = overrides;
   const directory = path.join(dataDir, `node${id}`);
   const file = getMemberFilePath(directory);
-  const hasCppNodes = settings.replica.commandCodec === "boost";
   const mode = getBootstrapMode(config);
   if (newNode === "rebuild") await quarantine(directory, log, fs);
   const stored = await readMemberState(directory, fs);
@@ -81,7 +81,7 @@ export async function openNodeStorage(
   const persister = await WalPersister.open(directory, {
     ...settings.storage,
     nodeId: id,
-    newNodeVotes: hasCppNodes && newNode === "newCluster",
+    newNodeVotes: !isNative && newNode === "newCluster",
     clusterExists: isRebuilding || !!stored?.members,
     // Run late in the tick, so that requests to followers are sent before the event loop blocks on the local disk.
     schedule: (task) => tick.late(task),
@@ -95,14 +95,14 @@ export async function openNodeStorage(
     const key = stored?.key ?? MemberKey.generate();
     let members = stored?.members ?? null;
     // A migration can be rolled back until the log has left C++-compatible mode.
-    if (hasCppNodes && findClusterId(recovered) !== undefined) {
+    if (!isNative && findClusterId(recovered) !== undefined) {
       const why = "the cluster has left C++-compatible mode: remove commandCodec=boost";
       throw new StorageError("UNSUPPORTED_FORMAT", why, { file: directory });
     }
-    if (hasCppNodes) members = null;
+    if (!isNative) members = null;
     const isEligible = recovered.hardState.term === 0 || findLastIndex(recovered) > 0;
     // A single node has no peer to wait for, and needs its cluster ID before it elects itself.
-    if (!members && !hasCppNodes && mode !== "never" && listed.members.length === 1 && isEligible)
+    if (!members && isNative && mode !== "never" && listed.members.length === 1 && isEligible)
       members = createCluster(
         withIdentities(listed, [{ id, publicKey: key.publicKey, certificateId }]),
       );

@@ -14,11 +14,7 @@ import { CustomServer, type ServerOwner } from "./customServer.js";
 import { Link, type CustomMachine, type MachineCalls, type NodeCalls } from "./link.js";
 import { RemoteMachine } from "./remoteMachine.js";
 
-const schema = new SettingsSchema(nodeTables, (settings) =>
-  settings.replica.commandCodec === "boost"
-    ? [["commandCodec"], "commandCodec=boost applies only to the key-value store"]
-    : findConflict(settings),
-);
+const schema = new SettingsSchema(nodeTables, findConflict);
 /** Reads and validates a replica's settings: see `SettingsSchema.read`. */
 export const readCustomSettings = schema.read.bind(schema);
 

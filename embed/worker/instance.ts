@@ -1,7 +1,7 @@
 import type { Socket } from "node:net";
 import { networkInterfaces } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
-import { knownVersion } from "../../cluster/node/application.js";
+import { knownVersion } from "../../cluster/node/peerMode.js";
 import { ClusterNode } from "../../cluster/node/clusterNode.js";
 import { joinCluster } from "../../cluster/node/join.js";
 import type { NodeBootstrap } from "../../cluster/node/nodeBootstrap.js";
@@ -256,8 +256,6 @@ function readSettings(
     Object.entries(values).map(([name, value]) => [name, { value, line: 0 }]),
   );
   const result = embedded.readSettings({ fileName: "settings", options });
-  if (result.replica.commandCodec === "boost")
-    throw new ConfigError("settings", 0, "an embedded node can't run with commandCodec=boost");
   const derived = Object.keys(settings).find(
     (name) => name.endsWith("Port") && settings[name] === "-1",
   );

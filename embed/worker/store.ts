@@ -16,6 +16,7 @@ import { RpcProvider } from "../../rpc/rpcProvider.js";
 import { rejectCall } from "../../rpc/server/rejectCall.js";
 import { localRpcOptions } from "../portSocket.js";
 import type { EmbeddedApplication } from "./embeddedApplication.js";
+import { chooseCompatibility } from "../../kvserver/cpp/compatibility.js";
 
 /** The default quota leaves most of the memory to the application. */
 const memoryShare = 1 / 4;
@@ -30,6 +31,7 @@ export const embeddedStore: EmbeddedApplication<KvServer, Settings> = {
 
   readSettings(config) {
     const settings = readSettings(config);
+    chooseCompatibility(settings.replica).assertSupported("embedding");
     const share = Math.floor(platform.memoryBytes() * memoryShare);
     const maxDataBytes = Math.min(share, maxDefaultDataBytes);
     return { ...settings, replica: { maxDataBytes, defaultHistoryBytes, ...settings.replica } };

@@ -7,11 +7,8 @@ import { noBytes } from "../../lib/bytes.js";
 import { OperationKind, type Txn, type WriteRequest } from "../../proto/keyValue.js";
 import { createOperation } from "../../proto/writeRequestCodec.js";
 import { SessionAction } from "../state/log/entries.js";
-import type { KvOptions } from "../options.js";
 import { RequestError } from "../../cluster/requestError.js";
-import { encodeBoostOp, maxCommandBytes, OpCodecError, type Op } from "./boostOp.js";
-
-type CommandCodec = KvOptions["commandCodec"];
+import { encodeBoostOp, OpCodecError, type Op } from "./boostOp.js";
 
 const nothing = {
   key: noBytes,
@@ -43,7 +40,7 @@ export function encodeSessionOp(
 export function encodeWriteOp(
   request: WriteRequest,
   logTimeMs: number,
-  codec: CommandCodec,
+  encode: (op: Op) => Uint8Array,
 ): Uint8Array | RequestError {
   const { clientId, requestId, firstUnfinished } = request;
   if (!isPlainWrite(request)) {
@@ -62,13 +59,8 @@ export function encodeWriteOp(
     firstUnfinished,
     logTimeMs: toOpTime(logTimeMs),
   };
-  if (codec === "boost" && (clientId.length === 0 || op.requestId <= 0)) {
-    const text =
-      "in a cluster with C++ nodes, a write requires a ClientId and a RequestId of at least 1";
-    return RequestError.of("invalid", text);
-  }
   try {
-    return encodeBoostOp(op, { maxBytes: codec === "boost" ? maxCommandBytes : Infinity });
+    return encode(op);
   } catch (error) {
     if (!(error instanceof OpCodecError)) throw error;
     return RequestError.of("invalid", error.message);

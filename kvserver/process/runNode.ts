@@ -17,6 +17,7 @@ import { storageExitCode } from "../../cluster/process/storageExitCode.js";
 import type { StartMode } from "../../cluster/node/nodeStorage.js";
 import { packageVersion } from "../../lib/version.js";
 import { formatAddress } from "../../lib/address.js";
+import { chooseCompatibility } from "../cpp/compatibility.js";
 
 export const logLevels = ["trace", "debug", "info", "warn", "error", "fatal", "silent"] as const;
 export type LogLevel = (typeof logLevels)[number];
@@ -95,6 +96,7 @@ export async function runJoiningNode(
     version: packageVersion(),
     log,
   };
+  chooseCompatibility(settings.replica).assertSupported("--join");
   const { bootstrap, isNew } = await joinCluster(options, context);
   // A node that is joining for the first time has nothing to rebuild.
   const newNode = isNew ? "join" : args.newNode;

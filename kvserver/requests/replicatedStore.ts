@@ -53,9 +53,11 @@ import type { PendingRequest } from "../../cluster/replica/pendingRequests.js";
 import { checkClientId } from "./requestChecks.js";
 import { ResultMemory } from "./resultMemory.js";
 import type { ServiceParts } from "./serviceParts.js";
+import type { Compatibility } from "../cpp/compatibility.js";
 
 export interface ReplicatedStoreConfig extends ServiceParts {
   readonly keepAlives: KeepAlives;
+  readonly compatibility: Compatibility;
 }
 
 /** A write from its arrival until its reply. */
@@ -285,11 +287,11 @@ export class ReplicatedStore implements Store {
     requestOptions: RequestOptions,
     done: RequestCallback<Outcome>,
   ): void {
-    const { raft, options } = this.#config;
+    const { raft, compatibility } = this.#config;
     const invalid = clientId.length === 0 ? "the client ID is empty" : checkClientId(clientId);
     if (invalid !== null) return done(RequestError.of("invalid", invalid));
     // A session's writes may be logged out of order, and C++ nodes would skip some of them.
-    if (options.commandCodec === "boost") {
+    if (compatibility.allowsCppNodes) {
       const text = "sessions are not supported in a cluster with C++ nodes (commandCodec=boost)";
       return done(RequestError.of("unsupported", text));
     }
@@ -500,23 +502,17 @@ export class ReplicatedStore implements Store {
 
   /** Logs the write as an `Op`, because the log has no transactions until the cluster version has been raised. */
   #writeOp(write: Write): void {
-    const {
-      raft,
-      clock,
-      options: { commandCodec },
-      requests,
-      proposals,
-    } = this.#config;
+    const { raft, clock, compatibility, requests, proposals } = this.#config;
     const { txn, request } = write;
     // A follower that is catching up has not seen the version entry yet, and a new leader has not committed it.
     const isRaised = raft.consensus.log.versions.newest.version >= nativeVersion;
-    if (isRaised || (!raft.getState().isLeader && commandCodec !== "boost"))
+    if (isRaised || (!raft.getState().isLeader && !compatibility.allowsCppNodes))
       return requests.retry(request, () => this.#write(write));
     const applied = (packed: PackedOutcome): void => this.#reply(write, packed, null);
-    const command = encodeWriteOp(txn, clock.timeMs, commandCodec);
+    const command = encodeWriteOp(txn, clock.timeMs, compatibility.encodeOp);
     if (command instanceof RequestError) return request.finish(command);
     // Expire sessions that were opened before C++ nodes joined the cluster.
-    if (commandCodec === "boost" && txn.firstUnfinished > 0)
+    if (compatibility.allowsCppNodes && txn.firstUnfinished > 0)
       return applied(packOutcome(Outcome.sessionExpired, 0));
     proposals.propose({ request, command, leaderOnly: true, output: null, applied });
   }

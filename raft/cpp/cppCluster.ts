@@ -1,6 +1,5 @@
 import type { Logger } from "../../lib/logger.js";
 import type { Address } from "../../rpc/rpcProvider.js";
-import { raftDefaults, type RaftOptions } from "../options.js";
 import type { Raft } from "../raft.js";
 import type { RaftPeer } from "../raftPeer.js";
 import type { PeerOptions } from "../raftRpcUtil.js";
@@ -12,26 +11,37 @@ import { CppRaftService } from "./cppRaftService.js";
 import { CppRpcUtil } from "./cppRpcUtil.js";
 import { MaybeCppPeer } from "./maybeCppPeer.js";
 import { PeerKind } from "./peerKind.js";
+import { cppPeerDefaults, type CppPeerOptions } from "./options.js";
 
-/**
- * Per-node state for a cluster that may contain C++ nodes (`commandCodec=boost`). Other clusters never load the modules
- * in this directory.
- */
+/** Per-node state for a cluster that may contain C++ nodes (`commandCodec=boost`). */
 export class CppCluster {
   /** Passed as `RaftConfig.peerPolicy`. */
   readonly policy = new CppPolicy();
   readonly #nodes: readonly Address[];
   readonly #addresses: CppNodeAddresses;
+  readonly #options: CppPeerOptions;
   readonly #peers = new Map<number, MaybeCppPeer>();
 
-  private constructor(nodes: readonly Address[], addresses: CppNodeAddresses) {
+  private constructor(
+    nodes: readonly Address[],
+    addresses: CppNodeAddresses,
+    options: CppPeerOptions,
+  ) {
+    this.#options = options;
     this.#nodes = nodes;
     this.#addresses = addresses;
   }
 
-  /** @param extraSources the value of the `cppSourceAddresses` setting. */
-  static async of(nodes: readonly Address[], extraSources?: string): Promise<CppCluster> {
-    return new CppCluster(nodes, await CppNodeAddresses.of(nodes, extraSources));
+  static async of(
+    nodes: readonly Address[],
+    overrides: Partial<CppPeerOptions>,
+  ): Promise<CppCluster> {
+    const options = { ...cppPeerDefaults, ...overrides };
+    return new CppCluster(
+      nodes,
+      await CppNodeAddresses.of(nodes, overrides.cppSourceAddresses),
+      options,
+    );
   }
 
   /** Creates this node's Raft service. */
@@ -50,7 +60,7 @@ export class CppCluster {
   ): RaftPeer {
     const kind = new PeerKind(
       handshake.credentialsFor(id, { maybeCppNode: true }),
-      this.#startMs(id, options.raft),
+      this.#startMs(id),
     );
     const { host, port } = this.#nodes[id]!;
     const calls = new CppRpcUtil({ ...options, host, port, credentials: kind });
@@ -59,9 +69,9 @@ export class CppCluster {
     return peer;
   }
 
-  /** Returns the startup grace period for node `id`, counted from when its port opens. See `RaftOptions.cppStartMs`. */
-  #startMs(id: number, options: Partial<RaftOptions> = {}): number {
-    const { cppStartMs, cppStartMsPerNode } = { ...raftDefaults, ...options };
+  /** Returns the startup grace period for node `id`, counted from when its port opens. See `cppStartMs`. */
+  #startMs(id: number): number {
+    const { cppStartMs, cppStartMsPerNode } = this.#options;
     return cppStartMs + (this.#nodes.length - id) * cppStartMsPerNode;
   }
 }

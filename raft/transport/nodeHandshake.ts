@@ -45,7 +45,12 @@ export class NodeIdentity implements Principal {
 
   /** False if the node has not been added yet or has been removed. */
   get isMember(): boolean {
-    return this.#checks.isAdmitted() && this.#checks.isMember();
+    return this.rejection === null;
+  }
+
+  /** Why the connection does not count as a member's, or null if it does. */
+  get rejection(): string | null {
+    return this.isAdmitted ? this.#checks.checkMember() : "its key or certificate was revoked";
   }
 
   get privileged(): boolean {
@@ -56,7 +61,7 @@ export class NodeIdentity implements Principal {
 /** Evaluated for every request, because membership, keys and certificates change while a connection is open. */
 interface IdentityChecks {
   isAdmitted(): boolean;
-  isMember(): boolean;
+  checkMember(): string | null;
 }
 
 /** Server-side handshake state between the hello and the proof. */
@@ -167,7 +172,7 @@ export class NodeHandshake extends nodeHandshake {
         keyId === undefined
           ? node.directory?.isCertificateRevoked(peer.certificateId!) !== true
           : getClusterKey(node)?.find(keyId) !== undefined,
-      isMember: () => this.#check(peer) === null,
+      checkMember: () => this.#check(peer),
     });
   }
 

@@ -1,7 +1,7 @@
 import path from "node:path";
 import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
 import { encodeAccess } from "../../kvserver/state/log/entries.js";
-import { kvDefaults, resolveKvOptions, type KvOptions } from "../../kvserver/options.js";
+import { kvDefaults, type KvOptions } from "../../kvserver/options.js";
 import { replicated } from "../../proto/limits.js";
 import { ByteArena } from "../../kvserver/mvcc/byteArena.js";
 import { OperationKind, Outcome as Outcomes } from "../../proto/keyValue.js";
@@ -211,13 +211,17 @@ describe("KvServer", () => {
     expect(await server.read("k")).toBe("v");
   });
 
-  it("keeps the whole log in a cluster with C++ nodes, which cannot load snapshots", () => {
-    expect(resolveKvOptions({ commandCodec: "boost" }).snapshotLogBytes).toBe(-1);
-    expect(resolveKvOptions({ commandCodec: "boost", snapshotLogBytes: 5 }).snapshotLogBytes).toBe(
-      5,
-    );
-    expect(resolveKvOptions({}).snapshotLogBytes).toBe(kvDefaults.snapshotLogBytes);
-  });
+  it.each([
+    [{ commandCodec: "boost" }, -1],
+    [{ commandCodec: "boost", snapshotLogBytes: 5 }, 5],
+    [{}, kvDefaults.snapshotLogBytes],
+  ] as const)(
+    "keeps the whole log by default only for C++ nodes, which cannot load snapshots: %o",
+    async (options, expected) => {
+      await startAsLeader(options);
+      expect(server.kvServer.options.snapshotLogBytes).toBe(expected);
+    },
+  );
 
   it("rejects a RequestId that does not fit the C++ command format", async () => {
     await startAsLeader({ commandCodec: "boost" });

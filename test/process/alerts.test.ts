@@ -1,7 +1,7 @@
 /** Covers the alerts in docs/alerts.yml that `incidents.test.ts` does not trigger. */
 import { expect, test } from "vitest";
 import { diagnose } from "../../cluster/admin/diagnosis/diagnosis.js";
-import { knownVersion } from "../../cluster/node/application.js";
+import { knownVersion } from "../../cluster/node/peerMode.js";
 import { eventually } from "../support/eventually.js";
 import { createPatchFlags } from "../support/processCluster.js";
 import { alertsFor, expectAlerts, hasPromtool } from "./alerts.js";

@@ -2,7 +2,7 @@
 import { beforeEach, expect, it } from "vitest";
 import { command as call } from "../../cli/call.js";
 import type { Clerk } from "../../clerk/index.js";
-import { knownVersion as current } from "../../cluster/node/application.js";
+import { knownVersion as current } from "../../cluster/node/peerMode.js";
 import { eventually } from "../support/eventually.js";
 import { createPatchFlags, type ProcessCluster } from "../support/processCluster.js";
 import { runInTerminal } from "../support/terminal.js";

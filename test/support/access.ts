@@ -1,6 +1,6 @@
 /** Users, roles and node credentials in an `InProcessCluster` with TLS. */
 import path from "node:path";
-import { knownVersion } from "../../cluster/node/application.js";
+import { knownVersion } from "../../cluster/node/peerMode.js";
 import { readMemberState } from "../../cluster/storage/quarantine.js";
 import { Access_Stub, type mprpc } from "../../proto/index.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";

@@ -6,7 +6,10 @@ import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
 /** Creates a peer identity for node `member`, for tests that skip the connection handshake. */
 export function createNodeIdentity(member: number, { isMember = true } = {}): NodeIdentity {
   const peer = { id: member, publicKey: `key${member}`, certificateId: undefined };
-  return new NodeIdentity(peer, { isAdmitted: () => true, isMember: () => isMember });
+  return new NodeIdentity(peer, {
+    isAdmitted: () => true,
+    checkMember: () => (isMember ? null : "it is not a member"),
+  });
 }
 
 /** Returns the ID in the node certificate of a `--certs` directory. */

@@ -111,7 +111,6 @@ describe("with certificates, a node", () => {
     ["a user's certificate", "", "root", "not a node certificate"],
     ["a malformed revocation list", "", "node1", "revoked.txt:1: expected a certificate ID"],
     ["a missing directory", "", "missing", "no such file"],
-    ["C++ nodes", "commandCodec=boost", "node0", "commandCodec=boost requires insecure=true"],
   ])("does not start with %s", (_name, lines, certs, problem) => {
     expect(() => create("127.0.0.1", [lines], certs)).toThrow(problem);
   });

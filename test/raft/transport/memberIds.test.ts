@@ -97,7 +97,9 @@ test("a replaced node is denied access, even on an open connection", async () =>
   const send = connect(certificates[0]);
   expect(await send()).toBe("answered");
   change(first.members.map((member) => ({ ...member, certificateId: idOfNode(7) })));
-  expect(await send()).toMatch(/^UNAUTHENTICATED: node 0 is no longer authorized/);
+  expect(await send()).toMatch(
+    /^UNAUTHENTICATED: node 0 must authenticate again: the certificate does not belong to node 0/,
+  );
   expect(await send()).toMatch(/^UNAUTHENTICATED.*certificate does not belong to node 0/);
 });
 
@@ -105,7 +107,9 @@ test("a removed node is denied access, even on an open connection", async () => 
   const send = connect(certificates[0]);
   expect(await send()).toBe("answered");
   change(first.members.slice(1));
-  expect(await send()).toMatch(/^UNAUTHENTICATED: node 0 is no longer authorized/);
+  expect(await send()).toMatch(
+    /^UNAUTHENTICATED: node 0 must authenticate again: node 0 was removed/,
+  );
   expect(await send()).toMatch(/^UNAUTHENTICATED.*was removed/);
 });
 

@@ -89,7 +89,7 @@ export class MachineProcess implements SimProcess {
       nodes: [],
     };
     const storage = await openNodeStorage(
-      { bootstrap, dataDir, newNode, settings, log },
+      { bootstrap, dataDir, newNode, settings, log, isNative: true },
       undefined,
       {
         fs: this.#fs,

@@ -1,0 +1,102 @@
+/** Everything that depends on whether the cluster may contain C++ nodes. Only this file reads `commandCodec`. */
+import type { PeerModeConfig } from "../../cluster/node/application.js";
+import { nativePeerMode, type PeerMode } from "../../cluster/node/peerMode.js";
+import type { Conflict } from "../../config/settings.js";
+import { KiB, MiB } from "../../lib/bytes.js";
+import { ConfigError } from "../../lib/configError.js";
+import { raftDefaults, type RaftOptions } from "../../raft/options.js";
+import type { KvNodeOptions, KvOptions } from "../options.js";
+import { encodeBoostOp, isBoostOp, OpCodecError, type Op } from "./boostOp.js";
+import { mixedNoop } from "./opEntries.js";
+
+export interface Compatibility {
+  readonly allowsCppNodes: boolean;
+  /** Overrides of `kvDefaults`. */
+  readonly defaults: Partial<KvOptions>;
+  findConflict(raft: Partial<RaftOptions>): Conflict | undefined;
+  /** @throws ConfigError if the feature is not available in this mode. */
+  assertSupported(feature: keyof typeof nativeFeatures): void;
+  /** Encodes a write for a log at cluster version 1. @throws OpCodecError if a member would not apply it. */
+  readonly encodeOp: (op: Op) => Uint8Array;
+  createPeerMode(config: PeerModeConfig<{ node: Partial<KvNodeOptions> }>): Promise<PeerMode>;
+}
+
+export function chooseCompatibility({ commandCodec }: Partial<KvOptions>): Compatibility {
+  return commandCodec === "boost" ? withCppNodes : native;
+}
+
+const native: Compatibility = {
+  allowsCppNodes: false,
+  defaults: {},
+  findConflict: () => undefined,
+  assertSupported() {},
+  encodeOp: (op) => encodeBoostOp(op, { maxBytes: Infinity }),
+  createPeerMode: async () => nativePeerMode,
+};
+
+/** The features that a cluster with C++ nodes lacks, each with its error message. */
+const nativeFeatures = {
+  "--join":
+    "membership changes are not supported in a cluster with C++ nodes (commandCodec=boost): finish the migration first",
+  restore: "C++ nodes can't join a restored cluster: remove the setting commandCodec=boost",
+  embedding: "an embedded node can't run with commandCodec=boost: use mprpc server instead",
+  secret: "can't be combined with commandCodec=boost: remove one of them",
+  "mandatory TLS": "C++ nodes don't support TLS: commandCodec=boost requires insecure=true",
+};
+
+/** The election timeout of a C++ node is fixed at 300 to 500 ms. */
+const maxHeartbeatMs = 100;
+/** A C++ leader sends all of a follower's missing entries in one request. */
+const maxRequestBytes = 32 * MiB - 64 * KiB;
+
+const withCppNodes: Compatibility = {
+  allowsCppNodes: true,
+  // C++ nodes can't install snapshots, so they need the whole log.
+  defaults: { snapshotLogBytes: -1 },
+
+  findConflict({ heartbeatMs = raftDefaults.heartbeatMs, readMode = raftDefaults.readMode }) {
+    if (heartbeatMs > maxHeartbeatMs)
+      return [
+        ["heartbeatMs"],
+        `heartbeatMs (${heartbeatMs}) must be at most ${maxHeartbeatMs} with commandCodec=boost`,
+      ];
+    if (readMode !== "readIndex")
+      return [
+        ["readMode"],
+        "readMode must be readIndex with commandCodec=boost: C++ nodes do not honor leader leases",
+      ];
+    return undefined;
+  },
+
+  assertSupported(feature) {
+    throw new ConfigError(feature, 0, nativeFeatures[feature]);
+  },
+
+  encodeOp(op) {
+    if (op.clientId.length > 0 && op.requestId > 0) return encodeBoostOp(op);
+    throw new OpCodecError(
+      "in a cluster with C++ nodes, a write requires a ClientId and a RequestId of at least 1",
+    );
+  },
+
+  async createPeerMode({ bootstrap, settings, secret, certs, log }) {
+    if (secret !== undefined) this.assertSupported("secret");
+    if (certs !== undefined && settings.node.insecure !== true)
+      this.assertSupported("mandatory TLS");
+    const { CppCluster } = await import("../../raft/cpp/cppCluster.js");
+    const cluster = await CppCluster.of(bootstrap.nodes, settings.node);
+    return {
+      isNative: false,
+      raftConfig: { noop: mixedNoop, peerPolicy: cluster.policy },
+      rpcOptions: {
+        maxRequestBytes,
+        maxRequestFields: 1_000_000,
+        maxTotalRequestBytes: 32 * maxRequestBytes,
+        // A C++ node connects at start-up, but may send its first request much later.
+        firstRequestTimeoutMs: 60 * 60_000,
+      },
+      createRaftService: (raft) => cluster.raftService(raft, log),
+      connect: (id, peers, options) => cluster.peer(id, peers.handshake, options, isBoostOp, log),
+    };
+  },
+};

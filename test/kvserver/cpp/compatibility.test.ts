@@ -1,0 +1,28 @@
+import { expect, test } from "vitest";
+import { createBootstrap } from "../../../cluster/node/nodeBootstrap.js";
+import { MprpcConfig } from "../../../config/index.js";
+import { startKvNode } from "../../../kvserver/kvNode.js";
+import { readSettings } from "../../../kvserver/settings.js";
+import { silentLogger } from "../../../lib/logger.js";
+import { tempDir } from "../../support/tempDir.js";
+
+test.each([
+  [{ certs: "certs" }, "commandCodec=boost requires insecure=true"],
+  [{ secret: "sixteen characters" }, "secret: can't be combined with commandCodec=boost"],
+])("a node for C++ peers does not start with %o", async (security, problem) => {
+  const config = MprpcConfig.parse(
+    "node0ip=127.0.0.1\nnode0port=1\ncommandCodec=boost",
+    "nodes.conf",
+  );
+  const starting = startKvNode({
+    ...security,
+    bootstrap: createBootstrap(config, 0),
+    settings: readSettings(config),
+    dataDir: tempDir(),
+    clusterKey: null,
+    newNode: "join",
+    version: "test",
+    log: silentLogger,
+  });
+  await expect(starting).rejects.toThrow(problem);
+});
