@@ -3,7 +3,7 @@ import { readFile } from "node:fs/promises";
 import { Clerk } from "../clerk/index.js";
 import { inspect } from "../cluster/backup/directory.js";
 import { replayLog } from "../kvserver/offline/kvFormat.js";
-import { decodeBoostOp } from "../kvserver/cpp/boostOp.js";
+import { decodeBoostOp } from "../kvserver/state/cpp/boostOp.js";
 import type { KvStateMachine } from "../kvserver/state/stateMachine.js";
 import { equalBytes, toLatin1 } from "../lib/bytes.js";
 import {

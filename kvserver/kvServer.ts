@@ -22,11 +22,11 @@ import { Compactor } from "./requests/compactor.js";
 import { DataLimit } from "./requests/dataLimit.js";
 import { LeaseExpiry } from "./requests/expiry.js";
 import { KeepAlives } from "./requests/keepAlives.js";
-import { toTxn } from "./cpp/opEntries.js";
+import { toTxn } from "./state/cpp/opEntries.js";
 import { Passwords } from "./requests/passwords.js";
 import { ReplicatedStore } from "./requests/replicatedStore.js";
 import type { ServiceParts } from "./requests/serviceParts.js";
-import { decodeBoostOp, isBoostOp } from "./cpp/boostOp.js";
+import { decodeBoostOp, isBoostOp } from "./state/cpp/boostOp.js";
 import {
   accessKind,
   decodeWrite,

@@ -6,18 +6,15 @@ import { KiB, MiB } from "../../lib/bytes.js";
 import { ConfigError } from "../../lib/configError.js";
 import { raftDefaults, type RaftOptions } from "../../raft/options.js";
 import type { KvNodeOptions, KvOptions } from "../options.js";
-import { encodeBoostOp, isBoostOp, OpCodecError, type Op } from "./boostOp.js";
-import { mixedNoop } from "./opEntries.js";
+import { encodeBoostOp, isBoostOp, OpCodecError } from "../state/cpp/boostOp.js";
+import { mixedNoop, type OpRules } from "../state/cpp/opEntries.js";
 
-export interface Compatibility {
-  readonly allowsCppNodes: boolean;
+export interface Compatibility extends OpRules {
   /** Overrides of `kvDefaults`. */
   readonly defaults: Partial<KvOptions>;
   findConflict(raft: Partial<RaftOptions>): Conflict | undefined;
   /** @throws ConfigError if the feature is not available in this mode. */
   assertSupported(feature: keyof typeof nativeFeatures): void;
-  /** Encodes a write for a log at cluster version 1. @throws OpCodecError if a member would not apply it. */
-  readonly encodeOp: (op: Op) => Uint8Array;
   createPeerMode(config: PeerModeConfig<{ node: Partial<KvNodeOptions> }>): Promise<PeerMode>;
 }
 

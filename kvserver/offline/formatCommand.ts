@@ -5,7 +5,7 @@ import { noBytes } from "../../lib/bytes.js";
 import { escapeBytes } from "../../lib/escape.js";
 import { OperationKind, type KvOperation, type WriteRequest } from "../../proto/keyValue.js";
 import { decodeCredential } from "../state/users/clients.js";
-import { decodeBoostOp } from "../cpp/boostOp.js";
+import { decodeBoostOp } from "../state/cpp/boostOp.js";
 import {
   accessKind,
   decodeAccess,

@@ -20,7 +20,7 @@ import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { AccessCheck } from "./accessControl.js";
 import { checkLeases, checkReads, checkTxn, checkWriter } from "../state/users/permissions.js";
-import { encodeSessionOp, encodeWriteOp } from "../cpp/opEntries.js";
+import { encodeSessionOp, encodeWriteOp, type OpRules } from "../state/cpp/opEntries.js";
 import { decodeWrite, encodeSession, encodeWrite, SessionAction } from "../state/log/entries.js";
 import { canWrite, hasResults } from "../state/log/operationRules.js";
 import {
@@ -53,11 +53,10 @@ import type { PendingRequest } from "../../cluster/replica/pendingRequests.js";
 import { checkClientId } from "./requestChecks.js";
 import { ResultMemory } from "./resultMemory.js";
 import type { ServiceParts } from "./serviceParts.js";
-import type { Compatibility } from "../cpp/compatibility.js";
 
 export interface ReplicatedStoreConfig extends ServiceParts {
   readonly keepAlives: KeepAlives;
-  readonly compatibility: Compatibility;
+  readonly compatibility: OpRules;
 }
 
 /** A write from its arrival until its reply. */
@@ -509,7 +508,7 @@ export class ReplicatedStore implements Store {
     if (isRaised || (!raft.getState().isLeader && !compatibility.allowsCppNodes))
       return requests.retry(request, () => this.#write(write));
     const applied = (packed: PackedOutcome): void => this.#reply(write, packed, null);
-    const command = encodeWriteOp(txn, clock.timeMs, compatibility.encodeOp);
+    const command = encodeWriteOp(txn, clock.timeMs, compatibility);
     if (command instanceof RequestError) return request.finish(command);
     // Expire sessions that were opened before C++ nodes joined the cluster.
     if (compatibility.allowsCppNodes && txn.firstUnfinished > 0)

@@ -21,8 +21,8 @@ import { decodeDocument } from "./users/accessDocument.js";
 import { decodeCredential, resolveCredential } from "./users/clients.js";
 import { checkTxn, checkWriter } from "./users/permissions.js";
 import { Users, type User } from "./users/users.js";
-import { isBoostOp } from "../cpp/boostOp.js";
-import { OpApplier } from "../cpp/opApplier.js";
+import { isBoostOp } from "./cpp/boostOp.js";
+import { OpApplier } from "./cpp/opApplier.js";
 import {
   accessKind,
   decodeAccess,

@@ -11,7 +11,7 @@ import {
   withHead,
 } from "../../cluster/replica/entries.js";
 import { opaqueKind } from "../../cluster/replica/opaqueState.js";
-import { isBoostOp } from "../../kvserver/cpp/boostOp.js";
+import { isBoostOp } from "../../kvserver/state/cpp/boostOp.js";
 import {
   decodeSession,
   decodeWrite,

@@ -1,7 +1,7 @@
 import { execFileSync } from "node:child_process";
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { encodeBoostOp, type Op, decodeBoostOp } from "../../kvserver/cpp/boostOp.js";
+import { encodeBoostOp, type Op, decodeBoostOp } from "../../kvserver/state/cpp/boostOp.js";
 import { cppBinary } from "./cppProcesses.js";
 import { fromHex, toHex } from "./vectorFiles.js";
 

@@ -1,7 +1,7 @@
 import { readdirSync } from "node:fs";
 import { describe, expect, test } from "vitest";
-import { ArchiveError } from "../../kvserver/cpp/boostArchive.js";
-import { startOpArchive, OpCodecError, decodeBoostOp } from "../../kvserver/cpp/boostOp.js";
+import { ArchiveError } from "../../kvserver/state/cpp/boostArchive.js";
+import { startOpArchive, OpCodecError, decodeBoostOp } from "../../kvserver/state/cpp/boostOp.js";
 import { rpcDefaults } from "../../rpc/options.js";
 import {
   readOriginalRaftState,

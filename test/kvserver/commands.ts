@@ -1,8 +1,8 @@
 import { createHash } from "node:crypto";
 import { setLogTime } from "../../cluster/replica/entries.js";
 import { noBytes } from "../../lib/bytes.js";
-import { encodeBoostOp, type Op } from "../../kvserver/cpp/boostOp.js";
-import { toTxn } from "../../kvserver/cpp/opEntries.js";
+import { encodeBoostOp, type Op } from "../../kvserver/state/cpp/boostOp.js";
+import { toTxn } from "../../kvserver/state/cpp/opEntries.js";
 import {
   encodeSession,
   encodeWrite,

@@ -1,4 +1,4 @@
-import { mixedNoop } from "../../kvserver/cpp/opEntries.js";
+import { mixedNoop } from "../../kvserver/state/cpp/opEntries.js";
 import { KvServer, type KvServerConfig } from "../../kvserver/kvServer.js";
 import {
   MaintenanceMethods,

@@ -1,12 +1,12 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { ArchiveError } from "../../../kvserver/cpp/boostArchive.js";
+import { ArchiveError } from "../../../kvserver/state/cpp/boostArchive.js";
 import {
   startOpArchive,
   OpCodecError,
   decodeBoostOp,
   encodeBoostOp,
-} from "../../../kvserver/cpp/boostOp.js";
+} from "../../../kvserver/state/cpp/boostOp.js";
 import { readOriginalRaftState, readOriginalSnapshot } from "../../support/cpp/originalFiles.js";
 import { fromHex, toHex, vectors } from "../../interop/vectorFiles.js";
 import { bytes, createOp } from "../commands.js";

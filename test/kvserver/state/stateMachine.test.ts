@@ -1,9 +1,9 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { Outcome } from "../../../proto/keyValue.js";
-import { mixedNoop } from "../../../kvserver/cpp/opEntries.js";
+import { mixedNoop } from "../../../kvserver/state/cpp/opEntries.js";
 import { encodeWrite } from "../../../kvserver/state/log/entries.js";
-import { OpCodecError } from "../../../kvserver/cpp/boostOp.js";
+import { OpCodecError } from "../../../kvserver/state/cpp/boostOp.js";
 import { unpackOutcome } from "../../../kvserver/state/packedOutcome.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { replicated } from "../../../proto/limits.js";

@@ -1,6 +1,6 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import type { Op } from "../../../kvserver/cpp/boostOp.js";
+import type { Op } from "../../../kvserver/state/cpp/boostOp.js";
 import { SnapshotFormatError } from "../../../cluster/replica/snapshotFormatError.js";
 import {
   headerBytes,

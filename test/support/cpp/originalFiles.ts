@@ -2,7 +2,7 @@
  * Readers and writers for the two files of an original C++ node: the persisted Raft state (`raftstatePersist<i>.txt`)
  * and the snapshot (`snapshotPersist<i>.txt`). Both are Boost text archives.
  */
-import { ArchiveReader, ArchiveWriter } from "../../../kvserver/cpp/boostArchive.js";
+import { ArchiveReader, ArchiveWriter } from "../../../kvserver/state/cpp/boostArchive.js";
 import type { KeyValuePair } from "../../../kvserver/skipList.js";
 
 /** Lowest archive version with the same grammar as version 18, which the C++ implementation writes. */

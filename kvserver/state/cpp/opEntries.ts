@@ -3,12 +3,19 @@
  * C++ nodes apply with the same result. They track only the last RequestId per ClientId, and skip any write whose
  * RequestId is not greater.
  */
-import { noBytes } from "../../lib/bytes.js";
-import { OperationKind, type Txn, type WriteRequest } from "../../proto/keyValue.js";
-import { createOperation } from "../../proto/writeRequestCodec.js";
-import { SessionAction } from "../state/log/entries.js";
-import { RequestError } from "../../cluster/requestError.js";
+import { noBytes } from "../../../lib/bytes.js";
+import { OperationKind, type Txn, type WriteRequest } from "../../../proto/keyValue.js";
+import { createOperation } from "../../../proto/writeRequestCodec.js";
+import { SessionAction } from "../log/entries.js";
+import { RequestError } from "../../../cluster/requestError.js";
 import { encodeBoostOp, OpCodecError, type Op } from "./boostOp.js";
+
+/** What such a log may contain. The rules are less strict while a migrated cluster waits for its new version. */
+export interface OpRules {
+  readonly allowsCppNodes: boolean;
+  /** @throws OpCodecError if a member would not apply the write. */
+  encodeOp(op: Op): Uint8Array;
+}
 
 const nothing = {
   key: noBytes,
@@ -40,7 +47,7 @@ export function encodeSessionOp(
 export function encodeWriteOp(
   request: WriteRequest,
   logTimeMs: number,
-  encode: (op: Op) => Uint8Array,
+  rules: OpRules,
 ): Uint8Array | RequestError {
   const { clientId, requestId, firstUnfinished } = request;
   if (!isPlainWrite(request)) {
@@ -60,7 +67,7 @@ export function encodeWriteOp(
     logTimeMs: toOpTime(logTimeMs),
   };
   try {
-    return encode(op);
+    return rules.encodeOp(op);
   } catch (error) {
     if (!(error instanceof OpCodecError)) throw error;
     return RequestError.of("invalid", error.message);

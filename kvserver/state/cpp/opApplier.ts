@@ -1,7 +1,7 @@
-import { Outcome } from "../../proto/keyValue.js";
-import type { Write } from "../../proto/operations.js";
-import { packOutcome, type PackedOutcome } from "../state/packedOutcome.js";
-import type { Sessions } from "../state/sessions.js";
+import { Outcome } from "../../../proto/keyValue.js";
+import type { Write } from "../../../proto/operations.js";
+import { packOutcome, type PackedOutcome } from "../packedOutcome.js";
+import type { Sessions } from "../sessions.js";
 import { decodeBoostOp, OpCodecError, type Op } from "./boostOp.js";
 
 /** The outcome recorded for a Get. Its revision is a placeholder. */

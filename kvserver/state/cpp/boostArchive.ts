@@ -1,4 +1,4 @@
-import { freshBytes } from "../../lib/freshBytes.js";
+import { freshBytes } from "../../../lib/freshBytes.js";
 
 /**
  * The subset of the boost::serialization text archive format that the C++ project uses: space-separated
