@@ -16,7 +16,7 @@ const clusters = [
   "test/rpc/{fuzz/handshakeFuzz,http2/floods,server/fairness}.test.ts",
   "test/formats/formats.test.ts",
   "test/embed/{operating,startReplica,stateMachine}.test.ts",
-  "test/rpc/{gen/fullNames,gen/imports,gen/int64,http/gateway}.test.ts",
+  "test/rpc/{gen/fullNames,gen/imports,gen/int64,generators/generators,http/gateway}.test.ts",
   "test/kvserver/{access/access,service/largeRequests,service/survival}.test.ts",
   "test/kvserver/admin/{findings,keys,loadMeter,startup}.test.ts",
   "test/kvserver/etcd/{certificates,etcdctl,gateway,httpPages,kvService,leaderCheck,likeEtcd,limits,methods,permissions,rangeStream,watches}.test.ts",

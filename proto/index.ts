@@ -4,3 +4,4 @@
  */
 export * from "./gen/messages.js";
 export * from "./gen/services.js";
+export * from "./kvServerRpc.js";

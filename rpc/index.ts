@@ -48,6 +48,16 @@ export { RpcError, RpcStatus } from "./api/status.js";
 export type { ErrorDetail, RpcErrorOptions, RpcStatusName } from "./api/status.js";
 export { interceptChannel } from "./client/interceptChannel.js";
 export type { MessageStream } from "./client/messageStream.js";
+export { fromPbjs, type PbjsMethods } from "./generators/pbjs.js";
+export { fromTsProto, type TsProtoMethod, type TsProtoMethods } from "./generators/tsProto.js";
+export { createService, createStub } from "./generators/typedService.js";
+export type {
+  Handlers,
+  Stub,
+  TypedMethod,
+  TypedService,
+  TypedServiceOptions,
+} from "./generators/typedService.js";
 export type { Authenticator } from "./server/admission.js";
 export type { ServerErrorContext } from "./server/serverErrors.js";
 export { traceChannel, traceService } from "./tracing.js";

@@ -15,8 +15,7 @@ const schemas = [
   {
     out: "proto/gen",
     args: "--runtime ../../rpc/runtime.js",
-    protos:
-      "rpcheader raftRPC nodeHandshake kvServerRPC keyValue access cluster maintenance forwarding",
+    protos: "rpcheader raftRPC nodeHandshake keyValue access cluster maintenance forwarding",
   },
   {
     out: "rpc/services/gen",
@@ -29,13 +28,19 @@ const schemas = [
     args: "--runtime ../../../../rpc/runtime.js --int64 bigint --proto-path proto",
     protos: "rpc lock election",
   },
-  { out: "examples/friend/gen", args: "examples/friend/friend.proto" },
+  // The fixture of the RPC tests, and a client that shares no codec with the server.
+  { out: "test/support/gen", args: "--runtime ../../../rpc/runtime.js", protos: "kvServerRPC" },
   { out: "bench/rpc/gen", args: "--runtime ../../../rpc/runtime.js bench/rpc/echo.proto" },
   {
     cwd: "test/rpc/grpc/interop",
     out: "test/rpc/grpc/interop/gen",
     args: "--runtime ../../../../../rpc/runtime.js interop.proto",
   },
+];
+/** The services of the C++ original, which are compiled by pbjs. */
+const pbjsSchemas = [
+  { out: "proto/gen", file: "proto/kvServerRPC.proto" },
+  { out: "examples/friend/gen", file: "examples/friend/friend.proto" },
 ];
 
 async function runNode(script, args, cwd) {
@@ -58,6 +63,28 @@ async function transpile(directories) {
   });
 }
 
+/** Writes NAME.js, and NAME.schema.js with the descriptors that the output of pbjs lacks. */
+async function runPbjs({ out, file }) {
+  const name = path.basename(file, ".proto");
+  const flags = [
+    "--target static-module --wrap esm --dts --keep-case --force-number",
+    "--no-verify --no-convert --no-delimited",
+    // The default root is shared with any pbjs output of the application.
+    `--root mprpc_${name}`,
+    `--out ${out}/${name}.js ${file}`,
+  ];
+  fs.mkdirSync(out, { recursive: true });
+  await runNode("node_modules/protobufjs-cli/bin/pbjs", flags.join(" ").split(" "));
+
+  const { loadSchema } = await import("../build/rpc/gen/schema.js");
+  const base64 = Buffer.from(loadSchema([file], []).descriptorSet).toString("base64");
+  fs.writeFileSync(
+    `${out}/${name}.schema.js`,
+    `export const schema = Buffer.from("${base64}", "base64");\n`,
+  );
+  fs.writeFileSync(`${out}/${name}.schema.d.ts`, "export declare const schema: Uint8Array;\n");
+}
+
 async function generate() {
   await transpile(["cli", "lib", "rpc"]);
   const jobs = schemas.map(({ cwd, out, args, protos }) => {
@@ -65,11 +92,11 @@ async function generate() {
     const all = ["gen", "--out", path.resolve(out), ...args.split(" "), ...files];
     return runNode("build/cli/main.js", all, cwd);
   });
-  await Promise.all(jobs);
+  await Promise.all([...jobs, ...pbjsSchemas.map(runPbjs)]);
 }
 
 function copyGenerated(target) {
-  for (const { out } of schemas)
+  for (const { out } of [...schemas, ...pbjsSchemas])
     if (target === "build" || !/^(bench|test)\//.test(out))
       fs.cpSync(out, `${target}/${out}`, { recursive: true });
 }

@@ -1,15 +1,15 @@
 /** Example server: serves FriendService until SIGINT or SIGTERM. Arguments: [PORT [HOST]] */
-import { RpcProvider } from "mprpc-raft/rpc";
-import type { GetFriendsListRequest, GetFriendsListResponse } from "./gen/messages.js";
-import { FiendServiceRpc } from "./gen/services.js";
+import { createService, RpcProvider } from "mprpc-raft/rpc";
+import { ReflectionService } from "mprpc-raft/rpc/services";
+import { FiendServiceRpc } from "./service.js";
 
 const friends: ReadonlyMap<number, readonly string[]> = new Map([
   [1000, ["Ada", "Barbara", "Grace"]],
   [1001, ["Ada"]],
 ]);
 
-class FriendService extends FiendServiceRpc {
-  override GetFriendsList({ userid }: GetFriendsListRequest): GetFriendsListResponse.$Properties {
+const friendService = createService(FiendServiceRpc, {
+  getFriendsList({ userid }) {
     console.log(`GetFriendsList for user ${userid}`);
     const names = friends.get(userid);
     // An unknown user is an ordinary reply, not a failed call.
@@ -17,11 +17,12 @@ class FriendService extends FiendServiceRpc {
       return { result: { errcode: 1, errmsg: Buffer.from(`there is no user ${userid}`) } };
     }
     return { result: { errcode: 0 }, friends: names.map((name) => Buffer.from(name)) };
-  }
-}
+  },
+});
 
 const provider = new RpcProvider({ onError: (error, { peer }) => console.error(peer, error) });
-provider.notifyService(new FriendService());
+provider.notifyService(friendService);
+provider.notifyService(new ReflectionService(provider));
 const stop = (): void => void provider.close();
 process.once("SIGINT", stop);
 process.once("SIGTERM", stop);

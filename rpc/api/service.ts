@@ -44,6 +44,17 @@ export interface NamedCodec<T, Init = T> extends Codec<T, Init> {
 /** Specifies which sides of a call are streamed. */
 export type MethodKind = "unary" | "server_stream" | "client_stream" | "bidi_stream";
 
+export function getMethodKind({
+  requestStream,
+  responseStream,
+}: {
+  requestStream?: boolean | undefined;
+  responseStream?: boolean | undefined;
+}): MethodKind {
+  if (requestStream === true) return responseStream === true ? "bidi_stream" : "client_stream";
+  return responseStream === true ? "server_stream" : "unary";
+}
+
 /** The names and codecs of one RPC method. `mprpc gen` exports them as `<Service>Methods`. */
 export interface MethodDescriptor<Req = unknown, Res = unknown> {
   /** The service name on the wire: `kvServerRpc`, or fully qualified if generated with `--full-names`. */
@@ -86,10 +97,14 @@ export interface ServiceDescriptor {
   /** In declaration order, so that `MethodDescriptor.index` is a position in this array. */
   readonly methods: readonly MethodDescriptor[];
   /**
-   * A serialized google.protobuf.FileDescriptorSet with the service and its dependencies. Present only for generated
-   * services.
+   * A serialized google.protobuf.FileDescriptorSet with the service and its dependencies. JSON and reflection
+   * need it.
    */
   readonly schema?: Uint8Array;
+}
+
+export function explainMissingSchema({ fullName }: ServiceDescriptor): string {
+  return `${fullName} has no schema, which JSON and reflection need; on the server, pass a FileDescriptorSet as the schema option of its descriptor`;
 }
 
 /** Returns a copy of `service` with some methods replaced, for example to use faster codecs. */

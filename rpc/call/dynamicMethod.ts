@@ -1,6 +1,7 @@
 import protobuf from "protobufjs";
 import { getErrorMessage } from "../../lib/errors.js";
-import { getFullName, getMethodKind, SchemaError } from "../gen/schema.js";
+import { getFullName, SchemaError } from "../gen/schema.js";
+import { getMethodKind } from "../api/service.js";
 import { RpcError, RpcStatus, type Codec, type MethodDescriptor } from "../index.js";
 import { fromJson, toJson } from "../protobuf/json.js";
 

@@ -1,5 +1,4 @@
 import protobuf from "protobufjs";
-import type { MethodKind } from "../api/service.js";
 import { loadFiles, type Loaded } from "./load.js";
 
 export { SchemaError } from "./tokens.js";
@@ -41,9 +40,4 @@ function collect(namespace: protobuf.NamespaceBase, found: Collected): void {
 /** Returns `package.Message`, without protobufjs's leading dot. */
 export function getFullName(object: protobuf.ReflectionObject): string {
   return object.fullName.replace(/^\./, "");
-}
-
-export function getMethodKind({ requestStream, responseStream }: protobuf.Method): MethodKind {
-  if (requestStream === true) return responseStream === true ? "bidi_stream" : "client_stream";
-  return responseStream === true ? "server_stream" : "unary";
 }

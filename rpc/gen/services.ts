@@ -9,7 +9,8 @@ import {
   type Module,
 } from "./messages.js";
 import { assignExports, getHandlerName, getPath } from "./names.js";
-import { getFullName, getMethodKind, type Schema } from "./schema.js";
+import { getFullName, type Schema } from "./schema.js";
+import { getMethodKind } from "../api/service.js";
 
 /**
  * Generates the codecs of all messages, and each service's descriptor, base class and stub.

@@ -1,3 +1,4 @@
+import { explainMissingSchema } from "../api/service.js";
 import { RpcStatus } from "../api/status.js";
 import type {
   ServerReflectionRequest,
@@ -48,9 +49,13 @@ export class GrpcReflection extends ServerReflection {
     const { file_containing_extension: extension, all_extension_numbers_of_type: type } = request;
     const respondWithFile = (name: string | undefined, wanted: string): Response => {
       const file_descriptor_proto = name === undefined ? [] : index.getWithImports(name);
-      if (file_descriptor_proto.length === 0)
-        return fail(RpcStatus.NOT_FOUND, `no schema for ${wanted}`);
-      return { file_descriptor_response: { file_descriptor_proto } };
+      if (file_descriptor_proto.length > 0)
+        return { file_descriptor_response: { file_descriptor_proto } };
+      const service = services.find(({ fullName }) => fullName === wanted);
+      return fail(
+        RpcStatus.NOT_FOUND,
+        service ? explainMissingSchema(service) : `no schema for ${wanted}`,
+      );
     };
     if (typeof path === "string") return respondWithFile(path, path);
     if (typeof symbol === "string") return respondWithFile(index.symbols.get(symbol), symbol);

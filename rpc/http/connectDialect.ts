@@ -1,5 +1,6 @@
 /** The Connect protocol, version 1: https://connectrpc.com/docs/protocol. */
 import { readMetadata, toBase64 } from "../api/metadata.js";
+import { explainMissingSchema } from "../api/service.js";
 import { RpcError, RpcStatus, statusName } from "../api/status.js";
 import { Gatherer } from "../frames/gatherer.js";
 import { formatTimeout } from "../grpc/grpcHeaders.js";
@@ -42,7 +43,8 @@ export class ConnectDialect implements Dialect {
     if (types === null || this.#contentType !== `${prefix}json`) {
       const accepted = types === null ? [`${prefix}proto`] : [`${prefix}json`, `${prefix}proto`];
       const text = `set the content-type to ${accepted.join(" or ")}, or use gRPC over HTTP/2`;
-      throw new HttpError(415, text, ["accept-post", accepted.join(", ")]);
+      const reason = types === null ? ` (${explainMissingSchema(service.descriptor)})` : "";
+      throw new HttpError(415, text + reason, ["accept-post", accepted.join(", ")]);
     }
     this.json = { ...types, ignoresUnknownFields };
   }

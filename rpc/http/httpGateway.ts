@@ -1,5 +1,6 @@
 import { asError } from "../../lib/errors.js";
 import { checkOptionNames } from "../../lib/optionNames.js";
+import { explainMissingSchema } from "../api/service.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 import { scheduler } from "../connection/threadScheduler.js";
 import { ignored } from "../grpc/grpcCall.js";
@@ -222,10 +223,11 @@ export class HttpGateway implements TranslatedCallOwner {
       const dialect = new ConnectDialect(offered, request.fields, !rejectUnknownFields);
       return new TranslatedCall(this, request, path, dialect);
     }
-    const types =
-      offered && findMessageTypes(offered.service.descriptor, offered.method.name, "declared");
-    if (offered === null || types === null)
-      throw new RpcError(RpcStatus.NOT_FOUND, `not found: ${path}`);
+    if (offered === null) throw new RpcError(RpcStatus.NOT_FOUND, `not found: ${path}`);
+    const { descriptor } = offered.service;
+    const types = findMessageTypes(descriptor, offered.method.name, "declared");
+    if (types === null)
+      throw new RpcError(RpcStatus.UNIMPLEMENTED, explainMissingSchema(descriptor));
     if (!isPost) throw new RpcError(RpcStatus.UNIMPLEMENTED, `use POST for ${path}`);
     return new TranslatedCall(this, request, grpcPath, new GatewayDialect(offered.method, types));
   }

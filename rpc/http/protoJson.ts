@@ -23,7 +23,7 @@ const services = {
 };
 
 /**
- * Returns null if the service is not generated, and therefore has no schema.
+ * Returns null if the service has no schema.
  * @param names the field names that are written. Both kinds are read.
  */
 export function findMessageTypes(

@@ -5,6 +5,7 @@ import type {
   ServiceInfo,
 } from "./gen/messages.js";
 import { Reflection } from "./gen/services.js";
+import { explainMissingSchema } from "../api/service.js";
 import {
   RpcError,
   RpcStatus,
@@ -38,9 +39,11 @@ export class ReflectionService extends Reflection {
     const found =
       services.find(({ name, fullName }) => name === service || fullName === service) ??
       services.find(({ fullName }) => fullName.endsWith(`.${service}`));
-    if (found?.schema === undefined) {
+    if (found === undefined) {
       throw new RpcError(RpcStatus.NOT_FOUND, `no schema for service ${service}`);
     }
+    if (found.schema === undefined)
+      throw new RpcError(RpcStatus.NOT_FOUND, explainMissingSchema(found));
     return { file_descriptor_set: found.schema, name: found.name };
   }
 }

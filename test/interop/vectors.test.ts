@@ -41,6 +41,8 @@ const methods = new Map<string, MethodDescriptor>(
 const codecs = new Map(
   Object.entries(proto).map(([name, value]) => [name, value as Codec<unknown>]),
 );
+for (const { name, request, response } of proto.kvServerRpcDescriptor.methods)
+  codecs.set(`${name}ArgsCodec`, request).set(`${name}ReplyCodec`, response);
 
 function encode(codec: Codec<unknown>, message: unknown): string {
   const writer = new ByteWriter();

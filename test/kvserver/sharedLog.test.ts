@@ -1,5 +1,5 @@
 import { expect, onTestFinished, test } from "vitest";
-import type { kvServerRpc_Stub } from "../../proto/index.js";
+import type { kvServerRpc_Stub } from "../support/kvServerRpc.js";
 import { realEnvironment } from "../../lib/environment.js";
 import { WalPersister } from "../../raft/persister/walPersister.js";
 import { eventually } from "../support/eventually.js";

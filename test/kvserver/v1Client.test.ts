@@ -2,12 +2,8 @@ import { once } from "node:events";
 import { connect } from "node:net";
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import type { Clerk } from "../../clerk/index.js";
-import {
-  GetArgsCodec,
-  GetReplyCodec,
-  kvServerRpcMethods,
-  PutAppendArgsCodec,
-} from "../../proto/index.js";
+import { kvServerRpcMethods } from "../../proto/index.js";
+import { GetArgsCodec, GetReplyCodec, PutAppendArgsCodec } from "../support/kvServerRpc.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { startTestCluster, type TestCluster } from "../../testing/index.js";
 import { waitTimeoutMs } from "../support/eventually.js";

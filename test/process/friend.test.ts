@@ -40,6 +40,12 @@ it("the caller prints the friend list returned by the callee", async () => {
   expect(await call("7")).toMatchObject({ code: 1, err: "error: there is no user 7\n" });
 });
 
+it("mprpc call gets the schema from the callee", async () => {
+  const args = ["call", `127.0.1.1:${port}`, "FiendServiceRpc.GetFriendsList", '{"userid":1001}'];
+  const { stdout } = await execute(process.execPath, ["dist/cli/main.js", ...args], { cwd: root });
+  expect(JSON.parse(stdout)).toMatchObject({ friends: [btoa("Ada")] });
+});
+
 it("the callee listens on the address that the C++ client uses", async () => {
   expect(await call("1001", "127.0.1.1")).toMatchObject({ code: 0, out: "1. Ada\n" });
 });

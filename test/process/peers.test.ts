@@ -5,8 +5,8 @@ import type { Socket } from "node:net";
 import path from "node:path";
 import { createInterface } from "node:readline";
 import { expect, it } from "vitest";
-import { FiendServiceRpc_Stub } from "../../examples/friend/gen/services.js";
-import type { MprpcChannelOptions } from "../../rpc/index.js";
+import { FiendServiceRpc } from "../../examples/friend/service.js";
+import { createStub, type MprpcChannelOptions } from "../../rpc/index.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { eventually, waitTimeoutMs } from "../support/eventually.js";
 import { openChannel, rawServer } from "../rpc/support.js";
@@ -16,7 +16,7 @@ import { root } from "../support/processCluster.js";
 /** Client-side errors when the server is killed, is paused, or sends garbage. */
 
 function connect(port: number, options: Partial<MprpcChannelOptions> = {}) {
-  return new FiendServiceRpc_Stub(openChannel(port, options));
+  return createStub(FiendServiceRpc, openChannel(port, options));
 }
 
 async function startCallee(): Promise<{ child: ChildProcess; port: number }> {
@@ -47,32 +47,32 @@ const friends = { userid: 1000 };
 it("killed with -9: UNAVAILABLE immediately, and for as long as nothing is listening", async () => {
   const { child, port } = await startCallee();
   const stub = connect(port);
-  await stub.GetFriendsList(friends);
+  await stub.getFriendsList(friends);
   child.kill("SIGSTOP");
-  const call = stub.GetFriendsList(friends, { timeoutMs: 60_000 });
+  const call = stub.getFriendsList(friends, { timeoutMs: 60_000 });
   child.kill("SIGKILL");
   await expect(call).rejects.toMatchObject({ code: "UNAVAILABLE" });
-  await expect(stub.GetFriendsList(friends)).rejects.toMatchObject({ code: "UNAVAILABLE" });
+  await expect(stub.getFriendsList(friends)).rejects.toMatchObject({ code: "UNAVAILABLE" });
 });
 
 it("paused: DEADLINE_EXCEEDED at the deadline; calls succeed after the server resumes", async () => {
   const { child, port } = await startCallee();
   const stub = connect(port);
-  await stub.GetFriendsList(friends);
+  await stub.getFriendsList(friends);
   child.kill("SIGSTOP");
-  await expect(stub.GetFriendsList(friends, { timeoutMs: 200 })).rejects.toMatchObject({
+  await expect(stub.getFriendsList(friends, { timeoutMs: 200 })).rejects.toMatchObject({
     code: "DEADLINE_EXCEEDED",
   });
   child.kill("SIGCONT");
-  await expect(stub.GetFriendsList(friends)).resolves.toMatchObject({ result: { errcode: 0 } });
+  await expect(stub.getFriendsList(friends)).resolves.toMatchObject({ result: { errcode: 0 } });
 });
 
 it("paused beyond the keepalive timeout: UNAVAILABLE before the deadline", async () => {
   const { child, port } = await startCallee();
   const stub = connect(port, { keepaliveMs: 100, keepaliveTimeoutMs: 100 });
-  await stub.GetFriendsList(friends);
+  await stub.getFriendsList(friends);
   child.kill("SIGSTOP");
-  await expect(stub.GetFriendsList(friends, { timeoutMs: 60_000 })).rejects.toMatchObject({
+  await expect(stub.getFriendsList(friends, { timeoutMs: 60_000 })).rejects.toMatchObject({
     code: "UNAVAILABLE",
     message: expect.stringContaining("did not respond to a ping") as string,
   });
@@ -85,7 +85,7 @@ it.each([
   ["HTTP", Buffer.from("HTTP/1.1 400 Bad Request\r\n\r\n")],
 ])("garbage, %s: UNAVAILABLE with a descriptive message", async (_name, reply) => {
   const stub = connect(await startGarbage(reply));
-  await expect(stub.GetFriendsList(friends, { timeoutMs: waitTimeoutMs })).rejects.toMatchObject({
+  await expect(stub.getFriendsList(friends, { timeoutMs: waitTimeoutMs })).rejects.toMatchObject({
     code: "UNAVAILABLE",
     message: expect.stringMatching(/violated the protocol/) as string,
   });
@@ -99,7 +99,7 @@ function promise(size: number): Buffer {
 
 it("a 4 GiB reply: RESOURCE_EXHAUSTED immediately", async () => {
   const stub = connect(await startGarbage(promise(0xffff_ffff)));
-  await expect(stub.GetFriendsList(friends, { timeoutMs: 60_000 })).rejects.toMatchObject({
+  await expect(stub.getFriendsList(friends, { timeoutMs: 60_000 })).rejects.toMatchObject({
     code: "RESOURCE_EXHAUSTED",
     message: expect.stringContaining("the reply is 4294967295 bytes") as string,
   });
@@ -110,7 +110,7 @@ it("a reply that arrives very slowly: DEADLINE_EXCEEDED", async () => {
     const drip = setInterval(() => socket.write(Buffer.of(0)), 20);
     socket.on("close", () => clearInterval(drip));
   });
-  const call = connect(port).GetFriendsList(friends, { timeoutMs: 300 });
+  const call = connect(port).getFriendsList(friends, { timeoutMs: 300 });
   await expect(call).rejects.toMatchObject({ code: "DEADLINE_EXCEEDED" });
 });
 
@@ -118,20 +118,20 @@ it("paused before its first reply: DEADLINE_EXCEEDED; calls succeed after the se
   const { child, port } = await startCallee();
   child.kill("SIGSTOP");
   const stub = connect(port);
-  await expect(stub.GetFriendsList(friends, { timeoutMs: 200 })).rejects.toMatchObject({
+  await expect(stub.getFriendsList(friends, { timeoutMs: 200 })).rejects.toMatchObject({
     code: "DEADLINE_EXCEEDED",
   });
   child.kill("SIGCONT");
   // The channel backs off before reconnecting to a server that has never responded.
   const reply = await eventually("the server to respond", () =>
-    stub.GetFriendsList(friends).catch(() => undefined),
+    stub.getFriendsList(friends).catch(() => undefined),
   );
   expect(reply).toMatchObject({ result: { errcode: 0 } });
 });
 
 it("a truncated reply: DEADLINE_EXCEEDED", async () => {
   const stub = connect(await startGarbage(Buffer.from([0, 4, 8])));
-  await expect(stub.GetFriendsList(friends, { timeoutMs: 300 })).rejects.toMatchObject({
+  await expect(stub.getFriendsList(friends, { timeoutMs: 300 })).rejects.toMatchObject({
     code: "DEADLINE_EXCEEDED",
   });
 });

@@ -2,7 +2,7 @@
 import { connect, type Socket } from "node:net";
 import { expect, it, onTestFinished } from "vitest";
 import type { Clerk } from "../../clerk/index.js";
-import { kvServerRpc_Stub, PutAppendArgsCodec } from "../../proto/index.js";
+import { kvServerRpc_Stub, PutAppendArgsCodec } from "../support/kvServerRpc.js";
 import { MprpcChannel } from "../../rpc/index.js";
 import { rpcDefaults } from "../../rpc/options.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";

@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, test, vi } from "vitest";
-import { kvServerRpcMethods, type kvServerRpc_Stub, type GetArgs } from "../../proto/index.js";
+import { kvServerRpcMethods, type kvServerRpc_Stub, type GetArgs } from "../support/kvServerRpc.js";
 import { MprpcController, type CallOptions, type RpcProviderOptions } from "../../rpc/index.js";
 import {
   bytes,

@@ -1,7 +1,7 @@
 import { Socket } from "node:net";
 import fc from "fast-check";
 import { afterEach, describe, expect, test, vi } from "vitest";
-import { kvServerRpc_Stub, kvServerRpcMethods } from "../../proto/index.js";
+import { kvServerRpc_Stub, kvServerRpcMethods } from "../support/kvServerRpc.js";
 import { MprpcController, RpcError, RpcProvider, RpcStatus } from "../../rpc/index.js";
 import {
   bytes,

@@ -1,6 +1,7 @@
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { noBytes } from "../../lib/bytes.js";
-import { GetReplyCodec, RpcReplyHeaderCodec } from "../../proto/index.js";
+import { RpcReplyHeaderCodec } from "../../proto/index.js";
+import { GetReplyCodec } from "../support/kvServerRpc.js";
 import { rejectedFlag } from "../../rpc/frames/framing.js";
 import { RpcStatus, type RpcError, type RpcProviderOptions } from "../../rpc/index.js";
 import { maxTransferMs } from "../../rpc/options.js";

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import type { GetReply } from "../../proto/index.js";
+import type { GetReply } from "../support/kvServerRpc.js";
 import { RpcError, RpcStatus, type MprpcController } from "../../rpc/index.js";
 import { hasTool } from "../support/tools.js";
 import { bytes, settled, text, until } from "./support.js";

@@ -1,4 +1,4 @@
-import type { GetArgs, GetReply } from "../../proto/index.js";
+import type { GetArgs, GetReply } from "../support/kvServerRpc.js";
 import type {
   CallOptions,
   MessageStream,

@@ -1,6 +1,6 @@
 import { connect, createServer, type Socket } from "node:net";
 import { expect, test } from "vitest";
-import { kvServerRpcMethods, type GetReply } from "../../proto/index.js";
+import { kvServerRpcMethods, type GetReply } from "../support/kvServerRpc.js";
 import { MprpcController, RpcStatus, type MprpcChannel } from "../../rpc/index.js";
 import { Prng } from "../support/prng.js";
 import { bytes, closeLater, openChannel, startProvider, text, until } from "./support.js";

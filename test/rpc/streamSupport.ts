@@ -1,4 +1,9 @@
-import { GetArgsCodec, GetReplyCodec, type GetArgs, type GetReply } from "../../proto/index.js";
+import {
+  GetArgsCodec,
+  GetReplyCodec,
+  type GetArgs,
+  type GetReply,
+} from "../support/kvServerRpc.js";
 import {
   RpcError,
   type CallOptions,

@@ -6,7 +6,7 @@ import {
   type GetReply,
   type PutAppendArgs,
   type PutAppendReply,
-} from "../../proto/index.js";
+} from "../support/kvServerRpc.js";
 import {
   MprpcChannel,
   RpcProvider,

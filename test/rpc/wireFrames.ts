@@ -1,13 +1,11 @@
 /** Encodes and decodes frames using only the generated codecs, independently of `rpc/frames`. */
 import {
-  GetArgsCodec,
-  GetReplyCodec,
   RpcHeaderCodec,
   RpcReplyHeaderCodec,
-  type GetArgs,
   type RpcHeader,
   type RpcReplyHeader,
 } from "../../proto/index.js";
+import { GetArgsCodec, GetReplyCodec, type GetArgs } from "../support/kvServerRpc.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { bytes, rawServer, type RawServer, type RawSocket } from "./support.js";
 import { encode } from "../support/encoding.js";

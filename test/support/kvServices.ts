@@ -6,9 +6,9 @@ import {
   type OpenSessionRequest,
   kvServerRpcDescriptor,
   RPC,
-  raftKVRpcProctoc as kv,
   type mprpc,
 } from "../../proto/index.js";
+import { raftKVRpcProctoc as kv } from "./kvServerRpc.js";
 import { Outcome, type ReadRequest, type WriteRequest } from "../../proto/keyValue.js";
 import { readMethod, writeMethod } from "../../proto/keyValueCodecs.js";
 import { withMethods, type RpcService } from "../../rpc/api/service.js";

@@ -15,7 +15,7 @@ import { callUnary } from "../../../rpc/api/stub.js";
 import { maxSurplusConnections } from "../../../rpc/server/listener.js";
 import { rejectCall } from "../../../rpc/server/rejectCall.js";
 import { HealthMethods, HealthService } from "../../../rpc/services/index.js";
-import { kvServerRpc_Stub, kvServerRpcMethods } from "../../../proto/index.js";
+import { kvServerRpc_Stub, kvServerRpcMethods } from "../../support/kvServerRpc.js";
 import {
   bytes,
   connectKv,

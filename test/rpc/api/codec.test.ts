@@ -4,10 +4,11 @@ import { describe, expect, test } from "vitest";
 import * as proto from "../../../proto/index.js";
 import { RpcError, RpcStatus, type Codec } from "../../../rpc/index.js";
 import { encode } from "../../support/encoding.js";
+import * as kvServerRpc from "../../support/kvServerRpc.js";
 import { vectors } from "../../interop/vectorFiles.js";
 
 const codecs = new Map<string, Codec<unknown>>(
-  Object.entries(proto).flatMap(([name, value]) =>
+  Object.entries({ ...proto, ...kvServerRpc }).flatMap(([name, value]) =>
     name.endsWith("Codec") ? [[name.slice(0, -"Codec".length), value as Codec<unknown>]] : [],
   ),
 );

@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
-import { GetArgsCodec, GetReplyCodec, RpcHeaderCodec } from "../../../proto/index.js";
+import { RpcHeaderCodec } from "../../../proto/index.js";
+import { GetArgsCodec, GetReplyCodec } from "../../support/kvServerRpc.js";
 import { detail, findDetail, RpcError, RpcStatus, type ErrorDetail } from "../../../rpc/index.js";
 import { collect, get, startFeed, texts, watch } from "../streamSupport.js";
 import { bytes, text } from "../support.js";

@@ -1,5 +1,6 @@
 import { describe, expect, test } from "vitest";
-import { GetReplyCodec, kvServerRpc_Stub, RpcReplyHeaderCodec } from "../../../proto/index.js";
+import { RpcReplyHeaderCodec } from "../../../proto/index.js";
+import { GetReplyCodec, kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import { maxRetiredConnections } from "../../../rpc/client/channel.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import { goAwayFlag, replyPingFlag } from "../../../rpc/frames/framing.js";

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { kvServerRpc_Stub } from "../../../proto/index.js";
+import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import { BalancedChannel, type CallOptions } from "../../../rpc/index.js";
 import { rpcDefaults } from "../../../rpc/options.js";
 import {

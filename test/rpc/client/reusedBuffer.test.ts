@@ -1,6 +1,6 @@
 import { connect, createServer, type Socket } from "node:net";
 import { describe, expect, test } from "vitest";
-import { kvServerRpcMethods } from "../../../proto/index.js";
+import { kvServerRpcMethods } from "../../support/kvServerRpc.js";
 import { handCodec, tag, writeBorrowedBytes } from "../../../rpc/api/handCodec.js";
 import { MprpcController, type CallOptions, type MprpcChannel } from "../../../rpc/index.js";
 import { callUnary } from "../../../rpc/api/stub.js";

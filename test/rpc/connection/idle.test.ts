@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { noBytes } from "../../../lib/bytes.js";
-import { kvServerRpc_Stub } from "../../../proto/index.js";
+import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import { goAwayFlag } from "../../../rpc/frames/framing.js";
 import { hold, openChannel, rawClient, startProvider, until } from "../support.js";
 import { kvFrame, replyFrame } from "../wireFrames.js";

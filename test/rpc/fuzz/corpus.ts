@@ -6,7 +6,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { connect, createServer, type Socket } from "node:net";
 import { join } from "node:path";
-import { kvServerRpcMethods, type GetReply } from "../../../proto/index.js";
+import { kvServerRpcMethods, type GetReply } from "../../support/kvServerRpc.js";
 import { MprpcChannel, MprpcController, type CallOptions } from "../../../rpc/index.js";
 import { callServerStream } from "../../../rpc/client/messageStream.js";
 import { callUnary } from "../../../rpc/api/stub.js";

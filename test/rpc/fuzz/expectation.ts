@@ -5,7 +5,7 @@ import {
   PutAppendArgsCodec,
   PutAppendReplyCodec,
   type GetArgs,
-} from "../../../proto/index.js";
+} from "../../support/kvServerRpc.js";
 import { RpcStatus, type Codec, type MethodDescriptor } from "../../../rpc/index.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import { readReplies, type ReplyFrame } from "../wireFrames.js";

@@ -5,7 +5,7 @@ import {
   kvServerRpcMethods,
   type GetArgs,
   type GetReply,
-} from "../../../proto/index.js";
+} from "../../support/kvServerRpc.js";
 import {
   RpcError,
   RpcStatus,

@@ -1,6 +1,6 @@
 /** Sends mutated ClientHellos, mixed with plaintext requests, to a port that accepts both. */
 import { connect as connectTls } from "node:tls";
-import { kvServerRpcMethods } from "../../../proto/index.js";
+import { kvServerRpcMethods } from "../../support/kvServerRpc.js";
 import { MprpcChannel } from "../../../rpc/index.js";
 import { callUnary } from "../../../rpc/api/stub.js";
 import { TestPki } from "../../support/certificates.js";

@@ -1,5 +1,5 @@
 /** Sends batches of inputs to a provider, checking for memory and handler leaks after each batch. */
-import { kvServerRpcMethods } from "../../../proto/index.js";
+import { kvServerRpcMethods } from "../../support/kvServerRpc.js";
 import { MprpcChannel } from "../../../rpc/index.js";
 import { callUnary } from "../../../rpc/api/stub.js";
 import { eventually } from "../../support/eventually.js";

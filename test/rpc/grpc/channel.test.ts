@@ -10,7 +10,7 @@ import {
 import { connect, type Socket } from "node:net";
 import { gzipSync } from "node:zlib";
 import { describe, expect, test, vi } from "vitest";
-import { kvServerRpc_Stub } from "../../../proto/index.js";
+import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import { GrpcChannel, GrpcServer } from "../../../rpc/grpc/index.js";
 import { MprpcController, RpcProvider } from "../../../rpc/index.js";
 import { listenOnLoopback } from "../../support/listen.js";

@@ -23,7 +23,7 @@ import {
   type RpcProviderOptions,
   type RpcService,
 } from "../../../rpc/index.js";
-import type { GetReply } from "../../../proto/index.js";
+import type { GetReply } from "../../support/kvServerRpc.js";
 import { closeLater, TestService, text, until } from "../support.js";
 import { encode } from "../../support/encoding.js";
 

@@ -1,6 +1,6 @@
 import { credentials, status } from "@grpc/grpc-js";
 import { describe, expect, test } from "vitest";
-import { kvServerRpc_Stub, kvServerRpcMethods } from "../../../proto/index.js";
+import { kvServerRpc_Stub, kvServerRpcMethods } from "../../support/kvServerRpc.js";
 import { MprpcController, type PeerIdentity, type ServerTlsOptions } from "../../../rpc/index.js";
 import { hasOpenssl, type Identity } from "../../support/certificates.js";
 import { GrpcClient, openGrpcChannel, startGrpc } from "./support.js";

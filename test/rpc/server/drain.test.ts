@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { kvServerRpc_Stub } from "../../../proto/index.js";
+import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import { MprpcController, RpcStatus } from "../../../rpc/index.js";
 import { goAwayFlag, rejectedFlag } from "../../../rpc/frames/framing.js";
 import {

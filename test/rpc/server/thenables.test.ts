@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import type { GetReply } from "../../../proto/index.js";
+import type { GetReply } from "../../support/kvServerRpc.js";
 import { RpcError, RpcStatus, type Interceptor } from "../../../rpc/index.js";
 import { collect, startFeed, texts, watch } from "../streamSupport.js";
 import { bytes, openChannel, startProvider, TestService, text } from "../support.js";

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { kvServerRpc_Stub } from "../../../proto/index.js";
+import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import type { CallOrigin } from "../../../rpc/index.js";
 import { hasOpenssl } from "../../support/certificates.js";
 import { eventually } from "../../support/eventually.js";

@@ -1,6 +1,6 @@
 import { X509Certificate } from "node:crypto";
 import { describe, expect, test } from "vitest";
-import { kvServerRpc_Stub } from "../../../proto/index.js";
+import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import type { ClientTlsOptions, TlsCredentials } from "../../../rpc/index.js";
 import { createSecretTls, type SharedSecret } from "../../../rpc/tls/sharedSecret.js";
 import { openChannel, startProvider, until } from "../support.js";

@@ -1,6 +1,6 @@
 import { connect as connectPlain } from "node:net";
 import { describe, expect, test } from "vitest";
-import { kvServerRpc_Stub } from "../../../proto/index.js";
+import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import {
   TlsFiles,
   type CallOrigin,

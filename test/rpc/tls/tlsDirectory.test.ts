@@ -1,7 +1,7 @@
 import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
-import { kvServerRpc_Stub } from "../../../proto/index.js";
+import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import { createClientTlsOptions, tlsDirectory, type PeerIdentity } from "../../../rpc/index.js";
 import {
   anyNodeName,

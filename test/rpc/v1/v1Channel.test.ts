@@ -1,10 +1,6 @@
 import { describe, expect, test } from "vitest";
-import {
-  GetReplyCodec,
-  RpcHeaderCodec,
-  type GetReply,
-  type RpcHeader,
-} from "../../../proto/index.js";
+import { RpcHeaderCodec, type RpcHeader } from "../../../proto/index.js";
+import { GetReplyCodec, type GetReply } from "../../support/kvServerRpc.js";
 import { MprpcController, RpcStatus } from "../../../rpc/index.js";
 import {
   bytes,

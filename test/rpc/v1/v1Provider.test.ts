@@ -7,7 +7,7 @@ import {
   PutAppendArgsCodec,
   type GetArgs,
   type PutAppendArgs,
-} from "../../../proto/index.js";
+} from "../../support/kvServerRpc.js";
 import { RpcError, RpcStatus } from "../../../rpc/index.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import { v1ReplyGapMs } from "../../../rpc/v1/v1Connection.js";

@@ -1,5 +1,6 @@
 import { describe, expect, test } from "vitest";
-import { kvServerRpcMethods, raftKVRpcProctoc } from "../../../proto/index.js";
+import { kvServerRpcMethods } from "../../../proto/index.js";
+import { raftKVRpcProctoc } from "../../support/kvServerRpc.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
 import { reliableNetwork, SimNetwork } from "../network.js";

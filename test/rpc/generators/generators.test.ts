@@ -1,0 +1,193 @@
+import { execFileSync } from "node:child_process";
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
+import {
+  CodeGeneratorRequestSchema,
+  CodeGeneratorResponseSchema,
+  FileDescriptorSetSchema,
+} from "@bufbuild/protobuf/wkt";
+import { beforeAll, expect, test } from "vitest";
+import { loadSchema } from "../../../rpc/gen/schema.js";
+import { execute } from "../../support/subprocess.js";
+import { Protos } from "../gen/support.js";
+
+/** Runs the real generators, and compiles and runs programs against the built package, as an application would. */
+
+const protos = new Protos("generators");
+const guide = readFileSync("docs/guides/generators.md", "utf8");
+const getBlocks = (language: string): string =>
+  [...guide.matchAll(new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\`$`, "gms"))]
+    .map(([, block]) => block)
+    .join("");
+
+const files = {
+  "shop.proto": getBlocks("proto"),
+  "common.proto": `syntax = "proto3";
+    package demo;
+    message Reply { message Text { string text = 1; bytes raw = 2; int64 big = 3; } }
+    message Request { bool shadowed = 9; }`,
+  // The type names are relative, partly qualified, absolute, nested, imported and shadowed.
+  "echo.proto": `syntax = "proto3";
+    package demo.v1;
+    import "common.proto";
+    message Request { string full_text = 1; bytes raw = 2; int64 big = 3; }
+    service Echo {
+      rpc Say(Request) returns (Reply.Text);
+      rpc Spell(v1.Request) returns (stream demo.Reply.Text);
+      rpc Join(stream .demo.v1.Request) returns (.demo.Reply.Text);
+      rpc SayEach(stream Request) returns (stream Reply.Text);
+      rpc Delete(Request) returns (Request);
+    }`,
+};
+
+const generators = {
+  pbjs: `import Long from "long";
+    import * as root from "./pbjs/echo.js";
+    const descriptor = rpc.fromPbjs(root, root.demo.v1.Echo, { schema: readFileSync("echo.binpb") });
+    const big = Long.fromString("9007199254740993");`,
+  es: `import { fromProtobufEs } from "mprpc-raft/protobuf-es";
+    import { Echo } from "./es/echo_pb.js";
+    const descriptor = fromProtobufEs(Echo);
+    const big = 9007199254740993n;`,
+  tsProto: `import { EchoDefinition } from "./tsProto/echo.js";
+    const descriptor = rpc.fromTsProto(EchoDefinition, { schema: readFileSync("echo.binpb") });
+    const big = 9007199254740993n;`,
+};
+
+const program = (header: string): string => `
+import { readFileSync } from "node:fs";
+import { GrpcChannel, GrpcServer } from "mprpc-raft/grpc";
+import * as rpc from "mprpc-raft/rpc";
+${header}
+
+const provider = new rpc.RpcProvider();
+provider.notifyService(rpc.createService(descriptor, {
+  async say({ fullText, raw, big }, controller) {
+    if (fullText === "" && !controller.isCanceled()) throw new rpc.RpcError(rpc.RpcStatus.NOT_FOUND, "no text");
+    return { text: fullText + raw.length, big };
+  },
+  async *spell({ fullText }) { for (const text of fullText) yield { text }; },
+  async join(requests) {
+    let text = "";
+    for await (const { fullText } of requests) text += fullText;
+    return { text };
+  },
+  async *sayEach(requests) { for await (const { fullText } of requests) yield { text: fullText.toUpperCase() }; },
+}));
+const server = new GrpcServer(provider);
+const host = "127.0.0.1";
+const { port } = await server.listen(host, 0);
+const getCode = (error: rpc.RpcError) => error.code;
+
+for (const channel of [new rpc.MprpcChannel(await provider.run(host, 0)), new GrpcChannel({ host, port })]) {
+  const stub = rpc.createStub(descriptor, channel);
+  const reply = await stub.say({ fullText: "a", big });
+  const seen: unknown[] = [reply.text, reply.raw.length, reply.big];
+  for await (const { text } of stub.spell({ fullText: "bc" })) seen.push(text);
+  seen.push((await stub.join([{ fullText: "d" }, { fullText: "e" }])).text);
+  for await (const { text } of stub.sayEach([{ fullText: "f" }, { fullText: "g" }])) seen.push(text);
+  seen.push(await stub.say({}).catch(getCode));
+  seen.push(await stub.delete({}).catch(getCode));
+  seen.push(await stub.say("text" as never).catch(getCode));
+  seen.push(await stub.say({}, { signal: AbortSignal.abort() }).catch(getCode));
+  console.log(seen.join(" "));
+  channel.close();
+}
+const post = { method: "POST", headers: { "content-type": "application/json" }, body: '{"fullText":"h","raw":"AAA="}' };
+console.log(await (await fetch("http://127.0.0.1:" + port + "/demo.v1.Echo/Say", post)).text());
+await server.close();
+await provider.close();
+
+export async function misuse(stub: rpc.Stub<typeof descriptor>) {
+  // @ts-expect-error
+  stub.say({ fullText: 1 });
+  // @ts-expect-error
+  stub.say({ shadowed: true });
+  // @ts-expect-error
+  (await stub.say({})).fullText;
+  // @ts-expect-error
+  stub.join({ fullText: "" });
+  // @ts-expect-error
+  stub.spell({}).then;
+  // @ts-expect-error
+  stub.sayEach([{ fullText: 1 }]);
+  // @ts-expect-error
+  stub.end;
+  // @ts-expect-error
+  rpc.createService(descriptor, { Say: () => ({}) });
+  // @ts-expect-error
+  rpc.createService(descriptor, { say: () => ({ text: 1 }) });
+  // @ts-expect-error
+  rpc.createService(descriptor, { say: ({ text }) => ({ text }) });
+  // @ts-expect-error
+  rpc.createService(descriptor, { spell: () => ({ text: "" }) });
+  // @ts-expect-error
+  rpc.createService(descriptor, { join: ({ fullText }) => ({ text: fullText }) });
+}
+`;
+
+/** Invokes a plugin as protoc does, so that the test needs only Node.js. */
+function runPlugin(script: string, parameter: string, out: string, schema: Uint8Array): void {
+  const protoFile = fromBinary(FileDescriptorSetSchema, schema).file;
+  const fileToGenerate = protoFile.map(({ name }) => name);
+  const request = create(CodeGeneratorRequestSchema, { protoFile, fileToGenerate, parameter });
+  const input = toBinary(CodeGeneratorRequestSchema, request);
+  const output = execFileSync(process.execPath, [`node_modules/${script}`], { input });
+  const { error, file } = fromBinary(CodeGeneratorResponseSchema, output);
+  if (error !== "") throw new Error(error);
+  for (const { name, content } of file) protos.write({ [`${out}/${name}`]: content });
+}
+
+beforeAll(async () => {
+  protos.write({ ...files, "guide.ts": getBlocks("ts") });
+  mkdirSync(protos.path("pbjs"));
+  const paths = [protos.path("shop.proto"), protos.path("echo.proto")];
+  const schema = loadSchema(paths, [protos.directory]).descriptorSet;
+  runPlugin(
+    "@bufbuild/protoc-gen-es/bin/protoc-gen-es",
+    "target=ts,import_extension=js",
+    "es",
+    schema,
+  );
+  runPlugin(
+    "ts-proto/protoc-gen-ts_proto",
+    "outputServices=generic-definitions,importSuffix=.js,forceLong=bigint",
+    "tsProto",
+    schema,
+  );
+  for (const name of ["shop", "echo"]) {
+    writeFileSync(protos.path(`${name}.binpb`), schema);
+    const flags = /npx pbjs ([^`]*)/.exec(guide)![1]!.replaceAll("shop", name);
+    await runNode(`../../node_modules/protobufjs-cli/bin/pbjs ${flags}`);
+  }
+  for (const [name, header] of Object.entries(generators))
+    protos.write({ [`${name}.ts`]: program(header) });
+  const compilerOptions = { strict: true, module: "nodenext", target: "es2023", types: ["node"] };
+  protos.write({ "tsconfig.json": JSON.stringify({ compilerOptions }) });
+  diagnostics = await runNode("../../node_modules/typescript/bin/tsc").catch(
+    (error: Error & { stdout: string }) => error.message + error.stdout,
+  );
+});
+
+let diagnostics: string;
+
+async function runNode(args: string): Promise<string> {
+  return (await execute(process.execPath, args.split(" "), { cwd: protos.directory })).stdout;
+}
+
+test("strict tsc accepts the programs, and rejects each misuse", () => {
+  expect(diagnostics).toBe("");
+});
+
+test.each(Object.keys(generators))(
+  "%s: all kinds of call work over mprpc and gRPC, and JSON works",
+  async (name) => {
+    const calls =
+      "a0 0 9007199254740993 b c de F G NOT_FOUND UNIMPLEMENTED INVALID_ARGUMENT CANCELLED";
+    expect(await runNode(`${name}.js`)).toBe(`${calls}\n${calls}\n{"text":"h2"}\n`);
+  },
+);
+
+test("the code in the guide prints the documented output", async () => {
+  expect(await runNode("guide.js")).toBe(getBlocks("text"));
+});

@@ -1,0 +1,86 @@
+import { expect, test } from "vitest";
+import * as root from "../../../proto/gen/kvServerRPC.js";
+import { fromProtobufEs } from "../../../rpc/generators/protobufEs.js";
+import { GrpcReflection, GrpcServer } from "../../../rpc/grpc/index.js";
+import {
+  createService,
+  createStub,
+  fromPbjs,
+  fromTsProto,
+  RpcProvider,
+  type Handlers,
+} from "../../../rpc/index.js";
+import { ServerReflection_Stub } from "../../../rpc/services/gen/services.js";
+import { Reflection_Stub, ReflectionService } from "../../../rpc/services/index.js";
+import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
+import { bytes, closeLater, openChannel, text } from "../support.js";
+
+const { kvServerRpc, GetArgs } = root.raftKVRpcProctoc;
+const descriptor = fromPbjs(root, kvServerRpc);
+
+class Store implements Partial<Handlers<typeof descriptor>> {
+  readonly #value = bytes("stored");
+
+  get() {
+    return { Value: this.#value };
+  }
+}
+
+async function serve(served = descriptor) {
+  const provider = new RpcProvider();
+  closeLater(() => provider.close());
+  provider.notifyService(createService(served, new Store()));
+  const { port } = await provider.run("127.0.0.1", 0);
+  return { provider, channel: openChannel(port) };
+}
+
+test("a stub from mprpc gen calls handlers that are methods of a class", async () => {
+  const { channel } = await serve();
+  expect(text((await new kvServerRpc_Stub(channel).Get({})).Value)).toBe("stored");
+});
+
+test("fullNames qualifies the name on the wire", async () => {
+  const qualified = fromPbjs(root, kvServerRpc, { fullNames: true });
+  expect(qualified.method.get.serviceName).toBe("raftKVRpcProctoc.kvServerRpc");
+  const { channel } = await serve(qualified);
+  expect(text((await createStub(qualified, channel).get({})).Value)).toBe("stored");
+});
+
+test("each feature that needs a schema says how to supply it", async () => {
+  const advice = /kvServerRpc has no schema.*schema option/;
+  const { fullName } = descriptor;
+  const { provider, channel } = await serve();
+  provider.notifyService(new ReflectionService(provider));
+  provider.notifyService(new GrpcReflection(provider));
+  await expect(new Reflection_Stub(channel).GetSchema({ service: fullName })).rejects.toThrow(
+    advice,
+  );
+  const replies = new ServerReflection_Stub(channel).ServerReflectionInfo([
+    { file_containing_symbol: fullName },
+  ]);
+  expect((await replies.next()).value?.error_response?.error_message).toMatch(advice);
+
+  const server = new GrpcServer(provider, { http: { routes: { "/get": `${fullName}/Get` } } });
+  closeLater(() => server.close());
+  const { port } = await server.listen("127.0.0.1", 0);
+  const post = { method: "POST", headers: { "content-type": "application/json" }, body: "{}" };
+  for (const [path, status] of [
+    [`${fullName}/Get`, 415],
+    ["get", 501],
+  ]) {
+    const response = await fetch(`http://127.0.0.1:${port}/${path}`, post);
+    expect(response.status).toBe(status);
+    expect(await response.text()).toMatch(advice);
+  }
+});
+
+test.each([
+  ["expected a service class", () => fromPbjs(root, GetArgs)],
+  ["pass the whole module", () => fromPbjs({}, kvServerRpc)],
+  ["must be a Uint8Array", () => fromPbjs(root, kvServerRpc, { schema: "kv.binpb" as never })],
+  ["generic-definitions", () => fromTsProto(undefined as never)],
+  ["protoc-gen-es", () => fromProtobufEs(kvServerRpc as never)],
+  ["the result of fromPbjs", () => createService(kvServerRpc as never, {})],
+])("a wrong argument is rejected: %s", (message, action) => {
+  expect(action).toThrow(message);
+});
