@@ -18,6 +18,7 @@ export interface Mutant extends Edit {
     | "peer"
     | "machines"
     | "server"
+    | "v1"
     | "members"
     | "backup"
     | "store"

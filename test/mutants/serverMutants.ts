@@ -15,7 +15,7 @@ export const serverMutants: readonly Mutant[] = [
   {
     name: "every v1 client is a stock clerk",
     breaks: "a unique client's retry on another connection is applied twice",
-    layer,
+    layer: "v1",
     file: "kvserver/cpp/kvServerRpcService.ts",
     from: "if (isStockClientId(clientId))",
     to: "if (clientId.length > 0)",
@@ -23,7 +23,7 @@ export const serverMutants: readonly Mutant[] = [
   {
     name: "stock clerks share a session",
     breaks: "the writes of a second stock clerk are acknowledged and discarded",
-    layer,
+    layer: "v1",
     file: "kvserver/cpp/stockClerks.ts",
     from: "return Buffer.concat([clientId, suffix]);",
     to: "return Buffer.concat([clientId]);",

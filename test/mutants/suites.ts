@@ -42,6 +42,11 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
       "test/raft/driver/snapshotReceiver.test.ts",
     ],
   },
+  v1: {
+    seeds: ["test/sim/servers/v1Clients.test.ts"],
+    scenarios: [],
+    rules: ["test/kvserver/cpp/v1Sessions.test.ts"],
+  },
   members: { ...servers, rules: ["test/kvserver/members/"] },
   backup: {
     seeds: ["test/kvserver/data/backup.test.ts", "test/kvserver/data/newCluster.test.ts"],
