@@ -143,7 +143,7 @@ export let getInternals: (clerk: Clerk) => { readonly calls: Calls; readonly lea
  * regardless of retries. Concurrent calls are unordered: await a put before starting a call that depends on it.
  *
  * ```ts
- * const clerk = new Clerk("config/nodes.conf");
+ * const clerk = new Clerk("nodes.conf");
  * await clerk.put("x", "1");
  * const value = await clerk.getString("x"); // undefined if the key does not exist
  * await clerk.close();

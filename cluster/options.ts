@@ -85,5 +85,5 @@ export const nodeTable = {
 export type NodeOptions = OptionValues<typeof nodeTable>;
 export const nodeDefaults: NodeOptions = getDefaults(nodeTable);
 
-/** Default port of a node that joins without `--listen`. Matches node 0 in `config/nodes.conf`. */
+/** Default port of a node that joins without `--listen`. Matches node 0 in `nodes.conf`. */
 export const defaultNodePort = 29_016;

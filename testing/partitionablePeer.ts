@@ -8,7 +8,7 @@ import type {
   TimeoutNow,
   TimeoutNowReply,
 } from "../raft/core/types.js";
-import { RaftRpcUtil, type RaftRpcUtilOptions } from "../raft/raftRpcUtil.js";
+import { RaftRpcUtil, type RaftRpcUtilOptions } from "../raft/raftRpcUtil/raftRpcUtil.js";
 import type { UnaryChannel } from "../rpc/api/service.js";
 import { RpcStatus } from "../rpc/api/status.js";
 

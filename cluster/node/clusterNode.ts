@@ -7,7 +7,7 @@ import { Peers } from "../../raft/transport/peers.js";
 import { newAppendEntriesMethod } from "../../raft/transport/raftMethods.js";
 import { Raft } from "../../raft/raft.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
-import type { RaftRpcUtilOptions } from "../../raft/raftRpcUtil.js";
+import type { RaftRpcUtilOptions } from "../../raft/raftRpcUtil/raftRpcUtil.js";
 import { rpcDefaults } from "../../rpc/options.js";
 import { RpcProvider, type ProviderLoad } from "../../rpc/rpcProvider.js";
 import { traceService } from "../../rpc/tracing.js";

@@ -3,8 +3,8 @@ import { nativeVersion } from "../../raft/core/clusterVersions.js";
 import type { Raft } from "../../raft/raft.js";
 import type { RaftConfig } from "../../raft/raftConfig.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
-import type { PeerOptions } from "../../raft/raftRpcUtil.js";
-import { RaftService } from "../../raft/raftService.js";
+import type { PeerOptions } from "../../raft/raftRpcUtil/raftRpcUtil.js";
+import { RaftService } from "../../raft/raftRpcUtil/raftService.js";
 import type { Peers } from "../../raft/transport/peers.js";
 import type { RpcOptions } from "../../rpc/options.js";
 

@@ -4,7 +4,7 @@ import { withMethods } from "../../rpc/api/service.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
 import type { AppendEntries, AppendEntriesReply } from "../core/types.js";
 import type { Raft } from "../raft.js";
-import { RaftService, type Done } from "../raftService.js";
+import { RaftService, type Done } from "../raftRpcUtil/raftService.js";
 import { ThrottledLog } from "../transport/throttledLog.js";
 import { newAppendEntriesMethod, toSnapshotResponse } from "../transport/raftMethods.js";
 import type { CppNodeAddresses } from "./cppNodeAddresses.js";

@@ -4,7 +4,7 @@ import {
   RaftRpcUtil,
   type PeerChannel,
   type RaftRpcUtilOptions,
-} from "../raftRpcUtil.js";
+} from "../raftRpcUtil/raftRpcUtil.js";
 import type { MonitoredPeer } from "./maybeCppPeer.js";
 
 /** RPC timeout for C++ nodes, which may drop requests silently. It must be below their 300 ms election timeout. */

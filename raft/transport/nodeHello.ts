@@ -70,7 +70,7 @@ export interface NodeHandshakeOptions {
   ) => void;
   /** The software version, which peers include in their logs. */
   readonly version?: string;
-  /** Receives peer connection events and provides the cluster version that peers must support. @internal */
+  /** Learns from the handshakes which log formats the peers support. Required with a `KvServer`. */
   readonly raft?: Pick<
     Raft,
     "clusterVersion" | "knownVersion" | "setSupportedVersion" | "nodeConnected"

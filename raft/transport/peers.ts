@@ -8,7 +8,11 @@ import { nativeVersion } from "../core/clusterVersions.js";
 import { getVoterIds, withoutSecrets, type Member, type Members } from "../core/members.js";
 import type { Raft } from "../raft.js";
 import type { RaftPeer } from "../raftPeer.js";
-import { RaftRpcUtil, type PeerOptions, type RaftRpcUtilOptions } from "../raftRpcUtil.js";
+import {
+  RaftRpcUtil,
+  type PeerOptions,
+  type RaftRpcUtilOptions,
+} from "../raftRpcUtil/raftRpcUtil.js";
 import {
   chooseCluster,
   getNodeName,

@@ -349,7 +349,7 @@ describe("the node addresses", () => {
       seen.push(`${node.host}:${node.port}`);
       return nodes[0]!;
     };
-    const clerk = new Clerk("config/nodes.conf", { connect });
+    const clerk = new Clerk("nodes.conf", { connect });
     expect(clerk).toBeInstanceOf(Clerk);
     expect(seen).toEqual(["127.0.0.1:29016", "127.0.0.1:29017", "127.0.0.1:29018"]);
   });

@@ -24,7 +24,7 @@ function run(
   terminal: Partial<TestTerminal> = {},
 ): Promise<CommandResult> {
   const settings = { environment: cluster.clock, connect: () => cluster.node(1) };
-  const env = { KV_NODES: "config/nodes.conf" };
+  const env = { KV_NODES: "nodes.conf" };
   return cluster.wait(runInTerminal(command(settings), args, { env, ...terminal }));
 }
 

@@ -39,7 +39,7 @@ function start(
         );
       }),
   );
-  const terminal = { env: { KV_NODES: "config/nodes.conf" }, ...provided };
+  const terminal = { env: { KV_NODES: "nodes.conf" }, ...provided };
   return runInTerminal(command, args, terminal);
 }
 

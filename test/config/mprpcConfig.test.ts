@@ -178,7 +178,7 @@ describe("loadFile", () => {
   });
 
   test("reads the config file that ships with the package", () => {
-    const path = join(import.meta.dirname, "../../config/nodes.conf");
+    const path = join(import.meta.dirname, "../../nodes.conf");
     expect(MprpcConfig.loadFile(path).nodes).toMatchObject([
       { host: "127.0.0.1", port: 29016 },
       { host: "127.0.0.1", port: 29017 },

@@ -210,7 +210,7 @@ export const electionMutants: readonly Mutant[] = [
     name: "vote deadline ignores the disk",
     breaks: "RequestVote times out before a slow disk has saved the vote",
     layer: "peer",
-    file: "raft/raftRpcUtil.ts",
+    file: "raft/raftRpcUtil/raftRpcUtil.ts",
     from: "request.preVote ? 0 : voteSyncsMs",
     to: "0",
   },

@@ -3,7 +3,7 @@ import type { Mutant } from "./mutant.js";
 const handshake = "raft/transport/nodeHandshake.ts";
 const hello = "raft/transport/nodeHello.ts";
 const peers = "raft/transport/peers.ts";
-const peer = "raft/raftRpcUtil.ts";
+const peer = "raft/raftRpcUtil/raftRpcUtil.ts";
 const sender = "raft/driver/snapshotSender.ts";
 const directoryFile = "raft/transport/peerDirectory.ts";
 const layer = "peer";
@@ -54,7 +54,7 @@ export const peerMutants: readonly Mutant[] = [
     name: "node impersonates a peer",
     breaks: "an authenticated node can send requests with another node's id",
     layer,
-    file: "raft/raftService.ts",
+    file: "raft/raftRpcUtil/raftService.ts",
     from: "principal.member === from && principal.isMember;",
     to: "from >= 0 && principal.isMember;",
   },
@@ -70,7 +70,7 @@ export const peerMutants: readonly Mutant[] = [
     name: "removed nodes stay connected",
     breaks: "a replaced node can keep sending Raft requests until its connection closes",
     layer,
-    file: "raft/raftService.ts",
+    file: "raft/raftRpcUtil/raftService.ts",
     from: "principal.member === from && principal.isMember;",
     to: "principal.member === from;",
   },

@@ -13,7 +13,7 @@ const bundle = "dist/cjs/bundle.js";
 
 test("the package is small, and has no tests, tools or sources that the docs don't link to", () => {
   const expected =
-    /^(\w+\.md|LICENSE|package\.json|config\/nodes\.conf|proto\/\w+\.proto|(deploy|dist|docs|examples)\/.*)$/;
+    /^(\w+\.md|LICENSE|package\.json|nodes\.conf|proto\/\w+\.proto|(deploy|dist|docs|examples)\/.*)$/;
   const others = installed.files.filter((file) => !expected.test(file));
   expect(others.sort()).toEqual(["cluster/admin/types.ts", "test/README.md"]);
   const unwanted = /^dist\/(bench|site|test)\/|\.map$|\.test\.|node_modules/;

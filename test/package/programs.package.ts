@@ -58,10 +58,7 @@ async function run(code: string, env = process.env): Promise<string> {
 
 it("the Clerk", async () => {
   const [, section] = readPage("README.md").split("\n## The Clerk\n");
-  const code = blocks(section!.split("\n## ")[0]!, "ts").replace(
-    "config/nodes.conf",
-    await startServer(),
-  );
+  const code = blocks(section!.split("\n## ")[0]!, "ts").replace("nodes.conf", await startServer());
   expect(await runTyped(code)).toBe("true\n1 Grace\n2 Barbara\nreset\n");
 });
 
@@ -98,12 +95,12 @@ it.each(["rpc", "grpc"])(
 
 it.each(["data-model", "locks"])("the code in docs/guides/%s.md runs", async (name) => {
   const page = readPage(`docs/guides/${name}.md`);
-  const code = blocks(page, "ts").replace("config/nodes.conf", await startServer());
+  const code = blocks(page, "ts").replace("nodes.conf", await startServer());
   expect(await runTyped(code)).toBe(blocks(page, "text"));
 });
 
 it("the code in docs/guides/adapters.md runs", async () => {
   const page = readPage("docs/guides/adapters.md");
-  const code = blocks(page, "js").replace("config/nodes.conf", await startServer());
+  const code = blocks(page, "js").replace("nodes.conf", await startServer());
   expect(await run(code, { ...process.env, COOKIE_SECRET: "secret" })).toBe(blocks(page, "text"));
 });

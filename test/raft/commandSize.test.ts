@@ -6,7 +6,7 @@ import type { WalPersister } from "../../raft/persister/walPersister.js";
 import { Raft } from "../../raft/raft.js";
 import { raftService } from "../../raft/transport/raftMethods.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
-import { RaftRpcUtil } from "../../raft/raftRpcUtil.js";
+import { RaftRpcUtil } from "../../raft/raftRpcUtil/raftRpcUtil.js";
 import { RpcProvider } from "../../rpc/rpcProvider.js";
 import { eventually } from "../support/eventually.js";
 import { MemoryDisk } from "../support/memoryDisk.js";

@@ -4,7 +4,7 @@ import { ApplyChan } from "../../raft/applyChan.js";
 import { Raft } from "../../raft/raft.js";
 import { raftService } from "../../raft/transport/raftMethods.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
-import { RaftService } from "../../raft/raftService.js";
+import { RaftService } from "../../raft/raftRpcUtil/raftService.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { eventually } from "../support/eventually.js";

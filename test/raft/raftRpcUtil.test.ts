@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import type { InstallSnapshot } from "../../raft/core/types.js";
 import { CppRpcUtil } from "../../raft/cpp/cppRpcUtil.js";
 import { raftDefaults } from "../../raft/options.js";
-import { RaftRpcUtil, type PeerChannel } from "../../raft/raftRpcUtil.js";
+import { RaftRpcUtil, type PeerChannel } from "../../raft/raftRpcUtil/raftRpcUtil.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { slowestLinkBytesPerSecond } from "../../rpc/options.js";
 import { appendEntries, requestVote } from "./core/harness.js";

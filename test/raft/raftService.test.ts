@@ -3,7 +3,7 @@ import { silentLogger } from "../../lib/logger.js";
 import { CppNodeAddresses } from "../../raft/cpp/cppNodeAddresses.js";
 import { CppRaftService } from "../../raft/cpp/cppRaftService.js";
 import type { Raft } from "../../raft/raft.js";
-import { RaftService } from "../../raft/raftService.js";
+import { RaftService } from "../../raft/raftRpcUtil/raftService.js";
 import { raftService } from "../../raft/transport/raftMethods.js";
 import { MprpcController, type CallOrigin } from "../../rpc/mprpcController.js";
 import { RpcStatus } from "../../rpc/api/status.js";

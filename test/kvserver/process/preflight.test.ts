@@ -124,7 +124,7 @@ describe("--rebuild leaves the data directory in place", () => {
 test.each([
   ["-f TMP/new.conf -n 3 --set colour=red", "unknown setting colour"],
   ["-f TMP/new.conf -n 3 --certs TMP/certs", "-n and --certs are mutually exclusive"],
-  ["-f config/nodes.conf --set colour=red", "unknown setting colour"],
+  ["-f nodes.conf --set colour=red", "unknown setting colour"],
   ["-f TMP/one.conf -i 0 --set colour=red", "unknown setting colour"],
 ])("%s creates no config file and no cluster key", async (line, message) => {
   await writeFile(path.join(dir, "one.conf"), "node0ip=127.0.0.1\nnode0port=1\n");

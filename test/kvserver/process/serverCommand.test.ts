@@ -98,7 +98,7 @@ describe("the command line", () => {
 
   test("does not start a cluster with a client certificate", async () => {
     const env = { KV_CERTS: "config" };
-    const { code, err } = await runInTerminal(command, ["-f", "config/nodes.conf"], { env });
+    const { code, err } = await runInTerminal(command, ["-f", "nodes.conf"], { env });
     expect(code).toBe(1);
     expect(err).toContain("config: subdirectory node0 is missing");
     expect(err).toContain("unset KV_CERTS");

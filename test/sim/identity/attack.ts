@@ -1,7 +1,7 @@
 import { noBytes } from "../../../lib/bytes.js";
 import { nativeVersion } from "../../../raft/core/clusterVersions.js";
 import { firstMembers, type Members } from "../../../raft/core/members.js";
-import { RaftRpcUtil } from "../../../raft/raftRpcUtil.js";
+import { RaftRpcUtil } from "../../../raft/raftRpcUtil/raftRpcUtil.js";
 import { MemberKey } from "../../../raft/transport/memberKey.js";
 import { NodeHandshake } from "../../../raft/transport/nodeHandshake.js";
 import { PeerDirectory } from "../../../raft/transport/peerDirectory.js";

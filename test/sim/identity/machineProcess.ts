@@ -10,7 +10,7 @@ import { nativeVersion } from "../../../raft/core/clusterVersions.js";
 import { decodeMembers, firstMembers, type Members } from "../../../raft/core/members.js";
 import type { StorageFs } from "../../../raft/persister/disk/storageFs.js";
 import { Raft } from "../../../raft/raft.js";
-import { RaftService } from "../../../raft/raftService.js";
+import { RaftService } from "../../../raft/raftRpcUtil/raftService.js";
 import { getMemberFilePath, writeMemberFile } from "../../../raft/transport/memberFile.js";
 import { MemberKey } from "../../../raft/transport/memberKey.js";
 import { NodeHandshake, type NodeIdentity } from "../../../raft/transport/nodeHandshake.js";

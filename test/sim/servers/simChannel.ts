@@ -1,6 +1,6 @@
 import type { ServerChannel } from "../../../clerk/raftServerRpcUtil.js";
 import { copyBytes } from "../../../lib/freshBytes.js";
-import type { PeerChannel } from "../../../raft/raftRpcUtil.js";
+import type { PeerChannel } from "../../../raft/raftRpcUtil/raftRpcUtil.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import type { MethodDescriptor, StreamFlow, StreamSink } from "../../../rpc/api/service.js";

@@ -1,18 +1,18 @@
-import { getErrorCode, isError, getErrorMessage } from "../lib/errors.js";
-import { silentLogger, type Logger } from "../lib/logger.js";
-import { raftRpcMethods } from "../proto/index.js";
-import { probeTimeoutMs } from "../proto/limits.js";
-import type { ServerAddress } from "../rpc/client/dial.js";
-import { MprpcChannel, type SeveralAddresses } from "../rpc/mprpcChannel.js";
-import { MprpcController } from "../rpc/mprpcController.js";
-import type { ChannelCredentials } from "../rpc/api/authentication.js";
-import type { UnaryChannel } from "../rpc/api/service.js";
-import { callUnary } from "../rpc/api/stub.js";
-import { rpcDefaults, maxTransferMs, type RpcOptions } from "../rpc/options.js";
-import type { ClientTlsOptions } from "../rpc/tls/tlsOptions.js";
-import { RpcStatus, type RpcError } from "../rpc/api/status.js";
-import { maxSyncMs } from "./core/coreOptions.js";
-import { createTermQuery } from "./core/index.js";
+import { getErrorCode, isError, getErrorMessage } from "../../lib/errors.js";
+import { silentLogger, type Logger } from "../../lib/logger.js";
+import { raftRpcMethods } from "../../proto/index.js";
+import { probeTimeoutMs } from "../../proto/limits.js";
+import type { ServerAddress } from "../../rpc/client/dial.js";
+import { MprpcChannel, type SeveralAddresses } from "../../rpc/mprpcChannel.js";
+import { MprpcController } from "../../rpc/mprpcController.js";
+import type { ChannelCredentials } from "../../rpc/api/authentication.js";
+import type { UnaryChannel } from "../../rpc/api/service.js";
+import { callUnary } from "../../rpc/api/stub.js";
+import { rpcDefaults, maxTransferMs, type RpcOptions } from "../../rpc/options.js";
+import type { ClientTlsOptions } from "../../rpc/tls/tlsOptions.js";
+import { RpcStatus, type RpcError } from "../../rpc/api/status.js";
+import { maxSyncMs } from "../core/coreOptions.js";
+import { createTermQuery } from "../core/index.js";
 import type {
   AppendEntries,
   AppendEntriesReply,
@@ -22,9 +22,9 @@ import type {
   RequestVoteReply,
   TimeoutNow,
   TimeoutNowReply,
-} from "./core/types.js";
-import { raftDefaults, type RaftOptions } from "./options.js";
-import { appendOverheadBytes } from "./transport/raftCodec.js";
+} from "../core/types.js";
+import { raftDefaults, type RaftOptions } from "../options.js";
+import { appendOverheadBytes } from "../transport/raftCodec.js";
 import {
   fromSnapshotResponse,
   fromVoteReply,
@@ -32,9 +32,9 @@ import {
   toSnapshotRequest,
   toVoteArgs,
   type AppendEntriesMethod,
-} from "./transport/raftMethods.js";
-import { ThrottledLog } from "./transport/throttledLog.js";
-import type { RaftPeer } from "./raftPeer.js";
+} from "../transport/raftMethods.js";
+import { ThrottledLog } from "../transport/throttledLog.js";
+import type { RaftPeer } from "../raftPeer.js";
 
 /** Worst-case vote latency of three fsyncs: the one in progress, the new term and the vote. */
 const voteSyncsMs = 3 * maxSyncMs;
