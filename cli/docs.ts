@@ -41,7 +41,7 @@ export const command: Command = {
 /** Returns the pages by name, with the guides first. A guide's name omits its directory. */
 function readPages(directory: string): Map<string, string> {
   const files = readdirSync(directory, { recursive: true, encoding: "utf8" })
-    .filter((file) => file.endsWith(".md"))
+    .filter((file) => file.endsWith(".md") && !file.startsWith(`site${path.sep}`))
     .map((file) => file.replaceAll(path.sep, "/"))
     .sort((a, b) => +b.startsWith("guides/") - +a.startsWith("guides/") || a.localeCompare(b));
   return new Map(

@@ -21,9 +21,9 @@ export {
   type StartNodeOptions,
   type StoreSettings,
 } from "./startNode.js";
-export { ReplicaError, replicaErrorCodes, type ReplicaErrorCode } from "./replica/replicaError.js";
-export type { ReplicaCallOptions, ReplicaCalls } from "./replica/replicatedMachine.js";
-export type { SnapshotChunk, SnapshotData, StateMachine } from "./replica/stateMachine.js";
+export { ReplicaError, replicaErrorCodes, type ReplicaErrorCode } from "./machine/replicaError.js";
+export type { ReplicaCallOptions, ReplicaCalls } from "./machine/replicatedMachine.js";
+export type { SnapshotChunk, SnapshotData, StateMachine } from "./machine/stateMachine.js";
 export {
   startReplica,
   type Replica,

@@ -9,7 +9,7 @@ import type { NodeStatus } from "../proto/status.js";
 import { StorageError } from "../raft/persister/disk/storageError.js";
 import { RpcError } from "../rpc/api/status.js";
 import type { WorkerOptions } from "./options.js";
-import type { CustomMachine } from "./replica/link.js";
+import type { CustomMachine } from "./machine/link.js";
 
 /** The application to run. A custom state machine lives in the application's thread, behind `port`. */
 export type ApplicationSpec =

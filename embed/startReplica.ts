@@ -6,8 +6,8 @@ import {
   ReplicatedMachine,
   type ReplicaCallOptions,
   type ReplicaCalls,
-} from "./replica/replicatedMachine.js";
-import type { StateMachine } from "./replica/stateMachine.js";
+} from "./machine/replicatedMachine.js";
+import type { StateMachine } from "./machine/stateMachine.js";
 
 /**
  * The settings of a replica. Names that end in `Ms` are in milliseconds, and those that end in `Bytes` in bytes. A

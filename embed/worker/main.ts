@@ -1,4 +1,4 @@
-/** The entry point of the worker thread. It runs from dist/cjs, also in tests: `node scripts/build.mjs cjs` updates that. */
+/** The entry point of the worker thread. It runs from dist/cjs, also in tests: `node tools/build.mjs cjs` updates that. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { parentPort, workerData } from "node:worker_threads";
 import { silentLogger, type Logger } from "../../lib/logger.js";
@@ -25,7 +25,7 @@ function post(message: FromWorker): void {
 
 async function loadApplication(spec: ApplicationSpec): Promise<EmbeddedApplication> {
   if (spec.kind === "kv") return (await import("./store.js")).embeddedStore;
-  const { CustomApplication, readCustomSettings } = await import("../replica/customApplication.js");
+  const { CustomApplication, readCustomSettings } = await import("../machine/customApplication.js");
   const application = new CustomApplication(spec);
   return { application, readSettings: readCustomSettings, canRebuild: false };
 }

@@ -1,8 +1,8 @@
 import keyvTestSuite, { keyvIteratorTests } from "@keyv/test-suite";
 import { Keyv } from "keyv";
 import * as vitest from "vitest";
-import { KeyvClerk } from "../../adapters/keyv.js";
-import { startTestCluster, type TestCluster } from "../../testing/index.js";
+import { KeyvClerk } from "../../clerk/adapters/keyv.js";
+import { startTestCluster, type TestCluster } from "../../embed/testing/index.js";
 import { putMany } from "./support.js";
 
 const { afterAll, beforeAll, describe, expect, test } = vitest;

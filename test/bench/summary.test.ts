@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import { summarizeEtcd } from "../../bench/report/page.js";
-import type { Row } from "../../bench/support/results.js";
+import { summarizeEtcd } from "../../tools/bench/report/page.js";
+import type { Row } from "../../tools/bench/support/results.js";
 
 /** Creates a workload in which etcd serves 100 requests per second in every round. */
 function createRow(name: string, rates: number[]): Row {

@@ -5,7 +5,7 @@ import { RaftServerRpcUtil } from "../../clerk/raftServerRpcUtil.js";
 import { Outcome } from "../../proto/keyValue.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { MprpcChannel } from "../../rpc/index.js";
-import { startTestCluster, type TestCluster } from "../../testing/index.js";
+import { startTestCluster, type TestCluster } from "../../embed/testing/index.js";
 import { eventually } from "../support/eventually.js";
 import { getFailure } from "./harness.js";
 

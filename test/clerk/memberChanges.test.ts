@@ -1,6 +1,6 @@
 import { beforeEach, expect, test } from "vitest";
 import { Clerk } from "../../clerk/index.js";
-import type { TestCluster } from "../../testing/index.js";
+import type { TestCluster } from "../../embed/testing/index.js";
 import { eventually } from "../support/eventually.js";
 import { startNodes } from "../support/fixtures.js";
 

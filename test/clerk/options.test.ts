@@ -1,10 +1,10 @@
 import { describe, expect, it } from "vitest";
-import { ClerkStore } from "../../adapters/expressSession.js";
-import { KeyvClerk } from "../../adapters/keyv.js";
+import { ClerkStore } from "../../clerk/adapters/expressSession.js";
+import { KeyvClerk } from "../../clerk/adapters/keyv.js";
 import { Clerk, type ClerkNodes } from "../../clerk/index.js";
 import { GrpcServer } from "../../rpc/grpc/index.js";
 import { BalancedChannel, MprpcChannel, MprpcController, RpcProvider } from "../../rpc/index.js";
-import { startTestCluster } from "../../testing/index.js";
+import { startTestCluster } from "../../embed/testing/index.js";
 import { getFailure, harness } from "./harness.js";
 
 type Use = (clerk: Clerk, options: never) => unknown;

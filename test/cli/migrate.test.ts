@@ -1,7 +1,7 @@
 import { Readable } from "node:stream";
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { command } from "../../cli/migrate.js";
-import { startTestCluster, type TestCluster } from "../../testing/index.js";
+import { startTestCluster, type TestCluster } from "../../embed/testing/index.js";
 import { runInTerminal, type CommandResult } from "../support/terminal.js";
 
 /** `mprpc migrate copy` between two nodes. test/interop/migration.interop.ts uses C++ nodes. */

@@ -8,7 +8,7 @@ import { command as user } from "../../cli/user.js";
 import { diagnose } from "../../cluster/admin/diagnosis/diagnosis.js";
 import type { Command } from "../../lib/commandLine.js";
 import { freePorts } from "../support/freePorts.js";
-import { startTestCluster } from "../../testing/index.js";
+import { startTestCluster } from "../../embed/testing/index.js";
 import { createStatuses } from "../kvserver/admin/status.js";
 import { eventually } from "../support/eventually.js";
 import { outputOf, runInTerminal } from "../support/terminal.js";

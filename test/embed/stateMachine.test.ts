@@ -4,8 +4,8 @@ import { buffer, json } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { bytes } from "../../clerk/index.js";
-import type { StateMachine } from "../../embed/replica/stateMachine.js";
-import { startTestCluster, type TestReplicaClusterOptions } from "../../testing/index.js";
+import type { StateMachine } from "../../embed/machine/stateMachine.js";
+import { startTestCluster, type TestReplicaClusterOptions } from "../../embed/testing/index.js";
 import { eventually } from "../support/eventually.js";
 
 /** Records every command, so that a lost or repeated one shows. */

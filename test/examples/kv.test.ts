@@ -4,7 +4,7 @@ import { followConfig } from "../../examples/kv/liveConfig.js";
 import { FeatureFlags } from "../../examples/kv/featureFlags.js";
 import { isAllowed } from "../../examples/kv/rateLimiter.js";
 import { leadAndWork } from "../../examples/kv/worker.js";
-import { startTestCluster, type TestCluster } from "../../testing/index.js";
+import { startTestCluster, type TestCluster } from "../../embed/testing/index.js";
 import { getFailure } from "../clerk/harness.js";
 import { eventually } from "../support/eventually.js";
 

@@ -5,7 +5,7 @@ import type { Clerk } from "../../clerk/index.js";
 import { kvServerRpcMethods } from "../../proto/index.js";
 import { GetArgsCodec, GetReplyCodec, PutAppendArgsCodec } from "../support/kvServerRpc.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
-import { startTestCluster, type TestCluster } from "../../testing/index.js";
+import { startTestCluster, type TestCluster } from "../../embed/testing/index.js";
 import { waitTimeoutMs } from "../support/eventually.js";
 import { encode } from "../support/encoding.js";
 import { openChannel, RawSocket } from "../rpc/support.js";

@@ -1,7 +1,7 @@
 import type { Mutant } from "./mutant.js";
 
 const layer = "replica";
-const runner = "embed/replica/machineRunner.ts";
+const runner = "embed/machine/machineRunner.ts";
 
 /** A custom state machine, and the link between its thread and the node's. */
 export const replicaMutants: readonly Mutant[] = [
@@ -9,7 +9,7 @@ export const replicaMutants: readonly Mutant[] = [
     name: "barrier without a leader",
     breaks: "readBarrier resolves on a partitioned replica",
     layer,
-    file: "embed/replica/customApplication.ts",
+    file: "embed/machine/customApplication.ts",
     from: "if (ageMs < 0) return this.#retry(callId, 0, () => this.#read(callId));",
     to: "",
   },
@@ -33,7 +33,7 @@ export const replicaMutants: readonly Mutant[] = [
     name: "snapshot overtakes its commands",
     breaks: "a snapshot lacks the last commands before its index",
     layer,
-    file: "embed/replica/remoteMachine.ts",
+    file: "embed/machine/remoteMachine.ts",
     from: "snapshot(kind: SnapshotKind): RawSnapshot { void this.flush();",
     to: "snapshot(kind: SnapshotKind): RawSnapshot {",
   },
@@ -57,7 +57,7 @@ export const replicaMutants: readonly Mutant[] = [
     name: "lost result reported as not applied",
     breaks: "a command that a snapshot contains is reported as rejected",
     layer,
-    file: "embed/replica/customApplication.ts",
+    file: "embed/machine/customApplication.ts",
     from: 'error.mayHaveHappened ? "RESULT_LOST" : "INVALID_ARGUMENT"',
     to: '"INVALID_ARGUMENT"',
   },

@@ -13,10 +13,10 @@ const bundle = "dist/cjs/bundle.js";
 
 test("the package is small, and has no tests, tools or sources that the docs don't link to", () => {
   const expected =
-    /^(\w+\.md|LICENSE|package\.json|nodes\.conf|proto\/\w+\.proto|(deploy|dist|docs|examples)\/.*)$/;
+    /^(\w+\.md|LICENSE|package\.json|nodes\.conf|proto\/\w+\.proto|(dist|docs|examples)\/.*)$/;
   const others = installed.files.filter((file) => !expected.test(file));
   expect(others.sort()).toEqual(["cluster/admin/types.ts", "test/README.md"]);
-  const unwanted = /^dist\/(bench|site|test)\/|\.map$|\.test\.|node_modules/;
+  const unwanted = /^(dist\/tools|dist\/test|docs\/site)\/|\.map$|\.test\.|node_modules/;
   expect(installed.files.filter((file) => unwanted.test(file))).toEqual([]);
   expect(installed.unpackedBytes).toBeLessThan(10_000_000);
 });
@@ -37,7 +37,7 @@ test("messages cite the docs as commands that work, and not as paths", async () 
   // The bundle has no comments, and continues long strings with a backslash.
   const code = read(bundle).replaceAll("\\\n", "");
   expect(code.match(/.{0,40}\b(docs|deploy|examples)\/[\w/-]+\.\w+/g)).toBeNull();
-  const texts = installed.files.filter((file) => /^(deploy|docs)\/.*\.(ya?ml|sh|json)$/.test(file));
+  const texts = installed.files.filter((file) => /^(examples\/deploy|docs)\/.*\.(ya?ml|sh|json)$/.test(file));
   const cited = [code, ...texts.map(read)].join().matchAll(/"mprpc (docs[ a-z/-]*)\\?"/g);
   const commands = new Set([...cited].map(([, command]) => command!));
   expect(commands.size).toBeGreaterThan(10);

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { startTestCluster } from "../../testing/index.js";
+import { startTestCluster } from "../../embed/testing/index.js";
 import { runClerkProgram } from "../support/clerkProgram.js";
 import { freePorts } from "../support/freePorts.js";
 import { startProcesses } from "../support/fixtures.js";

@@ -1,4 +1,4 @@
-/** Runs the files in deploy/ where possible on this machine, and validates the rest. */
+/** Runs the files in examples/deploy/ where possible on this machine, and validates the rest. */
 import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { chmod, mkdir, readdir, readFile, rm, symlink, writeFile } from "node:fs/promises";
@@ -17,7 +17,7 @@ import { hasTool } from "../support/tools.js";
 import { execute } from "../support/subprocess.js";
 import { closeLater } from "../support/cleanup.js";
 
-const deploy = path.join(root, "deploy");
+const deploy = path.join(root, "examples/deploy");
 const clusterPort = "29016";
 
 interface Manifest {

@@ -21,7 +21,7 @@ import {
   traceChannel,
   traceService,
 } from "../../rpc/index.js";
-import { startTestCluster } from "../../testing/index.js";
+import { startTestCluster } from "../../embed/testing/index.js";
 import { echo, join, keys, Upload } from "./requestSupport.js";
 import { collect, endless, Feed, get, watch } from "./streamSupport.js";
 import { closeAll, openChannel, serve, startProvider, text, until } from "./support.js";

@@ -4,7 +4,7 @@ import path from "node:path";
 import { expect, test } from "vitest";
 import { tempDir } from "../support/tempDir.js";
 
-const script = new URL("../../scripts/build.mjs", import.meta.url).pathname;
+const script = new URL("../../tools/build.mjs", import.meta.url).pathname;
 
 test("a build is stale after a source change, but not after npm start has written data", async () => {
   const folder = tempDir();

@@ -25,9 +25,9 @@ import { callUnary } from "../../rpc/api/stub.js";
 import type { MethodDescriptor } from "../../rpc/api/service.js";
 import { MprpcChannel, type MprpcChannelOptions } from "../../rpc/mprpcChannel.js";
 import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
-import { defaultSettings } from "../../testing/localCluster.js";
-import type { Traffic } from "../../testing/partitionablePeer.js";
-import { TestCluster } from "../../testing/testCluster.js";
+import { defaultSettings } from "../../embed/testing/localCluster.js";
+import type { Traffic } from "../../embed/testing/partitionablePeer.js";
+import { TestCluster } from "../../embed/testing/testCluster.js";
 import { freePorts } from "./freePorts.js";
 import { eventually, waitTimeoutMs } from "./eventually.js";
 

@@ -14,7 +14,7 @@ import type {
 } from "../../raft/core/types.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
 import { silentLogger } from "../../lib/logger.js";
-import { NodeGroup } from "../../testing/nodeGroup.js";
+import { NodeGroup } from "../../embed/testing/nodeGroup.js";
 import { eventually, waitTimeoutMs } from "./eventually.js";
 import { closeAfterTest } from "./fixtures.js";
 

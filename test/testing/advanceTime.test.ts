@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { Clerk } from "../../clerk/index.js";
 import { getLogTime } from "../../cluster/replica/entries.js";
-import { startTestCluster, type TestCluster } from "../../testing/index.js";
+import { startTestCluster, type TestCluster } from "../../embed/testing/index.js";
 
 const hourMs = 3_600_000;
 const weekMs = 7 * 24 * hourMs;

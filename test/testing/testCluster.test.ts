@@ -6,7 +6,7 @@ import { setImmediate } from "node:timers/promises";
 import { promisify } from "node:util";
 import { expect, it } from "vitest";
 import { Clerk } from "../../clerk/index.js";
-import { startTestCluster } from "../../testing/index.js";
+import { startTestCluster } from "../../embed/testing/index.js";
 import { eventually } from "../support/eventually.js";
 
 it("keeps its data across a full restart", async () => {
@@ -101,7 +101,7 @@ it("can be closed while nodes are starting or stopping, as after a test timeout"
 
 it("leaks no handles or files", async () => {
   const temporary = await mkdtemp(path.join(tmpdir(), "leaves-nothing-"));
-  const module = new URL("../../dist/testing/index.js", import.meta.url).href;
+  const module = new URL("../../dist/embed/testing/index.js", import.meta.url).href;
   const code = `import { startTestCluster } from "${module}";
     const cluster = await startTestCluster();
     await cluster.clerk().put("x", "1");

@@ -9,7 +9,7 @@ import { freePorts } from "../../support/freePorts.js";
 import { AccessMethods } from "../../../proto/index.js";
 import { callUnary } from "../../../rpc/api/stub.js";
 import { MprpcChannel } from "../../../rpc/mprpcChannel.js";
-import { startTestCluster, type TestCluster } from "../../../testing/index.js";
+import { startTestCluster, type TestCluster } from "../../../embed/testing/index.js";
 import { rawClient } from "../../rpc/support.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 

@@ -1,0 +1,139 @@
+/**
+ * A session store for Express. Requires the `express-session` package.
+ * @module
+ */
+
+import session, { type SessionData } from "express-session";
+import { json, type Clerk, type Key, type Namespace } from "../index.js";
+import { checkOptions, checkInteger } from "../errors.js";
+import type { OptionNames } from "../../lib/optionNames.js";
+
+/** Options of the `ClerkStore` constructor. */
+export interface ClerkStoreOptions {
+  /** Key prefix for all sessions. Default: `session/`. */
+  readonly prefix?: Key | undefined;
+  /**
+   * Session TTL in milliseconds, counted from the last request, for cookies without `maxAge`. An integer of at least 1.
+   * Default: one day.
+   */
+  readonly ttlMs?: number | undefined;
+}
+
+/** @inline */
+type Callback = (error?: unknown) => void;
+/** @inline */
+type Sessions = Record<string, SessionData>;
+
+const optionNames: OptionNames<ClerkStoreOptions> = { prefix: true, ttlMs: true };
+const dayMs = 24 * 60 * 60 * 1000;
+
+/**
+ * A store for [express-session](https://github.com/expressjs/session) that lets several web servers share their
+ * sessions through a cluster.
+ *
+ * ```ts
+ * app.use(session({ store: new ClerkStore(clerk), secret, resave: false, saveUninitialized: false }));
+ * ```
+ *
+ * The cluster deletes expired sessions automatically.
+ */
+export class ClerkStore extends session.Store {
+  readonly #sessions: Namespace<SessionData, SessionData>;
+  readonly #ttlMs: number;
+
+  /**
+   * Stores sessions through `clerk`. The caller is responsible for closing it.
+   * @throws ClerkError INVALID_ARGUMENT for an option that is unknown or out of range.
+   */
+  constructor(clerk: Clerk, options: ClerkStoreOptions = {}) {
+    super();
+    checkOptions("ClerkStore", options, optionNames);
+    const { prefix = "session/", ttlMs = dayMs } = options;
+    checkInteger(ttlMs, 1, "ttlMs");
+    this.#sessions = clerk.namespace(prefix).withCodec(json<SessionData>());
+    this.#ttlMs = ttlMs;
+  }
+
+  /** Loads a session. `done` receives none if it does not exist or has expired. */
+  override get(id: string, done: (error: unknown, found?: SessionData | null) => void): void {
+    toCallback(this.#sessions.get(id), (error, found) =>
+      done(error, found && this.#getTtlMs(found) > 0 ? found : null),
+    );
+  }
+
+  /** Saves a session as JSON. It expires with its cookie, or else after `ttlMs`. */
+  override set(id: string, data: SessionData, done?: Callback): void {
+    const ttlMs = this.#getTtlMs(data);
+    if (ttlMs > 0) return toCallback(this.#sessions.put(id, data, { ttlMs }), done);
+    // The application has expired the cookie on purpose.
+    if ((data.cookie.originalMaxAge ?? 0) <= 0) return this.destroy(id, done);
+    // This request's copy of the cookie has expired, but other requests may have renewed the session.
+    toCallback(
+      this.#sessions.update(id, (stored) => stored && { ...data, cookie: stored.cookie }),
+      done,
+    );
+  }
+
+  /** Updates only the cookie, which preserves session data saved by concurrent requests. */
+  override touch(id: string, data: SessionData, done?: Callback): void {
+    const ttlMs = this.#getTtlMs(data);
+    if (ttlMs <= 0) this.destroy(id, done);
+    else toCallback(this.#renew(id, data, ttlMs), done);
+  }
+
+  /** Deletes a session. A missing session is not an error. */
+  override destroy(id: string, done?: Callback): void {
+    toCallback(this.#sessions.delete(id), done);
+  }
+
+  /** Deletes all keys under `prefix`. */
+  override clear(done?: Callback): void {
+    toCallback(this.#sessions.delete({ prefix: "" }), done);
+  }
+
+  /** Counts the sessions that have not expired. */
+  override length(done: (error: unknown, length?: number) => void): void {
+    toCallback(this.#sessions.count({ prefix: "" }), done);
+  }
+
+  /** Loads all sessions into memory, keyed by session ID. */
+  override all(done: (error: unknown, sessions?: Sessions) => void): void {
+    toCallback(this.#readAll(), done);
+  }
+
+  async #renew(id: string, { cookie }: SessionData, ttlMs: number): Promise<void> {
+    const entry = await this.#sessions.getEntry(id);
+    if (entry === undefined) return;
+    // No retry on conflict: the outcome is the same as if the concurrent write had come last.
+    await this.#sessions
+      .transaction()
+      .check(id, entry.revision)
+      .put(id, { ...entry.value, cookie }, { ttlMs })
+      .commit();
+  }
+
+  /** Skips malformed sessions. Only `get` reports an error for them. */
+  async #readAll(): Promise<Sessions> {
+    const entries = await this.#sessions.list({ prefix: "" }).toArray();
+    const live = entries.filter((entry) => !entry.error && this.#getTtlMs(entry.value) > 0);
+    return Object.fromEntries(live.map(({ key, value }) => [key, value]));
+  }
+
+  /** Remaining TTL in ms; zero or negative once the cookie has expired, even if the key still exists. */
+  #getTtlMs(data: Partial<SessionData> | null): number {
+    const expires = data?.cookie?.expires;
+    // The expiry date of a session that was read from JSON is a string.
+    return expires ? new Date(expires).getTime() - Date.now() : this.#ttlMs;
+  }
+}
+
+/** Calls `done` outside the promise chain, so that an exception it throws is not swallowed. */
+function toCallback<Result>(
+  result: Promise<Result>,
+  done: ((error: unknown, result?: Result) => void) | undefined,
+): void {
+  result.then(
+    (value) => process.nextTick(() => done?.(null, value)),
+    (error: unknown) => process.nextTick(() => done?.(error)),
+  );
+}

@@ -1,0 +1,121 @@
+/**
+ * A Keyv storage adapter. Requires the `keyv` package.
+ * @module
+ */
+
+import { EventEmitter } from "node:events";
+import { checkOptions } from "../errors.js";
+import { text, type Clerk, type Key, type Namespace } from "../index.js";
+import type { OptionNames } from "../../lib/optionNames.js";
+
+/** Options of the `KeyvClerk` constructor. */
+export interface KeyvClerkOptions {
+  /** Key prefix for all cache entries. `clear` never deletes keys outside it. Default: `keyv/`. */
+  readonly prefix?: Key | undefined;
+}
+
+const optionNames: OptionNames<KeyvClerkOptions> = { prefix: true };
+
+/**
+ * A storage adapter for [Keyv](https://keyv.org) 5 and 6 that stores cache entries in a cluster.
+ *
+ * ```ts
+ * const cache = new Keyv({ store: new KeyvClerk(clerk), namespace: "users", ttl: 60_000 });
+ * await cache.set("1", { name: "Ada" });
+ * ```
+ *
+ * The cluster deletes expired keys automatically. The caller is responsible for closing the Clerk. Create one
+ * `KeyvClerk` per Keyv instance: Keyv assigns its namespace to the store, so instances that share a store all use the
+ * namespace assigned last.
+ */
+export class KeyvClerk extends EventEmitter {
+  /** Assigned by Keyv. Keyv 6 delegates namespacing to stores that have this property and the batch methods. */
+  namespace: string | undefined = undefined;
+  /** Keyv 5 enables iteration only for a fixed list of dialects. @internal */
+  readonly opts = { dialect: "etcd", url: "" };
+  readonly #root: Namespace<string, string>;
+
+  /**
+   * Stores entries through `clerk`, which may also serve other purposes.
+   * @throws ClerkError INVALID_ARGUMENT for an unknown option.
+   */
+  constructor(clerk: Clerk, options: KeyvClerkOptions = {}) {
+    super();
+    checkOptions("KeyvClerk", options, optionNames);
+    const { prefix = "keyv/" } = options;
+    this.#root = clerk.namespace(prefix).withCodec(text);
+  }
+
+  /**
+   * Returns the serialized value, or undefined if the key does not exist. `Value` exists only to satisfy Keyv 5's
+   * typings.
+   */
+  get<Value = string>(key: string): Promise<Value | undefined> {
+    return this.#entries.get(key) as Promise<Value | undefined>;
+  }
+
+  /** Returns one serialized value per key, in order, with undefined for a missing key. */
+  getMany<Value = string>(keys: readonly string[]): Promise<(Value | undefined)[]> {
+    return this.#entries.getMany(keys) as Promise<(Value | undefined)[]>;
+  }
+
+  /**
+   * Stores `value`, and resolves to true. `ttl` is in milliseconds. Without it, the key never expires.
+   * @throws TypeError if `value` is not a string, because Keyv's serializer is disabled.
+   */
+  async set(key: string, value: string, ttl?: number): Promise<boolean> {
+    if (typeof value !== "string")
+      throw new TypeError("KeyvClerk stores only strings: do not disable Keyv's serializer");
+    const ttlMs = ttl === undefined || ttl === Infinity ? undefined : Math.max(Math.ceil(ttl), 1);
+    await this.#entries.put(key, value, { ttlMs });
+    return true;
+  }
+
+  /** Like `set`, for several entries. The writes are not atomic as a whole. */
+  setMany(
+    entries: readonly { key: string; value: string; ttl?: number }[],
+  ): Promise<boolean[] & void> {
+    return Promise.all(entries.map(({ key, value, ttl }) => this.set(key, value, ttl))) as Promise<
+      boolean[] & void
+    >;
+  }
+
+  /** Deletes `key`, and returns whether it existed. */
+  async delete(key: string): Promise<boolean> {
+    const { count } = await this.#entries.delete(key);
+    return count > 0;
+  }
+
+  /** Returns whether all keys existed, as Keyv 5 requires. Keyv 6 reports this one result for every key. */
+  async deleteMany(keys: readonly string[]): Promise<boolean> {
+    return (await Promise.all(keys.map((key) => this.delete(key)))).every(Boolean);
+  }
+
+  /** Returns whether `key` exists and has not expired. */
+  async has(key: string): Promise<boolean> {
+    return (await this.#entries.count(key)) > 0;
+  }
+
+  /** Like `has`, with one result per key, in order. */
+  hasMany(keys: readonly string[]): Promise<boolean[]> {
+    return Promise.all(keys.map((key) => this.has(key)));
+  }
+
+  /** Deletes all keys in the current namespace. */
+  async clear(): Promise<void> {
+    await this.#entries.delete({ prefix: "" });
+  }
+
+  /** Yields the keys and serialized values of the current namespace, in key order. */
+  async *iterator(): AsyncGenerator<[key: string, value: string], void> {
+    for await (const { key, value } of this.#entries.list({ prefix: "" })) yield [key, value];
+  }
+
+  /**
+   * Each namespace gets its own key range. Keyv's key prefix is not a usable delimiter: it is optional, and "u:" is
+   * also a prefix of the namespace "u:eu".
+   */
+  get #entries(): Namespace<string, string> {
+    return this.#root.namespace(`${encodeURIComponent(this.namespace ?? "")}/`);
+  }
+}

@@ -1,0 +1,191 @@
+// Reads the public API from the built declarations of the package's entry points.
+import * as fs from "node:fs";
+import path from "node:path";
+import { Application, Comment, Converter, ReflectionKind } from "typedoc";
+import { clerkDefaults } from "../../dist/clerk/options.js";
+import { kvNodeTable, kvTable } from "../../dist/kvserver/options.js";
+import { raftTable } from "../../dist/raft/options.js";
+import { storageTable } from "../../dist/raft/persister/options.js";
+import { rpcTable } from "../../dist/rpc/options.js";
+
+const manifest = JSON.parse(fs.readFileSync("package.json", "utf8"));
+/** Import specifiers by declaration file. */
+const entryPoints = new Map(
+  Object.entries(manifest.exports)
+    .filter(([, target]) => target.module !== undefined)
+    .map(([name, { module }]) => [
+      path.resolve(module.replace(/\.js$/, ".d.ts")),
+      path.posix.join(manifest.name, name),
+    ]),
+);
+
+const isClerk = (file) => Number(entryPoints.get(file).endsWith("/clerk"));
+
+const tables = { clerkDefaults, raftTable, rpcTable, storageTable };
+const settings = { ...rpcTable, ...raftTable, ...storageTable, ...kvTable, ...kvNodeTable };
+const isSetting = ({ parent }) => ["StoreSettings", "ReplicaSettings"].includes(parent?.name);
+
+/** Validates the docstrings and writes the reference to `directory` as Markdown. Returns null if they have errors. */
+export async function writeReference(directory) {
+  const app = await Application.bootstrapWithPlugins({
+    // A name belongs to the first entry point that exports it, and the main one re-exports the Clerk's.
+    entryPoints: [...entryPoints.keys()].toSorted((a, b) => isClerk(b) - isClerk(a)),
+    tsconfig: "docs/site/tsconfig.json",
+    name: "API reference",
+    readme: "none",
+    logLevel: "Warn",
+    skipErrorChecking: true,
+    disableSources: true,
+    excludeExternals: true,
+    excludeInternal: true,
+    excludeProtected: true,
+    sort: ["source-order"],
+    sortEntryPoints: false,
+    requiredToBeDocumented: [
+      "Module",
+      "Enum",
+      "EnumMember",
+      "Variable",
+      "Function",
+      "Class",
+      "Interface",
+      "TypeAlias",
+      "Constructor",
+      "Property",
+      "Method",
+      "GetSignature",
+    ],
+    validation: { notDocumented: true, notExported: true, invalidLink: true },
+    plugin: [import.meta.resolve("typedoc-plugin-markdown")],
+    outputs: [{ name: "markdown", path: path.resolve(directory) }],
+    entryFileName: "index",
+    hidePageHeader: true,
+    useCodeBlocks: true,
+    expandObjects: true,
+    indexFormat: "table",
+    parametersFormat: "table",
+    enumMembersFormat: "table",
+  });
+  app.converter.on(Converter.EVENT_CREATE_DECLARATION, (context, reflection) => {
+    const [declaration] = context.getSymbolFromReflection(reflection)?.declarations ?? [];
+    if (reflection.kindOf(ReflectionKind.Module))
+      reflection.name = entryPoints.get(path.resolve(declaration.fileName));
+    // An option is declared in the type of its table: `const rpcTable: { keepaliveMs: … }`.
+    const table = isSetting(reflection)
+      ? settings
+      : tables[declaration?.parent?.parent?.name?.text];
+    if (table?.[reflection.name] !== undefined) describeOption(reflection, table[reflection.name]);
+  });
+  app.converter.on(Converter.EVENT_RESOLVE_END, ({ project }) => simplify(project));
+
+  const project = await app.convert();
+  if (project === undefined) return null;
+  app.validate(project);
+  if (app.logger.hasErrors() || app.logger.hasWarnings()) return null;
+  await app.generateOutputs(project);
+  return app.logger.hasErrors() || app.logger.hasWarnings() ? null : project;
+}
+
+const isPublic = (type) => type.reflection !== undefined || type.package !== manifest.name;
+
+/** Omits internal base classes and the origin of inherited members, and names destructured parameters. */
+function simplify(project) {
+  for (const reflection of Object.values(project.reflections)) {
+    reflection.inheritedFrom = reflection.overwrites = reflection.implementationOf = undefined;
+    reflection.implementedTypes &&= reflection.implementedTypes.filter(isPublic);
+    reflection.extendedTypes &&= reflection.extendedTypes.filter(isPublic);
+    if (reflection.extendedTypes) reflection.typeHierarchy.types = reflection.extendedTypes;
+    if (reflection.extendedTypes?.length === 0)
+      reflection.extendedTypes = reflection.typeHierarchy = undefined;
+    if (reflection.name === "__namedParameters")
+      reflection.name = (reflection.type.name ?? "options").replace(/^./, (c) => c.toLowerCase());
+  }
+}
+
+/** Adds an option's help text, range and default from its table, so that they can't differ from the code. */
+function describeOption(reflection, option) {
+  const { description, expected, default: initial = option } = option;
+  if (description !== undefined) {
+    reflection.comment ??= new Comment();
+    reflection.comment.summary.unshift({ kind: "text", text: `${description}\n\n` });
+  }
+  // Validation reports an option that has neither a docstring nor a help text.
+  if (reflection.comment === undefined) return;
+  reflection.defaultValue = JSON.stringify(initial);
+  const range = expected === undefined ? "" : `Must be ${expected}. `;
+  const label = isSetting(reflection) ? "Server default" : "Default";
+  const text = `\n\n${range}${label}: ${reflection.defaultValue}.`;
+  reflection.comment.summary.push({ kind: "text", text });
+}
+
+/**
+ * Lists the public API, one declaration per line. Inherited members and the members of mapped types, such as options and
+ * status fields, are spelled out.
+ */
+export function formatReport(project) {
+  const sections = project.children.map((module) =>
+    [`# ${module.name}`, "", ...describeMembers(module, "")].join("\n"),
+  );
+  return `# Generated by \`npm run docs -- --update\`.\n\n${sections.join("\n\n")}\n`;
+}
+
+function describeMembers({ children = [] }, prefix) {
+  return children
+    .toSorted((a, b) => a.name.localeCompare(b.name, "en"))
+    .flatMap((member) => [
+      ...describe(member, prefix + member.name + (member.flags.isOptional ? "?" : "")),
+      ...describeMembers(member, `${prefix}${member.name}.`),
+    ]);
+}
+
+function describe(reflection, name) {
+  const { flags, type, defaultValue, getSignature, setSignature, signatures } = reflection;
+  const modifiers = `${flags.isStatic ? " (static)" : ""}${flags.isReadonly ? " (readonly)" : ""}`;
+  if (signatures) return signatures.map((call) => name + formatSignature(call) + modifiers);
+  if (getSignature) return [`${name}: ${getSignature.type}${setSignature ? "" : " (readonly)"}`];
+  if (reflection.kindOf(ReflectionKind.Reference))
+    return [`${name} (from ${reflection.getTargetReflectionDeep().parent.name})`];
+  const head = name + formatTypeParameters(reflection);
+  const initial = defaultValue === undefined ? "" : ` = ${defaultValue}`;
+  if (type) return [`${head}: ${type}${initial}${modifiers}`];
+  const bases = reflection.extendedTypes?.join(", ");
+  const kind = ReflectionKind.singularString(reflection.kind).toLowerCase();
+  return [`${head}${bases ? ` extends ${bases}` : ""} (${kind})`];
+}
+
+function formatSignature(signature) {
+  const parameters = (signature.parameters ?? []).map(
+    ({ name, flags, type }) =>
+      `${flags.isRest ? "..." : ""}${name}${flags.isOptional ? "?" : ""}: ${type}`,
+  );
+  return `${formatTypeParameters(signature)}(${parameters.join(", ")}): ${signature.type}`;
+}
+
+function formatTypeParameters({ typeParameters }) {
+  const parameters = typeParameters?.map(
+    ({ name, type, default: initial }) =>
+      name + (type ? ` extends ${type}` : "") + (initial ? ` = ${initial}` : ""),
+  );
+  return parameters?.length ? `<${parameters.join(", ")}>` : "";
+}
+
+/** Returns a sidebar for each entry point, which lists the other entry points and its own pages in `directory`. */
+export function createApiSidebars(directory) {
+  const kinds = ["functions", "classes", "interfaces", "type-aliases", "variables"];
+  const listPages = (name) =>
+    kinds
+      .filter((kind) => fs.existsSync(`${directory}/${name}/${kind}`))
+      .flatMap((kind) =>
+        fs.readdirSync(`${directory}/${name}/${kind}`).map((file) => {
+          const text = path.basename(file, ".md");
+          return { text, link: `/api/${name}/${kind}/${text}` };
+        }),
+      );
+  const names = [...entryPoints.values()];
+  const items = names.map((name) => ({ text: name, link: `/api/${name}/` }));
+  const overview = { text: "API reference", link: "/api/", items };
+  return Object.fromEntries([
+    ["/api/", [overview]],
+    ...names.map((name) => [`/api/${name}/`, [overview, { text: name, items: listPages(name) }]]),
+  ]);
+}

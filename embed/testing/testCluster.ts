@@ -1,0 +1,100 @@
+import { setTimeout as sleep } from "node:timers/promises";
+import { Clerk, getInternals, type ClerkSettings } from "../../clerk/clerk.js";
+import { startKvNode, type KvNode } from "../../kvserver/kvNode.js";
+import type { KvServer } from "../../kvserver/kvServer.js";
+import { readSettings, type Settings } from "../../kvserver/settings.js";
+import { encodeLeaseEntry } from "../../kvserver/state/log/leaseEntry.js";
+import { formatValue } from "../../lib/errors.js";
+import { LocalCluster, prepareCluster, type TestClusterOptions } from "./localCluster.js";
+
+/** Timestamps have 48 bits. This is about 4,400 years, and lets the clock keep running. */
+const maxLogTimeMs = 2 ** 47;
+
+/** A test cluster of the key-value store. */
+export class TestCluster extends LocalCluster<KvServer, Settings> {
+  readonly #clerks: ReturnType<typeof getInternals>[] = [];
+  /** The latest `advanceTime`, used to serialize them so that they add up. Never rejects. */
+  #advanced = Promise.resolve();
+
+  /** @internal */
+  static async create(options: TestClusterOptions): Promise<TestCluster> {
+    return new TestCluster(await prepareCluster(options, readSettings)).bootstrap();
+  }
+
+  /** Creates a `Clerk` that is closed automatically with the cluster. */
+  clerk(settings?: ClerkSettings): Clerk {
+    const clerk = this.closeFirst(new Clerk(this.nodes, settings));
+    this.#clerks.push(getInternals(clerk));
+    return clerk;
+  }
+
+  /**
+   * Advances the clock that TTLs follow by `ms`, and resolves once the keys and leases that were due have expired.
+   *
+   * ```ts
+   * await clerk.put("session", "ada", { ttlMs: 3_600_000 });
+   * await cluster.advanceTime(3_600_000);
+   * await clerk.get("session"); // undefined
+   * ```
+   *
+   * Clerks from `clerk()` keep their leases and locks, as if they had been renewing them. Other clients lose those that
+   * were due, as if they had been paused. The history ages too. Timers and `Date` are not affected. Needs a quorum, and waits for a leader.
+   * @throws RangeError unless `ms` is a non-negative integer that keeps the total below about 4,400 years.
+   */
+  async advanceTime(ms: number): Promise<void> {
+    if (!Number.isInteger(ms) || ms < 0)
+      throw new RangeError(`ms must be a non-negative integer, not ${formatValue(ms)}`);
+    const advanced = this.#advanced.then(() => this.#advanceTime(ms));
+    this.#advanced = advanced.catch(() => {});
+    await advanced;
+  }
+
+  protected async startNode(id: number): Promise<KvNode> {
+    const node = await startKvNode(await this.nodeConfig(id));
+    node.onFailure = (error) =>
+      process.emitWarning(`node ${id} of the test cluster failed: ${error.message}`);
+    return node;
+  }
+
+  /**
+   * Appends entries with a future timestamp directly to the leader's log, which no client can do. The clocks of all
+   * nodes follow the log. The timestamp is absolute, so it is safe to append it again after a leader change.
+   */
+  async #advanceTime(ms: number): Promise<void> {
+    let leader = await this.#appliedLeader();
+    const targetMs = leader.server.machine.logTimeMs + ms;
+    if (targetMs > maxLogTimeMs)
+      throw new RangeError(`advancing by ${ms} ms would overflow the clock`);
+    const until = performance.now() + this.maxLeaderMs;
+    for (;;) {
+      const { logTimeMs, leases } = leader.server.machine;
+      if (logTimeMs >= targetMs && leases.nextDeadlineMs > targetMs) break;
+      // An entry renews leases before it expires any.
+      const renewed = this.#clerks.flatMap((clerk) => clerk.leases.ids);
+      const { index } = leader.raft.start(encodeLeaseEntry(targetMs, renewed));
+      if (index <= 0) {
+        if (performance.now() > until)
+          throw new Error("failed to advance time: the leader rejects new entries");
+        await sleep(2);
+      }
+      leader = await this.#appliedLeader();
+    }
+    // A Clerk replaces its session before it expires, but can't know that it has. In an expired session, a write whose
+    // first attempt is lost fails with SESSION_EXPIRED.
+    for (const { calls } of this.#clerks) calls.discardSession();
+  }
+
+  /** Waits for a leader that has applied all entries that it has now. */
+  async #appliedLeader(): Promise<KvNode> {
+    for (;;) {
+      const id = await this.leader();
+      const node = this.slots[id];
+      if (!node) continue;
+      const { term, lastLogIndex } = node.raft.status();
+      while (this.slots[id] === node && node.raft.term === term && (await this.isLeader(node))) {
+        if (node.server.lastApplied >= lastLogIndex) return node;
+        await sleep(2);
+      }
+    }
+  }
+}

@@ -1,0 +1,118 @@
+import type { Forecasts, Overview, TimelineResponse } from "../../../cluster/admin/types.js";
+import { Card } from "../card.js";
+import { clockTime, span } from "../format.js";
+import { type Live, usePolled } from "../api.js";
+import { Connectivity } from "./connectivity.js";
+import { Load } from "./load.js";
+import { Nodes } from "./nodes.js";
+import { Usage } from "./usage.js";
+import { Verdict, WithCommands } from "./verdict.js";
+
+/** Polling interval for data that rarely changes. */
+const slowPollMs = 5000;
+const entriesShown = 10;
+const dayMs = 24 * 3600 * 1000;
+/** Only forecasts within this period are listed. */
+const soonDays = 60;
+/** Forecasts within this period are labeled "now". */
+const nowWithinMs = 60_000;
+
+/** The health view: summary and findings first, then supporting details in troubleshooting order. */
+export function Health({ live }: { readonly live: Live }) {
+  const { overview } = live;
+  return (
+    <>
+      <Verdict live={live} />
+      {overview !== null && (
+        <div class={live.isLive ? "" : "stale"}>
+          <div class="row">
+            <Nodes overview={overview} />
+            {!overview.isBrief && overview.nodes.length > 1 && (
+              <Connectivity nodes={overview.nodes} />
+            )}
+          </div>
+          {!overview.isBrief && <Details overview={overview} />}
+        </div>
+      )}
+    </>
+  );
+}
+
+function Details({ overview }: { readonly overview: Overview }) {
+  const timeline = usePolled<TimelineResponse>("api/timeline", slowPollMs).value;
+  return (
+    <>
+      <Load overview={overview} events={timeline?.events ?? []} />
+      <div class="row">
+        <div class="stack">
+          <ForecastList nowMs={overview.nowMs} />
+          <RecentEvents nowMs={overview.nowMs} timeline={timeline} />
+        </div>
+        <Usage figures={overview.usage} />
+      </div>
+    </>
+  );
+}
+
+function ForecastList({ nowMs }: { readonly nowMs: number }) {
+  const forecasts = usePolled<Forecasts>("api/forecast", slowPollMs).value?.forecasts;
+  const ahead = forecasts?.flatMap(({ atMs, ...rest }) =>
+    atMs === null ? [] : [{ ...rest, leftMs: atMs - nowMs }],
+  );
+  const soon = ahead?.filter(({ leftMs }) => leftMs < soonDays * dayMs);
+  const next = ahead?.[0];
+  return (
+    <Card title="Expiry and capacity forecast">
+      {soon?.length === 0 && (
+        <p class="quiet">
+          Nothing is expected within {soonDays} days.{" "}
+          {next && `${next.what} in ${span(next.leftMs)}.`}
+        </p>
+      )}
+      <ul class="entries">
+        {soon?.slice(0, entriesShown).map(({ what, leftMs, why, remedy }) => {
+          const isNow = leftMs < nowWithinMs;
+          return (
+            <li key={what}>
+              {isNow ? <b class="trouble">now</b> : <span class="quiet">in {span(leftMs)}</span>}
+              <div>
+                {what}
+                {!isNow && (
+                  <p class="quiet">
+                    <WithCommands text={`${why}. ${remedy}.`} />
+                  </p>
+                )}
+              </div>
+            </li>
+          );
+        })}
+      </ul>
+    </Card>
+  );
+}
+
+interface RecentEventsProps {
+  readonly nowMs: number;
+  readonly timeline: TimelineResponse | null;
+}
+
+function RecentEvents({ nowMs, timeline }: RecentEventsProps) {
+  return (
+    <Card title="Recent events" note="newest first">
+      {timeline?.events.length === 0 && <p class="quiet">No events since this node started.</p>}
+      <ul class="entries">
+        {timeline?.events.slice(0, entriesShown).map(({ atMs, text }) => {
+          const iso = new Date(atMs).toISOString();
+          return (
+            <li key={`${atMs} ${text}`}>
+              <time dateTime={iso} title={iso}>
+                {nowMs - atMs < dayMs ? clockTime(atMs) : `${span(nowMs - atMs)} ago`}
+              </time>
+              <div>{text}</div>
+            </li>
+          );
+        })}
+      </ul>
+    </Card>
+  );
+}

@@ -1,0 +1,120 @@
+import {
+  maxListed,
+  type LeaseList,
+  type LeaseView,
+  type LockHolder,
+} from "../../api/admin/types.js";
+import { Card } from "../card.js";
+import { count, span } from "../format.js";
+import { usePolled } from "../api.js";
+import { Table } from "../table.js";
+
+const pollMs = 2000;
+
+export function Locks() {
+  const { value, error } = usePolled<LeaseList>("api/leases", pollMs);
+  if (value === null)
+    return <p class={error === null ? "quiet" : "trouble"}>{error ?? "Loading…"}</p>;
+  const { leases, watchers, showsAll } = value;
+  const held = leases.flatMap((lease) =>
+    lease.locks.flatMap(({ holder, ...lock }) => (holder ? [{ lease, holder, ...lock }] : [])),
+  );
+  // Exclude the leases that only serve a lock. Waiters are counted in the lock's row.
+  const others = leases.filter(({ keys, locks }) => keys.length > 0 || locks.length === 0);
+  const mayOmitKeys = leases.some(
+    ({ keys, locks }) => keys.length + locks.length >= maxListed.keysPerLease,
+  );
+  const isComplete = value.omittedCount === 0 && !mayOmitKeys && showsAll;
+  const watcherLimit =
+    watchers.length < maxListed.watchers
+      ? ""
+      : `; the ${count(maxListed.watchers)} with the most lag`;
+  const hasOwners = showsAll && leases.some(({ owner }) => owner !== "");
+  const ownerColumn = hasOwners ? ["User"] : [];
+  const getOwnerCell = ({ owner }: LeaseView) => (hasOwners ? [owner || "–"] : []);
+  return (
+    <div class="stack">
+      {error !== null && <p class="trouble">{error} The data below is stale.</p>}
+      {!showsAll && <p class="quiet">Only your own leases and watchers are shown.</p>}
+      {value.omittedCount > 0 && (
+        <p class="trouble">
+          {`Only the oldest leases are shown: ${count(value.omittedCount)} are omitted and may hold locks.`}
+        </p>
+      )}
+      {mayOmitKeys && (
+        <p class="quiet">
+          {`Only ${maxListed.keysPerLease} keys of each lease are examined, so keys and locks may be missing.`}
+        </p>
+      )}
+      <Card title="Locks and elections" note="age counts from the holder's request" class="locks">
+        <Table
+          columns={["Name", "Holder", ...ownerColumn, "Age", "Waiters", "Token", "Expires in"]}
+          ifEmpty={isComplete ? "No locks are held." : "None of the leases shown holds a lock."}
+          rows={held
+            .sort((a, b) => b.waiting - a.waiting)
+            .map(({ lease, holder, name, waiting }) => ({
+              key: name,
+              cells: [
+                <code>{name}</code>,
+                <>
+                  {describeHolder(name, holder)}
+                  <small class="line">lease {lease.id}</small>
+                </>,
+                ...getOwnerCell(lease),
+                `${holder.isOlder ? "≥ " : ""}${span(holder.ageMs)}`,
+                count(waiting),
+                count(holder.token),
+                span(lease.leftMs),
+              ],
+            }))}
+        />
+      </Card>
+      <Card title="Other leases">
+        <Table
+          columns={["Attached keys", "Lease", ...ownerColumn, "TTL", "Expires in"]}
+          ifEmpty={isComplete ? "No other leases." : "None to show."}
+          rows={others.map((lease) => ({
+            key: lease.id,
+            cells: [
+              <Codes texts={lease.keys} />,
+              <code>{lease.id}</code>,
+              ...getOwnerCell(lease),
+              span(lease.ttlMs),
+              span(lease.leftMs),
+            ],
+          }))}
+        />
+      </Card>
+      <Card title="Watchers" note={`on this node${watcherLimit}`}>
+        <Table
+          columns={["Key ranges", "Client", "User", "Lag (revisions)"]}
+          ifEmpty={showsAll ? "No watchers." : "None to show."}
+          rows={watchers.map(({ peer, user, ranges, lagRevisions }, at) => ({
+            key: `${peer} ${at}`,
+            cells: [<Codes texts={ranges} />, peer, user || "–", count(lagRevisions)],
+          }))}
+        />
+      </Card>
+    </div>
+  );
+}
+
+/** A Clerk stores "HOST PID" in the key of a lock. etcd's clients store nothing, and a candidate stores any value. */
+function describeHolder(name: string, { value }: LockHolder): string {
+  if (value === null) return "(not loaded)";
+  return name.includes("locks/") ? value.replace(/^(\S+) (\d+)$/, "$1, PID $2") : value;
+}
+
+/** Renders each string as code on its own line. */
+function Codes({ texts }: { readonly texts: readonly string[] }) {
+  return (
+    <>
+      {texts.length === 0 && "–"}
+      {texts.map((text) => (
+        <code key={text} class="line">
+          {text}
+        </code>
+      ))}
+    </>
+  );
+}

@@ -1,0 +1,97 @@
+import { render } from "preact";
+import { useEffect } from "preact/hooks";
+import type { Overview } from "../../cluster/admin/types.js";
+import { Health } from "./health/health.js";
+import { Keys } from "./keys/keys.js";
+import { useSearchKey } from "./keys/search.js";
+import { Locks } from "./locks/locks.js";
+import { type Live, useLive } from "./api.js";
+import { Icon, iconPaths, severityNames } from "./icon.js";
+import { useRoute } from "./route.js";
+
+const product = "mprpc-raft";
+const views = [
+  { name: "", title: "Health" },
+  { name: "keys", title: "Keys" },
+  { name: "locks", title: "Locks and watchers" },
+];
+
+type Trouble = "warning" | "critical" | null;
+
+function App() {
+  const route = useRoute();
+  const live = useLive();
+  const { overview } = live;
+  const trouble = getTrouble(live);
+  useTab(overview, trouble);
+  const stateMachine = overview?.stateMachine;
+  const isCustom = typeof stateMachine === "string";
+  // The store's tabs appear once the node has said that it runs the store.
+  const tabs = stateMachine === null ? views : views.slice(0, 1);
+  const view = isCustom ? "" : route.view;
+  useSearchKey();
+  return (
+    <>
+      <header>
+        <div class="identity">
+          <Icon name="logo" />
+          <span>{product}</span>
+          {overview !== null && <b>{getClusterName(overview)}</b>}
+        </div>
+        <nav aria-label="Views">
+          {tabs.map(({ name, title }) => (
+            <a key={name} href={`#${name}`} aria-current={name === view ? "page" : undefined}>
+              {title}
+              {name === "" && trouble && <Icon name={trouble} label={severityNames[trouble]} />}
+            </a>
+          ))}
+        </nav>
+        <span class="quiet">
+          {isCustom && `State machine “${stateMachine}” · `}
+          {overview !== null && (
+            <>
+              <span class="optional">Served by </span>node {overview.node}
+            </>
+          )}
+        </span>
+      </header>
+      <main>
+        {view === "keys" ? (
+          <Keys parameters={route.parameters} />
+        ) : view === "locks" ? (
+          <Locks />
+        ) : (
+          <Health live={live} />
+        )}
+      </main>
+    </>
+  );
+}
+
+function getClusterName({ clusterName, clusterId }: Overview): string {
+  return clusterName || (clusterId === "" ? "unnamed cluster" : `cluster ${clusterId.slice(0, 8)}`);
+}
+
+function getTrouble({ overview, isLive }: Live): Trouble {
+  if (!isLive) return "critical";
+  if (overview === null) return null;
+  const { isBrief, leader, verdict } = overview;
+  if (isBrief && leader !== null) return null;
+  return verdict === "warning" || verdict === "critical" ? verdict : null;
+}
+
+/** Sets the browser tab's title and icon, so that problems are visible while the tab is in the background. */
+function useTab(overview: Overview | null, trouble: Trouble): void {
+  const place = overview === null ? [] : [getClusterName(overview), `node ${overview.node}`];
+  const title = `${trouble ? "⚠ " : ""}${[...place, product].join(" · ")}`;
+  useEffect(() => {
+    document.title = title;
+    const color = { logo: "#4a80c8", warning: "#c98200", critical: "#dc4437" }[trouble ?? "logo"];
+    const style = `fill="none" stroke="${color}" stroke-width="2.5" stroke-linecap="round"`;
+    const svg = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 24 24"><path ${style} d="${iconPaths[trouble ?? "logo"]}"/></svg>`;
+    const link = document.querySelector<HTMLLinkElement>("link[rel=icon]")!;
+    link.href = `data:image/svg+xml,${encodeURIComponent(svg)}`;
+  }, [title, trouble]);
+}
+
+render(<App />, document.body);

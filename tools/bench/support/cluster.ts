@@ -1,0 +1,142 @@
+import type { ChildProcess } from "node:child_process";
+import { mkdtemp, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { formatConfigFile } from "../../../config/index.js";
+import { KV_Stub, Maintenance_Stub } from "../../../kvserver/api/etcd/gen/services.js";
+import { freePorts } from "../../../lib/freePorts.js";
+import { ClusterKey } from "../../../raft/transport/clusterKey.js";
+import { GrpcChannel } from "../../../rpc/grpc/index.js";
+import { retry, startProcess, stopProcess } from "./processes.js";
+
+export const stores = [{ name: "mprpc-raft" }, { name: "etcd" }] as const;
+export type StoreName = (typeof stores)[number]["name"];
+
+export const host = "127.0.0.1";
+export const clusterSize = 3;
+const probeOptions = { timeoutMs: 1_000 };
+const maxStartMs = 600_000;
+
+export interface ClusterNode {
+  /** The port of the Raft peers. In mprpc-raft, the Clerk uses it too. */
+  readonly port: number;
+  readonly etcdPort: number;
+  readonly command: readonly string[];
+  child: ChildProcess;
+}
+
+type Ports = readonly Readonly<Record<"port" | "etcdPort" | "adminPort", number>>[];
+
+async function prepareMprpcRaft(dir: string, ports: Ports): Promise<string[][]> {
+  const file = path.join(dir, "nodes.conf");
+  await writeFile(file, formatConfigFile(ports.map(({ port }) => ({ host, port }))));
+  await ClusterKey.create(path.join(dir, "cluster.key"));
+  const command = [process.execPath, "dist/kvserver/main.js", "-f", file, "--data-dir", dir];
+  return ports.map(({ etcdPort, adminPort }, id) =>
+    command.concat(
+      "-i",
+      `${id}`,
+      "--set",
+      `etcdPort=${etcdPort}`,
+      "--set",
+      `adminPort=${adminPort}`,
+    ),
+  );
+}
+
+const toUrl = (port: number): string => `http://${host}:${port}`;
+
+function prepareEtcd(dir: string, ports: Ports): string[][] {
+  return ports.map(({ port, etcdPort }, id) => [
+    "etcd",
+    `--name=m${id}`,
+    `--data-dir=${path.join(dir, `m${id}`)}`,
+    `--listen-client-urls=${toUrl(etcdPort)}`,
+    `--advertise-client-urls=${toUrl(etcdPort)}`,
+    `--listen-peer-urls=${toUrl(port)}`,
+    `--initial-advertise-peer-urls=${toUrl(port)}`,
+    `--initial-cluster=${ports.map((peer, i) => `m${i}=${toUrl(peer.port)}`).join(",")}`,
+    `--quota-backend-bytes=${8 * 2 ** 30}`,
+    "--log-level=error",
+  ]);
+}
+
+/** A cluster of either store. Both are controlled through the etcd API, so that both are measured by the same code. */
+export class Cluster {
+  readonly name: StoreName;
+  readonly nodes: readonly ClusterNode[];
+
+  private constructor(name: StoreName, nodes: readonly ClusterNode[]) {
+    this.name = name;
+    this.nodes = nodes;
+  }
+
+  /** Starts an empty cluster, and resolves when every node serves reads. */
+  static async start(name: StoreName): Promise<Cluster> {
+    const dir = await mkdtemp(path.join(tmpdir(), `${name}-`));
+    const free = await freePorts(3 * clusterSize);
+    const ports = free
+      .splice(0, clusterSize)
+      .map((port, id) => ({ port, etcdPort: free[id]!, adminPort: free[clusterSize + id]! }));
+    const commands = name === "etcd" ? prepareEtcd(dir, ports) : await prepareMprpcRaft(dir, ports);
+    const nodes = commands.map((command, id) => ({
+      ...ports[id]!,
+      command,
+      child: startProcess(command),
+    }));
+    await Promise.all(nodes.map(waitUntilServing));
+    return new Cluster(name, nodes);
+  }
+
+  get pids(): number[] {
+    return this.nodes.map(({ child }) => child.pid!);
+  }
+
+  /** Returns the leader, followed by the other nodes. */
+  listLeaderFirst(): Promise<[ClusterNode, ClusterNode, ...ClusterNode[]]> {
+    return retry(async () => {
+      for (const node of this.nodes) {
+        const { header, leader } = await withChannel(node, (channel) =>
+          new Maintenance_Stub(channel).Status({}, probeOptions),
+        );
+        const [follower, ...rest] = this.nodes.filter((other) => other !== node);
+        if (header?.member_id === leader) return [node, follower!, ...rest];
+      }
+      throw new Error(`the ${this.name} cluster has no leader`);
+    });
+  }
+
+  /** Kills the nodes and starts them again. Returns the time from the start until all of them serve reads, in ms. */
+  async restart(nodes: readonly ClusterNode[]): Promise<number> {
+    await Promise.all(nodes.map(({ child }) => stopProcess(child)));
+    const startedAt = performance.now();
+    for (const node of nodes) node.child = startProcess(node.command);
+    await Promise.all(nodes.map(waitUntilServing));
+    return performance.now() - startedAt;
+  }
+
+  async stop(): Promise<void> {
+    await Promise.all(this.nodes.map(({ child }) => stopProcess(child)));
+  }
+}
+
+export async function withChannel<T>(
+  node: ClusterNode,
+  use: (channel: GrpcChannel) => Promise<T>,
+): Promise<T> {
+  const channel = new GrpcChannel({ host, port: node.etcdPort });
+  try {
+    return await use(channel);
+  } finally {
+    channel.close();
+  }
+}
+
+function readKey(channel: GrpcChannel): Promise<unknown> {
+  return new KV_Stub(channel).Range({ key: Buffer.from("any") }, probeOptions);
+}
+
+/** A linearizable read succeeds only once the node has applied all committed entries. */
+async function waitUntilServing(node: ClusterNode): Promise<void> {
+  await retry(() => withChannel(node, readKey), maxStartMs);
+}

@@ -1,0 +1,247 @@
+// Usage: node tools/build.mjs [STEP...]
+// Without arguments, builds the package into dist/. The steps are listed at the end of this file.
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import * as fs from "node:fs";
+import { createRequire } from "node:module";
+import path from "node:path";
+import { build } from "esbuild";
+
+const libraries = "clerk cluster config embed kvserver lib proto raft rpc".split(
+  " ",
+);
+/** Invocations of `mprpc gen`. `protos` names files in the proto/ directory of `cwd`. */
+const schemas = [
+  {
+    out: "proto/gen",
+    args: "--runtime ../../rpc/runtime.js",
+    protos: "rpcheader raftRPC nodeHandshake keyValue access cluster maintenance forwarding",
+  },
+  {
+    out: "rpc/services/gen",
+    args: "--runtime ../../runtime.js",
+    protos: "health reflection grpcReflection",
+  },
+  {
+    cwd: "kvserver/api/etcd",
+    out: "kvserver/api/etcd/gen",
+    args: "--runtime ../../../../rpc/runtime.js --int64 bigint --proto-path proto",
+    protos: "rpc lock election",
+  },
+  // The fixture of the RPC tests, and a client that shares no codec with the server.
+  { out: "test/support/gen", args: "--runtime ../../../rpc/runtime.js", protos: "kvServerRPC" },
+  { out: "tools/bench/rpc/gen", args: "--runtime ../../../../rpc/runtime.js tools/bench/rpc/echo.proto" },
+  {
+    cwd: "test/rpc/grpc/interop",
+    out: "test/rpc/grpc/interop/gen",
+    args: "--runtime ../../../../../rpc/runtime.js interop.proto",
+  },
+];
+/** The services of the C++ original, which are compiled by pbjs. */
+const pbjsSchemas = [
+  { out: "proto/gen", file: "proto/kvServerRPC.proto" },
+  { out: "examples/friend/gen", file: "examples/friend/friend.proto" },
+];
+
+async function runNode(script, args, cwd) {
+  const child = spawn(process.execPath, [path.resolve(script), ...args], { cwd, stdio: "inherit" });
+  const [code] = await once(child, "exit");
+  if (code !== 0) process.exit(code ?? 1);
+}
+
+/** Transpiles into build/ without type checking. */
+async function transpile(directories) {
+  const entryPoints = directories
+    .flatMap((dir) => fs.readdirSync(dir, { recursive: true }).map((file) => path.join(dir, file)))
+    .filter((file) => /(?<!\.d|\.test)\.ts$/.test(file) && !file.includes("node_modules"));
+  await build({
+    entryPoints,
+    outbase: ".",
+    outdir: "build",
+    target: "es2023",
+    logLevel: "warning",
+  });
+}
+
+/** Writes NAME.js, and NAME.schema.js with the descriptors that the output of pbjs lacks. */
+async function runPbjs({ out, file }) {
+  const name = path.basename(file, ".proto");
+  const flags = [
+    "--target static-module --wrap esm --dts --keep-case --force-number",
+    "--no-verify --no-convert --no-delimited",
+    // The default root is shared with any pbjs output of the application.
+    `--root mprpc_${name}`,
+    `--out ${out}/${name}.js ${file}`,
+  ];
+  fs.mkdirSync(out, { recursive: true });
+  await runNode("node_modules/protobufjs-cli/bin/pbjs", flags.join(" ").split(" "));
+
+  const { loadSchema } = await import("../build/rpc/gen/schema.js");
+  const base64 = Buffer.from(loadSchema([file], []).descriptorSet).toString("base64");
+  fs.writeFileSync(
+    `${out}/${name}.schema.js`,
+    `export const schema = Buffer.from("${base64}", "base64");\n`,
+  );
+  fs.writeFileSync(`${out}/${name}.schema.d.ts`, "export declare const schema: Uint8Array;\n");
+}
+
+async function generate() {
+  await transpile(["cli", "lib", "rpc"]);
+  const jobs = schemas.map(({ cwd, out, args, protos }) => {
+    const files = protos?.split(" ").map((name) => `proto/${name}.proto`) ?? [];
+    const all = ["gen", "--out", path.resolve(out), ...args.split(" "), ...files];
+    return runNode("build/cli/main.js", all, cwd);
+  });
+  await Promise.all([...jobs, ...pbjsSchemas.map(runPbjs)]);
+}
+
+function copyGenerated(target) {
+  for (const { out } of [...schemas, ...pbjsSchemas])
+    if (target === "build" || !/^(tools|test)\//.test(out))
+      fs.cpSync(out, `${target}/${out}`, { recursive: true });
+}
+
+const holdsTypes = (file) => file.endsWith(".d.ts") || fs.statSync(file).isDirectory();
+
+/** The scripts that start a process. */
+const programs = ["cli/main.js", "clerk/main.js", "kvserver/main.js"];
+
+/**
+ * Builds dist/cjs, which Node.js and Jest load for both `import` and `require`, so that `instanceof ClerkError` holds
+ * in a program that mixes them. Bundlers use the ES modules in dist instead, through the "module" export condition.
+ */
+async function buildEntryPoints() {
+  const bundle = path.resolve("dist/cjs/bundle.js");
+  const entryPoints = Object.entries(JSON.parse(fs.readFileSync("package.json", "utf8")).exports);
+
+  fs.rmSync("dist/cjs", { recursive: true, force: true });
+  // Wrap each entry point in a lazy loader, so that clients load neither server code nor optional peer dependencies.
+  const loaders = entryPoints.map(
+    ([name, { module }]) => `exports["${name}"] = () => require("${module.replace("dist/", "")}");`,
+  );
+  loaders.push('exports.runNodeThread = () => require("./embed/worker/main.js");');
+  for (const file of programs) loaders.push(`exports["${file}"] = () => require("./${file}");`);
+  await build({
+    stdin: { contents: loaders.join("\n"), resolveDir: "." },
+    outfile: bundle,
+    bundle: true,
+    packages: "external",
+    platform: "node",
+    format: "cjs",
+    target: "es2023",
+    // V8 scans all source text and keeps it in memory. Names are kept, for stack traces.
+    minifyWhitespace: true,
+    lineLimit: 120,
+    // Jest supports neither `import()` nor `import.meta` in CommonJS.
+    supported: { "dynamic-import": false },
+    define: { "import.meta.url": "bundleUrl" },
+    banner: {
+      js: '"use strict";\nconst bundleUrl = require("node:url").pathToFileURL(__filename).href;',
+    },
+    logLevel: "warning",
+  });
+  fs.writeFileSync("dist/cjs/package.json", '{ "type": "commonjs" }\n');
+  fs.writeFileSync("dist/cjs/nodeThread.js", 'require("./bundle.js").runNodeThread();\n');
+  // One bundle loads much faster than hundreds of modules. `import` would scan all of it for exports.
+  for (const file of programs) {
+    const lines = [
+      "#!/usr/bin/env node",
+      'import { createRequire } from "node:module";',
+      `createRequire(import.meta.url)("../cjs/bundle.js")["${file}"]();`,
+    ];
+    fs.writeFileSync(`dist/${file}`, `${lines.join("\n")}\n`);
+  }
+
+  // Copy the declarations into dist/cjs, where package.json makes TypeScript treat them as CommonJS.
+  for (const folder of libraries)
+    fs.cpSync(`dist/${folder}`, `dist/cjs/${folder}`, { recursive: true, filter: holdsTypes });
+
+  // List the exports explicitly, because Node.js detects CommonJS named exports by static analysis.
+  const load = createRequire(import.meta.url)(bundle);
+  for (const [name, { default: file }] of entryPoints) {
+    const bundlePath = path.relative(path.dirname(file), bundle).replaceAll(path.sep, "/");
+    const lines = [
+      '"use strict";',
+      `const entryPoint = require("${bundlePath}")["${name}"]();`,
+      ...Object.keys(load[name]()).map((key) => `exports.${key} = entryPoint.${key};`),
+    ];
+    fs.writeFileSync(file, `${lines.join("\n")}\n`);
+  }
+}
+
+async function buildUi() {
+  fs.rmSync("dist/ui", { recursive: true, force: true });
+  await build({
+    entryPoints: ["kvserver/ui/main.tsx", "kvserver/ui/style.css", "kvserver/ui/index.html"],
+    outdir: "dist/ui",
+    bundle: true,
+    minify: true,
+    format: "esm",
+    target: "es2022",
+    jsx: "automatic",
+    jsxImportSource: "preact",
+    loader: { ".html": "copy" },
+    logLevel: "warning",
+  });
+}
+
+/** Written last, so its mtime marks the last complete build. */
+const licensesFile = "dist/ui/licenses.txt";
+
+async function buildPackage() {
+  await generate();
+  // The output of a deleted source file would otherwise be published.
+  fs.rmSync("dist", { recursive: true, force: true });
+  await runNode("node_modules/typescript/bin/tsc", ["-p", "tsconfig.build.json"]);
+  copyGenerated("dist");
+  // Restore the executable bit after a clean build; npm sets it only on the first `npx mprpc-raft`.
+  fs.chmodSync("dist/cli/main.js", 0o755);
+  await buildEntryPoints();
+  await buildUi();
+  fs.writeFileSync(
+    licensesFile,
+    `preact\n\n${fs.readFileSync("node_modules/preact/LICENSE", "utf8")}`,
+  );
+}
+
+/** Builds the simulator, the benchmarks and the other development tools into build/. */
+async function buildTools() {
+  await transpile([...libraries, "cli", "tools", "test"]);
+  copyGenerated("build");
+}
+
+/** Exits with 1 if a source file is newer than the build. */
+function checkFresh() {
+  const ignored = new Set([
+    "node_modules",
+    "dist",
+    "build",
+    ".git",
+    "test",
+    "docs",
+    "data",
+  ]);
+  const builtMs = fs.statSync(licensesFile, { throwIfNoEntry: false })?.mtimeMs ?? 0;
+  const hasChanges = (dir) =>
+    fs.readdirSync(dir, { withFileTypes: true }).some((entry) => {
+      const file = path.join(dir, entry.name);
+      if (ignored.has(file)) return false;
+      if (entry.isDirectory()) return hasChanges(file);
+      return entry.isFile() && fs.statSync(file).mtimeMs > builtMs;
+    });
+  if (hasChanges(".")) process.exit(1);
+}
+
+const steps = {
+  package: buildPackage,
+  gen: generate,
+  cjs: buildEntryPoints,
+  ui: buildUi,
+  tools: buildTools,
+  "is-fresh": checkFresh,
+};
+for (const name of process.argv.length > 2 ? process.argv.slice(2) : ["package"]) {
+  if (!Object.hasOwn(steps, name))
+    throw new Error(`unknown step "${name}"; expected one of ${Object.keys(steps).join(", ")}`);
+  await steps[name]();
+}
