@@ -10,19 +10,19 @@ import { realEnvironment, type ClerkEnvironment } from "../lib/environment.js";
 import { toOptionNames, type OptionNames } from "../lib/optionNames.js";
 import { KvMaintenanceMethods } from "../proto/index.js";
 import { probeTimeoutMs } from "../proto/limits.js";
-import type { NodeStatus } from "../proto/status.js";
-import type { ChannelCredentials } from "../rpc/api/authentication.js";
+import type { NodeStatus } from "../proto/nodeStatus.js";
+import type { ChannelCredentials } from "../rpc/authentication.js";
 import { MprpcChannel, type ChannelOptions } from "../rpc/mprpcChannel.js";
 import { rpcDefaults, resolveRpcOptions, type RpcOptions } from "../rpc/options.js";
 import { callOptionNames, type CallOptions } from "./calls/call.js";
 import { Calls, checkTimeout } from "./calls/calls.js";
 import { isOutsideCluster, KnownCluster } from "./calls/knownCluster.js";
-import type { MemberList } from "./calls/members.js";
+import type { MemberList } from "./calls/memberList.js";
 import { NodeTable, type ClerkNode, type KnownNode } from "./calls/nodeTable.js";
 import type { ServerNode } from "./calls/serverNode.js";
 import { bytes } from "./codecs.js";
 import { ConnectionMonitor, eventNames, type ClerkEvents, type Emit } from "./connectionEvents.js";
-import { checkInteger, checkOptions, ClerkError, invalidArgument } from "./errors.js";
+import { checkInteger, checkOptions, ClerkError, invalidArgument } from "./clerkError.js";
 import {
   checkCertificateOnly,
   createCredentials,
@@ -30,13 +30,13 @@ import {
   resolveTls,
   type Security,
 } from "./login.js";
-import { LeaseManager } from "./locks/leases.js";
-import { ChangeCall, ClusterMembers } from "./members.js";
+import { LeaseManager } from "./locks/leaseManager.js";
+import { ChangeCall, ClusterMembers } from "./clusterMembers.js";
 import { Namespace } from "./namespace.js";
 import { NodeChannels } from "./nodeChannels.js";
 import { clerkDefaults, type ClerkOptions } from "./options.js";
 import { RaftServerRpcUtil } from "./raftServerRpcUtil.js";
-import { fetchStatus } from "./status.js";
+import { fetchStatus } from "./fetchStatus.js";
 import { Updates } from "./updates.js";
 import { View } from "./view.js";
 

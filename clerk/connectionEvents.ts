@@ -1,5 +1,5 @@
 import { formatAddress } from "../lib/address.js";
-import { RpcStatus, type RpcError } from "../rpc/api/status.js";
+import { RpcStatus, type RpcError } from "../rpc/status.js";
 import type { MprpcChannel } from "../rpc/mprpcChannel.js";
 import type { MprpcController } from "../rpc/mprpcController.js";
 import type { ClerkNode } from "./calls/nodeTable.js";

@@ -2,7 +2,7 @@
  * The client of the key-value store: reads, writes, transactions, watches, leases and locks. Start with `Clerk`.
  * @module
  */
-export { isBrief } from "../proto/status.js";
+export { isBrief } from "../proto/nodeStatus.js";
 export type {
   ClientLoad,
   ClockOffset,
@@ -11,11 +11,11 @@ export type {
   PeerStatus,
   ServerStatus,
   StageTimes,
-} from "../proto/status.js";
+} from "../proto/nodeStatus.js";
 export type { SharedSecret } from "../rpc/tls/sharedSecret.js";
 export type { CallOptions } from "./calls/call.js";
 export type { ItemStream } from "./calls/itemStream.js";
-export type { ClusterMember, MemberList } from "./calls/members.js";
+export type { ClusterMember, MemberList } from "./calls/memberList.js";
 export type { ClerkNode } from "./calls/nodeTable.js";
 export {
   Clerk,
@@ -28,14 +28,14 @@ export {
 } from "./clerk.js";
 export { bytes, json, text, type ValueCodec } from "./codecs.js";
 export type { ClerkEvents, ConnectionEvent, ConnectionFailureEvent } from "./connectionEvents.js";
-export { ClerkError, clerkErrorCodes, type ClerkErrorCode } from "./errors.js";
+export { ClerkError, clerkErrorCodes, type ClerkErrorCode } from "./clerkError.js";
 export type { Login } from "./login.js";
 export { Election, Leadership } from "./locks/election.js";
 export type { Lease, LeaseOptions } from "./locks/lease.js";
 export type { ReadSettings, ReadSource } from "./list.js";
 export { Lock, type Held } from "./locks/lock.js";
 export type { LockOptions } from "./locks/lock.js";
-export type { AddOptions, ClusterMembers, RemoveOptions } from "./members.js";
+export type { AddOptions, ClusterMembers, RemoveOptions } from "./clusterMembers.js";
 export {
   Namespace,
   type DeleteResult,

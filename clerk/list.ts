@@ -14,9 +14,9 @@ import type { Init } from "../proto/keyValueCodecs.js";
 import { replicated } from "../proto/limits.js";
 import type { CallOptions } from "./calls/call.js";
 import type { Calls } from "./calls/calls.js";
-import { ReadCall, rawReply } from "./calls/requests.js";
+import { ReadCall, rawReply } from "./calls/callKinds.js";
 import type { ItemSource } from "./calls/itemStream.js";
-import { checkInteger } from "./errors.js";
+import { checkInteger } from "./clerkError.js";
 import type { Key, KeyRange, View } from "./view.js";
 import { delay } from "../lib/environment.js";
 

@@ -3,17 +3,17 @@ import { isLoopbackHost } from "../lib/loopback.js";
 import { getErrorMessage } from "../lib/errors.js";
 import type { OptionNames } from "../lib/optionNames.js";
 import { AccessMethods, ClusterMethods } from "../proto/index.js";
-import type { ChannelCredentials, ManagedConnection } from "../rpc/api/authentication.js";
-import { RpcError, RpcStatus } from "../rpc/api/status.js";
-import { callUnary } from "../rpc/api/stub.js";
+import type { ChannelCredentials, ManagedConnection } from "../rpc/authentication.js";
+import { RpcError, RpcStatus } from "../rpc/status.js";
+import { callUnary } from "../rpc/stub.js";
 import type { ChannelOptions } from "../rpc/mprpcChannel.js";
 import { readRevocationList } from "../rpc/tls/revocationList.js";
 import { createSecretTls, type SharedSecret } from "../rpc/tls/sharedSecret.js";
 import { createClientTlsOptions, tlsDirectory } from "../rpc/tls/tlsDirectory.js";
 import { clientTlsOptionNames, type ClientTlsOptions } from "../rpc/tls/tlsOptions.js";
 import type { KnownCluster, Source } from "./calls/knownCluster.js";
-import { readMembers, type MemberList } from "./calls/members.js";
-import { checkOptions, ClerkError, invalidArgument } from "./errors.js";
+import { readMembers, type MemberList } from "./calls/memberList.js";
+import { checkOptions, ClerkError, invalidArgument } from "./clerkError.js";
 
 /** Login timeout. Allows for queueing, because a node verifies passwords serially. */
 export const loginTimeoutMs = 10_000;

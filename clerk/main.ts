@@ -8,7 +8,7 @@ import {
   runProcess,
   UsageError,
   type Command,
-} from "../lib/commandLine.js";
+} from "../cli/commandLine.js";
 import { Clerk } from "./clerk.js";
 
 const help = `Usage: node dist/clerk/main.js -f FILE [options]

@@ -12,9 +12,9 @@ import {
 import { callOptionNames, type CallOptions } from "./calls/call.js";
 import type { Calls } from "./calls/calls.js";
 import { ItemStream, type ItemSource } from "./calls/itemStream.js";
-import { GetCall, ReadCall, WriteCall } from "./calls/requests.js";
+import { GetCall, ReadCall, WriteCall } from "./calls/callKinds.js";
 import { text, type ValueCodec } from "./codecs.js";
-import { checkOptions, checkInteger, ClerkError, invalidArgument } from "./errors.js";
+import { checkOptions, checkInteger, ClerkError, invalidArgument } from "./clerkError.js";
 import {
   readSettingNames,
   Pages,
@@ -26,7 +26,7 @@ import {
 } from "./list.js";
 import { Election } from "./locks/election.js";
 import type { Lease, LeaseOptions } from "./locks/lease.js";
-import type { LeaseManager } from "./locks/leases.js";
+import type { LeaseManager } from "./locks/leaseManager.js";
 import { lock, tryLock, withLock, type Held, type Lock, type LockOptions } from "./locks/lock.js";
 import { QueueClient } from "./locks/queueClient.js";
 import {

@@ -1,4 +1,4 @@
-import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "../rpc/api/service.js";
+import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "../rpc/service.js";
 import type { MprpcController } from "../rpc/mprpcController.js";
 import { traceChannel } from "../rpc/tracing.js";
 import type { ServerChannel } from "./raftServerRpcUtil.js";

@@ -4,7 +4,7 @@ import {
   kvServerRpcMethods,
   FailureCodec,
 } from "../proto/index.js";
-import { toStatus, type ServerStatus } from "../proto/status.js";
+import { toStatus, type ServerStatus } from "../proto/nodeStatus.js";
 import type {
   KeepAliveReply,
   KeepAliveRequest,
@@ -21,10 +21,10 @@ import {
   writeMethod,
   type Init,
 } from "../proto/keyValueCodecs.js";
-import { MessageStream } from "../rpc/client/messageStream.js";
+import { MessageStream } from "../rpc/messageStream.js";
 import { MprpcController } from "../rpc/mprpcController.js";
-import { findDetail } from "../rpc/api/errorDetail.js";
-import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "../rpc/api/service.js";
+import { findDetail } from "../rpc/errorDetail.js";
+import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "../rpc/service.js";
 import type {
   Attempt,
   AttemptDone,

@@ -13,8 +13,8 @@ import {
 import type { Init } from "../proto/keyValueCodecs.js";
 import { callOptionNames, type Call, type CallOptions } from "./calls/call.js";
 import type { Calls } from "./calls/calls.js";
-import { ReadCall, WriteCall, rawReply } from "./calls/requests.js";
-import { checkInteger, checkOptions, ClerkError, invalidArgument } from "./errors.js";
+import { ReadCall, WriteCall, rawReply } from "./calls/callKinds.js";
+import { checkInteger, checkOptions, ClerkError, invalidArgument } from "./clerkError.js";
 import {
   readSettingNames,
   rangeRead,

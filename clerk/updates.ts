@@ -2,7 +2,7 @@ import { toLatin1, noBytes } from "../lib/bytes.js";
 import type { CallOptions } from "./calls/call.js";
 import type { Calls } from "./calls/calls.js";
 import { bytes } from "./codecs.js";
-import { ClerkError, type ClerkErrorCode } from "./errors.js";
+import { ClerkError, type ClerkErrorCode } from "./clerkError.js";
 import { Transaction } from "./transaction.js";
 import { View, type KeyValue } from "./view.js";
 import { delay } from "../lib/environment.js";

@@ -7,10 +7,10 @@ import {
   type KvEntry as StoredEntry,
   type Range,
 } from "../proto/keyValue.js";
-import { keepBytes } from "../rpc/api/handCodec.js";
+import { keepBytes } from "../rpc/handCodec.js";
 import { rpcLimits } from "../rpc/options.js";
 import type { ValueCodec } from "./codecs.js";
-import { checkOptions, ClerkError, invalidArgument } from "./errors.js";
+import { checkOptions, ClerkError, invalidArgument } from "./clerkError.js";
 
 /**
  * A key of up to 64 KiB, including the prefix of its namespace. Strings are encoded as UTF-8. Keys are sorted bytewise.

@@ -1,6 +1,6 @@
 /** `mprpc backup`: online backup of a running cluster. */
-import type { ClusterMember, MemberList } from "../clerk/calls/members.js";
-import { Interrupted, type DataContext } from "../cluster/backup/context.js";
+import type { ClusterMember, MemberList } from "../clerk/calls/memberList.js";
+import { Interrupted, type DataContext } from "../cluster/backup/dataContext.js";
 import { selectFormat } from "../cluster/backup/opaqueFormat.js";
 import {
   describeBackup,
@@ -8,18 +8,18 @@ import {
   writeBackup,
   type BackupSource,
 } from "../cluster/backup/writeBackup.js";
-import { kvFormat } from "../kvserver/offline/kvFormat.js";
+import { kvFormat } from "../kvserver/backup/kvFormat.js";
 import {
   checkOperands,
   exitCodes,
   parseInteger,
   type Command,
   type Values,
-} from "../lib/commandLine.js";
+} from "./commandLine.js";
 import { crc32 } from "../lib/crc32.js";
 import { getErrorMessage } from "../lib/errors.js";
 import { Maintenance_Stub, mprpc } from "../proto/index.js";
-import type { MessageStream } from "../rpc/client/messageStream.js";
+import type { MessageStream } from "../rpc/messageStream.js";
 import type { MprpcChannel } from "../rpc/mprpcChannel.js";
 import { createDataContext, getExitCode } from "./data.js";
 import {

@@ -7,8 +7,8 @@ import {
   parseInteger,
   type Command,
   type Terminal,
-} from "../lib/commandLine.js";
-import { ClerkError } from "../clerk/errors.js";
+} from "./commandLine.js";
+import { ClerkError } from "../clerk/clerkError.js";
 import { getErrorMessage } from "../lib/errors.js";
 import { clusterFlags, clusterHelp, withClerk } from "./openClerk.js";
 

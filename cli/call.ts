@@ -11,17 +11,17 @@ import {
   type Command,
   type Terminal,
   type Values,
-} from "../lib/commandLine.js";
+} from "./commandLine.js";
 import { loadSharedSecret } from "../lib/secretFile.js";
 import { createSecretTls } from "../rpc/tls/sharedSecret.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
-import { formatDeclaration, findDeclared, formatSignatures } from "../rpc/call/describe.js";
-import { findMethod, findService, splitPath } from "../rpc/call/dynamicMethod.js";
-import { fromFiles, fromReflection, type SchemaSource } from "../rpc/call/schemas.js";
+import { formatDeclaration, findDeclared, formatSignatures } from "./call/describe.js";
+import { findMethod, findService, splitPath } from "./call/dynamicMethod.js";
+import { fromFiles, fromReflection, type SchemaSource } from "./call/schemas.js";
 import { SchemaError } from "../rpc/gen/schema.js";
 import { findType, parseJson, toJson } from "../rpc/protobuf/json.js";
-import { callUnary } from "../rpc/api/stub.js";
-import { callServerStream } from "../rpc/client/messageStream.js";
+import { callUnary } from "../rpc/stub.js";
+import { callServerStream } from "../rpc/messageStream.js";
 import { toRequestSource } from "../rpc/client/requestSource.js";
 import {
   MprpcChannel,

@@ -1,4 +1,4 @@
-import type { Command } from "../lib/commandLine.js";
+import type { Command } from "./commandLine.js";
 
 type LoadModule = () => Promise<{ readonly command: Command }>;
 

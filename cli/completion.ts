@@ -1,5 +1,5 @@
 /** `mprpc completion`: shell completion scripts for commands, subcommands and options. */
-import { checkOperands, exitCodes, UsageError, type Command } from "../lib/commandLine.js";
+import { checkOperands, exitCodes, UsageError, type Command } from "./commandLine.js";
 import { commands } from "./commands.js";
 
 const help = `Usage: mprpc completion SHELL

@@ -2,14 +2,14 @@
 import { statSync } from "node:fs";
 import { performance } from "node:perf_hooks";
 import { BackupError } from "../cluster/backup/backupFormat.js";
-import { dump } from "../cluster/backup/dump.js";
-import { exportState } from "../cluster/backup/exportState.js";
-import { list } from "../cluster/backup/list.js";
-import { recover } from "../cluster/backup/recover.js";
-import { verify, verifyBackup } from "../cluster/backup/verify.js";
-import { Interrupted, type DataContext } from "../cluster/backup/context.js";
-import { storageExitCode } from "../cluster/process/storageExitCode.js";
-import { kvFormat } from "../kvserver/offline/kvFormat.js";
+import { dump } from "./data/dump.js";
+import { exportState } from "./data/export.js";
+import { list } from "./data/list.js";
+import { recover } from "./data/recover.js";
+import { verify, verifyBackup } from "./data/verify.js";
+import { Interrupted, type DataContext } from "../cluster/backup/dataContext.js";
+import { storageExitCode } from "./server/storageExitCode.js";
+import { kvFormat } from "../kvserver/backup/kvFormat.js";
 import {
   confirm,
   exitCodes,
@@ -18,8 +18,8 @@ import {
   type Command,
   type Terminal,
   type Values,
-} from "../lib/commandLine.js";
-import { nodeFs } from "../raft/persister/disk/nodeFs.js";
+} from "./commandLine.js";
+import { nodeFs } from "../lib/nodeFs.js";
 import { findSubcommand } from "./subcommands.js";
 
 const help = `Usage: mprpc data COMMAND ...

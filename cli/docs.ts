@@ -2,7 +2,7 @@
 import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
-import { checkOperands, exitCodes, UsageError, type Command } from "../lib/commandLine.js";
+import { checkOperands, exitCodes, UsageError, type Command } from "./commandLine.js";
 import { resolvePackageFile } from "../lib/version.js";
 
 const help = `Usage: mprpc docs [PAGE [SECTION]]

@@ -1,8 +1,8 @@
 /** `mprpc doctor`: diagnoses cluster problems and suggests fixes. */
 import type { ClerkSettings, NodeStatus } from "../clerk/clerk.js";
-import type { Finding } from "../cluster/admin/types.js";
+import type { Finding } from "../cluster/admin/apiTypes.js";
 import { diagnose, type Verdict } from "../cluster/admin/diagnosis/diagnosis.js";
-import { checkOperands, exitCodes, type Command } from "../lib/commandLine.js";
+import { checkOperands, exitCodes, type Command } from "./commandLine.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
 import { clusterFlags, clusterHelp, parseTimeout, withClerk } from "./openClerk.js";
 import { formatIdentity } from "./status.js";

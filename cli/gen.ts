@@ -1,7 +1,7 @@
 /** `mprpc gen`: generates messages, codecs, services and stubs from .proto files. */
 import { mkdirSync, renameSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { exitCodes, UsageError, type Command } from "../lib/commandLine.js";
+import { exitCodes, UsageError, type Command } from "./commandLine.js";
 import { generateMessages, type Module } from "../rpc/gen/messages.js";
 import { loadSchema } from "../rpc/gen/schema.js";
 import { generateServices } from "../rpc/gen/services.js";

@@ -1,6 +1,6 @@
 /** `mprpc history`: shows or changes the history's retention policy. */
 import { formatBytes, KiB, MiB } from "../lib/bytes.js";
-import { checkOperands, exitCodes, UsageError, type Command } from "../lib/commandLine.js";
+import { checkOperands, exitCodes, UsageError, type Command } from "./commandLine.js";
 import { formatDuration } from "../lib/duration.js";
 import { clusterFlags, clusterHelp, withClerk } from "./openClerk.js";
 

@@ -1,7 +1,7 @@
 /** `mprpc import`: copies an etcd cluster to a backup file. See docs/guides/etcd.md. */
 import { readFile } from "node:fs/promises";
 import type { Login } from "../clerk/login.js";
-import { DataError, Interrupted, type DataContext } from "../cluster/backup/context.js";
+import { DataError, Interrupted, type DataContext } from "../cluster/backup/dataContext.js";
 import { checkOutputFile, writeBackup } from "../cluster/backup/writeBackup.js";
 import { decodeDocument } from "../kvserver/state/users/accessDocument.js";
 import { Users } from "../kvserver/state/users/users.js";
@@ -15,14 +15,14 @@ import {
   type Command,
   type Terminal,
   type Values,
-} from "../lib/commandLine.js";
+} from "./commandLine.js";
 import { readSecretFile } from "../lib/secretFile.js";
-import { RpcError, RpcStatus } from "../rpc/api/status.js";
+import { RpcError, RpcStatus } from "../rpc/status.js";
 import { createDataContext, getExitCode } from "./data.js";
-import { findLaterWrites, verifyCopy } from "./import/compare.js";
-import { readInventory, toBackupSource, type Inventory } from "./import/copy.js";
+import { findLaterWrites, verifyCopy } from "../kvserver/backup/etcdImport/compare.js";
+import { readInventory, toBackupSource, type Inventory } from "../kvserver/backup/etcdImport/copy.js";
 import type { ClientTlsOptions } from "../rpc/tls/tlsOptions.js";
-import { EtcdClient } from "./import/etcdClient.js";
+import { EtcdClient } from "../kvserver/backup/etcdImport/etcdClient.js";
 import { parseTimeout } from "./openClerk.js";
 
 const help = `Usage: mprpc import FILE --from-etcd ENDPOINTS [options]

@@ -1,9 +1,9 @@
 /** `mprpc kv`: command-line interface to the Clerk. */
 import type { ClerkSettings } from "../clerk/index.js";
-import { UsageError, type Command } from "../lib/commandLine.js";
-import { add, append, count, del, get, list, put, txn, watch } from "./kv/data.js";
-import { flags, type KvSubcommand } from "./kv/context.js";
-import { campaign, holdLease, holdLock } from "./kv/hold.js";
+import { UsageError, type Command } from "./commandLine.js";
+import { add, append, count, del, get, list, put, txn, watch } from "./kv/keyCommands.js";
+import { flags, type KvSubcommand } from "./kv/kvContext.js";
+import { campaign, holdLease, holdLock } from "./kv/lockCommands.js";
 import { parseBytes } from "./kv/notation.js";
 import { clusterHelp, getExitCode, withClerk } from "./openClerk.js";
 import { findSubcommand } from "./subcommands.js";

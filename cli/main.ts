@@ -1,6 +1,6 @@
 #!/usr/bin/env node
 /** Entry point of `mprpc`: loads and runs the requested command. */
-import { printError, exitCodes, runProcess } from "../lib/commandLine.js";
+import { printError, exitCodes, runProcess } from "./commandLine.js";
 import { packageVersion } from "../lib/version.js";
 import { commands } from "./commands.js";
 

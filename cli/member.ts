@@ -1,6 +1,6 @@
 /** `mprpc member`: lists and changes cluster membership. */
 import { setTimeout as sleep } from "node:timers/promises";
-import { readMembers, type ClusterMember, type MemberList } from "../clerk/calls/members.js";
+import { readMembers, type ClusterMember, type MemberList } from "../clerk/calls/memberList.js";
 import type { Clerk, ClerkSettings } from "../clerk/clerk.js";
 import { clerkDefaults } from "../clerk/options.js";
 import {
@@ -10,14 +10,14 @@ import {
   type Command,
   type Terminal,
   type Values,
-} from "../lib/commandLine.js";
-import { ClerkError } from "../clerk/errors.js";
+} from "./commandLine.js";
+import { ClerkError } from "../clerk/clerkError.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
 import { parseAddress } from "../lib/address.js";
 import { isLoopbackHost } from "../lib/loopback.js";
 import { fetchClusterState, forecast, summarize, type PlannedChange } from "./member/forecast.js";
 import { Cluster_Stub } from "../proto/index.js";
-import { getDeployment } from "../proto/status.js";
+import { getDeployment } from "../proto/nodeStatus.js";
 import { finishRemoval } from "./member/removal.js";
 import {
   channelsTo,
@@ -28,7 +28,7 @@ import {
   withClerk,
 } from "./openClerk.js";
 import { findSubcommand } from "./subcommands.js";
-import { formatTable } from "../lib/table.js";
+import { formatTable } from "./table.js";
 
 const help = `Usage: mprpc member COMMAND ...
 

@@ -1,10 +1,10 @@
 /** `mprpc migrate`: migrates and verifies the data of a C++ cluster. */
 import { readFile } from "node:fs/promises";
 import { Clerk } from "../clerk/index.js";
-import { inspect } from "../cluster/backup/directory.js";
-import { replayLog } from "../kvserver/offline/kvFormat.js";
+import { inspect } from "../cluster/backup/inspectDirectory.js";
+import { replayLog } from "../kvserver/backup/kvFormat.js";
 import { decodeBoostOp } from "../kvserver/state/cpp/boostOp.js";
-import type { KvStateMachine } from "../kvserver/state/stateMachine.js";
+import type { KvStateMachine } from "../kvserver/state/kvStateMachine.js";
 import { equalBytes, toLatin1 } from "../lib/bytes.js";
 import {
   printError,
@@ -14,10 +14,10 @@ import {
   type Command,
   type Terminal,
   type Values,
-} from "../lib/commandLine.js";
+} from "./commandLine.js";
 import { escapeBytes } from "../lib/escape.js";
 import { getErrorMessage } from "../lib/errors.js";
-import { nodeFs } from "../raft/persister/disk/nodeFs.js";
+import { nodeFs } from "../lib/nodeFs.js";
 import { parseBytes } from "./kv/notation.js";
 import { clusterFlags, clusterHelp, parseTimeout, withClerk } from "./openClerk.js";
 import { findSubcommand } from "./subcommands.js";

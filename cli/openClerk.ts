@@ -1,8 +1,8 @@
 /** Connection and authentication flags and environment variables shared by all commands that contact a cluster. */
 import { Clerk, type ClerkSettings } from "../clerk/clerk.js";
-import { ClerkError } from "../clerk/errors.js";
+import { ClerkError } from "../clerk/clerkError.js";
 import { KnownCluster } from "../clerk/calls/knownCluster.js";
-import type { ClusterMember, MemberList } from "../clerk/calls/members.js";
+import type { ClusterMember, MemberList } from "../clerk/calls/memberList.js";
 import { createCredentials, resolveTls, type Login, type Security } from "../clerk/login.js";
 import { parseAddress } from "../lib/address.js";
 import {
@@ -12,10 +12,10 @@ import {
   UsageError,
   type Terminal,
   type Values,
-} from "../lib/commandLine.js";
+} from "./commandLine.js";
 import { loadSharedSecret, readSecretFile } from "../lib/secretFile.js";
 import { MprpcChannel, type ChannelOptions } from "../rpc/mprpcChannel.js";
-import { RpcError, RpcStatus } from "../rpc/api/status.js";
+import { RpcError, RpcStatus } from "../rpc/status.js";
 
 export const clusterFlags = {
   file: { type: "string", short: "f" },

@@ -1,8 +1,8 @@
 /** `mprpc role`: manages roles and their permissions. */
 import { equalBytes } from "../lib/bytes.js";
-import { exitCodes, type Command, type Values } from "../lib/commandLine.js";
+import { exitCodes, type Command, type Values } from "./commandLine.js";
 import { endOfKeys, type Range } from "../proto/keyValue.js";
-import { withAccess, type AccessClient } from "./access/accessClient.js";
+import { withAccess, type AccessClient } from "./accessClient.js";
 import { parseBytes, displayBytes } from "./kv/notation.js";
 import { clusterFlags, clusterHelp } from "./openClerk.js";
 import { findSubcommand } from "./subcommands.js";

@@ -1,1 +1,1 @@
-export { command } from "../kvserver/process/serverCommand.js";
+export { command } from "./server/serverCommand.js";

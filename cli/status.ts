@@ -2,13 +2,13 @@
 import type { ServerStatus } from "../clerk/calls/serverNode.js";
 import type { ClerkSettings, NodeStatus } from "../clerk/clerk.js";
 import { diagnose } from "../cluster/admin/diagnosis/diagnosis.js";
-import { checkOperands, exitCodes, type Command } from "../lib/commandLine.js";
+import { checkOperands, exitCodes, type Command } from "./commandLine.js";
 import { formatBytes } from "../lib/bytes.js";
 import { formatDuration } from "../lib/duration.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
 import { clusterFlags, clusterHelp, parseTimeout, withClerk } from "./openClerk.js";
-import { formatTable } from "../lib/table.js";
-import { briefFields, getDeployment, getStateMachineName, isBrief } from "../proto/status.js";
+import { formatTable } from "./table.js";
+import { briefFields, getDeployment, getStateMachineName, isBrief } from "../proto/nodeStatus.js";
 
 const help = `Usage: mprpc status [options]
 

@@ -1,5 +1,5 @@
 /** Parses subcommands, such as `put` in `mprpc kv put`. */
-import { checkOperands, UsageError } from "../lib/commandLine.js";
+import { checkOperands, UsageError } from "./commandLine.js";
 
 export interface Subcommand {
   /** Operand names. Brackets mark an optional operand, and "..." a variable number of them. */

@@ -2,14 +2,14 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Clerk } from "../clerk/clerk.js";
 import { clerkDefaults } from "../clerk/options.js";
-import { exitCodes, checkOperands, type Command } from "../lib/commandLine.js";
+import { exitCodes, checkOperands, type Command } from "./commandLine.js";
 import { formatBytes } from "../lib/bytes.js";
 import { escapeBytes, escapeControls, printableJson } from "../lib/escape.js";
 import { KvMaintenance_Stub } from "../proto/index.js";
-import { getDeployment, type NodeStatus } from "../proto/status.js";
+import { getDeployment, type NodeStatus } from "../proto/nodeStatus.js";
 import type { MprpcChannel } from "../rpc/mprpcChannel.js";
 import { channelsTo, clusterFlags, clusterHelp, parseTimeout, withClerk } from "./openClerk.js";
-import { formatTable } from "../lib/table.js";
+import { formatTable } from "./table.js";
 
 const help = `Usage: mprpc top [options]
 

@@ -10,9 +10,9 @@ import {
   type Command,
   type Terminal,
   type Values,
-} from "../lib/commandLine.js";
+} from "./commandLine.js";
 import type { mprpc } from "../proto/index.js";
-import { withAccess, type AccessClient } from "./access/accessClient.js";
+import { withAccess, type AccessClient } from "./accessClient.js";
 import { clusterFlags, clusterHelp, formatLogin } from "./openClerk.js";
 import { findSubcommand } from "./subcommands.js";
 

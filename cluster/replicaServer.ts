@@ -4,12 +4,12 @@ import type { mprpc } from "../proto/index.js";
 import { ApplyChan } from "../raft/applyChan.js";
 import type { Persister } from "../raft/persister/persister.js";
 import type { Raft } from "../raft/raft.js";
-import type { RpcService } from "../rpc/api/service.js";
-import type { Activity, LoadReport } from "./maintenance/loadMeter.js";
-import { MaintenanceService } from "./maintenance/maintenanceService.js";
-import type { NodeReports } from "./maintenance/statusReply.js";
-import type { AccessPolicy } from "./auth/accessPolicy.js";
-import { Audit } from "./auth/audit.js";
+import type { RpcService } from "../rpc/service.js";
+import type { Activity, LoadReport } from "./status/loadMeter.js";
+import { MaintenanceService } from "./status/maintenanceService.js";
+import type { NodeReports } from "./status/statusReply.js";
+import type { AccessPolicy } from "./accessPolicy.js";
+import { Audit } from "./audit.js";
 import { ClusterService } from "./members/clusterService.js";
 import type { ReplicaOptions } from "./options.js";
 import { AppliedState } from "./replica/appliedState.js";
@@ -22,7 +22,7 @@ import { Redirects } from "./replica/redirects.js";
 import type { ReplicaParts } from "./replica/replicaParts.js";
 import type { RequestError } from "./requestError.js";
 import { StateChecks } from "./replica/stateChecks.js";
-import type { RawStateMachine, StateMachineFactory } from "./replica/stateMachine.js";
+import type { RawStateMachine, StateMachineFactory } from "./rawStateMachine.js";
 
 type Status = mprpc.maintenance.v1.StatusReply.$Properties;
 

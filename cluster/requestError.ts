@@ -1,4 +1,4 @@
-import { RpcError, RpcStatus, withoutStack } from "../rpc/api/status.js";
+import { RpcError, RpcStatus, withoutStack } from "../rpc/status.js";
 
 /** The request had no effect. */
 const rejections = {

@@ -12,7 +12,7 @@ export {
   StorageError,
   storageErrorCodes,
   type StorageErrorCode,
-} from "../raft/persister/disk/storageError.js";
+} from "../lib/storageError.js";
 export { NodeClosedError, type NodeEvents } from "./nodeWorker.js";
 export type { EmbedOptions } from "./options.js";
 export {

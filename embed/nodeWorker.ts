@@ -6,8 +6,8 @@ import { setAsyncDispose } from "../lib/asyncDispose.js";
 import { ConfigError } from "../lib/configError.js";
 import type { Logger } from "../lib/logger.js";
 import { resolvePackageFile } from "../lib/version.js";
-import type { NodeStatus } from "../proto/status.js";
-import { releaseLocksOfThread } from "../raft/persister/disk/dirLock.js";
+import type { NodeStatus } from "../proto/nodeStatus.js";
+import { releaseLocksOfThread } from "../lib/dirLock.js";
 import {
   decodeError,
   type ApplicationSpec,
@@ -15,7 +15,7 @@ import {
   type ToWorker,
   type WorkerData,
   type WorkerMethods,
-} from "./messages.js";
+} from "./workerMessages.js";
 import { resolveOptions, type EmbedOptions } from "./options.js";
 import { createPortSocket } from "./portSocket.js";
 

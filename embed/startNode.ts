@@ -1,6 +1,6 @@
 import type { Socket } from "node:net";
 import { checkStatusOptions, Clerk, type NodeStatus, type StatusOptions } from "../clerk/clerk.js";
-import { ClerkError, invalidArgument } from "../clerk/errors.js";
+import { ClerkError, invalidArgument } from "../clerk/clerkError.js";
 import { loginTimeoutMs, type Login } from "../clerk/login.js";
 import { NodeChannels } from "../clerk/nodeChannels.js";
 import { clerkDefaults, type ClerkOptions } from "../clerk/options.js";
@@ -8,8 +8,8 @@ import { RaftServerRpcUtil } from "../clerk/raftServerRpcUtil.js";
 import type { SettingsOf } from "../cluster/settings.js";
 import type { kvTables } from "../kvserver/settings.js";
 import { AccessMethods } from "../proto/index.js";
-import type { ChannelCredentials } from "../rpc/api/authentication.js";
-import { callUnary } from "../rpc/api/stub.js";
+import type { ChannelCredentials } from "../rpc/authentication.js";
+import { callUnary } from "../rpc/stub.js";
 import { MprpcChannel } from "../rpc/mprpcChannel.js";
 import { NodeWorker, type NodeClosedError } from "./nodeWorker.js";
 import { checkOptions, embedOptionNames, type EmbedOptions } from "./options.js";

@@ -3,7 +3,7 @@ import { ClusterNode, type NodeConfig } from "../cluster/node/clusterNode.js";
 import { platform } from "../lib/platform.js";
 import { extendAdmin } from "./api/admin/routes.js";
 import { KvServer } from "./kvServer.js";
-import { kvFormat } from "./offline/kvFormat.js";
+import { kvFormat } from "./backup/kvFormat.js";
 import type { Settings } from "./settings.js";
 import { chooseCompatibility } from "./cpp/compatibility.js";
 

@@ -1,7 +1,7 @@
-import type { Activity } from "../cluster/maintenance/loadMeter.js";
-import { hasHead } from "../cluster/replica/entries.js";
+import type { Activity } from "../cluster/status/loadMeter.js";
+import { hasHead } from "../cluster/commandHead.js";
 import { RequestError } from "../cluster/requestError.js";
-import type { StateMachineFactory } from "../cluster/replica/stateMachine.js";
+import type { StateMachineFactory } from "../cluster/rawStateMachine.js";
 import { ReplicaServer, type ReplicaServerConfig } from "../cluster/replicaServer.js";
 import type { Timer } from "../lib/environment.js";
 import { silentLogger, type Logger } from "../lib/logger.js";
@@ -9,7 +9,7 @@ import type { MemoryUsage } from "../lib/platform.js";
 import type { mprpc } from "../proto/index.js";
 import { nativeVersion } from "../raft/core/clusterVersions.js";
 import type { RecoveredState } from "../raft/persister/persister.js";
-import type { RpcService } from "../rpc/api/service.js";
+import type { RpcService } from "../rpc/service.js";
 import { KvServerRpcService } from "./cpp/kvServerRpcService.js";
 import { AccessService } from "./api/native/accessService.js";
 import { KeyValueService } from "./api/native/keyValueService.js";
@@ -19,8 +19,8 @@ import { AccessControl } from "./requests/accessControl.js";
 import { checkAlarm, findAlarm } from "./requests/alarms.js";
 import { BusyKeys } from "./requests/busyKeys.js";
 import { Compactor } from "./requests/compactor.js";
-import { DataLimit } from "./requests/dataLimit.js";
-import { LeaseExpiry } from "./requests/expiry.js";
+import { DataLimit } from "./requests/storageQuota.js";
+import { LeaseExpiry } from "./requests/leaseExpiry.js";
 import { KeepAlives } from "./requests/keepAlives.js";
 import { toTxn } from "./state/cpp/opEntries.js";
 import { Passwords } from "./requests/passwords.js";
@@ -34,7 +34,7 @@ import {
   sessionKind,
   writeKind,
 } from "./state/log/entries.js";
-import { KvStateMachine } from "./state/stateMachine.js";
+import { KvStateMachine } from "./state/kvStateMachine.js";
 import { restoreState } from "./state/stateRestore.js";
 import { resolveCredential } from "./state/users/clients.js";
 import { unrestrictedUser } from "./state/users/users.js";

@@ -11,7 +11,7 @@ import type {
   WriteRequest,
 } from "../proto/keyValue.js";
 import type { Init } from "../proto/keyValueCodecs.js";
-import type { MethodDescriptor, StreamSource } from "../rpc/api/service.js";
+import type { MethodDescriptor, StreamSource } from "../rpc/service.js";
 import type { MprpcController } from "../rpc/mprpcController.js";
 import type { EncodedResult, EntryFormat } from "./state/results.js";
 import type { User } from "./state/users/users.js";

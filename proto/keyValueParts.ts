@@ -1,7 +1,7 @@
 /** Helpers shared by the `KeyValue` codecs: fields, ranges and entries. */
 import { noBytes } from "../lib/bytes.js";
 import { varintFieldBytes } from "../lib/varint.js";
-import { tag, writeBytes, writeNumber } from "../rpc/api/handCodec.js";
+import { tag, writeBytes, writeNumber } from "../rpc/handCodec.js";
 import type { ByteWriter } from "../rpc/protobuf/byteWriter.js";
 import type { MessageReader } from "../rpc/protobuf/messageReader.js";
 import type { KvEntry, Range, RangeRead, SortBy } from "./keyValue.js";

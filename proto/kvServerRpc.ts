@@ -4,8 +4,8 @@ import {
   type Codec,
   type MethodDescriptor,
   type ServiceDescriptor,
-} from "../rpc/api/service.js";
-import { RpcError, RpcStatus } from "../rpc/api/status.js";
+} from "../rpc/service.js";
+import { RpcError, RpcStatus } from "../rpc/status.js";
 import { fromPbjs } from "../rpc/generators/pbjs.js";
 import { raftKVRpcProctoc as messages } from "./gen/kvServerRPC.js";
 import { schema } from "./gen/kvServerRPC.schema.js";

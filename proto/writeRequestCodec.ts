@@ -6,7 +6,7 @@ import {
   tag,
   writeBytes,
   writeNumber,
-} from "../rpc/api/handCodec.js";
+} from "../rpc/handCodec.js";
 import { ByteWriter } from "../rpc/protobuf/byteWriter.js";
 import type { MessageReader } from "../rpc/protobuf/messageReader.js";
 import type {

@@ -34,15 +34,15 @@ import { getSnapshotMeta } from "./driver/snapshotReceiver.js";
 import { CoreClock } from "./driver/coreClock.js";
 import { FollowerReads } from "./driver/followerReads.js";
 import { compactionPoint, Snapshots } from "./driver/snapshots.js";
-import { PutTimes } from "./driver/putTimes.js";
-import { HeldMessages, PendingReads, type Messages } from "./driver/waiting.js";
+import { PutTimes } from "./driver/proposalLatency.js";
+import { HeldMessages, PendingReads, type Messages } from "./driver/heldMessages.js";
 import { raftDefaults, type RaftOptions } from "./options.js";
 import type { DiskSpace, Persister } from "./persister/persister.js";
-import type { UnaryChannel } from "../rpc/api/service.js";
+import type { UnaryChannel } from "../rpc/service.js";
 import type { RaftConfig, RaftStatus, StartResult } from "./raftConfig.js";
 import type { RaftPeer } from "./raftPeer.js";
-import { checkTerm } from "./transport/checkRequests.js";
-import { createSecret } from "./transport/secrets.js";
+import { checkTerm } from "./raftRpcUtil/checkRequests.js";
+import { createSecret } from "../lib/secrets.js";
 
 const noSnapshot: SnapshotMeta = { index: 0, term: 0 };
 

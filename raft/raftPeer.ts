@@ -8,7 +8,7 @@ import type {
   TimeoutNow,
   TimeoutNowReply,
 } from "./core/types.js";
-import type { UnaryChannel } from "../rpc/api/service.js";
+import type { UnaryChannel } from "../rpc/service.js";
 
 /**
  * The RPC client for one peer. Each method sends one request and later calls `done` exactly once, with the reply or

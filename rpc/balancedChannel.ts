@@ -4,13 +4,13 @@ import {
   replyTimeoutMs,
   startAttempt,
   streamWithRetries,
-} from "./client/attempts.js";
+} from "./client/retryPolicy.js";
 import type { ServerAddress } from "./client/dial.js";
 import { holdRequests, isReplayable, releaseRequests } from "./client/requestSource.js";
 import { channelOptionNames, MprpcChannel, type ChannelOptions } from "./mprpcChannel.js";
 import type { CallOptions, MprpcController } from "./mprpcController.js";
-import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "./api/service.js";
-import { RpcStatus } from "./api/status.js";
+import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "./service.js";
+import { RpcStatus } from "./status.js";
 import { rpcDefaults } from "./options.js";
 
 /** Interval between trial calls to an unresponsive server under `round_robin`. */

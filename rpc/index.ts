@@ -15,10 +15,10 @@ export { MprpcController } from "./mprpcController.js";
 export type { CallOptions, CallOrigin, RetryPolicy } from "./mprpcController.js";
 export { rpcDefaults, type RpcOptions } from "./options.js";
 export { RpcProvider, type Address, type RpcProviderOptions } from "./rpcProvider.js";
-export type { ChannelCredentials, ManagedConnection, NewConnection } from "./api/authentication.js";
+export type { ChannelCredentials, ManagedConnection, NewConnection } from "./authentication.js";
 export type { ServerAddress } from "./client/dial.js";
-export { packAny, unpackAny, type Any } from "./api/any.js";
-export { detail, findDetail } from "./api/errorDetail.js";
+export { packAny, unpackAny, type Any } from "./any.js";
+export { detail, findDetail } from "./errorDetail.js";
 export type {
   CallNext,
   InterceptedCall,
@@ -26,9 +26,9 @@ export type {
   Interceptor,
   StreamReply,
   UnaryReply,
-} from "./api/interceptor.js";
-export { Metadata, type MetadataInit, type MetadataValue } from "./api/metadata.js";
-export type { PeerIdentity, Principal } from "./api/peerIdentity.js";
+} from "./interceptor.js";
+export { Metadata, type MetadataInit, type MetadataValue } from "./metadata.js";
+export type { PeerIdentity, Principal } from "./peerIdentity.js";
 export type {
   Codec,
   MethodDescriptor,
@@ -42,12 +42,12 @@ export type {
   StreamSink,
   StreamSource,
   UnaryChannel,
-} from "./api/service.js";
-export { streamsReplies, streamsRequests } from "./api/service.js";
-export { RpcError, RpcStatus } from "./api/status.js";
-export type { ErrorDetail, RpcErrorOptions, RpcStatusName } from "./api/status.js";
+} from "./service.js";
+export { streamsReplies, streamsRequests } from "./service.js";
+export { RpcError, RpcStatus } from "./status.js";
+export type { ErrorDetail, RpcErrorOptions, RpcStatusName } from "./status.js";
 export { interceptChannel } from "./client/interceptChannel.js";
-export type { MessageStream } from "./client/messageStream.js";
+export type { MessageStream } from "./messageStream.js";
 export { fromPbjs, type PbjsMethods } from "./generators/pbjs.js";
 export { fromTsProto, type TsProtoMethod, type TsProtoMethods } from "./generators/tsProto.js";
 export { createService, createStub } from "./generators/typedService.js";

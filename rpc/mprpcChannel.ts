@@ -1,7 +1,7 @@
 import type { Socket } from "node:net";
 import { checkOptionNames, toOptionNames, type OptionNames } from "../lib/optionNames.js";
-import type { MethodDescriptor } from "./api/service.js";
-import { RpcStatus } from "./api/status.js";
+import type { MethodDescriptor } from "./service.js";
+import { RpcStatus } from "./status.js";
 import {
   Channel,
   deadlinePassedText,

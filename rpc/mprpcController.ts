@@ -1,8 +1,8 @@
 import { anyAborted } from "../lib/abortListeners.js";
 import { asError } from "../lib/errors.js";
 import { checkOptionNames, type OptionNames } from "../lib/optionNames.js";
-import { Metadata, noFields, type MetadataFields, type MetadataInit } from "./api/metadata.js";
-import type { PeerIdentity, Principal } from "./api/peerIdentity.js";
+import { Metadata, noFields, type MetadataFields, type MetadataInit } from "./metadata.js";
+import type { PeerIdentity, Principal } from "./peerIdentity.js";
 import {
   noDetails,
   RpcError,
@@ -11,7 +11,7 @@ import {
   statusName,
   withoutStack,
   type ErrorDetail,
-} from "./api/status.js";
+} from "./status.js";
 
 /**
  * Received metadata, decoded on first access.

@@ -1,7 +1,7 @@
 import type { Socket } from "node:net";
 import { checkOptionNames, toOptionNames, type OptionNames } from "../lib/optionNames.js";
-import type { Interceptor } from "./api/interceptor.js";
-import type { RpcError } from "./api/status.js";
+import type { Interceptor } from "./interceptor.js";
+import type { RpcError } from "./status.js";
 import { rpcDefaults, rpcLimits, resolveRpcOptions, type RpcOptions } from "./options.js";
 import { SharedLimits, type Authenticator } from "./server/admission.js";
 import type { ProviderContext } from "./server/callRunner.js";
@@ -15,7 +15,7 @@ import {
 import { MethodTable } from "./server/methodTable.js";
 import { ServerConnection, type ServerConnectionOwner } from "./server/serverConnection.js";
 import type { ServerErrorContext } from "./server/serverErrors.js";
-import type { MethodDescriptor, RpcService, ServiceDescriptor } from "./api/service.js";
+import type { MethodDescriptor, RpcService, ServiceDescriptor } from "./service.js";
 import { serverTlsOptionNames, type ServerTlsOptions } from "./tls/tlsOptions.js";
 
 export type { Address } from "./server/listener.js";

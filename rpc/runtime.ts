@@ -3,7 +3,7 @@
  * @module
  */
 export type { CallOptions, MprpcController } from "./mprpcController.js";
-export { defineMessage } from "./api/codec.js";
+export { defineMessage } from "./protobuf/defineMessage.js";
 export type {
   MethodDescriptor,
   NamedCodec,
@@ -11,9 +11,9 @@ export type {
   RpcService,
   ServiceDescriptor,
   UnaryChannel,
-} from "./api/service.js";
-export { callUnary, settle, unimplemented } from "./api/stub.js";
-export { callServerStream, type MessageStream } from "./client/messageStream.js";
+} from "./service.js";
+export { callUnary, settle, unimplemented } from "./stub.js";
+export { callServerStream, type MessageStream } from "./messageStream.js";
 export { toRequestSource } from "./client/requestSource.js";
 export type { ByteWriter } from "./protobuf/byteWriter.js";
 export {

@@ -10,10 +10,10 @@ import type {
   InterceptedReply,
   Interceptor,
   StreamReply,
-} from "./api/interceptor.js";
-import type { Metadata } from "./api/metadata.js";
-import type { RpcChannel, RpcService } from "./api/service.js";
-import { RpcError, RpcStatus, statusName } from "./api/status.js";
+} from "./interceptor.js";
+import type { Metadata } from "./metadata.js";
+import type { RpcChannel, RpcService } from "./service.js";
+import { RpcError, RpcStatus, statusName } from "./status.js";
 import { interceptChannel } from "./client/interceptChannel.js";
 import type { ServerAddress } from "./client/dial.js";
 import { interceptService } from "./server/interceptService.js";

@@ -5,7 +5,7 @@
 
 import session, { type SessionData } from "express-session";
 import { json, type Clerk, type Key, type Namespace } from "../index.js";
-import { checkOptions, checkInteger } from "../errors.js";
+import { checkOptions, checkInteger } from "../clerkError.js";
 import type { OptionNames } from "../../lib/optionNames.js";
 
 /** Options of the `ClerkStore` constructor. */

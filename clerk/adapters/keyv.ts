@@ -4,7 +4,7 @@
  */
 
 import { EventEmitter } from "node:events";
-import { checkOptions } from "../errors.js";
+import { checkOptions } from "../clerkError.js";
 import { text, type Clerk, type Key, type Namespace } from "../index.js";
 import type { OptionNames } from "../../lib/optionNames.js";
 

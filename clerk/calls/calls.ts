@@ -1,11 +1,11 @@
 import type { ClerkEnvironment } from "../../lib/environment.js";
 import { formatValue } from "../../lib/errors.js";
 import type { RpcOptions } from "../../rpc/options.js";
-import { ClerkError, invalidArgument } from "../errors.js";
+import { ClerkError, invalidArgument } from "../clerkError.js";
 import { clerkLimits, type ClerkOptions } from "../options.js";
 import type { Call, CallOptions } from "./call.js";
 import { Dispatcher } from "./dispatcher.js";
-import type { MemberList } from "./members.js";
+import type { MemberList } from "./memberList.js";
 import type { KnownNode, NodeTable } from "./nodeTable.js";
 
 /** State shared by all parts of a Clerk: the node table, and the entry point for submitting calls. */

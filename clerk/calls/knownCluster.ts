@@ -1,7 +1,7 @@
 import { haveSameLineage } from "../../lib/clusterId.js";
-import type { ManagedConnection } from "../../rpc/api/authentication.js";
+import type { ManagedConnection } from "../../rpc/authentication.js";
 import { getCertificateNodeIds } from "../../rpc/tls/tlsDirectory.js";
-import type { MemberList } from "./members.js";
+import type { MemberList } from "./memberList.js";
 
 /** Failures reach the Clerk's retry logic as text, which these phrases identify. */
 const wrongClusterText = "the node belongs to cluster";

@@ -1,6 +1,6 @@
 import { formatAddress, parseAddress } from "../../lib/address.js";
 import { KnownCluster } from "./knownCluster.js";
-import type { ClusterMember, MemberList } from "./members.js";
+import type { ClusterMember, MemberList } from "./memberList.js";
 import type { ServerNode } from "./serverNode.js";
 
 /** Maximum number of previous addresses retained per member. */

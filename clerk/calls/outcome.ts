@@ -1,6 +1,6 @@
 import { Outcome } from "../../proto/keyValue.js";
-import { RpcStatus } from "../../rpc/api/status.js";
-import type { ClerkErrorCode } from "../errors.js";
+import { RpcStatus } from "../../rpc/status.js";
+import type { ClerkErrorCode } from "../clerkError.js";
 import type { AttemptFailure } from "./serverNode.js";
 
 /** The action to take after an attempt fails with an RPC status. */

@@ -1,6 +1,6 @@
 import { noBytes } from "../../lib/bytes.js";
 import { Outcome } from "../../proto/keyValue.js";
-import { RpcStatus } from "../../rpc/api/status.js";
+import { RpcStatus } from "../../rpc/status.js";
 import type { PlainCalls } from "../cpp/plainCalls.js";
 import { CallList, type Call } from "./call.js";
 import type { KnownNode } from "./nodeTable.js";

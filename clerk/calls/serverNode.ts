@@ -9,14 +9,14 @@ import type {
   WriteRequest,
 } from "../../proto/keyValue.js";
 import type { Init } from "../../proto/keyValueCodecs.js";
-import type { ServerStatus } from "../../proto/status.js";
-import type { MethodDescriptor } from "../../rpc/api/service.js";
-import type { RpcStatus } from "../../rpc/api/status.js";
+import type { ServerStatus } from "../../proto/nodeStatus.js";
+import type { MethodDescriptor } from "../../rpc/service.js";
+import type { RpcStatus } from "../../rpc/status.js";
 
 /** A node's protocol version; 0 until the first reply on each connection. */
 export type ProtocolVersion = 0 | 1 | 2;
 
-export type { PeerStatus, ServerStatus } from "../../proto/status.js";
+export type { PeerStatus, ServerStatus } from "../../proto/nodeStatus.js";
 
 /** Fields common to all replies. */
 export interface NodeReply {

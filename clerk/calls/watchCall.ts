@@ -1,5 +1,5 @@
 import { Outcome, type WatchReply } from "../../proto/keyValue.js";
-import type { RpcError } from "../../rpc/api/status.js";
+import type { RpcError } from "../../rpc/status.js";
 import { Call } from "./call.js";
 import type { KnownNode } from "./nodeTable.js";
 import type { Attempt, AttemptFailure, ServerNode, NodeReply } from "./serverNode.js";

@@ -1,4 +1,4 @@
-import { OpenSessionCall } from "./requests.js";
+import { OpenSessionCall } from "./callKinds.js";
 import type { NodeTable } from "./nodeTable.js";
 import type { ClerkEnvironment } from "../../lib/environment.js";
 import { Session, sessionIdBytes } from "./session.js";

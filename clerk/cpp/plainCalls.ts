@@ -2,9 +2,9 @@ import { noBytes } from "../../lib/bytes.js";
 import { OperationKind, type KvReply } from "../../proto/keyValue.js";
 import { writes } from "../../proto/operations.js";
 import type { Call } from "../calls/call.js";
-import { GetCall, OpenSessionCall, WriteCall } from "../calls/requests.js";
+import { GetCall, OpenSessionCall, WriteCall } from "../calls/callKinds.js";
 import type { Attempt, AttemptDone, ServerNode } from "../calls/serverNode.js";
-import { convertReplies } from "./serverReplies.js";
+import { convertReplies } from "./convertReplies.js";
 import { V1Reads } from "./v1.js";
 
 /**

@@ -1,9 +1,9 @@
 import { anyAborted } from "../../lib/abortListeners.js";
 import { setAsyncDispose } from "../../lib/asyncDispose.js";
-import { WaitQueue, type QueueEntries } from "../../proto/waitQueue.js";
+import { WaitQueue, type QueueEntries } from "./waitQueue.js";
 import { callOptionNames, type CallOptions } from "../calls/call.js";
 import { ItemStream } from "../calls/itemStream.js";
-import { checkOptions } from "../errors.js";
+import { checkOptions } from "../clerkError.js";
 import type { View } from "../view.js";
 import { leaseOptionNames, type LeaseOptions } from "./lease.js";
 import { Held } from "./lock.js";

@@ -5,9 +5,9 @@ import {
 } from "../../lib/abortListeners.js";
 import { setAsyncDispose } from "../../lib/asyncDispose.js";
 import type { OptionNames } from "../../lib/optionNames.js";
-import type { Waiter } from "../../proto/waitQueue.js";
-import { withoutStack } from "../../rpc/api/status.js";
-import { ClerkError } from "../errors.js";
+import type { Waiter } from "./waitQueue.js";
+import { withoutStack } from "../../rpc/status.js";
+import { ClerkError } from "../clerkError.js";
 
 /** Options for acquiring a lease, or leadership in an election. */
 export interface LeaseOptions {

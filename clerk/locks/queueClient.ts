@@ -1,12 +1,12 @@
 import { OperationKind, Outcome, Relation, Target } from "../../proto/keyValue.js";
-import type { QueueStore, Waiter, WaitQueue } from "../../proto/waitQueue.js";
+import type { QueueStore, Waiter, WaitQueue } from "./waitQueue.js";
 import type { CallOptions } from "../calls/call.js";
 import type { Calls } from "../calls/calls.js";
-import { rawReply, ReadCall } from "../calls/requests.js";
-import { ClerkError, isTemporary, type ClerkErrorCode } from "../errors.js";
+import { rawReply, ReadCall } from "../calls/callKinds.js";
+import { ClerkError, isTemporary, type ClerkErrorCode } from "../clerkError.js";
 import { Changes } from "../watch/changes.js";
 import { canTryAgain, createLeaseError, type LeaseOptions, type ManagedLease } from "./lease.js";
-import type { LeaseManager } from "./leases.js";
+import type { LeaseManager } from "./leaseManager.js";
 
 export interface Holder extends Waiter {
   readonly lease: ManagedLease;

@@ -6,12 +6,12 @@ import {
 import { noBytes } from "../../lib/bytes.js";
 import type { ClerkEnvironment, Timer } from "../../lib/environment.js";
 import { Outcome, type Range, type WatchReply } from "../../proto/keyValue.js";
-import { RpcError, RpcStatus } from "../../rpc/api/status.js";
+import { RpcError, RpcStatus } from "../../rpc/status.js";
 import type { Calls } from "../calls/calls.js";
 import type { KnownNode } from "../calls/nodeTable.js";
 import type { ServerNode, WatchStream } from "../calls/serverNode.js";
 import { WatchCall, type ReplyStream } from "../calls/watchCall.js";
-import { ClerkError } from "../errors.js";
+import { ClerkError } from "../clerkError.js";
 
 /** A watch fails over after this long without a message. Nodes send progress notifications every few seconds. */
 export const watchSilenceMs = 10_000;

@@ -8,7 +8,7 @@ import type {
 import { callOptionNames, type CallOptions } from "../calls/call.js";
 import type { Calls } from "../calls/calls.js";
 import type { ItemSource } from "../calls/itemStream.js";
-import { checkInteger, ClerkError, invalidArgument, isTemporary } from "../errors.js";
+import { checkInteger, ClerkError, invalidArgument, isTemporary } from "../clerkError.js";
 import { fetchCurrentRevision, readState, type ReadSource } from "../list.js";
 import { withError, type KeyValue, type View } from "../view.js";
 import { Changes } from "./changes.js";

@@ -2,8 +2,8 @@
 import { existsSync } from "node:fs";
 import { appendFile, readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
-import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
-import { replaceFile } from "../../raft/persister/disk/storageFs.js";
+import { nodeFs } from "../../lib/nodeFs.js";
+import { replaceFile } from "../../lib/storageFs.js";
 import { readRevocationList, revocationListFile } from "../../rpc/tls/revocationList.js";
 import type { CertificateAuthority, Issued } from "./certificateAuthority.js";
 

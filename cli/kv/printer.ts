@@ -1,6 +1,6 @@
 /** Prints the results of `mprpc kv` as tables, or as one JSON object per line. */
 import type { KeyValue, WatchEvent } from "../../clerk/index.js";
-import type { Terminal } from "../../lib/commandLine.js";
+import type { Terminal } from "../commandLine.js";
 import { escapeBytes, printableJson } from "../../lib/escape.js";
 import { displayBytes, encodeBytes, type Notation } from "./notation.js";
 

@@ -1,7 +1,7 @@
 /** What is left to do after a member has been removed. See "Limits" in docs/reference/threat-model.md. */
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import type { ClusterMember, MemberList } from "../../clerk/calls/members.js";
+import type { ClusterMember, MemberList } from "../../clerk/calls/memberList.js";
 import { formatNodes } from "../../cluster/admin/diagnosis/availability.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import { revocationListFile } from "../../rpc/tls/revocationList.js";

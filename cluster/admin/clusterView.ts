@@ -1,9 +1,9 @@
-import type { LoadStatus, NodeStatus } from "../../proto/status.js";
-import type { StatusDetail } from "../auth/accessPolicy.js";
-import { redactStatus } from "../maintenance/statusReply.js";
-import type { Latency, Point, Stage, StageName } from "./types.js";
+import type { LoadStatus, NodeStatus } from "../../proto/nodeStatus.js";
+import type { StatusDetail } from "../accessPolicy.js";
+import { redactStatus } from "../status/statusReply.js";
+import type { Latency, Point, Stage, StageName } from "./apiTypes.js";
 import { diagnose, type Verdict } from "./diagnosis/diagnosis.js";
-import type { LoadMeter } from "../maintenance/loadMeter.js";
+import type { LoadMeter } from "../status/loadMeter.js";
 import {
   findLeader,
   observe,

@@ -1,9 +1,9 @@
 import type { Metric, Registry } from "prom-client";
-import { bucketLimitsMs, type Histogram } from "../../lib/measure.js";
+import { bucketLimitsMs, type Histogram } from "../../lib/histogram.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import { getVoterIds } from "../../raft/core/members.js";
 import type { Raft } from "../../raft/raft.js";
-import { statusFromNumber, statusName } from "../../rpc/api/status.js";
+import { statusFromNumber, statusName } from "../../rpc/status.js";
 import type { ProviderLoad, RpcProvider } from "../../rpc/rpcProvider.js";
 import type { ReplicaServer } from "../replicaServer.js";
 import type { ClusterView } from "./clusterView.js";

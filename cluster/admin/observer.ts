@@ -1,8 +1,8 @@
 import { getErrorMessage } from "../../lib/errors.js";
-import { measureClock, toStatus, type NodeStatus, type ServerStatus } from "../../proto/status.js";
+import { measureClock, toStatus, type NodeStatus, type ServerStatus } from "../../proto/nodeStatus.js";
 import { mprpc } from "../../proto/index.js";
 import type { ReplicaServer } from "../replicaServer.js";
-import { probeLinks, requestStatus } from "../maintenance/links.js";
+import { probeLinks, requestStatus } from "../status/probeLinks.js";
 import { Reachability } from "./diagnosis/reachability.js";
 
 export type ObserverConfig = Pick<ReplicaServer, "raft" | "status">;

@@ -1,6 +1,6 @@
-import type { NodeStatus } from "../../proto/status.js";
+import type { NodeStatus } from "../../proto/nodeStatus.js";
 import type { Members } from "../../raft/core/members.js";
-import type { TimelineEvent } from "./types.js";
+import type { TimelineEvent } from "./apiTypes.js";
 import type { Verdict } from "./diagnosis/diagnosis.js";
 import { findLeader, type Observation } from "./observer.js";
 

@@ -1,6 +1,6 @@
-import type { ServerStatus } from "../../proto/status.js";
+import type { ServerStatus } from "../../proto/nodeStatus.js";
 import { formatBytes } from "../../lib/bytes.js";
-import type { Finding, Forecast } from "./types.js";
+import type { Finding, Forecast } from "./apiTypes.js";
 import { caRotationAdvice, getRenewalAdvice } from "./diagnosis/certificates.js";
 import { findLeader, type Observation } from "./observer.js";
 

@@ -16,8 +16,8 @@ import {
   fileFormat,
   finishHeader,
   parseFileFormat,
-} from "../../raft/persister/fileFormat.js";
-import { storageIdBytes } from "../../raft/persister/identity.js";
+} from "../../lib/fileFormat.js";
+import { storageIdBytes } from "../../raft/persister/storageIdentity.js";
 
 export const backupHeaderBytes = 64;
 export const digestBytes = 32;

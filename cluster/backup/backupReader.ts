@@ -1,7 +1,7 @@
 import { createHash } from "node:crypto";
 import { equalBytes, getU32 } from "../../lib/bytes.js";
-import { readPart, type StorageFile, type StorageFs } from "../../raft/persister/disk/storageFs.js";
-import { getHeaderChecksum } from "../../raft/persister/fileFormat.js";
+import { readPart, type StorageFile, type StorageFs } from "../../lib/storageFs.js";
+import { getHeaderChecksum } from "../../lib/fileFormat.js";
 import {
   BackupError,
   backupHeaderBytes,

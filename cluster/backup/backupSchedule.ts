@@ -2,17 +2,17 @@ import { join } from "node:path";
 import { formatBytes } from "../../lib/bytes.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
-import { snapshotFits } from "../../raft/persister/disk/diskReserve.js";
-import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
+import { snapshotFits } from "../../raft/persister/diskReserve.js";
+import { nodeFs } from "../../lib/nodeFs.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import { nodeDefaults, type NodeOptions } from "../options.js";
-import { formatFileTimestamp } from "../storage/fileTimestamp.js";
-import type { DataContext } from "./context.js";
-import type { StateFormat } from "./stateFormat.js";
+import { formatFileTimestamp } from "../../lib/fileTimestamp.js";
+import type { DataContext } from "./dataContext.js";
+import type { StateFormat } from "../stateFormat.js";
 import { writeBackup } from "./writeBackup.js";
 import { hasLeader } from "../replica/linearizableReads.js";
-import type { MaintenanceService } from "../maintenance/maintenanceService.js";
+import type { MaintenanceService } from "../status/maintenanceService.js";
 
 export interface BackupScheduleConfig {
   readonly options: Partial<NodeOptions>;

@@ -1,5 +1,5 @@
 import { createHash } from "node:crypto";
-import { getHeaderChecksum } from "../../raft/persister/fileFormat.js";
+import { getHeaderChecksum } from "../../lib/fileFormat.js";
 import {
   blockHeadBytes,
   maxBlockPayloadBytes,

@@ -4,8 +4,8 @@ import { escapeBytes } from "../../lib/escape.js";
 import { EntryType, parseClusterVersion } from "../../raft/core/clusterVersions.js";
 import { decodeMembers, withoutSecrets } from "../../raft/core/members.js";
 import type { LogEntry } from "../../raft/core/types.js";
-import { checkKind, decodeCheck, getLogTime } from "../replica/entries.js";
-import type { StateFormat } from "./stateFormat.js";
+import { checkKind, decodeCheck, getLogTime } from "../commandHead.js";
+import type { StateFormat } from "../stateFormat.js";
 
 /** @param lengthsOnly print each value's length instead of its content. */
 export function formatEntry(entry: LogEntry, format: StateFormat, lengthsOnly: boolean): string {

@@ -6,14 +6,14 @@ import { noBytes, toHex } from "../../lib/bytes.js";
 import { decodeClusterId, firstVersion, nativeVersion } from "../../raft/core/clusterVersions.js";
 import type { Members } from "../../raft/core/members.js";
 import type { ClusterVersion, LogEntry, SnapshotMeta } from "../../raft/core/types.js";
-import type { StorageFs } from "../../raft/persister/disk/storageFs.js";
+import type { StorageFs } from "../../lib/storageFs.js";
 import type { SnapshotWriter } from "../../raft/persister/persister.js";
 import { WalPersister, type WalPersisterOptions } from "../../raft/persister/walPersister.js";
-import { createCluster, withIdentities } from "../../raft/transport/bootstrap.js";
-import { getMemberFilePath, writeMemberFile } from "../../raft/transport/memberFile.js";
-import { MemberKey } from "../../raft/transport/memberKey.js";
-import { isForStateMachine } from "../replica/entries.js";
-import type { Chunks, StateFormat, Successor } from "./stateFormat.js";
+import { createCluster, withIdentities } from "../identity/bootstrap.js";
+import { getMemberFilePath, writeMemberFile } from "../identity/memberFile.js";
+import { MemberKey } from "../../raft/handshake/memberKey.js";
+import { isForStateMachine } from "../commandHead.js";
+import type { Chunks, StateFormat, Successor } from "../stateFormat.js";
 
 /** What a new cluster starts with. */
 export interface ClusterSeed {

@@ -7,7 +7,7 @@ import { readdir, rm } from "node:fs/promises";
 import path from "node:path";
 import { getErrorCode } from "../../lib/errors.js";
 import type { StorageOptions } from "../../raft/persister/options.js";
-import { DataError, type DataContext } from "./context.js";
+import { DataError, type DataContext } from "./dataContext.js";
 import { writeNewCluster, type ClusterSeed, type NewCluster } from "./newCluster.js";
 
 /** Calls `writeNewCluster` for the node's directory in `dataDir`. If that fails, nothing is left behind. */

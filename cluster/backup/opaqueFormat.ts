@@ -1,15 +1,15 @@
-import { customPrefix } from "../../proto/status.js";
+import { customPrefix } from "../../proto/nodeStatus.js";
 import { escapeBytes } from "../../lib/escape.js";
-import { getLogTime, headBytes } from "../replica/entries.js";
+import { getLogTime, headBytes } from "../commandHead.js";
 import {
   decodeOpaqueHeader,
   isOpaqueCommand,
   isOpaqueState,
   type OpaqueHeader,
-} from "../replica/opaqueState.js";
+} from "../opaqueState.js";
 import { SnapshotFormatError } from "../replica/snapshotFormatError.js";
 import { valueField } from "./formatEntry.js";
-import type { StateFormat, StateSink } from "./stateFormat.js";
+import type { StateFormat, StateSink } from "../stateFormat.js";
 
 /** The format of a custom state machine: see opaqueState.ts. */
 export function createOpaqueFormat(application: string | undefined): StateFormat {

@@ -1,11 +1,11 @@
-import { withFile } from "../../raft/persister/disk/storageFs.js";
+import { withFile } from "../../lib/storageFs.js";
 import { SnapshotFormatError } from "../replica/snapshotFormatError.js";
 import { BackupError, backupHeaderBytes } from "./backupFormat.js";
 import { BackupReader } from "./backupReader.js";
-import type { DataContext } from "./context.js";
+import type { DataContext } from "./dataContext.js";
 import { selectFormat } from "./opaqueFormat.js";
-import { ProgressBar } from "./progress.js";
-import type { StateFormat } from "./stateFormat.js";
+import { ProgressBar } from "./progressBar.js";
+import type { StateFormat } from "../stateFormat.js";
 
 /**
  * Calls `read` with an open backup file and the format of its state, and shows the progress under `label`.

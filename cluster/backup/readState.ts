@@ -1,15 +1,15 @@
 /** Streams the state from a snapshot file, holding one chunk in memory at a time. */
 import type { LogEntry, SnapshotMeta } from "../../raft/core/types.js";
-import { corruptionError, StorageError } from "../../raft/persister/disk/storageError.js";
-import type { StorageFs } from "../../raft/persister/disk/storageFs.js";
+import { corruptionError, StorageError } from "../../lib/storageError.js";
+import type { StorageFs } from "../../lib/storageFs.js";
 import type { Inspection, StartingPoint } from "../../raft/persister/inspection.js";
 import { snapshotHeaderBytes } from "../../raft/persister/snapshot/snapshotFormat.js";
 import { FileSnapshotReader } from "../../raft/persister/snapshot/snapshotReader.js";
-import { isOpaqueCommand } from "../replica/opaqueState.js";
+import { isOpaqueCommand } from "../opaqueState.js";
 import { SnapshotFormatError } from "../replica/snapshotFormatError.js";
-import { newestSnapshot, type NodeInspection } from "./directory.js";
+import { newestSnapshot, type NodeInspection } from "./inspectDirectory.js";
 import { createOpaqueFormat, selectFormat } from "./opaqueFormat.js";
-import type { Chunks, StateFormat, StateSink } from "./stateFormat.js";
+import type { Chunks, StateFormat, StateSink } from "../stateFormat.js";
 
 const readBytes = 256 * 1024;
 

@@ -6,14 +6,14 @@
 import { basename, dirname, resolve } from "node:path";
 import { formatBytes } from "../../lib/bytes.js";
 import type { SnapshotMeta } from "../../raft/core/types.js";
-import { dataSync } from "../../raft/persister/disk/storageFs.js";
+import { dataSync } from "../../lib/storageFs.js";
 import type { BackupHeader } from "./backupFormat.js";
 import { BackupReader } from "./backupReader.js";
 import { BackupWriter, type BackupFile } from "./backupWriter.js";
-import { ProgressBar } from "./progress.js";
+import { ProgressBar } from "./progressBar.js";
 import { readState } from "./readState.js";
-import type { StateFormat } from "./stateFormat.js";
-import { DataError, type DataContext } from "./context.js";
+import type { StateFormat } from "../stateFormat.js";
+import { DataError, type DataContext } from "./dataContext.js";
 
 export interface BackupSummary extends BackupFile {
   /** What the backup holds, such as "2 keys". */

@@ -9,12 +9,12 @@ import {
   type Members,
 } from "../../raft/core/members.js";
 import type { Raft } from "../../raft/raft.js";
-import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
-import { RpcError, RpcStatus } from "../../rpc/api/status.js";
+import { NodeIdentity } from "../../raft/handshake/nodeHandshake.js";
+import { RpcError, RpcStatus } from "../../rpc/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { requireAdmin, type ReplicaParts } from "../replica/replicaParts.js";
 import { notLeaderError, preconditionError } from "../requestError.js";
-import { addMember, promoteMember, removeMember, updateMember, type NewMember } from "./plan.js";
+import { addMember, promoteMember, removeMember, updateMember, type NewMember } from "./memberChanges.js";
 import { delay } from "../../lib/environment.js";
 
 type MemberList = mprpc.cluster.v1.MemberList.$Properties;

@@ -1,10 +1,10 @@
 import type { Logger } from "../../lib/logger.js";
-import type { NodeHandshakeOptions } from "../../raft/transport/nodeHello.js";
-import type { RpcService } from "../../rpc/api/service.js";
-import type { RpcError } from "../../rpc/api/status.js";
+import type { NodeHandshakeOptions } from "../../raft/handshake/nodeHello.js";
+import type { RpcService } from "../../rpc/service.js";
+import type { RpcError } from "../../rpc/status.js";
 import type { RpcProvider } from "../../rpc/rpcProvider.js";
 import type { AdminExtension } from "../admin/extension.js";
-import type { StateFormat } from "../backup/stateFormat.js";
+import type { StateFormat } from "../stateFormat.js";
 import type { ReplicaServer, ReplicaServerConfig } from "../replicaServer.js";
 import type { NodeSettings } from "../settings.js";
 import type { NodeSecurity, NodeSecurityOptions } from "./nodeSecurity.js";

@@ -14,25 +14,25 @@ import type { Logger } from "../../lib/logger.js";
 import { isLoopback, isLoopbackHost } from "../../lib/loopback.js";
 import { Cluster_Stub, mprpc } from "../../proto/index.js";
 import { decodeMembers, firstMembers, type Members } from "../../raft/core/members.js";
-import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
-import { getMemberFilePath, writeMemberFile } from "../../raft/transport/memberFile.js";
-import { MemberKey } from "../../raft/transport/memberKey.js";
-import type { ClusterKey } from "../../raft/transport/clusterKey.js";
-import { ThrottledLog } from "../../raft/transport/throttledLog.js";
-import { NodeHandshake } from "../../raft/transport/nodeHandshake.js";
-import { describeRevocation, type Peer } from "../../raft/transport/peerDirectory.js";
-import { RpcError, RpcStatus } from "../../rpc/api/status.js";
+import { nodeFs } from "../../lib/nodeFs.js";
+import { getMemberFilePath, writeMemberFile } from "../identity/memberFile.js";
+import { MemberKey } from "../../raft/handshake/memberKey.js";
+import type { ClusterKey } from "../../raft/handshake/clusterKey.js";
+import { ThrottledLog } from "../../rpc/throttledLog.js";
+import { NodeHandshake } from "../../raft/handshake/nodeHandshake.js";
+import { describeRevocation, type Peer } from "../../raft/handshake/peerDirectory.js";
+import { RpcError, RpcStatus } from "../../rpc/status.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { defaultNodePort } from "../options.js";
 import type { NodeSettings } from "../settings.js";
 import type { Application } from "./application.js";
 import { knownVersion } from "./peerMode.js";
-import { readJoined, writeJoined, type JoinState } from "../storage/joinedFile.js";
+import { readJoined, writeJoined, type JoinState } from "../identity/joinedFile.js";
 import type { NodeBootstrap } from "./nodeBootstrap.js";
 import { NodeSecurity } from "./nodeSecurity.js";
 import { checkCanServe } from "./preflight.js";
-import { assertNotInUse, readMemberState } from "../storage/quarantine.js";
+import { assertNotInUse, readMemberState } from "../identity/quarantine.js";
 
 export interface JoinOptions {
   /** Addresses of one or more existing members. */

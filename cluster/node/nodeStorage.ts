@@ -2,8 +2,8 @@
 import path from "node:path";
 import { ConfigError } from "../../lib/configError.js";
 import { tick } from "../../lib/tick.js";
-import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
-import { StorageError } from "../../raft/persister/disk/storageError.js";
+import { nodeFs } from "../../lib/nodeFs.js";
+import { StorageError } from "../../lib/storageError.js";
 import type { RecoveredState } from "../../raft/persister/persister.js";
 import { WalPersister, type WalPersisterOptions } from "../../raft/persister/walPersister.js";
 import { firstMembers, type Members } from "../../raft/core/members.js";
@@ -11,15 +11,15 @@ import {
   createCluster,
   withIdentities,
   type BootstrapMode,
-} from "../../raft/transport/bootstrap.js";
+} from "../identity/bootstrap.js";
 import {
   checkMemberFile,
   findClusterId,
   getMemberFilePath,
   writeMemberFile,
   type MemberState,
-} from "../../raft/transport/memberFile.js";
-import { MemberKey } from "../../raft/transport/memberKey.js";
+} from "../identity/memberFile.js";
+import { MemberKey } from "../../raft/handshake/memberKey.js";
 import type { Logger } from "../../lib/logger.js";
 import type { NodeSettings } from "../settings.js";
 import type { NodeBootstrap } from "./nodeBootstrap.js";
@@ -28,7 +28,7 @@ import {
   isQuarantined,
   quarantine,
   readMemberState,
-} from "../storage/quarantine.js";
+} from "../identity/quarantine.js";
 import type { PeerMode } from "./peerMode.js";
 
 /**

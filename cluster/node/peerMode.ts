@@ -5,7 +5,7 @@ import type { RaftConfig } from "../../raft/raftConfig.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
 import type { PeerOptions } from "../../raft/raftRpcUtil/raftRpcUtil.js";
 import { RaftService } from "../../raft/raftRpcUtil/raftService.js";
-import type { Peers } from "../../raft/transport/peers.js";
+import type { Peers } from "../identity/peers.js";
 import type { RpcOptions } from "../../rpc/options.js";
 
 /** The highest cluster version that this binary supports. See docs/upgrading.md for when to increase it. */

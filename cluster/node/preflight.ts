@@ -10,11 +10,11 @@ import { getErrorCode, getErrorMessage } from "../../lib/errors.js";
 import { silentLogger } from "../../lib/logger.js";
 import { Configuration } from "../../raft/core/configuration.js";
 import { getVoterIds } from "../../raft/core/members.js";
-import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
-import { inspect, membersAfter } from "../backup/directory.js";
+import { nodeFs } from "../../lib/nodeFs.js";
+import { inspect, membersAfter } from "../backup/inspectDirectory.js";
 import type { Application } from "./application.js";
 import { NodeSecurity, type NodeSecurityOptions } from "./nodeSecurity.js";
-import { readMemberState } from "../storage/quarantine.js";
+import { readMemberState } from "../identity/quarantine.js";
 import type { NodeBootstrap } from "./nodeBootstrap.js";
 
 /**

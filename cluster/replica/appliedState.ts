@@ -14,11 +14,11 @@ import type { DiskSpace, SnapshotReader } from "../../raft/persister/persister.j
 import { readAhead } from "../../lib/readAhead.js";
 import type { Raft } from "../../raft/raft.js";
 import type { ReplicaOptions } from "../options.js";
-import { checkKind, isForStateMachine } from "./entries.js";
+import { checkKind, isForStateMachine } from "../commandHead.js";
 import type { LogClock } from "./logClock.js";
 import type { Proposal, Proposals } from "./proposals.js";
 import { SnapshotTaker } from "./snapshotTaker.js";
-import type { RawSnapshot, RawStateMachine, StateMachineFactory } from "./stateMachine.js";
+import type { RawSnapshot, RawStateMachine, StateMachineFactory } from "../rawStateMachine.js";
 
 export interface AppliedStateConfig<Machine = unknown> {
   readonly factory: StateMachineFactory<Machine>;

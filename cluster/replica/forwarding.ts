@@ -1,9 +1,9 @@
 import { delay } from "../../lib/environment.js";
 import { Forwarding, ForwardingMethods, type mprpc } from "../../proto/index.js";
-import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
-import type { MethodDescriptor, RpcService } from "../../rpc/api/service.js";
-import { RpcError, RpcStatus } from "../../rpc/api/status.js";
-import { callUnary } from "../../rpc/api/stub.js";
+import { NodeIdentity } from "../../raft/handshake/nodeHandshake.js";
+import type { MethodDescriptor, RpcService } from "../../rpc/service.js";
+import { RpcError, RpcStatus } from "../../rpc/status.js";
+import { callUnary } from "../../rpc/stub.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { encodeMessage } from "../../rpc/protobuf/byteWriter.js";
 import type { ReplicaParts } from "./replicaParts.js";

@@ -2,8 +2,8 @@ import type { RaftEnvironment } from "../../lib/environment.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import type { AccessPolicy } from "../auth/accessPolicy.js";
-import type { Audit } from "../auth/audit.js";
+import type { AccessPolicy } from "../accessPolicy.js";
+import type { Audit } from "../audit.js";
 import type { ReplicaOptions } from "../options.js";
 import type { AppliedState } from "./appliedState.js";
 import type { LinearizableReads } from "./linearizableReads.js";
@@ -13,7 +13,7 @@ import type { Proposals } from "./proposals.js";
 import type { Redirects } from "./redirects.js";
 import { notLeaderError } from "../requestError.js";
 import type { StateChecks } from "./stateChecks.js";
-import type { RawStateMachine } from "./stateMachine.js";
+import type { RawStateMachine } from "../rawStateMachine.js";
 
 /** The parts of a `ReplicaServer` that its services use. */
 export interface ReplicaParts<Machine extends RawStateMachine = RawStateMachine> {

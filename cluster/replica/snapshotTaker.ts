@@ -1,11 +1,11 @@
 import { MiB } from "../../lib/bytes.js";
 import type { Logger } from "../../lib/logger.js";
 import { entryOverheadBytes } from "../../raft/core/index.js";
-import { snapshotFits } from "../../raft/persister/disk/diskReserve.js";
+import { snapshotFits } from "../../raft/persister/diskReserve.js";
 import type { DiskSpace } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import type { ReplicaOptions } from "../options.js";
-import type { RawSnapshot, RawStateMachine } from "./stateMachine.js";
+import type { RawSnapshot, RawStateMachine } from "../rawStateMachine.js";
 
 /** Log growth since the last snapshot. */
 export interface LogSinceSnapshot {

@@ -7,8 +7,8 @@ import { getVoterIds } from "../../raft/core/members.js";
 import type { Raft } from "../../raft/raft.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { copyBytes } from "../../lib/freshBytes.js";
-import { decodeCheck, encodeCheck } from "./entries.js";
-import type { PartHash, RawStateMachine } from "./stateMachine.js";
+import { decodeCheck, encodeCheck } from "../commandHead.js";
+import type { PartHash, RawStateMachine } from "../rawStateMachine.js";
 
 type VoterHash = mprpc.maintenance.v1.VoterHash.$Properties;
 

@@ -1,17 +1,17 @@
 import type { Application } from "../../cluster/node/application.js";
-import { headBytes, withHead } from "../../cluster/replica/entries.js";
-import { opaqueKind } from "../../cluster/replica/opaqueState.js";
+import { headBytes, withHead } from "../../cluster/commandHead.js";
+import { opaqueKind } from "../../cluster/opaqueState.js";
 import type { PendingRequest } from "../../cluster/replica/pendingRequests.js";
 import { RequestError } from "../../cluster/requestError.js";
 import type { ReplicaServerConfig } from "../../cluster/replicaServer.js";
 import { findConflict, nodeTables } from "../../cluster/settings.js";
 import { SettingsSchema } from "../../config/settings.js";
 import { KiB, MiB } from "../../lib/bytes.js";
-import { customPrefix } from "../../proto/status.js";
-import { RpcError, RpcStatus } from "../../rpc/api/status.js";
+import { customPrefix } from "../../proto/nodeStatus.js";
+import { RpcError, RpcStatus } from "../../rpc/status.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { CustomServer, type ServerOwner } from "./customServer.js";
-import { Link, type CustomMachine, type MachineCalls, type NodeCalls } from "./link.js";
+import { Link, type CustomMachine, type MachineCalls, type NodeCalls } from "./machineLink.js";
 import { RemoteMachine } from "./remoteMachine.js";
 
 const schema = new SettingsSchema(nodeTables, findConflict);

@@ -1,7 +1,7 @@
-import type { Activity } from "../../cluster/maintenance/loadMeter.js";
-import { createPolicyWithoutUsers, type AccessPolicy } from "../../cluster/auth/accessPolicy.js";
+import type { Activity } from "../../cluster/status/loadMeter.js";
+import { createPolicyWithoutUsers, type AccessPolicy } from "../../cluster/accessPolicy.js";
 import { replicaDefaults } from "../../cluster/options.js";
-import { isOpaqueCommand } from "../../cluster/replica/opaqueState.js";
+import { isOpaqueCommand } from "../../cluster/opaqueState.js";
 import { ReplicaServer, type ReplicaServerConfig } from "../../cluster/replicaServer.js";
 import { formatBytes, MiB } from "../../lib/bytes.js";
 import type { Timer } from "../../lib/environment.js";

@@ -3,7 +3,7 @@ import { setImmediate } from "node:timers/promises";
 import { isPromise } from "node:util/types";
 import type { MessagePort } from "node:worker_threads";
 import type { ValueCodec } from "../../clerk/codecs.js";
-import { decodeOpaqueHeader, encodeOpaqueHeader } from "../../cluster/replica/opaqueState.js";
+import { decodeOpaqueHeader, encodeOpaqueHeader } from "../../cluster/opaqueState.js";
 import { KiB, noBytes } from "../../lib/bytes.js";
 import { crc32 } from "../../lib/crc32.js";
 import { asError, formatValue } from "../../lib/errors.js";
@@ -14,7 +14,7 @@ import {
   type CustomMachine,
   type MachineCalls,
   type NodeCalls,
-} from "./link.js";
+} from "./machineLink.js";
 import type { SnapshotData, StateMachine } from "./stateMachine.js";
 
 /** Receives the outcomes of the calls that were made on this replica. */

@@ -2,17 +2,17 @@ import { open, unlink } from "node:fs/promises";
 import path from "node:path";
 import { PassThrough } from "node:stream";
 import { replicaDefaults } from "../../cluster/options.js";
-import { headBytes, UnknownCommandError } from "../../cluster/replica/entries.js";
-import { isOpaqueCommand } from "../../cluster/replica/opaqueState.js";
+import { headBytes, UnknownCommandError } from "../../cluster/commandHead.js";
+import { isOpaqueCommand } from "../../cluster/opaqueState.js";
 import type {
   PartHash,
   RawSnapshot,
   RawStateMachine,
   SnapshotKind,
-} from "../../cluster/replica/stateMachine.js";
+} from "../../cluster/rawStateMachine.js";
 import type { ReplicaServerConfig } from "../../cluster/replicaServer.js";
 import { KiB, MiB, noBytes } from "../../lib/bytes.js";
-import { toPostable, type CustomMachine, type Link, type MachineCalls } from "./link.js";
+import { toPostable, type CustomMachine, type Link, type MachineCalls } from "./machineLink.js";
 
 /** Limit on the commands that have been sent but not applied. Each counts `commandOverheadBytes` extra. */
 const maxUnappliedBytes = 4 * MiB;

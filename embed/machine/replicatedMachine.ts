@@ -5,7 +5,7 @@ import { formatBytes, MiB } from "../../lib/bytes.js";
 import { crc32 } from "../../lib/crc32.js";
 import { formatValue, getErrorMessage } from "../../lib/errors.js";
 import { checkOptionNames, type OptionNames } from "../../lib/optionNames.js";
-import { toPostable, type CustomMachine } from "./link.js";
+import { toPostable, type CustomMachine } from "./machineLink.js";
 import { MachineRunner, toBytes } from "./machineRunner.js";
 import { ReplicaError, type ReplicaErrorCode } from "./replicaError.js";
 import type { StateMachine } from "./stateMachine.js";

@@ -9,8 +9,8 @@ import type {
   TimeoutNowReply,
 } from "../../raft/core/types.js";
 import { RaftRpcUtil, type RaftRpcUtilOptions } from "../../raft/raftRpcUtil/raftRpcUtil.js";
-import type { UnaryChannel } from "../../rpc/api/service.js";
-import { RpcStatus } from "../../rpc/api/status.js";
+import type { UnaryChannel } from "../../rpc/service.js";
+import { RpcStatus } from "../../rpc/status.js";
 
 type ReplyCallback<Reply> = (reply: Reply | null) => void;
 

@@ -15,8 +15,8 @@ import { silentLogger, type Logger } from "../../lib/logger.js";
 import { isLoopbackHost } from "../../lib/loopback.js";
 import { packageVersion } from "../../lib/version.js";
 import { firstMembers } from "../../raft/core/members.js";
-import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
-import { NodeHandshake } from "../../raft/transport/nodeHandshake.js";
+import { nodeFs } from "../../lib/nodeFs.js";
+import { NodeHandshake } from "../../raft/handshake/nodeHandshake.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
 import type { RpcProvider } from "../../rpc/rpcProvider.js";
 import type { NetworkOptions, WorkerOptions } from "../options.js";
@@ -29,7 +29,7 @@ import {
   findOwnId,
   readStoredMember,
   type Sighting,
-} from "./identity.js";
+} from "./discovery.js";
 
 export interface InstanceOwner {
   readonly log: Logger;

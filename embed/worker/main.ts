@@ -8,7 +8,7 @@ import {
   type FromWorker,
   type ToWorker,
   type WorkerData,
-} from "../messages.js";
+} from "../workerMessages.js";
 import { createPortSocket } from "../portSocket.js";
 import type { EmbeddedApplication } from "./embeddedApplication.js";
 import { Instance } from "./instance.js";
@@ -24,7 +24,7 @@ function post(message: FromWorker): void {
 }
 
 async function loadApplication(spec: ApplicationSpec): Promise<EmbeddedApplication> {
-  if (spec.kind === "kv") return (await import("./store.js")).embeddedStore;
+  if (spec.kind === "kv") return (await import("./embeddedStore.js")).embeddedStore;
   const { CustomApplication, readCustomSettings } = await import("../machine/customApplication.js");
   const application = new CustomApplication(spec);
   return { application, readSettings: readCustomSettings, canRebuild: false };

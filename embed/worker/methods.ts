@@ -3,12 +3,12 @@ import type { ClusterNode } from "../../cluster/node/clusterNode.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import { MaintenanceMethods, type mprpc } from "../../proto/index.js";
 import { probeTimeoutMs } from "../../proto/limits.js";
-import { measureClock, toStatus, type NodeStatus } from "../../proto/status.js";
+import { measureClock, toStatus, type NodeStatus } from "../../proto/nodeStatus.js";
 import { findMember } from "../../raft/core/members.js";
-import { callUnary } from "../../rpc/api/stub.js";
+import { callUnary } from "../../rpc/stub.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { encodeMessage } from "../../rpc/protobuf/byteWriter.js";
-import type { StatusQuery, WorkerMethods } from "../messages.js";
+import type { StatusQuery, WorkerMethods } from "../workerMessages.js";
 import type { Instance } from "./instance.js";
 
 /** Polling interval of `ready`, which grows with the time that has passed. */

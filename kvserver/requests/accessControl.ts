@@ -1,4 +1,4 @@
-import { wrongLoginText, type AccessPolicy } from "../../cluster/auth/accessPolicy.js";
+import { wrongLoginText, type AccessPolicy } from "../../cluster/accessPolicy.js";
 import { RequestError, unavailable } from "../../cluster/requestError.js";
 import type { RaftEnvironment } from "../../lib/environment.js";
 import { getErrorMessage } from "../../lib/errors.js";
@@ -6,7 +6,7 @@ import type { WatchRequest } from "../../proto/keyValue.js";
 import type { Raft } from "../../raft/raft.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
 import type { AppliedState } from "../../cluster/replica/appliedState.js";
-import type { KvStateMachine } from "../state/stateMachine.js";
+import type { KvStateMachine } from "../state/kvStateMachine.js";
 import {
   decodeCredential,
   getCredential,
@@ -15,10 +15,10 @@ import {
   type ClientOptions,
 } from "../state/users/clients.js";
 import type { WatchHub } from "../watch/watchHub.js";
-import type { Audit } from "../../cluster/auth/audit.js";
+import type { Audit } from "../../cluster/audit.js";
 import type { Passwords } from "./passwords.js";
 import { checkReads, formatDenial, type Denial } from "../state/users/permissions.js";
-import { UserLimits } from "./userLimits.js";
+import { UserLimits } from "./rateLimiter.js";
 import { unrestrictedUser, createDeniedUser, Users, type User } from "../state/users/users.js";
 
 export interface AccessControlConfig {

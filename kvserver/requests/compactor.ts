@@ -6,8 +6,8 @@ import { keysPerStep } from "../../lib/scheduler.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { KvOptions } from "../options.js";
 import { encodeHistoryEntry, type Retention } from "../state/log/historyEntry.js";
-import type { KvStateMachine } from "../state/stateMachine.js";
-import type { DataLimit } from "./dataLimit.js";
+import type { KvStateMachine } from "../state/kvStateMachine.js";
+import type { DataLimit } from "./storageQuota.js";
 import { RevisionTimes, type RevisionAge } from "./revisionTimes.js";
 
 export type RetentionPolicy = Pick<Retention, "maxAgeMs" | "maxBytes">;

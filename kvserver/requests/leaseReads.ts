@@ -4,10 +4,10 @@ import { OperationKind, Outcome, type KvEntry } from "../../proto/keyValue.js";
 import { noEntry, none } from "../../proto/keyValueParts.js";
 import type { User } from "../state/users/users.js";
 import type { CostLimits } from "../state/log/entries.js";
-import { Cost, TxnFailure } from "../state/cost.js";
+import { Cost, TxnFailure } from "../state/transactionCost.js";
 import { entryOverheadBytes } from "../state/rangeReader.js";
 import { createResult, type Output } from "../state/results.js";
-import type { KvStateMachine } from "../state/stateMachine.js";
+import type { KvStateMachine } from "../state/kvStateMachine.js";
 import type {
   LeaseInfo,
   LeaseListing,

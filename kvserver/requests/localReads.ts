@@ -4,7 +4,7 @@ import { none } from "../../proto/keyValueParts.js";
 import type { AccessCheck } from "./accessControl.js";
 import type { CostLimits } from "../state/log/entries.js";
 import { listOperations } from "../state/log/operationRules.js";
-import { Evaluation } from "../state/evaluation.js";
+import { Evaluation } from "../state/transactionEvaluation.js";
 import { entryOverheadBytes } from "../state/rangeReader.js";
 import { createResult, encodeEntry, Output, toEntry } from "../state/results.js";
 import { unrestrictedUser } from "../state/users/users.js";

@@ -2,7 +2,7 @@ import { createHash, createHmac, randomBytes, scrypt, timingSafeEqual } from "no
 import { getPeerHost } from "../../lib/address.js";
 import { noBytes } from "../../lib/bytes.js";
 import { delay, type Environment } from "../../lib/environment.js";
-import { RpcError, RpcStatus } from "../../rpc/api/status.js";
+import { RpcError, RpcStatus } from "../../rpc/status.js";
 import type { Secret } from "../state/users/accessDocument.js";
 
 /** scrypt with N = 2^15 uses 32 MiB and takes about 60 ms. */

@@ -15,8 +15,8 @@ import { keepAliveMethod, type Init, type ReceivedWrite } from "../../proto/keyV
 import { none } from "../../proto/keyValueParts.js";
 import { createOperation, toReceivedWrite } from "../../proto/writeRequestCodec.js";
 import { nativeVersion } from "../../raft/core/clusterVersions.js";
-import type { MethodDescriptor, StreamSource } from "../../rpc/api/service.js";
-import { RpcError, RpcStatus } from "../../rpc/api/status.js";
+import type { MethodDescriptor, StreamSource } from "../../rpc/service.js";
+import { RpcError, RpcStatus } from "../../rpc/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { AccessCheck } from "./accessControl.js";
 import { checkLeases, checkReads, checkTxn, checkWriter } from "../state/users/permissions.js";
@@ -46,7 +46,7 @@ import type {
 import type { WatchOptions } from "../watch/events.js";
 import type { WatchAccess } from "../watch/watcher.js";
 import type { KeepAlives } from "./keepAlives.js";
-import { checkKeepAlive, checkRead, checkWatch, checkWrite } from "./keyValueChecks.js";
+import { checkKeepAlive, checkRead, checkWatch, checkWrite } from "./validation.js";
 import { describeLeases } from "./leaseReads.js";
 import { LocalReads, type LocalRead } from "./localReads.js";
 import type { PendingRequest } from "../../cluster/replica/pendingRequests.js";

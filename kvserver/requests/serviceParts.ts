@@ -1,15 +1,15 @@
-import type { MaintenanceService } from "../../cluster/maintenance/maintenanceService.js";
+import type { MaintenanceService } from "../../cluster/status/maintenanceService.js";
 import type { ForwardingService } from "../../cluster/replica/forwarding.js";
 import type { ReplicaParts } from "../../cluster/replica/replicaParts.js";
 import type { mprpc } from "../../proto/index.js";
 import type { KvOptions } from "../options.js";
-import type { KvStateMachine } from "../state/stateMachine.js";
+import type { KvStateMachine } from "../state/kvStateMachine.js";
 import type { Store } from "../store.js";
 import type { WatchHub } from "../watch/watchHub.js";
 import type { AccessControl } from "./accessControl.js";
 import type { BusyKeys } from "./busyKeys.js";
 import type { Compactor } from "./compactor.js";
-import type { DataLimit } from "./dataLimit.js";
+import type { DataLimit } from "./storageQuota.js";
 import type { Passwords } from "./passwords.js";
 
 /** The parts of a `KvServer` that its services use. */

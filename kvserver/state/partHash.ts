@@ -1,4 +1,4 @@
-import type { PartHash } from "../../cluster/replica/stateMachine.js";
+import type { PartHash } from "../../cluster/rawStateMachine.js";
 import { noBytes } from "../../lib/bytes.js";
 import { crc32 } from "../../lib/crc32.js";
 import { copyBytes } from "../../lib/freshBytes.js";

@@ -9,7 +9,7 @@ import {
   type RangeRead,
 } from "../../proto/keyValue.js";
 import type { Cursor } from "../mvcc/versionedStore.js";
-import type { Cost } from "./cost.js";
+import type { Cost } from "./transactionCost.js";
 import {
   retainEntry,
   toEntry,

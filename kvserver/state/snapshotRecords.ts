@@ -4,7 +4,7 @@ import { getU32, joinHalves, putU32 } from "../../lib/bytes.js";
 import { replicated } from "../../proto/limits.js";
 import { clusterIdBytes } from "../../raft/core/clusterVersions.js";
 import type { ClusterVersion } from "../../raft/core/index.js";
-import { describeUnsupportedFormat, fileFormat } from "../../raft/persister/fileFormat.js";
+import { describeUnsupportedFormat, fileFormat } from "../../lib/fileFormat.js";
 import { freshBytes } from "../../lib/freshBytes.js";
 import type { Version } from "../mvcc/versionedStore.js";
 import type { AccessRecord } from "./users/accessRecord.js";

@@ -3,7 +3,7 @@ import { noBytes } from "../../lib/bytes.js";
 import type { Change, Version } from "../mvcc/versionedStore.js";
 import { SnapshotFormatError } from "../../cluster/replica/snapshotFormatError.js";
 import { check, type SnapshotHeader, type VersionRecord } from "./snapshotRecords.js";
-import { KvStateMachine } from "./stateMachine.js";
+import { KvStateMachine } from "./kvStateMachine.js";
 import { StateParser } from "./stateParser.js";
 
 /** Bytes parsed before yielding to the event loop. */

@@ -24,7 +24,7 @@
  * Leases are in creation order, sessions in LRU order, changes in revision order and pairs in key order, so
  * the encoding is deterministic.
  */
-import type { RawSnapshot } from "../../cluster/replica/stateMachine.js";
+import type { RawSnapshot } from "../../cluster/rawStateMachine.js";
 import { noBytes } from "../../lib/bytes.js";
 import { maxSlabContentBytes } from "../mvcc/byteArena.js";
 import { allocateBytes } from "../../lib/freshBytes.js";

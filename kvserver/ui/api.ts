@@ -1,6 +1,6 @@
 /** Hooks for the admin API. All paths are relative, so the UI also works behind a proxy with a path prefix. */
 import { useEffect, useState } from "preact/hooks";
-import type { ApiError, Overview } from "../../cluster/admin/types.js";
+import type { ApiError, Overview } from "../../cluster/admin/apiTypes.js";
 
 /** The event stream or a request is considered dead after this long without a message. */
 const maxSilenceMs = 10_000;

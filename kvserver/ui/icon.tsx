@@ -1,4 +1,4 @@
-import type { Severity } from "../../cluster/admin/types.js";
+import type { Severity } from "../../cluster/admin/apiTypes.js";
 
 const circle = "M12 2a10 10 0 1 0 0 20 10 10 0 0 0 0-20Z";
 

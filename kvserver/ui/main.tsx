@@ -1,6 +1,6 @@
 import { render } from "preact";
 import { useEffect } from "preact/hooks";
-import type { Overview } from "../../cluster/admin/types.js";
+import type { Overview } from "../../cluster/admin/apiTypes.js";
 import { Health } from "./health/health.js";
 import { Keys } from "./keys/keys.js";
 import { useSearchKey } from "./keys/search.js";

@@ -1,8 +1,8 @@
 /** The interface between watches and their consumers. */
 import { Outcome, type WatchEvent, type WatchReply } from "../../proto/keyValue.js";
 import { watchMethod, watchReplyCodec, writeEventPart } from "../../proto/keyValueCodecs.js";
-import type { Codec, MethodDescriptor, StreamSource } from "../../rpc/api/service.js";
-import { RpcError, RpcStatus } from "../../rpc/api/status.js";
+import type { Codec, MethodDescriptor, StreamSource } from "../../rpc/service.js";
+import { RpcError, RpcStatus } from "../../rpc/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { toAsyncIterable } from "../../rpc/streams/streamSource.js";

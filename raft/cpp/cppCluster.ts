@@ -4,7 +4,7 @@ import type { Raft } from "../raft.js";
 import type { RaftPeer } from "../raftPeer.js";
 import type { PeerOptions } from "../raftRpcUtil/raftRpcUtil.js";
 import type { RaftService } from "../raftRpcUtil/raftService.js";
-import type { NodeHandshake } from "../transport/nodeHandshake.js";
+import type { NodeHandshake } from "../handshake/nodeHandshake.js";
 import { CppNodeAddresses } from "./cppNodeAddresses.js";
 import { CppPolicy } from "./cppPolicy.js";
 import { CppRaftService } from "./cppRaftService.js";

@@ -11,7 +11,7 @@ import type {
   TimeoutNowReply,
 } from "../core/types.js";
 import type { RaftPeer } from "../raftPeer.js";
-import { ThrottledLog } from "../transport/throttledLog.js";
+import { ThrottledLog } from "../../rpc/throttledLog.js";
 import type { CppPolicy } from "./cppPolicy.js";
 import type { PeerKind } from "./peerKind.js";
 

@@ -1,6 +1,6 @@
-import type { ChannelCredentials, NewConnection } from "../../rpc/api/authentication.js";
-import { RpcError, RpcStatus } from "../../rpc/api/status.js";
-import type { NodeCredentials } from "../transport/nodeCredentials.js";
+import type { ChannelCredentials, NewConnection } from "../../rpc/authentication.js";
+import { RpcError, RpcStatus } from "../../rpc/status.js";
+import type { NodeCredentials } from "../handshake/nodeCredentials.js";
 
 /** A C++ node is reported as "unknown" until it has finished starting. */
 export type PeerKindName = "unknown" | "typescript" | "cpp";

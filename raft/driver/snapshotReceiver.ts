@@ -1,7 +1,7 @@
 import type { Logger } from "../../lib/logger.js";
 import type { InstallSnapshot, SnapshotMeta } from "../core/types.js";
 import type { RaftEnvironment } from "../../lib/environment.js";
-import { snapshotFits } from "../persister/disk/diskReserve.js";
+import { snapshotFits } from "../persister/diskReserve.js";
 import type { Persister, SnapshotWriter } from "../persister/persister.js";
 
 interface Transfer {

@@ -4,9 +4,9 @@
  */
 import { join } from "node:path";
 import type { SnapshotMeta } from "../core/types.js";
-import { StorageError } from "./disk/storageError.js";
-import { readPart, type StorageFs, withFile } from "./disk/storageFs.js";
-import { type Identity, readIdentity } from "./identity.js";
+import { StorageError } from "../../lib/storageError.js";
+import { readPart, type StorageFs, withFile } from "../../lib/storageFs.js";
+import { type Identity, readIdentity } from "./storageIdentity.js";
 import { LogReader, type SegmentReading, tornSegment } from "./log/logReader.js";
 import type { ReplayedLog } from "./log/logReplay.js";
 import { segmentHeaderBytes, segmentName, segmentSequence, readStorageId } from "./log/segment.js";

@@ -1,5 +1,5 @@
 /** The storage interface that Raft requires. `WalPersister` implements it on a data directory. */
-import type { Histogram } from "../../lib/measure.js";
+import type { Histogram } from "../../lib/histogram.js";
 import type {
   CommitHint,
   EvictedEntries,

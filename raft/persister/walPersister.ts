@@ -1,14 +1,14 @@
 /** Implements `Persister` with a write-ahead log and snapshot files. See docs/reference/storage.md. */
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
-import type { Histogram } from "../../lib/measure.js";
+import type { Histogram } from "../../lib/histogram.js";
 import type { CommitHint, HardState, LogEntry, SnapshotMeta } from "../core/types.js";
-import { DiskReserve } from "./disk/diskReserve.js";
-import { closedError, FailureLatch } from "./disk/failureLatch.js";
-import { nodeFs } from "./disk/nodeFs.js";
-import { StorageError } from "./disk/storageError.js";
-import { type StorageFs, temporarySuffix } from "./disk/storageFs.js";
-import { type Identity, readOwnIdentity, storageIdBytes, storeIdentity } from "./identity.js";
+import { DiskReserve } from "./diskReserve.js";
+import { closedError, FailureLatch } from "./failureLatch.js";
+import { nodeFs } from "../../lib/nodeFs.js";
+import { StorageError } from "../../lib/storageError.js";
+import { type StorageFs, temporarySuffix } from "../../lib/storageFs.js";
+import { type Identity, readOwnIdentity, storageIdBytes, storeIdentity } from "./storageIdentity.js";
 import type { LogPosition } from "./log/batchQueue.js";
 import { LogIndex } from "./log/logIndex.js";
 import { LogRecovery, type RecoveredLog, type StorageLog } from "./log/logRecovery.js";

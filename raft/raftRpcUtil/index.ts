@@ -3,9 +3,9 @@
  * `NodeHandshake` authenticates their connections.
  * @module
  */
-export { ClusterKey } from "../transport/clusterKey.js";
-export type { NodeCredentials } from "../transport/nodeCredentials.js";
-export { NodeHandshake } from "../transport/nodeHandshake.js";
-export type { NodeHandshakeOptions } from "../transport/nodeHello.js";
+export { ClusterKey } from "../handshake/clusterKey.js";
+export type { NodeCredentials } from "../handshake/nodeCredentials.js";
+export { NodeHandshake } from "../handshake/nodeHandshake.js";
+export type { NodeHandshakeOptions } from "../handshake/nodeHello.js";
 export { RaftRpcUtil, type PeerOptions, type RaftRpcUtilOptions } from "./raftRpcUtil.js";
 export { RaftService } from "./raftService.js";

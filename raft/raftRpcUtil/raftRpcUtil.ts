@@ -5,12 +5,12 @@ import { probeTimeoutMs } from "../../proto/limits.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
 import { MprpcChannel, type SeveralAddresses } from "../../rpc/mprpcChannel.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
-import type { ChannelCredentials } from "../../rpc/api/authentication.js";
-import type { UnaryChannel } from "../../rpc/api/service.js";
-import { callUnary } from "../../rpc/api/stub.js";
+import type { ChannelCredentials } from "../../rpc/authentication.js";
+import type { UnaryChannel } from "../../rpc/service.js";
+import { callUnary } from "../../rpc/stub.js";
 import { rpcDefaults, maxTransferMs, type RpcOptions } from "../../rpc/options.js";
 import type { ClientTlsOptions } from "../../rpc/tls/tlsOptions.js";
-import { RpcStatus, type RpcError } from "../../rpc/api/status.js";
+import { RpcStatus, type RpcError } from "../../rpc/status.js";
 import { maxSyncMs } from "../core/coreOptions.js";
 import { createTermQuery } from "../core/index.js";
 import type {
@@ -24,7 +24,7 @@ import type {
   TimeoutNowReply,
 } from "../core/types.js";
 import { raftDefaults, type RaftOptions } from "../options.js";
-import { appendOverheadBytes } from "../transport/raftCodec.js";
+import { appendOverheadBytes } from "./raftCodec.js";
 import {
   fromSnapshotResponse,
   fromVoteReply,
@@ -32,8 +32,8 @@ import {
   toSnapshotRequest,
   toVoteArgs,
   type AppendEntriesMethod,
-} from "../transport/raftMethods.js";
-import { ThrottledLog } from "../transport/throttledLog.js";
+} from "./raftMethods.js";
+import { ThrottledLog } from "../../rpc/throttledLog.js";
 import type { RaftPeer } from "../raftPeer.js";
 
 /** Worst-case vote latency of three fsyncs: the one in progress, the new term and the vote. */

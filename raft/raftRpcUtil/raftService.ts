@@ -1,8 +1,8 @@
 import { silentLogger, type Logger } from "../../lib/logger.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import type { raftRpcProctoc } from "../../proto/index.js";
-import type { MethodDescriptor, RpcService, ServiceDescriptor } from "../../rpc/api/service.js";
-import { RpcStatus } from "../../rpc/api/status.js";
+import type { MethodDescriptor, RpcService, ServiceDescriptor } from "../../rpc/service.js";
+import { RpcStatus } from "../../rpc/status.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
 import { rejectCall } from "../../rpc/server/rejectCall.js";
 import type { AppendEntries } from "../core/types.js";
@@ -11,16 +11,16 @@ import {
   checkAppendEntries,
   checkInstallSnapshot,
   checkRequestVote,
-} from "../transport/checkRequests.js";
-import { ThrottledLog } from "../transport/throttledLog.js";
-import { NodeIdentity } from "../transport/nodeHandshake.js";
+} from "./checkRequests.js";
+import { ThrottledLog } from "../../rpc/throttledLog.js";
+import { NodeIdentity } from "../handshake/nodeHandshake.js";
 import {
   fromSnapshotRequest,
   fromVoteArgs,
   raftService,
   toSnapshotResponse,
   toVoteReply,
-} from "../transport/raftMethods.js";
+} from "./raftMethods.js";
 
 export type Done = (response: unknown) => void;
 type RequestVoteArgs = raftRpcProctoc.RequestVoteArgs;

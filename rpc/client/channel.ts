@@ -2,8 +2,8 @@ import type { Socket } from "node:net";
 import { getErrorMessage, formatValue } from "../../lib/errors.js";
 import { checkOptionNames } from "../../lib/optionNames.js";
 import { TLSSocket } from "node:tls";
-import type { ChannelCredentials } from "../api/authentication.js";
-import { peerIdentity } from "../api/peerIdentity.js";
+import type { ChannelCredentials } from "../authentication.js";
+import { peerIdentity } from "../peerIdentity.js";
 import { backoffMs } from "../../lib/backoff.js";
 import {
   createCallKind,
@@ -13,7 +13,7 @@ import {
   type ClientCallOwner,
   type DoneCallback,
 } from "./clientCall.js";
-import { callWithRetries, streamWithRetries } from "./attempts.js";
+import { callWithRetries, streamWithRetries } from "./retryPolicy.js";
 import { DeadlineTimer } from "../connection/deadlineTimer.js";
 import { Dialer, type DialOwner, type ServerAddress } from "./dial.js";
 import { Fifo } from "../../lib/fifo.js";
@@ -25,8 +25,8 @@ import type {
   StreamFlow,
   StreamSink,
   UnaryChannel,
-} from "../api/service.js";
-import { RpcError, RpcStatus } from "../api/status.js";
+} from "../service.js";
+import { RpcError, RpcStatus } from "../status.js";
 import { rpcLimits, resolveRpcOptions, type RpcOptions } from "../options.js";
 import { clientTlsOptionNames, type ClientTlsOptions } from "../tls/tlsOptions.js";
 

@@ -12,8 +12,8 @@ import {
   type MethodDescriptor,
   type StreamFlow,
   type StreamSink,
-} from "../api/service.js";
-import { noDetails, RpcError, RpcStatus, type ErrorDetail } from "../api/status.js";
+} from "../service.js";
+import { noDetails, RpcError, RpcStatus, type ErrorDetail } from "../status.js";
 import { toOpeningMethod, RequestFramer } from "../frames/framing.js";
 import type { MprpcController } from "../mprpcController.js";
 import { ReceiveWindow } from "../streams/receiveWindow.js";

@@ -22,7 +22,7 @@ import { toTimeoutMs } from "../connection/deadlineTimer.js";
 import { IdleTimer, type IdleTimerOwner } from "../connection/idleTimer.js";
 import { Keepalive, type KeepaliveOwner } from "../connection/keepalive.js";
 import type { MprpcController } from "../mprpcController.js";
-import { RpcError, RpcStatus } from "../api/status.js";
+import { RpcError, RpcStatus } from "../status.js";
 import { unavailable } from "../connection/systemError.js";
 
 /** Largest timeout that a header can encode; longer ones are clamped. */

@@ -19,7 +19,7 @@ import {
   writeControl,
 } from "../frames/framing.js";
 import { V1Replies } from "../v1/v1Replies.js";
-import { RpcError, RpcStatus, statusFromNumber } from "../api/status.js";
+import { RpcError, RpcStatus, statusFromNumber } from "../status.js";
 import { isTlsAlert } from "../tls/tlsError.js";
 
 /** Callbacks from `ClientReplies` to its connection. */

@@ -6,8 +6,8 @@ import {
   type TLSSocket,
 } from "node:tls";
 import { asError, getErrorMessage } from "../../lib/errors.js";
-import { peerIdentity } from "../api/peerIdentity.js";
-import type { RpcError } from "../api/status.js";
+import { peerIdentity } from "../peerIdentity.js";
+import type { RpcError } from "../status.js";
 import { unavailable } from "../connection/systemError.js";
 import { maybePlain, tlsErrorText } from "../tls/tlsError.js";
 import {

@@ -11,13 +11,13 @@ import {
   type Interceptor,
   type InterceptedCall,
   type InterceptedReply,
-} from "../api/interceptor.js";
+} from "../interceptor.js";
 import { MprpcController, type CallOptions } from "../mprpcController.js";
-import { callServerStream } from "./messageStream.js";
-import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "../api/service.js";
-import { RpcError, RpcStatus } from "../api/status.js";
+import { callServerStream } from "../messageStream.js";
+import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "../service.js";
+import { RpcError, RpcStatus } from "../status.js";
 import { throwLater } from "../../lib/tick.js";
-import { callUnary } from "../api/stub.js";
+import { callUnary } from "../stub.js";
 
 /**
  * Returns a channel that passes calls through `interceptors`, in order, and then to `channel`. A call's deadline and

@@ -1,6 +1,6 @@
 import type { Connection } from "../connection/connection.js";
 import { endFlag, messageFlag, writeControl, type FrameLimits } from "../frames/framing.js";
-import { noFields } from "../api/metadata.js";
+import { noFields } from "../metadata.js";
 import type { RpcOptions } from "../options.js";
 import { OutputBackpressure, type DrainWaiter } from "../streams/outputBackpressure.js";
 import type { StreamSenderOwner } from "../streams/streamSender.js";

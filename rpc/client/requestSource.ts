@@ -1,6 +1,6 @@
 import { Fifo } from "../../lib/fifo.js";
-import { streamsRequests, type MethodDescriptor } from "../api/service.js";
-import { RpcError, RpcStatus } from "../api/status.js";
+import { streamsRequests, type MethodDescriptor } from "../service.js";
+import { RpcError, RpcStatus } from "../status.js";
 import { iterate } from "../streams/streamSource.js";
 
 /** A request stream supplied by the application: an array, a generator or a readable stream. */

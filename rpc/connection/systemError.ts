@@ -1,5 +1,5 @@
 import { isError, getErrorMessage } from "../../lib/errors.js";
-import { RpcError, RpcStatus } from "../api/status.js";
+import { RpcError, RpcStatus } from "../status.js";
 
 /** Returns true if the error comes from a system call. */
 export function isSystemError(error: unknown): boolean {

@@ -8,15 +8,15 @@
 import { emptyBuffer } from "../../lib/bytes.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
 import { cancelFlag, creditFlag, replyMark, type FrameLimits } from "./frameHeaders.js";
-import { checkEntryCount, isBinary, noFields, type MetadataFields } from "../api/metadata.js";
-import { streamsRequests, type Codec, type MethodDescriptor } from "../api/service.js";
+import { checkEntryCount, isBinary, noFields, type MetadataFields } from "../metadata.js";
+import { streamsRequests, type Codec, type MethodDescriptor } from "../service.js";
 import {
   noDetails,
   RpcError,
   RpcStatus,
   type CallStatus,
   type ErrorDetail,
-} from "../api/status.js";
+} from "../status.js";
 import { varintBytes, varintFieldBytes } from "../../lib/varint.js";
 
 export * from "./frameHeaders.js";

@@ -1,5 +1,5 @@
 import protobuf from "protobufjs";
-import type { Tokens } from "./tokens.js";
+import type { Tokens } from "./tokenizer.js";
 
 const floatLiteral = /^(?:inf|nan|0x[\da-f]+|(?:\d+\.?\d*|\.\d+)(?:e[+-]?\d+)?)$/i;
 const escapes = new Map(Array.from("\n\r\t\"'\\", (char, index) => [char, "nrt\"'\\"[index]]));

@@ -11,7 +11,7 @@ import {
   type RpcDescriptor,
 } from "../protobuf/descriptors.js";
 import type { Declaration, Kind, ParsedFile } from "./parse.js";
-import { errorAt, type SchemaError } from "./tokens.js";
+import { errorAt, type SchemaError } from "./tokenizer.js";
 
 export function errorIn({ start, fullName }: Declaration, text: string): SchemaError {
   return errorAt(start, `${fullName}: ${text}`);

@@ -9,7 +9,7 @@ import { createRoot, decodeFiles } from "../protobuf/parseSchema.js";
 import { errorIn, Symbols } from "./link.js";
 import { encodeOptions } from "./options.js";
 import { parseFile, type Declaration, type Import, type ParsedFile } from "./parse.js";
-import { errorAt, SchemaError, Tokens } from "./tokens.js";
+import { errorAt, SchemaError, Tokens } from "./tokenizer.js";
 import { readBuiltInFile } from "./wellKnown.js";
 
 export interface Loaded {

@@ -5,7 +5,7 @@ import textformat from "protobufjs/ext/textformat.js";
 import { decodeWithUnknownFields } from "../protobuf/parseSchema.js";
 import type { Symbols } from "./link.js";
 import type { Declaration, Option } from "./parse.js";
-import { errorAt, getTextFormatMessage, SchemaError } from "./tokens.js";
+import { errorAt, getTextFormatMessage, SchemaError } from "./tokenizer.js";
 
 const builtIn = descriptor.FileOptions.root;
 /** Captures the name in `[ a . b ]`, unless that is inside a string or is a list, which follows a colon. */

@@ -17,7 +17,7 @@ import {
   type RpcDescriptor,
 } from "../protobuf/descriptors.js";
 import { readDefaultValue } from "./defaultValue.js";
-import { errorAt, Tokens, type Token } from "./tokens.js";
+import { errorAt, Tokens, type Token } from "./tokenizer.js";
 
 /** The kinds are named after their options messages, such as google.protobuf.EnumValueOptions. */
 export type Kind =

@@ -1,7 +1,7 @@
 import protobuf from "protobufjs";
 import { loadFiles, type Loaded } from "./load.js";
 
-export { SchemaError } from "./tokens.js";
+export { SchemaError } from "./tokenizer.js";
 
 /** All declarations of a set of .proto files. */
 export interface Schema extends Loaded {

@@ -10,7 +10,7 @@ import {
 } from "./messages.js";
 import { assignExports, getHandlerName, getPath } from "./names.js";
 import { getFullName, type Schema } from "./schema.js";
-import { getMethodKind } from "../api/service.js";
+import { getMethodKind } from "../service.js";
 
 /**
  * Generates the codecs of all messages, and each service's descriptor, base class and stub.

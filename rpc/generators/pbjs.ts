@@ -1,4 +1,4 @@
-import { getMethodKind, type Codec } from "../api/service.js";
+import { getMethodKind, type Codec } from "../service.js";
 import {
   describeService,
   type KindOf,

@@ -13,7 +13,7 @@ import {
   type MessageShape,
 } from "@bufbuild/protobuf";
 import { FileDescriptorSetSchema } from "@bufbuild/protobuf/wkt";
-import type { Codec } from "../api/service.js";
+import type { Codec } from "../service.js";
 import {
   describeService,
   type Serializer,

@@ -10,10 +10,10 @@ import {
   type RpcChannel,
   type RpcService,
   type ServiceDescriptor,
-} from "../api/service.js";
-import { RpcError, RpcStatus } from "../api/status.js";
-import { callUnary, settle, unimplemented } from "../api/stub.js";
-import { callServerStream, type MessageStream } from "../client/messageStream.js";
+} from "../service.js";
+import { RpcError, RpcStatus } from "../status.js";
+import { callUnary, settle, unimplemented } from "../stub.js";
+import { callServerStream, type MessageStream } from "../messageStream.js";
 import { toRequestSource } from "../client/requestSource.js";
 import type { CallOptions, MprpcController } from "../mprpcController.js";
 

@@ -7,8 +7,8 @@ import {
   type OutgoingHttpHeaders,
 } from "node:http2";
 import { getErrorCode } from "../../lib/errors.js";
-import { checkEntryCount } from "../api/metadata.js";
-import { RpcError, RpcStatus, type CallStatus } from "../api/status.js";
+import { checkEntryCount } from "../metadata.js";
+import { RpcError, RpcStatus, type CallStatus } from "../status.js";
 import type { ClientCall } from "../client/clientCall.js";
 import type { RpcOptions } from "../options.js";
 import { formatTimeout, isGrpc } from "./grpcHeaders.js";

@@ -1,7 +1,7 @@
 import { Fifo } from "../../lib/fifo.js";
 import { scheduler } from "../connection/threadScheduler.js";
-import { streamsReplies, streamsRequests } from "../api/service.js";
-import { RpcError, RpcStatus } from "../api/status.js";
+import { streamsReplies, streamsRequests } from "../service.js";
+import { RpcError, RpcStatus } from "../status.js";
 import { streamMessageOverhead, tooLarge } from "../frames/framing.js";
 import type { MprpcController } from "../mprpcController.js";
 import type { RpcOptions } from "../options.js";

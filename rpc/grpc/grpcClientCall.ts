@@ -1,8 +1,8 @@
 import { constants, type ClientHttp2Stream } from "node:http2";
 import { KiB } from "../../lib/bytes.js";
 import { Fifo } from "../../lib/fifo.js";
-import { readMetadata } from "../api/metadata.js";
-import { RpcError, RpcStatus, type CallStatus } from "../api/status.js";
+import { readMetadata } from "../metadata.js";
+import { RpcError, RpcStatus, type CallStatus } from "../status.js";
 import type { CallCarrier, ClientCall } from "../client/clientCall.js";
 import { toTimeoutMs } from "../connection/deadlineTimer.js";
 import { streamMessageOverhead, tooLarge } from "../frames/framing.js";

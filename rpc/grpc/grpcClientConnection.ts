@@ -1,7 +1,7 @@
 import { connect, constants, type ClientHttp2Session, type OutgoingHttpHeaders } from "node:http2";
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
-import { RpcError, RpcStatus } from "../api/status.js";
+import { RpcError, RpcStatus } from "../status.js";
 import type { ChannelConnection, ChannelConnectionOwner } from "../client/channel.js";
 import type { ClientCall } from "../client/clientCall.js";
 import { IdleTimer, type IdleTimerOwner } from "../connection/idleTimer.js";

@@ -1,5 +1,5 @@
 import type { Socket } from "node:net";
-import { RpcError, RpcStatus } from "../api/status.js";
+import { RpcError, RpcStatus } from "../status.js";
 import { DeadlineTimer } from "../connection/deadlineTimer.js";
 import { IdleTimer, type IdleTimerOwner } from "../connection/idleTimer.js";
 import { isSystemError } from "../connection/systemError.js";

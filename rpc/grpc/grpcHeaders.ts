@@ -1,6 +1,6 @@
 /** gRPC's use of HTTP/2 headers and trailers. */
-import { checkEntryCount, readMetadata, type MetadataFields } from "../api/metadata.js";
-import { RpcError, RpcStatus } from "../api/status.js";
+import { checkEntryCount, readMetadata, type MetadataFields } from "../metadata.js";
+import { RpcError, RpcStatus } from "../status.js";
 import type { MetadataDecoder } from "../mprpcController.js";
 import { rpcLimits } from "../options.js";
 import { bytesPerField } from "../server/decodeRequest.js";

@@ -1,12 +1,12 @@
 /** A call's status as gRPC trailers: `grpc-status`, `grpc-message` and `grpc-status-details-bin`. */
-import { toBase64 } from "../api/metadata.js";
+import { toBase64 } from "../metadata.js";
 import {
   noDetails,
   RpcStatus,
   statusFromNumber,
   type CallStatus,
   type ErrorDetail,
-} from "../api/status.js";
+} from "../status.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
 import { MessageReader } from "../protobuf/messageReader.js";
 import type { HeaderList } from "./transport.js";

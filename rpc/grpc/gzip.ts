@@ -6,7 +6,7 @@ import { constants, createGunzip, gunzipSync, gzip as gzipAsync, gzipSync } from
 import { KiB } from "../../lib/bytes.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import type { Job } from "../../lib/scheduler.js";
-import { RpcError, RpcStatus } from "../api/status.js";
+import { RpcError, RpcStatus } from "../status.js";
 import { scheduler } from "../connection/threadScheduler.js";
 
 /** Smaller messages are not worth compressing. */

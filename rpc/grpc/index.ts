@@ -6,4 +6,4 @@ export { GrpcChannel, type GrpcChannelOptions } from "./grpcChannel.js";
 export { GrpcServer, type GrpcServerOptions } from "./grpcServer.js";
 export { HttpError } from "../http/httpError.js";
 export type { HttpOptions, HttpPage } from "../http/httpGateway.js";
-export { GrpcReflection } from "./reflection.js";
+export { GrpcReflection } from "./grpcReflection.js";

@@ -2,8 +2,8 @@
 import { ByteWriter } from "../protobuf/byteWriter.js";
 import { Gatherer } from "../frames/gatherer.js";
 import { tooLarge } from "../frames/framing.js";
-import type { Codec } from "../api/service.js";
-import { RpcError, RpcStatus } from "../api/status.js";
+import type { Codec } from "../service.js";
+import { RpcError, RpcStatus } from "../status.js";
 
 /** Size of the flag and length that precede each message. */
 export const prefixBytes = 5;

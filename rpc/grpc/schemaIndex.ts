@@ -1,5 +1,5 @@
 import descriptor from "protobufjs/ext/descriptor.js";
-import type { ServiceDescriptor } from "../api/service.js";
+import type { ServiceDescriptor } from "../service.js";
 import {
   forEachMessage,
   joinNames,

@@ -1,4 +1,4 @@
-import type { RpcError } from "../api/status.js";
+import type { RpcError } from "../status.js";
 import { maxUnreservedBytes, messageShare } from "../grpc/inboundWindow.js";
 import type { Account, SharedLimits } from "../server/admission.js";
 

@@ -1,7 +1,7 @@
 /** The Connect protocol, version 1: https://connectrpc.com/docs/protocol. */
-import { readMetadata, toBase64 } from "../api/metadata.js";
-import { explainMissingSchema } from "../api/service.js";
-import { RpcError, RpcStatus, statusName } from "../api/status.js";
+import { readMetadata, toBase64 } from "../metadata.js";
+import { explainMissingSchema } from "../service.js";
+import { RpcError, RpcStatus, statusName } from "../status.js";
 import { Gatherer } from "../frames/gatherer.js";
 import { formatTimeout } from "../grpc/grpcHeaders.js";
 import { prefixBytes } from "../grpc/messageFrames.js";

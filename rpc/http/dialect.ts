@@ -1,4 +1,4 @@
-import type { ErrorDetail, RpcError, RpcStatus } from "../api/status.js";
+import type { ErrorDetail, RpcError, RpcStatus } from "../status.js";
 import type { HeaderList } from "../grpc/transport.js";
 import type { JsonText } from "./jsonSplitter.js";
 import type { MessageTypes } from "./protoJson.js";

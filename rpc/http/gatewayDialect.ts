@@ -1,6 +1,6 @@
-import { readMetadata } from "../api/metadata.js";
-import { streamsReplies, streamsRequests, type MethodDescriptor } from "../api/service.js";
-import { RpcStatus, type RpcError } from "../api/status.js";
+import { readMetadata } from "../metadata.js";
+import { streamsReplies, streamsRequests, type MethodDescriptor } from "../service.js";
+import { RpcStatus, type RpcError } from "../status.js";
 import type { HeaderList } from "../grpc/transport.js";
 import {
   addPrefix,

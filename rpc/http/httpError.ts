@@ -1,4 +1,4 @@
-import { RpcStatus } from "../api/status.js";
+import { RpcStatus } from "../status.js";
 
 /** An error that is returned to the client with the given HTTP status. */
 export class HttpError extends Error {

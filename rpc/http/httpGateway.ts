@@ -1,7 +1,7 @@
 import { asError } from "../../lib/errors.js";
 import { checkOptionNames } from "../../lib/optionNames.js";
-import { explainMissingSchema } from "../api/service.js";
-import { RpcError, RpcStatus } from "../api/status.js";
+import { explainMissingSchema } from "../service.js";
+import { RpcError, RpcStatus } from "../status.js";
 import { scheduler } from "../connection/threadScheduler.js";
 import { ignored } from "../grpc/grpcCall.js";
 import type { HeaderList, Http2Stream, Http2StreamOwner } from "../grpc/transport.js";

@@ -1,7 +1,7 @@
 import { isUtf8 } from "node:buffer";
 import { KiB } from "../../lib/bytes.js";
 import type { Job } from "../../lib/scheduler.js";
-import type { RpcError } from "../api/status.js";
+import type { RpcError } from "../status.js";
 import { Gatherer } from "../frames/gatherer.js";
 import { markLongInteger } from "../protobuf/json.js";
 import { tooManyFields, undecodable } from "../server/serverErrors.js";

@@ -2,7 +2,7 @@
 import protobuf from "protobufjs";
 import { KiB, noBytes } from "../../lib/bytes.js";
 import type { Job } from "../../lib/scheduler.js";
-import type { ServiceDescriptor } from "../api/service.js";
+import type { ServiceDescriptor } from "../service.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
 import { createJsonRoot, fromJson, toJson } from "../protobuf/json.js";
 

@@ -1,6 +1,6 @@
 import { bytesPerRequest, type Job } from "../../lib/scheduler.js";
-import { streamsRequests } from "../api/service.js";
-import { RpcError, RpcStatus } from "../api/status.js";
+import { streamsRequests } from "../service.js";
+import { RpcError, RpcStatus } from "../status.js";
 import { FrameWatch, type FrameProgress } from "../connection/frameWatch.js";
 import { scheduler } from "../connection/threadScheduler.js";
 import { Gatherer } from "../frames/gatherer.js";

@@ -1,6 +1,6 @@
 import { emptyBuffer } from "../../lib/bytes.js";
 import type { HeaderList } from "../grpc/transport.js";
-import { FieldRule, createField, pseudoFields, staticFields, type Field } from "./fields.js";
+import { FieldRule, createField, pseudoFields, staticFields, type Field } from "./headerFields.js";
 import { ErrorCode, Http2Violation } from "./frames.js";
 import { decodeHuffman } from "./huffman.js";
 

@@ -1,6 +1,6 @@
 import type { HeaderList } from "../grpc/transport.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
-import { staticFields } from "./fields.js";
+import { staticFields } from "./headerFields.js";
 
 const indexes = new Map<string, number>();
 for (const [at, { name, value }] of staticFields.entries()) {

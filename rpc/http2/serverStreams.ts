@@ -6,7 +6,7 @@ import {
   type Http2ConnectionOwner,
   type Http2Limits,
 } from "../grpc/transport.js";
-import { FieldRule, pseudoFields, requiredFields } from "./fields.js";
+import { FieldRule, pseudoFields, requiredFields } from "./headerFields.js";
 import { FloodGuard } from "./floodGuard.js";
 import {
   checkDependency,

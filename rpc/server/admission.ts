@@ -18,7 +18,7 @@
  *     within the window       a whole large message     decoded, with its handler
  */
 import { KiB, MiB } from "../../lib/bytes.js";
-import type { RpcError } from "../api/status.js";
+import type { RpcError } from "../status.js";
 import { MprpcController, type CallOrigin } from "../mprpcController.js";
 import { scheduler } from "../connection/threadScheduler.js";
 import { rpcLimits, type RpcOptions } from "../options.js";

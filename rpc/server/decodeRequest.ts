@@ -1,4 +1,4 @@
-import { decodePart, type Codec } from "../api/service.js";
+import { decodePart, type Codec } from "../service.js";
 import { copyOut } from "../frames/gatherer.js";
 import { fieldBudget } from "../protobuf/messageReader.js";
 import { tooManyFields, undecodable } from "./serverErrors.js";

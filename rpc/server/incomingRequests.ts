@@ -1,5 +1,5 @@
 import { Fifo } from "../../lib/fifo.js";
-import { RpcError } from "../api/status.js";
+import { RpcError } from "../status.js";
 import { MessageQueue } from "../streams/messageQueue.js";
 import { decoded } from "./decodeRequest.js";
 

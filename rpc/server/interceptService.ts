@@ -7,10 +7,10 @@ import {
   type Interceptor,
   type InterceptedCall,
   type InterceptedReply,
-} from "../api/interceptor.js";
+} from "../interceptor.js";
 import type { MprpcController } from "../mprpcController.js";
-import type { MethodDescriptor, RpcService, ServiceDescriptor } from "../api/service.js";
-import { RpcStatus } from "../api/status.js";
+import type { MethodDescriptor, RpcService, ServiceDescriptor } from "../service.js";
+import { RpcStatus } from "../status.js";
 import { toAsyncIterable } from "../streams/streamSource.js";
 
 /** Wraps a service in `interceptors`, outermost first. */

@@ -6,8 +6,8 @@ import {
   type MethodDescriptor,
   type RpcService,
   type ServiceDescriptor,
-} from "../api/service.js";
-import { RpcStatus } from "../api/status.js";
+} from "../service.js";
+import { RpcStatus } from "../status.js";
 
 export interface RegisteredMethod {
   readonly service: RpcService;

@@ -1,5 +1,5 @@
 import type { MprpcController } from "../mprpcController.js";
-import type { RpcStatus } from "../api/status.js";
+import type { RpcStatus } from "../status.js";
 
 /** Completes a handler's call with an error status and message instead of a response. */
 export function rejectCall(

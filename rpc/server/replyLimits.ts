@@ -3,14 +3,14 @@
  * largest encoding, so whatever passes also fits in an mprpc header.
  */
 import { isUint8Array } from "node:util/types";
-import { checkEntryCount, noFields, type MetadataFields } from "../api/metadata.js";
+import { checkEntryCount, noFields, type MetadataFields } from "../metadata.js";
 import {
   noDetails,
   RpcError,
   RpcStatus,
   type CallStatus,
   type ErrorDetail,
-} from "../api/status.js";
+} from "../status.js";
 import { MprpcController } from "../mprpcController.js";
 import { rpcLimits } from "../options.js";
 

@@ -1,5 +1,5 @@
-import { noFields, type MetadataFields } from "../api/metadata.js";
-import type { RpcError } from "../api/status.js";
+import { noFields, type MetadataFields } from "../metadata.js";
+import type { RpcError } from "../status.js";
 import { checkMetadata, fitEnding, type CallEnding } from "./replyLimits.js";
 import { unsendable } from "./serverErrors.js";
 import type { IncomingRequests } from "./incomingRequests.js";

@@ -1,6 +1,6 @@
 import { bytesPerRequest } from "../../lib/scheduler.js";
 import type { Socket } from "node:net";
-import type { Principal } from "../api/peerIdentity.js";
+import type { Principal } from "../peerIdentity.js";
 import { Connection, type ConnectionOwner } from "../connection/connection.js";
 import { FrameWatch } from "../connection/frameWatch.js";
 import { IdleTimer, type IdleTimerOwner } from "../connection/idleTimer.js";
@@ -27,7 +27,7 @@ import type { ProviderContext } from "./callRunner.js";
 import type { ClientLoad } from "./listener.js";
 import { ServerDispatch, type ServerDispatchOwner } from "./serverDispatch.js";
 import { shuttingDown } from "./serverErrors.js";
-import { RpcError, RpcStatus } from "../api/status.js";
+import { RpcError, RpcStatus } from "../status.js";
 import { isSystemError } from "../connection/systemError.js";
 import { isTlsHello } from "../tls/tlsError.js";
 import { tick } from "../../lib/tick.js";

@@ -9,7 +9,7 @@ import {
 import { V1Connection } from "../v1/v1Connection.js";
 import type { RegisteredMethod } from "./methodTable.js";
 import { MprpcController, type CallOrigin } from "../mprpcController.js";
-import type { Principal } from "../api/peerIdentity.js";
+import type { Principal } from "../peerIdentity.js";
 import {
   CallRunner,
   createOrigin,
@@ -21,7 +21,7 @@ import { checkSize, type Account } from "./admission.js";
 import { bytesPerField, decoded } from "./decodeRequest.js";
 import { ServerReplies } from "./serverReplies.js";
 import { creditOverflow, StreamingCalls } from "./streamingCalls.js";
-import { RpcError, RpcStatus } from "../api/status.js";
+import { RpcError, RpcStatus } from "../status.js";
 
 export interface ServerDispatchOwner {
   /** Backpressure signal: stop dispatching requests while `full` is true. */

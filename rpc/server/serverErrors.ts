@@ -1,7 +1,7 @@
 /** Errors raised by the provider itself rather than by a handler. */
 import { isError, getErrorMessage } from "../../lib/errors.js";
 import type { MprpcController } from "../mprpcController.js";
-import { RpcError, RpcStatus } from "../api/status.js";
+import { RpcError, RpcStatus } from "../status.js";
 
 /** Context of a server-side error, for logging. */
 export interface ServerErrorContext {

@@ -1,11 +1,11 @@
 import type { Connection } from "../connection/connection.js";
 import { headersFlag, writeStatus, type FrameLimits } from "../frames/framing.js";
-import { type MetadataFields } from "../api/metadata.js";
+import { type MetadataFields } from "../metadata.js";
 import type { CallRunner } from "./callRunner.js";
 import { checkMetadata, fitRejection } from "./replyLimits.js";
 import type { ServerCall } from "./serverCall.js";
 import { unsendable } from "./serverErrors.js";
-import { RpcStatus, type RpcError } from "../api/status.js";
+import { RpcStatus, type RpcError } from "../status.js";
 
 /** Reply size estimate until the connection has sent its first reply. */
 const replyBytesGuess = 1024 * 1024;

@@ -5,7 +5,7 @@ import type {
   ServiceInfo,
 } from "./gen/messages.js";
 import { Reflection } from "./gen/services.js";
-import { explainMissingSchema } from "../api/service.js";
+import { explainMissingSchema } from "../service.js";
 import {
   RpcError,
   RpcStatus,

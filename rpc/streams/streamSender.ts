@@ -1,5 +1,5 @@
 import { maxStreamCredit, streamMessageOverhead } from "../frames/framing.js";
-import type { StreamOutput, StreamSource } from "../api/service.js";
+import type { StreamOutput, StreamSource } from "../service.js";
 import type { DrainWaiter } from "./outputBackpressure.js";
 
 export interface StreamSenderOwner<Call> {

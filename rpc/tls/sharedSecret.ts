@@ -13,7 +13,7 @@ import {
   X509Certificate,
   type KeyObject,
 } from "node:crypto";
-import type { PeerIdentity } from "../api/peerIdentity.js";
+import type { PeerIdentity } from "../peerIdentity.js";
 import type { ClientTlsOptions, ServerTlsOptions } from "./tlsOptions.js";
 
 /**

@@ -1,5 +1,5 @@
 import { join } from "node:path";
-import type { PeerIdentity } from "../api/peerIdentity.js";
+import type { PeerIdentity } from "../peerIdentity.js";
 import { readRevocationList, revocationListFile } from "./revocationList.js";
 import { parseCertificates } from "./tlsCheck.js";
 import { TlsFiles, type TlsSource } from "./tlsFiles.js";

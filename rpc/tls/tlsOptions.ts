@@ -1,6 +1,6 @@
 import type { SecureVersion } from "node:tls";
 import type { OptionNames } from "../../lib/optionNames.js";
-import type { PeerIdentity } from "../api/peerIdentity.js";
+import type { PeerIdentity } from "../peerIdentity.js";
 import { checkCredentials } from "./tlsCheck.js";
 import type { TlsCredentials, TlsSource } from "./tlsFiles.js";
 

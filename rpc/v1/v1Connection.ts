@@ -1,6 +1,6 @@
 import type { Connection } from "../connection/connection.js";
 import { tooLarge } from "../frames/framing.js";
-import type { MethodDescriptor, RpcService } from "../api/service.js";
+import type { MethodDescriptor, RpcService } from "../service.js";
 import type { CallOrigin, MprpcController } from "../mprpcController.js";
 import type { RpcOptions } from "../options.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";

@@ -1,4 +1,4 @@
-import { RpcError, RpcStatus } from "../api/status.js";
+import { RpcError, RpcStatus } from "../status.js";
 import { tooLarge } from "../frames/framing.js";
 import { Gatherer } from "../frames/gatherer.js";
 import { maxGroupDepth, skipField } from "../protobuf/fieldScan.js";

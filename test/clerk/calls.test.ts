@@ -1,4 +1,4 @@
-import { RpcStatus } from "../../rpc/api/status.js";
+import { RpcStatus } from "../../rpc/status.js";
 import { describe, expect, it, vi } from "vitest";
 import { Clerk } from "../../clerk/clerk.js";
 import { writes } from "../../proto/operations.js";

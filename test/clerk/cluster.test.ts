@@ -3,7 +3,7 @@ import type { Attempt, ServerNode } from "../../clerk/calls/serverNode.js";
 import { json, type Clerk, type Namespace } from "../../clerk/index.js";
 import { RaftServerRpcUtil } from "../../clerk/raftServerRpcUtil.js";
 import { Outcome } from "../../proto/keyValue.js";
-import { RpcStatus } from "../../rpc/api/status.js";
+import { RpcStatus } from "../../rpc/status.js";
 import { MprpcChannel } from "../../rpc/index.js";
 import { startTestCluster, type TestCluster } from "../../embed/testing/index.js";
 import { eventually } from "../support/eventually.js";

@@ -1,6 +1,6 @@
 import * as fc from "fast-check";
 import { expect, it } from "vitest";
-import { ClerkError } from "../../clerk/errors.js";
+import { ClerkError } from "../../clerk/clerkError.js";
 import type { ProtocolVersion } from "../../clerk/calls/serverNode.js";
 import { FakeCluster, type Faults } from "./fakeCluster.js";
 import { getSampleSize } from "../support/thorough.js";

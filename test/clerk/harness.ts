@@ -1,5 +1,5 @@
 import { Clerk, type ClerkSettings } from "../../clerk/clerk.js";
-import { ClerkError } from "../../clerk/errors.js";
+import { ClerkError } from "../../clerk/clerkError.js";
 import { FakeNode } from "../support/fakeNode.js";
 import { VirtualEnvironment } from "../support/virtualClock.js";
 

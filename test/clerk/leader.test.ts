@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { RpcStatus } from "../../rpc/api/status.js";
+import { RpcStatus } from "../../rpc/status.js";
 import { getFailure, harness, knownHarness } from "./harness.js";
 
 describe("finding the leader", () => {

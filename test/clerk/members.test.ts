@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
-import { memberRefreshMs, minMemberRefreshMs } from "../../clerk/calls/membership.js";
+import { memberRefreshMs, minMemberRefreshMs } from "../../clerk/calls/memberRefresh.js";
 import { Clerk } from "../../clerk/index.js";
-import { RpcStatus } from "../../rpc/api/status.js";
+import { RpcStatus } from "../../rpc/status.js";
 import { FakeCluster } from "./fakeCluster.js";
 import { getFailure, knownHarness, whileTimePasses } from "./harness.js";
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import { noBytes } from "../../lib/bytes.js";
 import { Outcome } from "../../proto/keyValue.js";
-import { RpcStatus } from "../../rpc/api/status.js";
+import { RpcStatus } from "../../rpc/status.js";
 import { startTestCluster } from "../../embed/testing/index.js";
 import { replyAsLeader, type FakeNode } from "../support/fakeNode.js";
 import { knownHarness, whileTimePasses, type Harness } from "./harness.js";

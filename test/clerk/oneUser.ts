@@ -1,5 +1,5 @@
 import { Access, type mprpc } from "../../proto/index.js";
-import { RpcError, RpcStatus } from "../../rpc/api/status.js";
+import { RpcError, RpcStatus } from "../../rpc/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 
 /** An `Access` service with one user, alice, whose password is "secret". */

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { RaftServerRpcUtil, type ServerChannel } from "../../clerk/raftServerRpcUtil.js";
 import { FailureCodec } from "../../proto/index.js";
-import { detail } from "../../rpc/api/errorDetail.js";
+import { detail } from "../../rpc/errorDetail.js";
 import { RpcStatus } from "../../rpc/index.js";
 
 test("a rejection of sessions is forgotten when a node restarts, since it may have been upgraded", () => {

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import { json } from "../../clerk/index.js";
 import { Outcome } from "../../proto/keyValue.js";
-import { RpcStatus } from "../../rpc/api/status.js";
+import { RpcStatus } from "../../rpc/status.js";
 import { getFailure } from "./harness.js";
 import { withStore } from "./fakeCluster.js";
 

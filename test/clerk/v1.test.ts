@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { RpcStatus } from "../../rpc/api/status.js";
+import { RpcStatus } from "../../rpc/status.js";
 import { replyAsLeader } from "../support/fakeNode.js";
 import { getFailure, harness, openedHarness, type Harness } from "./harness.js";
 

@@ -1,11 +1,11 @@
 import { describe, expect, it } from "vitest";
-import { minMemberRefreshMs } from "../../clerk/calls/membership.js";
+import { minMemberRefreshMs } from "../../clerk/calls/memberRefresh.js";
 import { json, type Clerk, type WatchEvent } from "../../clerk/index.js";
 import type { WatchStream } from "../../clerk/calls/serverNode.js";
 import { watchSilenceMs } from "../../clerk/watch/changes.js";
 import type { WatchReply, WatchRequest } from "../../proto/keyValue.js";
 import type { Init } from "../../proto/keyValueCodecs.js";
-import { RpcError, RpcStatus } from "../../rpc/api/status.js";
+import { RpcError, RpcStatus } from "../../rpc/status.js";
 import { FakeCluster, withStore } from "./fakeCluster.js";
 import { getFailure } from "./harness.js";
 

@@ -12,7 +12,7 @@ import { diagnose, type Verdict } from "../../cluster/admin/diagnosis/diagnosis.
 import { observe } from "../../cluster/admin/observer.js";
 import { startKvNode, type KvNode } from "../../kvserver/kvNode.js";
 import { MaintenanceMethods } from "../../proto/index.js";
-import { ClusterKey } from "../../raft/transport/clusterKey.js";
+import { ClusterKey } from "../../raft/handshake/clusterKey.js";
 import { closeLater } from "../support/cleanup.js";
 import { waitTimeoutMs } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";

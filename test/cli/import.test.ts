@@ -9,7 +9,7 @@ import {
   KVDescriptor,
   LeaseDescriptor,
 } from "../../kvserver/api/etcd/gen/services.js";
-import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
+import { nodeFs } from "../../lib/nodeFs.js";
 import { Caller } from "../kvserver/etcd/caller.js";
 import { environment, etcdctl } from "../kvserver/etcd/etcdctl.js";
 import { RealEtcd } from "../kvserver/etcd/realEtcd.js";

@@ -6,8 +6,8 @@ import { doctorCommand } from "../../cli/doctor.js";
 import type { Verdict } from "../../cluster/admin/diagnosis/diagnosis.js";
 import { statusCommand } from "../../cli/status.js";
 import type { ClerkSettings } from "../../clerk/clerk.js";
-import type { Command } from "../../lib/commandLine.js";
-import { RpcStatus } from "../../rpc/api/status.js";
+import type { Command } from "../../cli/commandLine.js";
+import { RpcStatus } from "../../rpc/status.js";
 import { FakeCluster } from "../clerk/fakeCluster.js";
 import { runInTerminal, type CommandResult, type TestTerminal } from "../support/terminal.js";
 

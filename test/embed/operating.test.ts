@@ -6,7 +6,7 @@ import { command as status } from "../../cli/status.js";
 import { command as top } from "../../cli/top.js";
 import { command as user } from "../../cli/user.js";
 import { diagnose } from "../../cluster/admin/diagnosis/diagnosis.js";
-import type { Command } from "../../lib/commandLine.js";
+import type { Command } from "../../cli/commandLine.js";
 import { freePorts } from "../support/freePorts.js";
 import { startTestCluster } from "../../embed/testing/index.js";
 import { createStatuses } from "../kvserver/admin/status.js";

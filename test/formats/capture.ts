@@ -4,7 +4,7 @@ import { connect, createServer, type Socket } from "node:net";
 import path from "node:path";
 import protobuf from "protobufjs/minimal.js";
 import * as proto from "../../proto/index.js";
-import type { MethodDescriptor } from "../../rpc/api/service.js";
+import type { MethodDescriptor } from "../../rpc/service.js";
 import { eventually } from "../support/eventually.js";
 import { listenOnLoopback } from "../support/listen.js";
 import { fixturesDir, toJson } from "./fixtures.js";

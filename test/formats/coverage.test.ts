@@ -2,15 +2,15 @@
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { beforeAll, expect, test } from "vitest";
-import { inspect } from "../../cluster/backup/directory.js";
+import { inspect } from "../../cluster/backup/inspectDirectory.js";
 import { snapshotChunks } from "../../cluster/backup/readState.js";
 import {
   checkKind,
   decodeCheck,
   UnknownCommandError,
   withHead,
-} from "../../cluster/replica/entries.js";
-import { opaqueKind } from "../../cluster/replica/opaqueState.js";
+} from "../../cluster/commandHead.js";
+import { opaqueKind } from "../../cluster/opaqueState.js";
 import { isBoostOp } from "../../kvserver/state/cpp/boostOp.js";
 import {
   decodeSession,
@@ -20,13 +20,13 @@ import {
   writeKind,
 } from "../../kvserver/state/log/entries.js";
 import { listOperations } from "../../kvserver/state/log/operationRules.js";
-import { KvStateMachine } from "../../kvserver/state/stateMachine.js";
+import { KvStateMachine } from "../../kvserver/state/kvStateMachine.js";
 import { ignoreRecords, StateParser } from "../../kvserver/state/stateParser.js";
 import { packageVersion } from "../../lib/version.js";
 import { OperationKind, Relation, Target } from "../../proto/keyValue.js";
 import { EntryType } from "../../raft/core/clusterVersions.js";
 import type { LogEntry } from "../../raft/core/types.js";
-import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
+import { nodeFs } from "../../lib/nodeFs.js";
 import { readRecord, RecordType } from "../../raft/persister/log/record.js";
 import {
   segmentHeaderBytes,

@@ -11,7 +11,7 @@ import type { StateMachine } from "../../embed/index.js";
 import type { KvNode } from "../../kvserver/kvNode.js";
 import { escapeBytes } from "../../lib/escape.js";
 import { AccessMethods, KvMaintenanceMethods } from "../../proto/index.js";
-import type { MethodDescriptor } from "../../rpc/api/service.js";
+import type { MethodDescriptor } from "../../rpc/service.js";
 import { StoreClient } from "../kvserver/service/storeClient.js";
 import { waitTimeoutMs } from "../support/eventually.js";
 

@@ -5,7 +5,7 @@ import path from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { command as restore } from "../../cli/restore.js";
 import { createBootstrap } from "../../cluster/node/nodeBootstrap.js";
-import { readJoined } from "../../cluster/storage/joinedFile.js";
+import { readJoined } from "../../cluster/identity/joinedFile.js";
 import { formatConfigFile, MprpcConfig } from "../../config/index.js";
 import { startReplica } from "../../embed/index.js";
 import { startKvNode, type KvNode } from "../../kvserver/kvNode.js";
@@ -20,7 +20,7 @@ import {
   ProveReplyCodec,
 } from "../../proto/index.js";
 import { OperationKind, Outcome } from "../../proto/keyValue.js";
-import { ClusterKey } from "../../raft/transport/clusterKey.js";
+import { ClusterKey } from "../../raft/handshake/clusterKey.js";
 import { RpcStatus } from "../../rpc/index.js";
 import { start } from "../embed/instances.js";
 import { StoreClient } from "../kvserver/service/storeClient.js";

@@ -6,7 +6,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Clerk } from "../../clerk/index.js";
 import { command as backup } from "../../cli/backup.js";
 import { command as data } from "../../cli/data.js";
-import { writeJoined } from "../../cluster/storage/joinedFile.js";
+import { writeJoined } from "../../cluster/identity/joinedFile.js";
 import { startNode, startReplica } from "../../embed/index.js";
 import { encodeSession, SessionAction } from "../../kvserver/state/log/entries.js";
 import { encodeHistoryEntry } from "../../kvserver/state/log/historyEntry.js";

@@ -3,7 +3,7 @@ import { expect, it, vi } from "vitest";
 import { command as doctor } from "../../cli/doctor.js";
 import { command as member } from "../../cli/member.js";
 import { command as status } from "../../cli/status.js";
-import type { Command } from "../../lib/commandLine.js";
+import type { Command } from "../../cli/commandLine.js";
 import { waitTimeoutMs } from "../support/eventually.js";
 import { runInTerminal, type CommandResult } from "../support/terminal.js";
 import { type Kind, type ProcessCluster } from "../support/processCluster.js";

@@ -10,11 +10,11 @@ import {
   writeOriginalSnapshot,
 } from "../support/cpp/originalFiles.js";
 import * as proto from "../../proto/index.js";
-import { raftService } from "../../raft/transport/raftMethods.js";
+import { raftService } from "../../raft/raftRpcUtil/raftMethods.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { FrameReader } from "../../rpc/frames/frameReader.js";
 import { RequestFramer, RequestHeader } from "../../rpc/frames/framing.js";
-import type { Codec, MethodDescriptor } from "../../rpc/api/service.js";
+import type { Codec, MethodDescriptor } from "../../rpc/service.js";
 import { fromHex, toHex, vectors, vectorsDir } from "./vectorFiles.js";
 
 /**

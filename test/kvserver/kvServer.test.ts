@@ -13,7 +13,7 @@ import { WalPersister } from "../../raft/persister/walPersister.js";
 import { realEnvironment } from "../../lib/environment.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
 import { interceptService } from "../../rpc/server/interceptService.js";
-import { RpcStatus } from "../../rpc/api/status.js";
+import { RpcStatus } from "../../rpc/status.js";
 import { roundTrip } from "../support/encoding.js";
 import { eventually } from "../support/eventually.js";
 import { getErr, v1, v2, TestServer, toText, type Outcome, type Write } from "./testServer.js";

@@ -11,7 +11,7 @@ import type { Persister } from "../../raft/persister/persister.js";
 import { Raft } from "../../raft/raft.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
 import { MprpcController, type CallOrigin } from "../../rpc/mprpcController.js";
-import type { MethodDescriptor, RpcService } from "../../rpc/api/service.js";
+import type { MethodDescriptor, RpcService } from "../../rpc/service.js";
 import { eventually } from "../support/eventually.js";
 
 export interface TestServerConfig extends Omit<KvServerConfig, "raft" | "persister"> {

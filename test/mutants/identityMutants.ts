@@ -1,9 +1,9 @@
 import type { Mutant } from "./mutant.js";
 
-const hello = "raft/transport/nodeHello.ts";
-const directory = "raft/transport/peerDirectory.ts";
-const peers = "raft/transport/peers.ts";
-const bootstrap = "raft/transport/bootstrap.ts";
+const hello = "raft/handshake/nodeHello.ts";
+const directory = "raft/handshake/peerDirectory.ts";
+const peers = "cluster/identity/peers.ts";
+const bootstrap = "cluster/identity/bootstrap.ts";
 const members = "raft/core/members.ts";
 
 type Row = [name: string, breaks: string, file: string, from: string, to: string];
@@ -112,7 +112,7 @@ export const identityMutants: readonly Mutant[] = (
     [
       "identity: probe is privileged",
       "a seed relays a member's handshake and acts as that member",
-      "raft/transport/nodeHandshake.ts",
+      "raft/handshake/nodeHandshake.ts",
       "if (!hello.IsProbe) {",
       "if (hello) {",
     ],

@@ -1,6 +1,6 @@
 import type { Mutant } from "./mutant.js";
 
-const directory = "raft/transport/peerDirectory.ts";
+const directory = "raft/handshake/peerDirectory.ts";
 const layer = "machines";
 
 /** Faults in cluster and member identity that the simulation in test/sim/identity must find on its own. */
@@ -14,7 +14,7 @@ export const machineMutants: readonly Mutant[] = [
     to: "return null;",
     also: [
       {
-        file: "raft/transport/nodeHello.ts",
+        file: "raft/handshake/nodeHello.ts",
         from: "reject(describeClusterMismatch(hello.ClusterId, ours));",
         to: ";",
       },
@@ -24,7 +24,7 @@ export const machineMutants: readonly Mutant[] = [
     name: "simulated: revocation lost on restart",
     breaks: "a restarted node trusts a removed member until it hears from a leader",
     layer,
-    file: "raft/transport/peers.ts",
+    file: "cluster/identity/peers.ts",
     from: "void this.#save(committedMembers);",
     to: ";",
   },
@@ -40,12 +40,12 @@ export const machineMutants: readonly Mutant[] = [
     name: "simulated: replaced key gets the next secret",
     breaks: "an old data directory that comes back receives the entry that revokes its key",
     layer,
-    file: "raft/transport/nodeCredentials.ts",
+    file: "raft/handshake/nodeCredentials.ts",
     from: "directory?.checkRecipient(peer)",
     to: "directory?.check(peer)",
     also: [
       {
-        file: "raft/transport/peers.ts",
+        file: "cluster/identity/peers.ts",
         from: "return this.#config.raft.readIndex((index) => {",
         to: "return [0].forEach((index) => {",
       },

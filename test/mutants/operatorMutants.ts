@@ -1,8 +1,8 @@
 import type { Mutant } from "./mutant.js";
 
-const plan = "cluster/members/plan.ts";
+const plan = "cluster/members/memberChanges.ts";
 const stateChecks = "cluster/replica/stateChecks.ts";
-const maintenance = "cluster/maintenance/maintenanceService.ts";
+const maintenance = "cluster/status/maintenanceService.ts";
 const writeBackup = "cluster/backup/writeBackup.ts";
 const layer = "members";
 

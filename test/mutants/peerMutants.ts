@@ -1,11 +1,11 @@
 import type { Mutant } from "./mutant.js";
 
-const handshake = "raft/transport/nodeHandshake.ts";
-const hello = "raft/transport/nodeHello.ts";
-const peers = "raft/transport/peers.ts";
+const handshake = "raft/handshake/nodeHandshake.ts";
+const hello = "raft/handshake/nodeHello.ts";
+const peers = "cluster/identity/peers.ts";
 const peer = "raft/raftRpcUtil/raftRpcUtil.ts";
 const sender = "raft/driver/snapshotSender.ts";
-const directoryFile = "raft/transport/peerDirectory.ts";
+const directoryFile = "raft/handshake/peerDirectory.ts";
 const layer = "peer";
 
 /** Peer authentication and transport. */

@@ -1,7 +1,7 @@
 import type { Mutant } from "./mutant.js";
 
 const newCluster = "cluster/backup/newCluster.ts";
-const kvFormat = "kvserver/offline/kvFormat.ts";
+const kvFormat = "kvserver/backup/kvFormat.ts";
 const layer = "backup";
 
 /** Restore and recovery, which start a new cluster from old data. */
@@ -67,7 +67,7 @@ export const restoreMutants: readonly Mutant[] = [
     name: "recovery omits revocations",
     breaks: "a removed node's certificate is valid again after a recovery",
     layer,
-    file: "cluster/backup/recover.ts",
+    file: "cli/data/recover.ts",
     from: "[...new Set(revoked)]",
     to: "[]",
   },
@@ -75,7 +75,7 @@ export const restoreMutants: readonly Mutant[] = [
     name: "recovery mixes clusters",
     breaks: "recovery compares the logs of different clusters",
     layer,
-    file: "cluster/backup/recover.ts",
+    file: "cli/data/recover.ts",
     from: "checkSameCluster(sources);",
     to: "",
   },
@@ -83,7 +83,7 @@ export const restoreMutants: readonly Mutant[] = [
     name: "secrets in the directory listing",
     breaks: "mprpc data list prints the membership secrets",
     layer,
-    file: "cluster/backup/list.ts",
+    file: "cli/data/list.ts",
     from: "members && withoutSecrets(members)",
     to: "members",
   },

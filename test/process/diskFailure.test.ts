@@ -1,7 +1,7 @@
 /** A node whose disk is full exits immediately, reports the cause, and keeps all acknowledged writes. */
 import { describe, expect, it } from "vitest";
 import { type Clerk, ClerkError } from "../../clerk/index.js";
-import { exitCodes } from "../../lib/commandLine.js";
+import { exitCodes } from "../../cli/commandLine.js";
 import { type ProcessCluster, type NodeProcess } from "../support/processCluster.js";
 import { createProcesses } from "../support/fixtures.js";
 import { mountSmallDisks, type Tmpfs } from "../support/tmpfs.js";

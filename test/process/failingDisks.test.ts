@@ -6,7 +6,7 @@ import { readFile, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import type { Clerk } from "../../clerk/index.js";
-import { exitCodes } from "../../lib/commandLine.js";
+import { exitCodes } from "../../cli/commandLine.js";
 import { callPauseMs, eventually } from "../support/eventually.js";
 import { mountSmallDisks, type Tmpfs } from "../support/tmpfs.js";
 import { ProcessCluster, type NodeProcess } from "../support/processCluster.js";

@@ -5,7 +5,7 @@ import { createBootstrap } from "../../cluster/node/nodeBootstrap.js";
 import { startKvNode } from "../../kvserver/kvNode.js";
 import { readSettings } from "../../kvserver/settings.js";
 import { silentLogger } from "../../lib/logger.js";
-import { ClusterKey } from "../../raft/transport/clusterKey.js";
+import { ClusterKey } from "../../raft/handshake/clusterKey.js";
 import { eventually } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";
 import { tempDir } from "../support/tempDir.js";

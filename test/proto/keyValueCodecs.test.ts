@@ -15,7 +15,7 @@ import {
 } from "../../proto/keyValueCodecs.js";
 import { replicated } from "../../proto/limits.js";
 import type { Codec } from "../../rpc/index.js";
-import { decodePart } from "../../rpc/api/service.js";
+import { decodePart } from "../../rpc/service.js";
 import { rpcLimits } from "../../rpc/options.js";
 import { encode, getDecodeError } from "../support/encoding.js";
 

@@ -4,7 +4,7 @@ import { ApplyChan } from "../../raft/applyChan.js";
 import type { AppendEntries } from "../../raft/core/types.js";
 import type { WalPersister } from "../../raft/persister/walPersister.js";
 import { Raft } from "../../raft/raft.js";
-import { raftService } from "../../raft/transport/raftMethods.js";
+import { raftService } from "../../raft/raftRpcUtil/raftMethods.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
 import { RaftRpcUtil } from "../../raft/raftRpcUtil/raftRpcUtil.js";
 import { RpcProvider } from "../../rpc/rpcProvider.js";

@@ -2,11 +2,11 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { ApplyChan } from "../../raft/applyChan.js";
 import { Raft } from "../../raft/raft.js";
-import { raftService } from "../../raft/transport/raftMethods.js";
+import { raftService } from "../../raft/raftRpcUtil/raftMethods.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
 import { RaftService } from "../../raft/raftRpcUtil/raftService.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
-import { RpcStatus } from "../../rpc/api/status.js";
+import { RpcStatus } from "../../rpc/status.js";
 import { eventually } from "../support/eventually.js";
 import { MemoryDisk } from "../support/memoryDisk.js";
 import { createNodeIdentity } from "../support/nodeIdentity.js";

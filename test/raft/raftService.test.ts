@@ -4,9 +4,9 @@ import { CppNodeAddresses } from "../../raft/cpp/cppNodeAddresses.js";
 import { CppRaftService } from "../../raft/cpp/cppRaftService.js";
 import type { Raft } from "../../raft/raft.js";
 import { RaftService } from "../../raft/raftRpcUtil/raftService.js";
-import { raftService } from "../../raft/transport/raftMethods.js";
+import { raftService } from "../../raft/raftRpcUtil/raftMethods.js";
 import { MprpcController, type CallOrigin } from "../../rpc/mprpcController.js";
-import { RpcStatus } from "../../rpc/api/status.js";
+import { RpcStatus } from "../../rpc/status.js";
 import { createNodeIdentity } from "../support/nodeIdentity.js";
 import { appendEntries } from "./core/harness.js";
 

@@ -1,6 +1,6 @@
 import { describe, expect, test, vi } from "vitest";
 import { MprpcController, RpcError, RpcStatus } from "../../rpc/index.js";
-import { statusFromNumber, statusName } from "../../rpc/api/status.js";
+import { statusFromNumber, statusName } from "../../rpc/status.js";
 
 describe("RpcStatus", () => {
   test("uses gRPC's codes and names", () => {

@@ -8,8 +8,8 @@ import {
   type InterceptedReply,
   type Interceptor,
 } from "../../rpc/index.js";
-import { callServerStream } from "../../rpc/client/messageStream.js";
-import { callUnary } from "../../rpc/api/stub.js";
+import { callServerStream } from "../../rpc/messageStream.js";
+import { callUnary } from "../../rpc/stub.js";
 import { collect, get, getMethod, startFeed, texts, watch, watchMethod } from "./streamSupport.js";
 import { bytes, deferred, openChannel, settled, text, until } from "./support.js";
 

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { readMetadata } from "../../rpc/api/metadata.js";
+import { readMetadata } from "../../rpc/metadata.js";
 import { Metadata, MprpcController } from "../../rpc/index.js";
 
 test("Metadata behaves like Headers", () => {

@@ -1,7 +1,7 @@
 /** Client-streaming and bidirectional calls, on both sides of a connection. */
 import { PassThrough } from "node:stream";
 import { describe, expect, test } from "vitest";
-import { callUnary } from "../../rpc/api/stub.js";
+import { callUnary } from "../../rpc/stub.js";
 import { toRequestSource } from "../../rpc/client/requestSource.js";
 import {
   BalancedChannel,

@@ -8,8 +8,8 @@ import type {
   RpcProviderOptions,
   RpcService,
 } from "../../rpc/index.js";
-import { callUnary, settle } from "../../rpc/api/stub.js";
-import { callServerStream } from "../../rpc/client/messageStream.js";
+import { callUnary, settle } from "../../rpc/stub.js";
+import { callServerStream } from "../../rpc/messageStream.js";
 import { toRequestSource, type Requests } from "../../rpc/client/requestSource.js";
 import { bytes, serve } from "./support.js";
 import { methodsOf } from "./streamSupport.js";

@@ -15,8 +15,8 @@ import {
   type RpcProviderOptions,
   type RpcService,
 } from "../../rpc/index.js";
-import { callServerStream } from "../../rpc/client/messageStream.js";
-import { callUnary } from "../../rpc/api/stub.js";
+import { callServerStream } from "../../rpc/messageStream.js";
+import { callUnary } from "../../rpc/stub.js";
 import { bytes, serve } from "./support.js";
 
 type Init = GetReply.$Properties;

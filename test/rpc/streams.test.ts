@@ -1,8 +1,8 @@
 import { PassThrough } from "node:stream";
 import { describe, expect, test } from "vitest";
 import { MprpcController, RpcStatus } from "../../rpc/index.js";
-import { callServerStream } from "../../rpc/client/messageStream.js";
-import { callUnary } from "../../rpc/api/stub.js";
+import { callServerStream } from "../../rpc/messageStream.js";
+import { callUnary } from "../../rpc/stub.js";
 import {
   collect,
   endless,

@@ -18,8 +18,8 @@ import {
   type RpcProviderOptions,
   type RpcService,
 } from "../../rpc/index.js";
-import { callUnary, settle } from "../../rpc/api/stub.js";
-import { callServerStream } from "../../rpc/client/messageStream.js";
+import { callUnary, settle } from "../../rpc/stub.js";
+import { callServerStream } from "../../rpc/messageStream.js";
 import { rejectionOf } from "../support/rejection.js";
 import {
   EchoStatusCodec,

@@ -9,7 +9,7 @@ import { Clerk } from "../../clerk/index.js";
 import { realEnvironment } from "../../lib/environment.js";
 import { platform } from "../../lib/platform.js";
 import { Access_Stub, raftRpc_Stub } from "../../proto/index.js";
-import { RpcError } from "../../rpc/api/status.js";
+import { RpcError } from "../../rpc/status.js";
 import { tlsDirectory } from "../../rpc/tls/tlsDirectory.js";
 import { eventually, waitTimeoutMs } from "../support/eventually.js";
 import { getSampleSize } from "../support/thorough.js";

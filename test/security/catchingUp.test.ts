@@ -2,11 +2,11 @@
 import { rm } from "node:fs/promises";
 import path from "node:path";
 import { expect, test } from "vitest";
-import { readMembers } from "../../clerk/calls/members.js";
+import { readMembers } from "../../clerk/calls/memberList.js";
 import { finishRemoval } from "../../cli/member/removal.js";
 import { Cluster_Stub, ClusterMethods, ForwardingMethods } from "../../proto/index.js";
 import { readMethod } from "../../proto/keyValueCodecs.js";
-import { callUnary } from "../../rpc/api/stub.js";
+import { callUnary } from "../../rpc/stub.js";
 import { changeAccess } from "../support/access.js";
 import { eventually } from "../support/eventually.js";
 import { startNodes } from "../support/fixtures.js";

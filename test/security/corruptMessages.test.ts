@@ -7,10 +7,10 @@ import {
   nodeHandshakeMethods,
   raftRpcMethods,
 } from "../../proto/index.js";
-import { ClusterKey } from "../../raft/transport/clusterKey.js";
-import { NodeHandshake } from "../../raft/transport/nodeHandshake.js";
-import type { MethodDescriptor } from "../../rpc/api/service.js";
-import { RpcStatus } from "../../rpc/api/status.js";
+import { ClusterKey } from "../../raft/handshake/clusterKey.js";
+import { NodeHandshake } from "../../raft/handshake/nodeHandshake.js";
+import type { MethodDescriptor } from "../../rpc/service.js";
+import { RpcStatus } from "../../rpc/status.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { mutate } from "../rpc/fuzz/mutate.js";
 import { bytes, rawClient, until, type RawSocket } from "../rpc/support.js";

@@ -13,11 +13,11 @@ import {
   raftRpcMethods,
 } from "../../proto/index.js";
 import { OperationKind } from "../../proto/keyValue.js";
-import type { ChannelCredentials } from "../../rpc/api/authentication.js";
-import type { MethodDescriptor } from "../../rpc/api/service.js";
-import { RpcError, RpcStatus } from "../../rpc/api/status.js";
-import { callUnary } from "../../rpc/api/stub.js";
-import { callServerStream } from "../../rpc/client/messageStream.js";
+import type { ChannelCredentials } from "../../rpc/authentication.js";
+import type { MethodDescriptor } from "../../rpc/service.js";
+import { RpcError, RpcStatus } from "../../rpc/status.js";
+import { callUnary } from "../../rpc/stub.js";
+import { callServerStream } from "../../rpc/messageStream.js";
 import { HealthMethods, Reflection_Stub, ReflectionMethods } from "../../rpc/services/index.js";
 import type { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { waitTimeoutMs } from "../support/eventually.js";

@@ -1,13 +1,13 @@
 /** Users, roles and node credentials in an `InProcessCluster` with TLS. */
 import path from "node:path";
 import { knownVersion } from "../../cluster/node/peerMode.js";
-import { readMemberState } from "../../cluster/storage/quarantine.js";
+import { readMemberState } from "../../cluster/identity/quarantine.js";
 import { Access_Stub, type mprpc } from "../../proto/index.js";
-import { ClusterKey } from "../../raft/transport/clusterKey.js";
-import { NodeHandshake } from "../../raft/transport/nodeHandshake.js";
-import { PeerDirectory } from "../../raft/transport/peerDirectory.js";
-import type { ChannelCredentials } from "../../rpc/api/authentication.js";
-import { RpcError, RpcStatus } from "../../rpc/api/status.js";
+import { ClusterKey } from "../../raft/handshake/clusterKey.js";
+import { NodeHandshake } from "../../raft/handshake/nodeHandshake.js";
+import { PeerDirectory } from "../../raft/handshake/peerDirectory.js";
+import type { ChannelCredentials } from "../../rpc/authentication.js";
+import { RpcError, RpcStatus } from "../../rpc/status.js";
 import { eventually } from "./eventually.js";
 import { InProcessCluster } from "./inProcessCluster.js";
 

@@ -25,7 +25,7 @@ import {
 } from "../../proto/keyValue.js";
 import { readRequestCodec, writeRequestCodec, type Init } from "../../proto/keyValueCodecs.js";
 import { writes } from "../../proto/operations.js";
-import { RpcStatus } from "../../rpc/api/status.js";
+import { RpcStatus } from "../../rpc/status.js";
 import type { VirtualEnvironment } from "./virtualClock.js";
 import { roundTrip } from "./encoding.js";
 

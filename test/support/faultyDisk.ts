@@ -1,7 +1,7 @@
 /** Wraps a `MemoryDisk` to inject a failure or a short write into one call. */
-import { writeFully, writeFullySync } from "../../raft/persister/disk/nodeFs.js";
-import { systemError } from "../../raft/persister/disk/storageError.js";
-import { dataSync, type StorageFile, type StorageFs } from "../../raft/persister/disk/storageFs.js";
+import { writeFully, writeFullySync } from "../../lib/nodeFs.js";
+import { systemError } from "../../lib/storageError.js";
+import { dataSync, type StorageFile, type StorageFs } from "../../lib/storageFs.js";
 import type { MemoryDisk } from "./memoryDisk.js";
 
 export type Fault =

@@ -19,10 +19,10 @@ import {
   type WriteRequest,
 } from "../../proto/keyValue.js";
 import { keepAliveMethod, readMethod, writeMethod, type Init } from "../../proto/keyValueCodecs.js";
-import { ClusterKey } from "../../raft/transport/clusterKey.js";
-import { RpcError, RpcStatus } from "../../rpc/api/status.js";
-import { callUnary } from "../../rpc/api/stub.js";
-import type { MethodDescriptor } from "../../rpc/api/service.js";
+import { ClusterKey } from "../../raft/handshake/clusterKey.js";
+import { RpcError, RpcStatus } from "../../rpc/status.js";
+import { callUnary } from "../../rpc/stub.js";
+import type { MethodDescriptor } from "../../rpc/service.js";
 import { MprpcChannel, type MprpcChannelOptions } from "../../rpc/mprpcChannel.js";
 import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
 import { defaultSettings } from "../../embed/testing/localCluster.js";

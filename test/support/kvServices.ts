@@ -11,7 +11,7 @@ import {
 import { raftKVRpcProctoc as kv } from "./kvServerRpc.js";
 import { Outcome, type ReadRequest, type WriteRequest } from "../../proto/keyValue.js";
 import { readMethod, writeMethod } from "../../proto/keyValueCodecs.js";
-import { withMethods, type RpcService } from "../../rpc/api/service.js";
+import { withMethods, type RpcService } from "../../rpc/service.js";
 import { RpcProvider, type RpcProviderOptions } from "../../rpc/rpcProvider.js";
 import type { StoreModel } from "./storeModel.js";
 

@@ -1,7 +1,7 @@
 import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import path from "node:path";
-import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
+import { NodeIdentity } from "../../raft/handshake/nodeHandshake.js";
 
 /** Creates a peer identity for node `member`, for tests that skip the connection handshake. */
 export function createNodeIdentity(member: number, { isMember = true } = {}): NodeIdentity {

@@ -9,7 +9,7 @@ import { Clerk, type ClerkSettings, type ServerStatus } from "../../clerk/index.
 import { formatConfigFile } from "../../config/index.js";
 
 import { freePorts } from "./freePorts.js";
-import { ClusterKey } from "../../raft/transport/clusterKey.js";
+import { ClusterKey } from "../../raft/handshake/clusterKey.js";
 import { cppHost, CppNode, fastStartup, type CppNodeOptions } from "../interop/cppProcesses.js";
 import type { NamespaceNetwork } from "../process/network/namespaceNetwork.js";
 import { eventually, waitTimeoutMs } from "./eventually.js";

@@ -5,7 +5,7 @@ import {
   unpackRevision,
 } from "../../kvserver/state/packedOutcome.js";
 import { canWrite, hasResults } from "../../kvserver/state/log/operationRules.js";
-import { KvStateMachine } from "../../kvserver/state/stateMachine.js";
+import { KvStateMachine } from "../../kvserver/state/kvStateMachine.js";
 import { noBytes } from "../../lib/bytes.js";
 import {
   endOfKeys,

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { Readable } from "node:stream";
-import { runCommand, type Command, type Terminal } from "../../lib/commandLine.js";
+import { runCommand, type Command, type Terminal } from "../../cli/commandLine.js";
 
 /** Output and exit code of a command. */
 export interface CommandResult {

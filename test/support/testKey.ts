@@ -1,7 +1,7 @@
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { ClusterKey } from "../../raft/transport/clusterKey.js";
+import { ClusterKey } from "../../raft/handshake/clusterKey.js";
 
 export async function newClusterKey(): Promise<ClusterKey> {
   const directory = await mkdtemp(path.join(tmpdir(), "cluster-key-"));

@@ -2,7 +2,7 @@ import type { WatchStream } from "../../clerk/calls/serverNode.js";
 import type { Version } from "../../kvserver/mvcc/versionedStore.js";
 import { equalBytes, noBytes } from "../../lib/bytes.js";
 import { Outcome, type KvEntry, type WatchReply, type WatchRequest } from "../../proto/keyValue.js";
-import { RpcError, RpcStatus } from "../../rpc/api/status.js";
+import { RpcError, RpcStatus } from "../../rpc/status.js";
 import { isInRange, drainCursor } from "./modelStore.js";
 import type { StoreModel } from "./storeModel.js";
 

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { Clerk } from "../../clerk/index.js";
-import { getLogTime } from "../../cluster/replica/entries.js";
+import { getLogTime } from "../../cluster/commandHead.js";
 import { startTestCluster, type TestCluster } from "../../embed/testing/index.js";
 
 const hourMs = 3_600_000;

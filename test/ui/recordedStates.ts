@@ -8,7 +8,7 @@ import type {
   Point,
   StageName,
   TimelineEvent,
-} from "../../cluster/admin/types.js";
+} from "../../cluster/admin/apiTypes.js";
 
 const minuteMs = 60_000;
 const dayMs = 24 * 60 * minuteMs;

@@ -5,7 +5,7 @@ import type {
   KeyView,
   LeaseList,
   PrefixSize,
-} from "../../kvserver/api/admin/types.js";
+} from "../../kvserver/api/admin/storeApiTypes.js";
 
 const script = `<script>document.title="taken"</script><img src=x onerror='document.title="taken"'>`;
 

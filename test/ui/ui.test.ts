@@ -2,7 +2,7 @@ import { readdirSync, statSync } from "node:fs";
 import type { Server } from "node:http";
 import type { Browser } from "playwright-core";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
-import { maxListed } from "../../kvserver/api/admin/types.js";
+import { maxListed } from "../../kvserver/api/admin/storeApiTypes.js";
 import { eventually } from "../support/eventually.js";
 import { chromiumPath, openPage, startBrowser } from "./browser.js";
 import { recordedState, stateNames } from "./recordedStates.js";

@@ -3,7 +3,7 @@ import type { Browser, Page } from "playwright-core";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { command as role } from "../../cli/role.js";
 import { command as user } from "../../cli/user.js";
-import type { Command } from "../../lib/commandLine.js";
+import type { Command } from "../../cli/commandLine.js";
 import { freePorts } from "../support/freePorts.js";
 import { runInTerminal } from "../support/terminal.js";
 import { chromiumPath, openPage, startBrowser } from "./browser.js";

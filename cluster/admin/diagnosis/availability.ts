@@ -4,8 +4,8 @@ import {
   isBrief,
   type NodeStatusReply,
   type NodeStatus,
-} from "../../../proto/status.js";
-import type { Finding } from "../types.js";
+} from "../../../proto/nodeStatus.js";
+import type { Finding } from "../apiTypes.js";
 import { describeExpired } from "./certificates.js";
 import { findCause } from "./connectionErrors.js";
 import { guessDataDirectory, describeLogLocation } from "./disks.js";

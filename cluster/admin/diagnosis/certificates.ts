@@ -1,5 +1,5 @@
-import { isBrief, type NodeStatusReply } from "../../../proto/status.js";
-import type { Finding, Severity } from "../types.js";
+import { isBrief, type NodeStatusReply } from "../../../proto/nodeStatus.js";
+import type { Finding, Severity } from "../apiTypes.js";
 
 const dayMs = 24 * 3600 * 1000;
 

@@ -1,6 +1,6 @@
 import { formatDuration } from "../../../lib/duration.js";
-import type { ClockOffset, NodeStatus } from "../../../proto/status.js";
-import type { Finding } from "../types.js";
+import type { ClockOffset, NodeStatus } from "../../../proto/nodeStatus.js";
+import type { Finding } from "../apiTypes.js";
 
 interface NodeClock extends ClockOffset {
   readonly id: number;

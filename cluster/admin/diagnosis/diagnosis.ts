@@ -4,19 +4,19 @@ import {
   type NodeStatusReply,
   type NodeStatus,
   type ServerStatus,
-} from "../../../proto/status.js";
+} from "../../../proto/nodeStatus.js";
 import { formatBytes } from "../../../lib/bytes.js";
-import type { Finding, Severity } from "../types.js";
+import type { Finding, Severity } from "../apiTypes.js";
 import { availabilityFindings, formatNodes } from "./availability.js";
 import { certificateFindings } from "./certificates.js";
 import { clockFindings } from "./clocks.js";
 import { diskFindings } from "./disks.js";
-import { floodFindings } from "./flood.js";
-import { historyFindings } from "./history.js";
-import { clusterFindings, groupByCluster, waitingFindings } from "./identity.js";
+import { floodFindings } from "./overload.js";
+import { historyFindings } from "./retention.js";
+import { clusterFindings, groupByCluster, waitingFindings } from "./clusterIds.js";
 import { maxLagEntries, Reachability, type FaultTolerance } from "./reachability.js";
-import { stateMachineFindings } from "./stateMachine.js";
-import { versionFindings } from "./versions.js";
+import { stateMachineFindings } from "./stuckMachine.js";
+import { versionFindings } from "./mixedVersions.js";
 import { watcherFindings } from "./watchers.js";
 
 export interface Verdict {

@@ -1,7 +1,7 @@
 import path from "node:path";
-import type { NodeStatusReply } from "../../../proto/status.js";
+import type { NodeStatusReply } from "../../../proto/nodeStatus.js";
 import { formatBytes } from "../../../lib/bytes.js";
-import type { Finding } from "../types.js";
+import type { Finding } from "../apiTypes.js";
 
 /**
  * A disk is reported as slow if its median fsync latency exceeds `slowSyncMs` and is more than `slowSyncFactor` times

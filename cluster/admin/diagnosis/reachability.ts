@@ -1,6 +1,6 @@
-import type { NodeStatus } from "../../../proto/status.js";
-import { uninitialized } from "../../../raft/transport/peerDirectory.js";
-import type { Link } from "../types.js";
+import type { NodeStatus } from "../../../proto/nodeStatus.js";
+import { uninitialized } from "../../../raft/handshake/peerDirectory.js";
+import type { Link } from "../apiTypes.js";
 
 /** A failed connection from node `from` to node `to`. */
 export interface BrokenLink {

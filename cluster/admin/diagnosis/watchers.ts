@@ -1,6 +1,6 @@
 import { getPeerHost } from "../../../lib/address.js";
-import type { NodeStatusReply } from "../../../proto/status.js";
-import type { Finding } from "../types.js";
+import type { NodeStatusReply } from "../../../proto/nodeStatus.js";
+import type { Finding } from "../apiTypes.js";
 
 /** Reports clients that have stopped reading the events of a watch. */
 export function watcherFindings({ id, status: { Load } }: NodeStatusReply): Finding[] {

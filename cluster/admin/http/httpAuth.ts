@@ -1,7 +1,7 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { TLSSocket } from "node:tls";
 import { isLoopback } from "../../../lib/loopback.js";
-import { peerIdentity, type Principal } from "../../../rpc/api/peerIdentity.js";
+import { peerIdentity, type Principal } from "../../../rpc/peerIdentity.js";
 import { HttpError } from "../../../rpc/http/httpError.js";
 import { MprpcController, type CallOrigin } from "../../../rpc/mprpcController.js";
 import {
@@ -9,7 +9,7 @@ import {
   type AccessPolicy,
   type Caller,
   type StatusDetail,
-} from "../../auth/accessPolicy.js";
+} from "../../accessPolicy.js";
 
 export interface HttpAuthConfig {
   readonly access: AccessPolicy;

@@ -1,12 +1,12 @@
-import { getStateMachineName, type NodeStatus, type ServerStatus } from "../../../proto/status.js";
+import { getStateMachineName, type NodeStatus, type ServerStatus } from "../../../proto/nodeStatus.js";
 import type { Member } from "../../../raft/core/members.js";
-import type { StatusDetail } from "../../auth/accessPolicy.js";
+import type { StatusDetail } from "../../accessPolicy.js";
 import { getLatency, getStages, sumReadsPerS, type ClusterView } from "../clusterView.js";
 import { diagnose } from "../diagnosis/diagnosis.js";
 import { Reachability } from "../diagnosis/reachability.js";
 import type { AdminExtension } from "../extension.js";
 import { findLeader, type Observation } from "../observer.js";
-import type { Figure, NodeView, Overview } from "../types.js";
+import type { Figure, NodeView, Overview } from "../apiTypes.js";
 
 export function buildOverview(
   view: ClusterView,

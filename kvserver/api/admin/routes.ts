@@ -1,9 +1,9 @@
 import type { AdminExtension } from "../../../cluster/admin/extension.js";
 import type { HttpCaller } from "../../../cluster/admin/http/httpAuth.js";
 import type { FrontEndParts } from "../../requests/serviceParts.js";
-import { getStoreMetrics, getStoreUsage } from "./figures.js";
-import { getKeyView, listKeys, measurePrefix, type StoreCaller } from "./keys.js";
-import { listLeases } from "./leases.js";
+import { getStoreMetrics, getStoreUsage } from "./storeMetrics.js";
+import { getKeyView, listKeys, measurePrefix, type StoreCaller } from "./keyBrowser.js";
+import { listLeases } from "./leaseViews.js";
 
 /** The store's figures, and the routes through which the admin UI browses it. */
 export function extendAdmin(server: FrontEndParts): AdminExtension {

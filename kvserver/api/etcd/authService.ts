@@ -16,10 +16,10 @@ import {
 } from "../../state/users/accessDocument.js";
 import { Users } from "../../state/users/users.js";
 import type { Backend } from "./backend.js";
-import { etcdError, unsupported } from "./errors.js";
+import { etcdError, unsupported } from "./etcdErrors.js";
 import { authpb, type etcdserverpb as pb } from "./gen/messages.js";
 import { Auth } from "./gen/services.js";
-import type { Tokens } from "./tokens.js";
+import type { Tokens } from "./authTokens.js";
 
 type Change = mprpc.access.v1.ChangeRequest.$Properties;
 type Document = AccessDocument & { readonly revision: number };

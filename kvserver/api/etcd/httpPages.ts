@@ -8,10 +8,10 @@ import type { HttpPage } from "../../../rpc/http/httpGateway.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import type { Backend } from "./backend.js";
 import { toReadRequest } from "./convert.js";
-import { callStore } from "./errors.js";
+import { callStore } from "./etcdErrors.js";
 import { etcdserverpb as pb } from "./gen/messages.js";
 import { keyValueFormat } from "./responses.js";
-import { etcdClusterVersion, etcdVersion } from "./version.js";
+import { etcdClusterVersion, etcdVersion } from "./etcdVersion.js";
 
 /** Returns what is wrong, or null. */
 type Check = (controller: MprpcController) => Promise<string | null> | string | null;

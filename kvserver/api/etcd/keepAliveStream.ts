@@ -2,13 +2,13 @@ import { hasLeader } from "../../../cluster/replica/linearizableReads.js";
 import { RequestError } from "../../../cluster/requestError.js";
 import { Fifo } from "../../../lib/fifo.js";
 import { replicated } from "../../../proto/limits.js";
-import { tag } from "../../../rpc/api/handCodec.js";
-import type { StreamOutput, StreamSource } from "../../../rpc/api/service.js";
-import type { RpcError } from "../../../rpc/api/status.js";
+import { tag } from "../../../rpc/handCodec.js";
+import type { StreamOutput, StreamSource } from "../../../rpc/service.js";
+import type { RpcError } from "../../../rpc/status.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import type { Backend } from "./backend.js";
 import { toLeaseId } from "./convert.js";
-import { etcdError, toEtcdError } from "./errors.js";
+import { etcdError, toEtcdError } from "./etcdErrors.js";
 import type { etcdserverpb as pb } from "./gen/messages.js";
 
 /**

@@ -1,8 +1,8 @@
 import { hasLeader } from "../../../cluster/replica/linearizableReads.js";
 import type { Environment } from "../../../lib/environment.js";
 import type { Raft } from "../../../raft/raft.js";
-import type { RpcError } from "../../../rpc/api/status.js";
-import { etcdError } from "./errors.js";
+import type { RpcError } from "../../../rpc/status.js";
+import { etcdError } from "./etcdErrors.js";
 
 /** etcd cancels streams after three election timeouts without a leader, which is 3 s with its defaults. */
 const graceElections = 3;

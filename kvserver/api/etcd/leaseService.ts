@@ -1,6 +1,6 @@
 import { toPromise, type RequestError } from "../../../cluster/requestError.js";
 import { OperationKind } from "../../../proto/keyValue.js";
-import { tag } from "../../../rpc/api/handCodec.js";
+import { tag } from "../../../rpc/handCodec.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import type {
   EntryFormat,
@@ -11,7 +11,7 @@ import type {
 } from "../../store.js";
 import type { Backend } from "./backend.js";
 import { createLeaseNumber, leaseIdBytes, toLeaseId, toLeaseNumber, toNumber } from "./convert.js";
-import { callStore, etcdError } from "./errors.js";
+import { callStore, etcdError } from "./etcdErrors.js";
 import type { etcdserverpb as pb } from "./gen/messages.js";
 import { Lease } from "./gen/services.js";
 import { KeepAliveStream, toKeepAliveError } from "./keepAliveStream.js";

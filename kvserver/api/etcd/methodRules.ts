@@ -1,5 +1,5 @@
 /** Who may call each method of the etcd API, and whether the call needs a quorum. */
-import type { MethodDescriptor } from "../../../rpc/api/service.js";
+import type { MethodDescriptor } from "../../../rpc/service.js";
 import type { Authorization } from "../../store.js";
 import type { User } from "../../state/users/users.js";
 import { etcdserverpb as pb } from "./gen/messages.js";

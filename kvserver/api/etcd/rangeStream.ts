@@ -1,14 +1,14 @@
 import { MiB } from "../../../lib/bytes.js";
 import { OperationKind, SortBy, type RangeRead } from "../../../proto/keyValue.js";
-import { tag } from "../../../rpc/api/handCodec.js";
-import type { StreamOutput, StreamSource } from "../../../rpc/api/service.js";
-import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
+import { tag } from "../../../rpc/handCodec.js";
+import type { StreamOutput, StreamSource } from "../../../rpc/service.js";
+import { RpcError, RpcStatus } from "../../../rpc/status.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import type { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import type { EncodedResult, ResultOptions, StoreReply } from "../../store.js";
 import type { Backend } from "./backend.js";
 import { toReadRequest } from "./convert.js";
-import { findError } from "./errors.js";
+import { findError } from "./etcdErrors.js";
 import { etcdserverpb as pb } from "./gen/messages.js";
 import { toRead } from "./requests.js";
 import { keyValueFormat, writeResult } from "./responses.js";

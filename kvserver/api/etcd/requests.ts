@@ -14,7 +14,7 @@ import { replicated } from "../../../proto/limits.js";
 import { createOperation } from "../../../proto/writeRequestCodec.js";
 import { kvDefaults } from "../../options.js";
 import { toLeaseId, toNumber, toRange } from "./convert.js";
-import { etcdError } from "./errors.js";
+import { etcdError } from "./etcdErrors.js";
 import { etcdserverpb as pb } from "./gen/messages.js";
 
 const { SortOrder, SortTarget } = pb.RangeRequest;

@@ -3,14 +3,14 @@ import type {
   RpcService,
   StreamOutput,
   StreamSource,
-} from "../../../rpc/api/service.js";
-import type { RpcError } from "../../../rpc/api/status.js";
+} from "../../../rpc/service.js";
+import type { RpcError } from "../../../rpc/status.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import type { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import { CallbackOutput, toStreamSource } from "../../../rpc/streams/streamSource.js";
 import { maxRequestBytesInFlight } from "../../requests/serviceParts.js";
 import type { Store } from "../../store.js";
-import { toEtcdError } from "./errors.js";
+import { toEtcdError } from "./etcdErrors.js";
 import type { LeaderMonitor } from "./leaderMonitor.js";
 import { getMethodRule } from "./methodRules.js";
 

@@ -2,7 +2,7 @@ import { preconditionError } from "../../../cluster/requestError.js";
 import { equalBytes } from "../../../lib/bytes.js";
 import type { mprpc } from "../../../proto/index.js";
 import { replicated } from "../../../proto/limits.js";
-import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
+import { RpcError, RpcStatus } from "../../../rpc/status.js";
 import {
   encodeDocument,
   type AccessDocument,

@@ -1,9 +1,9 @@
-import { wrongLoginText } from "../../../cluster/auth/accessPolicy.js";
+import { wrongLoginText } from "../../../cluster/accessPolicy.js";
 import { requireAdmin } from "../../../cluster/replica/replicaParts.js";
 import { preconditionError, toPromise } from "../../../cluster/requestError.js";
 import { Access, type mprpc } from "../../../proto/index.js";
 import { Outcome } from "../../../proto/keyValue.js";
-import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
+import { RpcError, RpcStatus } from "../../../rpc/status.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import { encodeAccess } from "../../state/log/entries.js";
 import { nativeVersion } from "../../../raft/core/clusterVersions.js";

@@ -17,14 +17,14 @@ import {
   type ReceivedWrite,
 } from "../../../proto/keyValueCodecs.js";
 import { none } from "../../../proto/keyValueParts.js";
-import { detail } from "../../../rpc/api/errorDetail.js";
+import { detail } from "../../../rpc/errorDetail.js";
 import {
   withMethods,
   type MethodDescriptor,
   type RpcService,
   type StreamSource,
-} from "../../../rpc/api/service.js";
-import { RpcStatus } from "../../../rpc/api/status.js";
+} from "../../../rpc/service.js";
+import { RpcStatus } from "../../../rpc/status.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import { rpcDefaults } from "../../../rpc/options.js";
 import { rejectCall } from "../../../rpc/server/rejectCall.js";

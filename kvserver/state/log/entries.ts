@@ -1,5 +1,5 @@
 /**
- * The store's log commands. After the head (see cluster/replica/entries.ts), the body depends on the kind:
+ * The store's log commands. After the head (see cluster/commandHead.ts), the body depends on the kind:
  *
  *     Write    1   u32 max keys | u32 max result bytes | u8 length | credential | the client's WriteRequest, verbatim
  *     Lease    2   see leaseEntry.ts
@@ -9,7 +9,7 @@
  *
  * Numbers are little-endian.
  */
-import { getU48, headBytes, putU48, withHead } from "../../../cluster/replica/entries.js";
+import { getU48, headBytes, putU48, withHead } from "../../../cluster/commandHead.js";
 import { getU32, noBytes, putU32 } from "../../../lib/bytes.js";
 import { writeRequestCodec, type ReceivedWrite } from "../../../proto/keyValueCodecs.js";
 

@@ -2,7 +2,7 @@
  * The History entry compacts the history and changes its retention. After the common head (see `entries.ts`), it has
  * four f64: the revision to compact at, and the fields of `Retention`. Each is 0 if it does not change.
  */
-import { headBytes, withHead } from "../../../cluster/replica/entries.js";
+import { headBytes, withHead } from "../../../cluster/commandHead.js";
 import { historyKind } from "./entries.js";
 
 /** A field is 0 until it is first set. */

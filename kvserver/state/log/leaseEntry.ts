@@ -2,7 +2,7 @@
  * The Lease entry renews the listed leases, and then expires the leases that are due at its log time. After the common
  * head (see `entries.ts`), it has for each renewed lease: u8 ID length, ID.
  */
-import { headBytes, withHead } from "../../../cluster/replica/entries.js";
+import { headBytes, withHead } from "../../../cluster/commandHead.js";
 import { leaseKind } from "./entries.js";
 
 /** @param renewed the IDs of shared leases. */

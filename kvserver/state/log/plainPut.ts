@@ -1,6 +1,6 @@
 import { noBytes } from "../../../lib/bytes.js";
 import { readInt64, type ByteCursor } from "../../../lib/varint.js";
-import { tag } from "../../../rpc/api/handCodec.js";
+import { tag } from "../../../rpc/handCodec.js";
 import { getRequestOffset } from "./entries.js";
 
 /** A Write command that consists of a single put. Byte fields are views of the command. */

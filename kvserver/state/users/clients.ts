@@ -1,8 +1,8 @@
-import { isClientCertificate, isTrusted } from "../../../cluster/auth/accessPolicy.js";
+import { isClientCertificate, isTrusted } from "../../../cluster/accessPolicy.js";
 import { equalBytes, noBytes } from "../../../lib/bytes.js";
 import { replicated } from "../../../proto/limits.js";
-import { NodeIdentity } from "../../../raft/transport/nodeHandshake.js";
-import type { PeerIdentity, Principal } from "../../../rpc/api/peerIdentity.js";
+import { NodeIdentity } from "../../../raft/handshake/nodeHandshake.js";
+import type { PeerIdentity, Principal } from "../../../rpc/peerIdentity.js";
 import type { CallOrigin } from "../../../rpc/mprpcController.js";
 import type { KvOptions } from "../../options.js";
 import { unrestrictedUser, createDeniedUser, type User, type Users } from "./users.js";

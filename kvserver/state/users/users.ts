@@ -1,4 +1,4 @@
-import type { Caller } from "../../../cluster/auth/accessPolicy.js";
+import type { Caller } from "../../../cluster/accessPolicy.js";
 import { noBytes } from "../../../lib/bytes.js";
 import { prefixRange } from "../../../proto/keyValue.js";
 import { RequestError, type RequestErrorReason } from "../../../cluster/requestError.js";

@@ -1,4 +1,4 @@
-import type { NodeView } from "../../../cluster/admin/types.js";
+import type { NodeView } from "../../../cluster/admin/apiTypes.js";
 import { Card } from "../card.js";
 import { Icon } from "../icon.js";
 

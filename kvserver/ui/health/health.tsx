@@ -1,4 +1,4 @@
-import type { Forecasts, Overview, TimelineResponse } from "../../../cluster/admin/types.js";
+import type { Forecasts, Overview, TimelineResponse } from "../../../cluster/admin/apiTypes.js";
 import { Card } from "../card.js";
 import { clockTime, span } from "../format.js";
 import { type Live, usePolled } from "../api.js";

@@ -1,4 +1,4 @@
-import type { Finding, NodeView, Overview } from "../../../cluster/admin/types.js";
+import type { Finding, NodeView, Overview } from "../../../cluster/admin/apiTypes.js";
 import { Card } from "../card.js";
 import { bytes, count, latency, span } from "../format.js";
 import { Icon } from "../icon.js";

@@ -1,4 +1,4 @@
-import type { Figure } from "../../../cluster/admin/types.js";
+import type { Figure } from "../../../cluster/admin/apiTypes.js";
 import { Card } from "../card.js";
 import { bytes, count } from "../format.js";
 

@@ -1,5 +1,5 @@
 import type { ComponentChildren } from "preact";
-import type { Finding, Overview, Severity } from "../../../cluster/admin/types.js";
+import type { Finding, Overview, Severity } from "../../../cluster/admin/apiTypes.js";
 import { clockTime } from "../format.js";
 import type { Live } from "../api.js";
 import { Icon, severityNames } from "../icon.js";

@@ -1,5 +1,5 @@
 import { useMemo, useState } from "preact/hooks";
-import { maxListed, type KeyVersion, type KeyView } from "../../api/admin/types.js";
+import { maxListed, type KeyVersion, type KeyView } from "../../api/admin/storeApiTypes.js";
 import { bytes, count, span } from "../format.js";
 import { usePolled } from "../api.js";
 import { formatJson } from "./json.js";

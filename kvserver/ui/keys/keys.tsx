@@ -1,4 +1,4 @@
-import type { KeyEntry, KeyPage, NamedPrefix } from "../../api/admin/types.js";
+import type { KeyEntry, KeyPage, NamedPrefix } from "../../api/admin/storeApiTypes.js";
 import { bytes, counted } from "../format.js";
 import { usePolled } from "../api.js";
 import { Icon } from "../icon.js";

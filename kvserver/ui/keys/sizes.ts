@@ -1,5 +1,5 @@
 import { useEffect, useState } from "preact/hooks";
-import type { KeyEntry, PrefixSize } from "../../api/admin/types.js";
+import type { KeyEntry, PrefixSize } from "../../api/admin/storeApiTypes.js";
 import { fetchResult } from "../api.js";
 
 /** Requests that are sent without asking, and after each click. Each counts up to 32,000 keys. */

@@ -3,7 +3,7 @@ import {
   type LeaseList,
   type LeaseView,
   type LockHolder,
-} from "../../api/admin/types.js";
+} from "../../api/admin/storeApiTypes.js";
 import { Card } from "../card.js";
 import { count, span } from "../format.js";
 import { usePolled } from "../api.js";

@@ -4,14 +4,14 @@
  *
  *     add -> request -> (end of tick) -> write -> sync -> callbacks -> next
  */
-import { Histogram } from "../../../lib/measure.js";
+import { Histogram } from "../../../lib/histogram.js";
 import type { CommitHint } from "../../core/types.js";
 import type { Batch } from "./batch.js";
-import type { FailureLatch } from "../disk/failureLatch.js";
+import type { FailureLatch } from "../failureLatch.js";
 import type { BatchQueue } from "./batchQueue.js";
 import type { SegmentFiles } from "./segmentFiles.js";
-import { StorageError } from "../disk/storageError.js";
-import { dataSync, type StorageFile } from "../disk/storageFs.js";
+import { StorageError } from "../../../lib/storageError.js";
+import { dataSync, type StorageFile } from "../../../lib/storageFs.js";
 import type { SyncPolicy } from "./syncPolicy.js";
 
 export interface GroupCommitEnvironment {

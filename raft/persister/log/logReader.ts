@@ -10,8 +10,8 @@ import {
   segmentSequence,
 } from "./segment.js";
 import { type ScanResult, scanSegment } from "./segmentScan.js";
-import { corruptionAdvice, corruptionError, StorageError } from "../disk/storageError.js";
-import { type StorageFs, withFile } from "../disk/storageFs.js";
+import { corruptionAdvice, corruptionError, StorageError } from "../../../lib/storageError.js";
+import { type StorageFs, withFile } from "../../../lib/storageFs.js";
 
 export interface LogReaderOptions {
   readonly maxRecordBytes: number;

@@ -16,14 +16,14 @@ import {
   segmentMarkAt,
   segmentName,
 } from "./segment.js";
-import { corruptionError, StorageError } from "../disk/storageError.js";
+import { corruptionError, StorageError } from "../../../lib/storageError.js";
 import {
   dataSync,
   type StorageFile,
   type StorageFs,
   temporarySuffix,
   withFile,
-} from "../disk/storageFs.js";
+} from "../../../lib/storageFs.js";
 
 /** Zeros are written and synced in chunks of this size, which bounds the delay for concurrent WAL fsyncs. */
 const zeros = new Uint8Array(512 * 1024);

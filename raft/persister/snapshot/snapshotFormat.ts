@@ -11,9 +11,9 @@ import { clusterIdBytes, firstVersion } from "../../core/clusterVersions.js";
 import { decodeMembers, encodeMembers } from "../../core/members.js";
 import { getU32, getU64, noBytes, putU32, putU64 } from "../../../lib/bytes.js";
 import { crc32 } from "../../../lib/crc32.js";
-import { corruptionError, StorageError } from "../disk/storageError.js";
-import { checkFileFormat, finishHeader, parseFileFormat } from "../fileFormat.js";
-import { storageIdBytes } from "../identity.js";
+import { corruptionError, StorageError } from "../../../lib/storageError.js";
+import { checkFileFormat, finishHeader, parseFileFormat } from "../../../lib/fileFormat.js";
+import { storageIdBytes } from "../storageIdentity.js";
 
 export const snapshotHeaderBytes = 64;
 export const snapshotTrailerBytes = 32;

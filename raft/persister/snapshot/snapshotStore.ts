@@ -5,9 +5,9 @@
  */
 import { join } from "node:path";
 import type { SnapshotMeta } from "../../core/types.js";
-import type { FailureLatch } from "../disk/failureLatch.js";
-import { StorageError } from "../disk/storageError.js";
-import { type StorageFs, temporarySuffix } from "../disk/storageFs.js";
+import type { FailureLatch } from "../failureLatch.js";
+import { StorageError } from "../../../lib/storageError.js";
+import { type StorageFs, temporarySuffix } from "../../../lib/storageFs.js";
 import type { SnapshotKind, SnapshotReader, SnapshotWriter } from "../persister.js";
 import { snapshotName, parseSnapshotName } from "./snapshotFormat.js";
 import { FileSnapshotReader } from "./snapshotReader.js";

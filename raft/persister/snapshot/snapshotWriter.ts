@@ -1,17 +1,17 @@
 /** Writes a snapshot to a temporary file, which `SnapshotStore` renames on commit. */
 import type { SnapshotMeta } from "../../core/types.js";
 import { crc32 } from "../../../lib/crc32.js";
-import type { FailureLatch } from "../disk/failureLatch.js";
+import type { FailureLatch } from "../failureLatch.js";
 import type { SnapshotWriter } from "../persister.js";
-import { getHeaderChecksum } from "../fileFormat.js";
+import { getHeaderChecksum } from "../../../lib/fileFormat.js";
 import {
   encodeSnapshotEnd,
   encodeSnapshotHeader,
   snapshotBlockBytes,
   snapshotHeaderBytes,
 } from "./snapshotFormat.js";
-import { StorageError } from "../disk/storageError.js";
-import { dataSync, type StorageFile } from "../disk/storageFs.js";
+import { StorageError } from "../../../lib/storageError.js";
+import { dataSync, type StorageFile } from "../../../lib/storageFs.js";
 
 export interface SnapshotWriterOptions {
   /** Minimum and maximum write size. The size grows when the disk or the event loop is busy. */

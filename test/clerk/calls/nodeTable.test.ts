@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import type { ClusterMember, MemberList } from "../../../clerk/calls/members.js";
+import type { ClusterMember, MemberList } from "../../../clerk/calls/memberList.js";
 import { NodeTable } from "../../../clerk/calls/nodeTable.js";
 import { VirtualEnvironment } from "../../support/virtualClock.js";
 import { FakeNode } from "../../support/fakeNode.js";

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { RequestError } from "../../../cluster/requestError.js";
-import { RpcStatus } from "../../../rpc/api/status.js";
+import { RpcStatus } from "../../../rpc/status.js";
 import { tooLarge } from "../../../rpc/frames/framing.js";
 import { getFailure, knownHarness, openedHarness } from "../harness.js";
 

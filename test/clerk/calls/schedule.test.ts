@@ -1,7 +1,7 @@
 import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import type { Call } from "../../../clerk/calls/call.js";
-import { ReadCall } from "../../../clerk/calls/requests.js";
+import { ReadCall } from "../../../clerk/calls/callKinds.js";
 import { Schedule } from "../../../clerk/calls/schedule.js";
 import { VirtualEnvironment } from "../../support/virtualClock.js";
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import { Session } from "../../../clerk/calls/session.js";
 import { v1ClientId } from "../../../clerk/cpp/v1.js";
-import { RpcStatus } from "../../../rpc/api/status.js";
+import { RpcStatus } from "../../../rpc/status.js";
 import { replyAsLeader } from "../../support/fakeNode.js";
 import { getFailure, harness, knownHarness, openedHarness } from "../harness.js";
 

@@ -15,9 +15,9 @@ import {
   kvServerRpcMethods,
 } from "../../../proto/index.js";
 import { keepAliveMethod, type Init } from "../../../proto/keyValueCodecs.js";
-import type { PeerIdentity } from "../../../rpc/api/peerIdentity.js";
-import type { MethodDescriptor } from "../../../rpc/api/service.js";
-import { RpcStatus } from "../../../rpc/api/status.js";
+import type { PeerIdentity } from "../../../rpc/peerIdentity.js";
+import type { MethodDescriptor } from "../../../rpc/service.js";
+import { RpcStatus } from "../../../rpc/status.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import { anyNodeName } from "../../../rpc/tls/tlsDirectory.js";
 import type { CallOrigin } from "../../../rpc/mprpcController.js";

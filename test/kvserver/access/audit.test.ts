@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { Audit } from "../../../cluster/auth/audit.js";
+import { Audit } from "../../../cluster/audit.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { VirtualEnvironment } from "../../support/virtualClock.js";
 

@@ -15,8 +15,8 @@ import type {
 import { readMethod, writeMethod, type Init } from "../../../proto/keyValueCodecs.js";
 import type { StorageOptions } from "../../../raft/persister/options.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
-import type { MethodDescriptor, RpcService } from "../../../rpc/api/service.js";
-import { statusName } from "../../../rpc/api/status.js";
+import type { MethodDescriptor, RpcService } from "../../../rpc/service.js";
+import { statusName } from "../../../rpc/status.js";
 import { MprpcController, type CallOrigin } from "../../../rpc/mprpcController.js";
 import { eventually } from "../../support/eventually.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { diagnose, type Verdict } from "../../../cluster/admin/diagnosis/diagnosis.js";
-import type { NodeStatus } from "../../../proto/status.js";
+import type { NodeStatus } from "../../../proto/nodeStatus.js";
 import { Prng } from "../../support/prng.js";
 import { createStatuses } from "./status.js";
 

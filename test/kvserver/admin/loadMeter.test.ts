@@ -1,10 +1,10 @@
 import { expect, it } from "vitest";
 import { unrestrictedUser } from "../../../kvserver/state/users/users.js";
 import { KVDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
-import { LoadMeter } from "../../../cluster/maintenance/loadMeter.js";
-import { Histogram } from "../../../lib/measure.js";
-import type { LoadStatus } from "../../../proto/status.js";
-import { PutTimes } from "../../../raft/driver/putTimes.js";
+import { LoadMeter } from "../../../cluster/status/loadMeter.js";
+import { Histogram } from "../../../lib/histogram.js";
+import type { LoadStatus } from "../../../proto/nodeStatus.js";
+import { PutTimes } from "../../../raft/driver/proposalLatency.js";
 import { RpcProvider } from "../../../rpc/rpcProvider.js";
 import { eventually } from "../../support/eventually.js";
 import { Caller } from "../etcd/caller.js";

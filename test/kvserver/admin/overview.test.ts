@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { buildOverview } from "../../../cluster/admin/http/overview.js";
 import type { ClusterView } from "../../../cluster/admin/clusterView.js";
-import type { NodeStatus } from "../../../proto/status.js";
+import type { NodeStatus } from "../../../proto/nodeStatus.js";
 import { createStatuses } from "./status.js";
 
 /** Builds the overview as served by node 1. */

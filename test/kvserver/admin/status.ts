@@ -1,5 +1,5 @@
 import { mprpc } from "../../../proto/index.js";
-import { toStatus, type NodeStatus } from "../../../proto/status.js";
+import { toStatus, type NodeStatus } from "../../../proto/nodeStatus.js";
 
 type Status = mprpc.maintenance.v1.StatusReply.$Properties;
 

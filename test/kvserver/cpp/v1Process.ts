@@ -1,6 +1,6 @@
 import type { KvServer } from "../../../kvserver/kvServer.js";
 import { kvServerRpcMethods } from "../../../proto/index.js";
-import type { MethodDescriptor } from "../../../rpc/api/service.js";
+import type { MethodDescriptor } from "../../../rpc/service.js";
 import { MprpcController, type CallOrigin } from "../../../rpc/mprpcController.js";
 
 /** The first ClientId of every stock clerk process. */

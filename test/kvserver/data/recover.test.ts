@@ -7,9 +7,9 @@ import { OperationKind, Outcome, type KvEntry } from "../../../proto/keyValue.js
 import { watchMethod } from "../../../proto/keyValueCodecs.js";
 import { EntryType } from "../../../raft/core/clusterVersions.js";
 import { encodeMembers, firstMembers } from "../../../raft/core/members.js";
-import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
+import { nodeFs } from "../../../lib/nodeFs.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
-import { callServerStream } from "../../../rpc/client/messageStream.js";
+import { callServerStream } from "../../../rpc/messageStream.js";
 import type { CommandResult } from "../../support/terminal.js";
 import { eventually } from "../../support/eventually.js";
 import { bytes } from "../../support/inProcessCluster.js";

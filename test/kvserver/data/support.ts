@@ -1,7 +1,7 @@
 import { dataCommand } from "../../../cli/data.js";
-import type { StorageFs } from "../../../raft/persister/disk/storageFs.js";
+import type { StorageFs } from "../../../lib/storageFs.js";
 import type { Op } from "../../../kvserver/state/cpp/boostOp.js";
-import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
+import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import type { WalPersister } from "../../../raft/persister/walPersister.js";
 import { createCommand } from "../commands.js";

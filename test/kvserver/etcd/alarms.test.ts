@@ -5,7 +5,7 @@ import {
   LeaseDescriptor,
   MaintenanceDescriptor,
 } from "../../../kvserver/api/etcd/gen/services.js";
-import { RpcStatus } from "../../../rpc/api/status.js";
+import { RpcStatus } from "../../../rpc/status.js";
 import type { Caller, Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 

@@ -6,7 +6,7 @@ import {
   type ServiceError,
 } from "@grpc/grpc-js";
 import { AuthDescriptor, KVDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
-import type { MethodDescriptor, ServiceDescriptor } from "../../../rpc/api/service.js";
+import type { MethodDescriptor, ServiceDescriptor } from "../../../rpc/service.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 
 import { eventually } from "../../support/eventually.js";

@@ -8,7 +8,7 @@ import {
   LockDescriptor,
   MaintenanceDescriptor,
 } from "../../../kvserver/api/etcd/gen/services.js";
-import { RpcStatus } from "../../../rpc/api/status.js";
+import { RpcStatus } from "../../../rpc/status.js";
 import { HealthDescriptor } from "../../../rpc/services/gen/services.js";
 import type { Caller, Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";

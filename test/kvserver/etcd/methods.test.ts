@@ -4,7 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { ServiceError } from "@grpc/grpc-js";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import * as generated from "../../../kvserver/api/etcd/gen/services.js";
-import { statusName, type RpcStatus } from "../../../rpc/api/status.js";
+import { statusName, type RpcStatus } from "../../../rpc/status.js";
 import { eventually } from "../../support/eventually.js";
 import { InProcessCluster } from "../../support/inProcessCluster.js";
 import { hasTool } from "../../support/tools.js";

@@ -10,7 +10,7 @@ import {
   WatchDescriptor,
 } from "../../../kvserver/api/etcd/gen/services.js";
 import type { Logger } from "../../../lib/logger.js";
-import type { ServiceDescriptor } from "../../../rpc/api/service.js";
+import type { ServiceDescriptor } from "../../../rpc/service.js";
 import { eventually } from "../../support/eventually.js";
 import { runInTerminal } from "../../support/terminal.js";
 import { Caller, type Outcome } from "./caller.js";

@@ -1,6 +1,6 @@
 import { etcdserverpb } from "../../../kvserver/api/etcd/gen/messages.js";
 import { KVDescriptor, LeaseDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
-import type { ServiceDescriptor } from "../../../rpc/api/service.js";
+import type { ServiceDescriptor } from "../../../rpc/service.js";
 import type { Prng } from "../../support/prng.js";
 
 const { SortOrder, SortTarget } = etcdserverpb.RangeRequest;

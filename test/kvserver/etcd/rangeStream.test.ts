@@ -8,7 +8,7 @@ import {
   RangeStreamResponseCodec,
 } from "../../../kvserver/api/etcd/gen/services.js";
 import { MiB } from "../../../lib/bytes.js";
-import { RpcStatus } from "../../../rpc/api/status.js";
+import { RpcStatus } from "../../../rpc/status.js";
 import { framed, postTo } from "../../rpc/grpc/support.js";
 import { comparable, createEncoder, type Outcome, type Stream } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";

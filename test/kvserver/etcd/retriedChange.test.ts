@@ -7,9 +7,9 @@ import { decodeDocument } from "../../../kvserver/state/users/accessDocument.js"
 import { AuthService } from "../../../kvserver/api/etcd/authService.js";
 import type { etcdserverpb } from "../../../kvserver/api/etcd/gen/messages.js";
 import type { Backend } from "../../../kvserver/api/etcd/backend.js";
-import type { Tokens } from "../../../kvserver/api/etcd/tokens.js";
+import type { Tokens } from "../../../kvserver/api/etcd/authTokens.js";
 import { noBytes } from "../../../lib/bytes.js";
-import type { MethodDescriptor } from "../../../rpc/api/service.js";
+import type { MethodDescriptor } from "../../../rpc/service.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import { encode } from "../../support/encoding.js";
 

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { UserPrincipal } from "../../../kvserver/state/users/clients.js";
-import { Tokens } from "../../../kvserver/api/etcd/tokens.js";
+import { Tokens } from "../../../kvserver/api/etcd/authTokens.js";
 
 test("a cached token becomes invalid when the membership secret changes", () => {
   let secret = "old";

@@ -4,7 +4,7 @@ import {
   promoteMember,
   removeMember,
   type NewMember,
-} from "../../../cluster/members/plan.js";
+} from "../../../cluster/members/memberChanges.js";
 import {
   firstMembers,
   withRevocations,

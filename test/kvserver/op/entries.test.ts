@@ -5,7 +5,7 @@ import {
   getSequence,
   setLogTime,
   setProposalId,
-} from "../../../cluster/replica/entries.js";
+} from "../../../cluster/commandHead.js";
 import {
   decodeAccess,
   encodeAccess,

@@ -3,7 +3,7 @@ import path from "node:path";
 import { expect, test } from "vitest";
 import { silentLogger } from "../../../lib/logger.js";
 import { BackupSchedule } from "../../../cluster/backup/backupSchedule.js";
-import { kvFormat } from "../../../kvserver/offline/kvFormat.js";
+import { kvFormat } from "../../../kvserver/backup/kvFormat.js";
 import { eventually } from "../../support/eventually.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { open } from "../../raft/persister/support.js";

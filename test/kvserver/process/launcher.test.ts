@@ -4,9 +4,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { ConfigError, MprpcConfig, type NodeAddress } from "../../../config/index.js";
-import { writeConfigWithFreePorts } from "../../../cluster/process/localConfig.js";
-import { launch, type LaunchedStatus } from "../../../cluster/process/launcher.js";
-import { stopWhenParentDies } from "../../../cluster/process/parentWatch.js";
+import { writeConfigWithFreePorts } from "../../../cli/server/localConfig.js";
+import { launch, type LaunchedStatus } from "../../../cli/server/launcher.js";
+import { stopWhenParentDies } from "../../../cli/server/parentWatch.js";
 import { isRunning } from "../../../lib/platform.js";
 import { tempDir } from "../../support/tempDir.js";
 

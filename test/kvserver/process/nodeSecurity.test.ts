@@ -5,7 +5,7 @@ import { command as cert } from "../../../cli/cert.js";
 import { formatConfigFile, MprpcConfig } from "../../../config/index.js";
 import { NodeSecurity } from "../../../cluster/node/nodeSecurity.js";
 import { createBootstrap } from "../../../cluster/node/nodeBootstrap.js";
-import { command as server } from "../../../kvserver/process/serverCommand.js";
+import { command as server } from "../../../cli/server/serverCommand.js";
 import { readSettings } from "../../../kvserver/settings.js";
 import { freePorts } from "../../support/freePorts.js";
 import { silentLogger } from "../../../lib/logger.js";

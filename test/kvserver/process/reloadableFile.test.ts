@@ -1,7 +1,7 @@
 import { readFile, rename, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { beforeEach, expect, test } from "vitest";
-import { ReloadableFile } from "../../../cluster/process/reloadableFile.js";
+import { ReloadableFile } from "../../../cli/server/reloadableFile.js";
 import { tempDir } from "../../support/tempDir.js";
 
 let directory: string;

@@ -1,7 +1,7 @@
 import { parseArgs } from "node:util";
 import { describe, expect, test } from "vitest";
-import type { RunArguments } from "../../../kvserver/process/runNode.js";
-import { command, nodeArguments, runArguments } from "../../../kvserver/process/serverCommand.js";
+import type { RunArguments } from "../../../cli/server/runNode.js";
+import { command, nodeArguments, runArguments } from "../../../cli/server/serverCommand.js";
 import { runInTerminal } from "../../support/terminal.js";
 
 function run(line: string, environment: Record<string, string> = {}): RunArguments {

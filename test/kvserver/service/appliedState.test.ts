@@ -7,7 +7,7 @@ import { kvDefaults } from "../../../kvserver/options.js";
 import { realEnvironment } from "../../../lib/environment.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { AppliedState, type AppliedStateConfig } from "../../../cluster/replica/appliedState.js";
-import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
+import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import type { ApplyMsg, CommandMsg } from "../../../raft/applyMsg.js";
 import type { SnapshotReader } from "../../../raft/persister/persister.js";

@@ -16,7 +16,7 @@ import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { toLatin1 } from "../../../lib/bytes.js";
 import { AccessMethods, Forwarding_Stub, ForwardingMethods } from "../../../proto/index.js";
 import { OperationKind, Outcome, Target } from "../../../proto/keyValue.js";
-import type { UnaryChannel } from "../../../rpc/api/service.js";
+import type { UnaryChannel } from "../../../rpc/service.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import { addUser, changeAccess, nodeCredentials, startSecured } from "../../support/access.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";

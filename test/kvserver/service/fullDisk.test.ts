@@ -1,8 +1,8 @@
 import { afterEach, beforeEach, expect, it } from "vitest";
 import { silentLogger, type Logger } from "../../../lib/logger.js";
-import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
+import { nodeFs } from "../../../lib/nodeFs.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
-import { RpcStatus } from "../../../rpc/api/status.js";
+import { RpcStatus } from "../../../rpc/status.js";
 import { eventually } from "../../support/eventually.js";
 import { getErr, v1, TestServer, toText, type Outcome } from "../testServer.js";
 import { tempDir } from "../../support/tempDir.js";

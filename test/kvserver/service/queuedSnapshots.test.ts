@@ -5,7 +5,7 @@ import { kvDefaults } from "../../../kvserver/options.js";
 import { realEnvironment } from "../../../lib/environment.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { AppliedState } from "../../../cluster/replica/appliedState.js";
-import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
+import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { ApplyChan } from "../../../raft/applyChan.js";
 import { raftDefaults } from "../../../raft/options.js";

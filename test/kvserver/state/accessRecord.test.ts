@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { encodeAccess } from "../../../kvserver/state/log/entries.js";
 import { SnapshotFormatError } from "../../../cluster/replica/snapshotFormatError.js";
-import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
+import type { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { replicated } from "../../../proto/limits.js";

@@ -6,15 +6,15 @@ import { unrestrictedUser } from "../../../kvserver/state/users/users.js";
 import type { CostLimits } from "../../../kvserver/state/log/entries.js";
 import { encodeLeaseEntry } from "../../../kvserver/state/log/leaseEntry.js";
 import { hasResults, listOperations } from "../../../kvserver/state/log/operationRules.js";
-import { checkWrite } from "../../../kvserver/requests/keyValueChecks.js";
-import { Evaluation } from "../../../kvserver/state/evaluation.js";
+import { checkWrite } from "../../../kvserver/requests/validation.js";
+import { Evaluation } from "../../../kvserver/state/transactionEvaluation.js";
 import {
   revisionBefore,
   unpackOutcome,
   unpackRevision,
 } from "../../../kvserver/state/packedOutcome.js";
 import { Output } from "../../../kvserver/state/results.js";
-import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
+import type { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { noBytes, toLatin1 } from "../../../lib/bytes.js";

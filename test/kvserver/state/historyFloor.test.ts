@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { encodeHistoryEntry } from "../../../kvserver/state/log/historyEntry.js";
-import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
+import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { KiB, MiB, noBytes } from "../../../lib/bytes.js";

@@ -2,7 +2,7 @@ import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { runToEnd } from "../../../lib/scheduler.js";
 import { LeaseTable } from "../../../kvserver/state/leases.js";
-import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
+import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import type { Version } from "../../../kvserver/mvcc/versionedStore.js";
 import { ModelStore } from "../../support/modelStore.js";
 

@@ -1,13 +1,13 @@
 import { expect, test } from "vitest";
-import { storageExitCode } from "../../../cluster/process/storageExitCode.js";
-import { UnknownCommandError } from "../../../cluster/replica/entries.js";
+import { storageExitCode } from "../../../cli/server/storageExitCode.js";
+import { UnknownCommandError } from "../../../cluster/commandHead.js";
 import {
   encodeAccess,
   encodeSession,
   type SessionAction,
 } from "../../../kvserver/state/log/entries.js";
 import { encodeLeaseEntry } from "../../../kvserver/state/log/leaseEntry.js";
-import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
+import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { unpackOutcome } from "../../../kvserver/state/packedOutcome.js";
 import { Outcome, type KvOperation, type WriteRequest } from "../../../proto/keyValue.js";
 import type { Init } from "../../../proto/keyValueCodecs.js";

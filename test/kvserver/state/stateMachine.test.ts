@@ -5,7 +5,7 @@ import { mixedNoop } from "../../../kvserver/state/cpp/opEntries.js";
 import { encodeWrite } from "../../../kvserver/state/log/entries.js";
 import { OpCodecError } from "../../../kvserver/state/cpp/boostOp.js";
 import { unpackOutcome } from "../../../kvserver/state/packedOutcome.js";
-import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
+import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { replicated } from "../../../proto/limits.js";
 import { bytes, createCommand, noLimits, stateDigest } from "../commands.js";
 

@@ -7,7 +7,7 @@ import {
   sessionHeadBytes,
   versionHeadBytes,
 } from "../../../kvserver/state/snapshotRecords.js";
-import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
+import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { snapshotState, chunkBytes } from "../../../kvserver/state/stateSnapshot.js";
 import { replicated } from "../../../proto/limits.js";

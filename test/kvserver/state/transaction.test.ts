@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { unpackOutcome, unpackRevision } from "../../../kvserver/state/packedOutcome.js";
 import { Output } from "../../../kvserver/state/results.js";
-import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
+import type { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { noBytes } from "../../../lib/bytes.js";

@@ -9,7 +9,7 @@ import { maxPinGrowthBytes } from "../../../kvserver/watch/historyPin.js";
 import { maxPinnedStallMs, stalledAfterMs } from "../../../kvserver/watch/watchHub.js";
 import { MiB, noBytes } from "../../../lib/bytes.js";
 import { Outcome, prefixRange } from "../../../proto/keyValue.js";
-import { RpcStatus } from "../../../rpc/api/status.js";
+import { RpcStatus } from "../../../rpc/status.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import { countCompares } from "../../support/countCompares.js";
 import { bytes, historyId, keyRange, WatchClient, WatchedNode } from "./watchedNode.js";

@@ -15,7 +15,7 @@ import {
   type WatchReply,
   type WatchRequest,
 } from "../../../proto/keyValue.js";
-import type { StreamOutput, StreamSource } from "../../../rpc/api/service.js";
+import type { StreamOutput, StreamSource } from "../../../rpc/service.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import type { RaftRole } from "../../../raft/core/index.js";
 import { VirtualClock } from "../../support/virtualClock.js";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { RpcStatus } from "../../../rpc/api/status.js";
+import { RpcStatus } from "../../../rpc/status.js";
 import type { FakeRequest } from "../../support/fakeNode.js";
 import { harness, whileTimePasses } from "../../clerk/harness.js";
 import { CallRecorder } from "./callRecorder.js";

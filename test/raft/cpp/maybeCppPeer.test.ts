@@ -9,7 +9,7 @@ import { CppPolicy } from "../../../raft/cpp/cppPolicy.js";
 import { MaybeCppPeer, type MonitoredPeer } from "../../../raft/cpp/maybeCppPeer.js";
 import { PeerKind } from "../../../raft/cpp/peerKind.js";
 import type { CallOptions } from "../../../rpc/mprpcController.js";
-import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
+import { RpcError, RpcStatus } from "../../../rpc/status.js";
 
 beforeEach(() => {
   vi.useFakeTimers();

@@ -6,8 +6,8 @@ import {
   withIdentities,
   type Report,
   type Situation,
-} from "../../../raft/transport/bootstrap.js";
-import type { Peer } from "../../../raft/transport/peerDirectory.js";
+} from "../../../cluster/identity/bootstrap.js";
+import type { Peer } from "../../../raft/handshake/peerDirectory.js";
 
 function peer(id: number, more: Partial<Peer> = {}): Peer {
   const identity = { id, clusterId: undefined, publicKey: `k${id}`, certificateId: `c${id}` };

@@ -2,7 +2,7 @@ import { chmod, readdir, readFile, stat, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { inspect } from "node:util";
 import { beforeEach, expect, test } from "vitest";
-import { ClusterKey } from "../../../raft/transport/clusterKey.js";
+import { ClusterKey } from "../../../raft/handshake/clusterKey.js";
 import { tempDir } from "../../support/tempDir.js";
 import { rejectionOf } from "../../support/rejection.js";
 

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
-import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
+import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
 import { raftRpc_Stub } from "../../../proto/index.js";
 import { RpcError, type MprpcChannel, type RpcChannel } from "../../../rpc/index.js";

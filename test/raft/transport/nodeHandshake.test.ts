@@ -1,12 +1,12 @@
 import { connect } from "node:net";
 import { describe, expect, test } from "vitest";
 import { silentLogger } from "../../../lib/logger.js";
-import type { ClusterKey } from "../../../raft/transport/clusterKey.js";
+import type { ClusterKey } from "../../../raft/handshake/clusterKey.js";
 import { firstMembers } from "../../../raft/core/members.js";
-import { MemberKey } from "../../../raft/transport/memberKey.js";
-import { PeerDirectory } from "../../../raft/transport/peerDirectory.js";
-import { NodeHandshake, NodeIdentity } from "../../../raft/transport/nodeHandshake.js";
-import type { NodeHandshakeOptions } from "../../../raft/transport/nodeHello.js";
+import { MemberKey } from "../../../raft/handshake/memberKey.js";
+import { PeerDirectory } from "../../../raft/handshake/peerDirectory.js";
+import { NodeHandshake, NodeIdentity } from "../../../raft/handshake/nodeHandshake.js";
+import type { NodeHandshakeOptions } from "../../../raft/handshake/nodeHello.js";
 import { nodeHandshakeMethods, raftRpc_Stub, raftRpcDescriptor } from "../../../proto/index.js";
 import {
   RpcProvider,
@@ -17,7 +17,7 @@ import {
   type RpcService,
   type UnaryChannel,
 } from "../../../rpc/index.js";
-import { callUnary } from "../../../rpc/api/stub.js";
+import { callUnary } from "../../../rpc/stub.js";
 import { eventually } from "../../support/eventually.js";
 import { newClusterKey } from "../../support/testKey.js";
 import { openChannel, rawServer, RawSocket, serve } from "../../rpc/support.js";

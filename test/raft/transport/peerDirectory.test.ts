@@ -5,8 +5,8 @@ import {
   type Member,
   type Members,
 } from "../../../raft/core/members.js";
-import { PeerDirectory, type Peer } from "../../../raft/transport/peerDirectory.js";
-import { getSecretId } from "../../../raft/transport/secrets.js";
+import { PeerDirectory, type Peer } from "../../../raft/handshake/peerDirectory.js";
+import { getSecretId } from "../../../lib/secrets.js";
 
 const clusterId = "a".repeat(32);
 

@@ -9,10 +9,10 @@ import {
   appendEntriesReplyCodec,
   newAppendEntriesCodec,
   appendOverheadBytes,
-} from "../../../raft/transport/raftCodec.js";
+} from "../../../raft/raftRpcUtil/raftCodec.js";
 import type { AppendEntries, AppendEntriesReply } from "../../../raft/core/index.js";
-import { decodePart } from "../../../rpc/api/service.js";
-import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
+import { decodePart } from "../../../rpc/service.js";
+import { RpcError, RpcStatus } from "../../../rpc/status.js";
 import { encode } from "../../support/encoding.js";
 
 const number = fc.oneof(fc.nat(300), fc.maxSafeNat());

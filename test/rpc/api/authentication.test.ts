@@ -11,7 +11,7 @@ import {
   type RpcProviderOptions,
   type RpcService,
 } from "../../../rpc/index.js";
-import { callUnary } from "../../../rpc/api/stub.js";
+import { callUnary } from "../../../rpc/stub.js";
 import { maxSurplusConnections } from "../../../rpc/server/listener.js";
 import { rejectCall } from "../../../rpc/server/rejectCall.js";
 import { HealthMethods, HealthService } from "../../../rpc/services/index.js";

@@ -1,9 +1,9 @@
 import { connect, createServer, type Socket } from "node:net";
 import { describe, expect, test } from "vitest";
 import { kvServerRpcMethods } from "../../support/kvServerRpc.js";
-import { handCodec, tag, writeBorrowedBytes } from "../../../rpc/api/handCodec.js";
+import { handCodec, tag, writeBorrowedBytes } from "../../../rpc/handCodec.js";
 import { MprpcController, type CallOptions, type MprpcChannel } from "../../../rpc/index.js";
-import { callUnary } from "../../../rpc/api/stub.js";
+import { callUnary } from "../../../rpc/stub.js";
 import { closeLater, openChannel, startProvider, until } from "../support.js";
 import { listenOnLoopback } from "../../support/listen.js";
 

@@ -2,7 +2,7 @@
 import { connect as connectTls } from "node:tls";
 import { kvServerRpcMethods } from "../../support/kvServerRpc.js";
 import { MprpcChannel } from "../../../rpc/index.js";
-import { callUnary } from "../../../rpc/api/stub.js";
+import { callUnary } from "../../../rpc/stub.js";
 import { TestPki } from "../../support/certificates.js";
 import { rawClient, rawServer, settled } from "../support.js";
 import { readCorpus } from "./corpus.js";

@@ -1,7 +1,7 @@
 /** Sends batches of inputs to a provider, checking for memory and handler leaks after each batch. */
 import { kvServerRpcMethods } from "../../support/kvServerRpc.js";
 import { MprpcChannel } from "../../../rpc/index.js";
-import { callUnary } from "../../../rpc/api/stub.js";
+import { callUnary } from "../../../rpc/stub.js";
 import { eventually } from "../../support/eventually.js";
 import { Prng } from "../../support/prng.js";
 import { attack, type Ending } from "./attack.js";

@@ -17,7 +17,7 @@ import {
 } from "@connectrpc/connect";
 import { compressionGzip, connectNodeAdapter, Http2SessionManager } from "@connectrpc/connect-node";
 import * as grpc from "@grpc/grpc-js";
-import { readMetadata } from "../../../rpc/api/metadata.js";
+import { readMetadata } from "../../../rpc/metadata.js";
 import { parseStatus } from "../../../rpc/grpc/grpcStatus.js";
 import {
   interceptChannel,

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import type { StreamOutput, StreamSource } from "../../../rpc/api/service.js";
+import type { StreamOutput, StreamSource } from "../../../rpc/service.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import { toAsyncIterable } from "../../../rpc/streams/streamSource.js";
 import { collectGarbage } from "../../support/memory.js";

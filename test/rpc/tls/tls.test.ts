@@ -8,7 +8,7 @@ import {
   type MprpcController,
   type ServerTlsOptions,
 } from "../../../rpc/index.js";
-import { splitAltNames } from "../../../rpc/api/peerIdentity.js";
+import { splitAltNames } from "../../../rpc/peerIdentity.js";
 import { hasOpenssl, TestCa } from "../../support/certificates.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 import {

@@ -1,6 +1,6 @@
 import type { StartMode } from "../../../cluster/node/nodeStorage.js";
 import { formatAddress } from "../../../lib/address.js";
-import type { MemberKey } from "../../../raft/transport/memberKey.js";
+import type { MemberKey } from "../../../raft/handshake/memberKey.js";
 import type { MemoryDisk } from "../../support/memoryDisk.js";
 import type { Prng } from "../../support/prng.js";
 import type { VirtualClock } from "../../support/virtualClock.js";

@@ -2,7 +2,7 @@ import { equalBytes } from "../../../lib/bytes.js";
 import { EntryType } from "../../../raft/core/clusterVersions.js";
 import type { LogEntry } from "../../../raft/core/index.js";
 import { decodeMembers, type Members } from "../../../raft/core/members.js";
-import type { MemberKey } from "../../../raft/transport/memberKey.js";
+import type { MemberKey } from "../../../raft/handshake/memberKey.js";
 import { InvariantViolation, type CoreView } from "../invariants.js";
 
 export function check(isTrue: boolean, problem: string): asserts isTrue {

@@ -1,6 +1,6 @@
 import { writeNewCluster, type ClusterSeed } from "../../../cluster/backup/newCluster.js";
-import { kvFormat } from "../../../kvserver/offline/kvFormat.js";
-import { getMemberFilePath, readMemberFile } from "../../../raft/transport/memberFile.js";
+import { kvFormat } from "../../../kvserver/backup/kvFormat.js";
+import { getMemberFilePath, readMemberFile } from "../../../cluster/identity/memberFile.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import type { History } from "./histories.js";
 import { toAddress, type MachineContext, type Setup } from "./context.js";

@@ -1,4 +1,4 @@
-import { maxClockDrift } from "../../../clerk/locks/leases.js";
+import { maxClockDrift } from "../../../clerk/locks/leaseManager.js";
 import { etcdserverpb as pb, type mvccpb } from "../../../kvserver/api/etcd/gen/messages.js";
 import {
   LeaseMethods,
@@ -8,7 +8,7 @@ import {
 import { equalBytes } from "../../../lib/bytes.js";
 import { keysPerStep } from "../../../lib/scheduler.js";
 import { prefixRange } from "../../../proto/keyValue.js";
-import { RpcError } from "../../../rpc/api/status.js";
+import { RpcError } from "../../../rpc/status.js";
 import type { ChangeLog, LoggedChange } from "../../linearizability/revisions/changeLog.js";
 import { checkWatcher } from "../../linearizability/revisions/watchers.js";
 import type { SeenEntry, SeenEvent } from "../../linearizability/revisions/watchers.js";

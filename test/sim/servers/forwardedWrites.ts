@@ -1,4 +1,4 @@
-import { getSequence } from "../../../cluster/replica/entries.js";
+import { getSequence } from "../../../cluster/commandHead.js";
 import { toLatin1 } from "../../../lib/bytes.js";
 import type { mprpc } from "../../../proto/index.js";
 

@@ -3,8 +3,8 @@ import { copyBytes } from "../../../lib/freshBytes.js";
 import type { PeerChannel } from "../../../raft/raftRpcUtil/raftRpcUtil.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
-import type { MethodDescriptor, StreamFlow, StreamSink } from "../../../rpc/api/service.js";
-import { RpcStatus, type ErrorDetail } from "../../../rpc/api/status.js";
+import type { MethodDescriptor, StreamFlow, StreamSink } from "../../../rpc/service.js";
+import { RpcStatus, type ErrorDetail } from "../../../rpc/status.js";
 import type { SimNetwork } from "../network.js";
 import type { VirtualClock } from "../../support/virtualClock.js";
 

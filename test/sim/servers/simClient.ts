@@ -3,7 +3,7 @@ import { Clerk, type ClerkSettings } from "../../../clerk/clerk.js";
 import { clerkLimits } from "../../../clerk/options.js";
 import { formatAddress } from "../../../lib/address.js";
 import type { ClerkEnvironment } from "../../../lib/environment.js";
-import { ClerkError } from "../../../clerk/errors.js";
+import { ClerkError } from "../../../clerk/clerkError.js";
 import { RaftServerRpcUtil, type ServerChannel } from "../../../clerk/raftServerRpcUtil.js";
 import type { ServerNode, ServerReply } from "../../../clerk/calls/serverNode.js";
 import { UserPrincipal } from "../../../kvserver/state/users/clients.js";

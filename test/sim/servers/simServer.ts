@@ -1,4 +1,4 @@
-import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
+import type { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { formatAddress } from "../../../lib/address.js";
 import type { Members } from "../../../raft/core/index.js";
 import type { LogEntry } from "../../../raft/core/index.js";

@@ -1,5 +1,5 @@
 import { inspect } from "node:util";
-import type { Principal } from "../../../rpc/api/peerIdentity.js";
+import type { Principal } from "../../../rpc/peerIdentity.js";
 import {
   streamsReplies,
   streamsRequests,
@@ -8,8 +8,8 @@ import {
   type StreamFlow,
   type StreamOutput,
   type StreamSource,
-} from "../../../rpc/api/service.js";
-import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
+} from "../../../rpc/service.js";
+import { RpcError, RpcStatus } from "../../../rpc/status.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import { toStreamSource } from "../../../rpc/streams/streamSource.js";
 import type { VirtualClock } from "../../support/virtualClock.js";

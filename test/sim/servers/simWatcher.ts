@@ -1,5 +1,5 @@
 import type { Clerk, WatchEvent } from "../../../clerk/index.js";
-import { ClerkError } from "../../../clerk/errors.js";
+import { ClerkError } from "../../../clerk/clerkError.js";
 import { prefixRange } from "../../../proto/keyValue.js";
 import type { ChangeLog } from "../../linearizability/revisions/changeLog.js";
 import { checkWatcher } from "../../linearizability/revisions/watchers.js";

@@ -1,4 +1,4 @@
-import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
+import type { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 
 /**
  * Computes a 32-bit hash of users, keys, revisions, leases, sessions and the log clock. It is independent of the

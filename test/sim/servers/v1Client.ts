@@ -3,7 +3,7 @@ import { Err, readErr } from "../../../proto/err.js";
 import { kvServerRpcMethods } from "../../../proto/index.js";
 import { OperationKind } from "../../../proto/keyValue.js";
 import { createOperation } from "../../../proto/writeRequestCodec.js";
-import type { MethodDescriptor } from "../../../rpc/api/service.js";
+import type { MethodDescriptor } from "../../../rpc/service.js";
 import type { CallOrigin } from "../../../rpc/mprpcController.js";
 import { sharedId } from "../../kvserver/cpp/v1Process.js";
 import type { HistoryRecorder } from "../../linearizability/index.js";

@@ -11,9 +11,9 @@ import {
   fromSnapshotResponse,
   fromVoteArgs,
   fromVoteReply,
-} from "../../../raft/transport/raftMethods.js";
+} from "../../../raft/raftRpcUtil/raftMethods.js";
 import type { RaftPeer } from "../../../raft/raftPeer.js";
-import type { MethodDescriptor } from "../../../rpc/api/service.js";
+import type { MethodDescriptor } from "../../../rpc/service.js";
 
 type Request = AppendEntries | RequestVote | InstallSnapshot | TimeoutNow;
 

@@ -2,7 +2,7 @@ import type { ServerReply } from "../../../clerk/calls/serverNode.js";
 import { Err, readErr } from "../../../proto/err.js";
 import type { mprpc } from "../../../proto/index.js";
 import { Outcome, type KvReply, type ReadRequest } from "../../../proto/keyValue.js";
-import type { RpcService } from "../../../rpc/api/service.js";
+import type { RpcService } from "../../../rpc/service.js";
 import type { Invariants, NodeView } from "../invariants.js";
 import type { ForwardedWrites } from "./forwardedWrites.js";
 import { watchReply } from "./watchMessages.js";

@@ -5,7 +5,7 @@ import path from "node:path";
 import { formatConfigFile } from "../../../config/index.js";
 import { KV_Stub, Maintenance_Stub } from "../../../kvserver/api/etcd/gen/services.js";
 import { freePorts } from "../../../lib/freePorts.js";
-import { ClusterKey } from "../../../raft/transport/clusterKey.js";
+import { ClusterKey } from "../../../raft/handshake/clusterKey.js";
 import { GrpcChannel } from "../../../rpc/grpc/index.js";
 import { retry, startProcess, stopProcess } from "./processes.js";
 

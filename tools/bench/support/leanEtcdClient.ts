@@ -1,7 +1,7 @@
 import { connect, type Socket } from "node:net";
 import { emptyBuffer } from "../../../lib/bytes.js";
 import { varintBytes } from "../../../lib/varint.js";
-import { tag } from "../../../rpc/api/handCodec.js";
+import { tag } from "../../../rpc/handCodec.js";
 import { prefixBytes } from "../../../rpc/grpc/messageFrames.js";
 import {
   Flag,

@@ -4,7 +4,7 @@ import { chmod, readdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { beforeEach, expect, test } from "vitest";
 import { Platform } from "../../../../lib/platform.js";
-import { lockDirectory } from "../../../../raft/persister/disk/dirLock.js";
+import { lockDirectory } from "../../../../lib/dirLock.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
 import { tempDir } from "../../../support/tempDir.js";
 

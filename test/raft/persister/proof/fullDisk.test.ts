@@ -5,8 +5,8 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { beforeEach, expect, test } from "vitest";
-import { nodeFs } from "../../../../raft/persister/disk/nodeFs.js";
-import { StorageError } from "../../../../raft/persister/disk/storageError.js";
+import { nodeFs } from "../../../../lib/nodeFs.js";
+import { StorageError } from "../../../../lib/storageError.js";
 import { Tmpfs } from "../../../support/tmpfs.js";
 import { openAndCheck } from "./checkState.js";
 import { StorageWorkload, runWorkload } from "./workload.js";

@@ -1,4 +1,4 @@
-import { unimplemented } from "../../../../rpc/api/stub.js";
+import { unimplemented } from "../../../../rpc/stub.js";
 import { RpcError, type MprpcController, type RpcStatus } from "../../../../rpc/index.js";
 import type { grpc } from "./gen/messages.js";
 import { TestService } from "./gen/services.js";

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 import type { OutgoingRequest } from "../../../../raft/core/index.js";
-import { newAppendEntriesCodec } from "../../../../raft/transport/raftCodec.js";
+import { newAppendEntriesCodec } from "../../../../raft/raftRpcUtil/raftCodec.js";
 import { ByteWriter } from "../../../../rpc/protobuf/byteWriter.js";
 import { steadyTuning } from "../../core/coreTuning.js";
 import { electionMs, getSeeds } from "../seeds.js";

@@ -1,0 +1,230 @@
+import { type Timer, maxTimerMs } from "../../lib/environment.js";
+import { OperationKind, Outcome, type KvReply } from "../../proto/keyValue.js";
+import { replicated } from "../../proto/limits.js";
+import type { Calls } from "../calls/calls.js";
+import { KeepAliveCall, ReadCall, WriteCall, rawReply, type Steps } from "../calls/callKinds.js";
+import { checkOptions, checkInteger, ClerkError } from "../clerkError.js";
+import { clerkLimits } from "../options.js";
+import {
+  leaseOptionNames,
+  canTryAgain,
+  ManagedLease,
+  createLeaseError,
+  type Lease,
+  type LeaseKeeper,
+  type LeaseOptions,
+} from "./lease.js";
+
+/** Tolerated clock drift between this process and a node, as a fraction of the TTL. */
+export const maxClockDrift = 0.02;
+/** How long `close` waits for leases to be revoked. */
+const maxCloseMs = 1_000;
+
+/** Leases due within this interval are renewed early, so that renewals can be batched. */
+const renewEarlyMs = 100;
+
+/**
+ * Tracks all leases of a Clerk and renews them in batches.
+ *
+ * Each renewal guarantees a remaining TTL. The Clerk conservatively counts it from the time the renewal was sent,
+ * because the time of its arrival is unknown.
+ */
+export class LeaseManager implements LeaseKeeper {
+  readonly #calls: Calls;
+  readonly #kept = new Set<ManagedLease>();
+  /** Revocations in flight. */
+  readonly #revocations = new Set<Promise<void>>();
+  #cancelTimer: Timer | null = null;
+  #timerAt = Infinity;
+  #closed = false;
+
+  constructor(calls: Calls) {
+    this.#calls = calls;
+  }
+
+  get isIdle(): boolean {
+    return this.#kept.size === 0 && this.#revocations.size === 0;
+  }
+
+  /** IDs of the leases that are being granted or renewed. */
+  get ids(): Uint8Array[] {
+    return Array.from(this.#kept, ({ id }) => id);
+  }
+
+  async lease(options: LeaseOptions = {}): Promise<Lease> {
+    checkOptions("lease", options, leaseOptionNames);
+    const { lease } = await this.grant("lease", options, () => ({ operations: [] }));
+    lease.acquired();
+    return lease;
+  }
+
+  /**
+   * Grants a lease in the same transaction as other operations, whose results start at index 1. If the comparisons
+   * fail, no lease is granted.
+   */
+  async grant(
+    name: string,
+    options: LeaseOptions,
+    stepsFor: (lease: Uint8Array) => Steps,
+  ): Promise<{ lease: ManagedLease; reply: KvReply }> {
+    for (;;) {
+      const lease = this.#create(options);
+      const call = this.#grant(name, lease, stepsFor(lease.id));
+      try {
+        const reply = await this.#calls.run(() => call);
+        if (reply.outcome === Outcome.ok) this.#extend(lease, call.sentAt, lease.ttlMs);
+        else this.#untrack(lease);
+        lease.signal.throwIfAborted();
+        return { lease, reply };
+      } catch (error) {
+        if (error instanceof ClerkError && error.code === "LEASE_EXISTS") {
+          // The ID belongs to another client's lease, which must not be revoked.
+          this.#untrack(lease);
+          continue;
+        }
+        const failure = lease.abandon(error);
+        if (!canTryAgain(failure)) throw failure;
+      }
+    }
+  }
+
+  revoke(lease: ManagedLease): Promise<void> {
+    this.#untrack(lease);
+    const operations = [{ kind: OperationKind.revoke, lease: lease.id }];
+    const timeoutMs = Math.min(lease.ttlMs, this.#calls.options.timeoutMs);
+    const revoked = this.#calls
+      .run(() => new WriteCall("lease", { operations }, () => {}, { timeoutMs }))
+      // Ignore failures: the lease is no longer renewed, so it will expire anyway.
+      .catch(() => {})
+      .finally(() => this.#revocations.delete(revoked));
+    this.#revocations.add(revoked);
+    return revoked;
+  }
+
+  checkExpiry(lease: ManagedLease): void {
+    if (this.#calls.environment.now() < lease.expiresAt) return;
+    void lease.revoke(createLeaseError("not renewed in time"));
+  }
+
+  /** A restore rolls back the keys of every lease and may reinstate earlier lock holders, so no lease survives it. */
+  onRestore(): void {
+    const reason = createLeaseError("the cluster was restored from a backup");
+    for (const lease of Array.from(this.#kept)) void lease.revoke(reason);
+  }
+
+  /** Revokes all leases, so that other clients need not wait for them to expire. */
+  async close(): Promise<void> {
+    this.#closed = true;
+    const reason = new ClerkError("CLOSED", "lease revoked");
+    for (const lease of this.#kept) void lease.revoke(reason);
+    await new Promise<void>((resolve) => {
+      const cancelTimer = this.#calls.environment.setTimer(maxCloseMs, resolve);
+      void Promise.all(this.#revocations).then(() => {
+        cancelTimer();
+        resolve();
+      });
+    });
+  }
+
+  // --- helpers
+
+  #create({ ttlMs = clerkLimits.leaseTtlMs, signal }: LeaseOptions): ManagedLease {
+    checkInteger(ttlMs, clerkLimits.minLeaseTtlMs, "ttlMs");
+    if (this.#closed) throw new ClerkError("CLOSED", "failed to grant lease");
+    if (signal?.aborted === true)
+      throw new ClerkError("CANCELLED", "acquisition aborted", { cause: signal.reason });
+    // A positive int64 without leading zeros, so that etcd's tools print the same 16 hex digits as ours.
+    const id = this.#calls.environment.randomBytes(8);
+    id[0] = 0x40 | (id[0]! & 0x3f);
+    const lease = new ManagedLease(this, id, ttlMs, signal);
+    this.#kept.add(lease);
+    return lease;
+  }
+
+  #grant(name: string, { id, ttlMs, signal }: ManagedLease, steps: Steps): WriteCall<KvReply> {
+    const grant = { kind: OperationKind.grant, lease: id, ttlMs };
+    const all = { ...steps, operations: [grant, ...steps.operations] };
+    return new WriteCall(name, all, rawReply, { signal });
+  }
+
+  #untrack(lease: ManagedLease): void {
+    lease.acquired();
+    lease.expiresAt = Infinity;
+    lease.renewAt = Infinity;
+    this.#kept.delete(lease);
+  }
+
+  // --- renewals
+
+  #extend(lease: ManagedLease, sentAt: number, ttlMs: number): void {
+    if (!this.#kept.has(lease)) return;
+    const certainMs = ttlMs / (1 + maxClockDrift);
+    lease.expiresAt = sentAt + certainMs;
+    lease.renewAt = sentAt + certainMs / 3;
+    this.#wakeAt(lease.renewAt);
+    this.checkExpiry(lease);
+  }
+
+  #wakeAt(time: number): void {
+    if (time >= this.#timerAt) return;
+    this.#cancelTimer?.();
+    this.#timerAt = time;
+    const ms = Math.max(0, Math.ceil(time - this.#calls.environment.now()));
+    const timerMs = Math.min(maxTimerMs, ms);
+    this.#cancelTimer = this.#calls.environment.setTimer(timerMs, () => this.#onTimer());
+    // An unreleased lock must not keep the process alive.
+    this.#cancelTimer.setRef?.(false);
+  }
+
+  #onTimer(): void {
+    this.#timerAt = Infinity;
+    const dueUntil = this.#calls.environment.now() + renewEarlyMs;
+    const due: ManagedLease[] = [];
+    for (const lease of this.#kept) {
+      this.checkExpiry(lease);
+      if (lease.renewAt <= dueUntil) due.push(lease);
+    }
+    for (let at = 0; at < due.length; at += replicated.maxRequestItems)
+      void this.#renew(due.slice(at, at + replicated.maxRequestItems));
+    for (const lease of this.#kept) this.#wakeAt(Math.min(lease.renewAt, lease.expiresAt));
+  }
+
+  async #renew(leases: readonly ManagedLease[]): Promise<void> {
+    const { environment, options } = this.#calls;
+    const timeoutMs = Math.max(...leases.map(({ expiresAt }) => expiresAt)) - environment.now();
+    const ids = leases.map(({ id }) => id);
+    const call = new KeepAliveCall(ids, { timeoutMs });
+    for (const lease of leases) lease.renewAt = Infinity;
+    try {
+      const ttls = await this.#calls.run(() => call);
+      for (const [i, lease] of leases.entries()) {
+        if (ttls[i]! > 0) this.#extend(lease, call.sentAt, ttls[i]!);
+        else void lease.revoke(createLeaseError("expired or revoked by the cluster"));
+      }
+      await this.#checkLockKeys(leases, timeoutMs);
+    } catch {
+      // Retry after a backoff; the leases remain valid until their current deadlines.
+      const soon = environment.now() + options.maxBackoffMs;
+      for (const lease of leases) if (this.#kept.has(lease)) lease.renewAt = soon;
+      if (leases.some((lease) => this.#kept.has(lease))) this.#wakeAt(soon);
+    }
+  }
+
+  /** Detects locks that were lost despite a live lease, because their keys were deleted. */
+  async #checkLockKeys(leases: readonly ManagedLease[], timeoutMs: number): Promise<void> {
+    const holders = leases.filter(({ lockKey }) => lockKey !== null);
+    if (holders.length === 0) return;
+    const reads = holders.map(({ lockKey }) => ({ key: lockKey!.key, keysOnly: true }));
+    const read = (): ReadCall<KvReply> => new ReadCall("lock", { reads }, rawReply, { timeoutMs });
+    const { results } = await this.#calls.run(read);
+    const unchecked: ManagedLease[] = [];
+    for (const [i, lease] of holders.entries()) {
+      const result = results[i];
+      if (result?.entries[0]?.createRevision === lease.lockKey!.token) continue;
+      // The reply was truncated before this key, so check it again.
+      if (result?.more === true) unchecked.push(lease);
+      else void lease.revoke(createLeaseError("lock key deleted"));
+    }
+    await this.#checkLockKeys(unchecked, timeoutMs);
+  }
+}

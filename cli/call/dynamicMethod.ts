@@ -1,0 +1,79 @@
+import protobuf from "protobufjs";
+import { getErrorMessage } from "../../lib/errors.js";
+import { getFullName, SchemaError } from "../../rpc/gen/schema.js";
+import { getMethodKind } from "../../rpc/service.js";
+import { RpcError, RpcStatus, type Codec, type MethodDescriptor } from "../../rpc/index.js";
+import { fromJson, toJson } from "../../rpc/protobuf/json.js";
+
+export interface ServiceSchema {
+  readonly root: protobuf.Root;
+  /** The service name on the wire. Default: its unqualified name in the schema. */
+  readonly serviceName?: string | undefined;
+}
+
+/**
+ * Builds a method descriptor from a schema. Its messages are JSON values.
+ * @param path `Service.Method` or `Service/Method`; the service name may be fully qualified.
+ * @throws SchemaError if the schema has no such method.
+ */
+export function findMethod({ root, serviceName }: ServiceSchema, path: string): MethodDescriptor {
+  const { service: name, method: methodName } = splitPath(path);
+  const service = findService(root, name);
+  const method = Object.hasOwn(service.methods, methodName) ? service.methods[methodName] : null;
+  if (!method) throw new SchemaError(`${getFullName(service)} has no method ${methodName}`);
+  method.resolve();
+  return {
+    serviceName: serviceName ?? service.name,
+    name: method.name,
+    index: service.methodsArray.indexOf(method),
+    request: jsonCodec(method.resolvedRequestType!),
+    response: jsonCodec(method.resolvedResponseType!),
+    kind: getMethodKind(method),
+  };
+}
+
+/** @throws SchemaError when `path` does not name a method. */
+export function splitPath(path: string): { readonly service: string; readonly method: string } {
+  const at = Math.max(path.lastIndexOf("."), path.lastIndexOf("/"));
+  if (at > 0) return { service: path.slice(0, at), method: path.slice(at + 1) };
+  throw new SchemaError(`invalid method name ${path}: expected Service.Method`);
+}
+
+/**
+ * @param name fully qualified or unqualified service name.
+ * @throws SchemaError if there is no such service.
+ */
+export function findService(root: protobuf.Root, name: string): protobuf.Service {
+  const all = listServices(root);
+  const found =
+    all.find((service) => service.fullName === `.${name}`) ??
+    all.find((service) => service.name === name);
+  if (found === undefined) throw new SchemaError(`unknown service ${name}`);
+  return found;
+}
+
+function listServices(namespace: protobuf.NamespaceBase): readonly protobuf.Service[] {
+  return namespace.nestedArray.flatMap((nested) => {
+    if (nested instanceof protobuf.Service) return [nested];
+    return nested instanceof protobuf.Namespace ? listServices(nested) : [];
+  });
+}
+
+/** Uses protobuf's JSON mapping: bytes are base64 and 64-bit integers are strings. */
+function jsonCodec(type: protobuf.Type): Codec<unknown> {
+  return {
+    encode(value, writer) {
+      writer.raw(type.encode(parse(type, value)).finish());
+    },
+    decode: (bytes) => toJson(type, bytes),
+  };
+}
+
+function parse(type: protobuf.Type, value: unknown): protobuf.Message {
+  try {
+    return fromJson(type, value);
+  } catch (error) {
+    const why = getErrorMessage(error);
+    throw new RpcError(RpcStatus.INVALID_ARGUMENT, why, { cause: error });
+  }
+}

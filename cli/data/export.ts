@@ -1,0 +1,126 @@
+/** `mprpc data export`: creates a backup from a data directory. */
+import type { Inspection } from "../../raft/persister/inspection.js";
+import { formatLocation, listCorruptions } from "./corruption.js";
+import { inspectAll, newestSnapshot, whileLocked, type NodeInspection } from "../../cluster/backup/inspectDirectory.js";
+import { findFormat, getLastEntry, getLogTail, snapshotChunks } from "../../cluster/backup/readState.js";
+import type { StateFormat } from "../../cluster/stateFormat.js";
+import { DataError, type DataContext } from "../../cluster/backup/dataContext.js";
+import { describeBackup, checkOutputFile, writeBackup, type BackupSource } from "../../cluster/backup/writeBackup.js";
+
+export interface ExportCommand {
+  readonly directory: string;
+  readonly file: string;
+  /** Also apply the log entries that follow the snapshot. */
+  readonly throughLog: boolean;
+  /** Overwrite `file` if it exists. */
+  readonly force: boolean;
+}
+
+/** Resolves to the exit code. */
+export async function exportState(
+  command: ExportCommand,
+  builtIn: StateFormat,
+  context: DataContext,
+): Promise<number> {
+  const { directory, file, throughLog } = command;
+  await checkOutputFile(command, context);
+  return whileLocked(context, directory, async () => {
+    const inspection = await inspectAll(context, directory, "check");
+    const format = await findFormat(context.fs, inspection, builtIn);
+    const source = throughLog
+      ? logSource(inspection, format, context)
+      : snapshotSource(inspection, format, context);
+    warn(inspection, throughLog, context);
+    const summary = await writeBackup(source, file, context);
+    await context.writeOut(describeBackup(file, source.meta, summary));
+    warnOfMissing(inspection, source, context);
+    return 0;
+  });
+}
+
+/** Exports the latest snapshot, which contains only committed entries. */
+function snapshotSource(
+  inspection: NodeInspection,
+  format: StateFormat,
+  context: DataContext,
+): BackupSource {
+  const { directory, identity, revokedCertificates } = inspection;
+  const newest = newestSnapshot(inspection);
+  if (newest === null || identity === null) {
+    throw new DataError(`${directory} has no intact snapshot; ${adviseOnLog(format)}`);
+  }
+  const { storageId } = identity;
+  return {
+    format,
+    meta: newest.meta,
+    revokedCertificates,
+    storageId,
+    file: newest.file,
+    size: newest.size ?? 0,
+    chunks: (progress) => snapshotChunks(progress.watch(context.fs), inspection),
+  };
+}
+
+/** Exports the state after replaying the entire log, committed or not, in memory. */
+function logSource(
+  inspection: NodeInspection,
+  format: StateFormat,
+  context: DataContext,
+): BackupSource {
+  const { identity, start, errors, directory, revokedCertificates } = inspection;
+  if (format.replay === undefined)
+    throw new DataError(`--through-log is not supported here; ${adviseOnLog(format)}`);
+  if (start === null || identity === null) {
+    const [first] = errors;
+    if (first !== undefined) throw first;
+    throw new DataError(`${directory} has no data: its log was never initialized`);
+  }
+  return {
+    format,
+    meta: getLastEntry(start),
+    revokedCertificates,
+    storageId: identity.storageId,
+    throughLog: true,
+    file: directory,
+    size: newestSnapshot(inspection)?.size ?? 0,
+    async *chunks(progress) {
+      const fs = progress.watch(context.fs);
+      yield* await format.replay!(
+        start.snapshot && snapshotChunks(fs, inspection),
+        getLogTail(start),
+      );
+    },
+  };
+}
+
+function adviseOnLog(format: StateFormat): string {
+  return format.replay === undefined
+    ? 'only the application can apply its log: start the node and run "mprpc backup", after "mprpc data recover" if the quorum is lost'
+    : "use --through-log to export from the log (see --help)";
+}
+
+function warn(inspection: NodeInspection, throughLog: boolean, context: DataContext): void {
+  for (const corruption of listCorruptions(inspection)) {
+    const text = `${corruption.what} (${formatLocation(corruption)})`;
+    context.writeErr(`mprpc: the backup omits corrupt data: ${text}\n`);
+  }
+  if (throughLog) {
+    context.writeErr("mprpc: the last log entries may be uncommitted; see --help\n");
+  }
+  if (inspection.logs.some(({ hardState }) => hardState.joining === true)) {
+    const why = "this node is still joining, and may lack acknowledged data";
+    context.writeErr(`mprpc: ${why}; export from another node's directory\n`);
+  }
+}
+
+/** Warns when the log has newer entries than the backup. */
+function warnOfMissing(
+  { logs }: Inspection,
+  { meta, format }: BackupSource,
+  context: DataContext,
+): void {
+  const last = logs.at(-1)?.last;
+  if (last === undefined || last.index <= meta.index) return;
+  const rest = `log entries ${meta.index + 1} to ${last.index} are not in the backup`;
+  context.writeErr(`mprpc: ${rest}; ${adviseOnLog(format)}\n`);
+}

@@ -1,0 +1,180 @@
+/** `mprpc kv lock`, `elect` and `lease`: hold a lock, leadership or lease while a command runs. */
+import { spawn, type ChildProcess } from "node:child_process";
+import { constants } from "node:os";
+import type { Held, LeaseOptions } from "../../clerk/index.js";
+import { clerkLimits } from "../../clerk/options.js";
+import { toHex } from "../../lib/bytes.js";
+import {
+  printError,
+  exitCodes,
+  parseInteger,
+  stopSignals,
+  UsageError,
+} from "../commandLine.js";
+import { maxTimerMs } from "../../lib/environment.js";
+import { getErrorMessage } from "../../lib/errors.js";
+import { parseTimeout } from "../openClerk.js";
+import type { KvContext, KvValues } from "./kvContext.js";
+import { parseBytes, quoted, displayBytes } from "./notation.js";
+import { Printer } from "./printer.js";
+
+/** Environment variables passed to the command. */
+type Variables = Readonly<Record<string, string>>;
+
+interface Holding {
+  /** Aborted when the lock, leadership or lease may have been lost. */
+  readonly signal: AbortSignal;
+  readonly variables: Variables;
+}
+
+/** Grace period between SIGTERM and SIGKILL, as a fraction of the TTL. */
+const graceShare = 1 / 4;
+/** Added to `--timeout` when waiting for a lock, so that the Clerk's own timeout fires first. */
+const timeoutSlackMs = 100;
+
+export function holdLock(context: KvContext): Promise<number> {
+  const { clerk, values } = context;
+  const [name = "", ...command] = context.operands;
+  checkName(name, values);
+  const permits =
+    values.permits === undefined ? 1 : parseInteger("--permits", values.permits, 1, 1_000_000);
+  return holdWhile(context, command, async (options) => {
+    const how = { ...options, permits };
+    const held = await (values.try === true ? clerk.tryLock(name, how) : clerk.lock(name, how));
+    return held === undefined ? null : toHolding(held, values);
+  });
+}
+
+export function campaign(context: KvContext): Promise<number> {
+  const [name = "", value = "", ...command] = context.operands;
+  checkName(name, context.values);
+  const election = context.clerk.election(name);
+  return holdWhile(context, command, async (options) =>
+    toHolding(await election.campaign(value, options), context.values),
+  );
+}
+
+export function holdLease(context: KvContext): Promise<number> {
+  return holdWhile(context, context.operands, async (options) => {
+    const { id, signal } = await context.clerk.lease(options);
+    return { signal, variables: { KV_LEASE: toHex(id) } };
+  });
+}
+
+/**
+ * Rejects ambiguous lock names. `namespace("app/").lock("x")` and `lock("app/x")` are different locks, so choosing the
+ * wrong one would break mutual exclusion.
+ */
+function checkName(name: string, { namespace }: KvValues): void {
+  const split = Math.max(name.lastIndexOf("/"), name.lastIndexOf(":")) + 1;
+  if (namespace !== undefined || split === 0) return;
+  const [whole, prefix, rest] = [name, name.slice(0, split), name.slice(split)].map(quoted);
+  throw new UsageError(
+    `name ${whole} is ambiguous without --namespace: use ${rest} --namespace ${prefix} if the ` +
+      `application uses clerk.namespace(${prefix}), or ${whole} --namespace "" if it uses no namespace`,
+  );
+}
+
+function toHolding({ key, token, signal }: Held, values: KvValues): Holding {
+  const relativeKey = Buffer.from(key).subarray(parseBytes(values.namespace ?? "", values).length);
+  return { signal, variables: { KV_LOCK: displayBytes(relativeKey, {}), KV_TOKEN: String(token) } };
+}
+
+/**
+ * Runs the command while holding what `acquire` returns. Without a command, prints the environment variables and waits
+ * for Ctrl-C. The caller releases the lease by closing the Clerk.
+ */
+async function holdWhile(
+  { values, terminal }: KvContext,
+  command: readonly string[],
+  acquire: (options: LeaseOptions) => Promise<Holding | null>,
+): Promise<number> {
+  const { ttl } = values;
+  const ttlMs =
+    ttl === undefined
+      ? clerkLimits.leaseTtlMs
+      : parseInteger("--ttl", ttl, clerkLimits.minLeaseTtlMs, maxTimerMs);
+  const interrupted = terminal.interrupted();
+  const { timeoutMs = maxTimerMs - timeoutSlackMs } = parseTimeout(values);
+  const acquisition = new AbortController();
+  const giveUp = (): void => acquisition.abort();
+  interrupted.addEventListener("abort", giveUp);
+  let holding: Holding | null = null;
+  try {
+    const acquired = acquire({ ttlMs, signal: acquisition.signal });
+    // Start this timer after the Clerk's, so that an unreachable cluster is reported as such and not mistaken for lock
+    // contention.
+    setTimeout(giveUp, timeoutMs + timeoutSlackMs).unref();
+    holding = await acquired;
+  } catch (error) {
+    if (interrupted.aborted) return exitCodes.interrupted;
+    if (!acquisition.signal.aborted) throw error;
+  }
+  if (holding === null) {
+    printError(terminal, "the lock is held by another client");
+    return exitCodes.failed;
+  }
+  const { signal, variables } = holding;
+  let code: number = exitCodes.interrupted;
+  if (command.length > 0) code = await runCommand(command, variables, signal, ttlMs);
+  else {
+    const printer = new Printer(terminal, values);
+    await (values.json === true ? printer.json(variables) : printer.variables(variables));
+    await waitForAbort(signal, interrupted);
+  }
+  if (!signal.aborted) return code;
+  printError(terminal, getErrorMessage(signal.reason));
+  return exitCodes.lockLost;
+}
+
+/** Resolves to the command's exit code, or to 128 plus the signal number if a signal terminated it. */
+async function runCommand(
+  [file = "", ...args]: readonly string[],
+  variables: Variables,
+  held: AbortSignal,
+  ttlMs: number,
+): Promise<number> {
+  const child = spawn(file, args, { stdio: "inherit", env: { ...process.env, ...variables } });
+  const lost = (): void => {
+    child.kill("SIGTERM");
+    setTimeout(() => child.kill("SIGKILL"), ttlMs * graceShare).unref();
+  };
+  const stopForwarding = forwardSignals(child);
+  held.addEventListener("abort", lost, { once: true });
+  try {
+    return await waitForExit(child);
+  } finally {
+    held.removeEventListener("abort", lost);
+    stopForwarding();
+  }
+}
+
+function waitForExit(child: ChildProcess): Promise<number> {
+  return new Promise((resolve, reject) => {
+    child.once("error", reject);
+    child.once("exit", (code, signal) => resolve(code ?? 128 + constants.signals[signal!]));
+  });
+}
+
+function forwardSignals(child: ChildProcess): () => void {
+  const forward = (signal: NodeJS.Signals): void => {
+    // Don't forward a terminal's SIGINT: the child already received it, and a second one often skips cleanup.
+    if (signal !== "SIGINT" || !process.stdin.isTTY) child.kill(signal);
+  };
+  for (const signal of stopSignals) process.on(signal, forward);
+  return () => {
+    for (const signal of stopSignals) process.off(signal, forward);
+  };
+}
+
+/** Waits until one of the signals is aborted. */
+async function waitForAbort(...signals: readonly AbortSignal[]): Promise<void> {
+  // A signal may have been aborted already, for example because stdout was closed during the write.
+  if (signals.some(({ aborted }) => aborted)) return;
+  // Keeps the process alive.
+  const timer = setInterval(() => {}, maxTimerMs);
+  await new Promise<void>((resolve) => {
+    for (const signal of signals) signal.addEventListener("abort", () => resolve(), { once: true });
+  });
+  clearInterval(timer);
+}

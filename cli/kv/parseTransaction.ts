@@ -1,0 +1,128 @@
+/** `mprpc kv txn`: parses a transaction from JSON. */
+import type { KeyValue, Key, KeyRange, Namespace, Transaction } from "../../clerk/index.js";
+import { UsageError } from "../commandLine.js";
+import { getErrorMessage } from "../../lib/errors.js";
+import { parseBytes, parseLeaseId, shorten, type Notation } from "./notation.js";
+
+/** One result for each "read". */
+type Reads = (KeyValue<Buffer> | KeyValue<Buffer>[] | undefined)[];
+type Steps<OtherwiseReads extends Reads = []> = Transaction<
+  string | Uint8Array,
+  Buffer,
+  Reads,
+  OtherwiseReads
+>;
+
+/**
+ * Builds a transaction from `{"if": [...], "do": [...], "else": [...]}`; see `mprpc kv --help`.
+ * @throws UsageError quoting the invalid part.
+ */
+export function parseTransaction(clerk: Namespace, json: string, notation: Notation): Steps<Reads> {
+  const transaction: Steps = clerk.transaction();
+  const reader = new Reader(notation);
+  const lists = expectObject(parse(json), { if: "object", do: "object", else: "object" });
+  for (const compare of expectList(lists["if"] ?? []))
+    reader.compare(transaction, expectList(compare));
+  for (const step of expectList(lists["do"] ?? [])) reader.step(transaction, expectList(step));
+  return transaction.otherwise((steps: Steps) => {
+    for (const step of expectList(lists["else"] ?? [])) reader.step(steps, expectList(step));
+    return steps;
+  });
+}
+
+/** Validates only the JSON structure; the Clerk validates the rest. */
+class Reader {
+  readonly #notation: Notation;
+
+  constructor(notation: Notation) {
+    this.#notation = notation;
+  }
+
+  compare(transaction: Steps, compare: readonly unknown[]): void {
+    const [target, field, relation, operand, ...more] = compare;
+    if (relation === undefined || more.length > 0) throw wrong(compare, "a condition");
+    const isBytes = field === "value" || field === "lease";
+    const notation = field === "lease" ? { hex: true } : this.#notation;
+    const compared = isBytes ? parseBytes(expectString(operand), notation) : operand;
+    transaction.compare(
+      this.#target(target),
+      field as "version",
+      relation as "=",
+      compared as number,
+    );
+  }
+
+  step(steps: Steps, step: readonly unknown[]): unknown {
+    const [name, target, argument, options, ...more] = step;
+    const hasOptions = options !== undefined;
+    if (more.length > 0 || (hasOptions && name !== "put")) throw wrong(step, "a step");
+    switch (name) {
+      case "put":
+        return steps.put(this.#bytes(target), this.#bytes(argument), parsePutSettings(options));
+      case "append":
+        return steps.append(this.#bytes(target), this.#bytes(argument));
+      case "add":
+        return steps.add(this.#bytes(target), argument as number);
+      case "delete":
+        if (argument !== undefined) throw wrong(step, "a step");
+        return steps.delete(this.#target(target));
+      case "read": {
+        const settings = expectObject(argument ?? {}, { limit: "number", reverse: "boolean" });
+        return steps.read(this.#target(target) as KeyRange, settings);
+      }
+      default:
+        throw wrong(step, "a step");
+    }
+  }
+
+  /** Parses a key or a range. */
+  #target(target: unknown): Key | KeyRange {
+    if (typeof target === "string") return this.#bytes(target);
+    const range = expectObject(target, { prefix: "string", from: "string", to: "string" });
+    const bounds = Object.entries(range).map(([name, bound]) => [name, this.#bytes(bound)]);
+    return Object.fromEntries(bounds) as KeyRange;
+  }
+
+  #bytes(text: unknown): Uint8Array {
+    return parseBytes(expectString(text), this.#notation);
+  }
+}
+
+function parsePutSettings(options: unknown = {}): object {
+  const types = { ttlMs: "number", lease: "string", keepTtl: "boolean" };
+  const { lease, ...settings } = expectObject(options, types);
+  return lease === undefined ? settings : { ...settings, lease: parseLeaseId(expectString(lease)) };
+}
+
+function parse(json: string): unknown {
+  try {
+    return JSON.parse(json);
+  } catch (error) {
+    throw new UsageError(`invalid JSON in transaction: ${getErrorMessage(error)}`, {
+      cause: error,
+    });
+  }
+}
+
+/** Checks that `value` is an object whose fields are all listed in `types`, with matching types. */
+function expectObject(value: unknown, types: Readonly<Record<string, string>>) {
+  const isObject = typeof value === "object" && value !== null && !Array.isArray(value);
+  const fields: Record<string, unknown> = isObject ? { ...value } : {};
+  const isRight = Object.entries(fields).every(([name, field]) => typeof field === types[name]);
+  if (isObject && isRight) return fields;
+  throw wrong(value, `an object with ${Object.keys(types).join(", ")}`);
+}
+
+function expectList(value: unknown): readonly unknown[] {
+  if (Array.isArray(value)) return value as readonly unknown[];
+  throw wrong(value, "a list");
+}
+
+function expectString(value: unknown): string {
+  if (typeof value === "string") return value;
+  throw wrong(value, "a string");
+}
+
+function wrong(value: unknown, expected: string): UsageError {
+  return new UsageError(`${shorten(JSON.stringify(value) ?? "nothing")} is not ${expected}`);
+}

@@ -1,0 +1,60 @@
+/** The `mprpc server` flags for joining a cluster. */
+import { wildcardHosts, formatAddress, parseAddress } from "../../lib/address.js";
+import { parseInteger, UsageError, type Values } from "../commandLine.js";
+import type { ServerAddress } from "../../rpc/client/dial.js";
+import type { JoinOptions } from "../../cluster/node/join.js";
+
+export const joinFlags = {
+  join: { type: "string" },
+  listen: { type: "string" },
+  advertise: { type: "string" },
+  learner: { type: "boolean" },
+  replace: { type: "string" },
+} as const;
+
+/** Returns undefined unless the flags request a join. @param isNew false if `-i` selects a node of the config file. */
+export function parseJoinOptions(
+  { join, listen, advertise, learner, replace }: Values<typeof joinFlags>,
+  isNew: boolean,
+): JoinOptions | undefined {
+  const seeds = isNew ? parseAddressList("--join", join) : [];
+  if (seeds.length === 0) {
+    if ([listen, advertise, learner, replace].every((value) => value === undefined))
+      return undefined;
+    const text =
+      "--listen, --advertise, --learner and --replace require --join and can't be used with -i";
+    throw new UsageError(text);
+  }
+  if (learner === true && replace !== undefined)
+    throw new UsageError(
+      "--learner and --replace are mutually exclusive: a replacement inherits its role",
+    );
+  const [own, second] = parseAddressList("--listen", listen);
+  if (second !== undefined)
+    throw new UsageError("--listen takes one address; 0.0.0.0:PORT listens on all interfaces");
+  const advertised = parseAddressList("--advertise", advertise);
+  const wildcard = advertised.find(({ host }) => wildcardHosts.includes(host));
+  if (wildcard !== undefined)
+    throw new UsageError(
+      `--advertise: other nodes can't connect to ${wildcard.host}: use a routable address`,
+    );
+  return {
+    seeds,
+    listen: own,
+    advertise: advertised.map(({ host, port }) => formatAddress(host, port)),
+    staysLearner: learner === true,
+    replaces: replace === undefined ? undefined : parseInteger("--replace", replace, 0, 1_000_000),
+  };
+}
+
+/** Parses a comma-separated list of addresses. */
+export function parseAddressList(flag: string, text = ""): ServerAddress[] {
+  return text
+    .split(",")
+    .filter((part) => part !== "")
+    .map((part) => {
+      const address = parseAddress(part.trim());
+      if (address !== null) return address;
+      throw new UsageError(`${flag} expects HOST:PORT, not ${JSON.stringify(part)}`);
+    });
+}

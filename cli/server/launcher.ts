@@ -1,0 +1,257 @@
+import { mkdir } from "node:fs/promises";
+import { join } from "node:path";
+import { performance } from "node:perf_hooks";
+import type { NodeAddress } from "../../config/mprpcConfig.js";
+import { formatAddress } from "../../lib/address.js";
+import { stopSignals } from "../commandLine.js";
+import { ChildNode } from "./childNode.js";
+
+/** The part of a node's status that the launcher needs. */
+export interface LaunchedStatus {
+  readonly role: string;
+  readonly term: number;
+  /** Empty or absent if the node has no cluster ID. */
+  readonly clusterId?: string;
+  /** See `StatusReply.WaitingFor`. */
+  readonly waitingFor?: string;
+  /** PID of the responding process, used to detect that an unrelated process holds the port. */
+  readonly processId?: number;
+}
+
+/** The part of `process` that the launcher needs to listen for signals. */
+export interface SignalSource {
+  on(signal: NodeJS.Signals, listener: () => void): unknown;
+  off(signal: NodeJS.Signals, listener: () => void): unknown;
+}
+
+export interface LauncherConfig {
+  readonly nodes: readonly NodeAddress[];
+  /** Created if missing. Node i logs to `node<i>.log` in this directory. */
+  readonly dataDir: string;
+  /** The script that runs a node, and its arguments. */
+  readonly script: (nodeId: number) => readonly string[];
+  /** Resolves to undefined if the node does not respond. */
+  readonly queryStatus: (node: NodeAddress) => Promise<LaunchedStatus | undefined>;
+  /** Example commands, printed when the cluster is ready. */
+  readonly hints: readonly string[];
+  /** Prints one line. */
+  readonly print: (line: string) => void;
+  /** Prints one line of error output. Default: `print`. */
+  readonly printError?: (line: string) => void;
+  readonly signals?: SignalSource;
+  readonly timing?: Partial<LauncherTiming>;
+}
+
+const timingDefaults = {
+  pollMs: 50,
+  /** Delay before printing a one-time notice that there is no leader yet. */
+  noLeaderMs: 10_000,
+  /** Grace period between SIGTERM and SIGKILL. */
+  graceMs: 10_000,
+};
+
+type LauncherTiming = Readonly<typeof timingDefaults>;
+
+/**
+ * Runs each node in its own process until a stop signal arrives or all nodes have exited. If a node exits before a
+ * leader is elected, all others are stopped. A later exit is reported, and the node is not restarted.
+ * @returns the exit code: 0 if all nodes stopped after a single signal, otherwise 1.
+ * @throws Error if the data directory can't be used.
+ */
+export async function launch(config: LauncherConfig): Promise<number> {
+  await mkdir(config.dataDir, { recursive: true });
+  return new Launcher(config).run();
+}
+
+class Launcher {
+  readonly #config: LauncherConfig;
+  readonly #timing: LauncherTiming;
+  readonly #children: ChildNode[] = [];
+  readonly #startedAt = performance.now();
+  readonly #signals: SignalSource;
+  #stopRequests = 0;
+  #leaderFound = false;
+  /** Resolves the pending `#wait`. */
+  #wake: () => void = () => {};
+
+  constructor(config: LauncherConfig) {
+    this.#config = config;
+    this.#timing = { ...timingDefaults, ...config.timing };
+    this.#signals = config.signals ?? process;
+  }
+
+  async run(): Promise<number> {
+    for (const signal of stopSignals) this.#signals.on(signal, this.#onSignal);
+    try {
+      this.#startAll();
+      const failed = await this.#waitForLeader();
+      if (failed !== null) return await this.#giveUp(failed);
+      if (this.#stopRequests === 0) await this.#serve();
+      return await this.#stopAll();
+    } catch (error) {
+      for (const child of this.#children) child.kill();
+      throw error;
+    } finally {
+      for (const signal of stopSignals) this.#signals.off(signal, this.#onSignal);
+    }
+  }
+
+  readonly #onSignal = (): void => {
+    this.#stopRequests++;
+    // A second signal skips the graceful shutdown.
+    if (this.#stopRequests > 1) for (const child of this.#children) child.kill();
+    this.#wake();
+  };
+
+  #startAll(): void {
+    const { nodes, dataDir, print } = this.#config;
+    print(`Starting ${formatNodeCount(nodes.length)}; data and logs in ${dataDir}`);
+    for (const node of nodes) {
+      const child = new ChildNode(
+        node.id,
+        this.#config.script(node.id),
+        join(dataDir, `node${node.id}.log`),
+      );
+      this.#children.push(child);
+      void child.ended.then(() => this.#onChildExit(child));
+      print(`  node ${node.id}  ${formatAddress(node.host, node.port)}  pid ${child.pid ?? "-"}`);
+    }
+  }
+
+  /** Returns the node that exited during startup, or null once a leader is elected or a signal arrives. */
+  async #waitForLeader(): Promise<ChildNode | null> {
+    let hasWarned = false;
+    while (this.#stopRequests === 0) {
+      const failed = this.#failed();
+      if (failed !== undefined) return failed;
+      const { nodes, queryStatus, print } = this.#config;
+      const statuses = await Promise.all(
+        nodes.map((node) => queryStatus(node).catch(() => undefined)),
+      );
+      if (this.#announceLeader(statuses)) return null;
+      if (!hasWarned && performance.now() - this.#startedAt > this.#timing.noLeaderMs) {
+        hasWarned = true;
+        print("No leader yet; still waiting");
+        this.#printClusters(statuses);
+      }
+      await this.#wait(this.#timing.pollMs);
+    }
+    return null;
+  }
+
+  /** Returns false if there is no leader yet. */
+  #announceLeader(statuses: readonly (LaunchedStatus | undefined)[]): boolean {
+    const { print, hints } = this.#config;
+    const leader = statuses.findIndex(
+      (status, id) => status?.role === "leader" && this.#isOwn(id, status),
+    );
+    if (leader < 0 || this.#stopRequests > 0) return false;
+    if (this.#failed() !== undefined) return false;
+    this.#leaderFound = true;
+    const seconds = ((performance.now() - this.#startedAt) / 1000).toFixed(1);
+    print(
+      `Ready after ${seconds} s: node ${leader} is the leader (term ${statuses[leader]?.term})`,
+    );
+    this.#printClusters(statuses);
+    if (hints.length > 0) print("Try:");
+    for (const hint of hints) print(`  ${hint}`);
+    print("Press Ctrl-C to stop the nodes");
+    return true;
+  }
+
+  /** Prints the cluster ID, or one line per node if they disagree or are waiting. */
+  #printClusters(statuses: readonly (LaunchedStatus | undefined)[]): void {
+    const { print } = this.#config;
+    const clusterIds = new Set(statuses.flatMap((status) => status?.clusterId || []));
+    if (clusterIds.size === 1) print(`Cluster ID: ${[...clusterIds].join()}`);
+    if (clusterIds.size > 1) print('The nodes belong to different clusters: run "mprpc doctor"');
+    for (const [id, status] of statuses.entries()) {
+      const { clusterId, waitingFor } = status ?? {};
+      const note = waitingFor || (clusterIds.size > 1 && clusterId && `cluster ${clusterId}`);
+      if (note) print(`  node ${id}  ${note}`);
+    }
+  }
+
+  #isOwn(id: number, { processId }: LaunchedStatus): boolean {
+    return processId === undefined || processId === this.#children[id]?.pid;
+  }
+
+  #printError(line: string): void {
+    (this.#config.printError ?? this.#config.print)(line);
+  }
+
+  #onChildExit(child: ChildNode): void {
+    this.#wake();
+    if (child.exited?.wasRemoved === true)
+      this.#printError(`Node ${child.id} was removed from the cluster; see "mprpc member list"`);
+    else if (this.#leaderFound && this.#stopRequests === 0)
+      this.#printError(`Node ${child.id} exited ${reason(child)}`);
+  }
+
+  /**
+   * Returns a failed node. Exiting after removal from the cluster is not a failure, unless no other node is running.
+   */
+  #failed(): ChildNode | undefined {
+    const isLast = this.#running().length === 0;
+    return this.#children.find(({ exited }) => exited !== null && (isLast || !exited.wasRemoved));
+  }
+
+  async #giveUp(failed: ChildNode): Promise<number> {
+    this.#printError(`Node ${failed.id} exited during startup ${reason(failed)}`);
+    await this.#stopAll();
+    return 1;
+  }
+
+  /** Waits until a signal arrives or all nodes have exited. */
+  async #serve(): Promise<void> {
+    while (this.#stopRequests === 0) {
+      if (this.#running().length === 0) {
+        this.#config.print("All nodes have exited");
+        return;
+      }
+      await this.#wait(null);
+    }
+  }
+
+  async #stopAll(): Promise<number> {
+    const running = this.#running();
+    if (running.length > 0) this.#config.print(`Stopping ${formatNodeCount(running.length)}`);
+    for (const child of running) child.stop();
+    const deadline = performance.now() + this.#timing.graceMs;
+    while (this.#running().length > 0 && performance.now() < deadline) {
+      await this.#wait(deadline - performance.now());
+    }
+    const stuck = this.#running();
+    for (const child of stuck) {
+      this.#config.print(`Node ${child.id} did not stop and was killed; see ${child.logFile}`);
+      child.kill();
+    }
+    await Promise.all(this.#children.map(({ ended }) => ended));
+    return this.#stopRequests === 1 && stuck.length === 0 ? 0 : 1;
+  }
+
+  #running(): ChildNode[] {
+    return this.#children.filter(({ exited }) => exited === null);
+  }
+
+  /** Waits until a node exits, a signal arrives or the timeout expires. */
+  #wait(ms: number | null): Promise<void> {
+    return new Promise((resolve) => {
+      const timer = ms === null ? null : setTimeout(() => this.#wake(), ms);
+      this.#wake = () => {
+        if (timer !== null) clearTimeout(timer);
+        this.#wake = () => {};
+        resolve();
+      };
+    });
+  }
+}
+
+function reason({ exited, logFile }: ChildNode): string {
+  const error = exited === null || exited.lastError === "" ? "" : `: ${exited.lastError}`;
+  return `${exited?.how ?? ""}${error} (log: ${logFile})`;
+}
+
+function formatNodeCount(count: number): string {
+  return count === 1 ? "1 node" : `${count} nodes`;
+}

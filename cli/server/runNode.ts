@@ -1,0 +1,264 @@
+import path from "node:path";
+import pino from "pino";
+import { ConfigError, MprpcConfig, type Logger } from "../../config/index.js";
+import { getErrorMessage } from "../../lib/errors.js";
+import { kvApplication, startKvNode, type KvNode, type KvNodeConfig } from "../../kvserver/kvNode.js";
+import { readSettings, type Settings } from "../../kvserver/settings.js";
+import { ReloadableFile } from "./reloadableFile.js";
+import { ClusterKey, isMissing } from "../../raft/handshake/clusterKey.js";
+import { exitCodes } from "../commandLine.js";
+import type { ServerAddress } from "../../rpc/client/dial.js";
+import { joinCluster, type JoinOptions } from "../../cluster/node/join.js";
+import { createBootstrap, type NodeBootstrap } from "../../cluster/node/nodeBootstrap.js";
+import { checkCanServe, checkHasOtherVoters } from "../../cluster/node/preflight.js";
+import { assertNotInUse } from "../../cluster/identity/quarantine.js";
+import { Supervisor } from "../../cluster/node/supervisor.js";
+import { storageExitCode } from "./storageExitCode.js";
+import type { StartMode } from "../../cluster/node/nodeStorage.js";
+import { packageVersion } from "../../lib/version.js";
+import { formatAddress } from "../../lib/address.js";
+import { chooseCompatibility } from "../../kvserver/cpp/compatibility.js";
+
+export const logLevels = ["trace", "debug", "info", "warn", "error", "fatal", "silent"] as const;
+export type LogLevel = (typeof logLevels)[number];
+
+/** Placeholder config file for `readSettings`, used when all settings come from flags and the environment. */
+export const noConfigFile = { fileName: "", options: new Map() };
+
+/** The parsed flags and environment variables of `mprpc server`. */
+export interface RunArguments {
+  /** Empty for a node that joins without a config file. */
+  readonly configPath: string;
+  /** The node to run in this process, or null to run every node in its own child process. */
+  readonly nodeId: number | null;
+  /** Member addresses in addition to those in the config file. */
+  readonly seeds: readonly ServerAddress[];
+  /** Set to join a running cluster; undefined to run nodes from the config file. */
+  readonly join: JoinOptions | undefined;
+  /** Number of nodes in the config file to generate, or null to use an existing file. */
+  readonly newNodes: number | null;
+  readonly newNode: StartMode;
+  /** Parent directory, with one subdirectory per node. */
+  readonly dataDir: string;
+  /** Path of the `ClusterKey` file, which only a node with unencrypted connections needs. */
+  readonly clusterKeyFile: string;
+  /**
+   * The certificate directory from `mprpc cert` for `nodeId`, or its parent when running all nodes. Undefined disables
+   * TLS.
+   */
+  readonly certs: string | undefined;
+  /** The file with the shared secret. Default: the secret in `KV_SECRET`, if that is set. */
+  readonly secretFile?: string | undefined;
+  /** The shared secrets that were read from `secretFile` or `KV_SECRET`. */
+  readonly secret?: readonly string[] | undefined;
+  /** Stop when the parent process exits. */
+  readonly stopWithParent: boolean;
+  readonly logLevel: LogLevel;
+  /** Settings from `--set`. They override the environment and the config file: see `readSettings`. */
+  readonly settings: ReadonlyMap<string, string>;
+}
+
+/**
+ * Runs node `id` of the config file in this process, until it is stopped or fails.
+ * @throws ConfigError, StorageError or RpcError if the node can't start.
+ */
+export async function runNode(args: RunArguments, id: number): Promise<RunningNode> {
+  const configFile = MprpcConfig.loadFile(args.configPath);
+  configFile.requireNode(id);
+  const { clusterKeyFile, seeds } = args;
+  const settings = readSettings(configFile, process.env, args.settings);
+  // Create a key even for a single-node cluster, so that other nodes can join later.
+  if (configFile.nodes.length === 1 && needsClusterKey(args, settings))
+    await ClusterKey.loadOrCreate(clusterKeyFile);
+  const log = createNodeLogger(args.logLevel);
+  for (const warning of configFile.warnings) log.warn({}, warning);
+  const bootstrap = createBootstrap(configFile, id);
+  return start(args, settings, log, await openKeyFile(args, settings), { ...bootstrap, seeds });
+}
+
+/** Like `runNode`, for a node that is joining a cluster or has previously joined one. */
+export async function runJoiningNode(
+  args: RunArguments,
+  options: JoinOptions,
+): Promise<RunningNode> {
+  const { configPath, certs, secret, dataDir } = args;
+  const config = configPath === "" ? noConfigFile : MprpcConfig.loadFile(configPath);
+  const settings = readSettings(config, process.env, args.settings);
+  const log = createNodeLogger(args.logLevel);
+  const keyFile = await openKeyFile(args, settings);
+  const context = {
+    application: kvApplication,
+    dataDir,
+    key: keyFile?.content ?? null,
+    certs,
+    secret,
+    settings,
+    version: packageVersion(),
+    log,
+  };
+  chooseCompatibility(settings.replica).assertSupported("--join");
+  const { bootstrap, isNew } = await joinCluster(options, context);
+  // A node that is joining for the first time has nothing to rebuild.
+  const newNode = isNew ? "join" : args.newNode;
+  const running = await start({ ...args, newNode }, settings, log, keyFile, bootstrap);
+  if (isNew) running.warnUnlessContacted();
+  return running;
+}
+
+async function start(
+  { dataDir, newNode, certs, secret }: RunArguments,
+  settings: Settings,
+  log: Logger,
+  keyFile: ReloadableFile<ClusterKey> | null,
+  bootstrap: NodeBootstrap,
+): Promise<RunningNode> {
+  const config: KvNodeConfig = {
+    bootstrap,
+    dataDir,
+    newNode,
+    clusterKey: keyFile && (() => keyFile.content),
+    certs,
+    secret,
+    settings,
+    log,
+    // Audit lines are written regardless of the configured log level.
+    audit: createNodeLogger("info"),
+    version: packageVersion(),
+  };
+  if (newNode === "rebuild") {
+    const directory = path.join(dataDir, `node${bootstrap.id}`);
+    await assertNotInUse(directory);
+    await checkCanServe(config, bootstrap.port, kvApplication);
+    await checkHasOtherVoters(directory, bootstrap);
+  }
+  const running = new RunningNode(await startKvNode(config), config);
+  const { id, host, port } = bootstrap;
+  log.info({ pid: process.pid }, `node ${id} on ${formatAddress(host, port)} is serving`);
+  if (keyFile !== null) running.followClusterKey(keyFile);
+  return running;
+}
+
+/** Over TLS, node certificates or the shared secret take the place of the cluster key. */
+export function needsClusterKey({ certs, secret }: RunArguments, { node }: Settings): boolean {
+  return secret === undefined && (certs === undefined || node.insecure === true);
+}
+
+async function openKeyFile(
+  args: RunArguments,
+  settings: Settings,
+): Promise<ReloadableFile<ClusterKey> | null> {
+  return needsClusterKey(args, settings)
+    ? ReloadableFile.open(args.clusterKeyFile, loadClusterKey)
+    : null;
+}
+
+/** @throws ConfigError with setup instructions if the key file is missing. */
+async function loadClusterKey(file: string): Promise<ClusterKey> {
+  try {
+    return await ClusterKey.load(file);
+  } catch (error) {
+    if (!isMissing(error)) throw error;
+    const command = `mprpc server --create-cluster-key ${file}`;
+    const advice = `copy this file from another machine in the cluster; for a new cluster, create it on one machine with: ${command}`;
+    throw new ConfigError(file, 0, `cluster key is missing; ${advice}`, { cause: error });
+  }
+}
+
+/** Polling interval for the cluster key file. */
+const reloadIntervalMs = 1_000;
+/** Time within which the leader normally contacts a node that has just joined. */
+const maxFirstContactMs = 5_000;
+
+export class RunningNode {
+  /** Resolves with the exit code of the process. */
+  readonly ended: Promise<number>;
+  readonly #config: KvNodeConfig;
+  readonly #id: number;
+  readonly #log: Logger;
+  readonly #supervisor: Supervisor<KvNode["server"]>;
+
+  constructor(node: KvNode, config: KvNodeConfig) {
+    this.#config = config;
+    this.#id = config.bootstrap.id;
+    this.#log = config.log;
+    this.ended = new Promise((resolve) => {
+      this.#end = resolve;
+    });
+    this.#supervisor = new Supervisor(node, {
+      rebuild: (cause) => {
+        this.#printError(`is rebuilding from its peers: ${cause.message}`);
+        return startKvNode({ ...config, newNode: "rebuild" });
+      },
+      onFailure: (error) => this.#failed(error),
+    });
+  }
+
+  #failed(error: Error): void {
+    this.#printError(`stopped: ${error.message}`);
+    this.#end(storageExitCode(error, exitCodes.internalError));
+  }
+
+  /** Reports an address that the leader can't reach. Behind NAT, a node can't test its own address before it joins. */
+  warnUnlessContacted(): void {
+    setTimeout(() => {
+      const { isStopping, node } = this.#supervisor;
+      if (isStopping || node.raft.status().lastLogIndex > 0 || node.raft.leaderHint > 0) return;
+      const problem = `the leader has not connected to this node at ${this.#config.bootstrap.addresses.join(",")}, so it remains a learner`;
+      const advice = `Check the firewall, restart the node with a reachable --advertise address, or run "mprpc member remove ${this.#id}"`;
+      this.#log.warn({}, `${problem}. ${advice}`);
+    }, maxFirstContactMs).unref();
+  }
+
+  /** Reloads the key file once a second, and reconnects to all peers if a key has been revoked. */
+  followClusterKey(file: ReloadableFile<ClusterKey>): void {
+    const poll = async (): Promise<void> => {
+      const before = file.content;
+      try {
+        if (!(await file.refresh())) return;
+        this.#log.info({}, `reloaded ${file.path}`);
+        if (!file.content.includes(before)) this.#supervisor.node.reconnect();
+      } catch (error) {
+        this.#log.error({}, `${getErrorMessage(error)}; keeping the previous content`);
+      }
+    };
+    // Polls never overlap, so a hanging disk blocks at most one thread of the pool that also syncs the WAL.
+    const schedulePoll = (): void => {
+      setTimeout(() => void poll().then(schedulePoll), reloadIntervalMs).unref();
+    };
+    schedulePoll();
+  }
+
+  /** Starts a graceful shutdown. `ended` resolves when it is complete. */
+  readonly stop = (): void => {
+    this.#log.info({}, `node ${this.#id} is stopping`);
+    this.#supervisor.stop().then(
+      () => this.#end(0),
+      (error: unknown) => {
+        this.#printError(`did not stop cleanly: ${getErrorMessage(error)}`);
+        this.#end(storageExitCode(error));
+      },
+    );
+  };
+
+  #end: (code: number) => void = () => {};
+
+  #printError(what: string): void {
+    process.stderr.write(`node ${this.#id} ${what}\n`);
+  }
+}
+
+function createNodeLogger(level: string): Logger {
+  return pino({ level, base: null }, logOutput());
+}
+
+/** Writes synchronously, so that no line is lost when the process is killed. */
+function logOutput(): pino.DestinationStream {
+  const open = (): pino.DestinationStream => {
+    const stdout = pino.destination({ dest: 1, sync: true });
+    // Without a listener, a write error such as a full disk would crash the node. Open a new destination, because the
+    // failed one would buffer every unwritten line in memory.
+    return stdout.on("error", () => (output = open()));
+  };
+  let output = open();
+  return { write: (line) => output.write(line) };
+}

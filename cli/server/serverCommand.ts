@@ -1,0 +1,336 @@
+/** `mprpc server`: runs one node in this process, or every node of a config file as a child process. */
+import { existsSync } from "node:fs";
+import path from "node:path";
+import { fileURLToPath } from "node:url";
+import { setFlagsFromString } from "node:v8";
+import { defaultNodePort } from "../../cluster/options.js";
+import { MprpcConfig, type NodeAddress } from "../../config/mprpcConfig.js";
+import {
+  checkOperands,
+  exitCodes,
+  parseInteger,
+  stopSignals,
+  UsageError,
+  type Command,
+  type Terminal,
+  type Values,
+} from "../commandLine.js";
+import { ConfigError } from "../../lib/configError.js";
+import { loadSharedSecret } from "../../lib/secretFile.js";
+import { packageVersion, resolvePackageFile } from "../../lib/version.js";
+import { Maintenance_Stub } from "../../proto/index.js";
+import { ClusterKey } from "../../raft/handshake/clusterKey.js";
+import { MprpcChannel } from "../../rpc/mprpcChannel.js";
+import { checkSecret, createSecretTls } from "../../rpc/tls/sharedSecret.js";
+import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
+import { describeSettings, readSettings } from "../../kvserver/settings.js";
+import { writeConfigWithFreePorts } from "./localConfig.js";
+import { launch, type LaunchedStatus, type SignalSource } from "./launcher.js";
+import type { StartMode } from "../../cluster/node/nodeStorage.js";
+import { ScriptSignals, stopWhenParentDies } from "./parentWatch.js";
+import { parseAddressList, joinFlags, parseJoinOptions } from "./joinFlags.js";
+import {
+  logLevels,
+  needsClusterKey,
+  noConfigFile,
+  runJoiningNode,
+  runNode,
+  type LogLevel,
+  type RunArguments,
+  type RunningNode,
+} from "./runNode.js";
+import { storageExitCode } from "./storageExitCode.js";
+
+const help = `Usage: mprpc server -f FILE [-i N | -n N] [options]
+       mprpc server --join HOST:PORT [options]
+
+Runs the nodes of a replicated key-value store. Without -i, runs every node in
+the config file as a child process until Ctrl-C. With --join, adds a new node
+to a running cluster.
+
+  -f, --file FILE    the config file
+  -i, --id N         run only node N, in this process
+  -n, --nodes N      create FILE (which must not exist) with N nodes on free
+                     local ports, and run them
+  --new-cluster      bootstrap a new cluster once a majority of the nodes are
+                     up, instead of all of them. For the first start only
+  --rebuild          quarantine the node's data and fetch it from its peers;
+                     requires -i or --join, and all other nodes to be running
+  --join HOST:PORT   join the cluster through these comma-separated members, or
+                     restart a node that has joined. The node becomes a voter
+                     once it has caught up. With -i: peer addresses to try in
+                     addition to those in the config file
+  --listen HOST:PORT listen address of a joining node (default: port ${defaultNodePort} on
+                     the interface that routes to the cluster; restarts keep
+                     the previous port). The admin port is 1000 higher
+  --advertise HOST:PORT
+                     comma-separated addresses to advertise (default: --listen)
+  --learner          join as a non-voting member
+  --replace N        replace node N, which may be down
+  --data-dir DIR     data directory (default ./data)
+  --cluster-key FILE key that admits nodes on unencrypted connections,
+                     identical on all machines (default cluster.key in the data
+                     directory); without -i, it is created if missing. Not used
+                     with --certs, unless insecure=true
+  --certs DIR        the node's directory from "mprpc cert"; without -i and
+                     --join, the parent directory of all nodes' certificates
+  --secret-file FILE file with a shared secret that encrypts and authenticates
+                     all connections, instead of --certs and --cluster-key
+                     (default: the value of KV_SECRET). During a rotation, one
+                     secret per line: the node presents the first
+  --create-cluster-key FILE
+                     generate a cluster key file and exit
+  --stop-with-parent stop when the parent process exits; intended for
+                     package.json scripts, after "exec"
+  --log-level LEVEL  ${logLevels.join(", ")}
+                     (default info)
+  --set KEY=VALUE    override a config file setting; may be repeated
+  -h, --help
+  -v, --version
+
+The environment variables KV_DATA_DIR, KV_CLUSTER_KEY, KV_CERTS and
+KV_LOG_LEVEL set the options of the same name.
+
+Settings are KEY=VALUE lines in the config file. Environment variables override
+them (KV_HEARTBEAT_MS for heartbeatMs), and --set overrides both.
+
+${describeSettings()}
+Exit codes: 0 stopped by SIGTERM or Ctrl-C; 2 usage error; 65 data is corrupt
+or missing; 70 internal error; 73 disk full; 74 disk I/O error; 77 the data
+directory is in use or belongs to another node; 78 the node was removed from
+the cluster; 1 any other error.
+`;
+
+const flags = {
+  file: { type: "string", short: "f" },
+  id: { type: "string", short: "i" },
+  nodes: { type: "string", short: "n" },
+  "data-dir": { type: "string" },
+  "cluster-key": { type: "string" },
+  certs: { type: "string" },
+  "secret-file": { type: "string" },
+  "create-cluster-key": { type: "string" },
+  ...joinFlags,
+  "new-cluster": { type: "boolean" },
+  rebuild: { type: "boolean" },
+  "stop-with-parent": { type: "boolean" },
+  "log-level": { type: "string" },
+  set: { type: "string", multiple: true, default: [] as string[] },
+  version: { type: "boolean", short: "v" },
+} as const;
+type ServerFlags = Values<typeof flags>;
+
+export const command: Command<typeof flags> = {
+  help,
+  flags,
+  isServer: true,
+  getExitCode: storageExitCode,
+  async run(values, operands, terminal) {
+    checkOperands("server", [], operands);
+    if (values.version === true) {
+      await terminal.writeOut(`${packageVersion()}\n`);
+      return exitCodes.done;
+    }
+    const newKey = values["create-cluster-key"];
+    if (newKey !== undefined) {
+      await ClusterKey.create(newKey);
+      await terminal.writeOut(`Created ${newKey}: copy it to every machine in the cluster\n`);
+      return exitCodes.done;
+    }
+    const parsed = runArguments(values, terminal.env);
+    const secret = await loadSharedSecret(parsed.secretFile, terminal.env);
+    const args = { ...parsed, secret: secret && checkSecret(secret) };
+    const { join, nodeId } = args;
+    if (join !== undefined) return runOne(args, () => runJoiningNode(args, join));
+    if (args.newNodes !== null) {
+      // Validate before creating the file; otherwise rerunning the corrected command would fail because it exists.
+      readSettings(noConfigFile, terminal.env, args.settings);
+      await writeConfigWithFreePorts(args.configPath, args.newNodes);
+    }
+    return nodeId === null ? runAll(args, terminal) : runOne(args, () => runNode(args, nodeId));
+  },
+};
+
+const exitNow = (): void => process.exit(exitCodes.done);
+
+async function runOne(args: RunArguments, start: () => Promise<RunningNode>): Promise<number> {
+  const signals = signalsFor(args);
+  // Install handlers before the possibly slow startup, because PID 1 in a container ignores unhandled signals.
+  let stop = exitNow;
+  for (const signal of stopSignals) signals.on(signal, () => stop());
+  // V8 starts a major collection once the heap and new buffers outgrow the live heap by as little as 10 %. The data is
+  // outside the heap, which is therefore small, and large values would trigger one every few requests.
+  setFlagsFromString("--heap-growing-percent=300");
+  const node = await start();
+  stop = node.stop;
+  stopWhenParentDies(stop);
+  return node.ended;
+}
+
+async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
+  const configFile = MprpcConfig.loadFile(args.configPath);
+  const settings = readSettings(configFile, terminal.env, args.settings);
+  if (args.certs !== undefined) checkCertsRoot(args.certs, configFile.nodes);
+  if (needsClusterKey(args, settings)) await ClusterKey.loadOrCreate(args.clusterKeyFile);
+  for (const warning of configFile.warnings) terminal.writeErr(`${warning}\n`);
+  const script = fileURLToPath(resolvePackageFile("dist/kvserver/main.js"));
+  const { certs, secret, secretFile, configPath } = args;
+  const root = certs === undefined ? undefined : path.join(certs, "root");
+  const client = root ? ` --certs ${root}` : secretFile ? ` --secret-file ${secretFile}` : "";
+  // `mprpc` is on the PATH only if the package is installed globally.
+  const mprpc = path.basename(process.argv[1] ?? "") === "mprpc" ? "mprpc" : "npx mprpc-raft";
+  return launch({
+    nodes: configFile.nodes,
+    dataDir: args.dataDir,
+    script: (id) => [script, ...nodeArguments(args, id)],
+    queryStatus: (node) =>
+      queryStatus(node, certs && getNodeCertsDirectory(certs, node.id), secret),
+    signals: signalsFor(args),
+    hints: [
+      ...(root === undefined || existsSync(root) ? [] : [`${mprpc} cert client ${certs} root`]),
+      `${mprpc} kv put x 1 -f ${configPath}${client}`,
+      `${mprpc} kv get x -f ${configPath}${client}`,
+    ],
+    print: (line) => void terminal.writeOut(`${line}\n`),
+    printError: (line) => terminal.writeErr(`${line}\n`),
+  });
+}
+
+/** Catches the case where `KV_CERTS` points to a client certificate instead of the parent directory of all nodes. */
+function checkCertsRoot(certs: string, nodes: readonly NodeAddress[]): void {
+  const missing = nodes.find(({ id }) => !existsSync(getNodeCertsDirectory(certs, id)));
+  if (missing === undefined) return;
+  const advice = `create it with "mprpc cert node". To start the nodes without certificates, unset KV_CERTS and omit --certs`;
+  throw new ConfigError(certs, 0, `subdirectory node${missing.id} is missing: ${advice}`);
+}
+
+/** Returns a node's subdirectory of the certificate directory. */
+function getNodeCertsDirectory(certs: string, id: number): string {
+  return path.join(certs, `node${id}`);
+}
+
+/** Resolves to undefined if the node does not respond. */
+async function queryStatus(
+  { host, port }: NodeAddress,
+  certs: string | undefined,
+  secret: RunArguments["secret"],
+): Promise<LaunchedStatus | undefined> {
+  const tls = certs ? createClientTlsOptions(certs) : secret && createSecretTls(secret).client;
+  const channel = new MprpcChannel({ host, port, ...(tls && { tls }) });
+  try {
+    const status = await new Maintenance_Stub(channel).Status({}, { timeoutMs: 1_000 });
+    return {
+      role: status.Role,
+      term: status.Term,
+      clusterId: status.ClusterId,
+      waitingFor: status.WaitingFor,
+      processId: status.ProcessId,
+    };
+  } catch {
+    return undefined;
+  } finally {
+    channel.close();
+  }
+}
+
+function signalsFor({ stopWithParent }: RunArguments): SignalSource {
+  return stopWithParent ? new ScriptSignals() : process;
+}
+
+/** @throws UsageError */
+export function runArguments(values: ServerFlags, env: Terminal["env"]): RunArguments {
+  const nodeId = parseNodeId(values.id);
+  const join = parseJoinOptions(values, nodeId === null);
+  if (values.file === undefined && join === undefined)
+    throw new UsageError("missing required option -f FILE (config file)");
+  const newNodes = values.nodes === undefined ? null : parseInteger("-n", values.nodes, 1, 100);
+  if (nodeId !== null && newNodes !== null)
+    throw new UsageError(
+      "-i and -n are mutually exclusive: -i runs one node of an existing config file",
+    );
+  const newNode = parseStartMode(values);
+  if (newNode === "rebuild" && nodeId === null && join === undefined)
+    throw new UsageError("--rebuild requires -i or --join: only one node can be rebuilt at a time");
+  if (join !== undefined && (newNodes !== null || newNode === "newCluster"))
+    throw new UsageError(
+      "--join adds a node to a running cluster, but -n and --new-cluster create a new one",
+    );
+  const certs = values.certs || env["KV_CERTS"] || undefined;
+  if (newNodes !== null && certs !== undefined)
+    throw new UsageError(
+      "-n and --certs are mutually exclusive: certificates are issued for an existing config file. Unset KV_CERTS and omit --certs",
+    );
+  const secretFile = values["secret-file"] || undefined;
+  if ((secretFile || env["KV_SECRET"]) && (certs || values["cluster-key"] || env["KV_CLUSTER_KEY"]))
+    throw new UsageError(
+      "--secret-file (KV_SECRET) can't be combined with --certs (KV_CERTS) or --cluster-key (KV_CLUSTER_KEY)",
+    );
+  const dataDir = resolveDataDir(values["data-dir"], env);
+  return {
+    configPath: values.file ?? "",
+    nodeId,
+    seeds: parseAddressList("--join", values.join),
+    join,
+    newNodes,
+    newNode,
+    dataDir,
+    clusterKeyFile:
+      values["cluster-key"] || env["KV_CLUSTER_KEY"] || path.join(dataDir, "cluster.key"),
+    certs,
+    secretFile,
+    stopWithParent: values["stop-with-parent"] === true,
+    logLevel: parseLogLevel(values["log-level"], env["KV_LOG_LEVEL"]),
+    settings: parseSettingFlags(values.set),
+  };
+}
+
+/** Builds the command line for the child process that runs one node. */
+export function nodeArguments(args: RunArguments, nodeId: number): string[] {
+  const settings = [...args.settings].flatMap(([key, value]) => ["--set", `${key}=${value}`]);
+  const own = ["-f", args.configPath, "-i", String(nodeId), "--data-dir", args.dataDir];
+  // The child inherits KV_SECRET: a secret must never appear in a command line.
+  const secret = args.secretFile === undefined ? [] : ["--secret-file", args.secretFile];
+  const key = args.secret === undefined ? ["--cluster-key", args.clusterKeyFile] : secret;
+  const certs =
+    args.certs === undefined ? [] : ["--certs", getNodeCertsDirectory(args.certs, nodeId)];
+  const newNode = args.newNode === "newCluster" ? ["--new-cluster"] : [];
+  return [...own, ...key, ...certs, "--log-level", args.logLevel, ...newNode, ...settings];
+}
+
+/** Returns null if `-i` was not specified. */
+export function parseNodeId(text: string | undefined): number | null {
+  return text === undefined ? null : parseInteger("-i", text, 0, 1_000_000);
+}
+
+/** Returns the parent data directory. An empty flag or variable is treated as unset. */
+export function resolveDataDir(flag: string | undefined, env: Terminal["env"]): string {
+  return flag || env["KV_DATA_DIR"] || "./data";
+}
+
+function parseStartMode({ "new-cluster": isNewCluster, rebuild }: ServerFlags): StartMode {
+  if (isNewCluster === true && rebuild === true)
+    throw new UsageError("--new-cluster and --rebuild are mutually exclusive");
+  if (isNewCluster === true) return "newCluster";
+  return rebuild === true ? "rebuild" : "join";
+}
+
+function parseLogLevel(flag: string | undefined, variable: string | undefined): LogLevel {
+  const [name, text] =
+    flag === undefined ? ["KV_LOG_LEVEL", variable || "info"] : ["--log-level", flag];
+  const level = logLevels.find((each) => each === text);
+  if (level !== undefined) return level;
+  throw new UsageError(
+    `${name} must be one of ${logLevels.join(", ")}, not ${JSON.stringify(text)}`,
+  );
+}
+
+function parseSettingFlags(texts: readonly string[]): Map<string, string> {
+  const settings = new Map<string, string>();
+  for (const text of texts) {
+    const [, key, value] = /^([^=\s]+)=(.+)$/.exec(text) ?? [];
+    if (key === undefined || value === undefined)
+      throw new UsageError(`--set expects KEY=VALUE, not ${JSON.stringify(text)}`);
+    settings.set(key, value);
+  }
+  return settings;
+}

@@ -1,0 +1,28 @@
+import { RemovedError } from "../../cluster/node/removedError.js";
+import { exitCodes } from "../commandLine.js";
+import { UnknownVersionError } from "../../raft/core/clusterVersions.js";
+import { StorageError, type StorageErrorCode } from "../../lib/storageError.js";
+import { UnknownCommandError } from "../../cluster/commandHead.js";
+import { StateDivergedError } from "../../cluster/replica/stateChecks.js";
+
+const exitCodeByStorageError: Readonly<Record<StorageErrorCode, number>> = {
+  LOCKED: exitCodes.directory,
+  UNUSABLE: exitCodes.directory,
+  WRONG_NODE: exitCodes.directory,
+  CORRUPT: exitCodes.corrupt,
+  MISSING: exitCodes.corrupt,
+  FOREIGN: exitCodes.corrupt,
+  UNSUPPORTED_FORMAT: exitCodes.corrupt,
+  DISK_FULL: exitCodes.diskFull,
+  IO: exitCodes.diskFailed,
+  CLOSED: exitCodes.internalError,
+  MISUSE: exitCodes.internalError,
+};
+
+/** Maps an error to an exit code that tells a process supervisor whether a restart can help. */
+export function storageExitCode(error: unknown, otherwise: number = exitCodes.failed): number {
+  const unusableData = [UnknownVersionError, UnknownCommandError, StateDivergedError];
+  if (unusableData.some((kind) => error instanceof kind)) return exitCodes.corrupt;
+  if (error instanceof RemovedError) return exitCodes.removed;
+  return error instanceof StorageError ? exitCodeByStorageError[error.code] : otherwise;
+}

@@ -1,0 +1,94 @@
+import { NodeIdentity } from "../raft/handshake/nodeHandshake.js";
+import type { PeerIdentity, Principal } from "../rpc/peerIdentity.js";
+import type { CallOrigin, MprpcController } from "../rpc/mprpcController.js";
+import type { Authenticator } from "../rpc/server/admission.js";
+import { anyNodeName, getCertificateNodeIds } from "../rpc/tls/tlsDirectory.js";
+import { RequestError } from "./requestError.js";
+
+/**
+ * How much of a node's status a client may see, on any port:
+ *
+ * - `brief`: the node's ID and role.
+ * - `full`: also sizes and counts, which leak information about all data.
+ * - `admin`: also the addresses and names of clients.
+ */
+export type StatusDetail = "brief" | "full" | "admin";
+
+/** Whoever is at the other end of a connection. */
+export interface Caller {
+  /** Empty for an anonymous client. */
+  readonly name: string;
+  readonly statusDetail: StatusDetail;
+  /** If set, every request from this client is rejected with this error. */
+  readonly rejection: RequestError | null;
+}
+
+/** Decides who may use a node's administrative services. Users, if there are any, belong to the state machine. */
+export interface AccessPolicy {
+  /** Whether clients must be known users. */
+  readonly isAuthEnabled: boolean;
+  getUserForOrigin(origin: CallOrigin): Caller;
+  /** Like `getUserForOrigin`, but does not wait for the users to load, so that such a node can be diagnosed. */
+  getUserForStatus(origin: CallOrigin): Caller;
+  /** Returns null if the caller is an administrator. */
+  authorizeAdmin(method: string, controller: MprpcController): RequestError | null;
+  /** Resolves to null if the user name or the password is wrong. */
+  login(name: string, password: string, peer: string): Promise<Principal | null>;
+  /** Returns the user of a call that another node has forwarded. */
+  decodeCredential(credential: Uint8Array): Principal | undefined;
+}
+
+export const wrongLoginText = "wrong user or password";
+
+const administrator: Caller = { name: "", statusDetail: "admin", rejection: null };
+const unauthenticated: Caller = {
+  name: "",
+  statusDetail: "brief",
+  rejection: RequestError.of(
+    "unauthenticated",
+    "authentication required: connect with the cluster's secret or a client certificate",
+  ),
+};
+
+/** The policy of a state machine without users: members and the clients that pass `isTrusted` are administrators. */
+export function createPolicyWithoutUsers(allowAnonymous: boolean): AccessPolicy {
+  const getUser = (origin: CallOrigin): Caller => {
+    const { principal } = origin;
+    const isAdmin =
+      principal instanceof NodeIdentity ? principal.isMember : isTrusted(origin, allowAnonymous);
+    return isAdmin ? administrator : unauthenticated;
+  };
+  return {
+    isAuthEnabled: false,
+    getUserForOrigin: getUser,
+    getUserForStatus: getUser,
+    authorizeAdmin: (_, { origin }) => getUser(origin).rejection,
+    login: async () => null,
+    decodeCredential: () => undefined,
+  };
+}
+
+/** Whether a client has full access while there are no users. Plaintext is accepted only on loopback or if `insecure`. */
+export function isTrusted({ encrypted, identity }: CallOrigin, allowAnonymous: boolean): boolean {
+  return encrypted !== true || allowAnonymous || isClientCertificate(identity);
+}
+
+/** Whether the certificate is signed by a trusted CA and is not a node certificate. */
+export function isClientCertificate(identity: PeerIdentity | undefined): boolean {
+  if (identity === undefined || !identity.authorized) return false;
+  return (
+    getCertificateNodeIds(identity).length === 0 &&
+    !identity.subjectAltNames.includes(`DNS:${anyNodeName}`)
+  );
+}
+
+/** Classifies the callers on the RPC port, whose credentials belong to the connection. */
+export function createAuthenticator(access: Pick<AccessPolicy, "getUserForOrigin">): Authenticator {
+  return ({ origin }) => {
+    const { principal } = origin;
+    // This node may not know yet that the peer is a member.
+    if (principal instanceof NodeIdentity && principal.isAdmitted) return null;
+    const { name, rejection } = access.getUserForOrigin(origin);
+    return rejection ?? name;
+  };
+}

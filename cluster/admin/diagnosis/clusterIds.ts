@@ -1,0 +1,80 @@
+/** Findings about which cluster each node belongs to. The threat model in docs/reference describes the rules. */
+import type { NodeStatus } from "../../../proto/nodeStatus.js";
+import type { Finding } from "../apiTypes.js";
+import { formatNodes } from "./availability.js";
+import { sameConfigAdvice } from "./connectionErrors.js";
+import type { Reachability } from "./reachability.js";
+
+/** Remedies by `StatusReply.WaitingFor`; see cluster/identity/bootstrap.ts. The first match applies. */
+const waitingRemedies: readonly (readonly [RegExp, string])[] = [
+  [/config file|member lists differ/, sameConfigAdvice],
+  [/same certificate/, 'Give each node its own directory from "mprpc cert node"'],
+  [
+    /is not one of its members/,
+    'Stop the node, and start it with "--join HOST:PORT" instead of "-i", and with a new certificate if the cluster uses TLS. An embedded node joins by itself once it reaches the leader',
+  ],
+  [
+    /to bootstrap a new cluster|^waiting for node/,
+    "Start all of the initial members, and resolve any connection errors between them",
+  ],
+  [
+    /commandCodec=boost|has data/,
+    'Finish the migration on all nodes (see "mprpc docs migrating-from-cpp")',
+  ],
+];
+const admissionRemedy =
+  'The leader admits an empty node that has the address and the certificate shown by "mprpc member list", so the other members must be running and have a leader. Check the clusterId setting too, if there is one';
+
+/**
+ * Groups the nodes by cluster ID, largest group first. The ID of a node that did not respond may be known from the
+ * error of a peer's handshake.
+ */
+export function groupByCluster(nodes: readonly NodeStatus[]): [id: string, nodes: NodeStatus[]][] {
+  const reported = new Map<number, string>();
+  for (const { status } of nodes)
+    for (const { NodeId, Problem } of status?.Links ?? []) {
+      const [, ...both] = /different clusters, (\w+) and (\w+)/.exec(Problem) ?? [];
+      const other = both.find((id) => id !== status!.ClusterId);
+      if (other !== undefined) reported.set(NodeId, other);
+    }
+  const groups = new Map<string, NodeStatus[]>();
+  for (const node of nodes) {
+    const clusterId = node.status?.ClusterId ?? reported.get(node.id);
+    if (clusterId) groups.set(clusterId, [...(groups.get(clusterId) ?? []), node]);
+  }
+  return [...groups].sort(([, a], [, b]) => b.length - a.length);
+}
+
+export function clusterFindings(groups: ReturnType<typeof groupByCluster>): Finding[] {
+  if (groups.length < 2) return [];
+  const parts = groups.map(([clusterId, nodes]) => {
+    const addresses = nodes.map(({ address }) => address).join(", ");
+    return `cluster ${clusterId} has ${formatNodes(nodes.map(({ id }) => id))} (${addresses})`;
+  });
+  return [
+    {
+      id: "clusters-differ",
+      severity: "critical",
+      what: "The nodes belong to different clusters",
+      why: `${parts.join("; ")}. They reject each other, but a new client may connect to either. This happens if a node is left over from before a restore, or has bootstrapped a new cluster after losing its data`,
+      remedy:
+        "Decide which cluster has the data that you need; it may be the smaller one. Stop the other nodes, move their data directories away, and start them with the clusterId setting of the cluster that you keep",
+    },
+  ];
+}
+
+export function waitingFindings(reachability: Reachability): Finding[] {
+  return reachability.nodes
+    .filter(({ id }) => reachability.isWaiting(id))
+    .map(({ id, status }) => {
+      const why = status?.WaitingFor || "it has no data, and has not been admitted yet";
+      return {
+        id: "node-waiting",
+        severity: "warning",
+        node: id,
+        what: `Node ${id} does not belong to a cluster yet`,
+        why,
+        remedy: waitingRemedies.find(([pattern]) => pattern.test(why))?.[1] ?? admissionRemedy,
+      };
+    });
+}

@@ -1,0 +1,121 @@
+import { getPeerHost } from "../../../lib/address.js";
+import { getDeployment, type LoadStatus, type NodeStatusReply } from "../../../proto/nodeStatus.js";
+import { formatBytes } from "../../../lib/bytes.js";
+import type { Finding } from "../apiTypes.js";
+
+/** Event-loop utilization above which a node is considered overloaded. */
+const maxBusy = 0.85;
+/** Median queue wait above which a node is considered overloaded even at a lower utilization. */
+const maxQueueMs = 20;
+const maxBusyWithQueue = 0.5;
+/** Minimum share of all requests or bytes for a client to be reported as the cause of an overload. */
+const floodShare = 0.5;
+/** Clients below both of these rates are never reported as the cause: the node is more likely starved of CPU. */
+const floodCallsPerS = 100;
+const floodBytesPerS = 1_000_000;
+
+/** Aggregates the connections of one user, or of one host for anonymous clients. */
+interface Client {
+  readonly name: string;
+  readonly user: string;
+  connections: number;
+  callsPerS: number;
+  bytesPerS: number;
+  /** The connection with the highest request rate; `peer` is its address and port. */
+  busiest: { readonly peer: string; readonly callsPerS: number };
+}
+
+/** Reports overloaded nodes, and the responsible client if a single one dominates the load. */
+export function floodFindings(reports: readonly NodeStatusReply[]): Finding[] {
+  const busy = reports.flatMap(({ id, status: { Load } }) => {
+    const state = Load === null ? null : describeOverload(id, Load);
+    return state === null ? [] : [{ id, state }];
+  });
+  const [first] = busy;
+  if (first === undefined) return [];
+  const clients = aggregateClients(reports);
+  const sum = (name: "AllCallsPerS" | "AllBytesPerS"): number =>
+    reports.reduce((total, { status }) => total + (status.Load?.[name] ?? 0), 0);
+  const [allCalls, allBytes] = [sum("AllCallsPerS"), sum("AllBytesPerS")];
+  const getShare = ({ callsPerS, bytesPerS }: Client): number =>
+    Math.max(callsPerS / allCalls || 0, bytesPerS / allBytes || 0);
+  const [client] = clients.toSorted((a, b) => getShare(b) - getShare(a));
+  // Client details are redacted for non-administrators.
+  const isHidden = client === undefined;
+  if (isHidden || getShare(client) < floodShare || !isHeavyClient(client))
+    return busy.map(({ id, state }) => ({
+      id: "node-busy",
+      severity: "warning",
+      node: id,
+      what: `Node ${id} is overloaded`,
+      why: isHidden ? state : `${state}, and no single client dominates the load`,
+      remedy:
+        getDeployment(reports).stateMachine !== null
+          ? "Propose fewer commands, for example by combining several into one, or give the instance more CPU"
+          : 'Identify the busiest clients (mprpc top), or spread reads across the other nodes (see "mprpc docs data-model reads")',
+    }));
+  const { name, user, connections, callsPerS, bytesPerS, busiest } = client;
+  const rate = `${count(callsPerS)} requests and ${formatBytes(bytesPerS)} per second`;
+  const measure = getShare(client) === callsPerS / allCalls ? "requests" : "bytes";
+  const over = connections === 1 ? "" : ` over ${connections} connections`;
+  const port = busiest.peer.slice(busiest.peer.lastIndexOf(":") + 1);
+  const limit =
+    user === ""
+      ? ""
+      : `. Alternatively, rate-limit the user: "mprpc user set ${user} --requests N"`;
+  return [
+    {
+      id: "client-flood",
+      severity: "warning",
+      node: first.id,
+      what: `The ${name} is flooding the cluster`,
+      why: `it sends ${rate}${over}, ${percent(getShare(client))} of all ${measure}, and ${first.state}. This delays other clients`,
+      remedy: `Stop the client. To find its process, run "ss -tnp sport = :${port}" on ${getPeerHost(busiest.peer)}${limit}`,
+    },
+  ];
+}
+
+function isHeavyClient({ callsPerS, bytesPerS }: Client): boolean {
+  return callsPerS >= floodCallsPerS || bytesPerS >= floodBytesPerS;
+}
+
+/** Describes a node's overload symptoms, or returns null if it is not overloaded. */
+function describeOverload(id: number, { Busy, RejectedPerS, Stages }: LoadStatus): string | null {
+  if (RejectedPerS >= 1)
+    return `node ${id} is rejecting ${count(RejectedPerS)} requests per second`;
+  const queueMs = Stages.find(({ Name }) => Name === "queue")?.P50Ms ?? 0;
+  if (Busy < (queueMs > maxQueueMs ? maxBusyWithQueue : maxBusy)) return null;
+  const state = `node ${id} is at ${percent(Busy)} event-loop utilization`;
+  return Busy < maxBusy ? `${state}, with a median queue wait of ${count(queueMs)} ms` : state;
+}
+
+function aggregateClients(reports: readonly NodeStatusReply[]): Client[] {
+  const clients = new Map<string, Client>();
+  for (const { status } of reports)
+    for (const { Peer, User, CallsPerS, BytesPerS } of status.Load?.Clients ?? []) {
+      const name = User === "" ? `client ${getPeerHost(Peer)}` : `user ${User}`;
+      const busiest = { peer: Peer, callsPerS: CallsPerS };
+      const client = clients.get(name) ?? {
+        name,
+        user: User,
+        connections: 0,
+        callsPerS: 0,
+        bytesPerS: 0,
+        busiest,
+      };
+      clients.set(name, client);
+      client.connections++;
+      client.callsPerS += CallsPerS;
+      client.bytesPerS += BytesPerS;
+      if (CallsPerS > client.busiest.callsPerS) client.busiest = busiest;
+    }
+  return [...clients.values()];
+}
+
+function count(perS: number): string {
+  return Math.round(perS).toLocaleString("en-US");
+}
+
+function percent(share: number): string {
+  return `${Math.round(100 * Math.min(1, share))}%`;
+}

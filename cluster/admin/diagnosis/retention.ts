@@ -1,0 +1,20 @@
+import { formatBytes } from "../../../lib/bytes.js";
+import { formatDuration } from "../../../lib/duration.js";
+import type { ServerStatus } from "../../../proto/nodeStatus.js";
+import type { Finding } from "../apiTypes.js";
+
+/** Reports that the size limit keeps the history from reaching its retention time. */
+export function historyFindings(leader: ServerStatus | undefined): Finding[] {
+  if (!leader?.HistoryIsAtLimit || leader.HistoryMs >= leader.MaxHistoryMs) return [];
+  const { HistoryMs, MaxHistoryMs, HistoryLimitBytes, MaxHistoryBytes } = leader;
+  const lacksSpace = HistoryLimitBytes < MaxHistoryBytes;
+  return [
+    {
+      id: "history-short",
+      severity: "warning",
+      what: `The history reaches back ${formatDuration(HistoryMs)} instead of ${formatDuration(MaxHistoryMs)}`,
+      why: `it has reached ${lacksSpace ? "what the data leaves of the storage quota" : "its size limit"}, ${formatBytes(HistoryLimitBytes)}. Paginated reads and watches that lag further behind fail as compacted`,
+      remedy: `${lacksSpace ? "Delete keys, or give the nodes more memory and a higher maxDataBytes" : 'Raise the limit with "mprpc history --max-bytes SIZE"'}. If clients need less history, lower the time with "mprpc history --max-age TIME"`,
+    },
+  ];
+}

@@ -1,0 +1,64 @@
+import {
+  getStateMachineName,
+  type NodeStatusReply,
+  type ServerStatus,
+} from "../../../proto/nodeStatus.js";
+import type { Finding } from "../apiTypes.js";
+
+/** A state machine is reported as behind if a committed entry has waited this long. It is sampled every 5 s. */
+const maxApplyLagMs = 4_000;
+
+/**
+ * Reports a state that is still loading, and a custom state machine that does not keep up with the log. Raft can't tell,
+ * because it does not wait for either.
+ */
+export function stateMachineFindings({ id, status }: NodeStatusReply): Finding[] {
+  if (!isBehind(status)) return status.Loading ? [describeLoading(id, status)] : [];
+  const { CommitIndex, LastApplied, Load } = status;
+  const count = CommitIndex - LastApplied;
+  const entries = `${count.toLocaleString("en-US")} committed ${count === 1 ? "entry is" : "entries are"}`;
+  const why = `${entries} not applied after at least ${Math.round(Load!.ApplyLagMs / 1000)} s. Proposals and read barriers on this node have to wait, and the node stops if the backlog keeps growing`;
+  if (isStuck(status))
+    return [
+      {
+        id: "apply-stuck",
+        severity: "critical",
+        node: id,
+        what: `The state machine of node ${id} is stuck`,
+        why,
+        remedy:
+          'Check whether the application blocks its event loop, or whether "apply", "snapshot", "restore" or "hash" waits for something, such as a proposal or the network. Then restart the instance',
+      },
+    ];
+  return [
+    {
+      id: "apply-slow",
+      severity: "warning",
+      node: id,
+      what: `The state machine of node ${id} is behind the log`,
+      why,
+      remedy: 'Propose fewer commands, make "apply" faster, or move other work off the main thread',
+    },
+  ];
+}
+
+function describeLoading(id: number, { Loading, Role }: ServerStatus): Finding {
+  return {
+    id: "node-loading",
+    severity: Role === "leader" ? "critical" : "warning",
+    node: id,
+    what: `Node ${id} is ${Loading}`,
+    why: "it has just started, or has received a snapshot. It votes and stores new entries, but requests to it have to wait",
+    remedy: "Wait for it to finish before you restart another node",
+  };
+}
+
+/** Whether a custom state machine has made no progress recently, although entries are waiting. */
+export function isStuck(status: ServerStatus): boolean {
+  return isBehind(status) && status.Load!.AppliedPerS === 0;
+}
+
+function isBehind({ Application, CommitIndex, LastApplied, Load }: ServerStatus): boolean {
+  if (getStateMachineName(Application) === null || Load === null) return false;
+  return LastApplied < CommitIndex && Load.ApplyLagMs >= maxApplyLagMs;
+}

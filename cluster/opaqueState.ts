@@ -1,0 +1,55 @@
+/**
+ * The encodings of a custom state machine, whose state and commands only its application can interpret:
+ *
+ *     state     "APPSTATE" | u32 format | u32 name length | u48 applied commands | u48 failed commands | name | bytes
+ *     command   head (see entries.ts) | bytes
+ */
+import { getU32, putU32 } from "../lib/bytes.js";
+import { describeUnsupportedFormat, fileFormat } from "../lib/fileFormat.js";
+import { getU48, hasHead, putU48 } from "./commandHead.js";
+import { SnapshotFormatError } from "./replica/snapshotFormatError.js";
+
+const magic = Buffer.from("APPSTATE", "latin1");
+const fixedBytes = 28;
+const maxNameBytes = 65_535;
+export const opaqueKind = 16;
+
+export interface OpaqueHeader {
+  readonly name: string;
+  readonly applied: number;
+  /** The number of commands whose `apply` threw. */
+  readonly failed: number;
+}
+
+export function isOpaqueCommand(command: Uint8Array): boolean {
+  return hasHead(command) && command[0] === opaqueKind;
+}
+
+export function isOpaqueState(bytes: Uint8Array): boolean {
+  return magic.equals(bytes.subarray(0, magic.length));
+}
+
+/** Returns null if `bytes` end within the header. @throws SnapshotFormatError. */
+export function decodeOpaqueHeader(
+  bytes: Uint8Array,
+): (OpaqueHeader & { readonly bytes: number }) | null {
+  if (bytes.length < fixedBytes) return null;
+  if (!isOpaqueState(bytes))
+    throw new SnapshotFormatError("not the snapshot of a custom state machine");
+  const [format, nameBytes] = [getU32(bytes, 8), getU32(bytes, 12)];
+  if (format !== fileFormat) throw new SnapshotFormatError(describeUnsupportedFormat(format));
+  if (nameBytes > maxNameBytes) throw new SnapshotFormatError("invalid application name length");
+  const end = fixedBytes + nameBytes;
+  if (bytes.length < end) return null;
+  const name = Buffer.from(bytes.subarray(fixedBytes, end)).toString();
+  return { name, applied: getU48(bytes, 16), failed: getU48(bytes, 22), bytes: end };
+}
+
+export function encodeOpaqueHeader({ name, applied, failed }: OpaqueHeader): Uint8Array {
+  const bytes = Buffer.concat([magic, Buffer.alloc(fixedBytes - magic.length), Buffer.from(name)]);
+  putU32(bytes, 8, fileFormat);
+  putU32(bytes, 12, bytes.length - fixedBytes);
+  putU48(bytes, 16, applied);
+  putU48(bytes, 22, failed);
+  return bytes;
+}

@@ -1,0 +1,188 @@
+import { performance, type EventLoopUtilization } from "node:perf_hooks";
+import { HistogramWindow } from "../../lib/histogram.js";
+import type { mprpc } from "../../proto/index.js";
+import type { Persister } from "../../raft/persister/persister.js";
+import type { Raft } from "../../raft/raft.js";
+import { NodeIdentity } from "../../raft/handshake/nodeHandshake.js";
+import { RpcStatus } from "../../rpc/status.js";
+import type { CallOrigin } from "../../rpc/mprpcController.js";
+import type { ProviderLoad, RpcProvider } from "../../rpc/rpcProvider.js";
+import type { AccessPolicy } from "../accessPolicy.js";
+
+export type LoadReport = mprpc.maintenance.v1.NodeLoad.$Properties;
+
+/** What a server counts of its own requests. */
+export interface Activity {
+  readonly readCount: number;
+  /** Absent if the server has no watches. */
+  readonly watches?: {
+    readonly watchers: readonly unknown[];
+    /** Longest stall first. */
+    readonly stalledWatchers: readonly {
+      readonly stalledMs: number;
+      readonly controller: { readonly peer: string };
+    }[];
+  };
+}
+
+export interface LoadMeterConfig {
+  readonly raft: Pick<Raft, "putTimes" | "term">;
+  readonly persister: Pick<Persister, "syncTimes" | "syncingMs">;
+  readonly provider: Pick<RpcProvider, "clients" | "maxConnections">;
+  readonly load: () => ProviderLoad;
+  readonly access: Pick<AccessPolicy, "getUserForOrigin">;
+  readonly getActivity: () => Activity;
+  readonly getIndexes: () => { readonly committed: number; readonly applied: number };
+}
+
+/** A point-in-time sample of the node's counters. */
+interface Counts {
+  readonly atMs: number;
+  readonly busyTime: EventLoopUtilization;
+  readonly reads: number;
+  readonly writes: number;
+  readonly committed: number;
+  readonly applied: number;
+  readonly rejected: number;
+  readonly calls: ReadonlyMap<CallOrigin, { readonly calls: number; readonly bytes: number }>;
+}
+
+const clientsShown = 10;
+const sampledMs = 10 * 60_000;
+const stages = ["queue", "disk", "network", "apply", "total"] as const;
+
+/** Periodically derives rates and quantiles from the node's counters. The request path only increments the counters. */
+export class LoadMeter {
+  readonly #config: LoadMeterConfig;
+  readonly #stages: readonly (readonly [name: string, times: HistogramWindow])[];
+  readonly #syncs: HistogramWindow;
+  #last: Counts;
+  #beforeLast: Counts;
+  /** Samples of the last ten minutes, oldest first. */
+  readonly #samples: {
+    readonly atMs: number;
+    readonly term: number;
+    readonly committed: number;
+  }[] = [];
+  readonly #startedMs = Date.now();
+  #report: LoadReport = {};
+
+  constructor(config: LoadMeterConfig) {
+    this.#config = config;
+    const { putTimes } = config.raft;
+    this.#stages = stages.map((name) => [name, new HistogramWindow(putTimes[name])]);
+    this.#syncs = new HistogramWindow(config.persister.syncTimes);
+    this.#last = this.#beforeLast = this.#count();
+    this.advance();
+  }
+
+  get report(): LoadReport {
+    return this.#report;
+  }
+
+  /**
+   * Starts the next measurement interval. The report spans two intervals, so that a brief drop in traffic, such as
+   * during an election, does not hide an overload.
+   */
+  advance(): void {
+    const { provider, persister } = this.#config;
+    const { watches } = this.#config.getActivity();
+    const { syncingMs } = persister;
+    const stalledWatchers = watches?.stalledWatchers ?? [];
+    const before = this.#beforeLast;
+    const now = this.#count();
+    this.#beforeLast = this.#last;
+    this.#last = now;
+    const seconds = Math.max(0.001, (now.atMs - before.atMs) / 1000);
+    const busy = performance.eventLoopUtilization(now.busyTime, before.busyTime).utilization;
+    const clients = this.#clientsSince(before, now, seconds);
+    const sum = (name: "CallsPerS" | "BytesPerS"): number =>
+      clients.reduce((total, client) => total + client[name], 0);
+    this.#addSample(now);
+    const waiting = this.#samples.find(({ committed }) => committed > now.applied);
+    this.#report = {
+      StartedMs: this.#startedMs,
+      MemoryBytes: process.memoryUsage.rss(),
+      // Utilization is unreliable over less than a second.
+      Busy: seconds < 1 ? 0 : busy,
+      // A hung fsync is never recorded in the histogram. The one in progress is the median only if it is the only one.
+      SyncP50Ms: this.#syncs.quantileMs(0.5) || syncingMs,
+      SyncP99Ms: Math.max(syncingMs, this.#syncs.quantileMs(0.99)),
+      Connections: provider.clients,
+      MaxConnections: provider.maxConnections,
+      Watchers: watches?.watchers.length ?? 0,
+      StalledWatchers: stalledWatchers.length,
+      StalledWatcherMs: stalledWatchers[0]?.stalledMs ?? 0,
+      StalledWatcherPeer: stalledWatchers[0]?.controller.peer ?? "",
+      ReadsPerS: (now.reads - before.reads) / seconds,
+      WritesPerS: (now.writes - before.writes) / seconds,
+      RejectedPerS: (now.rejected - before.rejected) / seconds,
+      Stages: this.#stages.map(([Name, times]) => ({
+        Name,
+        P50Ms: times.quantileMs(0.5),
+        P99Ms: times.quantileMs(0.99),
+      })),
+      Clients: clients.slice(0, clientsShown),
+      AllCallsPerS: sum("CallsPerS"),
+      AllBytesPerS: sum("BytesPerS"),
+      Elections: this.#samples.at(-1)!.term - this.#samples[0]!.term,
+      ApplyLagMs: Math.round(now.atMs - (waiting ?? now).atMs),
+      AppliedPerS: Math.max(0, now.applied - before.applied) / seconds,
+    };
+    for (const [, times] of this.#stages) times.advance();
+    this.#syncs.advance();
+  }
+
+  #addSample({ atMs, committed }: Counts): void {
+    const { term } = this.#config.raft;
+    // A new node jumps from term 0 to the cluster's current term; don't count that as elections.
+    if (this.#samples[0]?.term === 0) this.#samples.length = 0;
+    this.#samples.push({ atMs, term, committed });
+    while (this.#samples[0]!.atMs < atMs - sampledMs) this.#samples.shift();
+  }
+
+  /** Returns per-client rates, busiest first. */
+  #clientsSince(before: Counts, now: Counts, seconds: number) {
+    const clients = Array.from(now.calls, ([origin, { calls, bytes }]) => {
+      const then = before.calls.get(origin) ?? { calls: 0, bytes: 0 };
+      return {
+        origin,
+        CallsPerS: (calls - then.calls) / seconds,
+        BytesPerS: (bytes - then.bytes) / seconds,
+      };
+    });
+    return clients
+      .filter(({ CallsPerS }) => CallsPerS > 0)
+      .sort((a, b) => b.CallsPerS - a.CallsPerS || b.BytesPerS - a.BytesPerS)
+      .map(({ origin, ...rates }) => ({
+        Peer: origin.peer,
+        User: this.#config.access.getUserForOrigin(origin).name,
+        ...rates,
+      }));
+  }
+
+  #count(): Counts {
+    const { raft } = this.#config;
+    const { readCount } = this.#config.getActivity();
+    const load = this.#config.load();
+    const gets = load.methods.find(({ method }) => method.name === "Get");
+    const clients = load.clients.filter(
+      ({ origin }) => !(origin.principal instanceof NodeIdentity),
+    );
+    return {
+      atMs: performance.now(),
+      ...this.#config.getIndexes(),
+      busyTime: performance.eventLoopUtilization(),
+      reads: readCount + (gets?.ended[RpcStatus.OK] ?? 0),
+      // Excludes rejections due to user rate limits or the storage quota, which don't indicate overload.
+      rejected: load.rejected + raft.putTimes.rejectedCount,
+      writes: raft.putTimes.commandCount,
+      calls: new Map(
+        clients.map(({ origin, calls, receivedBytes, sentBytes }) => [
+          origin,
+          { calls, bytes: receivedBytes + sentBytes },
+        ]),
+      ),
+    };
+  }
+}

@@ -1,0 +1,189 @@
+import { crc32 } from "../../lib/crc32.js";
+import { Maintenance, type mprpc } from "../../proto/index.js";
+import type { SnapshotMeta } from "../../raft/core/types.js";
+import { NodeIdentity } from "../../raft/handshake/nodeHandshake.js";
+import { RpcError, RpcStatus } from "../../rpc/status.js";
+import type { MprpcController } from "../../rpc/mprpcController.js";
+import type { BackupSnapshot } from "../replica/appliedState.js";
+import type { ReplicaParts } from "../replica/replicaParts.js";
+import { unavailable } from "../requestError.js";
+import type { RawSnapshot } from "../rawStateMachine.js";
+import { delay } from "../../lib/environment.js";
+import { fullStatus, statusReply, type NodeReports } from "./statusReply.js";
+
+/** A point-in-time snapshot of the state, for a backup. */
+export interface BackupState {
+  /** The last log entry included in the state. */
+  readonly meta: SnapshotMeta;
+  readonly revokedCertificates: readonly string[];
+  /** Estimated total size of the chunks. */
+  readonly bytes: number;
+  /** Each chunk is valid until the next one is requested. */
+  readonly chunks: AsyncIterable<Uint8Array>;
+  /** Releases the snapshot. Idempotent. */
+  readonly close: () => void;
+}
+
+/** Polling interval while waiting for a running snapshot or backup to finish. */
+const pollMs = 50;
+/** Maximum time that a backup waits to start. */
+const maxBeginMs = 60_000;
+/** A backup whose client has not read for this long is aborted if another backup is waiting. */
+const maxIdleMs = 30_000;
+
+/** Implements the `Maintenance` service. See proto/maintenance.proto. */
+export class MaintenanceService extends Maintenance {
+  readonly #config: ReplicaParts;
+  readonly #reports: NodeReports;
+  /** When the last backup completed, in Unix ms; 0 if none since the node started. */
+  lastBackupMs = 0;
+  /** The error from the last scheduled backup; empty if it did not fail. */
+  backupProblem = "";
+  #snapshot: RawSnapshot | null = null;
+  /** When the last chunk of `#snapshot` was read. */
+  #readMs = 0;
+
+  constructor(config: ReplicaParts, reports: NodeReports) {
+    super();
+    this.#config = config;
+    this.#reports = {
+      ...reports,
+      describeState: () => ({
+        ...reports.describeState(),
+        LastBackupMs: this.lastBackupMs,
+        BackupProblem: this.backupProblem,
+      }),
+    };
+  }
+
+  /** This node's full status, without permission checks. */
+  get status(): mprpc.maintenance.v1.StatusReply.$Properties {
+    return fullStatus(this.#config, this.#reports);
+  }
+
+  override Status(
+    request: mprpc.maintenance.v1.StatusRequest,
+    controller: MprpcController,
+  ): Promise<mprpc.maintenance.v1.StatusReply.$Properties> {
+    return statusReply(this.#config, this.#reports, controller, request);
+  }
+
+  override async RaiseVersion(_request: object, controller: MprpcController): Promise<object> {
+    const { raft, reads } = this.#config;
+    await new Promise((resolve) => reads.whenUpToDate(resolve));
+    this.#admit("RaiseVersion", controller);
+    const rejection = raft.raiseClusterVersion();
+    if (rejection !== null) throw new RpcError(RpcStatus.FAILED_PRECONDITION, rejection);
+    return {};
+  }
+
+  override async *Backup(
+    { allow_stale }: Pick<mprpc.maintenance.v1.BackupRequest, "allow_stale">,
+    controller: MprpcController,
+  ): AsyncGenerator<mprpc.maintenance.v1.BackupPart.$Properties, void, undefined> {
+    const { access, audit } = this.#config;
+    this.#admit("Backup", controller);
+    const { meta, revokedCertificates, bytes, chunks, close } = await this.stateForBackup({
+      allowStale: allow_stale,
+      shouldContinue: () => !controller.isCanceled(),
+    });
+    try {
+      // Check again: catching up may have applied a revocation of the user's permissions.
+      this.#admit("Backup", controller);
+      const { name: user } = access.getUserForOrigin(controller.origin);
+      audit.changed({ user, peer: controller.peer, method: "Backup" }, "sending a backup");
+      let start: mprpc.maintenance.v1.BackupStart.$Properties | undefined = {
+        ...meta,
+        bytes,
+        revoked_certificates: [...revokedCertificates],
+      };
+      let crc = 0;
+      for await (const state of chunks) {
+        crc = crc32(state, 0, state.length, crc);
+        yield { ...(start && { start }), state, crc };
+        start = undefined;
+      }
+      this.lastBackupMs = Date.now();
+    } finally {
+      close();
+    }
+  }
+
+  override StateHash(
+    { index }: mprpc.maintenance.v1.StateHashRequest,
+    { origin: { principal } }: MprpcController,
+  ): mprpc.maintenance.v1.StateHashReply.$Properties {
+    if (!(principal instanceof NodeIdentity && principal.isMember))
+      throw new RpcError(RpcStatus.PERMISSION_DENIED, "only cluster members may call StateHash");
+    return { hash: this.#config.checks.hashAt(index) };
+  }
+
+  /**
+   * Opens a snapshot that includes every write acknowledged before this call.
+   * @param allowStale use this node's local state if no leader responds.
+   * @throws RpcError UNAVAILABLE if no leader responds, or a snapshot or another backup does not finish in time.
+   */
+  async stateForBackup({
+    allowStale,
+    shouldContinue,
+  }: {
+    readonly allowStale: boolean;
+    readonly shouldContinue: () => boolean;
+  }): Promise<BackupState> {
+    const { reads, environment, state } = this.#config;
+    const ageMs = await new Promise<number>((resolve) => reads.whenRecent(0, resolve));
+    if (ageMs < 0 && !allowStale)
+      throw unavailable("the cluster has no leader, so this node may be missing recent writes");
+    const until = environment.now() + maxBeginMs;
+    for (;;) {
+      // `lastApplied` is 0 while the node is installing a snapshot, in which case there is nothing to back up yet.
+      const snapshot = state.lastApplied > 0 ? state.snapshotForBackup() : null;
+      if (snapshot !== null) return this.#begin(snapshot);
+      if (environment.now() - this.#readMs > maxIdleMs) this.#snapshot?.close();
+      if (environment.now() > until || !shouldContinue())
+        throw unavailable("this node is busy with a snapshot or another backup");
+      await delay(environment, pollMs);
+    }
+  }
+
+  /** @throws RpcError unless the caller is an admin. */
+  #admit(method: string, controller: MprpcController): void {
+    const rejection = this.#config.access.authorizeAdmin(method, controller);
+    if (rejection !== null) throw rejection;
+  }
+
+  /** Records that a scheduled backup has completed. */
+  backupCompleted(): void {
+    this.lastBackupMs = Date.now();
+    this.backupProblem = "";
+  }
+
+  #begin({ meta, snapshot }: BackupSnapshot): BackupState {
+    const { raft, environment, state } = this.#config;
+    this.#snapshot = snapshot;
+    this.#readMs = environment.now();
+    const bytes = state.machine.getSnapshotBytes("backup");
+    const { revokedCertificates = [] } = raft.committedMembers;
+    const chunks = this.#read(snapshot);
+    const close = (): void => {
+      snapshot.close();
+      // The snapshot refers to the whole state, which must be freed if it is replaced.
+      if (this.#snapshot === snapshot) this.#snapshot = null;
+    };
+    return { meta, revokedCertificates, bytes, chunks, close };
+  }
+
+  async *#read(snapshot: RawSnapshot): AsyncGenerator<Uint8Array, void, undefined> {
+    const { state, environment } = this.#config;
+    const { machine } = state;
+    for await (const chunk of snapshot.chunks) {
+      yield chunk;
+      this.#readMs = environment.now();
+      // Abort if a snapshot has been installed, to avoid holding both the old and the new state in memory.
+      if (state.machine !== machine)
+        throw unavailable("backup aborted: this node is installing a snapshot");
+      if (!snapshot.isOpen)
+        throw unavailable("backup aborted: it took too long and was blocking a snapshot");
+    }
+  }
+}

@@ -1,0 +1,123 @@
+import { toPromise } from "../../../cluster/requestError.js";
+import { toHex, toLatin1 } from "../../../lib/bytes.js";
+import { prefixRange, SortBy, type Range } from "../../../proto/keyValue.js";
+import { decodeEntries } from "../../../proto/keyValueCodecs.js";
+import { createRead } from "../../../proto/keyValueParts.js";
+import { isQueueKey } from "../../../clerk/locks/waitQueue.js";
+import type { RevisionAge } from "../../requests/revisionTimes.js";
+import type { FrontEndParts } from "../../requests/serviceParts.js";
+import type { User } from "../../state/users/users.js";
+import { type LeaseInfo, type LeaseListing } from "../../store.js";
+import {
+  maxListed,
+  type LeaseList,
+  type LeaseView,
+  type LockHolder,
+  type WatcherView,
+} from "./storeApiTypes.js";
+import { formatRange, formatValue, readRanges, toDisplayText, type StoreCaller } from "./keyBrowser.js";
+
+type Server = Pick<FrontEndParts, "store" | "watches" | "access" | "compactor">;
+
+const query = { maxLeases: maxListed.leases, maxKeysPerLease: maxListed.keysPerLease, stale: true };
+const holderBytesShown = 200;
+/** An age is reported as a lower bound if its uncertainty exceeds both of these. */
+const [ageToleranceMs, ageToleranceShare] = [5_000, 1 / 8];
+
+/** Lists locks, other leases, and this node's watchers. */
+export async function listLeases(server: Server, caller: StoreCaller): Promise<LeaseList> {
+  const { store } = server;
+  const { leases, omittedCount } = await toPromise<LeaseListing>((done) =>
+    store.describeLeases(query, caller.controller, done),
+  );
+  return {
+    leases: await toLeaseViews(server, caller, leases),
+    omittedCount,
+    watchers: watcherViews(server, caller.user),
+    showsAll: caller.user.isAdmin,
+  };
+}
+
+/** Reads the queue of each lock that a lease has joined, because the other contenders' leases may not be listed. */
+async function toLeaseViews(
+  { store, compactor }: Server,
+  { user, controller }: StoreCaller,
+  leases: readonly LeaseInfo[],
+): Promise<LeaseView[]> {
+  const isLockKey = (key: Uint8Array, id: Uint8Array): boolean =>
+    isQueueKey(key, id) && user.read.includes(getQueue(key));
+  const lockKeys = leases.flatMap(({ id, keys }) => keys.filter((key) => isLockKey(key, id)));
+  const queues = new Map(lockKeys.map((key) => [getQueueId(key), getQueue(key)]));
+  const oldest = { sortBy: SortBy.createRevision, limit: 1, keysOnly: true, withCount: true };
+  const reads = [...queues.values()].map((range) => ({ ...createRead(), ...range, ...oldest }));
+  const results = reads.length === 0 ? [] : await readRanges(store, controller, reads);
+  const counts = new Map([...queues.keys()].map((queue, at) => [queue, results[at]!.count]));
+  const heads = decodeEntries(results.flatMap(({ chunks }) => chunks));
+  // A sorted read would hold the values of all waiters in memory, so those of the holders are read separately.
+  const valueReads = heads.map(({ key }) => createRead(key));
+  const found = heads.length === 0 ? [] : await readRanges(store, controller, valueReads);
+  const holders = new Map(
+    heads.map(({ key, createRevision }, at) => {
+      const value = decodeEntries(found[at]!.chunks)[0]?.value ?? null;
+      return [toLatin1(key), toHolder(value, createRevision, compactor.getAge(createRevision))];
+    }),
+  );
+  return leases.map(({ id, owner, ttlMs, leftMs, keys }) => ({
+    id: toHex(id),
+    owner,
+    ttlMs,
+    leftMs,
+    keys: keys.filter((key) => !isLockKey(key, id)).map((key) => toDisplayText(key)),
+    locks: keys
+      .filter((key) => isLockKey(key, id))
+      .map((key) => {
+        const holder = holders.get(toLatin1(key)) ?? null;
+        return {
+          name: toDisplayText(getQueue(key).key.subarray(0, -1)),
+          waiting: Math.max(0, counts.get(getQueueId(key))! - 1),
+          holder,
+        };
+      }),
+  }));
+}
+
+function toHolder(
+  value: Uint8Array | null,
+  token: number,
+  { minMs, maxMs }: RevisionAge,
+): LockHolder {
+  const isOlder = maxMs - minMs > Math.max(ageToleranceMs, minMs * ageToleranceShare);
+  return {
+    value: value && formatValue(value, holderBytesShown).value,
+    token,
+    ageMs: minMs,
+    isOlder,
+  };
+}
+
+function getQueue(lockKey: Uint8Array): Range {
+  return prefixRange(lockKey.subarray(0, lockKey.lastIndexOf("/".charCodeAt(0)) + 1));
+}
+
+function getQueueId(lockKey: Uint8Array): string {
+  return toLatin1(getQueue(lockKey).key);
+}
+
+/** Administrators see all watchers, and other users only their own. */
+function watcherViews({ watches, access }: Server, user: User): WatcherView[] {
+  const watchers = watches.watchers.map((watcher) => ({
+    watcher,
+    name: access.getUser(watcher.controller).name,
+    lagRevisions: watches.getLag(watcher),
+  }));
+  return watchers
+    .filter(({ name }) => user.isAdmin || name === user.name)
+    .sort((a, b) => b.lagRevisions - a.lagRevisions)
+    .slice(0, maxListed.watchers)
+    .map(({ watcher, name, lagRevisions }) => ({
+      peer: watcher.controller.peer,
+      user: name,
+      ranges: watcher.request.ranges.map(formatRange),
+      lagRevisions,
+    }));
+}

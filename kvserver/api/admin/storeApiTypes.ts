@@ -1,0 +1,124 @@
+/**
+ * The store's responses on the admin port; see also cluster/admin/apiTypes.ts. Keys and values are strings with
+ * non-printable bytes escaped. Keys that serve as request parameters are also provided in base64url.
+ *
+ * | path                         | response                                    |
+ * | ---------------------------- | ------------------------------------------- |
+ * | `/api/keys?prefix=P&after=K` | `KeyPage`; P and K in base64url, or omitted |
+ * | `/api/size?prefix=P&after=K` | `PrefixSize` of up to 32,000 keys           |
+ * | `/api/key?key=K`             | `KeyView`, or status 404                    |
+ * | `/api/leases`                | `LeaseList`                                 |
+ */
+
+/** A list that has reached its maximum length may be incomplete. */
+export const maxListed = { versions: 50, leases: 1_000, keysPerLease: 20, watchers: 1_000 };
+
+/** The keys under a prefix that the user may read. */
+export interface PrefixSize {
+  keys: number;
+  /** Total size of the keys and their current values. */
+  bytes: number;
+  /** Null if all keys were counted. Otherwise, pass it as `after` to `/api/size`, and add the results. */
+  afterBase64: string | null;
+}
+
+export interface NamedPrefix {
+  name: string;
+  prefixBase64: string;
+}
+
+export type KeyEntry =
+  | ({ kind: "prefix" } & NamedPrefix & PrefixSize)
+  /** `bytes` is the size of the key and its value. */
+  | { kind: "key"; name: string; keyBase64: string; revision: number; bytes: number };
+
+/** One level of the key hierarchy, with `/` as the delimiter. */
+export interface KeyPage {
+  prefix: string;
+  /** The segments of `prefix`, each with the prefix that ends with it. */
+  breadcrumbs: NamedPrefix[];
+  entries: KeyEntry[];
+  /** Pagination cursor to pass as `after`; null on the last page. */
+  afterBase64: string | null;
+  /** The ranges that the user may read, each with a prefix that contains it. Null if the user may read all keys. */
+  readableRanges: NamedPrefix[] | null;
+}
+
+export interface KeyVersion {
+  revision: number;
+  /** Null if the key was deleted at this revision. */
+  value: string | null;
+  isTruncated: boolean;
+}
+
+export interface KeyView {
+  key: string;
+  value: string;
+  valueBytes: number;
+  /** Whether `value` has been truncated. */
+  isTruncated: boolean;
+  revision: number;
+  createRevision: number;
+  version: number;
+  /** Null unless the key has its own TTL. */
+  ttlMs: number | null;
+  /** The lease ID in hexadecimal. */
+  lease: string | null;
+  /** The latest versions of this key that have not been compacted, newest first. Null if the node is too busy. */
+  history: KeyVersion[] | null;
+  /** Revisions below this one have been compacted. */
+  historyFloor: number;
+}
+
+export interface LockView {
+  name: string;
+  /** Number of contenders after the first. The nodes do not know how many permits a semaphore has. */
+  waiting: number;
+  /** Null unless the lease is first in the lock's queue. */
+  holder: LockHolder | null;
+}
+
+export interface LockHolder {
+  /**
+   * The start of the holder's value. A Clerk stores its host name and process ID, or its value in an election. Null if
+   * the holders' values are too large to be read in one request, or if the lock has just been released.
+   */
+  value: string | null;
+  /** The fencing token. */
+  token: number;
+  /** Time since the holder requested the lock, which includes its wait in the queue. */
+  ageMs: number;
+  /** True if the age may be much greater, usually because the lock is older than this node's process. */
+  isOlder: boolean;
+}
+
+export interface LeaseView {
+  id: string;
+  /** Empty if the lease was granted without authentication. */
+  owner: string;
+  ttlMs: number;
+  /** Remaining TTL. On a follower, it is an estimate. */
+  leftMs: number;
+  /** Attached keys, excluding those of `locks`. */
+  keys: string[];
+  /** The locks that the lease holds or waits for. */
+  locks: LockView[];
+}
+
+export interface WatcherView {
+  peer: string;
+  user: string;
+  ranges: string[];
+  lagRevisions: number;
+}
+
+export interface LeaseList {
+  /** Oldest first. */
+  leases: LeaseView[];
+  /** Number of newer leases omitted from `leases`. */
+  omittedCount: number;
+  /** Watchers on the node that served this response, in descending order of lag. */
+  watchers: WatcherView[];
+  /** True for an administrator. Other users see only their own leases and watchers. */
+  showsAll: boolean;
+}

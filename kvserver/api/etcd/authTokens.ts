@@ -1,0 +1,103 @@
+import { unavailable } from "../../../cluster/requestError.js";
+import { toHex } from "../../../lib/bytes.js";
+import { computeMac, isSameMac } from "../../../lib/secrets.js";
+import type { Principal } from "../../../rpc/peerIdentity.js";
+import type { Authenticator } from "../../../rpc/server/admission.js";
+import { type AccessControl } from "../../requests/accessControl.js";
+import { UserPrincipal } from "../../state/users/clients.js";
+import { createDeniedUser, type User, type Users } from "../../state/users/users.js";
+import { toEtcdError } from "./etcdErrors.js";
+
+/** etcd clients reauthenticate when their token expires. */
+const tokenLifetimeMs = 3_600_000;
+/** Capacity of the token cache. The oldest token is evicted, and verified again on its next use. */
+const maxCachedTokens = 10_000;
+
+/** The principal of a call whose token is malformed, forged or expired. It maps to no user. */
+const invalidToken: Principal = { privileged: false };
+const revokedToken = createDeniedUser("unauthenticated", "token is no longer valid");
+
+type Claims = [name: string, secretId: string, expiresAtMs: number];
+
+/** A stream keeps its principal after the token expires, but not after a member's removal has replaced the secret. */
+class TokenPrincipal extends UserPrincipal {
+  readonly expiresAtMs: number;
+  readonly isCurrent: () => boolean;
+
+  constructor([name, secretId, expiresAtMs]: Claims, isCurrent: () => boolean) {
+    super(name, Buffer.from(secretId, "hex"));
+    this.expiresAtMs = expiresAtMs;
+    this.isCurrent = isCurrent;
+  }
+
+  override resolve(users: Users): User {
+    return this.isCurrent() ? super.resolve(users) : revokedToken;
+  }
+}
+
+/**
+ * Issues and verifies auth tokens. A token identifies the user and the password used to log in, and is signed with the
+ * membership secret, so every node accepts it until it expires, the password changes or a member is removed. Its two
+ * dot-separated parts are base64url([name, password ID, expiry]) and the signature in hex.
+ */
+export class Tokens {
+  readonly #getSecret: () => string | undefined;
+  readonly #cache = new Map<string, TokenPrincipal>();
+
+  /** @param getSecret returns `PeerDirectory.secret`. */
+  constructor(getSecret: () => string | undefined) {
+    this.#getSecret = getSecret;
+  }
+
+  /** @throws RpcError UNAVAILABLE if the node has no cluster yet. */
+  issue({ name, secretId }: UserPrincipal): string {
+    const secret = this.#getSecret();
+    if (secret === undefined) throw unavailable("the node does not belong to a cluster yet");
+    const claims: Claims = [name, toHex(secretId!), Date.now() + tokenLifetimeMs];
+    const text = Buffer.from(JSON.stringify(claims)).toString("base64url");
+    return `${text}.${toHex(computeMac(secret, "token", text))}`;
+  }
+
+  /** Returns null for an invalid or expired token. */
+  verify(token: string): UserPrincipal | null {
+    const principal = this.#cache.get(token) ?? this.#parse(token);
+    if (principal === null || !principal.isCurrent()) return null;
+    if (principal.expiresAtMs < Date.now()) return null;
+    this.#cache.set(token, principal);
+    if (this.#cache.size > maxCachedTokens) this.#cache.delete(this.#cache.keys().next().value!);
+    return principal;
+  }
+
+  #parse(token: string): TokenPrincipal | null {
+    const secret = this.#getSecret();
+    const [, text, signature] = /^([\w-]+)\.([0-9a-f]{64})$/.exec(token) ?? [];
+    if (secret === undefined || text === undefined) return null;
+    if (!isSameMac(computeMac(secret, "token", text), Buffer.from(signature!, "hex"))) return null;
+    const claims = JSON.parse(Buffer.from(text, "base64url").toString()) as Claims;
+    return new TokenPrincipal(claims, () => this.#getSecret() === secret);
+  }
+}
+
+/**
+ * Classifies the callers on the etcd port, and sets `controller.origin.principal` from the call's token. A valid token
+ * counts even while access control is disabled on this node, which may be lagging.
+ */
+export function createEtcdAuthenticator(
+  access: Pick<AccessControl, "users" | "getUserForOrigin">,
+  tokens: Tokens,
+): Authenticator {
+  return (controller) => {
+    const { origin, metadata } = controller;
+    const token = metadata.get("token") ?? metadata.get("authorization");
+    if (token !== null) {
+      // As in etcd, the first of several values counts.
+      const principal = tokens.verify(token.replace(/^Bearer |,.*/gi, ""));
+      if (principal !== null) controller.origin = { ...origin, principal };
+      // As in etcd, an invalid token does not fall back to the client's certificate.
+      else if (access.users.isAuthEnabled)
+        controller.origin = { ...origin, principal: invalidToken, identity: undefined };
+    }
+    const { name, rejection } = access.getUserForOrigin(controller.origin);
+    return rejection === null ? name : toEtcdError(rejection, controller);
+  };
+}

@@ -1,0 +1,162 @@
+import type { AppliedState } from "../../cluster/replica/appliedState.js";
+import type { ReplicaParts } from "../../cluster/replica/replicaParts.js";
+import { formatBytes, MiB } from "../../lib/bytes.js";
+import { platform, type MemoryUsage } from "../../lib/platform.js";
+import { KvMaintenanceMethods } from "../../proto/index.js";
+import type { Txn } from "../../proto/keyValue.js";
+import { MprpcController } from "../../rpc/mprpcController.js";
+import type { KvOptions } from "../options.js";
+import { listOperations, operationRules } from "../state/log/operationRules.js";
+import type { KvStateMachine } from "../state/kvStateMachine.js";
+import { noKeys, type KeyRanges } from "../state/users/keyRanges.js";
+import { LockReserve } from "./lockReserve.js";
+
+export interface DataLimitConfig extends Pick<
+  ReplicaParts<KvStateMachine>,
+  "raft" | "environment" | "state"
+> {
+  readonly options: Pick<KvOptions, "maxDataBytes">;
+}
+
+/** Default fraction of memory for data and history. The rest is for the log, snapshots, results and connections. */
+const memoryShare = 1 / 2;
+/**
+ * The memory that is kept available: this fraction, within these bounds. The minimum covers the requests in flight and
+ * the 64 MiB of dead buffers that V8 tolerates before it collects them. It is waived above half of the memory.
+ */
+const headroomShare = 1 / 4;
+const minHeadroomBytes = 128 * MiB;
+const maxHeadroomBytes = 512 * MiB;
+/** Rejecting writes to a store this small would not relieve a machine that other processes have filled. */
+const minCapacityBytes = 8 * MiB;
+/** A node that has stopped reporting may be down, and must not block writes. */
+const capacityTtlMs = 3_000;
+
+/**
+ * The cluster's storage quota, for data and history. Each node announces its own limit when a peer connects, and the
+ * lowest one applies. A leader connects to a follower before replicating to it, so it knows the limits of all nodes that
+ * must store the data. A node that is low on memory also keeps reporting its measured capacity, which lowers the quota.
+ *
+ * Only the leader enforces the quota, before it proposes a write, because applying the log must be deterministic. Only
+ * the data counts then: `Compactor` shrinks the history as the data grows.
+ */
+export class DataLimit {
+  /** This node's own limit. */
+  readonly maxOwnBytes: number;
+  readonly #config: DataLimitConfig;
+  readonly #peerLimits = new Map<number, number>();
+  /** By member, including this one. */
+  readonly #capacities = new Map<number, { readonly bytes: number; readonly atMs: number }>();
+  readonly #reserve: LockReserve;
+  #maxBytes: number;
+  #lowMemoryNode: number | null = null;
+  /** The largest size of the store. The process rarely returns memory that the store has freed, but reuses it. */
+  #peakBytes = 0;
+
+  constructor(config: DataLimitConfig) {
+    const { raft, options } = config;
+    this.#config = config;
+    this.#reserve = new LockReserve(() => raft.status().lastLogIndex);
+    this.maxOwnBytes = options.maxDataBytes || Math.floor(platform.memoryBytes() * memoryShare);
+    this.#maxBytes = this.maxOwnBytes;
+  }
+
+  /** The effective quota: the lowest limit known to this node. */
+  get maxBytes(): number {
+    return this.#maxBytes;
+  }
+
+  /** The member whose measured capacity is the quota, if any. */
+  get lowMemoryNode(): number | null {
+    return this.#lowMemoryNode;
+  }
+
+  /** Called periodically on every node, once it has loaded its state. */
+  check(memory: MemoryUsage): void {
+    const { raft } = this.#config;
+    const capacity_bytes = this.#estimateCapacity(memory);
+    if (capacity_bytes >= this.maxOwnBytes) {
+      this.#capacities.delete(raft.id);
+      return this.#updateLimit();
+    }
+    this.setMemberCapacity(raft.id, capacity_bytes);
+    if (raft.leaderHint === raft.id + 1) return;
+    const controller = new MprpcController({ timeoutMs: capacityTtlMs });
+    raft
+      .channelTo(raft.leaderHint - 1)
+      ?.callMethod(KvMaintenanceMethods.ReportCapacity, controller, { capacity_bytes }, () => {});
+  }
+
+  /** Returns how large data and history may grow before this node runs out of headroom, or Infinity if that is far off. */
+  #estimateCapacity({ totalBytes, availableBytes }: MemoryUsage): number {
+    const { data, dataBytes } = this.#config.state.machine;
+    const usedBytes = dataBytes + data.historyBytes + data.pinnedBytes;
+    const wantedBytes = Math.max(totalBytes * headroomShare, minHeadroomBytes);
+    const headroomBytes = Math.min(wantedBytes, maxHeadroomBytes, totalBytes / 2);
+    // With half of the headroom gone, the memory that the store has freed is evidently used for something else.
+    const isCritical = availableBytes < headroomBytes / 2;
+    this.#peakBytes = isCritical ? usedBytes : Math.max(this.#peakBytes, usedBytes);
+    if (availableBytes > 2 * headroomBytes) return Infinity;
+    const fittingBytes = Math.floor(this.#peakBytes + availableBytes - headroomBytes);
+    // Compaction can't free what a snapshot or a reader has pinned, so only rejecting writes stops its growth.
+    return Math.max(1, Math.max(minCapacityBytes, fittingBytes) - data.pinnedBytes);
+  }
+
+  setMemberCapacity(member: number, bytes: number): void {
+    this.#capacities.set(member, { bytes, atMs: this.#config.environment.now() });
+    this.#updateLimit();
+  }
+
+  /** Records the limit announced by another member. */
+  setMemberLimit(member: number, maxBytes: number): void {
+    this.#peerLimits.set(member, maxBytes);
+    this.#updateLimit();
+  }
+
+  /** Discards the limits of nodes that are no longer members. */
+  retainMembers(ids: ReadonlySet<number>): void {
+    for (const id of this.#peerLimits.keys()) if (!ids.has(id)) this.#peerLimits.delete(id);
+    this.#updateLimit();
+  }
+
+  #updateLimit(): void {
+    this.#maxBytes = Math.min(this.maxOwnBytes, ...this.#peerLimits.values());
+    this.#lowMemoryNode = null;
+    for (const [member, { bytes, atMs }] of this.#capacities) {
+      if (this.#config.environment.now() - atMs > capacityTtlMs) this.#capacities.delete(member);
+      else if (bytes < this.#maxBytes) [this.#maxBytes, this.#lowMemoryNode] = [bytes, member];
+    }
+  }
+
+  /** Returns true if every write is allowed. Otherwise each must pass `checkWrite`. */
+  hasCapacity({
+    machine: { data, dataBytes },
+  }: Pick<AppliedState<KvStateMachine>, "machine">): boolean {
+    if (dataBytes >= this.#maxBytes || data.isNearlyFull) return false;
+    this.#reserve.reset();
+    return true;
+  }
+
+  /**
+   * Returns the error message if the leader must reject the write, or null. Writes that add no data are allowed,
+   * except on keys that the client may not read, where success would leak the value's length. While memory is low, every
+   * put counts as adding data. Locks and leases draw on a reserve.
+   */
+  checkWrite(state: AppliedState<KvStateMachine>, write: Txn, readable: KeyRanges): string | null {
+    if (this.hasCapacity(state)) return null;
+    const { data, dataBytes } = state.machine;
+    const node = this.#lowMemoryNode;
+    const growing = listOperations(write).filter((operation) =>
+      operationRules[operation.kind].addsData(operation, data, node === null ? readable : noKeys),
+    );
+    if (growing.length === 0 || this.#reserve.admit(write, growing, state)) return null;
+    if (dataBytes < this.#maxBytes) return memoryFullText;
+    const usage = `storage is full: ${formatBytes(dataBytes)} used of ${formatBytes(this.#maxBytes)}`;
+    return node === null
+      ? `${usage} (maxDataBytes); delete keys, or raise the limit on all nodes`
+      : `${usage}, because node ${node} is low on memory; delete keys, or give the node more memory`;
+  }
+}
+
+const memoryFullText =
+  "the leader is close to its 32 GiB limit for small keys and values: delete keys, or shorten values";

@@ -1,0 +1,195 @@
+/** Implements `StorageFs` with `node:fs`. */
+import * as fs from "node:fs";
+import { dirname, resolve } from "node:path";
+import { promisify } from "node:util";
+import { lockDirectory } from "./dirLock.js";
+import { getErrorCode } from "./errors.js";
+import { platform } from "./platform.js";
+import { StorageError, systemError } from "./storageError.js";
+import type { StorageFile, StorageFs } from "./storageFs.js";
+
+const write = promisify(fs.write);
+const read = promisify(fs.read);
+const fstat = promisify(fs.fstat);
+const close = promisify(fs.close);
+const openFd = promisify(fs.open);
+
+const flags = { read: "r", update: "r+", create: "w+" } as const;
+
+async function attempt<T>(doing: string, path: string, operation: () => Promise<T>): Promise<T> {
+  try {
+    return await operation();
+  } catch (error) {
+    throw systemError(error, doing, path);
+  }
+}
+
+/** Number of open or opening descriptors in this process, by path. */
+const openFiles = new Map<string, number>();
+
+function countOpen(path: string, more: 1 | -1): void {
+  const count = (openFiles.get(path) ?? 0) + more;
+  if (count > 0) openFiles.set(path, count);
+  else openFiles.delete(path);
+}
+
+/** Writes from buffer offset `done` to file offset `position`, and returns the number of bytes written. */
+type WriteSome<Result> = (done: number, position: number) => Result;
+
+/**
+ * Retries short writes until all bytes are written.
+ * @throws StorageError IO if a write makes no progress, to avoid looping forever.
+ */
+export function writeFullySync(
+  file: string,
+  length: number,
+  position: number,
+  writeSome: WriteSome<number>,
+): void {
+  for (let done = 0; done < length;) {
+    done += checkProgress(writeSome(done, position + done), file, position + done);
+  }
+}
+
+/** Asynchronous version of `writeFullySync`. */
+export async function writeFully(
+  file: string,
+  length: number,
+  position: number,
+  writeSome: WriteSome<Promise<number>>,
+): Promise<void> {
+  for (let done = 0; done < length;) {
+    done += checkProgress(await writeSome(done, position + done), file, position + done);
+  }
+}
+
+function checkProgress(written: number, file: string, offset: number): number {
+  if (written > 0) return written;
+  throw new StorageError("IO", "write returned 0 bytes", { file, offset });
+}
+
+class NodeFile implements StorageFile {
+  readonly path: string;
+  readonly #fd: number;
+
+  constructor(path: string, fd: number) {
+    this.path = path;
+    this.#fd = fd;
+  }
+
+  writeSync(bytes: Uint8Array, position: number): void {
+    try {
+      writeFullySync(this.path, bytes.length, position, (done, at) =>
+        fs.writeSync(this.#fd, bytes, done, bytes.length - done, at),
+      );
+    } catch (error) {
+      throw systemError(error, "write", this.path);
+    }
+  }
+
+  write(bytes: Uint8Array, position: number): Promise<void> {
+    return attempt("write", this.path, () =>
+      writeFully(this.path, bytes.length, position, async (done, at) => {
+        const left = bytes.length - done;
+        return (await write(this.#fd, bytes, done, left, at)).bytesWritten;
+      }),
+    );
+  }
+
+  read(into: Uint8Array, position: number): Promise<number> {
+    return attempt("read", this.path, async () => {
+      let done = 0;
+      while (done < into.length) {
+        const left = into.length - done;
+        const { bytesRead } = await read(this.#fd, into, done, left, position + done);
+        if (bytesRead === 0) break;
+        done += bytesRead;
+      }
+      return done;
+    });
+  }
+
+  dataSyncSync(): void {
+    try {
+      fs.fdatasyncSync(this.#fd);
+    } catch (error) {
+      throw systemError(error, "sync", this.path);
+    }
+  }
+
+  dataSync(done: (error: Error | null) => void): void {
+    fs.fdatasync(this.#fd, (error) => {
+      done(error === null ? null : systemError(error, "sync", this.path));
+    });
+  }
+
+  size(): Promise<number> {
+    return attempt("stat", this.path, async () => (await fstat(this.#fd)).size);
+  }
+
+  close(): Promise<void> {
+    countOpen(this.path, -1);
+    return attempt("close", this.path, () => close(this.#fd));
+  }
+}
+
+async function openFile(path: string, how: keyof typeof flags): Promise<StorageFile> {
+  countOpen(path, 1);
+  try {
+    return new NodeFile(path, await openFd(path, flags[how], 0o600));
+  } catch (error) {
+    countOpen(path, -1);
+    throw error;
+  }
+}
+
+/** Avoids `platform.unlink` for open files: it truncates first, which would break a snapshot transfer. */
+function unlink(path: string): Promise<void> {
+  return openFiles.has(path) ? fs.promises.unlink(path) : platform.unlink(path);
+}
+
+/**
+ * Creates directories recursively, syncing each parent. If the directory already exists, its parent is synced anyway,
+ * because the process that created it may have been killed before the fsync.
+ */
+async function makeDirectory(path: string): Promise<void> {
+  const parent = dirname(path);
+  try {
+    await fs.promises.mkdir(path, { mode: 0o700 });
+  } catch (error) {
+    if (getErrorCode(error) === "ENOENT" && parent !== path) {
+      await makeDirectory(parent);
+      return makeDirectory(path);
+    }
+    if (getErrorCode(error) !== "EEXIST" || !(await fs.promises.stat(path)).isDirectory())
+      throw error;
+    return syncIfOwn(parent);
+  }
+  await platform.syncDirectory(parent);
+}
+
+/** Ignores directories that this user cannot sync, such as mount points: the node did not create them. */
+async function syncIfOwn(path: string): Promise<void> {
+  try {
+    await platform.syncDirectory(path);
+  } catch (error) {
+    if (!["EACCES", "EPERM", "EROFS", "EINVAL"].includes(getErrorCode(error))) throw error;
+  }
+}
+
+async function freeBytes(path: string): Promise<number> {
+  const { blocks, bavail, bsize } = await fs.promises.statfs(path);
+  // Some virtual file systems report 0 for all sizes.
+  return blocks === 0 ? Infinity : bavail * bsize;
+}
+
+export const nodeFs: StorageFs = {
+  makeDirectory: (path) => attempt("mkdir", path, () => makeDirectory(resolve(path))),
+  lock: (directory) => attempt("lock", directory, () => lockDirectory(directory)),
+  list: (directory) => attempt("list", directory, () => fs.promises.readdir(directory)),
+  open: (path, how) => attempt("open", path, () => openFile(path, how)),
+  rename: (from, to) => attempt("rename", from, () => platform.rename(from, to)),
+  unlink: (path) => attempt("unlink", path, () => unlink(path)),
+  syncDirectory: (path) => attempt("sync", path, () => platform.syncDirectory(path)),
+  freeBytes: (path) => attempt("statfs", path, () => freeBytes(path)),
+};

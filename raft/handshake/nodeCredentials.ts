@@ -1,0 +1,113 @@
+import { nodeHandshakeMethods } from "../../proto/index.js";
+import type { ChannelCredentials, NewConnection } from "../../rpc/authentication.js";
+import { RpcError, RpcStatus } from "../../rpc/status.js";
+import { callUnary } from "../../rpc/stub.js";
+import type { CallOptions } from "../../rpc/mprpcController.js";
+import { firstVersion } from "../core/clusterVersions.js";
+import {
+  decodeIntroduction,
+  encodeIntroduction,
+  Exchange,
+  reject,
+  type LocalNode,
+  type NodeHello,
+} from "./nodeHello.js";
+import { describeRevocation, uninitialized, type Peer } from "./peerDirectory.js";
+import type { ThrottledLog } from "../../rpc/throttledLog.js";
+
+export interface CredentialsOptions {
+  /** Suppresses the timeout warning, because C++ nodes never respond to the handshake. */
+  readonly maybeCppNode?: boolean;
+  /**
+   * Makes the connection a probe, which only exchanges introductions: neither node has to be a member. The function is
+   * called with the node that answered.
+   */
+  readonly onProbed?: (peer: Peer) => void;
+}
+
+/** The client side of the handshake with one peer. See `NodeHandshake`. */
+export class NodeCredentials implements ChannelCredentials {
+  readonly #node: LocalNode;
+  readonly #member: number | null;
+  readonly #options: CredentialsOptions;
+  readonly #warnings: ThrottledLog;
+
+  /** @internal */
+  constructor(
+    node: LocalNode,
+    member: number | null,
+    options: CredentialsOptions,
+    warnings: ThrottledLog,
+  ) {
+    this.#node = node;
+    this.#member = member;
+    this.#options = options;
+    this.#warnings = warnings;
+  }
+
+  /**
+   * Proves this node's identity and checks the peer's. Rejects with an `RpcError` if either is not accepted.
+   * @param options applied to each of the two handshake calls.
+   */
+  async authenticate(connection: NewConnection, options: CallOptions = {}): Promise<void> {
+    try {
+      await this.#handshake(connection, options);
+    } catch (error) {
+      this.#logFailure(error);
+      throw error;
+    }
+  }
+
+  async #handshake(connection: NewConnection, options: CallOptions): Promise<void> {
+    const node = this.#node;
+    const { directory } = node;
+    const { onProbed } = this.#options;
+    const { identity } = connection;
+    const exchange = new Exchange(node, "client", identity !== undefined, identity);
+    const Hello = exchange.createHello({ To: (this.#member ?? -1) + 1, IsProbe: !!onProbed });
+    const first = await callUnary(connection, nodeHandshakeMethods.Hello, { Hello }, options);
+    const hello = exchange.readHello(first.Hello);
+    const peer = exchange.verifyProof(first.Proof);
+    const { id, certificateId } = peer;
+    if (this.#member !== null && id !== this.#member) reject(describeWrongNode(this.#member, id));
+    if (certificateId !== undefined && directory?.isCertificateRevoked(certificateId) === true)
+      reject(describeRevocation(certificateId));
+    const args = { Proof: exchange.createProof(), Introduction: encodeIntroduction(node, peer) };
+    const reply = await callUnary(connection, nodeHandshakeMethods.Prove, args, options);
+    const contact = this.#member === null ? "seed" : "member";
+    node.onPeer?.(peer, decodeIntroduction(reply.Introduction, peer), contact, connection.address);
+    if (onProbed !== undefined) return onProbed(peer);
+    const problem = directory?.checkRecipient(peer) ?? reply.Rejection;
+    // A joining node is not a member yet, and needs the connection to become one.
+    if (node.me < 0) return;
+    if (problem !== "") reject(problem);
+    this.#recordLimits(peer, hello);
+  }
+
+  /** Raft requests use the connection only after the handshake, so these limits apply to all of them. */
+  #recordLimits({ id, clusterId, knownVersion }: Peer, { MaxDataBytes }: NodeHello): void {
+    const { raft, dataLimit, directory } = this.#node;
+    // A cluster leaves C++-compatible mode only once it has an ID.
+    const isReady = directory === undefined || clusterId !== undefined;
+    raft?.setSupportedVersion(id, isReady ? knownVersion : firstVersion.version);
+    if (MaxDataBytes > 0) dataLimit?.setMemberLimit(id, MaxDataBytes);
+  }
+
+  /** Logs authentication failures, which need a configuration change, but not transient errors. */
+  #logFailure(error: unknown): void {
+    if (!(error instanceof RpcError)) return;
+    const { status, message } = error;
+    if (status === RpcStatus.UNAVAILABLE || status === RpcStatus.CANCELLED) return;
+    const timedOut = status === RpcStatus.DEADLINE_EXCEEDED;
+    if (message.endsWith(uninitialized) || (timedOut && this.#options.maybeCppNode === true))
+      return;
+    const hint = timedOut ? "; if the peer is a C++ node, set commandCodec=boost" : "";
+    const node = this.#member;
+    const who = node === null ? "a node" : `node ${node}`;
+    this.#warnings.add({ node }, `authentication with ${who} failed: ${message}${hint}`);
+  }
+}
+
+export function describeWrongNode(expected: number, found: number): string {
+  return `expected node ${expected} at this address but found node ${found}: check that all machines have the same config file or peers option`;
+}

@@ -1,0 +1,195 @@
+import { getErrorMessage } from "../../lib/errors.js";
+import { silentLogger, type Logger } from "../../lib/logger.js";
+import { nodeHandshake, type raftRpcProctoc } from "../../proto/index.js";
+import type { Principal } from "../../rpc/peerIdentity.js";
+import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
+import { MemberKey } from "./memberKey.js";
+import { describeWrongNode, NodeCredentials, type CredentialsOptions } from "./nodeCredentials.js";
+import {
+  decodeIntroduction,
+  encodeIntroduction,
+  Exchange,
+  getClusterKey,
+  reject,
+  type LocalNode,
+  type NodeHandshakeOptions,
+  type NodeHello,
+} from "./nodeHello.js";
+import { uninitialized, type Peer } from "./peerDirectory.js";
+import { ThrottledLog } from "../../rpc/throttledLog.js";
+
+/** Maximum time between the hello reply and the client's proof. */
+const maxProofMs = 5_000;
+
+/** A node that has authenticated on a connection. */
+export class NodeIdentity implements Principal {
+  /** The member ID that the node claims, or -1. The claim is verified only if `isMember` is true. */
+  readonly member: number;
+  /** The member key that the node has proved. */
+  readonly publicKey: string;
+  /** Undefined without a node certificate. */
+  readonly certificateId: string | undefined;
+  readonly #checks: IdentityChecks;
+
+  constructor(peer: Pick<Peer, "id" | "publicKey" | "certificateId">, checks: IdentityChecks) {
+    this.member = peer.id;
+    this.publicKey = peer.publicKey;
+    this.certificateId = peer.certificateId;
+    this.#checks = checks;
+  }
+
+  /** Whether the node's cluster key or certificate is still valid, which entitles it to join. */
+  get isAdmitted(): boolean {
+    return this.#checks.isAdmitted();
+  }
+
+  /** False if the node has not been added yet or has been removed. */
+  get isMember(): boolean {
+    return this.rejection === null;
+  }
+
+  /** Why the connection does not count as a member's, or null if it does. */
+  get rejection(): string | null {
+    return this.isAdmitted ? this.#checks.checkMember() : "its key or certificate was revoked";
+  }
+
+  get privileged(): boolean {
+    return this.isMember;
+  }
+}
+
+/** Evaluated for every request, because membership, keys and certificates change while a connection is open. */
+interface IdentityChecks {
+  isAdmitted(): boolean;
+  checkMember(): string | null;
+}
+
+/** Server-side handshake state between the hello and the proof. */
+interface Challenge {
+  readonly exchange: Exchange;
+  readonly hello: NodeHello;
+  readonly until: number;
+}
+
+/**
+ * Mutual authentication between nodes, on every new connection:
+ *
+ * ```text
+ * client ── hello ─────────────────────────► server
+ *        ◄─ hello and proof ────────────────
+ *        ── proof and introduction ────────►        the client is now authenticated
+ *        ◄─ introduction ───────────────────
+ * ```
+ *
+ * A node is admitted if it runs the same application and has a node certificate, the shared secret or, without TLS, the
+ * cluster key. It is a member if it also has the right cluster ID and member key. No secret
+ * is sent.
+ *
+ * This class is the server side; `credentialsFor` provides the client side. The handshake does not protect later
+ * messages from an active man-in-the-middle attacker. Use TLS for that.
+ */
+export class NodeHandshake extends nodeHandshake {
+  /** @internal */
+  readonly authenticates = true;
+  readonly #node: LocalNode;
+  readonly #log: Logger;
+  readonly #warnings = this.#createThrottledLog();
+  /** Shared, because each probe has its own credentials. */
+  readonly #probeWarnings = this.#createThrottledLog();
+  /** Per connection; null once consumed, because each connection gets only one handshake. */
+  readonly #challenges = new WeakMap<CallOrigin, Challenge | null>();
+
+  /** Creates the service. Register it with the same `RpcProvider` as the `RaftService`. */
+  constructor(options: NodeHandshakeOptions) {
+    super();
+    this.#node = { ...options, memberKey: options.memberKey ?? MemberKey.generate() };
+    this.#log = options.log ?? silentLogger;
+  }
+
+  /** Returns credentials for a channel that accepts only node `member`. Null accepts any, for probes and joins. */
+  credentialsFor(
+    member: number | null,
+    /** @internal */
+    options: CredentialsOptions = {},
+  ): NodeCredentials {
+    const warnings = options.onProbed ? this.#probeWarnings : this.#createThrottledLog();
+    return new NodeCredentials(this.#node, member, options, warnings);
+  }
+
+  /** @internal */
+  override Hello(
+    { Hello }: raftRpcProctoc.HelloArgs,
+    { origin }: MprpcController,
+  ): raftRpcProctoc.HelloReply.$Properties {
+    return this.#logRejection(origin, () => {
+      if (this.#challenges.has(origin)) reject("handshake already attempted on this connection");
+      this.#challenges.set(origin, null);
+      const { me } = this.#node;
+      const exchange = new Exchange(this.#node, "server", !!origin.encrypted, origin.identity);
+      const hello = exchange.readHello(Hello);
+      if (hello.To !== 0 && hello.To !== me + 1) reject(describeWrongNode(hello.To - 1, me));
+      this.#challenges.set(origin, { exchange, hello, until: performance.now() + maxProofMs });
+      return { Hello: exchange.createHello(), Proof: exchange.createProof() };
+    });
+  }
+
+  /** @internal */
+  override Prove(
+    args: raftRpcProctoc.ProveArgs,
+    { origin }: MprpcController,
+  ): raftRpcProctoc.ProveReply.$Properties {
+    return this.#logRejection(origin, () => {
+      const challenge = this.#challenges.get(origin) ?? null;
+      this.#challenges.set(origin, null);
+      if (challenge === null || performance.now() > challenge.until)
+        reject("proof received without a hello, or after the hello expired");
+      const { exchange, hello } = challenge;
+      const peer = exchange.verifyProof(args.Proof);
+      const introduction = decodeIntroduction(args.Introduction, peer);
+      const problem = this.#check(peer);
+      if (!hello.IsProbe) {
+        origin.authenticate?.(this.#createIdentity(peer, exchange.keyId));
+        const fields = { node: peer.id, version: hello.Version, peer: origin.peer };
+        if (problem === null) this.#log.info(fields, `node ${peer.id} connected`);
+        else if (peer.id >= 0 && !problem.endsWith(uninitialized)) this.#warn(origin, problem);
+      }
+      this.#node.onPeer?.(peer, introduction, "inbound");
+      if (problem === null) this.#node.raft?.nodeConnected(peer.id);
+      return { Introduction: encodeIntroduction(this.#node, peer), Rejection: problem ?? "" };
+    });
+  }
+
+  #check(peer: Peer): string | null {
+    const { directory } = this.#node;
+    if (directory !== undefined) return directory.check(peer);
+    return peer.id < 0 ? "the node is not a member" : null;
+  }
+
+  #createIdentity(peer: Peer, keyId: string | undefined): NodeIdentity {
+    const node = this.#node;
+    return new NodeIdentity(peer, {
+      isAdmitted: () =>
+        keyId === undefined
+          ? node.directory?.isCertificateRevoked(peer.certificateId!) !== true
+          : getClusterKey(node)?.find(keyId) !== undefined,
+      checkMember: () => this.#check(peer),
+    });
+  }
+
+  #logRejection<T>(origin: CallOrigin, step: () => T): T {
+    try {
+      return step();
+    } catch (error) {
+      this.#warn(origin, getErrorMessage(error));
+      return reject(getErrorMessage(error));
+    }
+  }
+
+  #createThrottledLog(): ThrottledLog {
+    return new ThrottledLog((fields, text) => this.#log.warn(fields, text));
+  }
+
+  #warn({ peer }: CallOrigin, reason: string): void {
+    this.#warnings.add({ peer }, `rejected peer handshake: ${reason}`);
+  }
+}

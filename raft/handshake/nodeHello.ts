@@ -1,0 +1,289 @@
+/** The parts of the node handshake that are the same on the client and on the server. */
+import { randomBytes } from "node:crypto";
+import { isCount, noBytes } from "../../lib/bytes.js";
+import { isClusterId } from "../../lib/clusterId.js";
+import type { Logger } from "../../lib/logger.js";
+import { NodeHelloCodec, type raftRpcProctoc } from "../../proto/index.js";
+import type { PeerIdentity } from "../../rpc/peerIdentity.js";
+import { RpcError, RpcStatus } from "../../rpc/status.js";
+import { encodeMessage } from "../../rpc/protobuf/byteWriter.js";
+import { hasSharedSecret } from "../../rpc/tls/sharedSecret.js";
+import { getCertificateNodeIds } from "../../rpc/tls/tlsDirectory.js";
+import { decodeMembers, encodeMembers, type Members } from "../core/members.js";
+import type { Raft } from "../raft.js";
+import type { ClusterKey } from "./clusterKey.js";
+import { verifySignature, type MemberKey } from "./memberKey.js";
+import { describeClusterMismatch, type Peer, type PeerDirectory } from "./peerDirectory.js";
+import { computeMac, getSecretId, isSameMac } from "../../lib/secrets.js";
+
+export type NodeHello = raftRpcProctoc.NodeHello;
+type NodeProof = raftRpcProctoc.NodeProof.$Properties;
+type EncodedIntroduction = raftRpcProctoc.Introduction.$Properties;
+type Side = "client" | "server";
+
+const protocolVersion = 3;
+const defaultApplication = "kv";
+const randomBytesCount = 32;
+/** Size limit for a hello, which the server buffers while the client is still unauthenticated. */
+const maxHelloBytes = 1024;
+
+/** What a node tells its peer in a handshake. It is a claim, and never overrides the receiver's log. */
+export interface Introduction {
+  readonly addresses: readonly string[];
+  /** See `Introduction.Members` in proto/nodeHandshake.proto. */
+  readonly members: Members | null;
+}
+
+export const noIntroduction: Introduction = { addresses: [], members: null };
+
+/** How a peer was reached: it connected, or this node dialed its address or a seed address. */
+export type Contact = "inbound" | "member" | "seed";
+
+/** The identity and credentials with which a node authenticates to its peers. */
+export interface NodeHandshakeOptions {
+  /**
+   * Admits peers on unencrypted connections; over TLS, a node certificate or the shared secret does. If a function, it
+   * is called for each handshake, which allows key rotation.
+   */
+  readonly key: ClusterKey | (() => ClusterKey) | null;
+  /** This node's ID, or -1 if it is not a member yet. */
+  readonly me: number;
+  /** The name of the state machine. Peers with another name are rejected. Default: "kv", the key-value store. */
+  readonly application?: string | undefined;
+  /** Default: a new key. @internal */
+  readonly memberKey?: MemberKey;
+  /**
+   * Decides which peers are members. By default, every admitted peer is the member that it claims to be.
+   * @internal
+   */
+  readonly directory?: PeerDirectory | undefined;
+  /** Returns the current contents of the revocation list file. If it throws, the handshake fails. @internal */
+  readonly readRevocationList?: (() => ReadonlySet<string>) | undefined;
+  /** @internal */
+  readonly introduce?: (to: Peer) => Introduction;
+  /** Called after each handshake with an admitted peer, whether or not it is a member. @internal */
+  readonly onPeer?: (
+    peer: Peer,
+    introduction: Introduction,
+    contact: Contact,
+    dialed?: string,
+  ) => void;
+  /** The software version, which peers include in their logs. */
+  readonly version?: string;
+  /** Learns from the handshakes which log formats the peers support. Required with a `KvServer`. */
+  readonly raft?: Pick<
+    Raft,
+    "clusterVersion" | "knownVersion" | "setSupportedVersion" | "nodeConnected"
+  >;
+  /** Exchanges storage limits with peers. @internal */
+  readonly dataLimit?: {
+    readonly maxOwnBytes: number;
+    setMemberLimit(member: number, maxBytes: number): void;
+  };
+  /** Receives reports about handshakes with peers. Default: nothing is logged. */
+  readonly log?: Logger;
+}
+
+export type LocalNode = NodeHandshakeOptions & { readonly memberKey: MemberKey };
+
+export function getClusterKey({ key }: NodeHandshakeOptions): ClusterKey | null {
+  return typeof key === "function" ? key() : key;
+}
+
+export function reject(reason: string): never {
+  throw new RpcError(RpcStatus.UNAUTHENTICATED, reason);
+}
+
+/** One side of one handshake. Every method throws an RpcError UNAUTHENTICATED if the peer is not acceptable. */
+export class Exchange {
+  readonly #node: LocalNode;
+  readonly #side: Side;
+  readonly #other: Side;
+  readonly #isEncrypted: boolean;
+  readonly #certificate: PeerIdentity | undefined;
+  /** The membership secret that this node's hello names. */
+  readonly #secret: string | undefined;
+  /** The cluster key in use; undefined over TLS. */
+  #key: { readonly id: string; readonly bytes: Uint8Array } | undefined;
+  readonly #hellos = { client: noBytes, server: noBytes };
+  #theirs!: NodeHello;
+
+  constructor(node: LocalNode, side: Side, isEncrypted: boolean, certificate?: PeerIdentity) {
+    this.#node = node;
+    this.#side = side;
+    this.#other = side === "client" ? "server" : "client";
+    this.#isEncrypted = isEncrypted;
+    this.#certificate = certificate;
+    this.#secret = node.directory?.secret;
+  }
+
+  /** The ID of the cluster key in use; undefined over TLS. */
+  get keyId(): string | undefined {
+    return this.#key?.id;
+  }
+
+  get #application(): string {
+    return this.#node.application ?? defaultApplication;
+  }
+
+  createHello(fields: Partial<Pick<NodeHello, "To" | "IsProbe">> = {}): Uint8Array {
+    const { me, memberKey, directory, version, raft, dataLimit } = this.#node;
+    if (this.#side === "client") this.#useKey(getClusterKey(this.#node)?.id ?? "");
+    return (this.#hellos[this.#side] = encodeMessage(NodeHelloCodec, {
+      Protocol: protocolVersion,
+      ClusterId: directory?.clusterId ?? "",
+      PublicKey: memberKey.publicKey,
+      Member: me + 1,
+      KeyId: this.#side === "client" ? (this.keyId ?? "") : "",
+      Random: randomBytes(randomBytesCount),
+      Version: version ?? "",
+      KnownVersion: raft?.knownVersion ?? 1,
+      MaxDataBytes: dataLimit?.maxOwnBytes ?? 0,
+      SecretId: this.#secret === undefined ? "" : getSecretId(this.#secret),
+      IsCppCompatible: directory?.isCppCompatible ?? false,
+      Application: this.#application,
+      ...fields,
+    }));
+  }
+
+  /** Checks everything that needs no proof. */
+  readHello(bytes: Uint8Array): NodeHello {
+    if (bytes.length > maxHelloBytes) reject(`hello message exceeds ${maxHelloBytes} bytes`);
+    // Copy the bytes: they are a view of the receive buffer, which will be reused.
+    const hello = decodeHello((this.#hellos[this.#other] = Uint8Array.from(bytes)));
+    const { me, directory, raft } = this.#node;
+    if (this.#side === "server") this.#useKey(hello.KeyId);
+    if (this.#isEncrypted) this.#checkCertificate();
+    if (hello.Application !== this.#application) {
+      const [theirs, own] = [hello.Application, this.#application].map((it) => JSON.stringify(it));
+      reject(
+        `the nodes run different applications: the ${this.#other} runs ${theirs}, and the ${this.#side} runs ${own}. Check the peer addresses`,
+      );
+    }
+    const ours = directory?.clusterId;
+    if (hello.ClusterId !== "" && ours !== undefined && hello.ClusterId !== ours)
+      reject(describeClusterMismatch(hello.ClusterId, ours));
+    if (me >= 0 && hello.Member === me + 1) reject(`client and server are both node ${me}`);
+    const version = raft?.clusterVersion ?? 1;
+    if (hello.KnownVersion < version) {
+      const supports = `the ${this.#other} supports only up to ${hello.KnownVersion}`;
+      reject(`the cluster version is ${version}, but ${supports}: upgrade its binary`);
+    }
+    return (this.#theirs = hello);
+  }
+
+  createProof(): NodeProof {
+    const transcript = this.#getTranscript(this.#side);
+    const secret = this.#node.directory?.findSecret(this.#theirs.SecretId);
+    return {
+      ClusterKey: this.#key ? computeMac(this.#key.bytes, "cluster key", transcript) : noBytes,
+      Signature: this.#node.memberKey.sign(transcript),
+      Secret: secret === undefined ? noBytes : computeMac(secret, "membership", transcript),
+    };
+  }
+
+  verifyProof(proof: NodeProof | null | undefined): Peer {
+    const hello = this.#theirs;
+    const transcript = this.#getTranscript(this.#other);
+    const proves = (secret: string | Uint8Array, purpose: string, mac?: Uint8Array | null) =>
+      isSameMac(computeMac(secret, purpose, transcript), mac ?? noBytes);
+    if (this.#key !== undefined && !proves(this.#key.bytes, "cluster key", proof?.ClusterKey))
+      reject(`the ${this.#other} failed to prove that it has the cluster key`);
+    if (!verifySignature(hello.PublicKey, transcript, proof?.Signature ?? noBytes))
+      reject(`the ${this.#other} failed to prove that it has its member key`);
+    const secret = this.#secret;
+    const knowsSecret = secret !== undefined && proves(secret, "membership", proof?.Secret);
+    const shared = [hello.SecretId, ...(knowsSecret ? [getSecretId(secret)] : [])];
+    return {
+      id: hello.Member - 1,
+      publicKey: hello.PublicKey,
+      clusterId: hello.ClusterId || undefined,
+      certificateId: getCertificateNodeIds(this.#certificate)[0],
+      secret: knowsSecret ? secret : undefined,
+      secretNumber: Math.max(
+        ...shared.map((id) => this.#node.directory?.getSecretNumber(id) ?? -1),
+      ),
+      isCppCompatible: hello.IsCppCompatible,
+      knownVersion: hello.KnownVersion,
+    };
+  }
+
+  #useKey(id: string): void {
+    if (this.#isEncrypted) return;
+    const key = getClusterKey(this.#node);
+    if (key === null) reject(`the ${this.#side} has no cluster key, and accepts only TLS peers`);
+    const bytes = key.find(id) ?? reject("client and server have different cluster keys");
+    this.#key = { id, bytes };
+  }
+
+  #checkCertificate(): void {
+    const { me, directory, readRevocationList } = this.#node;
+    if (hasSharedSecret(this.#certificate)) return;
+    const untrusted = this.#certificate?.authorizationError;
+    if (untrusted !== undefined) {
+      const clock = `current time on node ${me}: ${new Date().toISOString()}`;
+      reject(`${this.#other} certificate is not trusted: ${untrusted} (${clock})`);
+    }
+    if (getCertificateNodeIds(this.#certificate).length === 0)
+      reject(`the ${this.#other} has no node certificate: create one with "mprpc cert node"`);
+    if (directory && readRevocationList) directory.revocationList = readRevocationList();
+  }
+
+  /** Both hellos contain a nonce, which prevents replay. The prover's side prevents reflection. */
+  #getTranscript(prover: Side): Uint8Array {
+    const { client, server } = this.#hellos;
+    const head = Buffer.from(`mprpc-raft handshake ${prover} ${client.length}\n`);
+    return Buffer.concat([head, client, server]);
+  }
+}
+
+function decodeHello(bytes: Uint8Array): NodeHello {
+  let hello: NodeHello;
+  try {
+    hello = NodeHelloCodec.decode(bytes);
+  } catch {
+    reject("failed to decode hello message");
+  }
+  if (hello.Protocol !== protocolVersion)
+    reject(`handshake version mismatch: received ${hello.Protocol}, expected ${protocolVersion}`);
+  if (hello.Random.length !== randomBytesCount)
+    reject(`hello message must contain ${randomBytesCount} random bytes`);
+  if (hello.ClusterId !== "" && !isClusterId(hello.ClusterId)) reject("malformed cluster ID");
+  return hello;
+}
+
+export function encodeIntroduction({ introduce }: LocalNode, to: Peer): EncodedIntroduction {
+  const { addresses, members } = introduce?.(to) ?? noIntroduction;
+  return { Addresses: [...addresses], Members: members ? encodeMembers(members) : noBytes };
+}
+
+/** @throws RpcError UNAUTHENTICATED if the member list is malformed. */
+export function decodeIntroduction(
+  sent: EncodedIntroduction | null | undefined,
+  from: Peer,
+): Introduction {
+  const addresses = sent?.Addresses ?? [];
+  if (!sent?.Members?.length) return { addresses, members: null };
+  try {
+    const members = decodeMembers(sent.Members);
+    // The peer may have adopted a cluster since it sent its hello.
+    const isCurrent = members.clusterId === from.clusterId;
+    if (isWellFormed(members)) return { addresses, members: isCurrent ? members : null };
+  } catch {
+    // Rejected below.
+  }
+  return reject("malformed member list");
+}
+
+/** May also throw, for a value that is not even an object with arrays. */
+function isWellFormed(list: Members): boolean {
+  return (
+    [list.index, list.nextId, ...list.oldVoters].every(isCount) &&
+    list.members.every(({ id, addresses }) => isCount(id) && addresses.every(isText)) &&
+    [list.secrets ?? [], list.revokedCertificates ?? []].every((texts) => texts.every(isText))
+  );
+}
+
+function isText(value: unknown): boolean {
+  return typeof value === "string";
+}

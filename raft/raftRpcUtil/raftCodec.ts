@@ -1,0 +1,175 @@
+import { rpcLimits } from "../../rpc/options.js";
+import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import { noBytes } from "../../lib/bytes.js";
+import { handCodec, writeBorrowedBytes, tag, writeNumber } from "../../rpc/handCodec.js";
+import type { Codec } from "../../rpc/service.js";
+import type { MessageReader } from "../../rpc/protobuf/messageReader.js";
+import { maxVarintBytes, varintBytes, varintFieldBytes } from "../../lib/varint.js";
+import type { AppendEntries, AppendEntriesReply, LogEntry } from "../core/types.js";
+
+/*
+ * Hand-written codecs for the replication hot path: AppendEntriesArgs and AppendEntriesReply in raftRPC.proto. They
+ * encode and decode the core's types directly. A property test checks them against protobufjs.
+ */
+
+const commandTag = tag.bytes1;
+const logTermTag = tag.varint2;
+const logIndexTag = tag.varint3;
+const typeTag = tag.varint4;
+
+/**
+ * Maximum encoded size of a single-entry AppendEntries, excluding the command: six tagged integers of up to 9 bytes,
+ * `admits` with up to 11, and the entry's two integers and two length prefixes.
+ */
+export const appendOverheadBytes = 6 * 9 + 11 + 2 * 9 + 2 * 6;
+
+/** The `AppState` of a voting node. C++ nodes ignore a successful reply with any other state. */
+const appStateNormal = 1;
+
+/**
+ * Creates the codec for one Raft group. It caches the most recently encoded entries, because a leader sends the same
+ * entries to all followers.
+ */
+export function newAppendEntriesCodec(): Codec<AppendEntries> {
+  const encoder = new EntriesEncoder();
+  return handCodec(
+    "AppendEntriesArgs",
+    (request, writer) => {
+      writeNumber(writer, tag.varint1, request.term);
+      writeNumber(writer, tag.varint2, request.from);
+      writeNumber(writer, tag.varint3, request.prevLogIndex);
+      writeNumber(writer, tag.varint4, request.prevLogTerm);
+      encoder.write(request.entries, writer);
+      writeNumber(writer, tag.varint6, request.leaderCommit);
+      writeNumber(writer, tag.varint7, request.admits);
+    },
+    readAppendEntries,
+    { keepsBytes: true },
+  );
+}
+
+export const appendEntriesReplyCodec = handCodec<AppendEntriesReply>(
+  "AppendEntriesReply",
+  (reply, writer) => {
+    writeNumber(writer, tag.varint1, reply.term);
+    if (reply.success) writer.uint32(tag.varint2).bool(true);
+    writeNumber(writer, tag.varint3, reply.updateNextIndex);
+    if (reply.joining === undefined) writeNumber(writer, tag.varint4, appStateNormal);
+    else writeNumber(writer, tag.varint5, reply.joining);
+    if (reply.avoidLeadership === true) writer.uint32(tag.varint6).bool(true);
+  },
+  readAppendEntriesReply,
+);
+
+class EntriesEncoder {
+  #entries: readonly LogEntry[] = [];
+  #bytes: Uint8Array = noBytes;
+
+  write(entries: readonly LogEntry[], writer: ByteWriter): void {
+    if (entries.length === 0) return;
+    if (entries !== this.#entries) {
+      if (entries.some(isLarge)) {
+        for (const entry of entries) writeEntry(writer, entry);
+        return;
+      }
+      this.#entries = entries;
+      this.#bytes = encodeEntries(entries);
+    }
+    writer.raw(this.#bytes);
+  }
+}
+
+/** Large commands are sent zero-copy instead of being cached. */
+function isLarge({ command }: LogEntry): boolean {
+  return command.length >= rpcLimits.minZeroCopyBytes;
+}
+
+function encodeEntries(entries: readonly LogEntry[]): Uint8Array {
+  let size = 0;
+  for (const entry of entries) size += withPrefix(entrySize(entry));
+  // The writer reserves space for a maximum-length varint before writing any integer.
+  const writer = new ByteWriter(size + maxVarintBytes);
+  for (const entry of entries) writeEntry(writer, entry);
+  return writer.take();
+}
+
+function entrySize({ command, term, index, type = 0 }: LogEntry): number {
+  const commandSize = command.length === 0 ? 0 : withPrefix(command.length);
+  return commandSize + varintFieldBytes(term) + varintFieldBytes(index) + varintFieldBytes(type);
+}
+
+/** Adds the size of the tag and the length prefix. */
+function withPrefix(size: number): number {
+  return 1 + varintBytes(size) + size;
+}
+
+function writeEntry(writer: ByteWriter, entry: LogEntry): void {
+  writer.uint32(tag.bytes5).uint32(entrySize(entry));
+  writeBorrowedBytes(writer, commandTag, entry.command);
+  writeNumber(writer, logTermTag, entry.term);
+  writeNumber(writer, logIndexTag, entry.index);
+  writeNumber(writer, typeTag, entry.type);
+}
+
+function readAppendEntries(reader: MessageReader): AppendEntries {
+  let term = 0;
+  let from = 0;
+  let prevLogIndex = 0;
+  let prevLogTerm = 0;
+  let leaderCommit = 0;
+  let admits: number | undefined;
+  const entries: LogEntry[] = [];
+  while (reader.pos < reader.len) {
+    const field = reader.tag();
+    if (field === tag.bytes5) entries.push(readEntry(reader));
+    else if (field === tag.varint1) term = reader.int64();
+    else if (field === tag.varint2) from = reader.int32();
+    else if (field === tag.varint3) prevLogIndex = reader.int64();
+    else if (field === tag.varint4) prevLogTerm = reader.int64();
+    else if (field === tag.varint6) leaderCommit = reader.int64();
+    else if (field === tag.varint7) admits = reader.int64();
+    else reader.skipType(field & 7);
+  }
+  const type = "AppendEntries";
+  return { type, term, from, prevLogIndex, prevLogTerm, entries, leaderCommit, admits };
+}
+
+function readEntry(reader: MessageReader): LogEntry {
+  const end = reader.uint32() + reader.pos;
+  if (end > reader.len) throw new RangeError("entry extends past the end of the message");
+  let command: Uint8Array = noBytes;
+  let term = 0;
+  let index = 0;
+  let type = 0;
+  while (reader.pos < end) {
+    const field = reader.tag();
+    if (field === commandTag) command = reader.plainBytes();
+    else if (field === logTermTag) term = reader.int64();
+    else if (field === logIndexTag) index = reader.int64();
+    else if (field === typeTag) type = reader.int32();
+    else reader.skipType(field & 7);
+  }
+  if (reader.pos !== end) throw new RangeError("field extends past the end of its entry");
+  return type === 0 ? { index, term, command } : { index, term, command, type };
+}
+
+function readAppendEntriesReply(reader: MessageReader): AppendEntriesReply {
+  let term = 0;
+  let success = false;
+  let updateNextIndex = 0;
+  let appState = 0;
+  let joining: number | undefined;
+  let avoidLeadership: boolean | undefined;
+  while (reader.pos < reader.len) {
+    const field = reader.tag();
+    if (field === tag.varint1) term = reader.int64();
+    else if (field === tag.varint2) success = reader.bool();
+    else if (field === tag.varint3) updateNextIndex = reader.int64();
+    else if (field === tag.varint4) appState = reader.int32();
+    else if (field === tag.varint5) joining = reader.int64();
+    else if (field === tag.varint6) avoidLeadership = reader.bool() || undefined;
+    else reader.skipType(field & 7);
+  }
+  success &&= appState === appStateNormal || joining !== undefined;
+  return { type: "AppendEntriesReply", term, success, updateNextIndex, joining, avoidLeadership };
+}

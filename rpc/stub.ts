@@ -1,0 +1,55 @@
+/** Runtime helpers for generated stubs and services. */
+import { MprpcController, type CallOptions } from "./mprpcController.js";
+import type { MethodDescriptor, UnaryChannel } from "./service.js";
+import { RpcError, RpcStatus } from "./status.js";
+
+/** Performs a unary call. Rejects with an RpcError on failure. @internal */
+export function callUnary<Req, Res>(
+  channel: UnaryChannel,
+  method: MethodDescriptor<Req, Res>,
+  request: Req,
+  options?: MprpcController | CallOptions,
+): Promise<Res> {
+  const controller = options instanceof MprpcController ? options : new MprpcController(options);
+  return new Promise((resolve, reject) => {
+    channel.callMethod(method, controller, request, (response) => {
+      controller.settleReplyMetadata();
+      if (response === null) reject(controller.error());
+      else resolve(response);
+    });
+  });
+}
+
+/** Passes a handler's result to `done`, awaiting it first if it is a promise. @internal */
+export function settle(
+  result: unknown,
+  controller: MprpcController,
+  done: (response: unknown) => void,
+): void {
+  if (isThenable(result)) void settleLater(result, controller, done);
+  else done(result);
+}
+
+/** Accepts any thenable, because several database libraries' query builders are not real promises. */
+function isThenable(result: unknown): result is PromiseLike<unknown> {
+  return typeof (result as Partial<PromiseLike<unknown>> | null | undefined)?.then === "function";
+}
+
+async function settleLater(
+  result: PromiseLike<unknown>,
+  controller: MprpcController,
+  done: (response: unknown) => void,
+): Promise<void> {
+  let response: unknown = null;
+  try {
+    response = await result;
+  } catch (thrown) {
+    controller.setThrown(thrown);
+  }
+  done(response);
+}
+
+/** @internal */
+export function unimplemented(serviceName: string, methodName: string): never {
+  throw new RpcError(RpcStatus.UNIMPLEMENTED, `${serviceName}.${methodName} is not implemented`);
+}
