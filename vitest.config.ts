@@ -4,36 +4,23 @@ import { defineConfig } from "vitest/config";
 delete process.env["NODE_EXTRA_CA_CERTS"];
 
 const all = ["test/**/*.test.ts"];
+/** These start many clusters, inject faults, attack servers, or drive a browser or etcd's programs. */
+const slow = ["test/**/*.slow.test.ts"];
 /** The server simulation replaces its process's global timers. */
 const withoutTimers = ["test/sim/{servers,labs/kv}/*.test.ts"];
-/** The slow tests: they start many clusters, inject faults, attack servers, or drive a browser or etcd's programs. */
-const clusters = [
-  "test/{process,security,ui}/**/*.test.ts",
-  "test/cli/{cert,doctor,import,kvCluster,member,top,users}.test.ts",
-  "test/clerk/identity.test.ts",
-  "test/raft/persister/proof/*.test.ts",
-  "test/linearizability/limits.test.ts",
-  "test/rpc/{fuzz/handshakeFuzz,http2/floods,server/fairness}.test.ts",
-  "test/formats/formats.test.ts",
-  "test/embed/{operating,startReplica,stateMachine}.test.ts",
-  "test/rpc/{gen/fullNames,gen/imports,gen/int64,generators/generators,http/gateway}.test.ts",
-  "test/kvserver/{access/access,service/largeRequests,service/survival}.test.ts",
-  "test/kvserver/admin/{findings,keys,loadMeter,startup}.test.ts",
-  "test/kvserver/etcd/{certificates,etcdctl,gateway,httpPages,kvService,leaderCheck,likeEtcd,limits,methods,permissions,rangeStream,watches}.test.ts",
-];
 const files: Readonly<Record<string, string[]>> = {
   test: all,
   /** `npm test`: excludes the files of `npm run test:clusters`. */
   quick: all,
-  clusters,
+  clusters: slow,
   /** Interop with C++ nodes. Requires a C++ compiler; see `npm run test:interop`. */
-  interop: ["test/interop/**/*.interop.ts"],
+  interop: ["test/system/interop/**/*.interop.ts"],
   /** The packed and installed package, and the commands of the guides; see `npm run test:package`. */
-  package: ["test/package/*.package.ts"],
+  package: ["test/system/package/*.package.ts"],
   /** Other people's programs for etcd, against a cluster; see `npm run test:ecosystem`. */
-  ecosystem: ["test/ecosystem/*.ecosystem.ts"],
+  ecosystem: ["test/system/ecosystem/*.ecosystem.ts"],
   /** Nodes in network namespaces. Requires `unshare --net`; see `npm run soak -- network`. */
-  netns: ["test/process/network/*.netns.ts"],
+  netns: ["test/system/processes/network/*.netns.ts"],
 };
 
 export default defineConfig(({ mode }) => ({
@@ -43,7 +30,7 @@ export default defineConfig(({ mode }) => ({
     hookTimeout: 300_000,
     // Many tests mostly wait, so four workers keep two cores busy.
     maxWorkers: 4,
-    globalSetup: mode === "package" ? "test/package/install.ts" : "test/support/nodeBundle.ts",
+    globalSetup: mode === "package" ? "test/system/package/install.ts" : "test/support/nodeBundle.ts",
     setupFiles: "test/support/setup.ts",
     projects: [
       {
@@ -52,7 +39,7 @@ export default defineConfig(({ mode }) => ({
         test: {
           name: "shared",
           include: files[mode]!,
-          exclude: [...withoutTimers, ...(mode === "quick" ? clusters : [])],
+          exclude: [...withoutTimers, ...(mode === "quick" ? slow : [])],
           isolate: false,
         },
       },

@@ -31,16 +31,16 @@ const groups = {
       vitest(
         "COST_RUNS",
         20,
-        "COST_CALLS=${COST_CALLS:-300} vitest run --reporter verbose test/security/cost/cost.test.ts",
+        "COST_CALLS=${COST_CALLS:-300} vitest run --reporter verbose test/system/security/cost/cost.slow.test.ts",
       ),
       "sends expensive requests to every method, and counts work and memory",
     ],
     kill: [
-      vitest("KILLS", 100, "vitest run test/process/killLoop.test.ts"),
+      vitest("KILLS", 100, "vitest run test/system/processes/killLoop.slow.test.ts"),
       "kills nodes under load",
     ],
     members: [
-      vitest("MEMBER_ROUNDS", 3, "vitest run test/process/replaceAll.test.ts"),
+      vitest("MEMBER_ROUNDS", 3, "vitest run test/system/processes/replaceAll.slow.test.ts"),
       "replaces every node under load",
     ],
     network: [
@@ -52,7 +52,7 @@ const groups = {
       "drops connections during calls",
     ],
     interop: [
-      vitest("INTEROP_SECONDS", 240, "sh test/interop/run.sh test/interop/soak.interop.ts"),
+      vitest("INTEROP_SECONDS", 240, "sh test/system/interop/run.sh test/system/interop/soak.interop.ts"),
       "clusters with C++ nodes under load and faults",
     ],
   },

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { run } from "../kvserver/data/support.js";
+import { run } from "../cluster/backup/support.js";
 
 describe("mprpc data argument parsing", () => {
   test.each([

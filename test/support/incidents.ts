@@ -5,7 +5,7 @@ import path from "node:path";
 import { CertificateAuthority } from "../../cli/cert/certificateAuthority.js";
 import { writeIdentity } from "../../cli/cert/identityDirectory.js";
 import { readCertificateId } from "./nodeIdentity.js";
-import { FailingDisk } from "../process/failingDisk.js";
+import { FailingDisk } from "../system/processes/failingDisk.js";
 import { callPauseMs } from "./eventually.js";
 import { mprpcScript, ProcessCluster } from "./processCluster.js";
 import { BackgroundLoad } from "./backgroundLoad.js";

@@ -15,8 +15,8 @@ export default async function bundleNode(): Promise<void> {
   const { outputFiles } = await build({
     stdin: {
       contents: `
-        import { runProcess } from "./lib/commandLine.js";
-        import { command } from "./kvserver/process/serverCommand.js";
+        import { runProcess } from "./cli/commandLine.js";
+        import { command } from "./cli/server/serverCommand.js";
         import { SkipList } from "./kvserver/skipList.js";
         import { Raft } from "./raft/raft.js";
         globalThis.changeProgram?.({ Raft, SkipList });

@@ -10,8 +10,8 @@ import { formatConfigFile } from "../../config/index.js";
 
 import { freePorts } from "./freePorts.js";
 import { ClusterKey } from "../../raft/handshake/clusterKey.js";
-import { cppHost, CppNode, fastStartup, type CppNodeOptions } from "../interop/cppProcesses.js";
-import type { NamespaceNetwork } from "../process/network/namespaceNetwork.js";
+import { cppHost, CppNode, fastStartup, type CppNodeOptions } from "../system/interop/cppProcesses.js";
+import type { NamespaceNetwork } from "../system/processes/network/namespaceNetwork.js";
 import { eventually, waitTimeoutMs } from "./eventually.js";
 import { runInTerminal } from "./terminal.js";
 
@@ -52,7 +52,7 @@ export interface NodeProcess {
   errors: string;
 }
 
-/** `cpp`: the C++ node built from `test/interop/cpp/`; `js`: this implementation. */
+/** `cpp`: the C++ node built from `test/system/interop/cpp/`; `js`: this implementation. */
 export type Kind = "cpp" | "js";
 
 export interface ProcessClusterOptions {

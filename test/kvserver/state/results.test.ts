@@ -24,7 +24,7 @@ import { createRead } from "../../../proto/keyValueParts.js";
 import { SkipList } from "../../../kvserver/skipList.js";
 import { ModelStore } from "../../support/modelStore.js";
 import { bytes, decodedResults, noLimits } from "../commands.js";
-import { emptyPut } from "../../linearizability/revisions/handMade.js";
+import { emptyPut } from "../../support/linearizability/revisions/handMade.js";
 
 const readOf = (fields: Partial<RangeRead>): RangeRead => ({
   ...createRead(noBytes, endOfKeys),

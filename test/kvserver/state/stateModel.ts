@@ -1,11 +1,11 @@
 import { toLatin1, noBytes } from "../../../lib/bytes.js";
 import { OperationKind, Outcome, type KvOperation, type Txn } from "../../../proto/keyValue.js";
-import type { Item, State } from "../../linearizability/revisions/changeLog.js";
+import type { Item, State } from "../../support/linearizability/revisions/changeLog.js";
 import {
   applyTransaction,
   deleteLeased,
   type Effect,
-} from "../../linearizability/revisions/transactionModel.js";
+} from "../../support/linearizability/revisions/transactionModel.js";
 
 const { put, grant, revoke, compact } = OperationKind;
 

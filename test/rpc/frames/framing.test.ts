@@ -20,7 +20,7 @@ import {
 import { V1ReplyReader } from "../../../rpc/v1/v1Replies.js";
 import { bytes, hex } from "../support.js";
 import { frame, replyFrame } from "../wireFrames.js";
-import { vectors } from "../../interop/vectorFiles.js";
+import { vectors } from "../../system/interop/vectorFiles.js";
 
 const limits = { maxHeaderBytes: 16_384, maxBodyBytes: 1 << 20 };
 

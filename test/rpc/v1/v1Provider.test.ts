@@ -81,7 +81,7 @@ describe("a provider with a protocol v1 client", () => {
       readonly requestHex: string;
       readonly responseHex: string | null;
     }
-    const { vectors } = JSON.parse(readFileSync("test/interop/vectors/wire.json", "utf8")) as {
+    const { vectors } = JSON.parse(readFileSync("test/system/interop/vectors/wire.json", "utf8")) as {
       vectors: WireVector[];
     };
     const vector = vectors.find(({ method }) => method === "PutAppend")!;

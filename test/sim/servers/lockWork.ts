@@ -1,5 +1,5 @@
 import { ClerkError, type Clerk, type Lock } from "../../../clerk/index.js";
-import type { FencedWrite } from "../../linearizability/revisions/exclusion.js";
+import type { FencedWrite } from "../../support/linearizability/revisions/exclusion.js";
 import type { Prng } from "../../support/prng.js";
 
 const name = "shared";

@@ -10,11 +10,11 @@ import {
   drawVerdict,
   explain,
   HistoryRecorder,
-} from "../../linearizability/index.js";
-import { CallRecorder } from "../../linearizability/revisions/callRecorder.js";
-import { ChangeLog } from "../../linearizability/revisions/changeLog.js";
-import { checkExclusion, fencedSpans } from "../../linearizability/revisions/exclusion.js";
-import { checkTransactions } from "../../linearizability/revisions/transactions.js";
+} from "../../support/linearizability/index.js";
+import { CallRecorder } from "../../support/linearizability/revisions/callRecorder.js";
+import { ChangeLog } from "../../support/linearizability/revisions/changeLog.js";
+import { checkExclusion, fencedSpans } from "../../support/linearizability/revisions/exclusion.js";
+import { checkTransactions } from "../../support/linearizability/revisions/transactions.js";
 import type { Prng } from "../../support/prng.js";
 import type { NodeKind } from "../nodeKind.js";
 import type { SimCluster } from "../simCluster.js";

@@ -3,7 +3,7 @@ import { formatAddress } from "../../../lib/address.js";
 import type { Members } from "../../../raft/core/index.js";
 import type { LogEntry } from "../../../raft/core/index.js";
 import type { WalPersister } from "../../../raft/persister/walPersister.js";
-import type { CallRecorder } from "../../linearizability/revisions/callRecorder.js";
+import type { CallRecorder } from "../../support/linearizability/revisions/callRecorder.js";
 import { MemoryDisk, type DiskOpName } from "../../support/memoryDisk.js";
 import type { Prng } from "../../support/prng.js";
 import { DurableState } from "../durableState.js";

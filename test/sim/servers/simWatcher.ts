@@ -1,8 +1,8 @@
 import type { Clerk, WatchEvent } from "../../../clerk/index.js";
 import { ClerkError } from "../../../clerk/clerkError.js";
 import { prefixRange } from "../../../proto/keyValue.js";
-import type { ChangeLog } from "../../linearizability/revisions/changeLog.js";
-import { checkWatcher } from "../../linearizability/revisions/watchers.js";
+import type { ChangeLog } from "../../support/linearizability/revisions/changeLog.js";
+import { checkWatcher } from "../../support/linearizability/revisions/watchers.js";
 
 const retryMs = 100;
 

@@ -1,5 +1,5 @@
 import type { Clerk, KeyRange, Lease } from "../../../clerk/index.js";
-import type { LoggedChange } from "../../linearizability/revisions/changeLog.js";
+import type { LoggedChange } from "../../support/linearizability/revisions/changeLog.js";
 import type { Prng } from "../../support/prng.js";
 
 const works = [

@@ -6,7 +6,7 @@ import { createOperation } from "../../../proto/writeRequestCodec.js";
 import type { MethodDescriptor } from "../../../rpc/service.js";
 import type { CallOrigin } from "../../../rpc/mprpcController.js";
 import { sharedId } from "../../kvserver/cpp/v1Process.js";
-import type { HistoryRecorder } from "../../linearizability/index.js";
+import type { HistoryRecorder } from "../../support/linearizability/index.js";
 import type { Prng } from "../../support/prng.js";
 import { ordinaryUser } from "./accessWork.js";
 import { encoded, type Respond } from "./simChannel.js";

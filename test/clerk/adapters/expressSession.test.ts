@@ -1,0 +1,161 @@
+import { createServer, type Server } from "node:http";
+import { promisify } from "node:util";
+import session, { Cookie, type SessionData } from "express-session";
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { ClerkStore } from "../../../clerk/adapters/expressSession.js";
+import { startTestCluster, type TestCluster } from "../../../embed/testing/index.js";
+import { eventually } from "../../support/eventually.js";
+import { putMany } from "./support.js";
+import { listenOnLoopback } from "../../support/listen.js";
+
+declare module "express-session" {
+  interface SessionData {
+    user?: string;
+  }
+}
+
+let cluster: TestCluster;
+beforeAll(async () => (cluster = await startTestCluster({ nodes: 1 })));
+afterAll(() => cluster.close());
+
+const hourMs = 3_600_000;
+
+function dataOf(user: string, cookie: Partial<Cookie> = {}): SessionData {
+  return { cookie: Object.assign(new Cookie(), { originalMaxAge: null }, cookie), user };
+}
+
+/** Returns the promisified methods of a store. */
+function storeOf(prefix: string): Record<string, (...values: unknown[]) => Promise<unknown>> {
+  const store = new ClerkStore(cluster.clerk(), { prefix, ttlMs: hourMs });
+  const names = ["get", "set", "touch", "destroy", "clear", "length", "all"] as const;
+  return Object.fromEntries(
+    names.map((name) => [
+      name,
+      promisify(store[name] as (...values: unknown[]) => void).bind(store),
+    ]),
+  );
+}
+
+function ttlOf(key: string): Promise<number | undefined> {
+  return cluster
+    .clerk()
+    .getEntry(key)
+    .then((entry) => entry?.ttlMs);
+}
+
+test("set, get, destroy, all, length and clear follow the express-session store contract", async () => {
+  const store = storeOf("plain/");
+  expect(await store.get!("a")).toBe(null);
+  await store.set!("a", dataOf("Ada"));
+  await store.set!("b", dataOf("Barbara"));
+  expect(await store.get!("a")).toMatchObject({ user: "Ada" });
+  expect(await store.length!()).toBe(2);
+  expect(Object.keys((await store.all!()) as object)).toEqual(["a", "b"]);
+  await store.destroy!("a");
+  expect(await store.get!("a")).toBe(null);
+  await cluster.clerk().put("other", "1");
+  await store.clear!();
+  expect(await store.length!()).toBe(0);
+  expect(await cluster.clerk().getString("other")).toBe("1");
+});
+
+test("clear deletes more sessions than fit into a transaction", async () => {
+  const store = storeOf("many/");
+  await putMany(cluster.clerk(), "many/", 10_001);
+  await store.clear!();
+  expect(await store.length!()).toBe(0);
+});
+
+test("a session expires with its cookie, or after ttlMs if the cookie has no expiry", async () => {
+  const store = storeOf("ttl/");
+  await store.set!("a", dataOf("Ada"));
+  expect(await ttlOf("ttl/a")).toBeGreaterThan(hourMs / 2);
+  const expires = new Date(Date.now() + 10 * hourMs);
+  await store.set!("a", dataOf("Ada", { expires }));
+  expect(await ttlOf("ttl/a")).toBeGreaterThan(5 * hourMs);
+  await store.set!("a", dataOf("Ada", { expires: new Date(0) }));
+  expect(await store.get!("a")).toBe(null);
+});
+
+test("touch extends a session, preserves concurrent writes, and does not resurrect a deleted session", async () => {
+  const store = storeOf("touch/");
+  await store.set!("a", dataOf("Ada"));
+  const expires = new Date(Date.now() + 10 * hourMs);
+  await store.touch!("a", dataOf("what this server read before", { expires }));
+  expect(await store.get!("a")).toMatchObject({ user: "Ada" });
+  expect(await ttlOf("touch/a")).toBeGreaterThan(5 * hourMs);
+  await store.touch!("gone", dataOf("Ada"));
+  expect(await store.get!("gone")).toBe(null);
+});
+
+/** Creates a session whose cookie has a one-hour `maxAge` and expires in `leftMs`. */
+function rolling(user: string, leftMs: number): object {
+  return {
+    user,
+    cookie: { originalMaxAge: hourMs, expires: new Date(Date.now() + leftMs).toISOString() },
+  };
+}
+
+test("touch stores the renewed cookie, so that a later save does not expire the session", async () => {
+  const store = storeOf("rolling/");
+  await store.set!("a", rolling("Ada", hourMs / 10));
+  const renewed = rolling("Ada", hourMs);
+  await Promise.all([store.touch!("a", renewed), store.touch!("a", renewed)]);
+  const loaded = await store.get!("a");
+  expect(loaded).toEqual(renewed);
+  await store.set!("a", loaded);
+  expect(await ttlOf("rolling/a")).toBeGreaterThan(hourMs / 2);
+});
+
+test("a request that outlives its cookie saves a concurrently renewed session, but not an expired one", async () => {
+  const store = storeOf("slow/");
+  const renewed = rolling("Ada", hourMs);
+  await store.set!("a", renewed);
+  for (const id of ["a", "gone"]) await store.set!(id, rolling("Grace", -1));
+  expect(await store.all!()).toEqual({ a: { ...renewed, user: "Grace" } });
+  expect(await ttlOf("slow/a")).toBeGreaterThan(hourMs / 2);
+  expect(await store.length!()).toBe(1);
+});
+
+test("expired and malformed sessions are not served", async () => {
+  const store = storeOf("odd/");
+  await store.set!("a", dataOf("Ada"));
+  await cluster.clerk().put("odd/expired", JSON.stringify(rolling("Grace", -1)));
+  await cluster.clerk().put("odd/malformed", "{");
+  expect(await store.get!("expired")).toBe(null);
+  await expect(store.get!("malformed")).rejects.toThrow("odd/malformed");
+  expect(Object.keys((await store.all!()) as object)).toEqual(["a"]);
+});
+
+test("sessions can be regenerated and destroyed by requests", async () => {
+  const store = new ClerkStore(cluster.clerk(), { prefix: "web/" });
+  const sessions = session({ store, secret: "s", resave: false, saveUninitialized: false });
+  const server = createServer((request, response) =>
+    sessions(request as never, response as never, () => {
+      const visit = request as unknown as { session: session.Session & SessionData };
+      const answer = (): void => void response.end(visit.session?.user);
+      const logIn = (): void => {
+        visit.session.user = "Ada";
+        answer();
+      };
+      if (request.url === "/login") visit.session.regenerate(logIn);
+      else if (request.url === "/logout") visit.session.destroy(answer);
+      else answer();
+    }),
+  );
+  const url = await listen(server);
+  const login = await fetch(`${url}/login`);
+  // The response body completes only after the session is saved.
+  expect(await login.text()).toBe("Ada");
+  const cookie = login.headers.get("set-cookie")!.split(";")[0]!;
+  const visit = async (path: string): Promise<string> =>
+    (await fetch(`${url}${path}`, { headers: { cookie } })).text();
+  expect(await visit("/")).toBe("Ada");
+  await visit("/logout");
+  await eventually("the session is deleted", async () => (await visit("/")) === "");
+  server.close();
+});
+
+async function listen(server: Server): Promise<string> {
+  return `http://127.0.0.1:${await listenOnLoopback(server)}`;
+}

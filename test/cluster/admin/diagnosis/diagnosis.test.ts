@@ -1,0 +1,214 @@
+import { describe, expect, it, test } from "vitest";
+import { diagnose } from "../../../../cluster/admin/diagnosis/diagnosis.js";
+import { createStatuses } from "../status.js";
+
+const nowMs = Date.UTC(2030, 0, 1);
+const dayMs = 24 * 3600 * 1000;
+
+/** The status of a node whose certificate expires in `days` days. */
+function expiresIn(days: number) {
+  return { CertificateExpiresAtMs: nowMs + days * dayMs, CaExpiresAtMs: nowMs + 3000 * dayMs };
+}
+
+function findingsIn(...args: Parameters<typeof createStatuses>): string[] {
+  return diagnose(createStatuses(...args), nowMs).findings.map(
+    ({ id, severity, node }) => `${severity} ${id}${node === undefined ? "" : ` ${node}`}`,
+  );
+}
+
+function sentenceOf(...args: Parameters<typeof createStatuses>): string {
+  return diagnose(createStatuses(...args), nowMs).sentence;
+}
+
+/** Returns the remedy for the most severe finding. */
+function doNextIn(...args: Parameters<typeof createStatuses>): string {
+  return diagnose(createStatuses(...args), nowMs).findings[0]!.remedy;
+}
+
+function connection(Peer: string, CallsPerS: number, User = "") {
+  return { Peer, CallsPerS, User };
+}
+
+describe("the verdict", () => {
+  it("reports the fault tolerance", () => {
+    expect(diagnose(createStatuses(5), nowMs)).toEqual({
+      clusterId: "",
+      severity: "ok",
+      sentence: "Healthy. Tolerates 2 node failures.",
+      faultTolerance: 2,
+      findings: [],
+    });
+    expect(sentenceOf(3)).toBe("Healthy. Tolerates 1 node failure.");
+    expect(sentenceOf(2)).toBe("Healthy. Another node failure will cause an outage.");
+    expect(sentenceOf(1)).toContain("single-node cluster tolerates no node failure");
+  });
+
+  it("does not count learners", () => {
+    expect(sentenceOf(4, { Voters: [0, 1, 2], CommitIndex: 11 })).toBe(
+      "Healthy. Tolerates 1 node failure.",
+    );
+  });
+});
+
+describe("common incidents", () => {
+  test("a full disk", () => {
+    const isFull = { DiskIsLow: true };
+    expect(findingsIn(3, {}, isFull)).toEqual(["warning disk-full 1"]);
+    expect(findingsIn(3, isFull, isFull, isFull)[0]).toBe("critical disk-full 0");
+    expect(sentenceOf(3, isFull, isFull, isFull)).toBe(
+      "The disk of node 0 is full. Tolerates 1 node failure.",
+    );
+  });
+
+  test("a slow disk on one node", () => {
+    const slow = { Load: { SyncP50Ms: 80 } };
+    expect(findingsIn(3, {}, {}, slow)).toEqual(["warning disk-slow 2"]);
+    // All disks are equally slow, so none is an outlier.
+    expect(findingsIn(3, slow, slow, slow)).toEqual([]);
+  });
+
+  test("a certificate that has expired", () => {
+    expect(findingsIn(3, {}, expiresIn(-1))).toEqual(["critical certificate-expired 1"]);
+    expect(findingsIn(3, expiresIn(3), expiresIn(20), expiresIn(40))).toEqual([
+      "warning certificate-expiring 0",
+      "notice certificate-expiring 1",
+    ]);
+    // The peers only see the connection error.
+    expect(findingsIn(3, {}, "TLS with 10.0.0.2:1: certificate has expired")).toEqual([
+      "critical certificate-expired 1",
+    ]);
+    expect(sentenceOf(3, {}, {}, "certificate has expired")).toBe(
+      "The cluster is available, but the certificate of node 2 has expired. Another node failure will cause an outage.",
+    );
+  });
+
+  test("a certificate whose new files are invalid", () => {
+    // The node keeps using the old certificate but can no longer report its expiry.
+    expect(findingsIn(3, {}, { Insecure: false })).toEqual(["warning certificate-unreadable 1"]);
+  });
+
+  describe("a client that floods the cluster", () => {
+    const load = { Busy: 0.97, AllCallsPerS: 1000, AllBytesPerS: 2000 };
+    const quiet = { AllCallsPerS: 1000, AllBytesPerS: 2000 };
+    const other = connection("10.0.0.8:5000", 100);
+
+    it("is reported with its connections aggregated across all nodes", () => {
+      const cluster = createStatuses(
+        3,
+        { Load: { ...load, Clients: [connection("10.0.0.9:5000", 600), other] } },
+        { Load: { ...quiet, Clients: [connection("10.0.0.9:5001", 900)] } },
+      );
+      const [flood, ...more] = diagnose(cluster, nowMs).findings;
+      expect(more).toEqual([]);
+      expect(flood).toMatchObject({ id: "client-flood", severity: "warning", node: 0 });
+      expect(flood!.what).toBe("The client 10.0.0.9 is flooding the cluster");
+      expect(flood!.why).toContain("1,500 requests and 0 B per second over 2 connections, 75%");
+      expect(flood!.remedy).toContain('"ss -tnp sport = :5001" on 10.0.0.9');
+      expect(flood!.remedy).not.toContain("mprpc user set");
+    });
+
+    it("is reported by user name, with the command that sets a rate limit", () => {
+      const Clients = [connection("10.0.0.9:1", 450, "app"), connection("10.0.0.7:1", 450, "app")];
+      const [flood] = diagnose(createStatuses(3, { Load: { ...load, Clients } }), nowMs).findings;
+      expect(flood!.what).toBe("The user app is flooding the cluster");
+      expect(flood!.remedy).toContain('"mprpc user set app --requests N"');
+    });
+
+    it("is listed first, together with its likely effects", () => {
+      const Clients = [connection("10.0.0.9:5000", 900)];
+      const flooded = { ...load, Clients, Elections: 8, SyncP50Ms: 90 };
+      const seen = { Load: { Elections: 8 } };
+      const gone = "connect ECONNREFUSED";
+      const { findings } = diagnose(createStatuses(4, { Load: flooded }, seen, seen, gone), nowMs);
+      expect(findings.map(({ id }) => id)).toEqual(["client-flood", "node-down"]);
+      expect(findings[0]!.why).toContain(
+        "the disk of node 0 is slow; the cluster has held 8 elections",
+      );
+    });
+
+    it("is not reported while the nodes have spare capacity, or when the clients are not visible", () => {
+      const Clients = [connection("10.0.0.9:5000", 900)];
+      expect(findingsIn(3, { Load: { ...quiet, Clients } })).toEqual([]);
+      expect(findingsIn(3, { Load: load })).toEqual(["warning node-busy 0"]);
+      // A CPU-starved node is busy even with a single request.
+      const alone = { ...load, Clients: [connection("10.0.0.9:5000", 3)], AllCallsPerS: 3 };
+      expect(findingsIn(3, { Load: alone })).toEqual(["warning node-busy 0"]);
+      const half = { ...quiet, Clients, Busy: 0.6 };
+      const queue = [{ Name: "queue", P50Ms: 64 }];
+      expect(findingsIn(3, { Load: half })).toEqual([]);
+      expect(findingsIn(3, { Load: { ...half, Stages: queue } })).toEqual([
+        "warning client-flood 0",
+      ]);
+    });
+  });
+
+  test("two of five nodes down", () => {
+    const gone = "connect ECONNREFUSED";
+    expect(findingsIn(5, {}, {}, {}, gone, gone)).toEqual([
+      "warning node-down 3",
+      "warning node-down 4",
+    ]);
+    expect(sentenceOf(5, {}, {}, {}, gone, gone)).toBe(
+      "The cluster is available, but nodes 3 and 4 are not responding. Another node failure will cause an outage.",
+    );
+  });
+});
+
+it("detects frequent elections, but not when a single node has merely missed terms", () => {
+  const seen = { Load: { Elections: 8 } };
+  expect(findingsIn(3, seen, seen)).toEqual(["warning many-elections"]);
+  expect(findingsIn(3, seen)).toEqual([]);
+});
+
+it("prints the data and log locations, and the full certificate command", () => {
+  const stopped = doNextIn(3, { Directory: "/data/node0" }, {}, "connect ECONNREFUSED");
+  expect(stopped).toContain("if its machine is set up like the others: /data/node2");
+  expect(stopped).toContain("rebuilding-a-node");
+  expect(stopped).toContain("/data/node2.log");
+  const full = doNextIn(3, {}, { Directory: "/data/node1", DiskIsLow: true });
+  expect(full).toContain("/data/node1");
+  expect(doNextIn(3, {}, {}, "certificate has expired")).toContain(
+    '"mprpc cert node DIR -f NODES -i 2"',
+  );
+});
+
+it("detects exhausted limits, lagging nodes, and nodes that the leader can't reach", () => {
+  expect(findingsIn(3, { Alarm: "NOSPACE" })).toEqual(["critical alarm-raised"]);
+  expect(findingsIn(3, { DataBytes: 850 })).toEqual(["warning data-full"]);
+  expect(findingsIn(3, { DataBytes: 1000 })).toEqual(["critical data-full"]);
+  expect(findingsIn(3, {}, { Load: { Connections: 90 } })).toEqual(["warning connections-full 1"]);
+  expect(findingsIn(3, {}, { KnownVersion: 3 })).toEqual(["notice mixed-versions"]);
+  const peers = [
+    { NodeId: 1, MatchIndex: 10 },
+    { NodeId: 2, MatchIndex: 10, Reachable: true },
+  ];
+  expect(findingsIn(3, { LastLogIndex: 50_000, Peers: peers })).toEqual([
+    "warning node-stalled 1",
+    "warning node-behind 2",
+  ]);
+});
+
+test("a node that is loading its state is reported with its progress", () => {
+  const loading = { Loading: "loading a snapshot (40%)" };
+  expect(findingsIn(3, {}, loading)).toEqual(["warning node-loading 1"]);
+  expect(sentenceOf(3, {}, loading)).toContain("but node 1 is loading a snapshot (40%).");
+  expect(findingsIn(3, loading)).toEqual(["critical node-loading 0"]);
+});
+
+test("a failed scheduled backup is reported with its reason", () => {
+  const BackupProblem = "the disk is full";
+  expect(findingsIn(3, {}, { BackupProblem })).toEqual(["warning backup-failed 1"]);
+});
+
+describe("divergent replicas", () => {
+  it("identifies the minority, which rebuilds itself", () => {
+    const knows = { DifferingNodes: [2] };
+    expect(findingsIn(3, knows, knows, knows)).toEqual(["warning replicas-differ"]);
+    expect(sentenceOf(3, knows)).toContain("the data on node 2 has diverged");
+  });
+
+  it("is critical when no majority agrees", () => {
+    const knows = { DifferingNodes: [0, 1, 2] };
+    expect(findingsIn(3, knows, knows, knows)).toEqual(["critical replicas-differ"]);
+  });
+});

@@ -1,0 +1,44 @@
+import { expect, test } from "vitest";
+import { buildOverview } from "../../../../cluster/admin/http/overview.js";
+import type { ClusterView } from "../../../../cluster/admin/clusterView.js";
+import type { NodeStatus } from "../../../../proto/nodeStatus.js";
+import { createStatuses } from "../status.js";
+
+/** Builds the overview as served by node 1. */
+function createOverview(nodes: readonly NodeStatus[]) {
+  const members = nodes.map(({ id, address }) => ({ id, addresses: [address], role: "voter" }));
+  const view = {
+    config: {
+      replica: { status: {}, raft: { id: 1, term: 1, members: { members }, committedMembers: {} } },
+    },
+    getLatest: () => ({ atMs: 100_000, nodes }),
+  };
+  return buildOverview(view as unknown as ClusterView, "admin");
+}
+
+test("leader-only metrics are unknown while the leader is unreachable", () => {
+  const { rates, nodes } = createOverview(createStatuses(3, "timed out"));
+  expect(rates.writesPerS).toBe(-1);
+  expect(nodes.map(({ lagEntries }) => lagEntries)).toEqual([-1, -1, -1]);
+});
+
+test("the lag of a node that the leader has never reached is unknown, as is unmeasured disk space", () => {
+  const Peers = [{ NodeId: 1, MatchIndex: 7, Reachable: true }, { NodeId: 2 }];
+  const { nodes } = createOverview(createStatuses(3, { Peers, DiskFreeBytes: 5 }, {}, "timed out"));
+  expect(nodes.map(({ lagEntries }) => lagEntries)).toEqual([0, 3, -1]);
+  expect(nodes.map(({ diskFreeBytes }) => diskFreeBytes)).toEqual([5, -1, -1]);
+});
+
+test("a node's start time does not depend on its wall clock", () => {
+  const nodes = createStatuses(2, { UptimeMs: 40_000, Load: { StartedMs: 9_000_000 } });
+  expect(createOverview(nodes).nodes[0]!.startedMs).toBe(60_000);
+});
+
+test("each node lists the links that it has probed, and one that has not responded lists none", () => {
+  const { nodes } = createOverview(createStatuses(3, {}, {}, "timed out"));
+  expect(nodes[0]!.links).toEqual([
+    { to: 1, problem: "" },
+    { to: 2, problem: "timed out" },
+  ]);
+  expect(nodes[2]!.links).toEqual([]);
+});

@@ -1,0 +1,146 @@
+import { setImmediate } from "node:timers/promises";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
+import { expect, test } from "vitest";
+import { createKvFactory } from "../../../kvserver/kvServer.js";
+import { kvDefaults } from "../../../kvserver/options.js";
+import { realEnvironment } from "../../../lib/environment.js";
+import { silentLogger } from "../../../lib/logger.js";
+import { AppliedState, type AppliedStateConfig } from "../../../cluster/replica/appliedState.js";
+import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
+import { snapshotState } from "../../../kvserver/state/stateSnapshot.js";
+import type { ApplyMsg, CommandMsg } from "../../../raft/applyMsg.js";
+import type { SnapshotReader } from "../../../raft/persister/persister.js";
+import { bytes, createCommand, createWrite } from "../../kvserver/commands.js";
+
+function put(key: string): Uint8Array {
+  return createCommand({ key: bytes(key), value: bytes("1") });
+}
+
+function command(index: number, key: string): CommandMsg {
+  return {
+    commandValid: true,
+    snapshotValid: false,
+    command: put(key),
+    commandIndex: index,
+    commandTerm: 1,
+  };
+}
+
+/** Creates a snapshot at index 9 that contains `keys`. `onRead` is called on each read. */
+function snapshot(keys: readonly string[], onRead: () => void): ApplyMsg {
+  const machine = new KvStateMachine();
+  keys.forEach((key, i) => machine.apply(put(key), i + 1));
+  const content = Buffer.concat([...snapshotState(machine)]);
+  const reader: SnapshotReader = {
+    meta: { index: 9, term: 1 },
+    size: content.length,
+    read: async (offset, length) => {
+      onRead();
+      return content.subarray(offset, offset + length);
+    },
+    close: async () => {},
+  };
+  return {
+    commandValid: false,
+    snapshotValid: true,
+    snapshotIndex: 9,
+    snapshotTerm: 1,
+    open: async () => reader,
+  };
+}
+
+const raft = {
+  condInstallSnapshot: () => true,
+  snapshot: async () => true,
+  recoveredCommitIndex: 0,
+};
+const hasCapacity = {
+  directory: "",
+  freeBytes: Infinity,
+  reserveBytes: 0,
+  resumeBytes: 0,
+  isLow: false,
+};
+
+function appliedState(
+  overrides: Partial<AppliedStateConfig<KvStateMachine>> = {},
+): AppliedState<KvStateMachine> {
+  return new AppliedState({
+    raft,
+    options: kvDefaults,
+    log: silentLogger,
+    environment: realEnvironment,
+    proposals: { take: () => undefined, applied() {}, installing() {} },
+    factory: createKvFactory(),
+    onProgress() {},
+    onCheck() {},
+    space: () => hasCapacity,
+    clock: { reached() {} },
+    ...overrides,
+  });
+}
+
+test("a Get during snapshot installation waits for the new state", async () => {
+  const state = appliedState();
+  await state.apply([command(1, "a"), command(2, "b")]);
+  const served: number[] = [];
+  const read = (): void => state.whenApplied(2, () => served.push(state.machine.keyCount));
+  read();
+  await state.apply([snapshot(["x", "y", "z"], read)]);
+  expect(served.length).toBeGreaterThan(1);
+  expect(new Set(served)).toEqual(new Set([2, 3]));
+});
+
+test("the old state is freed before the new one is read, because memory may not hold both", async () => {
+  setFlagsFromString("--expose-gc");
+  const collectGarbage = runInNewContext("gc") as () => void;
+  // The old state has been the source of a snapshot.
+  const state = appliedState({ options: { ...kvDefaults, snapshotLogBytes: 0 } });
+  await state.apply([command(1, "a"), command(2, "b")]);
+  expect(state.machine.keyCount).toBe(2);
+  const old = new WeakRef(state.machine.data);
+  await setImmediate();
+  const seen: (number | undefined)[] = [];
+  const served: string[] = [];
+  state.whenApplied(10, () => served.push(`${state.machine.keyCount} keys`));
+  const messages = [
+    snapshot(["x", "y", "z"], () => {
+      collectGarbage();
+      seen.push(old.deref()?.size);
+    }),
+    command(10, "last"),
+  ];
+  await state.apply(messages);
+  expect(seen).not.toEqual([]);
+  expect(new Set(seen)).toEqual(new Set([undefined]));
+  expect(state.lastApplied).toBe(10);
+  expect(served).toEqual(["4 keys"]);
+});
+
+test("a long replay yields to the event loop, and logs its progress", async () => {
+  const count = 5_000;
+  const lines: string[] = [];
+  let nowMs = 0;
+  const state = appliedState({
+    raft: { ...raft, recoveredCommitIndex: count },
+    environment: { ...realEnvironment, now: () => (nowMs += 60_000) },
+    log: { ...silentLogger, info: (_, text) => void lines.push(text) },
+  });
+  const applying = state.apply(Array.from({ length: count }, (_, i) => command(i + 1, "a")));
+  await setImmediate();
+  expect(state.lastApplied).toBeLessThan(count);
+  expect(state.loading).toBe(`replaying its log (entry ${state.lastApplied} of 5000)`);
+  await applying;
+  expect(state.loading).toBe("");
+  expect(lines[0]).toMatch(/^the node is replaying its log \(entry \d+ of 5000\)$/);
+});
+
+test("no backup is opened while an entry is partly applied", async () => {
+  const state = appliedState();
+  const operations = Array.from({ length: 1000 }, (_, i) => ({ key: bytes(`${i}`) }));
+  const applying = state.apply([{ ...command(1, ""), command: createWrite({ operations }) }]);
+  expect(state.snapshotForBackup()).toBeNull();
+  await applying;
+  expect(state.snapshotForBackup()).toMatchObject({ meta: { index: 1 } });
+});

@@ -1,0 +1,100 @@
+import { expect, it } from "vitest";
+import { unrestrictedUser } from "../../../kvserver/state/users/users.js";
+import { KVDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
+import { LoadMeter } from "../../../cluster/status/loadMeter.js";
+import { Histogram } from "../../../lib/histogram.js";
+import type { LoadStatus } from "../../../proto/nodeStatus.js";
+import { PutTimes } from "../../../raft/driver/proposalLatency.js";
+import { RpcProvider } from "../../../rpc/rpcProvider.js";
+import { eventually } from "../../support/eventually.js";
+import { Caller } from "../../kvserver/api/etcd/caller.js";
+import { closeAfterTest, startNodes } from "../../support/fixtures.js";
+
+it("does not count writes rejected by the storage limit as a flood", async () => {
+  const cluster = await startNodes(1, { maxDataBytes: 1 });
+  const clerk = cluster.clerk();
+  await clerk.put("x", "1");
+  const stopped = new AbortController();
+  const { signal } = stopped;
+  // Both writes are retried continuously.
+  const writing = ["y", "z"].map((key) => clerk.put(key, "1", { signal }).catch(() => {}));
+  const reads = 500;
+  const load = await eventually(
+    "a load report that includes the reads",
+    async (): Promise<LoadStatus | undefined> => {
+      for (let read = 0; read < reads; read++) await clerk.get("x");
+      const found = (await clerk.status())[0]?.status?.Load;
+      return found && found.ReadsPerS > 20 ? found : undefined;
+    },
+  );
+  expect(load.RejectedPerS).toBe(0);
+  stopped.abort();
+  await Promise.all(writing);
+});
+
+it("counts requests from etcd clients", async () => {
+  const cluster = await startNodes(1, {}, { etcd: true });
+  const caller = closeAfterTest(new Caller(cluster.etcdAddresses[0]!));
+  const clerk = cluster.clerk();
+  const reads = 100;
+  const load = await eventually("a load report that includes the reads", async () => {
+    for (let read = 0; read < reads; read++)
+      await caller.call(KVDescriptor, "Range", { key: Buffer.from("x") });
+    const [node] = await clerk.status();
+    const found = node?.status?.Load ?? undefined;
+    return found && found.ReadsPerS > 5 && found;
+  });
+  // The Clerk has only requested the status.
+  expect(load.Clients[0]!.CallsPerS).toBeGreaterThan(5);
+});
+
+function createMeter(
+  raft = { putTimes: new PutTimes(), term: 0 },
+  persister = { syncTimes: new Histogram(), syncingMs: 0 },
+  indexes = { committed: 0, applied: 0 },
+): LoadMeter {
+  const provider = new RpcProvider();
+  return new LoadMeter({
+    raft,
+    persister,
+    provider,
+    load: () => provider.load,
+    access: { getUserForOrigin: () => unrestrictedUser },
+    getActivity: () => ({ readCount: 0 }),
+    getIndexes: () => indexes,
+  });
+}
+
+it("reports an apply lag only for entries that were already committed at an earlier sample", async () => {
+  const indexes = { committed: 10, applied: 5 };
+  const meter = createMeter({ putTimes: new PutTimes(), term: 1 }, undefined, indexes);
+  await new Promise((resolve) => setTimeout(resolve, 5));
+  meter.advance();
+  expect(meter.report.ApplyLagMs).toBeGreaterThan(0);
+  expect(meter.report.AppliedPerS).toBe(0);
+  Object.assign(indexes, { committed: 20, applied: 10 });
+  meter.advance();
+  expect(meter.report.ApplyLagMs).toBe(0);
+  expect(meter.report.AppliedPerS).toBeGreaterThan(0);
+});
+
+it("reports one slow fsync as the median only if no other has completed", () => {
+  const persister = { syncTimes: new Histogram(), syncingMs: 300 };
+  const meter = createMeter(undefined, persister);
+  expect(meter.report.SyncP50Ms).toBe(300);
+  persister.syncTimes.observe(1, 10);
+  meter.advance();
+  expect(meter.report.SyncP50Ms).toBeLessThan(2);
+  expect(meter.report.SyncP99Ms).toBe(300);
+});
+
+it("counts elections only from the first term that a new node learns", () => {
+  const raft = { putTimes: new PutTimes(), term: 0 };
+  const meter = createMeter(raft);
+  const elections = [40, 40, 42].map((term) => {
+    raft.term = term;
+    meter.advance();
+    return meter.report.Elections;
+  });
+  expect(elections).toEqual([0, 0, 2]);
+});

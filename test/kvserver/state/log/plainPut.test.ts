@@ -1,0 +1,55 @@
+import fc from "fast-check";
+import { expect, test } from "vitest";
+import { decodeWrite, getRequestOffset } from "../../../../kvserver/state/log/entries.js";
+import { decodePlainPut } from "../../../../kvserver/state/log/plainPut.js";
+import { OperationKind } from "../../../../proto/keyValue.js";
+import { bytes, createWrite } from "../../commands.js";
+import { emptyPut } from "../../../support/linearizability/revisions/handMade.js";
+
+const ids = { clientId: bytes("client"), requestId: 300, firstUnfinished: 299 };
+const pair = { key: bytes("key"), value: new Uint8Array(500).fill(7) };
+
+test("parses a put as encoded by a Clerk", () => {
+  const command = createWrite({ ...ids, operations: [{ kind: OperationKind.put, ...pair }] });
+  expect(decodePlainPut(command)).toEqual({ ...ids, ...pair });
+});
+
+test("parses a put without a session", () => {
+  expect(decodePlainPut(createWrite({ operations: [pair] }))).toMatchObject(pair);
+});
+
+test.each([
+  { operations: [{ kind: OperationKind.append, ...pair }] },
+  { operations: [{ ...pair, ttlMs: 1 }] },
+  { operations: [{ ...pair }, { ...pair }] },
+  { operations: [{ ...pair }], otherwise: [{ ...pair }] },
+  { compares: [{ key: pair.key }], operations: [{ ...pair }] },
+  { operations: [{ ...pair, mustExist: true }] },
+])("falls back to the general decoder for %j", (request) => {
+  expect(decodePlainPut(createWrite({ ...ids, ...request }))).toBeNull();
+});
+
+/** A valid command with random bytes changed, inserted or removed. */
+const corrupted = fc
+  .array(fc.tuple(fc.nat(50), fc.nat(1), fc.array(fc.nat(255), { maxLength: 3 })), { maxLength: 3 })
+  .map((changes) => {
+    const valid = createWrite({ ...ids, operations: [{ ...pair, value: bytes("value") }] });
+    const [command, start] = [[...valid], getRequestOffset(valid)];
+    for (const [at, removed, added] of changes) command.splice(start + at, removed, ...added);
+    return Uint8Array.from(command);
+  });
+
+test("the fast path always agrees with the general decoder", () => {
+  fc.assert(
+    fc.property(corrupted, (command) => {
+      const put = decodePlainPut(command);
+      if (put === null) return;
+      const { key, value, ...session } = put;
+      const { operations, compares, otherwise, ...others } = decodeWrite(command);
+      expect(others).toMatchObject(session);
+      expect([compares, otherwise]).toEqual([[], []]);
+      expect(operations).toEqual([{ ...emptyPut, key, value }]);
+    }),
+    { numRuns: 2_000 },
+  );
+});

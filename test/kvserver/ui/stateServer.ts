@@ -1,0 +1,73 @@
+/**
+ * A fake admin server for UI development. It serves each recorded state under its own path, such as `/healthy/` or
+ * `/fullDisk/`.
+ */
+import { readFile } from "node:fs/promises";
+import { createServer, type Server, type ServerResponse } from "node:http";
+import { contentSecurityPolicy } from "../../../cluster/admin/http/adminServer.js";
+import { recordedState, stateNames } from "./recordedStates.js";
+import { keyPage, keyView, leases, prefixSize } from "./recordedStore.js";
+
+const types: Readonly<Record<string, string>> = {
+  "index.html": "text/html; charset=utf-8",
+  "main.js": "text/javascript",
+  "style.css": "text/css",
+};
+
+export function createStateServer(): Server {
+  return createServer(({ url = "/" }, response) => {
+    const { pathname, searchParams } = new URL(url, "http://localhost");
+    const [, state = "", ...rest] = pathname.split("/");
+    if (stateNames.includes(state)) void respond(state, rest.join("/"), searchParams, response);
+    else
+      sendHtml(response, stateNames.map((name) => `<p><a href="/${name}/">${name}</a>`).join(""));
+  });
+}
+
+async function respond(
+  state: string,
+  path: string,
+  parameters: URLSearchParams,
+  response: ServerResponse,
+): Promise<void> {
+  const recorded = recordedState(state);
+  const routes: Readonly<Record<string, () => unknown>> = {
+    "api/overview": () => recorded.overview,
+    "api/series": () => ({ points: recorded.points }),
+    "api/timeline": () => ({ events: recorded.events }),
+    "api/forecast": () => ({ forecasts: recorded.forecasts }),
+    "api/leases": () => leases(Date.now()),
+    "api/keys": () => keyPage(parameters),
+    "api/size": () => prefixSize(parameters),
+    "api/key": () => keyView(parameters),
+  };
+  if (path === "api/events") return stream(state, response);
+  const create = routes[path];
+  if (create === undefined) return sendFile(path || "index.html", response);
+  const body = create();
+  response.writeHead(body === null ? 404 : 200, { "content-type": "application/json" });
+  response.end(JSON.stringify(body ?? { error: "key not found" }));
+}
+
+function stream(state: string, response: ServerResponse): void {
+  response.writeHead(200, { "content-type": "text/event-stream" });
+  const send = (): void =>
+    void response.write(`data: ${JSON.stringify(recordedState(state).overview)}\n\n`);
+  send();
+  const timer = setInterval(send, 1000);
+  response.on("close", () => clearInterval(timer));
+}
+
+async function sendFile(name: string, response: ServerResponse): Promise<void> {
+  const type = types[name];
+  if (type === undefined) return void response.writeHead(404).end();
+  response.writeHead(200, {
+    "content-type": type,
+    "content-security-policy": contentSecurityPolicy,
+  });
+  response.end(await readFile(`dist/ui/${name}`));
+}
+
+function sendHtml(response: ServerResponse, html: string): void {
+  response.writeHead(200, { "content-type": "text/html" }).end(html);
+}

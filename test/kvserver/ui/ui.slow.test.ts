@@ -1,0 +1,243 @@
+import { readdirSync, statSync } from "node:fs";
+import type { Server } from "node:http";
+import type { Browser } from "playwright-core";
+import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import { maxListed } from "../../../kvserver/api/admin/storeApiTypes.js";
+import { eventually } from "../../support/eventually.js";
+import { chromiumPath, openPage, startBrowser } from "./browser.js";
+import { recordedState, stateNames } from "./recordedStates.js";
+import { keyView, leases } from "./recordedStore.js";
+import { createStateServer } from "./stateServer.js";
+import { listenOnLoopback } from "../../support/listen.js";
+
+test("the admin UI bundle is small enough for a slow connection", () => {
+  const sizes = readdirSync("dist/ui").map((name) => statSync(`dist/ui/${name}`).size);
+  expect(sizes.reduce((sum, size) => sum + size, 0)).toBeLessThan(120 * 1024);
+});
+
+describe.skipIf(chromiumPath === null)("the admin UI", () => {
+  let server: Server;
+  let browser: Browser;
+  let address: string;
+
+  beforeAll(async () => {
+    server = createStateServer();
+    address = `http://127.0.0.1:${await listenOnLoopback(server)}`;
+    browser = await startBrowser();
+  });
+
+  afterEach(async () => {
+    await Promise.all(browser.contexts().map((context) => context.close()));
+  });
+
+  afterAll(async () => {
+    await browser?.close();
+    server.closeAllConnections();
+    server.close();
+  });
+
+  test.each(stateNames)("shows the diagnosis first: %s", async (name) => {
+    const { page, warnings } = await openPage(browser, `${address}/${name}/`);
+    const { sentence, findings, verdict } = recordedState(name).overview;
+    await page.getByRole("heading", { level: 1, name: sentence }).waitFor();
+    const text = (await page.getByRole("status").textContent())!.toLowerCase();
+    for (const { what, why } of findings) {
+      expect(text).toContain(what.toLowerCase());
+      expect(text).toContain(`${why}.What to do: `.toLowerCase());
+    }
+    await eventually("the tab title", async () => (await page.title()).includes("node 0"));
+    expect((await page.title()).startsWith("⚠")).toBe(verdict !== "ok");
+    expect(warnings).toEqual([]);
+  });
+
+  test("shows a custom state machine's name and backlog, and none of the store's views", async () => {
+    const { page } = await openPage(browser, `${address}/stuckStateMachine/#keys`);
+    await page.getByText("State machine “counter”").waitFor();
+    // It has no name, so the start of its ID identifies it.
+    await page.getByRole("banner").getByText("cluster 5f0c2a9e").waitFor();
+    await page.getByRole("cell", { name: "4,711" }).waitFor();
+    expect(await page.getByRole("navigation").getByRole("link").allTextContents()).toEqual([
+      "Health",
+    ]);
+  });
+
+  test("lists unreachable nodes and broken links, even without a leader", async () => {
+    const { page } = await openPage(browser, `${address}/noLeader/`);
+    await page.getByRole("heading", { name: "no leader" }).waitFor();
+    expect(await page.getByRole("row", { name: "unreachable" }).count()).toBe(3);
+    const matrix = page.getByRole("region", { name: "Connectivity" });
+    const countLinks = (name: RegExp) => matrix.getByRole("img", { name }).count();
+    expect(await countLinks(/^Node [01] reaches node [01]$/)).toBe(2);
+    expect(await countLinks(/^Node [01] can't reach node [234]: the request timed out$/)).toBe(6);
+    expect(await countLinks(/^It is unknown whether node [234] reaches/)).toBe(12);
+  });
+
+  test("reports that its node is unreachable, and links to the other nodes", async () => {
+    const { page } = await openPage(browser, `${address}/healthy/`);
+    await page.getByText("Healthy").waitFor();
+    await page.context().setOffline(true);
+    server.closeAllConnections();
+    await page.getByRole("heading", { name: "Node 0 has not responded since" }).waitFor();
+    expect(await page.getByRole("status").textContent()).toContain("node 1 on 10.0.0.12,");
+    await page.context().setOffline(false);
+    await page.getByRole("heading", { name: "Healthy" }).waitFor();
+  });
+
+  test("has no layout shift when its numbers update", async () => {
+    const { page } = await openPage(browser, `${address}/slowDisk/`);
+    await page.getByText("Node 2 joined").waitFor();
+    await page.getByText("Storage quota is reached").waitFor();
+    // Certificates that expire in a year or more are not worth a line.
+    expect(await page.getByText("certificate").count()).toBe(0);
+    await page.evaluate(`
+      globalThis.moved = [];
+      new PerformanceObserver((list) => {
+        const nodes = list.getEntries().flatMap(({ sources }) => sources.map(({ node }) => node));
+        moved.push(...nodes.map((node) => node?.parentElement?.outerHTML));
+      }).observe({ type: "layout-shift" });
+    `);
+    const revision = page.locator("dt", { hasText: "Revision" }).locator("+ dd");
+    for (let change = 0; change < 3; change++) {
+      const before = await revision.textContent();
+      await eventually("a change", async () => (await revision.textContent()) !== before);
+    }
+    expect(await page.evaluate("moved")).toEqual([]);
+  });
+
+  test("shows the metrics at a time selected with the arrow keys", async () => {
+    const { page } = await openPage(browser, `${address}/flood/`);
+    const total = page.getByRole("row", { name: "total" }).getByRole("cell").nth(1);
+    await page.getByRole("table", { name: "Write latency" }).focus();
+    await eventually("a time before the load spike", async () => {
+      await page.keyboard.press("ArrowLeft");
+      return /^\d\.\d ms$/.test((await total.textContent()) ?? "");
+    });
+    expect(await page.getByRole("region", { name: "Requests" }).textContent()).toMatch(
+      /at \d\d:\d\d:\d\dWrites per second/,
+    );
+    await page.keyboard.press("Escape");
+    expect(await total.textContent()).toMatch(/^\d{3} ms$/);
+  });
+
+  test("finds a key using only the keyboard", async () => {
+    const { page } = await openPage(browser, `${address}/healthy/`);
+    await page.getByText("Healthy").waitFor();
+    await page.keyboard.press("/");
+    await page.locator("input:focus").waitFor();
+    await page.keyboard.type("config/f");
+    await page.getByRole("link", { name: "f", exact: true }).waitFor();
+    await page.getByRole("link", { name: "features/ 2 keys" }).focus();
+    await page.keyboard.press("Enter");
+    await page.getByRole("link", { name: "dark-mode" }).focus();
+    await page.keyboard.press("ArrowDown");
+    await page.keyboard.press("Enter");
+    await page.getByRole("heading", { name: "config/features/search" }).waitFor();
+    expect(await page.locator("pre").first().textContent()).toBe("false");
+    await page.goBack();
+    await page.goBack();
+    await eventually("the keys with the typed prefix", async () => {
+      return (await page.getByRole("searchbox").inputValue()) === "config/f";
+    });
+  });
+
+  test("formats JSON without changing it, and links back to the prefixes and their sizes", async () => {
+    const { page } = await openPage(browser, `${address}/healthy/#keys`);
+    await page.getByRole("link", { name: "config/ 4 keys" }).click();
+    await page.getByRole("link", { name: "limits" }).click();
+    const value = page.locator("pre").first();
+    expect(await value.textContent()).toBe(
+      '{\n  "id": 9007199254740993,\n  "tiers": [\n    "a, b: {c}",\n    {}\n  ],\n  "isStrict": true\n}',
+    );
+    await page.getByRole("button", { name: "Show raw" }).click();
+    await page.getByRole("button", { name: "Format JSON" }).waitFor();
+    expect(await value.textContent()).not.toContain("\n");
+    const breadcrumbs = page.getByRole("navigation", { name: "Breadcrumb" }).getByRole("link");
+    expect(await breadcrumbs.allTextContents()).toEqual(["All keys", "config/"]);
+    await breadcrumbs.first().click();
+    await page.getByRole("link", { name: "orders/ ≥ 256,002 keys ≥ 24.0 MiB" }).waitFor();
+    await page.getByRole("button", { name: "Continue counting" }).click();
+    await page.getByRole("link", { name: "orders/ 320,002 keys 30.0 MiB" }).waitFor();
+  });
+
+  test("renders untrusted keys and values as text", async () => {
+    const { page, warnings } = await openPage(browser, `${address}/healthy/#keys`);
+    await page.getByRole("link", { name: "guests/" }).click();
+    await page.getByRole("link", { name: "<script>" }).click();
+    await page.getByRole("link", { name: "onerror" }).click();
+    await page.getByRole("heading", { name: "<script>" }).waitFor();
+    expect(await page.locator("pre").first().textContent()).toContain("<img src=x onerror=");
+    expect(await page.title()).toBe("production · node 0 · mprpc-raft");
+    expect(warnings).toEqual([]);
+  });
+
+  test("shows lock holders and watchers", async () => {
+    const { page } = await openPage(browser, `${address}/healthy/#locks`);
+    const lock = page.getByRole("row", { name: "locks/import" });
+    await lock.waitFor();
+    expect((await lock.getByRole("cell").allTextContents()).slice(1, 5)).toEqual([
+      expect.stringContaining("worker-2, PID 4711"),
+      "import",
+      "3 min",
+      "3",
+    ]);
+    await page.getByRole("cell", { name: "≥ 2 hours" }).waitFor();
+    const watcher = page.getByRole("row", { name: "10.0.7.4:40112" });
+    expect(await watcher.getByRole("cell").allTextContents()).toEqual([
+      "config/*",
+      "10.0.7.4:40112",
+      "search",
+      "0",
+    ]);
+  });
+
+  test("says that the locks are stale when its node stops responding", async () => {
+    const { page } = await openPage(browser, `${address}/healthy/#locks`);
+    await page.getByRole("row", { name: "locks/import" }).waitFor();
+    await page.route("**/api/leases", (route) => route.abort());
+    expect(await page.getByText("is not responding").textContent()).toContain("stale");
+  });
+
+  test("does not show the previous key while the selected one loads", async () => {
+    const { page } = await openPage(browser, `${address}/healthy/#keys`);
+    await page.getByRole("link", { name: "config/ 4 keys" }).click();
+    await page.getByRole("link", { name: "features/" }).click();
+    await page.getByRole("link", { name: "dark-mode" }).click();
+    const heading = page.getByRole("heading", { name: "dark-mode" });
+    await heading.waitFor();
+    await page.route("**/api/key?*", () => {});
+    await page.getByRole("link", { name: "search" }).click();
+    await page.locator("[aria-current=true]", { hasText: "search" }).waitFor();
+    expect(await heading.count()).toBe(0);
+  });
+
+  test("says when a list may be incomplete", async () => {
+    const { page } = await openPage(browser, `${address}/healthy/`);
+    const list = leases(Date.now());
+    list.leases[0]!.keys = Array.from({ length: maxListed.keysPerLease }, (_, at) => `k${at}`);
+    list.watchers = Array.from({ length: maxListed.watchers }, () => list.watchers[0]!);
+    await page.route("**/api/leases", (route) => route.fulfill({ json: list }));
+    await page.goto(`${address}/healthy/#locks`);
+    await page.getByText("Only 20 keys of each lease are examined").waitFor();
+    await page.getByText("the 1,000 with the most lag").waitFor();
+
+    const view = keyView(new URLSearchParams({ key: btoa("config/limits") }))!;
+    view.history = Array.from({ length: maxListed.versions }, (_, at) => ({
+      revision: view.revision - at,
+      value: "",
+      isTruncated: false,
+    }));
+    await page.route("**/api/key?*", (route) => route.fulfill({ json: view }));
+    await page.goto(`${address}/healthy/#keys?key=eA`);
+    expect(await page.getByText("Only the latest").textContent()).toContain("50 versions");
+  });
+
+  test("fits on a phone", async () => {
+    const viewport = { width: 390, height: 844 };
+    const { page } = await openPage(browser, `${address}/twoOfFiveGone/`, { viewport });
+    for (const view of ["Health", "Keys", "Locks and watchers"]) {
+      await page.getByRole("link", { name: view }).click();
+      await page.getByRole("main").locator("section").first().waitFor();
+      expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(viewport.width);
+    }
+  });
+});

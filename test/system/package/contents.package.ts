@@ -1,0 +1,93 @@
+/** Checks what the tarball contains, and that it works on each runtime. */
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { expect, test } from "vitest";
+import { command as docs } from "../../../cli/docs.js";
+import { execute } from "../../support/subprocess.js";
+import { outputOf, runInTerminal } from "../../support/terminal.js";
+import { hasTool } from "../../support/tools.js";
+import { installed, packageDir, startServer } from "./installed.js";
+
+const read = (file: string): string => readFileSync(path.join(packageDir, file), "utf8");
+const bundle = "dist/cjs/bundle.js";
+
+test("the package is small, and has no tests, tools or sources that the docs don't link to", () => {
+  const expected =
+    /^(\w+\.md|LICENSE|package\.json|nodes\.conf|proto\/\w+\.proto|(dist|docs|examples)\/.*)$/;
+  const others = installed.files.filter((file) => !expected.test(file));
+  expect(others.sort()).toEqual(["cluster/admin/apiTypes.ts", "test/README.md"]);
+  const unwanted = /^(dist\/tools|dist\/test|docs\/site)\/|\.map$|\.test\.|node_modules/;
+  expect(installed.files.filter((file) => unwanted.test(file))).toEqual([]);
+  expect(installed.unpackedBytes).toBeLessThan(10_000_000);
+});
+
+test("the pages for users link only to files in the package", () => {
+  const forContributors = ["CONTRIBUTING.md", "test/README.md"];
+  const missing = installed.files
+    .filter((file) => file.endsWith(".md") && !forContributors.includes(file))
+    .flatMap((page) =>
+      [...read(page).matchAll(/\]\(([^)#:\s]+)(?:#[^)]*)?\)/g)]
+        .filter(([, link]) => !existsSync(path.join(packageDir, path.dirname(page), link!)))
+        .map(([, link]) => `${page}: ${link}`),
+    );
+  expect(missing).toEqual([]);
+});
+
+test("messages cite the docs as commands that work, and not as paths", async () => {
+  // The bundle has no comments, and continues long strings with a backslash.
+  const code = read(bundle).replaceAll("\\\n", "");
+  expect(code.match(/.{0,40}\b(docs|deploy|examples)\/[\w/-]+\.\w+/g)).toBeNull();
+  const texts = installed.files.filter((file) => /^(examples\/deploy|docs)\/.*\.(ya?ml|sh|json)$/.test(file));
+  const cited = [code, ...texts.map(read)].join().matchAll(/"mprpc (docs[ a-z/-]*)\\?"/g);
+  const commands = new Set([...cited].map(([, command]) => command!));
+  expect(commands.size).toBeGreaterThan(10);
+  for (const command of commands) await outputOf(runInTerminal(docs, command.split(" ").slice(1)));
+});
+
+test("nothing tells the reader to run npx with the name of another package", () => {
+  // Outside a project, `npx mprpc` would download the package named mprpc.
+  const pattern = /\b(npx|npm exec|bunx|dlx)\s+(-\S*\s+)*mprpc(?!-raft)/;
+  expect(installed.files.filter((file) => pattern.test(read(file)))).toEqual([]);
+});
+
+test.runIf(hasTool("publint"))("publint reports no warnings", async () => {
+  expect((await execute("publint", ["--strict", installed.tarball])).stdout).toContain("All good");
+});
+
+test.runIf(hasTool("attw"))("the types are right for every module resolution", async () => {
+  const { stdout } = await execute("attw", [installed.tarball]).catch(
+    (error: unknown) => error as { readonly stdout: string },
+  );
+  expect(stdout).toContain("No problems found");
+});
+
+const clerkProgram = `
+import { Clerk, ClerkError } from "mprpc-raft/clerk";
+
+const clerk = new Clerk(process.argv[2]);
+await clerk.put("a", "1");
+const events = clerk.watch({ prefix: "a" }, { initial: true })[Symbol.asyncIterator]();
+const types = [(await events.next()).value.type];
+await clerk.withLock("job", () => clerk.transaction().put("a", "2").commit());
+types.push((await events.next()).value.type);
+await events.return();
+await clerk.put("b", "text");
+const error = await clerk.add("b", 1).catch((thrown) => thrown);
+console.log([await clerk.getString("a"), ...types, error instanceof ClerkError].join());
+await clerk.close();
+`;
+
+test.for([
+  ["node20", /^v20\./, []],
+  ["node24", /^v24\./, []],
+  ["bun", /^\d/, ["--no-install"]],
+  ["deno", /^deno/, ["run", "--allow-all", "--no-lock", "--node-modules-dir=manual"]],
+] as const)("the Clerk works on %s", async ([runtime, version, flags], { skip }) => {
+  skip(!hasTool(runtime));
+  expect((await execute(runtime, ["--version"])).stdout).toMatch(version);
+  const cwd = installed.project;
+  writeFileSync(path.join(cwd, "clerk.mjs"), clerkProgram);
+  const env = { ...process.env, DENO_NO_UPDATE_CHECK: "1", DO_NOT_TRACK: "1" };
+  const args = [...flags, "clerk.mjs", await startServer()];
+  expect((await execute(runtime, args, { cwd, env })).stdout).toBe("2,reset,put,true\n");
+});

@@ -1,0 +1,408 @@
+/** Runs every shell block of the installed documentation, and the command lines that the programs print. */
+// oxlint-disable vitest/no-standalone-expect -- `testPage` declares the tests.
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { hasTool, reportMissing } from "../../support/tools.js";
+import { installed } from "./installed.js";
+import { Machines, type Machine } from "./machines.js";
+import { Page } from "./page.js";
+
+/** The pages and shell blocks that are not run, and why. A block is identified by a part of its text. */
+const exemptPages: Record<string, string> = {
+  "CONTRIBUTING.md": "for a clone of the repository",
+  "test/README.md": "for a clone of the repository",
+};
+const exemptBlocks: Record<string, Record<string, string>> = {
+  "README.md": { "npm ci": "for a clone of the repository" },
+  "docs/evidence/performance.md": { "benchmark put": "run by the benchmark that writes the page" },
+  "docs/guides/admin-ui.md": { "ssh -L": "needs an SSH server" },
+  "docs/guides/deploying.md": {
+    "podman build": "needs a container registry",
+    "kubectl apply": "needs a Kubernetes cluster",
+  },
+  "docs/guides/embedding.md": { "docker compose": "needs Docker" },
+};
+
+const isRoot = process.getuid?.() === 0 || !reportMissing("only root can create namespaces");
+const hasTools = ["curl", "etcd", "jq"].every((tool) => hasTool(tool));
+const canRun =
+  isRoot && hasTools && hasTool("etcdctl", "version") && hasTool("grpcurl", "-version");
+const testedPages = new Set<string>();
+
+type Scenario = (page: Page, machines: Machines) => Promise<void>;
+
+/** Declares the test of a page. It fails unless `scenario` asks for each shell block that is not exempt. */
+function testPage(file: string, scenario: Scenario, getShared?: () => Machines): void {
+  testedPages.add(file);
+  test.runIf(canRun)(`the commands of ${file} work`, async () => {
+    const page = new Page(file);
+    await using created = getShared === undefined ? await Machines.create() : null;
+    await scenario(page, created ?? getShared!());
+    for (const text of Object.keys(exemptBlocks[file] ?? {})) page.shell(text);
+    expect({ neitherRunNorExempt: [...page.unused] }).toEqual({ neitherRunNorExempt: [] });
+  });
+}
+
+const install = "npm install -g ./mprpc-raft-*.tgz";
+const enableEtcd = (step: string): string =>
+  step.replace("nohup", "export KV_ETCD_PORT=2379 KV_ETCD_HOST=0.0.0.0; nohup");
+
+/** Runs a block that starts with `id=0` on each of the three machines. */
+const forNode = (block: string, id: number): string => block.replace(/^id=0/, `id=${id}`);
+
+/** Follows "Setting up three machines". `start` replaces or extends its third step. */
+async function setUpCluster(
+  { own, nodes }: Machines,
+  start = (step: string): string => step,
+  page = new Page("docs/guides/cluster.md"),
+): Promise<void> {
+  await own.run(page.shell("mprpc cert init") + page.shell("scp"));
+  const step = start(page.shell("nohup"));
+  await Promise.all(nodes.map((node, id) => node.run(forNode(step, id))));
+  await own.retry(page.shell("mprpc kv put x 1"));
+}
+
+/** Starts a node without a certificate on a machine's loopback interface, and waits for its etcd port. */
+async function startLocalNode(machine: Machine): Promise<void> {
+  machine.write("local.conf", "node0ip=127.0.0.1\nnode0port=29016\netcdPort=2379\n");
+  machine.start(`${installed.prefix}/bin/mprpc server -f local.conf -i 0`);
+  await machine.retry("curl -sf 127.0.0.1:30016/readyz");
+}
+
+/** Runs a program as app-1 to app-`count`, with the secret in the `secret.txt` of the reader's machine. */
+async function startApplication(
+  { own, nodes }: Machines,
+  program: string,
+  count = 3,
+): Promise<void> {
+  const secret = await own.run("umask 077; openssl rand -hex 32 | tee secret.txt");
+  const peers = ["app-1:7000", "app-2:7000", "app-3:7000"].slice(0, count);
+  const variables = `KV_SECRET=${secret.trim()} PEERS=${peers.join()}`;
+  for (const [id, node] of nodes.slice(0, count).entries()) {
+    node.write("app.mjs", program);
+    node.start(`npm install mprpc-raft; ${variables} ADDRESS=${peers[id]} node app.mjs`);
+  }
+}
+
+const embeddedStore = `import { startNode } from "mprpc-raft";
+  const { ADDRESS: address, PEERS, KV_SECRET: secret } = process.env;
+  await startNode({ dataDir: "app", address, peers: PEERS.split(","), secret });`;
+
+async function waitForVoters(machine: Machine, ...ids: number[]): Promise<void> {
+  const voters = '[.members[] | select(.role == "voter" and .reachable) | .id]';
+  await machine.retry(`mprpc member list --json | jq -e '${voters} == [${ids.join()}]'`);
+}
+
+/** Returns the `mprpc server` command lines in a program's output. */
+const findServerCommands = (output: string): string[] => output.match(/mprpc server .*/g) ?? [];
+
+const stopAll = (machines: readonly Machine[]) => Promise.all(machines.map((each) => each.stop()));
+
+testPage("README.md", async (page, { own }) => {
+  own.write("app.mjs", page.code("js")[0]!);
+  await own.run(page.shell("npm install mprpc-raft"));
+  const quickStart = own.start(page.shell("app.mjs"));
+  for (const text of ["counter is 1", "counter is 2", "counter is 3", "holds the lock"])
+    await quickStart.prints(text);
+  expect(await quickStart.exitCode).toBe(0);
+  await own.stop();
+
+  const hints = await own.start(page.shell("mprpc-raft server")).prints("kv get x");
+  await own.retry(page.shell("kv put x 1"));
+  await own.run(/npx .* kv get x.*/.exec(hints)![0]);
+  await own.stop();
+
+  const [server, clerk] = page.shell("dist/clerk/main.js").split("\n");
+  const inPackage = "cd node_modules/mprpc-raft; KV_DATA_DIR=~/data";
+  await own.start(`${inPackage} ${server}`).prints("kv get x");
+  await own.run(`${inPackage} ${clerk!.replace(" #", " -n 5 #")}`);
+});
+
+testPage("docs/guides/cluster.md", async (page, machines) => {
+  const { own, nodes } = machines;
+  await setUpCluster(machines, undefined, page);
+  expect(await own.run("find ../10.0.0.[123] -name ca.key -o -name cluster.key")).toBe("");
+  const anonymous = "mkdir anonymous; cp certs/ca.crt anonymous; mprpc kv get x --certs anonymous";
+  expect(await own.run(anonymous, 1)).toContain("certificate");
+
+  const leader = "leader=$(mprpc member list --json | jq .leader)";
+  const raise = page.shell("RaiseVersion").replace("10.0.0.1", "10.0.0.$((leader + 1))");
+  await own.retry(`${leader}; ${raise}`);
+
+  await nodes[1].stop();
+  await own.retry(`advice=$(mprpc doctor | tr -s ' \\n' ' ') || true
+    eval "$(grep -o 'mprpc docs [^"]*' <<<"$advice")" | grep '## Exit codes'`);
+  await nodes[1].start(page.shell("--rebuild")).prints("this node can now vote");
+  await stopAll(nodes);
+
+  const local = `unset KV_NODES KV_CERTS; ${page.shell("-n 3")}`;
+  const hints = await own.start(local).prints("kv get x");
+  await own.run(`unset KV_CERTS; ${hints.match(/mprpc kv .*/g)!.join("\n")}`);
+});
+
+testPage("docs/guides/deploying.md", async (page, machines) => {
+  await setUpCluster(machines, () => page.shell("systemctl"));
+  const directory = "mkdir kubernetes; cp *.tgz kubernetes; cd kubernetes";
+  await machines.own.run(`${directory}; ${page.shell("makeSecret.sh")} test -f secret/mprpc-2.key`);
+});
+
+testPage("docs/guides/members.md", async (page, machines) => {
+  const { own, nodes } = machines;
+  await setUpCluster(machines);
+  await own.run(page.shell("--new spare"));
+  const spare = machines.at(4).start(page.shell("--certs spare"));
+  await waitForVoters(own, 0, 1, 2, 3);
+
+  await nodes[2].stop();
+  await own.run(page.shell("--new replacement"));
+  machines.at(5).start(page.shell("--replace 2"));
+  await waitForVoters(own, 0, 1, 3, 4);
+
+  await own.retry(page.shell("member remove 3"));
+  await own.run(page.shell("cert revoke"));
+  expect(await spare.exitCode).toBe(78);
+
+  await nodes[0].stop();
+  nodes[0].start(page.shell("node1.example"));
+  await waitForVoters(own, 0, 1, 4);
+  expect(await own.run(page.shell("kv get x"))).toBe("1");
+
+  const [join] = findServerCommands(await own.run("mprpc member add 10.0.0.3:29016 --yes"));
+  await own.run("mprpc cert node certs --new added; scp -r certs/added 10.0.0.3:");
+  nodes[2].start(join!.replace("DIR", "empty").replace("CERTS", "added"));
+  await waitForVoters(own, 0, 1, 4, 5);
+});
+
+testPage("docs/guides/backup.md", async (page, machines) => {
+  const { own, nodes } = machines;
+  await setUpCluster(machines, enableEtcd);
+  await own.retry(`${page.shell("snapshot save")} mprpc data verify store.backup; rm store.backup`);
+  await own.retry(`${page.shell("mprpc backup store.backup")} scp store.backup 10.0.0.1:`);
+  await stopAll(nodes);
+
+  await Promise.all(nodes.map((node) => node.run("mv data old")));
+  const [start] = findServerCommands(await nodes[0].run(page.shell("restore store.backup")));
+  nodes[0].start(start!);
+  const usual = new Page("docs/guides/cluster.md").shell("nohup");
+  for (const id of [1, 2]) await nodes[id]!.run(forNode(usual, id));
+  await waitForVoters(own, 0, 1, 2);
+  await stopAll(nodes);
+
+  await nodes[0].run(`${page.shell("data list")} mkdir copies; cp -r ../10.0.0.2/data/* copies`);
+  const recovered = await nodes[0].run(typeInto(page.shell("data recover"), "y"));
+  const id = Number(/with node (\d) as its only member/.exec(recovered)![1]);
+  const [first, , join] = findServerCommands(recovered.replaceAll("\r", ""));
+  if (id !== 0) await nodes[0].run(`scp -r new ${nodes[id]!.host}:`);
+  nodes[id]!.start(first!.replace("NODES", `node${id}/nodes.conf`).replace("CERTS", `node${id}`));
+  nodes[2].start(join!.replace("DIR", "empty").replace("CERTS", "node2"));
+  await waitForVoters(own, id, 3);
+  expect(await own.run("mprpc kv get x")).toBe("1");
+  await stopAll(nodes);
+
+  await own.run("unset KV_NODES KV_CERTS");
+  await startApplication(machines, embeddedStore, 1);
+  await own.retry(page.shell("app.backup"));
+  await nodes[0].stop();
+  const counters = 'import "./node_modules/mprpc-raft/dist/examples/embedded/counters.js";';
+  await nodes[0].run("rm -r data");
+  await startApplication(machines, counters, 1);
+  await own.retry(page.shell("counter.backup"));
+});
+
+/** Runs a script in a terminal, and responds to each of its prompts with `line`. */
+function typeInto(script: string, line: string): string {
+  const quoted = `'${script.replaceAll("'", `'\\''`)}'`;
+  const typist = `(trap '' PIPE; while echo ${line} 2>/dev/null; do sleep 1; done)`;
+  return `${typist} | SHELL=bash script -qec 'set -e; '${quoted} /dev/null`;
+}
+
+describe.runIf(canRun)("on one cluster, in this order", () => {
+  let shared: Machines;
+  beforeAll(async () => {
+    shared = await Machines.create();
+    await setUpCluster(shared, enableEtcd);
+  });
+  afterAll(() => shared[Symbol.asyncDispose]());
+  const testOnCluster = (file: string, scenario: Scenario): void =>
+    testPage(file, scenario, () => shared);
+
+  testOnCluster("docs/guides/operating.md", async (page, machines) => {
+    expect(await machines.own.retry(page.shell("doctor"))).toContain("Tolerates 1 node failure");
+    // Commands that `doctor` advises for problems that take too long to provoke.
+    await machines.own.retry(`mprpc top --json; mprpc history --max-bytes 4GiB --max-age 15m
+    mprpc user set app --requests 100; mprpc cert node certs -f nodes.conf -i 0`);
+    await machines.nodes[0].retry(`${page.shell("readyz").trim()} | grep -x ok`);
+  });
+
+  testOnCluster("docs/guides/kv-commands.md", async (page, machines) => {
+    const { own } = machines;
+    await own.run(page.shell("--ttl"));
+    const watch = own.start(page.shell("kv watch"));
+    const put = own.start("while mprpc kv put user:1 Grace; [ ! -e seen ]; do sleep 1; done");
+    await watch.prints("Grace");
+    await own.run("touch seen; mprpc kv put user:1 Ada");
+    await put.exitCode;
+    expect(await own.run(page.shell("jq"))).toBe("user:1\n");
+    await own.run("mprpc kv del user:1");
+    // The condition fails.
+    await own.run(page.shell('"revision"'), 1);
+    for (const program of ["backup.sh", "lead", "server"]) own.write(program, "#!/bin/sh\n");
+    await own.run(page.shell("kv elect"));
+    own.write("migrate.sh", page.shell("$KV_TOKEN"));
+    await own.run("mprpc kv lock migration -- sh -e migrate.sh");
+    await own.stop();
+  });
+
+  // Nodes in C++-compatible mode stand in for the C++ nodes. test/system/interop migrates from C++ programs.
+  testOnCluster("docs/guides/migrating-from-cpp.md", async (page, machines) => {
+    const { own } = machines;
+    const old = machines.at(4);
+    const config = [0, 1, 2].map((id) => `node${id}ip=10.0.0.4\nnode${id}port=${7000 + id}\n`);
+    own.write("test.conf", config.join(""));
+    old.write("nodes.conf", `${config.join("")}commandCodec=boost\ninsecure=true\n`);
+    await own.run("scp *.tgz 10.0.0.4:");
+    await old.run(`${install}; ${page.shell("--create-cluster-key")}`);
+    for (const id of [0, 1])
+      old.start(`mprpc server -f nodes.conf -i ${id} --data-dir /var/lib/kv --new-cluster`);
+    await old.run("mprpc kv put old 1 -f nodes.conf");
+    await own.run(`echo old >keys.txt; ${page.shell("migrate copy")}`);
+
+    const start = page.shell("/var/lib/kv\n").trim();
+    const replacement = old.start(`${start} & echo $! >pid; wait $!`);
+    await replacement.prints("this node can now vote");
+    // The command accepts its arguments and finds the leader, but has nothing to compare with.
+    await old.retry(`{ ${page.shell("migrate check")} } >out 2>&1 || grep "is not a C++ node" out`);
+    await old.run("kill $(cat pid)");
+    await replacement.exitCode;
+    await old.start(page.shell("--new-cluster")).prints("node 0 connected");
+    await old.stop();
+  });
+
+  testOnCluster("docs/guides/etcd.md", async (page, machines) => {
+    const { own } = machines;
+    const [etcd, local] = [machines.at(4), machines.at(5)];
+    await startLocalNode(local);
+    expect(await local.retry(page.shell("put greeting"))).toContain("hello");
+    expect(await local.run(page.shell("/health"))).toContain("aGVsbG8=");
+    await local.stop();
+
+    expect(await own.retry(page.shell("ETCDCTL_CERT"))).toBe("x\n1\n");
+
+    await own.run(`mprpc cert node certs --new etcd --host etcd-1; scp certs/etcd/* 10.0.0.4:
+    cp certs/ca.crt .; cp certs/root/tls.crt client.crt; cp certs/root/tls.key client.key`);
+    etcd.start(`etcd --cert-file tls.crt --key-file tls.key --trusted-ca-file ca.crt \
+    --listen-client-urls https://10.0.0.4:2379 --advertise-client-urls https://etcd-1:2379`);
+    own.start(page.shell("make-mirror"));
+    await own.retry("ETCDCTL_ENDPOINTS=https://etcd-1:2379 etcdctl get x | grep -x 1");
+    await own.stop();
+    expect(await own.retry(page.shell("mprpc import"))).toContain("verified against etcd");
+    await etcd.stop();
+  });
+
+  testOnCluster("docs/guides/http.md", async (page, machines) => {
+    const { own } = machines;
+    const local = machines.at(5);
+    await local.run("rm -rf data");
+    await startLocalNode(local);
+    local.write(".curlrc", 'silent\nshow-error\nwrite-out = "\\n"\n');
+    const blocks = ["valuesOnly", "compares", "OpenSession"].map((text) => page.shell(text));
+    expect(await local.run(blocks.join(""))).toBe(page.code("text").join(""));
+    await local.start(page.shell("/v3/watch")).prints('"created":true');
+    await local.stop();
+
+    await own.run(
+      typeInto(
+        "mprpc user set root --admin --password; mprpc user set alice --admin --password",
+        "PASSWORD",
+      ),
+    );
+    await own.retry(`{ ${page.shell("TOKEN")} } | grep '"revision"'`);
+  });
+
+  testOnCluster("docs/guides/security.md", async (page, machines) => {
+    const { own, nodes } = machines;
+    await own.run(typeInto(page.shell("user set"), "a-long-password"));
+    await own.run("mprpc kv put app/a 1 --login shop.login");
+    await own.run("mprpc kv put other 1 --login shop.login", 1);
+    const logs = await Promise.all(nodes.map((node) => node.run(page.shell("jq"))));
+    expect(logs.join("")).toContain('"audit"');
+    await stopAll(nodes);
+
+    await own.run(`unset KV_NODES KV_CERTS; ${page.shell("openssl")}`);
+    for (const [id, node] of nodes.entries()) {
+      await own.run(`scp secret.txt nodes.conf ${node.host}:`);
+      node.start(
+        `rm -r data; unset KV_ETCD_PORT KV_ETCD_HOST; ${forNode(page.shell("mprpc server"), id)}`,
+      );
+    }
+    await own.retry(page.shell("mprpc status"));
+  });
+});
+
+testPage("docs/guides/embedding.md", async (page, machines) => {
+  const { own } = machines;
+  await startApplication(machines, embeddedStore);
+  await own.run("npm install mprpc-raft; export KV_SECRET=$(cat secret.txt)");
+  // Wait without npx, which takes longer to start than the command itself.
+  await own.retry("node_modules/.bin/mprpc doctor -f app-1:7000");
+  await own.retry(page.shell("doctor"));
+  await own.retry(page.shell("app.backup"));
+});
+
+testPage("docs/guides/rpc.md", async (page, { own }) => {
+  await own.run(page.shell("npm init"));
+  const [echo, shop] = page.code("proto");
+  const [server, client] = page.code("ts");
+  own.write("echo.proto", echo!);
+  own.write("server.ts", server!);
+  own.write("client.ts", client!);
+  await own.start(page.shell("npx tsc")).prints("listening on 127.0.0.1:7788");
+  expect(await own.retry(page.shell("client.js"))).toMatch(
+    /^hello!\na\nb\nc\n.*demo\.Echo\n.*rpc Spell\(demo\.Text\).*{"text":"hello!"}\n$/s,
+  );
+  own.write("shop.proto", shop!);
+  await own.run(page.shell("shop.proto"));
+});
+
+testPage("docs/guides/grpc.md", async (page, { own }) => {
+  own.write("shop.proto", page.code("proto")[0]!);
+  own.write("server.js", page.code("js")[0]!);
+  own.write("package.json", '{ "type": "module" }');
+  const [generate] = /npx mprpc-raft gen [^`]*/.exec(page.text)!;
+  own.start(`npm install mprpc-raft; ${generate}; node server.js`);
+  expect(await own.retry(page.shell("grpcurl"))).toMatch(/shop\.Shop\n.*"left": 3/s);
+  expect(await own.run(page.shell("--json"))).toContain('"left":2');
+});
+
+testPage("examples/embedded/README.md", async (page, { own }) => {
+  await own.run(`npm install mprpc-raft; ${page.shell("example=counters")}`);
+});
+
+for (const [name, client] of [
+  ["friend", "caller.js"],
+  ["python", "friends.py"],
+] as const)
+  testPage(`examples/${name}/README.md`, async (page, { own }) => {
+    const friend = name === "friend" ? page : new Page("examples/friend/README.md");
+    await own.run("npm install mprpc-raft; export PYTHONDONTWRITEBYTECODE=1");
+    await own.start(`cd node_modules/mprpc-raft; ${friend.shell("callee.js")}`).prints("7788");
+    await own.retry(`cd node_modules/mprpc-raft; ${page.shell(client)}`);
+  });
+
+test("the other pages have no shell blocks that are not exempt", () => {
+  for (const file of installed.files) {
+    if (!file.endsWith(".md") || testedPages.has(file) || file in exemptPages) continue;
+    const page = new Page(file);
+    for (const text of Object.keys(exemptBlocks[file] ?? {})) page.shell(text);
+    expect({ file, blocks: [...page.unused] }).toEqual({ file, blocks: [] });
+  }
+});
+
+test.for([
+  ...Object.entries(exemptPages).map(([file, reason]) => [file, "all blocks", reason] as const),
+  ...Object.entries(exemptBlocks).flatMap(([file, reasons]) =>
+    Object.entries(reasons).map(([text, reason]) => [file, text, reason] as const),
+  ),
+])("exempt in %s: %s", ([file, , reason], { skip }) => {
+  expect(installed.files).toContain(file);
+  skip(reason);
+});

@@ -1,0 +1,106 @@
+/** Runs the programs in README.md and in the guides; only ports and paths differ. */
+import { mkdir, readFile, symlink, writeFile } from "node:fs/promises";
+import path from "node:path";
+import { beforeAll, expect, it } from "vitest";
+import { waitTimeoutMs } from "../../support/eventually.js";
+import { freePorts } from "../../support/freePorts.js";
+import { execute } from "../../support/subprocess.js";
+import { shareTempDir } from "../../support/tempDir.js";
+import { mprpc, packageDir, startServer } from "./installed.js";
+import { Page } from "./page.js";
+
+const parent = shareTempDir();
+const dir = path.join(parent, "project");
+const readPage = (file: string): string => new Page(file).text;
+/** The two parts of docs/guides/rpc.md, each of which is a program. guides.package.ts runs the first. */
+const [rpcTutorial = "", rpcGuide = ""] = readPage("docs/guides/rpc.md").split(
+  "\n## Implementing a service\n",
+);
+
+beforeAll(async () => {
+  await mkdir(path.join(dir, "node_modules"), { recursive: true });
+  await writeFile(path.join(dir, "package.json"), '{ "type": "module" }');
+  await symlink(packageDir, path.join(dir, "node_modules/mprpc-raft"));
+  // Provides the other packages that the programs import.
+  await symlink(path.resolve("node_modules"), path.join(parent, "node_modules"));
+});
+
+/** Concatenates all `language` code blocks of a page. */
+function blocks(page: string, language: string): string {
+  const found = page.matchAll(new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\`$`, "gms"));
+  return [...found].map(([, block]) => block).join("");
+}
+
+async function generate(name: string, proto: string): Promise<void> {
+  await writeFile(path.join(dir, name), proto);
+  await execute(process.execPath, [mprpc, "gen", "--out", "gen", name], { cwd: dir });
+}
+
+/** Compiles files with the options given in the RPC tutorial. */
+async function compile(...files: string[]): Promise<void> {
+  const [, options] = /^npx tsc (.*?) \S+\.ts/m.exec(rpcTutorial)!;
+  const compiler = path.resolve("node_modules/typescript/bin/tsc");
+  await execute(process.execPath, [compiler, ...options!.split(" "), ...files], { cwd: dir });
+}
+
+async function runTyped(code: string): Promise<string> {
+  await writeFile(path.join(dir, "typed.ts"), code);
+  await compile("typed.ts");
+  return run(await readFile(path.join(dir, "typed.js"), "utf8"));
+}
+
+async function run(code: string, env = process.env): Promise<string> {
+  const file = path.join(dir, "snippet.mjs");
+  await writeFile(file, code);
+  return (await execute(process.execPath, [file], { cwd: dir, env, timeout: waitTimeoutMs }))
+    .stdout;
+}
+
+it("the Clerk", async () => {
+  const [, section] = readPage("README.md").split("\n## The Clerk\n");
+  const code = blocks(section!.split("\n## ")[0]!, "ts").replace("nodes.conf", await startServer());
+  expect(await runTyped(code)).toBe("true\n1 Grace\n2 Barbara\nreset\n");
+});
+
+it("the first program in docs/guides/embedding.md runs, and the second compiles", async () => {
+  const page = readPage("docs/guides/embedding.md");
+  const [alone, cluster] = page.split("\n## Growing to three instances\n");
+  const code = blocks(alone!, "ts").replace(`"data"`, `"alone"`);
+  expect(await runTyped(code)).toBe(blocks(alone!, "text"));
+  await writeFile(path.join(dir, "cluster.ts"), blocks(cluster!, "ts"));
+  await compile("cluster.ts");
+});
+
+it("the code in docs/guides/state-machines.md prints the documented output", async () => {
+  const page = readPage("docs/guides/state-machines.md");
+  expect(await runTyped(blocks(page, "ts"))).toBe(blocks(page, "text"));
+});
+
+it("the Raft class", async () => {
+  const [port] = await freePorts(1);
+  const page = readPage("docs/guides/raft.md");
+  const code = blocks(page, "ts").replace("7101", `${port}`);
+  expect(await runTyped(code)).toBe("entry 2: 42\n");
+});
+
+it.each(["rpc", "grpc"])(
+  "the code in docs/guides/%s.md prints the documented output",
+  async (name) => {
+    const page = name === "rpc" ? rpcGuide : readPage(`docs/guides/${name}.md`);
+    const [port] = await freePorts(1);
+    await generate("shop.proto", blocks(page, "proto"));
+    expect(await run(blocks(page, "js").replace("7789", `${port}`))).toBe(blocks(page, "text"));
+  },
+);
+
+it.each(["data-model", "locks"])("the code in docs/guides/%s.md runs", async (name) => {
+  const page = readPage(`docs/guides/${name}.md`);
+  const code = blocks(page, "ts").replace("nodes.conf", await startServer());
+  expect(await runTyped(code)).toBe(blocks(page, "text"));
+});
+
+it("the code in docs/guides/adapters.md runs", async () => {
+  const page = readPage("docs/guides/adapters.md");
+  const code = blocks(page, "js").replace("nodes.conf", await startServer());
+  expect(await run(code, { ...process.env, COOKIE_SECRET: "secret" })).toBe(blocks(page, "text"));
+});

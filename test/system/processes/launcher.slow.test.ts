@@ -1,0 +1,98 @@
+import { spawn } from "node:child_process";
+import { readFile } from "node:fs/promises";
+import path from "node:path";
+import { describe, expect, onTestFinished, test } from "vitest";
+import { command as cert } from "../../../cli/cert.js";
+import { Clerk } from "../../../clerk/index.js";
+import { writeConfigWithFreePorts } from "../../../cli/server/localConfig.js";
+import { isRunning } from "../../../lib/platform.js";
+import { eventually, waitTimeoutMs } from "../../support/eventually.js";
+import { mainScript, root } from "../../support/processCluster.js";
+import { runInTerminal } from "../../support/terminal.js";
+import { tempDir } from "../../support/tempDir.js";
+
+/**
+ * Launches a two-node cluster as a user would, and waits until it is ready.
+ * @param command the server arguments are appended to this command.
+ * @param prepare writes files into the config file's directory; resolves to the arguments that refer to them.
+ */
+async function launchTwo(
+  command = [process.execPath, mainScript],
+  prepare = async (_dir: string): Promise<readonly string[]> => ["-n", "2"],
+) {
+  const dir = tempDir();
+  const nodesFile = path.join(dir, "nodes.conf");
+  const args = [...(await prepare(dir)), "-f", nodesFile, "--data-dir", path.join(dir, "data")];
+  const [program, ...before] = command;
+  const child = spawn(program!, [...before, ...args], {
+    cwd: root,
+    // Use a separate process group, as an interactive shell does.
+    detached: true,
+    stdio: ["ignore", "pipe", "inherit"],
+  });
+  let output = "";
+  child.stdout.on("data", (chunk: Buffer) => (output += chunk.toString()));
+  const ended = new Promise<number | null>((resolve) => child.once("exit", resolve));
+  await eventually("the cluster is ready", async () => output.includes("Ctrl-C"));
+  expect(await readFile(nodesFile, "utf8")).toContain("node1port=");
+  const nodePids = [...output.matchAll(/pid ([0-9]+)/g)].map(([, pid]) => Number(pid));
+  onTestFinished(async () => {
+    const left = [child.pid!, ...nodePids];
+    for (const pid of left.filter(isRunning)) process.kill(pid, "SIGKILL");
+    await eventually("all processes to exit", async () => !left.some(isRunning));
+  });
+  expect(nodePids.length).toBe(2);
+  return { pid: child.pid!, nodePids, nodesFile, ended };
+}
+
+describe("a launched cluster", () => {
+  test("leaves no node behind when the launcher is killed with -9", async () => {
+    const launched = await launchTwo();
+    process.kill(launched.pid, "SIGKILL");
+    await eventually("all nodes to exit", async () => !launched.nodePids.some(isRunning));
+    expect(await launched.ended).toBeNull();
+  });
+
+  test("started by npm shuts down gracefully on Ctrl-C, which signals the whole process group", async () => {
+    const launched = await launchTwo(["npm", "start", "--"]);
+    process.kill(-launched.pid, "SIGINT");
+    expect(await launched.ended).toBe(0);
+    expect(launched.nodePids.filter(isRunning)).toEqual([]);
+  });
+
+  test.each(["SIGTERM", "SIGKILL"] as const)(
+    "started by npm start exits when npm receives %s",
+    async (signal) => {
+      const launched = await launchTwo(["npm", "start", "--"]);
+      process.kill(launched.pid, signal);
+      await eventually("all nodes to exit", async () => !launched.nodePids.some(isRunning));
+      await launched.ended;
+      expect(launched.nodePids.filter(isRunning)).toEqual([]);
+    },
+  );
+
+  test("uses TLS when certificates are configured", async () => {
+    const launched = await launchTwo(undefined, async (dir) => {
+      const [nodes, certs] = [path.join(dir, "nodes.conf"), path.join(dir, "certs")];
+      await writeConfigWithFreePorts(nodes, 2);
+      for (const args of [`init ${certs}`, `node ${certs} -f ${nodes}`, `client ${certs} me`])
+        await runInTerminal(cert, args.split(" "));
+      return ["--certs", certs];
+    });
+    const tls = path.join(path.dirname(launched.nodesFile), "certs", "me");
+    const clerk = new Clerk(launched.nodesFile, { timeoutMs: waitTimeoutMs, tls });
+    await clerk.put("x", "1");
+    expect((await clerk.status()).map(({ status }) => status?.Insecure)).toEqual([false, false]);
+    await clerk.close();
+  });
+
+  test("started in the background keeps running after its shell exits", async () => {
+    const inBackground = '"$0" "$@" & sleep 2';
+    const launched = await launchTwo(["sh", "-c", inBackground, process.execPath, mainScript]);
+    await launched.ended;
+    const clerk = new Clerk(launched.nodesFile, { timeoutMs: waitTimeoutMs });
+    await clerk.put("x", "1");
+    await clerk.close();
+    expect(launched.nodePids.every(isRunning)).toBe(true);
+  });
+});

@@ -1,0 +1,123 @@
+import type { Mutant } from "./mutant.js";
+
+/** The suites that can catch a mutant, from randomized tests to tests of individual rules. */
+export const suiteNames = ["seeds", "scenarios", "rules"] as const;
+export type SuiteName = (typeof suiteNames)[number];
+
+type Layer = Mutant["layer"];
+
+const servers = {
+  seeds: ["test/sim/servers/seeds.slow.test.ts"],
+  scenarios: ["test/sim/labs/kv/"],
+};
+
+/** The arguments of `vitest run` for each suite. */
+const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[]>>>> = {
+  core: {
+    seeds: ["test/sim/core/seeds.test.ts"],
+    scenarios: ["test/sim/labs/raft/", "test/sim/core/scenarios.test.ts"],
+    rules: ["test/raft/core/"],
+  },
+  joining: { ...servers, rules: ["test/raft/core/joining.test.ts", "test/raft/persister/"] },
+  peer: {
+    ...servers,
+    rules: [
+      "test/raft/handshake/",
+"test/cluster/identity/",
+      "test/raft/driver/",
+      "test/raft/raftRpcUtil/",
+      "test/system/security/catchingUp.slow.test.ts",
+    ],
+  },
+  // No other suites, so that these mutants test the simulation itself.
+  machines: { seeds: ["test/sim/servers/identity.slow.test.ts"], scenarios: [], rules: [] },
+  server: {
+    ...servers,
+    rules: [
+      "test/kvserver/",
+      "test/cluster/",
+      "test/sim/servers/leaseExpiry.slow.test.ts",
+      "test/sim/servers/retention.slow.test.ts",
+      "test/raft/implausibleTerms.test.ts",
+      "test/raft/raft.test.ts",
+      "test/raft/driver/snapshotReceiver.test.ts",
+    ],
+  },
+  v1: {
+    seeds: ["test/sim/servers/v1Clients.slow.test.ts"],
+    scenarios: [],
+    rules: ["test/kvserver/cpp/v1Sessions.test.ts"],
+  },
+  members: { ...servers, rules: ["test/cluster/members/"] },
+  backup: {
+    seeds: ["test/cluster/backup/backup.test.ts", "test/cluster/backup/newCluster.test.ts"],
+    scenarios: ["test/cluster/backup/restore.test.ts", "test/cli/data/recover.test.ts"],
+    rules: ["test/cluster/status/maintenanceService.test.ts"],
+  },
+  store: {
+    seeds: ["test/kvserver/mvcc/slowReaders.test.ts"],
+    scenarios: ["test/kvserver/state/"],
+    rules: ["test/kvserver/mvcc/versionedStore.test.ts"],
+  },
+  requests: {
+    ...servers,
+    seeds: ["test/sim/servers/etcd.slow.test.ts"],
+    rules: [
+      "test/cluster/replica/appliedState.test.ts",
+      "test/cluster/replica/forwarding.test.ts",
+      "test/kvserver/requests/largeRequests.slow.test.ts",
+    ],
+  },
+  replica: { seeds: [], scenarios: [], rules: ["test/embed/machine/stateMachine.slow.test.ts"] },
+  watch: {
+    seeds: ["test/kvserver/watch/seeds.test.ts"],
+    scenarios: ["test/kvserver/watch/watch.test.ts"],
+    rules: ["test/kvserver/watch/watchHub.test.ts"],
+  },
+  storage: { ...servers, rules: ["test/raft/persister/", "test/lib/dirLock.test.ts", "test/lib/nodeFs.test.ts"] },
+  rpc: {
+    seeds: ["test/rpc/fuzz/fuzz.test.ts"],
+    scenarios: ["test/rpc/soak.test.ts"],
+    rules: [
+      "test/rpc/calls.test.ts",
+      "test/rpc/server/admission.test.ts",
+      "test/rpc/server/drain.test.ts",
+      "test/rpc/server/handlerFaults.test.ts",
+      "test/rpc/lifecycle.test.ts",
+      "test/rpc/limits.test.ts",
+      "test/rpc/requestStreams.test.ts",
+      "test/rpc/streamCredit.test.ts",
+      "test/rpc/streams.test.ts",
+      "test/rpc/tls/tlsDirectory.test.ts",
+      "test/rpc/transports.test.ts",
+    ],
+  },
+  http2: {
+    seeds: ["test/rpc/fuzz/http2Fuzz.test.ts"],
+    scenarios: ["test/rpc/http2/clients.test.ts"],
+    rules: [
+      "test/rpc/grpc/streams.test.ts",
+      "test/rpc/http2/floods.slow.test.ts",
+      "test/rpc/http2/hpack.test.ts",
+      "test/rpc/http2/http2.test.ts",
+    ],
+  },
+  clerk: { ...servers, rules: ["test/clerk/"] },
+  access: {
+    seeds: ["test/kvserver/requests/secrecy.test.ts"],
+    scenarios: ["test/system/security/catchingUp.slow.test.ts", "test/system/security/methods.slow.test.ts"],
+    rules: [
+      "test/kvserver/requests/accessControl.slow.test.ts",
+      "test/cluster/audit.test.ts",
+      "test/kvserver/state/users/keyRanges.test.ts",
+      "test/kvserver/requests/passwords.test.ts",
+      "test/kvserver/requests/sessionOwners.test.ts",
+      "test/kvserver/state/sessions.test.ts",
+      "test/kvserver/api/etcd/permissions.slow.test.ts",
+    ],
+  },
+};
+
+export function getSuiteFiles(layer: Layer, suite: SuiteName): string[] {
+  return [...suites[layer][suite]];
+}
