@@ -7,10 +7,14 @@ import type { ChannelCredentials, ManagedConnection } from "../rpc/authenticatio
 import { RpcError, RpcStatus } from "../rpc/status.js";
 import { callUnary } from "../rpc/stub.js";
 import type { ChannelOptions } from "../rpc/mprpcChannel.js";
-import { readRevocationList } from "../rpc/tls/revocationList.js";
+import {
+  readRevocationList,
+  createClientTlsOptions,
+  tlsDirectory,
+} from "../rpc/tls/tlsDirectory.js";
 import { createSecretTls, type SharedSecret } from "../rpc/tls/sharedSecret.js";
-import { createClientTlsOptions, tlsDirectory } from "../rpc/tls/tlsDirectory.js";
-import { clientTlsOptionNames, type ClientTlsOptions } from "../rpc/tls/tlsOptions.js";
+import { clientTlsOptionNames } from "../rpc/tls/tlsOptions.js";
+import type { ClientTlsOptions } from "../rpc/index.js";
 import type { KnownCluster, Source } from "./calls/knownCluster.js";
 import { readMembers, type MemberList } from "./calls/memberList.js";
 import { checkOptions, ClerkError, invalidArgument } from "./clerkError.js";

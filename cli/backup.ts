@@ -1,5 +1,5 @@
 /** `mprpc backup`: online backup of a running cluster. */
-import type { ClusterMember, MemberList } from "../clerk/calls/memberList.js";
+import type { ClusterMember, MemberList } from "../clerk/index.js";
 import { Interrupted, type DataContext } from "../cluster/backup/dataContext.js";
 import { selectFormat } from "../cluster/backup/opaqueFormat.js";
 import {

@@ -22,7 +22,7 @@ import { SchemaError } from "../rpc/gen/schema.js";
 import { findType, parseJson, toJson } from "../rpc/protobuf/json.js";
 import { callUnary } from "../rpc/stub.js";
 import { callServerStream } from "../rpc/messageStream.js";
-import { toRequestSource } from "../rpc/client/requestSource.js";
+import { toRequestSource } from "../rpc/runtime.js";
 import {
   MprpcChannel,
   MprpcController,

@@ -9,8 +9,7 @@ import { parseHost } from "../lib/address.js";
 import { exitCodes, UsageError, type Command, type Values } from "./commandLine.js";
 import { optionalImport } from "../lib/errors.js";
 import { splitAltNames } from "../rpc/peerIdentity.js";
-import { revocationListFile } from "../rpc/tls/revocationList.js";
-import { getCertificateNodeIds } from "../rpc/tls/tlsDirectory.js";
+import { revocationListFile, getCertificateNodeIds } from "../rpc/tls/tlsDirectory.js";
 import type { CertificateAuthority } from "./cert/certificateAuthority.js";
 import {
   listIdentities,

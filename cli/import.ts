@@ -20,8 +20,12 @@ import { readSecretFile } from "../lib/secretFile.js";
 import { RpcError, RpcStatus } from "../rpc/status.js";
 import { createDataContext, getExitCode } from "./data.js";
 import { findLaterWrites, verifyCopy } from "../kvserver/backup/etcdImport/compare.js";
-import { readInventory, toBackupSource, type Inventory } from "../kvserver/backup/etcdImport/copy.js";
-import type { ClientTlsOptions } from "../rpc/tls/tlsOptions.js";
+import {
+  readInventory,
+  toBackupSource,
+  type Inventory,
+} from "../kvserver/backup/etcdImport/copy.js";
+import type { ClientTlsOptions } from "../rpc/index.js";
 import { EtcdClient } from "../kvserver/backup/etcdImport/etcdClient.js";
 import { parseTimeout } from "./openClerk.js";
 

@@ -1,6 +1,7 @@
 /** `mprpc member`: lists and changes cluster membership. */
 import { setTimeout as sleep } from "node:timers/promises";
-import { readMembers, type ClusterMember, type MemberList } from "../clerk/calls/memberList.js";
+import { readMembers } from "../clerk/calls/memberList.js";
+import type { ClusterMember, MemberList } from "../clerk/index.js";
 import type { Clerk, ClerkSettings } from "../clerk/clerk.js";
 import { clerkDefaults } from "../clerk/options.js";
 import {

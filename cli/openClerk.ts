@@ -2,7 +2,7 @@
 import { Clerk, type ClerkSettings } from "../clerk/clerk.js";
 import { ClerkError } from "../clerk/clerkError.js";
 import { KnownCluster } from "../clerk/calls/knownCluster.js";
-import type { ClusterMember, MemberList } from "../clerk/calls/memberList.js";
+import type { ClusterMember, MemberList } from "../clerk/index.js";
 import { createCredentials, resolveTls, type Login, type Security } from "../clerk/login.js";
 import { parseAddress } from "../lib/address.js";
 import {

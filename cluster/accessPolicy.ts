@@ -1,7 +1,7 @@
 import { NodeIdentity } from "../raft/handshake/nodeHandshake.js";
 import type { PeerIdentity, Principal } from "../rpc/peerIdentity.js";
 import type { CallOrigin, MprpcController } from "../rpc/mprpcController.js";
-import type { Authenticator } from "../rpc/server/admission.js";
+import type { Authenticator } from "../rpc/index.js";
 import { anyNodeName, getCertificateNodeIds } from "../rpc/tls/tlsDirectory.js";
 import { RequestError } from "./requestError.js";
 

@@ -7,7 +7,7 @@
 import { getU32, putU32 } from "../lib/bytes.js";
 import { describeUnsupportedFormat, fileFormat } from "../lib/fileFormat.js";
 import { getU48, hasHead, putU48 } from "./commandHead.js";
-import { SnapshotFormatError } from "./replica/snapshotFormatError.js";
+import { SnapshotFormatError } from "./rawStateMachine.js";
 
 const magic = Buffer.from("APPSTATE", "latin1");
 const fixedBytes = 28;

@@ -74,3 +74,9 @@ export interface PartHash {
   /** The position after the hashed part; empty at the end of the state. */
   readonly next: Uint8Array;
 }
+
+/** The data is not a snapshot, is truncated, or contains invalid values. */
+export class SnapshotFormatError extends Error {
+  override readonly name = "SnapshotFormatError";
+  readonly code = "ERR_SNAPSHOT_FORMAT";
+}

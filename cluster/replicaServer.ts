@@ -217,7 +217,8 @@ export abstract class ReplicaServer<
 
   /** Called whenever applying pauses: after a batch, and before an entry that takes several ticks. */
   protected onProgress(): void {
-    const { putTimes } = this.raft;
-    if (putTimes.waitsFor(this.state.lastCompleted)) putTimes.applied(this.environment.now());
+    const { proposalLatency } = this.raft;
+    if (proposalLatency.waitsFor(this.state.lastCompleted))
+      proposalLatency.applied(this.environment.now());
   }
 }

@@ -1,4 +1,4 @@
-import type { ClusterVersion, LogEntry } from "../raft/core/types.js";
+import type { ClusterVersion, LogEntry } from "../raft/core/index.js";
 
 export type Chunks = AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
 

@@ -5,7 +5,7 @@ import { ConfigError } from "../lib/configError.js";
 import { formatValue } from "../lib/errors.js";
 import type { Logger } from "../lib/logger.js";
 import { checkOptionNames, type OptionNames } from "../lib/optionNames.js";
-import type { ServerAddress } from "../rpc/client/dial.js";
+import type { ServerAddress } from "../rpc/index.js";
 
 /** The options of a node that runs inside the application. Only `address` differs between the instances. */
 export interface EmbedOptions<Settings = Record<string, string | number | boolean>> {

@@ -19,7 +19,7 @@ export const kvApplication: Application<KvServer, Settings> = {
   stateFormat: kvFormat,
   createServer: (config) =>
     new KvServer({ ...config, measureMemory: () => platform.measureMemory() }),
-  getDataLimit: ({ dataLimit }) => dataLimit,
+  getStorageQuota: ({ storageQuota }) => storageQuota,
   extendAdmin,
   choosePeerMode: (config) => chooseCompatibility(config.settings.replica).createPeerMode(config),
   extraPort: {

@@ -7,7 +7,7 @@ import type { Timer } from "../lib/environment.js";
 import { silentLogger, type Logger } from "../lib/logger.js";
 import type { MemoryUsage } from "../lib/platform.js";
 import type { mprpc } from "../proto/index.js";
-import { nativeVersion } from "../raft/core/clusterVersions.js";
+import { nativeVersion } from "../raft/core/index.js";
 import type { RecoveredState } from "../raft/persister/persister.js";
 import type { RpcService } from "../rpc/service.js";
 import { KvServerRpcService } from "./cpp/kvServerRpcService.js";
@@ -19,7 +19,7 @@ import { AccessControl } from "./requests/accessControl.js";
 import { checkAlarm, findAlarm } from "./requests/alarms.js";
 import { BusyKeys } from "./requests/busyKeys.js";
 import { Compactor } from "./requests/compactor.js";
-import { DataLimit } from "./requests/storageQuota.js";
+import { StorageQuota } from "./requests/storageQuota.js";
 import { LeaseExpiry } from "./requests/leaseExpiry.js";
 import { KeepAlives } from "./requests/keepAlives.js";
 import { toTxn } from "./state/cpp/opEntries.js";
@@ -69,7 +69,7 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
   readonly passwords: Passwords;
   readonly watches: WatchHub;
   readonly keepAlives: KeepAlives;
-  readonly dataLimit: DataLimit;
+  readonly storageQuota: StorageQuota;
   readonly compactor: Compactor;
   readonly busyKeys: BusyKeys;
   readonly compatibility: Compatibility;
@@ -90,7 +90,7 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
     const { raft, persister, environment, options, state, audit } = this;
     const { recovered } = persister;
     const mayHaveUsers = raft.knownVersion >= nativeVersion;
-    this.dataLimit = new DataLimit(this);
+    this.storageQuota = new StorageQuota(this);
     this.compactor = new Compactor(this);
     this.#measureMemory = config.measureMemory ?? (() => unlimitedMemory);
     this.busyKeys = new BusyKeys(environment);
@@ -173,8 +173,8 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
       HistoryLimitBytes: isNative ? this.compactor.getLimit() : data.maxHistoryBytes,
       HistoryIsAtLimit: data.isHistoryAtLimit,
       DataBytes: dataBytes,
-      LowMemoryNode: (this.dataLimit.lowMemoryNode ?? -1) + 1,
-      MaxDataBytes: this.dataLimit.maxBytes,
+      LowMemoryNode: (this.storageQuota.lowMemoryNode ?? -1) + 1,
+      MaxDataBytes: this.storageQuota.maxBytes,
       Alarm: findAlarm(this.raft.committedMembers) ?? "",
       Leases: leases.sharedCount,
       KeysWithTtl: leases.privateCount,
@@ -200,19 +200,19 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
     this.#cancelCheck?.();
     this.#cancelCheck = this.environment.setTimer(idleCheckMs, () => this.#checkUsage());
     if (this.lastApplied === 0) return;
-    this.dataLimit.check(this.#measureMemory());
+    this.storageQuota.check(this.#measureMemory());
     this.compactor.check();
   }
 
   #checkQuota(command: Uint8Array): string | null {
-    const { state, dataLimit } = this;
-    if (dataLimit.hasCapacity(state)) return null;
+    const { state, storageQuota } = this;
+    if (storageQuota.hasCapacity(state)) return null;
     if (command[0] === writeKind) {
       const { read } = resolveCredential(getWriteCredential(command), state.machine.users);
-      return dataLimit.checkWrite(state, decodeWrite(command), read);
+      return storageQuota.checkWrite(state, decodeWrite(command), read);
     }
     if (!isBoostOp(command)) return null;
-    return dataLimit.checkWrite(state, toTxn(decodeBoostOp(command)), unrestrictedUser.read);
+    return storageQuota.checkWrite(state, toTxn(decodeBoostOp(command)), unrestrictedUser.read);
   }
 }
 

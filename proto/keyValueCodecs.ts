@@ -8,8 +8,8 @@ import { noBytes } from "../lib/bytes.js";
 import { varintFieldBytes } from "../lib/varint.js";
 import { handCodec, tag, writeBytes, writeNumber } from "../rpc/handCodec.js";
 import type { MethodDescriptor } from "../rpc/service.js";
-import type { ByteWriter } from "../rpc/protobuf/byteWriter.js";
-import type { MessageReader } from "../rpc/protobuf/messageReader.js";
+import type { ByteWriter } from "../rpc/byteWriter.js";
+import type { MessageReader } from "../rpc/messageReader.js";
 import { KeyValueMethods } from "./gen/services.js";
 import type {
   KvEntry,

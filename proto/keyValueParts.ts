@@ -2,8 +2,8 @@
 import { noBytes } from "../lib/bytes.js";
 import { varintFieldBytes } from "../lib/varint.js";
 import { tag, writeBytes, writeNumber } from "../rpc/handCodec.js";
-import type { ByteWriter } from "../rpc/protobuf/byteWriter.js";
-import type { MessageReader } from "../rpc/protobuf/messageReader.js";
+import type { ByteWriter } from "../rpc/byteWriter.js";
+import type { MessageReader } from "../rpc/messageReader.js";
 import type { KvEntry, Range, RangeRead, SortBy } from "./keyValue.js";
 import { replicated } from "./limits.js";
 

@@ -1,14 +1,8 @@
 /** The `WriteRequest` codec. The state machine uses it too, because log entries store the client's request verbatim. */
 import { noBytes } from "../lib/bytes.js";
-import {
-  handCodec,
-  writeBorrowedBytes,
-  tag,
-  writeBytes,
-  writeNumber,
-} from "../rpc/handCodec.js";
-import { ByteWriter } from "../rpc/protobuf/byteWriter.js";
-import type { MessageReader } from "../rpc/protobuf/messageReader.js";
+import { handCodec, writeBorrowedBytes, tag, writeBytes, writeNumber } from "../rpc/handCodec.js";
+import { ByteWriter } from "../rpc/byteWriter.js";
+import type { MessageReader } from "../rpc/messageReader.js";
 import type {
   Compare,
   KvOperation,

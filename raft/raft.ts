@@ -34,7 +34,7 @@ import { getSnapshotMeta } from "./driver/snapshotReceiver.js";
 import { CoreClock } from "./driver/coreClock.js";
 import { FollowerReads } from "./driver/followerReads.js";
 import { compactionPoint, Snapshots } from "./driver/snapshots.js";
-import { PutTimes } from "./driver/proposalLatency.js";
+import { ProposalLatency } from "./driver/proposalLatency.js";
 import { HeldMessages, PendingReads, type Messages } from "./driver/heldMessages.js";
 import { raftDefaults, type RaftOptions } from "./options.js";
 import type { DiskSpace, Persister } from "./persister/persister.js";
@@ -70,7 +70,7 @@ export class Raft {
    */
   onFailure: (error: Error) => void = () => {};
   /** @internal */
-  readonly putTimes = new PutTimes();
+  readonly proposalLatency = new ProposalLatency();
   /** The effective options, including defaults. */
   readonly options: RaftOptions;
   readonly #config: RaftConfig;
@@ -187,10 +187,10 @@ export class Raft {
       return rejectedResult(core.term, "tooLarge");
     const result = core.propose([command]);
     if (result.outcome === "notLeader") return rejectedResult(core.term, null);
-    if (result.outcome === "overloaded") this.putTimes.rejectedCount++;
+    if (result.outcome === "overloaded") this.proposalLatency.rejectedCount++;
     if (result.outcome !== "accepted") return rejectedResult(core.term, result.outcome);
-    this.putTimes.commandCount++;
-    if (this.putTimes.isIdle) this.putTimes.proposed(this.#environment.now());
+    this.proposalLatency.commandCount++;
+    if (this.proposalLatency.isIdle) this.proposalLatency.proposed(this.#environment.now());
     this.#schedule();
     return { index: result.lastIndex, term: result.term, isLeader: true, rejection: null };
   }
@@ -630,7 +630,7 @@ export class Raft {
     for (const fetch of ready.fetches) this.#fetchEntries(fetch);
     this.#save(ready);
     this.#feed.committed(ready.commitIndex);
-    this.putTimes.committed(ready.commitIndex, this.#clock.nowMs);
+    this.proposalLatency.committed(ready.commitIndex, this.#clock.nowMs);
     for (const read of ready.reads) this.#reads.confirm(read.round, read.index);
   }
 
@@ -674,7 +674,12 @@ export class Raft {
     const messages = { requests: ready.requestsAfterPersist, replies: ready.repliesAfterPersist };
     if (saveId !== 0) {
       this.#held.holdForNewSave(messages);
-      this.putTimes.sent(saveId, entries.length, this.#core.log.lastIndex, this.#clock.nowMs);
+      this.proposalLatency.sent(
+        saveId,
+        entries.length,
+        this.#core.log.lastIndex,
+        this.#clock.nowMs,
+      );
       this.#persister.save({ hardState, entries }, () => this.#persisted(saveId));
     } else if (this.#held.isSaving) this.#held.holdForLastSave(messages);
     else this.#deliver(messages);
@@ -685,7 +690,7 @@ export class Raft {
     if (this.#state !== "running" || messages === undefined) return;
     this.#deliver(messages);
     this.#input((core) => core.persisted(saveId));
-    this.putTimes.saved(saveId, this.#clock.nowMs, this.#persister.syncTimes.lastMs);
+    this.proposalLatency.saved(saveId, this.#clock.nowMs, this.#persister.syncTimes.lastMs);
   }
 
   #fetchEntries(fetch: EntryFetch): void {
@@ -782,7 +787,7 @@ export class Raft {
 
   #announce(state: SoftState): void {
     this.#log.info({ node: this.#me, ...state }, `node is ${state.role}`);
-    if (state.role !== "leader") this.putTimes.reset();
+    if (state.role !== "leader") this.proposalLatency.reset();
     this.onSoftState(state);
     this.#followerReads.leaderChanged();
   }

@@ -1,4 +1,4 @@
-import { encodeMessage } from "./protobuf/byteWriter.js";
+import { encodeMessage } from "./byteWriter.js";
 import type { NamedCodec } from "./service.js";
 
 /** The fields of a google.protobuf.Any: a serialized message, and a URL that ends with its fully qualified name. */

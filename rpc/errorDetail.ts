@@ -1,4 +1,4 @@
-import { encodeMessage } from "./protobuf/byteWriter.js";
+import { encodeMessage } from "./byteWriter.js";
 import type { NamedCodec } from "./service.js";
 import { RpcError, type ErrorDetail } from "./status.js";
 

@@ -2,8 +2,8 @@
 import { noBytes } from "../lib/bytes.js";
 import { getErrorMessage } from "../lib/errors.js";
 import { rpcLimits } from "./options.js";
-import type { ByteWriter } from "./protobuf/byteWriter.js";
-import { MessageReader } from "./protobuf/messageReader.js";
+import type { ByteWriter } from "./byteWriter.js";
+import { MessageReader } from "./messageReader.js";
 import type { Codec } from "./service.js";
 import { RpcError, RpcStatus } from "./status.js";
 

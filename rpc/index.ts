@@ -64,5 +64,5 @@ export { traceChannel, traceService } from "./tracing.js";
 export { TlsFiles } from "./tls/tlsFiles.js";
 export { createClientTlsOptions, tlsDirectory } from "./tls/tlsDirectory.js";
 export type { TlsCredentials, TlsFilePaths, TlsSource } from "./tls/tlsFiles.js";
-export type { ByteWriter } from "./protobuf/byteWriter.js";
+export type { ByteWriter } from "./byteWriter.js";
 export type { ClientTlsOptions, ServerTlsOptions, TlsOptions } from "./tls/tlsOptions.js";

@@ -15,7 +15,7 @@ export type {
 export { callUnary, settle, unimplemented } from "./stub.js";
 export { callServerStream, type MessageStream } from "./messageStream.js";
 export { toRequestSource } from "./client/requestSource.js";
-export type { ByteWriter } from "./protobuf/byteWriter.js";
+export type { ByteWriter } from "./byteWriter.js";
 export {
   assignFields,
   checkDepth,

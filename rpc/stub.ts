@@ -53,3 +53,14 @@ async function settleLater(
 export function unimplemented(serviceName: string, methodName: string): never {
   throw new RpcError(RpcStatus.UNIMPLEMENTED, `${serviceName}.${methodName} is not implemented`);
 }
+
+/** Completes a handler's call with an error status and message instead of a response. */
+export function rejectCall(
+  controller: MprpcController,
+  done: (response: unknown) => void,
+  status: RpcStatus,
+  text: string,
+): void {
+  controller.setFailed(text, status);
+  done(null);
+}

@@ -4,7 +4,7 @@ import { appendFile, readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { nodeFs } from "../../lib/nodeFs.js";
 import { replaceFile } from "../../lib/storageFs.js";
-import { readRevocationList, revocationListFile } from "../../rpc/tls/revocationList.js";
+import { readRevocationList, revocationListFile } from "../../rpc/tls/tlsDirectory.js";
 import type { CertificateAuthority, Issued } from "./certificateAuthority.js";
 
 export async function writeCa(directory: string, ca: CertificateAuthority): Promise<void> {

@@ -1,11 +1,15 @@
 /** `mprpc data list`: a summary of a data directory. */
 import path from "node:path";
 import { toHex } from "../../lib/bytes.js";
-import { withoutSecrets } from "../../raft/core/members.js";
+import { withoutSecrets } from "../../raft/core/index.js";
 import type { LogReport, SegmentReport } from "../../raft/persister/inspection.js";
 import { exitCodes } from "../commandLine.js";
 import { formatCorruption, isStartable, listCorruptions, type Corruption } from "./corruption.js";
-import { inspect, whileLocked, type NodeInspection } from "../../cluster/backup/inspectDirectory.js";
+import {
+  inspect,
+  whileLocked,
+  type NodeInspection,
+} from "../../cluster/backup/inspectDirectory.js";
 import type { DataContext } from "../../cluster/backup/dataContext.js";
 
 /** Resolves to the exit code. */

@@ -5,16 +5,29 @@
 import path from "node:path";
 import { parseAddress } from "../../lib/address.js";
 import { formatTable } from "../table.js";
-import { getVoterIds } from "../../raft/core/members.js";
-import type { SnapshotMeta } from "../../raft/core/types.js";
+import { getVoterIds, type SnapshotMeta } from "../../raft/core/index.js";
 import type { Identity } from "../../raft/persister/storageIdentity.js";
 import type { StartingPoint } from "../../raft/persister/inspection.js";
 import { writeJoined } from "../../cluster/identity/joinedFile.js";
 import { DataError, type DataContext } from "../../cluster/backup/dataContext.js";
-import { inspectAll, membersAfter, whileLocked, type NodeInspection } from "../../cluster/backup/inspectDirectory.js";
-import { describeCluster, type ClusterSeed, type NewCluster } from "../../cluster/backup/newCluster.js";
+import {
+  inspectAll,
+  membersAfter,
+  whileLocked,
+  type NodeInspection,
+} from "../../cluster/backup/inspectDirectory.js";
+import {
+  describeCluster,
+  type ClusterSeed,
+  type NewCluster,
+} from "../../cluster/backup/newCluster.js";
 import { checkEmptyDirectory, createNodeDirectory } from "../../cluster/backup/newDirectory.js";
-import { findFormat, getLastEntry, getLogTail, snapshotChunks } from "../../cluster/backup/readState.js";
+import {
+  findFormat,
+  getLastEntry,
+  getLogTail,
+  snapshotChunks,
+} from "../../cluster/backup/readState.js";
 import type { StateFormat } from "../../cluster/stateFormat.js";
 
 export interface RecoverCommand {

@@ -1,5 +1,5 @@
 /** Computes a cluster's fault tolerance before and after a membership change. */
-import type { MemberList } from "../../clerk/calls/memberList.js";
+import type { MemberList } from "../../clerk/index.js";
 import type { Clerk } from "../../clerk/clerk.js";
 import {
   getQuorum,

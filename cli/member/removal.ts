@@ -1,10 +1,10 @@
 /** What is left to do after a member has been removed. See "Limits" in docs/reference/threat-model.md. */
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import type { ClusterMember, MemberList } from "../../clerk/calls/memberList.js";
+import type { ClusterMember, MemberList } from "../../clerk/index.js";
 import { formatNodes } from "../../cluster/admin/diagnosis/availability.js";
 import { getErrorMessage } from "../../lib/errors.js";
-import { revocationListFile } from "../../rpc/tls/revocationList.js";
+import { revocationListFile } from "../../rpc/tls/tlsDirectory.js";
 import { addToRevocationList } from "../cert/identityDirectory.js";
 
 const pollMs = 100;

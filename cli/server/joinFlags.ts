@@ -1,7 +1,7 @@
 /** The `mprpc server` flags for joining a cluster. */
 import { wildcardHosts, formatAddress, parseAddress } from "../../lib/address.js";
 import { parseInteger, UsageError, type Values } from "../commandLine.js";
-import type { ServerAddress } from "../../rpc/client/dial.js";
+import type { ServerAddress } from "../../rpc/index.js";
 import type { JoinOptions } from "../../cluster/node/join.js";
 
 export const joinFlags = {

@@ -2,12 +2,18 @@ import path from "node:path";
 import pino from "pino";
 import { ConfigError, MprpcConfig, type Logger } from "../../config/index.js";
 import { getErrorMessage } from "../../lib/errors.js";
-import { kvApplication, startKvNode, type KvNode, type KvNodeConfig } from "../../kvserver/kvNode.js";
+import {
+  kvApplication,
+  startKvNode,
+  type KvNode,
+  type KvNodeConfig,
+} from "../../kvserver/kvNode.js";
 import { readSettings, type Settings } from "../../kvserver/settings.js";
 import { ReloadableFile } from "./reloadableFile.js";
-import { ClusterKey, isMissing } from "../../raft/handshake/clusterKey.js";
+import { ClusterKey } from "../../raft/raftRpcUtil/index.js";
+import { isMissing } from "../../raft/handshake/clusterKey.js";
 import { exitCodes } from "../commandLine.js";
-import type { ServerAddress } from "../../rpc/client/dial.js";
+import type { ServerAddress } from "../../rpc/index.js";
 import { joinCluster, type JoinOptions } from "../../cluster/node/join.js";
 import { createBootstrap, type NodeBootstrap } from "../../cluster/node/nodeBootstrap.js";
 import { checkCanServe, checkHasOtherVoters } from "../../cluster/node/preflight.js";

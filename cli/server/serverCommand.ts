@@ -19,7 +19,7 @@ import { ConfigError } from "../../lib/configError.js";
 import { loadSharedSecret } from "../../lib/secretFile.js";
 import { packageVersion, resolvePackageFile } from "../../lib/version.js";
 import { Maintenance_Stub } from "../../proto/index.js";
-import { ClusterKey } from "../../raft/handshake/clusterKey.js";
+import { ClusterKey } from "../../raft/raftRpcUtil/index.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { checkSecret, createSecretTls } from "../../rpc/tls/sharedSecret.js";
 import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";

@@ -1,7 +1,7 @@
 import type { Metric, Registry } from "prom-client";
 import { bucketLimitsMs, type Histogram } from "../../lib/histogram.js";
 import type { Persister } from "../../raft/persister/persister.js";
-import { getVoterIds } from "../../raft/core/members.js";
+import { getVoterIds } from "../../raft/core/index.js";
 import type { Raft } from "../../raft/raft.js";
 import { statusFromNumber, statusName } from "../../rpc/status.js";
 import type { ProviderLoad, RpcProvider } from "../../rpc/rpcProvider.js";
@@ -81,7 +81,7 @@ export class Metrics {
 
   #requestMetrics(): MetricFamily[] {
     const { raft, provider, load, persister } = this.#config;
-    const { putTimes } = raft;
+    const { proposalLatency } = raft;
     const { methods, receivedBytes, sentBytes } = load();
     const requests = methods.flatMap(({ method, ended }) =>
       Array.from(ended, (count, status): Value => {
@@ -96,13 +96,13 @@ export class Metrics {
       histogram(
         "mprpc_write_seconds",
         "Write latency from arrival to apply, sampled on the leader.",
-        [[putTimes.total, {}]],
+        [[proposalLatency.total, {}]],
       ),
       histogram("mprpc_write_stage_seconds", "Write latency by stage.", [
-        [putTimes.queue, { stage: "queue" }],
-        [putTimes.disk, { stage: "disk" }],
-        [putTimes.network, { stage: "network" }],
-        [putTimes.apply, { stage: "apply" }],
+        [proposalLatency.queue, { stage: "queue" }],
+        [proposalLatency.disk, { stage: "disk" }],
+        [proposalLatency.network, { stage: "network" }],
+        [proposalLatency.apply, { stage: "apply" }],
       ]),
       histogram("mprpc_log_sync_seconds", "Latency of WAL writes, including fsync.", [
         [persister.syncTimes, {}],

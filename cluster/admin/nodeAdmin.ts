@@ -9,7 +9,7 @@ import type { Raft } from "../../raft/raft.js";
 import { ThrottledLog } from "../../rpc/throttledLog.js";
 import { HttpError } from "../../rpc/http/httpError.js";
 import type { ProviderLoad, RpcProvider } from "../../rpc/rpcProvider.js";
-import type { TlsFiles } from "../../rpc/tls/tlsFiles.js";
+import type { TlsFiles } from "../../rpc/index.js";
 import { nodeDefaults, type NodeOptions } from "../options.js";
 import type { ReplicaServer } from "../replicaServer.js";
 import type { AdminExtension } from "./extension.js";

@@ -1,5 +1,5 @@
 import type { NodeStatus } from "../../proto/nodeStatus.js";
-import type { Members } from "../../raft/core/members.js";
+import type { Members } from "../../raft/core/index.js";
 import type { TimelineEvent } from "./apiTypes.js";
 import type { Verdict } from "./diagnosis/diagnosis.js";
 import { findLeader, type Observation } from "./observer.js";

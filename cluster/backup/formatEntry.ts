@@ -1,9 +1,13 @@
 /** Formats log entries for `mprpc data dump`, one per line. */
 import { toHex } from "../../lib/bytes.js";
 import { escapeBytes } from "../../lib/escape.js";
-import { EntryType, parseClusterVersion } from "../../raft/core/clusterVersions.js";
-import { decodeMembers, withoutSecrets } from "../../raft/core/members.js";
-import type { LogEntry } from "../../raft/core/types.js";
+import {
+  EntryType,
+  parseClusterVersion,
+  decodeMembers,
+  withoutSecrets,
+  type LogEntry,
+} from "../../raft/core/index.js";
 import { checkKind, decodeCheck, getLogTime } from "../commandHead.js";
 import type { StateFormat } from "../stateFormat.js";
 

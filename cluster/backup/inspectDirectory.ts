@@ -1,7 +1,6 @@
 /** Read-only access to a stopped node's data directory, under the directory lock. */
 import { join } from "node:path";
-import { EntryType } from "../../raft/core/clusterVersions.js";
-import { decodeMembers, type Members } from "../../raft/core/members.js";
+import { EntryType, decodeMembers, type Members } from "../../raft/core/index.js";
 import {
   inspectDirectory,
   type Inspection,

@@ -3,12 +3,18 @@
  * it, so the new cluster ID never has to be passed between machines.
  */
 import { noBytes, toHex } from "../../lib/bytes.js";
-import { decodeClusterId, firstVersion, nativeVersion } from "../../raft/core/clusterVersions.js";
-import type { Members } from "../../raft/core/members.js";
-import type { ClusterVersion, LogEntry, SnapshotMeta } from "../../raft/core/types.js";
+import {
+  decodeClusterId,
+  firstVersion,
+  nativeVersion,
+  type Members,
+  type ClusterVersion,
+  type LogEntry,
+  type SnapshotMeta,
+} from "../../raft/core/index.js";
 import type { StorageFs } from "../../lib/storageFs.js";
 import type { SnapshotWriter } from "../../raft/persister/persister.js";
-import { WalPersister, type WalPersisterOptions } from "../../raft/persister/walPersister.js";
+import { WalPersister, type WalPersisterOptions } from "../../raft/persister/index.js";
 import { createCluster, withIdentities } from "../identity/bootstrap.js";
 import { getMemberFilePath, writeMemberFile } from "../identity/memberFile.js";
 import { MemberKey } from "../../raft/handshake/memberKey.js";

@@ -7,7 +7,7 @@ import {
   isOpaqueState,
   type OpaqueHeader,
 } from "../opaqueState.js";
-import { SnapshotFormatError } from "../replica/snapshotFormatError.js";
+import { SnapshotFormatError } from "../rawStateMachine.js";
 import { valueField } from "./formatEntry.js";
 import type { StateFormat, StateSink } from "../stateFormat.js";
 

@@ -1,5 +1,5 @@
 import { withFile } from "../../lib/storageFs.js";
-import { SnapshotFormatError } from "../replica/snapshotFormatError.js";
+import { SnapshotFormatError } from "../rawStateMachine.js";
 import { BackupError, backupHeaderBytes } from "./backupFormat.js";
 import { BackupReader } from "./backupReader.js";
 import type { DataContext } from "./dataContext.js";

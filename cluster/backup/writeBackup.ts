@@ -5,7 +5,7 @@
  */
 import { basename, dirname, resolve } from "node:path";
 import { formatBytes } from "../../lib/bytes.js";
-import type { SnapshotMeta } from "../../raft/core/types.js";
+import type { SnapshotMeta } from "../../raft/core/index.js";
 import { dataSync } from "../../lib/storageFs.js";
 import type { BackupHeader } from "./backupFormat.js";
 import { BackupReader } from "./backupReader.js";

@@ -9,8 +9,7 @@
  * member that lost its data, the leader records the new key first: see `Peers`.
  */
 import { createClusterId } from "../../lib/clusterId.js";
-import { nativeVersion } from "../../raft/core/clusterVersions.js";
-import { findMember, type Member, type Members } from "../../raft/core/members.js";
+import { nativeVersion, findMember, type Member, type Members } from "../../raft/core/index.js";
 import { isRevoked, type Peer } from "../../raft/handshake/peerDirectory.js";
 import { createSecret } from "../../lib/secrets.js";
 

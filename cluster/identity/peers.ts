@@ -1,18 +1,23 @@
 import { formatAddress, parseAddress } from "../../lib/address.js";
 import { realEnvironment, type Environment, type Timer } from "../../lib/environment.js";
 import type { Logger } from "../../lib/logger.js";
-import type { ServerAddress } from "../../rpc/client/dial.js";
+import type { ServerAddress, ClientTlsOptions } from "../../rpc/index.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
-import type { ClientTlsOptions } from "../../rpc/tls/tlsOptions.js";
-import { nativeVersion } from "../../raft/core/clusterVersions.js";
-import { getVoterIds, withoutSecrets, type Member, type Members } from "../../raft/core/members.js";
+import {
+  nativeVersion,
+  getVoterIds,
+  withoutSecrets,
+  type Member,
+  type Members,
+} from "../../raft/core/index.js";
 import type { Raft } from "../../raft/raft.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
 import {
   RaftRpcUtil,
   type PeerOptions,
   type RaftRpcUtilOptions,
-} from "../../raft/raftRpcUtil/raftRpcUtil.js";
+  type NodeHandshakeOptions,
+} from "../../raft/raftRpcUtil/index.js";
 import {
   chooseCluster,
   getNodeName,
@@ -22,7 +27,7 @@ import {
 } from "./bootstrap.js";
 import type { MemberState } from "./memberFile.js";
 import { NodeHandshake } from "../../raft/handshake/nodeHandshake.js";
-import type { Contact, Introduction, NodeHandshakeOptions } from "../../raft/handshake/nodeHello.js";
+import type { Contact, Introduction } from "../../raft/handshake/nodeHello.js";
 import { isRevoked, PeerDirectory, type Peer } from "../../raft/handshake/peerDirectory.js";
 
 /** Probe intervals, which double with each round: without a cluster, and in a cluster without a leader. */
@@ -38,7 +43,7 @@ const updateIntervalMs = 1_000;
 
 export interface PeersConfig extends Pick<
   NodeHandshakeOptions,
-  "key" | "me" | "application" | "version" | "dataLimit" | "readRevocationList"
+  "key" | "me" | "application" | "version" | "storageQuota" | "readRevocationList"
 > {
   readonly raft: Raft;
   readonly state: MemberState;

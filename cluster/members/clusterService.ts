@@ -1,20 +1,26 @@
 import { Cluster, type mprpc } from "../../proto/index.js";
-import { nativeVersion } from "../../raft/core/clusterVersions.js";
-import { membersBusy } from "../../raft/core/leader.js";
 import {
+  nativeVersion,
+  membersBusy,
   encodeMembers,
   getVoterIds,
   type Member,
   type MemberRole,
   type Members,
-} from "../../raft/core/members.js";
+} from "../../raft/core/index.js";
 import type { Raft } from "../../raft/raft.js";
 import { NodeIdentity } from "../../raft/handshake/nodeHandshake.js";
 import { RpcError, RpcStatus } from "../../rpc/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { requireAdmin, type ReplicaParts } from "../replica/replicaParts.js";
 import { notLeaderError, preconditionError } from "../requestError.js";
-import { addMember, promoteMember, removeMember, updateMember, type NewMember } from "./memberChanges.js";
+import {
+  addMember,
+  promoteMember,
+  removeMember,
+  updateMember,
+  type NewMember,
+} from "./memberChanges.js";
 import { delay } from "../../lib/environment.js";
 
 type MemberList = mprpc.cluster.v1.MemberList.$Properties;

@@ -1,5 +1,5 @@
 import { wildcardHosts, parseAddress } from "../../lib/address.js";
-import type { Member, Members } from "../../raft/core/members.js";
+import type { Member, Members } from "../../raft/core/index.js";
 import { RpcError, RpcStatus } from "../../rpc/status.js";
 import { preconditionError } from "../requestError.js";
 

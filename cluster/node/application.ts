@@ -1,5 +1,5 @@
 import type { Logger } from "../../lib/logger.js";
-import type { NodeHandshakeOptions } from "../../raft/handshake/nodeHello.js";
+import type { NodeHandshakeOptions } from "../../raft/raftRpcUtil/index.js";
 import type { RpcService } from "../../rpc/service.js";
 import type { RpcError } from "../../rpc/status.js";
 import type { RpcProvider } from "../../rpc/rpcProvider.js";
@@ -23,7 +23,7 @@ export interface Application<
   /** For scheduled backups. Default: that of a custom state machine. */
   readonly stateFormat?: StateFormat;
   /** Returns a storage quota to agree on with the other members. */
-  getDataLimit?(server: Server): NonNullable<NodeHandshakeOptions["dataLimit"]> & {
+  getStorageQuota?(server: Server): NonNullable<NodeHandshakeOptions["storageQuota"]> & {
     retainMembers(ids: ReadonlySet<number>): void;
   };
   /** Returns what the application adds to the admin port. */

@@ -1,13 +1,12 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { ConfigError, type Logger } from "../../config/index.js";
-import type { WalPersister } from "../../raft/persister/walPersister.js";
-import type { ClusterKey } from "../../raft/handshake/clusterKey.js";
+import type { WalPersister } from "../../raft/persister/index.js";
+import type { ClusterKey, RaftRpcUtilOptions } from "../../raft/raftRpcUtil/index.js";
 import { createCallErrorLogger } from "../../rpc/throttledLog.js";
 import { Peers } from "../identity/peers.js";
 import { newAppendEntriesMethod } from "../../raft/raftRpcUtil/raftMethods.js";
 import { Raft } from "../../raft/raft.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
-import type { RaftRpcUtilOptions } from "../../raft/raftRpcUtil/raftRpcUtil.js";
 import { rpcDefaults } from "../../rpc/options.js";
 import { RpcProvider, type ProviderLoad } from "../../rpc/rpcProvider.js";
 import { traceService } from "../../rpc/tracing.js";
@@ -19,7 +18,7 @@ import { BackupSchedule } from "../backup/backupSchedule.js";
 import { createOpaqueFormat } from "../backup/opaqueFormat.js";
 import type { ReplicaServer } from "../replicaServer.js";
 import type { NodeSettings } from "../settings.js";
-import { type Application, type OpenPort } from "./application.js";
+import type { Application, OpenPort } from "./application.js";
 import { NodeSecurity } from "./nodeSecurity.js";
 import { openNodeStorage, type NodeStorage, type StorageConfig } from "./nodeStorage.js";
 import { platform } from "../../lib/platform.js";
@@ -215,7 +214,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     const { bootstrap, settings, clusterKey: key, version, log, connect } = config;
     const { id: me } = bootstrap;
     const { raft } = this;
-    const dataLimit = application.getDataLimit?.(this.server);
+    const storageQuota = application.getStorageQuota?.(this.server);
     const { rpc, raft: raftOptions } = settings;
     const options = { rpc, raft: raftOptions, appendEntries: newAppendEntriesMethod(), log };
     const peers = new Peers({
@@ -233,7 +232,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       options: { ...options, tls: security.clientTls },
       connect,
       version,
-      ...(dataLimit && { dataLimit }),
+      ...(storageQuota && { storageQuota }),
       log,
       onRemoved: () => {
         log.warn({ node: me }, "this node was removed from the cluster, and is shutting down");
@@ -255,7 +254,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     };
     raft.onMembers = () => {
       peers.followLog();
-      dataLimit?.retainMembers(new Set(raft.members.members.map(({ id }) => id)));
+      storageQuota?.retainMembers(new Set(raft.members.members.map(({ id }) => id)));
     };
     raft.init(
       Array.from({ length: peers.directory.committed.nextId }, (_, id) => createStub(id)),

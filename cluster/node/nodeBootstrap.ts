@@ -1,7 +1,7 @@
 import type { MprpcConfig, NodeAddress } from "../../config/mprpcConfig.js";
 import { wildcardHosts, formatAddress } from "../../lib/address.js";
-import { firstMembers, type Members } from "../../raft/core/members.js";
-import type { ServerAddress } from "../../rpc/client/dial.js";
+import { firstMembers, type Members } from "../../raft/core/index.js";
+import type { ServerAddress } from "../../rpc/index.js";
 
 /** A node's identity, and its initial view of the cluster before it has read its log. */
 export interface NodeBootstrap {

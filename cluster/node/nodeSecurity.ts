@@ -5,16 +5,15 @@ import { getErrorMessage } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
 import { isLoopback } from "../../lib/loopback.js";
 import { splitAltNames } from "../../rpc/peerIdentity.js";
-import { readRevocationList } from "../../rpc/tls/revocationList.js";
-import { createSecretTls, type SharedSecret } from "../../rpc/tls/sharedSecret.js";
-import type { TlsFiles } from "../../rpc/tls/tlsFiles.js";
 import {
+  readRevocationList,
   getCertificateExpiry,
   createClientTlsOptions,
   getCertificateNodeIds,
   tlsDirectory,
 } from "../../rpc/tls/tlsDirectory.js";
-import type { ClientTlsOptions, ServerTlsOptions } from "../../rpc/tls/tlsOptions.js";
+import { createSecretTls, type SharedSecret } from "../../rpc/tls/sharedSecret.js";
+import type { TlsFiles, ClientTlsOptions, ServerTlsOptions } from "../../rpc/index.js";
 import type { PortSecurity } from "../status/statusReply.js";
 import type { NodeSettings } from "../settings.js";
 import type { NodeBootstrap } from "./nodeBootstrap.js";

@@ -5,13 +5,9 @@ import { tick } from "../../lib/tick.js";
 import { nodeFs } from "../../lib/nodeFs.js";
 import { StorageError } from "../../lib/storageError.js";
 import type { RecoveredState } from "../../raft/persister/persister.js";
-import { WalPersister, type WalPersisterOptions } from "../../raft/persister/walPersister.js";
-import { firstMembers, type Members } from "../../raft/core/members.js";
-import {
-  createCluster,
-  withIdentities,
-  type BootstrapMode,
-} from "../identity/bootstrap.js";
+import { WalPersister, type WalPersisterOptions } from "../../raft/persister/index.js";
+import { firstMembers, type Members } from "../../raft/core/index.js";
+import { createCluster, withIdentities, type BootstrapMode } from "../identity/bootstrap.js";
 import {
   checkMemberFile,
   findClusterId,

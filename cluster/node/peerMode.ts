@@ -1,10 +1,9 @@
 import type { Logger } from "../../lib/logger.js";
-import { nativeVersion } from "../../raft/core/clusterVersions.js";
+import { nativeVersion } from "../../raft/core/index.js";
 import type { Raft } from "../../raft/raft.js";
 import type { RaftConfig } from "../../raft/raftConfig.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
-import type { PeerOptions } from "../../raft/raftRpcUtil/raftRpcUtil.js";
-import { RaftService } from "../../raft/raftRpcUtil/raftService.js";
+import { type PeerOptions, RaftService } from "../../raft/raftRpcUtil/index.js";
 import type { Peers } from "../identity/peers.js";
 import type { RpcOptions } from "../../rpc/options.js";
 

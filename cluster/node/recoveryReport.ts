@@ -2,7 +2,7 @@ import { once } from "node:events";
 import { createServer, type RequestListener, type Server } from "node:http";
 import { createServer as createTlsServer } from "node:https";
 import type { Logger } from "../../lib/logger.js";
-import type { TlsCredentials, TlsSource } from "../../rpc/tls/tlsFiles.js";
+import type { TlsCredentials, TlsSource } from "../../rpc/index.js";
 import { limitConnections } from "../admin/http/limitConnections.js";
 import { progressIntervalMs } from "../replica/appliedState.js";
 

@@ -9,7 +9,7 @@ import {
 } from "../../lib/scheduler.js";
 import type { Logger } from "../../lib/logger.js";
 import type { ApplyMsg, CommandMsg, SnapshotMsg } from "../../raft/applyMsg.js";
-import type { SnapshotMeta } from "../../raft/core/types.js";
+import type { SnapshotMeta } from "../../raft/core/index.js";
 import type { DiskSpace, SnapshotReader } from "../../raft/persister/persister.js";
 import { readAhead } from "../../lib/readAhead.js";
 import type { Raft } from "../../raft/raft.js";

@@ -5,7 +5,7 @@ import type { MethodDescriptor, RpcService } from "../../rpc/service.js";
 import { RpcError, RpcStatus } from "../../rpc/status.js";
 import { callUnary } from "../../rpc/stub.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
-import { encodeMessage } from "../../rpc/protobuf/byteWriter.js";
+import { encodeMessage } from "../../rpc/byteWriter.js";
 import type { ReplicaParts } from "./replicaParts.js";
 import { notLeaderError } from "../requestError.js";
 

@@ -26,7 +26,7 @@ export interface Activity {
 }
 
 export interface LoadMeterConfig {
-  readonly raft: Pick<Raft, "putTimes" | "term">;
+  readonly raft: Pick<Raft, "proposalLatency" | "term">;
   readonly persister: Pick<Persister, "syncTimes" | "syncingMs">;
   readonly provider: Pick<RpcProvider, "clients" | "maxConnections">;
   readonly load: () => ProviderLoad;
@@ -69,8 +69,8 @@ export class LoadMeter {
 
   constructor(config: LoadMeterConfig) {
     this.#config = config;
-    const { putTimes } = config.raft;
-    this.#stages = stages.map((name) => [name, new HistogramWindow(putTimes[name])]);
+    const { proposalLatency } = config.raft;
+    this.#stages = stages.map((name) => [name, new HistogramWindow(proposalLatency[name])]);
     this.#syncs = new HistogramWindow(config.persister.syncTimes);
     this.#last = this.#beforeLast = this.#count();
     this.advance();
@@ -175,8 +175,8 @@ export class LoadMeter {
       busyTime: performance.eventLoopUtilization(),
       reads: readCount + (gets?.ended[RpcStatus.OK] ?? 0),
       // Excludes rejections due to user rate limits or the storage quota, which don't indicate overload.
-      rejected: load.rejected + raft.putTimes.rejectedCount,
-      writes: raft.putTimes.commandCount,
+      rejected: load.rejected + raft.proposalLatency.rejectedCount,
+      writes: raft.proposalLatency.commandCount,
       calls: new Map(
         clients.map(({ origin, calls, receivedBytes, sentBytes }) => [
           origin,

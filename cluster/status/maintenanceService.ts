@@ -1,6 +1,6 @@
 import { crc32 } from "../../lib/crc32.js";
 import { Maintenance, type mprpc } from "../../proto/index.js";
-import type { SnapshotMeta } from "../../raft/core/types.js";
+import type { SnapshotMeta } from "../../raft/core/index.js";
 import { NodeIdentity } from "../../raft/handshake/nodeHandshake.js";
 import { RpcError, RpcStatus } from "../../rpc/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";

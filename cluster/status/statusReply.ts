@@ -1,7 +1,7 @@
 import path from "node:path";
 import type { mprpc } from "../../proto/index.js";
 import { briefFields } from "../../proto/nodeStatus.js";
-import { getVoterIds } from "../../raft/core/members.js";
+import { getVoterIds } from "../../raft/core/index.js";
 import { RpcError, RpcStatus } from "../../rpc/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { StatusDetail } from "../accessPolicy.js";

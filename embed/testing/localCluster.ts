@@ -11,7 +11,7 @@ import { formatConfigFile, MprpcConfig } from "../../config/index.js";
 import { freePorts } from "../../lib/freePorts.js";
 import { silentLogger, type Logger } from "../../lib/logger.js";
 import { packageVersion } from "../../lib/version.js";
-import { ClusterKey } from "../../raft/handshake/clusterKey.js";
+import { ClusterKey } from "../../raft/raftRpcUtil/index.js";
 import { NodeGroup } from "./nodeGroup.js";
 import { PartitionablePeer, type Traffic } from "./partitionablePeer.js";
 

@@ -7,8 +7,8 @@ import type {
   RequestVoteReply,
   TimeoutNow,
   TimeoutNowReply,
-} from "../../raft/core/types.js";
-import { RaftRpcUtil, type RaftRpcUtilOptions } from "../../raft/raftRpcUtil/raftRpcUtil.js";
+} from "../../raft/core/index.js";
+import { RaftRpcUtil, type RaftRpcUtilOptions } from "../../raft/raftRpcUtil/index.js";
 import type { UnaryChannel } from "../../rpc/service.js";
 import { RpcStatus } from "../../rpc/status.js";
 

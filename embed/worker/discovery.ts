@@ -8,10 +8,9 @@ import { readMemberState } from "../../cluster/identity/quarantine.js";
 import { canonicalAddress, parseAddress } from "../../lib/address.js";
 import { ConfigError } from "../../lib/configError.js";
 import { Cluster_Stub, type mprpc } from "../../proto/index.js";
-import { findMember, type Members } from "../../raft/core/members.js";
-import { WalPersister } from "../../raft/persister/walPersister.js";
-import type { ChannelOptions } from "../../rpc/mprpcChannel.js";
-import { MprpcChannel } from "../../rpc/mprpcChannel.js";
+import { findMember, type Members } from "../../raft/core/index.js";
+import { WalPersister } from "../../raft/persister/index.js";
+import { type ChannelOptions, MprpcChannel } from "../../rpc/mprpcChannel.js";
 import type { WorkerOptions } from "../options.js";
 
 type MemberList = mprpc.cluster.v1.MemberList;

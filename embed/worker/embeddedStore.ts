@@ -13,7 +13,7 @@ import { ClusterMethods, KvMaintenanceMethods } from "../../proto/index.js";
 import type { RpcService } from "../../rpc/service.js";
 import { RpcStatus } from "../../rpc/status.js";
 import { RpcProvider } from "../../rpc/rpcProvider.js";
-import { rejectCall } from "../../rpc/server/rejectCall.js";
+import { rejectCall } from "../../rpc/stub.js";
 import { localRpcOptions } from "../portSocket.js";
 import type { EmbeddedApplication } from "./embeddedApplication.js";
 import { chooseCompatibility } from "../../kvserver/cpp/compatibility.js";

@@ -4,10 +4,10 @@ import { getErrorMessage } from "../../lib/errors.js";
 import { MaintenanceMethods, type mprpc } from "../../proto/index.js";
 import { probeTimeoutMs } from "../../proto/limits.js";
 import { measureClock, toStatus, type NodeStatus } from "../../proto/nodeStatus.js";
-import { findMember } from "../../raft/core/members.js";
+import { findMember } from "../../raft/core/index.js";
 import { callUnary } from "../../rpc/stub.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
-import { encodeMessage } from "../../rpc/protobuf/byteWriter.js";
+import { encodeMessage } from "../../rpc/byteWriter.js";
 import type { StatusQuery, WorkerMethods } from "../workerMessages.js";
 import type { Instance } from "./instance.js";
 

@@ -2,10 +2,9 @@
 import { DataError } from "../../cluster/backup/dataContext.js";
 import { valueField } from "../../cluster/backup/formatEntry.js";
 import type { Chunks, StateFormat, Successor } from "../../cluster/stateFormat.js";
-import { SnapshotFormatError } from "../../cluster/replica/snapshotFormatError.js";
+import { SnapshotFormatError } from "../../cluster/rawStateMachine.js";
 import { escapeBytes } from "../../lib/escape.js";
-import { parseClusterVersion } from "../../raft/core/clusterVersions.js";
-import type { LogEntry } from "../../raft/core/types.js";
+import { parseClusterVersion, type LogEntry } from "../../raft/core/index.js";
 import { maxRevision } from "../state/packedOutcome.js";
 import {
   encodeAccessRecord,

@@ -10,19 +10,19 @@ import { parseWriteOp } from "../../proto/operations.js";
 import type { MethodDescriptor, RpcService } from "../../rpc/service.js";
 import { RpcStatus } from "../../rpc/status.js";
 import { MprpcController, type CallOrigin } from "../../rpc/mprpcController.js";
-import { rejectCall } from "../../rpc/server/rejectCall.js";
+import { rejectCall } from "../../rpc/stub.js";
 import { checkReads } from "../state/users/permissions.js";
 import type { Op } from "../state/cpp/boostOp.js";
 import { toTxn } from "../state/cpp/opEntries.js";
 import { isStockClientId, StockSessions } from "./stockClerks.js";
-import { type ResultOptions } from "../store.js";
+import type { ResultOptions } from "../store.js";
 import { hasLeader } from "../../cluster/replica/linearizableReads.js";
 import type { PendingRequest } from "../../cluster/replica/pendingRequests.js";
 import type { ReplicatedStore } from "../requests/replicatedStore.js";
-import { checkClientId, checkRequestId } from "../requests/requestChecks.js";
+import { checkClientId, checkRequestId } from "../requests/validation.js";
 import { maxRequestBytesInFlight, type ServiceParts } from "../requests/serviceParts.js";
 import { SessionAction } from "../state/log/entries.js";
-import { nativeVersion } from "../../raft/core/clusterVersions.js";
+import { nativeVersion } from "../../raft/core/index.js";
 
 type ReplyCallback = (response: unknown) => void;
 

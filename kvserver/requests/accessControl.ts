@@ -18,7 +18,7 @@ import type { WatchHub } from "../watch/watchHub.js";
 import type { Audit } from "../../cluster/audit.js";
 import type { Passwords } from "./passwords.js";
 import { checkReads, formatDenial, type Denial } from "../state/users/permissions.js";
-import { UserLimits } from "./rateLimiter.js";
+import { RateLimiter } from "./rateLimiter.js";
 import { unrestrictedUser, createDeniedUser, Users, type User } from "../state/users/users.js";
 
 export interface AccessControlConfig {
@@ -51,7 +51,7 @@ const loadingUser = createDeniedUser("unavailable", loadingText);
  */
 export class AccessControl implements AccessPolicy {
   readonly #config: AccessControlConfig;
-  readonly #limits: UserLimits;
+  readonly #limits: RateLimiter;
   #users = noUsers;
   /** The index that a node must apply before it knows whether there are users; null until it has been admitted. */
   #caughtUpAt: number | null;
@@ -59,7 +59,7 @@ export class AccessControl implements AccessPolicy {
   constructor(config: AccessControlConfig) {
     this.#config = config;
     this.#caughtUpAt = config.isCatchingUp ? null : 0;
-    this.#limits = new UserLimits(() => config.environment.now());
+    this.#limits = new RateLimiter(() => config.environment.now());
   }
 
   /** The most recently applied users and roles. */

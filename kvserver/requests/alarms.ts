@@ -4,7 +4,7 @@
  */
 import { preconditionError, RequestError } from "../../cluster/requestError.js";
 import type { Txn } from "../../proto/keyValue.js";
-import type { Alarm, Members } from "../../raft/core/members.js";
+import type { Alarm, Members } from "../../raft/core/index.js";
 import { listOperations, operationRules } from "../state/log/operationRules.js";
 import type { VersionedStore } from "../mvcc/versionedStore.js";
 import { noKeys } from "../state/users/keyRanges.js";

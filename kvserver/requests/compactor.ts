@@ -7,14 +7,14 @@ import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { KvOptions } from "../options.js";
 import { encodeHistoryEntry, type Retention } from "../state/log/historyEntry.js";
 import type { KvStateMachine } from "../state/kvStateMachine.js";
-import type { DataLimit } from "./storageQuota.js";
+import type { StorageQuota } from "./storageQuota.js";
 import { RevisionTimes, type RevisionAge } from "./revisionTimes.js";
 
 export type RetentionPolicy = Pick<Retention, "maxAgeMs" | "maxBytes">;
 
 export interface CompactorConfig extends ReplicaParts<KvStateMachine> {
   readonly options: KvOptions;
-  readonly dataLimit: Pick<DataLimit, "maxBytes">;
+  readonly storageQuota: Pick<StorageQuota, "maxBytes">;
 }
 
 /** The age and the size limit may deviate from the policy by this fraction, so that few entries are needed. */
@@ -63,8 +63,8 @@ export class Compactor {
 
   /** Returns the size limit for a policy: the history gets only the part of the quota that the data leaves. */
   getLimit(maxBytes = this.policy.maxBytes): number {
-    const { state, dataLimit } = this.#config;
-    const freeBytes = dataLimit.maxBytes - state.machine.dataBytes;
+    const { state, storageQuota } = this.#config;
+    const freeBytes = storageQuota.maxBytes - state.machine.dataBytes;
     return Math.min(maxBytes, Math.max(freeBytes, minHistoryBytes));
   }
 

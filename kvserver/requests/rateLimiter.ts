@@ -8,7 +8,7 @@ interface Budget {
 }
 
 /** Per-user rate limiter for this node. Allows bursts of up to one second's worth of requests and bytes. */
-export class UserLimits {
+export class RateLimiter {
   readonly #now: () => number;
   readonly #budgets = new Map<string, Budget>();
 

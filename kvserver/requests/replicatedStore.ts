@@ -14,7 +14,7 @@ import {
 import { keepAliveMethod, type Init, type ReceivedWrite } from "../../proto/keyValueCodecs.js";
 import { none } from "../../proto/keyValueParts.js";
 import { createOperation, toReceivedWrite } from "../../proto/writeRequestCodec.js";
-import { nativeVersion } from "../../raft/core/clusterVersions.js";
+import { nativeVersion } from "../../raft/core/index.js";
 import type { MethodDescriptor, StreamSource } from "../../rpc/service.js";
 import { RpcError, RpcStatus } from "../../rpc/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
@@ -46,11 +46,10 @@ import type {
 import type { WatchOptions } from "../watch/events.js";
 import type { WatchAccess } from "../watch/watcher.js";
 import type { KeepAlives } from "./keepAlives.js";
-import { checkKeepAlive, checkRead, checkWatch, checkWrite } from "./validation.js";
+import { checkKeepAlive, checkRead, checkWatch, checkWrite, checkClientId } from "./validation.js";
 import { describeLeases } from "./leaseReads.js";
 import { LocalReads, type LocalRead } from "./localReads.js";
 import type { PendingRequest } from "../../cluster/replica/pendingRequests.js";
-import { checkClientId } from "./requestChecks.js";
 import { ResultMemory } from "./resultMemory.js";
 import type { ServiceParts } from "./serviceParts.js";
 

@@ -9,7 +9,7 @@ import type { WatchHub } from "../watch/watchHub.js";
 import type { AccessControl } from "./accessControl.js";
 import type { BusyKeys } from "./busyKeys.js";
 import type { Compactor } from "./compactor.js";
-import type { DataLimit } from "./storageQuota.js";
+import type { StorageQuota } from "./storageQuota.js";
 import type { Passwords } from "./passwords.js";
 
 /** The parts of a `KvServer` that its services use. */
@@ -17,7 +17,7 @@ export interface ServiceParts extends ReplicaParts<KvStateMachine> {
   readonly options: KvOptions;
   readonly access: AccessControl;
   readonly passwords: Passwords;
-  readonly dataLimit: DataLimit;
+  readonly storageQuota: StorageQuota;
   readonly compactor: Compactor;
   readonly busyKeys: BusyKeys;
   readonly watches: WatchHub;

@@ -11,7 +11,7 @@ import type { KvStateMachine } from "../state/kvStateMachine.js";
 import { noKeys, type KeyRanges } from "../state/users/keyRanges.js";
 import { LockReserve } from "./lockReserve.js";
 
-export interface DataLimitConfig extends Pick<
+export interface StorageQuotaConfig extends Pick<
   ReplicaParts<KvStateMachine>,
   "raft" | "environment" | "state"
 > {
@@ -40,10 +40,10 @@ const capacityTtlMs = 3_000;
  * Only the leader enforces the quota, before it proposes a write, because applying the log must be deterministic. Only
  * the data counts then: `Compactor` shrinks the history as the data grows.
  */
-export class DataLimit {
+export class StorageQuota {
   /** This node's own limit. */
   readonly maxOwnBytes: number;
-  readonly #config: DataLimitConfig;
+  readonly #config: StorageQuotaConfig;
   readonly #peerLimits = new Map<number, number>();
   /** By member, including this one. */
   readonly #capacities = new Map<number, { readonly bytes: number; readonly atMs: number }>();
@@ -53,7 +53,7 @@ export class DataLimit {
   /** The largest size of the store. The process rarely returns memory that the store has freed, but reuses it. */
   #peakBytes = 0;
 
-  constructor(config: DataLimitConfig) {
+  constructor(config: StorageQuotaConfig) {
     const { raft, options } = config;
     this.#config = config;
     this.#reserve = new LockReserve(() => raft.status().lastLogIndex);

@@ -25,7 +25,7 @@ import {
   type OperationRules,
 } from "../state/log/operationRules.js";
 import { maxLeaseIdBytes } from "../state/sharedLeases.js";
-import { checkClientId, checkKey, checkRequestId, checkValue } from "./requestChecks.js";
+import { replicated } from "../../proto/limits.js";
 
 export function checkWrite(request: WriteRequest, maxKeyBytes: number): string | null {
   const { clientId, requestId, firstUnfinished } = request;
@@ -162,4 +162,27 @@ function checkLifetime(present: number): string | null {
     present & (operationFields.lease | operationFields.ttl_ms | operationFields.keep_lease);
   if ((lifetime & (lifetime - 1)) === 0) return null;
   return "PUT accepts only one of `lease`, `ttl_ms` and `keep_lease`";
+}
+
+export function checkKey(key: Uint8Array, maxKeyBytes: number): string | null {
+  if (key.length <= maxKeyBytes) return null;
+  return `key too long (${key.length} bytes, maxKeyBytes is ${maxKeyBytes})`;
+}
+
+export function checkClientId(clientId: Uint8Array): string | null {
+  const maxBytes = replicated.maxClientIdBytes;
+  if (clientId.length <= maxBytes) return null;
+  return `ClientId too long (${clientId.length} bytes, max ${maxBytes})`;
+}
+
+export function checkValue(value: Uint8Array): string | null {
+  if (value.length <= replicated.maxValueBytes) return null;
+  return `value too large (${value.length} bytes, max ${replicated.maxValueBytes})`;
+}
+
+export function checkRequestId(id: number, firstUnfinished: number): string | null {
+  const { maxSessionWindow } = replicated;
+  if (id < 0 || firstUnfinished < 0) return "RequestId or first_unfinished is negative";
+  if (firstUnfinished === 0 || id < firstUnfinished + maxSessionWindow) return null;
+  return `RequestId ${id} is ${maxSessionWindow} or more past first_unfinished ${firstUnfinished}`;
 }

@@ -1,20 +1,11 @@
-import {
-  getLogTime,
-  isForStateMachine,
-  UnknownCommandError,
-} from "../../cluster/commandHead.js";
-import type {
-  PartHash,
-  RawStateMachine,
-  SnapshotKind,
-} from "../../cluster/rawStateMachine.js";
+import { getLogTime, isForStateMachine, UnknownCommandError } from "../../cluster/commandHead.js";
+import type { PartHash, RawStateMachine, SnapshotKind } from "../../cluster/rawStateMachine.js";
 import { runToEnd, type Job } from "../../lib/scheduler.js";
 import { noBytes } from "../../lib/bytes.js";
 import { Outcome, type WriteRequest } from "../../proto/keyValue.js";
 import { replicated } from "../../proto/limits.js";
 import type { Write } from "../../proto/operations.js";
-import { firstVersion, nativeVersion } from "../../raft/core/clusterVersions.js";
-import type { ClusterVersion } from "../../raft/core/index.js";
+import { firstVersion, nativeVersion, type ClusterVersion } from "../../raft/core/index.js";
 import { hashPart } from "./partHash.js";
 import { snapshotBytes, snapshotState, type StateSnapshot } from "./stateSnapshot.js";
 import { decodeDocument } from "./users/accessDocument.js";

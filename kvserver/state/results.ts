@@ -2,7 +2,7 @@
 import { KiB, noBytes } from "../../lib/bytes.js";
 import { OperationKind, type KvEntry } from "../../proto/keyValue.js";
 import { none } from "../../proto/keyValueParts.js";
-import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../rpc/byteWriter.js";
 import { maxSlabContentBytes } from "../mvcc/byteArena.js";
 import { copyBytes } from "../../lib/freshBytes.js";
 import type { Version, VersionedStore } from "../mvcc/versionedStore.js";

@@ -1,9 +1,8 @@
 /** Encodes and decodes snapshot records. The format is described in `stateSnapshot.ts`. */
-import { SnapshotFormatError } from "../../cluster/replica/snapshotFormatError.js";
+import { SnapshotFormatError } from "../../cluster/rawStateMachine.js";
 import { getU32, joinHalves, putU32 } from "../../lib/bytes.js";
 import { replicated } from "../../proto/limits.js";
-import { clusterIdBytes } from "../../raft/core/clusterVersions.js";
-import type { ClusterVersion } from "../../raft/core/index.js";
+import { clusterIdBytes, type ClusterVersion } from "../../raft/core/index.js";
 import { describeUnsupportedFormat, fileFormat } from "../../lib/fileFormat.js";
 import { freshBytes } from "../../lib/freshBytes.js";
 import type { Version } from "../mvcc/versionedStore.js";

@@ -3,7 +3,7 @@ import { allocateBytes } from "../../lib/freshBytes.js";
 import type { AccessRecord } from "./users/accessRecord.js";
 import type { LeaseRecord } from "./leases.js";
 import type { SessionRecord } from "./sessionTable.js";
-import { SnapshotFormatError } from "../../cluster/replica/snapshotFormatError.js";
+import { SnapshotFormatError } from "../../cluster/rawStateMachine.js";
 import {
   accessBodyBytes,
   accessHeadBytes,

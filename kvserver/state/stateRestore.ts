@@ -1,7 +1,7 @@
 import { setImmediate } from "node:timers/promises";
 import { noBytes } from "../../lib/bytes.js";
 import type { Change, Version } from "../mvcc/versionedStore.js";
-import { SnapshotFormatError } from "../../cluster/replica/snapshotFormatError.js";
+import { SnapshotFormatError } from "../../cluster/rawStateMachine.js";
 import { check, type SnapshotHeader, type VersionRecord } from "./snapshotRecords.js";
 import { KvStateMachine } from "./kvStateMachine.js";
 import { StateParser } from "./stateParser.js";

@@ -4,8 +4,8 @@ import { watchMethod, watchReplyCodec, writeEventPart } from "../../proto/keyVal
 import type { Codec, MethodDescriptor, StreamSource } from "../../rpc/service.js";
 import { RpcError, RpcStatus } from "../../rpc/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import type { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
-import { toAsyncIterable } from "../../rpc/streams/streamSource.js";
+import type { ByteWriter } from "../../rpc/byteWriter.js";
+import { toAsyncIterable } from "../../rpc/streamSource.js";
 
 /** A front end's encoding of events. An event is encoded once for all watchers that use the same format. */
 export interface EventFormat {

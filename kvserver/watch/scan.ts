@@ -1,7 +1,7 @@
 import { KiB, noBytes } from "../../lib/bytes.js";
 import { bytesPerKey, keysPerStep, type Job } from "../../lib/scheduler.js";
 import type { KvEntry } from "../../proto/keyValue.js";
-import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../rpc/byteWriter.js";
 import type { LeaseTable } from "../state/leases.js";
 import type { Change, Version, VersionedStore } from "../mvcc/versionedStore.js";
 import { RangeIndex, type IndexedRange } from "./rangeIndex.js";

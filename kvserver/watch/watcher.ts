@@ -5,7 +5,7 @@ import { watchRequestCodec } from "../../proto/keyValueCodecs.js";
 import type { StreamOutput, StreamSource } from "../../rpc/service.js";
 import type { RpcStatus } from "../../rpc/status.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
-import { encodeMessage } from "../../rpc/protobuf/byteWriter.js";
+import { encodeMessage } from "../../rpc/byteWriter.js";
 import type { User } from "../state/users/users.js";
 import type { EncodedReply, WatchOptions } from "./events.js";
 

@@ -7,12 +7,24 @@ export {
   type Member,
   type MemberRole,
   type Members,
+  findMember,
+  type Alarm,
+  withoutSecrets,
 } from "./members.js";
 export { InvariantError } from "./invariant.js";
 export { createTermQuery } from "./joining.js";
-export type { FollowerStatus } from "./leader.js";
+export { type FollowerStatus, membersBusy } from "./leader.js";
 export type { CoreOptions, CoreStart, ProposeResult } from "./coreOptions.js";
 export type { PeerPolicy } from "./peerPolicy.js";
 export { RaftCore } from "./raftCore.js";
 export { entryBytes, entryOverheadBytes } from "./raftLog.js";
 export type * from "./types.js";
+export {
+  EntryType,
+  UnknownVersionError,
+  clusterIdBytes,
+  decodeClusterId,
+  firstVersion,
+  nativeVersion,
+  parseClusterVersion,
+} from "./clusterVersions.js";

@@ -9,7 +9,7 @@ import { Histogram } from "../../lib/histogram.js";
  * If a quorum of followers acknowledges before the local write completes, the local disk is not on the critical path,
  * and `network` is measured from the time the commands were sent.
  */
-export class PutTimes {
+export class ProposalLatency {
   readonly queue = new Histogram();
   readonly disk = new Histogram();
   readonly network = new Histogram();

@@ -86,11 +86,11 @@ export class NodeCredentials implements ChannelCredentials {
 
   /** Raft requests use the connection only after the handshake, so these limits apply to all of them. */
   #recordLimits({ id, clusterId, knownVersion }: Peer, { MaxDataBytes }: NodeHello): void {
-    const { raft, dataLimit, directory } = this.#node;
+    const { raft, storageQuota, directory } = this.#node;
     // A cluster leaves C++-compatible mode only once it has an ID.
     const isReady = directory === undefined || clusterId !== undefined;
     raft?.setSupportedVersion(id, isReady ? knownVersion : firstVersion.version);
-    if (MaxDataBytes > 0) dataLimit?.setMemberLimit(id, MaxDataBytes);
+    if (MaxDataBytes > 0) storageQuota?.setMemberLimit(id, MaxDataBytes);
   }
 
   /** Logs authentication failures, which need a configuration change, but not transient errors. */

@@ -6,7 +6,7 @@ import type { Logger } from "../../lib/logger.js";
 import { NodeHelloCodec, type raftRpcProctoc } from "../../proto/index.js";
 import type { PeerIdentity } from "../../rpc/peerIdentity.js";
 import { RpcError, RpcStatus } from "../../rpc/status.js";
-import { encodeMessage } from "../../rpc/protobuf/byteWriter.js";
+import { encodeMessage } from "../../rpc/byteWriter.js";
 import { hasSharedSecret } from "../../rpc/tls/sharedSecret.js";
 import { getCertificateNodeIds } from "../../rpc/tls/tlsDirectory.js";
 import { decodeMembers, encodeMembers, type Members } from "../core/members.js";
@@ -76,7 +76,7 @@ export interface NodeHandshakeOptions {
     "clusterVersion" | "knownVersion" | "setSupportedVersion" | "nodeConnected"
   >;
   /** Exchanges storage limits with peers. @internal */
-  readonly dataLimit?: {
+  readonly storageQuota?: {
     readonly maxOwnBytes: number;
     setMemberLimit(member: number, maxBytes: number): void;
   };
@@ -127,7 +127,7 @@ export class Exchange {
   }
 
   createHello(fields: Partial<Pick<NodeHello, "To" | "IsProbe">> = {}): Uint8Array {
-    const { me, memberKey, directory, version, raft, dataLimit } = this.#node;
+    const { me, memberKey, directory, version, raft, storageQuota } = this.#node;
     if (this.#side === "client") this.#useKey(getClusterKey(this.#node)?.id ?? "");
     return (this.#hellos[this.#side] = encodeMessage(NodeHelloCodec, {
       Protocol: protocolVersion,
@@ -138,7 +138,7 @@ export class Exchange {
       Random: randomBytes(randomBytesCount),
       Version: version ?? "",
       KnownVersion: raft?.knownVersion ?? 1,
-      MaxDataBytes: dataLimit?.maxOwnBytes ?? 0,
+      MaxDataBytes: storageQuota?.maxOwnBytes ?? 0,
       SecretId: this.#secret === undefined ? "" : getSecretId(this.#secret),
       IsCppCompatible: directory?.isCppCompatible ?? false,
       Application: this.#application,

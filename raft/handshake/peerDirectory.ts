@@ -1,5 +1,5 @@
 import { parseAddress } from "../../lib/address.js";
-import type { ServerAddress } from "../../rpc/client/dial.js";
+import type { ServerAddress } from "../../rpc/index.js";
 import { findMember, type Member, type Members } from "../core/members.js";
 import { getSecretId } from "../../lib/secrets.js";
 

@@ -1,9 +1,9 @@
 import { rpcLimits } from "../../rpc/options.js";
-import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../rpc/byteWriter.js";
 import { noBytes } from "../../lib/bytes.js";
 import { handCodec, writeBorrowedBytes, tag, writeNumber } from "../../rpc/handCodec.js";
 import type { Codec } from "../../rpc/service.js";
-import type { MessageReader } from "../../rpc/protobuf/messageReader.js";
+import type { MessageReader } from "../../rpc/messageReader.js";
 import { maxVarintBytes, varintBytes, varintFieldBytes } from "../../lib/varint.js";
 import type { AppendEntries, AppendEntriesReply, LogEntry } from "../core/types.js";
 

@@ -4,14 +4,10 @@ import type { raftRpcProctoc } from "../../proto/index.js";
 import type { MethodDescriptor, RpcService, ServiceDescriptor } from "../../rpc/service.js";
 import { RpcStatus } from "../../rpc/status.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
-import { rejectCall } from "../../rpc/server/rejectCall.js";
+import { rejectCall } from "../../rpc/stub.js";
 import type { AppendEntries } from "../core/types.js";
 import type { Raft } from "../raft.js";
-import {
-  checkAppendEntries,
-  checkInstallSnapshot,
-  checkRequestVote,
-} from "./checkRequests.js";
+import { checkAppendEntries, checkInstallSnapshot, checkRequestVote } from "./checkRequests.js";
 import { ThrottledLog } from "../../rpc/throttledLog.js";
 import { NodeIdentity } from "../handshake/nodeHandshake.js";
 import {

@@ -18,7 +18,7 @@ import { toOpeningMethod, RequestFramer } from "../frames/framing.js";
 import type { MprpcController } from "../mprpcController.js";
 import { ReceiveWindow } from "../streams/receiveWindow.js";
 import { StreamSender, type StreamSenderOwner } from "../streams/streamSender.js";
-import { IteratedMessages } from "../streams/streamSource.js";
+import { IteratedMessages } from "../streamSource.js";
 import type { RequestSource } from "./requestSource.js";
 
 /** Callbacks from a call to its channel. */

@@ -1,7 +1,7 @@
 import { Fifo } from "../../lib/fifo.js";
 import { streamsRequests, type MethodDescriptor } from "../service.js";
 import { RpcError, RpcStatus } from "../status.js";
-import { iterate } from "../streams/streamSource.js";
+import { iterate } from "../streamSource.js";
 
 /** A request stream supplied by the application: an array, a generator or a readable stream. */
 export type Requests<Req> = Iterable<Req> | AsyncIterable<Req>;

@@ -1,7 +1,7 @@
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
 import { maxTransferMs, type RpcOptions } from "../options.js";
-import { ByteWriter } from "../protobuf/byteWriter.js";
+import { ByteWriter } from "../byteWriter.js";
 import { tick } from "../../lib/tick.js";
 import { Fifo } from "../../lib/fifo.js";
 

@@ -6,17 +6,11 @@
  *     reply   = 0x00 | varint32(header size) | RpcReplyHeader | message
  */
 import { emptyBuffer } from "../../lib/bytes.js";
-import { ByteWriter } from "../protobuf/byteWriter.js";
+import { ByteWriter } from "../byteWriter.js";
 import { cancelFlag, creditFlag, replyMark, type FrameLimits } from "./frameHeaders.js";
 import { checkEntryCount, isBinary, noFields, type MetadataFields } from "../metadata.js";
 import { streamsRequests, type Codec, type MethodDescriptor } from "../service.js";
-import {
-  noDetails,
-  RpcError,
-  RpcStatus,
-  type CallStatus,
-  type ErrorDetail,
-} from "../status.js";
+import { noDetails, RpcError, RpcStatus, type CallStatus, type ErrorDetail } from "../status.js";
 import { varintBytes, varintFieldBytes } from "../../lib/varint.js";
 
 export * from "./frameHeaders.js";

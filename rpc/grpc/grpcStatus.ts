@@ -7,8 +7,8 @@ import {
   type CallStatus,
   type ErrorDetail,
 } from "../status.js";
-import { ByteWriter } from "../protobuf/byteWriter.js";
-import { MessageReader } from "../protobuf/messageReader.js";
+import { ByteWriter } from "../byteWriter.js";
+import { MessageReader } from "../messageReader.js";
 import type { HeaderList } from "./transport.js";
 
 export const okTrailers: HeaderList = ["grpc-status", "0"];

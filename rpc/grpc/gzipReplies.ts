@@ -1,5 +1,5 @@
 import { MiB } from "../../lib/bytes.js";
-import { ByteWriter } from "../protobuf/byteWriter.js";
+import { ByteWriter } from "../byteWriter.js";
 import { gzip, minGzipBytes } from "./gzip.js";
 import { addPrefix, prefixBytes } from "./messageFrames.js";
 import type { HeaderList, Http2Error, Http2Stream, Http2StreamOwner } from "./transport.js";

@@ -1,5 +1,5 @@
 /** gRPC message framing: a compressed flag (1 byte), the length (4 bytes), then the message. */
-import { ByteWriter } from "../protobuf/byteWriter.js";
+import { ByteWriter } from "../byteWriter.js";
 import { Gatherer } from "../frames/gatherer.js";
 import { tooLarge } from "../frames/framing.js";
 import type { Codec } from "../service.js";

@@ -10,7 +10,7 @@
  * `RpcProvider`. A client's TLS identity is therefore read from the socket.
  */
 import type { RpcOptions } from "../options.js";
-import type { ByteWriter } from "../protobuf/byteWriter.js";
+import type { ByteWriter } from "../byteWriter.js";
 
 /**
  * Alternating names and values: `[":status", "200", "content-type", "application/grpc"]`. Names are lowercase, values

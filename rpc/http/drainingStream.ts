@@ -1,6 +1,6 @@
 import { ignored } from "../grpc/grpcCall.js";
 import type { HeaderList, Http2Error, Http2Stream, Http2StreamOwner } from "../grpc/transport.js";
-import type { ByteWriter } from "../protobuf/byteWriter.js";
+import type { ByteWriter } from "../byteWriter.js";
 
 /**
  * Delays the end of an early response until the rest of the request has been discarded. HTTP/2 would otherwise reset

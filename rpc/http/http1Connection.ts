@@ -18,7 +18,7 @@ import type {
 } from "../grpc/transport.js";
 import { acceptHttp2 } from "../http2/http2Connection.js";
 import { maxTransferMs, rpcLimits } from "../options.js";
-import type { ByteWriter } from "../protobuf/byteWriter.js";
+import type { ByteWriter } from "../byteWriter.js";
 import { FirstBytes } from "../tls/firstBytes.js";
 import { toPairs } from "./dialect.js";
 

@@ -6,7 +6,7 @@ import { scheduler } from "../connection/threadScheduler.js";
 import { ignored } from "../grpc/grpcCall.js";
 import type { HeaderList, Http2Stream, Http2StreamOwner } from "../grpc/transport.js";
 import type { MprpcController } from "../mprpcController.js";
-import { ByteWriter } from "../protobuf/byteWriter.js";
+import { ByteWriter } from "../byteWriter.js";
 import type { SharedLimits } from "../server/admission.js";
 import type { ProviderContext } from "../server/callRunner.js";
 import { ConnectDialect } from "./connectDialect.js";

@@ -3,7 +3,7 @@ import protobuf from "protobufjs";
 import { KiB, noBytes } from "../../lib/bytes.js";
 import type { Job } from "../../lib/scheduler.js";
 import type { ServiceDescriptor } from "../service.js";
-import { ByteWriter } from "../protobuf/byteWriter.js";
+import { ByteWriter } from "../byteWriter.js";
 import { createJsonRoot, fromJson, toJson } from "../protobuf/json.js";
 
 /** A message of up to this size is translated in one step. */

@@ -16,7 +16,7 @@ import {
   type Http2StreamOwner,
 } from "../grpc/transport.js";
 import { maxTransferMs } from "../options.js";
-import { ByteWriter } from "../protobuf/byteWriter.js";
+import { ByteWriter } from "../byteWriter.js";
 import type { SharedLimits } from "../server/admission.js";
 import { unsendable } from "../server/serverErrors.js";
 import type { CallEnd, Dialect } from "./dialect.js";

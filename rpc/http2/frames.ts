@@ -1,4 +1,4 @@
-import type { ByteWriter } from "../protobuf/byteWriter.js";
+import type { ByteWriter } from "../byteWriter.js";
 import { Http2Error } from "../grpc/transport.js";
 
 /** Frame types (RFC 9113, section 6). */

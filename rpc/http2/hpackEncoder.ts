@@ -1,5 +1,5 @@
 import type { HeaderList } from "../grpc/transport.js";
-import { ByteWriter } from "../protobuf/byteWriter.js";
+import { ByteWriter } from "../byteWriter.js";
 import { staticFields } from "./headerFields.js";
 
 const indexes = new Map<string, number>();

@@ -4,7 +4,7 @@ import { maxWriteBytesPerTick, type Connection } from "../connection/connection.
 import { Fifo } from "../../lib/fifo.js";
 import type { HeaderList, Http2Limits } from "../grpc/transport.js";
 import { rpcLimits } from "../options.js";
-import type { ByteWriter } from "../protobuf/byteWriter.js";
+import type { ByteWriter } from "../byteWriter.js";
 import {
   maxFrameBytes,
   Flag,

@@ -1,5 +1,5 @@
 import type { HeaderList, Http2Error, Http2Stream, Http2StreamOwner } from "../grpc/transport.js";
-import type { ByteWriter } from "../protobuf/byteWriter.js";
+import type { ByteWriter } from "../byteWriter.js";
 import type { OutgoingResponse, Sender } from "./sender.js";
 
 export interface ServerStreamHost {

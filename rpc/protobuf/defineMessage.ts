@@ -1,7 +1,7 @@
 import { isUint8Array } from "node:util/types";
 import { noBytes } from "../../lib/bytes.js";
 import { getErrorMessage, formatValue } from "../../lib/errors.js";
-import { ByteWriter } from "./byteWriter.js";
+import { ByteWriter } from "../byteWriter.js";
 import {
   definePrototype,
   maxDepth,
@@ -9,7 +9,7 @@ import {
   type FieldInfo,
   type MessageClass,
 } from "./message.js";
-import { MessageReader, UnsafeIntegerError } from "./messageReader.js";
+import { MessageReader, UnsafeIntegerError } from "../messageReader.js";
 import type { NamedCodec } from "../service.js";
 import { RpcError, RpcStatus } from "../status.js";
 

@@ -13,7 +13,7 @@ import { checkSize, type Account, type Authenticator, type SharedLimits } from "
 import { decodeRequest } from "./decodeRequest.js";
 import { IncomingRequests, type RequestWindow } from "./incomingRequests.js";
 import type { MethodTable, RegisteredMethod } from "./methodTable.js";
-import { toStreamSource } from "../streams/streamSource.js";
+import { toStreamSource } from "../streamSource.js";
 import { ServerCalls, type CallStream, type ServerCall } from "./serverCall.js";
 import {
   isFault,

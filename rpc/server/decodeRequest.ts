@@ -1,6 +1,6 @@
 import { decodePart, type Codec } from "../service.js";
 import { copyOut } from "../frames/gatherer.js";
-import { fieldBudget } from "../protobuf/messageReader.js";
+import { fieldBudget } from "../messageReader.js";
 import { tooManyFields, undecodable } from "./serverErrors.js";
 
 /** Estimated memory of a decoded field or metadata entry, without its content. */

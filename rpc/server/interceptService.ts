@@ -1,4 +1,4 @@
-import { encodeMessage } from "../protobuf/byteWriter.js";
+import { encodeMessage } from "../byteWriter.js";
 import {
   chainInterceptors,
   unaryMessage,
@@ -11,7 +11,7 @@ import {
 import type { MprpcController } from "../mprpcController.js";
 import type { MethodDescriptor, RpcService, ServiceDescriptor } from "../service.js";
 import { RpcStatus } from "../status.js";
-import { toAsyncIterable } from "../streams/streamSource.js";
+import { toAsyncIterable } from "../streamSource.js";
 
 /** Wraps a service in `interceptors`, outermost first. */
 export function interceptService(

@@ -3,7 +3,7 @@ import { tooLarge } from "../frames/framing.js";
 import type { MethodDescriptor, RpcService } from "../service.js";
 import type { CallOrigin, MprpcController } from "../mprpcController.js";
 import type { RpcOptions } from "../options.js";
-import { ByteWriter } from "../protobuf/byteWriter.js";
+import { ByteWriter } from "../byteWriter.js";
 
 /**
  * Gap between replies to a v1 client whose threads share a connection. The client must read each

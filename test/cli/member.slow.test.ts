@@ -2,7 +2,7 @@ import { describe, expect, it } from "vitest";
 import { readMembers, type MemberList } from "../../clerk/calls/memberList.js";
 import { ClusterMethods } from "../../proto/index.js";
 import { memberCommand } from "../../cli/member.js";
-import { readRevocationList } from "../../rpc/tls/revocationList.js";
+import { readRevocationList } from "../../rpc/tls/tlsDirectory.js";
 import { RpcStatus } from "../../rpc/status.js";
 import { FakeCluster } from "../clerk/fakeCluster.js";
 import { startSecured } from "../support/access.js";

@@ -11,9 +11,8 @@ import {
   type RpcProviderOptions,
   type RpcService,
 } from "../../rpc/index.js";
-import { callUnary } from "../../rpc/stub.js";
+import { callUnary, rejectCall } from "../../rpc/stub.js";
 import { maxSurplusConnections } from "../../rpc/server/listener.js";
-import { rejectCall } from "../../rpc/server/rejectCall.js";
 import { HealthMethods, HealthService } from "../../rpc/services/index.js";
 import { kvServerRpc_Stub, kvServerRpcMethods } from "../support/kvServerRpc.js";
 import {

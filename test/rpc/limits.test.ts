@@ -5,7 +5,7 @@ import { GetReplyCodec } from "../support/kvServerRpc.js";
 import { rejectedFlag } from "../../rpc/frames/framing.js";
 import { RpcStatus, type RpcError, type RpcProviderOptions } from "../../rpc/index.js";
 import { maxTransferMs } from "../../rpc/options.js";
-import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../rpc/byteWriter.js";
 import { parkedTimeoutMs } from "../../rpc/server/callRunner.js";
 import { bufferBytesInUse } from "../support/memory.js";
 import {

@@ -2,7 +2,7 @@ import { readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import { RpcHeaderCodec } from "../../proto/index.js";
 import { RpcError, RpcStatus, type MprpcController } from "../../rpc/index.js";
-import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../rpc/byteWriter.js";
 import { createCallKind } from "../../rpc/client/clientCall.js";
 import {
   creditFlag,

@@ -6,7 +6,7 @@ import {
   type RpcReplyHeader,
 } from "../../proto/index.js";
 import { GetArgsCodec, GetReplyCodec, type GetArgs } from "../support/kvServerRpc.js";
-import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../rpc/byteWriter.js";
 import { bytes, rawServer, type RawServer, type RawSocket } from "./support.js";
 import { encode } from "../support/encoding.js";
 

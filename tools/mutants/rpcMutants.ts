@@ -74,7 +74,7 @@ export const rpcMutants: readonly Mutant[] = [
     name: "decoding without limit",
     breaks: "a request of empty submessages decodes to 50 times its size",
     layer,
-    file: "rpc/protobuf/messageReader.ts",
+    file: "rpc/messageReader.ts",
     from: "(fieldBudget.left -= count) < 0",
     to: "(fieldBudget.left -= count) < -Infinity",
   },

@@ -8,7 +8,7 @@ import { getErrorMessage } from "../../../lib/errors.js";
 import { resolvePackageFile } from "../../../lib/version.js";
 import { rejectCrossSite, rejectUnknownHost } from "../../../rpc/http/crossSite.js";
 import { HttpError } from "../../../rpc/http/httpError.js";
-import type { TlsFiles } from "../../../rpc/tls/tlsFiles.js";
+import type { TlsFiles } from "../../../rpc/index.js";
 import { RpcError, RpcStatus } from "../../../rpc/status.js";
 import { identifyCaller, type HttpAuthConfig, type HttpCaller } from "./httpAuth.js";
 import { limitConnections } from "./limitConnections.js";

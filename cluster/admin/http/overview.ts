@@ -1,5 +1,9 @@
-import { getStateMachineName, type NodeStatus, type ServerStatus } from "../../../proto/nodeStatus.js";
-import type { Member } from "../../../raft/core/members.js";
+import {
+  getStateMachineName,
+  type NodeStatus,
+  type ServerStatus,
+} from "../../../proto/nodeStatus.js";
+import type { Member } from "../../../raft/core/index.js";
 import type { StatusDetail } from "../../accessPolicy.js";
 import { getLatency, getStages, sumReadsPerS, type ClusterView } from "../clusterView.js";
 import { diagnose } from "../diagnosis/diagnosis.js";

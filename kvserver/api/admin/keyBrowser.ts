@@ -15,8 +15,8 @@ import { decodeEntries, watchReplyCodec, writeResultEntry } from "../../../proto
 import { createRead } from "../../../proto/keyValueParts.js";
 import { RpcError, RpcStatus } from "../../../rpc/status.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
-import { MessageReader } from "../../../rpc/protobuf/messageReader.js";
-import { toAsyncIterable } from "../../../rpc/streams/streamSource.js";
+import { MessageReader } from "../../../rpc/messageReader.js";
+import { toAsyncIterable } from "../../../rpc/streamSource.js";
 import type { User } from "../../state/users/users.js";
 import { type EncodedResult, type EntryFormat, type Store, type StoreReply } from "../../store.js";
 import { nativeWatchOptions, type EncodedReply } from "../../watch/events.js";

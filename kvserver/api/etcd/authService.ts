@@ -2,7 +2,7 @@ import { equalBytes, noBytes } from "../../../lib/bytes.js";
 import { AccessMethods, type mprpc } from "../../../proto/index.js";
 import { endOfKeys, isBeforeEnd, type Range } from "../../../proto/keyValue.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
-import { encodeMessage } from "../../../rpc/protobuf/byteWriter.js";
+import { encodeMessage } from "../../../rpc/byteWriter.js";
 import { createSecretId } from "../../requests/passwords.js";
 import { applyAccessChange, type ChangeRequest } from "../native/accessChange.js";
 import {

@@ -7,7 +7,7 @@ import type { Raft } from "../../../raft/raft.js";
 import { tag } from "../../../rpc/handCodec.js";
 import type { MethodDescriptor } from "../../../rpc/service.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
-import { ByteWriter, encodeMessage } from "../../../rpc/protobuf/byteWriter.js";
+import { ByteWriter, encodeMessage } from "../../../rpc/byteWriter.js";
 import type { FrontEndParts } from "../../requests/serviceParts.js";
 import type { Store, StoreReply } from "../../store.js";
 import { toMemberId, toReadRequest } from "./convert.js";
@@ -21,7 +21,7 @@ import type { Response } from "./wrapService.js";
 export class Backend {
   readonly kvServer: Pick<
     FrontEndParts,
-    "access" | "options" | "dataLimit" | "lastApplied" | "loading" | "maintenance"
+    "access" | "options" | "storageQuota" | "lastApplied" | "loading" | "maintenance"
   >;
   readonly store: Store;
   readonly raft: Raft;
@@ -78,7 +78,7 @@ export class Backend {
     const { alarms = [] } = this.raft.committedMembers;
     const own = { type: "NOSPACE", source: `${toMemberId(this.raft.id)}` };
     const isListed = alarms.some(({ type, source }) => type === own.type && source === own.source);
-    const isFull = this.store.getStatus().dataBytes >= this.kvServer.dataLimit.maxBytes;
+    const isFull = this.store.getStatus().dataBytes >= this.kvServer.storageQuota.maxBytes;
     return (isFull && !isListed ? [...alarms, own] : alarms).map(({ type, source }) => ({
       memberID: BigInt(source),
       alarm: etcdserverpb.AlarmType[type as keyof typeof etcdserverpb.AlarmType],

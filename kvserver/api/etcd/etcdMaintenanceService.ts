@@ -6,7 +6,7 @@ import { crc32 } from "../../../lib/crc32.js";
 import { KvMaintenanceMethods } from "../../../proto/index.js";
 import { endOfKeys } from "../../../proto/keyValue.js";
 import { createRead } from "../../../proto/keyValueParts.js";
-import { findMember } from "../../../raft/core/members.js";
+import { findMember } from "../../../raft/core/index.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import type { ResultOptions, StoreReply } from "../../store.js";
 import type { Backend } from "./backend.js";
@@ -58,7 +58,7 @@ export class MaintenanceService extends Maintenance {
       storageVersion: etcdClusterVersion,
       dbSize,
       dbSizeInUse: dbSize,
-      dbSizeQuota: BigInt(kvServer.dataLimit.maxBytes),
+      dbSizeQuota: BigInt(kvServer.storageQuota.maxBytes),
       isLearner: findMember(raft.committedMembers, raft.id)?.role === "learner",
       errors: raft.leaderHint === 0 ? [etcdError("noLeader").message, ...alarms] : alarms,
       downgradeInfo: {},

@@ -1,8 +1,7 @@
 import { ConfigError } from "../../../lib/configError.js";
 import { getErrorMessage } from "../../../lib/errors.js";
 import { checkCredentials } from "../../../rpc/tls/tlsCheck.js";
-import { TlsFiles } from "../../../rpc/tls/tlsFiles.js";
-import type { ServerTlsOptions } from "../../../rpc/tls/tlsOptions.js";
+import { TlsFiles, type ServerTlsOptions } from "../../../rpc/index.js";
 import type { KvNodeOptions } from "../../options.js";
 
 /**

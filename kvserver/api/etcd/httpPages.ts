@@ -2,9 +2,9 @@
 import { authenticateBasic, requireFullStatus } from "../../../cluster/admin/http/httpAuth.js";
 import { getErrorMessage } from "../../../lib/errors.js";
 import { none } from "../../../proto/keyValueParts.js";
-import { findMember } from "../../../raft/core/members.js";
+import { findMember } from "../../../raft/core/index.js";
 import { HttpError } from "../../../rpc/http/httpError.js";
-import type { HttpPage } from "../../../rpc/http/httpGateway.js";
+import type { HttpPage } from "../../../rpc/grpc/index.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import type { Backend } from "./backend.js";
 import { toReadRequest } from "./convert.js";

@@ -4,7 +4,7 @@ import { tag } from "../../../rpc/handCodec.js";
 import type { StreamOutput, StreamSource } from "../../../rpc/service.js";
 import { RpcError, RpcStatus } from "../../../rpc/status.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
-import type { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import type { ByteWriter } from "../../../rpc/byteWriter.js";
 import type { EncodedResult, ResultOptions, StoreReply } from "../../store.js";
 import type { Backend } from "./backend.js";
 import { toReadRequest } from "./convert.js";

@@ -8,7 +8,7 @@ import {
 } from "../../../proto/keyValue.js";
 import { noEntry, none } from "../../../proto/keyValueParts.js";
 import { tag } from "../../../rpc/handCodec.js";
-import type { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import type { ByteWriter } from "../../../rpc/byteWriter.js";
 import type { EncodedResult, EntryFormat } from "../../store.js";
 import type { EventFormat } from "../../watch/events.js";
 import { toLeaseNumber } from "./convert.js";

@@ -6,8 +6,8 @@ import type {
 } from "../../../rpc/service.js";
 import type { RpcError } from "../../../rpc/status.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
-import type { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
-import { CallbackOutput, toStreamSource } from "../../../rpc/streams/streamSource.js";
+import type { ByteWriter } from "../../../rpc/byteWriter.js";
+import { CallbackOutput, toStreamSource } from "../../../rpc/streamSource.js";
 import { maxRequestBytesInFlight } from "../../requests/serviceParts.js";
 import type { Store } from "../../store.js";
 import { toEtcdError } from "./etcdErrors.js";

@@ -6,7 +6,7 @@ import { Outcome } from "../../../proto/keyValue.js";
 import { RpcError, RpcStatus } from "../../../rpc/status.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import { encodeAccess } from "../../state/log/entries.js";
-import { nativeVersion } from "../../../raft/core/clusterVersions.js";
+import { nativeVersion } from "../../../raft/core/index.js";
 import type { ServiceParts } from "../../requests/serviceParts.js";
 import { unpackOutcome, type PackedOutcome } from "../../state/packedOutcome.js";
 import { applyAccessChange, type ChangeRequest } from "./accessChange.js";

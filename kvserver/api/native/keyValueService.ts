@@ -27,8 +27,8 @@ import {
 import { RpcStatus } from "../../../rpc/status.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import { rpcDefaults } from "../../../rpc/options.js";
-import { rejectCall } from "../../../rpc/server/rejectCall.js";
-import { type ResultOptions, type Store } from "../../store.js";
+import { rejectCall } from "../../../rpc/stub.js";
+import type { ResultOptions, Store } from "../../store.js";
 import { encodedWatchMethod } from "../../watch/events.js";
 import { maxRequestBytesInFlight, type ServiceParts } from "../../requests/serviceParts.js";
 

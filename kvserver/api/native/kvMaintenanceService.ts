@@ -10,7 +10,7 @@ import type { ServiceParts } from "../../requests/serviceParts.js";
 
 type Parts = Pick<
   ServiceParts,
-  "access" | "audit" | "busyKeys" | "compactor" | "dataLimit" | "reads" | "state"
+  "access" | "audit" | "busyKeys" | "compactor" | "storageQuota" | "reads" | "state"
 > & {
   readonly cluster: ClusterService;
 };
@@ -78,7 +78,7 @@ export class KvMaintenanceService extends KvMaintenance {
     { capacity_bytes }: mprpc.kv.v1.ReportCapacityRequest,
     controller: MprpcController,
   ): object {
-    this.#parts.dataLimit.setMemberCapacity(requireMember(controller), capacity_bytes);
+    this.#parts.storageQuota.setMemberCapacity(requireMember(controller), capacity_bytes);
     return {};
   }
 }

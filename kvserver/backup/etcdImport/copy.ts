@@ -20,7 +20,7 @@ import { realEnvironment } from "../../../lib/environment.js";
 import { getErrorMessage } from "../../../lib/errors.js";
 import { quoteKey } from "../../../lib/escape.js";
 import { replicated } from "../../../proto/limits.js";
-import { firstVersion, nativeVersion } from "../../../raft/core/clusterVersions.js";
+import { firstVersion, nativeVersion } from "../../../raft/core/index.js";
 import type { EtcdClient } from "./etcdClient.js";
 import {
   checkPassword,

@@ -8,8 +8,8 @@ import { getErrorMessage } from "../../../lib/errors.js";
 import type { MethodDescriptor } from "../../../rpc/service.js";
 import { RpcError, RpcStatus } from "../../../rpc/status.js";
 import { callUnary } from "../../../rpc/stub.js";
-import { GrpcChannel } from "../../../rpc/grpc/grpcChannel.js";
-import type { ClientTlsOptions } from "../../../rpc/tls/tlsOptions.js";
+import { GrpcChannel } from "../../../rpc/grpc/index.js";
+import type { ClientTlsOptions } from "../../../rpc/index.js";
 
 export interface EtcdClientOptions {
   /** Members of one cluster, as http:// or https:// URLs. */

@@ -1,6 +1,6 @@
 import { DocumentCodec, type mprpc } from "../../../proto/index.js";
 import { isPrefixRange, prefixRange } from "../../../proto/keyValue.js";
-import { encodeMessage } from "../../../rpc/protobuf/byteWriter.js";
+import { encodeMessage } from "../../../rpc/byteWriter.js";
 
 /** See proto/access.proto. */
 export type AccessDocument = Omit<mprpc.access.v1.Document, "revision">;

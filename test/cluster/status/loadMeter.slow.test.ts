@@ -4,7 +4,7 @@ import { KVDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
 import { LoadMeter } from "../../../cluster/status/loadMeter.js";
 import { Histogram } from "../../../lib/histogram.js";
 import type { LoadStatus } from "../../../proto/nodeStatus.js";
-import { PutTimes } from "../../../raft/driver/proposalLatency.js";
+import { ProposalLatency } from "../../../raft/driver/proposalLatency.js";
 import { RpcProvider } from "../../../rpc/rpcProvider.js";
 import { eventually } from "../../support/eventually.js";
 import { Caller } from "../../kvserver/api/etcd/caller.js";
@@ -49,7 +49,7 @@ it("counts requests from etcd clients", async () => {
 });
 
 function createMeter(
-  raft = { putTimes: new PutTimes(), term: 0 },
+  raft = { proposalLatency: new ProposalLatency(), term: 0 },
   persister = { syncTimes: new Histogram(), syncingMs: 0 },
   indexes = { committed: 0, applied: 0 },
 ): LoadMeter {
@@ -67,7 +67,11 @@ function createMeter(
 
 it("reports an apply lag only for entries that were already committed at an earlier sample", async () => {
   const indexes = { committed: 10, applied: 5 };
-  const meter = createMeter({ putTimes: new PutTimes(), term: 1 }, undefined, indexes);
+  const meter = createMeter(
+    { proposalLatency: new ProposalLatency(), term: 1 },
+    undefined,
+    indexes,
+  );
   await new Promise((resolve) => setTimeout(resolve, 5));
   meter.advance();
   expect(meter.report.ApplyLagMs).toBeGreaterThan(0);
@@ -89,7 +93,7 @@ it("reports one slow fsync as the median only if no other has completed", () => 
 });
 
 it("counts elections only from the first term that a new node learns", () => {
-  const raft = { putTimes: new PutTimes(), term: 0 };
+  const raft = { proposalLatency: new ProposalLatency(), term: 0 };
   const meter = createMeter(raft);
   const elections = [40, 40, 42].map((term) => {
     raft.term = term;

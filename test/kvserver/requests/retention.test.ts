@@ -66,15 +66,15 @@ test("when a follower is low on memory, the history shrinks, then puts fail unti
   const cluster = await startNodes(2);
   const clerk = cluster.clerk();
   const follower = await cluster.follower();
-  const { dataLimit, machine } = cluster.node(follower).server;
+  const { storageQuota, machine } = cluster.node(follower).server;
   // 10 MiB more than the headroom, and freed memory is never returned.
   let availableBytes = 138 * MiB;
-  const check = dataLimit.check.bind(dataLimit);
+  const check = storageQuota.check.bind(storageQuota);
   vi.spyOn(platform, "measureMemory").mockReturnValue({
     totalBytes: Infinity,
     availableBytes: Infinity,
   });
-  vi.spyOn(dataLimit, "check").mockImplementation(() => {
+  vi.spyOn(storageQuota, "check").mockImplementation(() => {
     availableBytes = Math.min(
       availableBytes,
       138 * MiB - machine.dataBytes - machine.data.historyBytes,

@@ -1,7 +1,7 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import type { Op } from "../../../kvserver/state/cpp/boostOp.js";
-import { SnapshotFormatError } from "../../../cluster/replica/snapshotFormatError.js";
+import { SnapshotFormatError } from "../../../cluster/rawStateMachine.js";
 import {
   headerBytes,
   sessionHeadBytes,

@@ -7,7 +7,7 @@ import { CppRpcUtil } from "../../../raft/cpp/cppRpcUtil.js";
 import { MaybeCppPeer } from "../../../raft/cpp/maybeCppPeer.js";
 import { NodeHandshake } from "../../../raft/handshake/nodeHandshake.js";
 import { PeerKind } from "../../../raft/cpp/peerKind.js";
-import { rejectCall } from "../../../rpc/server/rejectCall.js";
+import { rejectCall } from "../../../rpc/stub.js";
 import { RpcProvider } from "../../../rpc/rpcProvider.js";
 import { RpcStatus } from "../../../rpc/status.js";
 import { eventually } from "../../support/eventually.js";

@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import type { RpcHeader } from "../../../proto/index.js";
 import { Metadata, MprpcController, RpcError, RpcStatus, type Codec } from "../../../rpc/index.js";
 import { rpcLimits } from "../../../rpc/options.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { FrameReader } from "../../../rpc/frames/frameReader.js";
 import {
   ReplyFramer,

@@ -7,7 +7,7 @@ import {
   type GetArgs,
 } from "../../support/kvServerRpc.js";
 import { RpcStatus, type Codec, type MethodDescriptor } from "../../../rpc/index.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { readReplies, type ReplyFrame } from "../wireFrames.js";
 import { getBehavior, getWatchMessages, methods, mirrored, serviceName } from "./fuzzService.js";
 import { readStream, type Limits, type ModelFrame, type StreamEnd } from "./wireModel.js";

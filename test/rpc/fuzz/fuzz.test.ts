@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { RpcHeaderCodec, type RpcHeader } from "../../../proto/index.js";
 import { frame, kvFrame, replyFrame } from "../wireFrames.js";
 import { readCorpus } from "./corpus.js";

@@ -2,7 +2,7 @@ import protobuf from "protobufjs";
 import descriptor from "protobufjs/ext/descriptor.js";
 import { expect, test } from "vitest";
 import { GrpcReflection } from "../../../rpc/grpc/index.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../../rpc/byteWriter.js";
 import type {
   ServerReflectionRequest,
   ServerReflectionResponse,

@@ -10,7 +10,7 @@ import { frameHeader } from "../../../rpc/http2/frames.js";
 import { HpackDecoder } from "../../../rpc/http2/hpackDecoder.js";
 import { acceptHttp2 } from "../../../rpc/http2/http2Connection.js";
 import { rpcDefaults } from "../../../rpc/options.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { closeLater, rawClient, until, type RawSocket } from "../support.js";
 import { listenOnLoopback } from "../../support/listen.js";
 

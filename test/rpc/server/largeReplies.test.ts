@@ -4,7 +4,7 @@ import { MiB } from "../../../lib/bytes.js";
 import { RequestFramer } from "../../../rpc/frames/framing.js";
 import { GrpcServer } from "../../../rpc/grpc/index.js";
 import type { Codec, MethodDescriptor, RpcService } from "../../../rpc/index.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { framed, postTo } from "../grpc/support.js";
 import { closeLater, rawClient, serve, settled, until } from "../support.js";
 

@@ -9,7 +9,7 @@ import {
   type PutAppendArgs,
 } from "../../support/kvServerRpc.js";
 import { RpcError, RpcStatus } from "../../../rpc/index.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { v1ReplyGapMs } from "../../../rpc/v1/v1Connection.js";
 import {
   hold,
@@ -81,7 +81,9 @@ describe("a provider with a protocol v1 client", () => {
       readonly requestHex: string;
       readonly responseHex: string | null;
     }
-    const { vectors } = JSON.parse(readFileSync("test/system/interop/vectors/wire.json", "utf8")) as {
+    const { vectors } = JSON.parse(
+      readFileSync("test/system/interop/vectors/wire.json", "utf8"),
+    ) as {
       vectors: WireVector[];
     };
     const vector = vectors.find(({ method }) => method === "PutAppend")!;

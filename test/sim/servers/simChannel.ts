@@ -1,7 +1,7 @@
 import type { ServerChannel } from "../../../clerk/raftServerRpcUtil.js";
 import { copyBytes } from "../../../lib/freshBytes.js";
 import type { PeerChannel } from "../../../raft/raftRpcUtil/raftRpcUtil.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../../rpc/byteWriter.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import type { MethodDescriptor, StreamFlow, StreamSink } from "../../../rpc/service.js";
 import { RpcStatus, type ErrorDetail } from "../../../rpc/status.js";

@@ -11,7 +11,7 @@ import {
 } from "../../../rpc/service.js";
 import { RpcError, RpcStatus } from "../../../rpc/status.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
-import { toStreamSource } from "../../../rpc/streams/streamSource.js";
+import { toStreamSource } from "../../../rpc/streamSource.js";
 import type { VirtualClock } from "../../support/virtualClock.js";
 import type { SimNetwork } from "../network.js";
 import { encoded, type StreamCall } from "./simChannel.js";

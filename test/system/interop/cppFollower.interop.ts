@@ -3,7 +3,7 @@ import { connect } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, it, onTestFinished } from "vitest";
 import { AppendEntriesArgsCodec } from "../../../proto/index.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { frame } from "../../rpc/wireFrames.js";
 import { eventually } from "../../support/eventually.js";
 import { cppHost, fastStartup, type CppNode } from "./cppProcesses.js";

@@ -5,7 +5,7 @@ import {
   RequestVoteReplyCodec,
   type raftRpcProctoc,
 } from "../../../proto/index.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { eventually } from "../../support/eventually.js";
 import type { ProcessCluster } from "../../support/processCluster.js";
 import { cppHost, type CppNode } from "./cppProcesses.js";

@@ -2,7 +2,7 @@ import { connect, type Socket } from "node:net";
 import { beforeEach, describe, expect, it } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
 import { PutAppendArgsCodec, PutAppendReplyCodec } from "../../support/kvServerRpc.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { eventually } from "../../support/eventually.js";
 import type { ProcessCluster } from "../../support/processCluster.js";
 import { frame } from "../../rpc/wireFrames.js";

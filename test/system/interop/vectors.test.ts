@@ -1,7 +1,11 @@
 import { readdirSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import { ArchiveError } from "../../../kvserver/state/cpp/boostArchive.js";
-import { startOpArchive, OpCodecError, decodeBoostOp } from "../../../kvserver/state/cpp/boostOp.js";
+import {
+  startOpArchive,
+  OpCodecError,
+  decodeBoostOp,
+} from "../../../kvserver/state/cpp/boostOp.js";
 import { rpcDefaults } from "../../../rpc/options.js";
 import {
   readOriginalRaftState,
@@ -11,7 +15,7 @@ import {
 } from "../../support/cpp/originalFiles.js";
 import * as proto from "../../../proto/index.js";
 import { raftService } from "../../../raft/raftRpcUtil/raftMethods.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { FrameReader } from "../../../rpc/frames/frameReader.js";
 import { RequestFramer, RequestHeader } from "../../../rpc/frames/framing.js";
 import type { Codec, MethodDescriptor } from "../../../rpc/service.js";

@@ -7,7 +7,7 @@ import { createInterface } from "node:readline";
 import { expect, it } from "vitest";
 import { FiendServiceRpc } from "../../../examples/friend/service.js";
 import { createStub, type MprpcChannelOptions } from "../../../rpc/index.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { eventually, waitTimeoutMs } from "../../support/eventually.js";
 import { openChannel, rawServer } from "../../rpc/support.js";
 import { closeLater } from "../../support/cleanup.js";

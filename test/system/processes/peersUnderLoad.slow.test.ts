@@ -5,7 +5,7 @@ import type { Clerk } from "../../../clerk/index.js";
 import { kvServerRpc_Stub, PutAppendArgsCodec } from "../../support/kvServerRpc.js";
 import { MprpcChannel } from "../../../rpc/index.js";
 import { rpcDefaults } from "../../../rpc/options.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { pongFlag } from "../../../rpc/frames/framing.js";
 import { eventually } from "../../support/eventually.js";
 import { bytes } from "../../rpc/support.js";

@@ -11,7 +11,7 @@ import { ClusterKey } from "../../../raft/handshake/clusterKey.js";
 import { NodeHandshake } from "../../../raft/handshake/nodeHandshake.js";
 import type { MethodDescriptor } from "../../../rpc/service.js";
 import { RpcStatus } from "../../../rpc/status.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { mutate } from "../../rpc/fuzz/mutate.js";
 import { bytes, rawClient, until, type RawSocket } from "../../rpc/support.js";
 import { frame, readReplies } from "../../rpc/wireFrames.js";

@@ -6,7 +6,7 @@ import {
   type MethodDefinition,
   type ServiceDefinition,
 } from "@grpc/grpc-js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { failed } from "../support/load.js";
 import { EchoMessage } from "./gen/messages.js";
 import type { Caller, Peer } from "./peer.js";

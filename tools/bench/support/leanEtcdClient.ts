@@ -16,7 +16,7 @@ import {
   writeSettingsAck,
   writeWindowUpdate,
 } from "../../../rpc/http2/frames.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../../rpc/byteWriter.js";
 import type { KvClient } from "./load.js";
 
 const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

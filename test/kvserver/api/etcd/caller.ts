@@ -7,7 +7,7 @@ import {
 } from "@grpc/grpc-js";
 import { AuthDescriptor, KVDescriptor } from "../../../../kvserver/api/etcd/gen/services.js";
 import type { MethodDescriptor, ServiceDescriptor } from "../../../../rpc/service.js";
-import { ByteWriter } from "../../../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../../../rpc/byteWriter.js";
 
 import { eventually } from "../../../support/eventually.js";
 

@@ -10,7 +10,7 @@ import {
   type WriteRequest,
 } from "../../../../proto/keyValue.js";
 import { writeMethod, writeRequestCodec, type Init } from "../../../../proto/keyValueCodecs.js";
-import type { ByteWriter } from "../../../../rpc/protobuf/byteWriter.js";
+import type { ByteWriter } from "../../../../rpc/byteWriter.js";
 import { bytes, InProcessCluster } from "../../../support/inProcessCluster.js";
 
 const invalid = { code: "INVALID_ARGUMENT" };

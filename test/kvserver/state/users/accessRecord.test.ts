@@ -1,7 +1,7 @@
 /** Tests users and roles in snapshots. The state machine treats the access document as opaque. */
 import { expect, test } from "vitest";
 import { encodeAccess } from "../../../../kvserver/state/log/entries.js";
-import { SnapshotFormatError } from "../../../../cluster/replica/snapshotFormatError.js";
+import { SnapshotFormatError } from "../../../../cluster/rawStateMachine.js";
 import type { KvStateMachine } from "../../../../kvserver/state/kvStateMachine.js";
 import { restoreState } from "../../../../kvserver/state/stateRestore.js";
 import { snapshotState } from "../../../../kvserver/state/stateSnapshot.js";

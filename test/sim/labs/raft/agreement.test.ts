@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import type { OutgoingRequest } from "../../../../raft/core/index.js";
 import { newAppendEntriesCodec } from "../../../../raft/raftRpcUtil/raftCodec.js";
-import { ByteWriter } from "../../../../rpc/protobuf/byteWriter.js";
+import { ByteWriter } from "../../../../rpc/byteWriter.js";
 import { steadyTuning } from "../../core/coreTuning.js";
 import { electionMs, getSeeds } from "../seeds.js";
 import {

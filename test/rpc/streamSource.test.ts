@@ -1,8 +1,8 @@
 import { expect, test } from "vitest";
-import type { StreamOutput, StreamSource } from "../../../rpc/service.js";
-import { MprpcController } from "../../../rpc/mprpcController.js";
-import { toAsyncIterable } from "../../../rpc/streams/streamSource.js";
-import { collectGarbage } from "../../support/memory.js";
+import type { StreamOutput, StreamSource } from "../../rpc/service.js";
+import { MprpcController } from "../../rpc/mprpcController.js";
+import { toAsyncIterable } from "../../rpc/streamSource.js";
+import { collectGarbage } from "../support/memory.js";
 
 class OneMessage implements StreamSource {
   start(output: StreamOutput): void {

@@ -1,7 +1,7 @@
 import { isUint8Array } from "node:util/types";
-import { rpcLimits } from "../options.js";
-import { bigHigh32, bigLow32, signed64, unsigned64 } from "./bigIntegers.js";
-import { high32, low32, varintBytes, maxVarintBytes } from "../../lib/varint.js";
+import { rpcLimits } from "./options.js";
+import { bigHigh32, bigLow32, signed64, unsigned64 } from "./protobuf/bigIntegers.js";
+import { high32, low32, varintBytes, maxVarintBytes } from "../lib/varint.js";
 
 const defaultCapacity = 1024;
 const maxUint32 = 0xffff_ffff;

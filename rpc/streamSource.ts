@@ -1,7 +1,7 @@
 import { Readable } from "node:stream";
-import { Fifo } from "../../lib/fifo.js";
-import type { StreamOutput, StreamSource } from "../service.js";
-import type { MprpcController } from "../mprpcController.js";
+import { Fifo } from "../lib/fifo.js";
+import type { StreamOutput, StreamSource } from "./service.js";
+import type { MprpcController } from "./mprpcController.js";
 
 /** Messages that one stream may send before it yields to the event loop. */
 const streamMessagesPerTick = 64;

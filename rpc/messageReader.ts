@@ -1,6 +1,6 @@
 import protobuf from "protobufjs/minimal.js";
-import { joinHalves } from "../../lib/bytes.js";
-import { fromHalves } from "./bigIntegers.js";
+import { joinHalves } from "../lib/bytes.js";
+import { fromHalves } from "./protobuf/bigIntegers.js";
 
 /** The subset of the protobufjs reader used here. The official typings declare 64-bit integers as objects. */
 interface PlainReader {
