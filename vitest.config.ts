@@ -30,7 +30,8 @@ export default defineConfig(({ mode }) => ({
     hookTimeout: 300_000,
     // Many tests mostly wait, so four workers keep two cores busy.
     maxWorkers: 4,
-    globalSetup: mode === "package" ? "test/system/package/install.ts" : "test/support/nodeBundle.ts",
+    globalSetup:
+      mode === "package" ? "test/system/package/install.ts" : "test/support/nodeBundle.ts",
     setupFiles: "test/support/setup.ts",
     projects: [
       {

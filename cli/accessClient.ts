@@ -2,12 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { KnownCluster } from "../clerk/calls/knownCluster.js";
 import { getPinnedId, listNodes } from "../clerk/clerk.js";
-import {
-  assertLoopback,
-  createCredentials,
-  loginTimeoutMs,
-  resolveTls,
-} from "../clerk/login.js";
+import { assertLoopback, createCredentials, loginTimeoutMs, resolveTls } from "../clerk/login.js";
 import { clerkDefaults } from "../clerk/options.js";
 import { backoffMs } from "../lib/backoff.js";
 import type { AccessDocument } from "../kvserver/state/users/accessDocument.js";

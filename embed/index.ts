@@ -8,11 +8,7 @@ export { RemovedError } from "../cluster/node/removedError.js";
 export { StateDivergedError } from "../cluster/replica/stateChecks.js";
 export { ConfigError } from "../lib/configError.js";
 export type { Logger } from "../lib/logger.js";
-export {
-  StorageError,
-  storageErrorCodes,
-  type StorageErrorCode,
-} from "../lib/storageError.js";
+export { StorageError, storageErrorCodes, type StorageErrorCode } from "../lib/storageError.js";
 export { NodeClosedError, type NodeEvents } from "./nodeWorker.js";
 export type { EmbedOptions } from "./options.js";
 export {

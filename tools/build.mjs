@@ -7,9 +7,7 @@ import { createRequire } from "node:module";
 import path from "node:path";
 import { build } from "esbuild";
 
-const libraries = "clerk cluster config embed kvserver lib proto raft rpc".split(
-  " ",
-);
+const libraries = "clerk cluster config embed kvserver lib proto raft rpc".split(" ");
 /** Invocations of `mprpc gen`. `protos` names files in the proto/ directory of `cwd`. */
 const schemas = [
   {
@@ -30,7 +28,10 @@ const schemas = [
   },
   // The fixture of the RPC tests, and a client that shares no codec with the server.
   { out: "test/support/gen", args: "--runtime ../../../rpc/runtime.js", protos: "kvServerRPC" },
-  { out: "tools/bench/rpc/gen", args: "--runtime ../../../../rpc/runtime.js tools/bench/rpc/echo.proto" },
+  {
+    out: "tools/bench/rpc/gen",
+    args: "--runtime ../../../../rpc/runtime.js tools/bench/rpc/echo.proto",
+  },
   {
     cwd: "test/rpc/grpc/interop",
     out: "test/rpc/grpc/interop/gen",
@@ -212,15 +213,7 @@ async function buildTools() {
 
 /** Exits with 1 if a source file is newer than the build. */
 function checkFresh() {
-  const ignored = new Set([
-    "node_modules",
-    "dist",
-    "build",
-    ".git",
-    "test",
-    "docs",
-    "data",
-  ]);
+  const ignored = new Set(["node_modules", "dist", "build", ".git", "test", "docs", "data"]);
   const builtMs = fs.statSync(licensesFile, { throwIfNoEntry: false })?.mtimeMs ?? 0;
   const hasChanges = (dir) =>
     fs.readdirSync(dir, { withFileTypes: true }).some((entry) => {

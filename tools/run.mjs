@@ -52,7 +52,11 @@ const groups = {
       "drops connections during calls",
     ],
     interop: [
-      vitest("INTEROP_SECONDS", 240, "sh test/system/interop/run.sh test/system/interop/soak.interop.ts"),
+      vitest(
+        "INTEROP_SECONDS",
+        240,
+        "sh test/system/interop/run.sh test/system/interop/soak.interop.ts",
+      ),
       "clusters with C++ nodes under load and faults",
     ],
   },

@@ -1,7 +1,12 @@
 /** `mprpc data dump`: prints log entries or the state in a snapshot, one item per line. */
 import { exitCodes } from "../commandLine.js";
 import { formatCorruption, listCorruptions } from "./corruption.js";
-import { inspect, newestSnapshot, whileLocked, type NodeInspection } from "../../cluster/backup/inspectDirectory.js";
+import {
+  inspect,
+  newestSnapshot,
+  whileLocked,
+  type NodeInspection,
+} from "../../cluster/backup/inspectDirectory.js";
 import { formatEntry } from "../../cluster/backup/formatEntry.js";
 import { findFormat, readState, snapshotChunks } from "../../cluster/backup/readState.js";
 import type { StateFormat } from "../../cluster/stateFormat.js";

@@ -1,11 +1,26 @@
 /** `mprpc data export`: creates a backup from a data directory. */
 import type { Inspection } from "../../raft/persister/inspection.js";
 import { formatLocation, listCorruptions } from "./corruption.js";
-import { inspectAll, newestSnapshot, whileLocked, type NodeInspection } from "../../cluster/backup/inspectDirectory.js";
-import { findFormat, getLastEntry, getLogTail, snapshotChunks } from "../../cluster/backup/readState.js";
+import {
+  inspectAll,
+  newestSnapshot,
+  whileLocked,
+  type NodeInspection,
+} from "../../cluster/backup/inspectDirectory.js";
+import {
+  findFormat,
+  getLastEntry,
+  getLogTail,
+  snapshotChunks,
+} from "../../cluster/backup/readState.js";
 import type { StateFormat } from "../../cluster/stateFormat.js";
 import { DataError, type DataContext } from "../../cluster/backup/dataContext.js";
-import { describeBackup, checkOutputFile, writeBackup, type BackupSource } from "../../cluster/backup/writeBackup.js";
+import {
+  describeBackup,
+  checkOutputFile,
+  writeBackup,
+  type BackupSource,
+} from "../../cluster/backup/writeBackup.js";
 
 export interface ExportCommand {
   readonly directory: string;

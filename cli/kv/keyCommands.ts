@@ -1,13 +1,7 @@
 /** The `mprpc kv` subcommands that read and write keys. */
 import { readFile } from "node:fs/promises";
 import type { KeyRange, PutOptions, ReadOptions } from "../../clerk/index.js";
-import {
-  printError,
-  exitCodes,
-  parseInteger,
-  readInput,
-  UsageError,
-} from "../commandLine.js";
+import { printError, exitCodes, parseInteger, readInput, UsageError } from "../commandLine.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import { rpcDefaults } from "../../rpc/options.js";
 import type { KvContext } from "./kvContext.js";

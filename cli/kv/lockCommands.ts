@@ -4,13 +4,7 @@ import { constants } from "node:os";
 import type { Held, LeaseOptions } from "../../clerk/index.js";
 import { clerkLimits } from "../../clerk/options.js";
 import { toHex } from "../../lib/bytes.js";
-import {
-  printError,
-  exitCodes,
-  parseInteger,
-  stopSignals,
-  UsageError,
-} from "../commandLine.js";
+import { printError, exitCodes, parseInteger, stopSignals, UsageError } from "../commandLine.js";
 import { maxTimerMs } from "../../lib/environment.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import { parseTimeout } from "../openClerk.js";

@@ -1,5 +1,10 @@
 import { getErrorMessage } from "../../lib/errors.js";
-import { measureClock, toStatus, type NodeStatus, type ServerStatus } from "../../proto/nodeStatus.js";
+import {
+  measureClock,
+  toStatus,
+  type NodeStatus,
+  type ServerStatus,
+} from "../../proto/nodeStatus.js";
 import { mprpc } from "../../proto/index.js";
 import type { ReplicaServer } from "../replicaServer.js";
 import { probeLinks, requestStatus } from "../status/probeLinks.js";

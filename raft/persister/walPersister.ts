@@ -8,7 +8,12 @@ import { closedError, FailureLatch } from "./failureLatch.js";
 import { nodeFs } from "../../lib/nodeFs.js";
 import { StorageError } from "../../lib/storageError.js";
 import { type StorageFs, temporarySuffix } from "../../lib/storageFs.js";
-import { type Identity, readOwnIdentity, storageIdBytes, storeIdentity } from "./storageIdentity.js";
+import {
+  type Identity,
+  readOwnIdentity,
+  storageIdBytes,
+  storeIdentity,
+} from "./storageIdentity.js";
 import type { LogPosition } from "./log/batchQueue.js";
 import { LogIndex } from "./log/logIndex.js";
 import { LogRecovery, type RecoveredLog, type StorageLog } from "./log/logRecovery.js";

@@ -4,13 +4,7 @@
  */
 import { isUint8Array } from "node:util/types";
 import { checkEntryCount, noFields, type MetadataFields } from "../metadata.js";
-import {
-  noDetails,
-  RpcError,
-  RpcStatus,
-  type CallStatus,
-  type ErrorDetail,
-} from "../status.js";
+import { noDetails, RpcError, RpcStatus, type CallStatus, type ErrorDetail } from "../status.js";
 import { MprpcController } from "../mprpcController.js";
 import { rpcLimits } from "../options.js";
 

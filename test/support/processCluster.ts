@@ -10,7 +10,12 @@ import { formatConfigFile } from "../../config/index.js";
 
 import { freePorts } from "./freePorts.js";
 import { ClusterKey } from "../../raft/handshake/clusterKey.js";
-import { cppHost, CppNode, fastStartup, type CppNodeOptions } from "../system/interop/cppProcesses.js";
+import {
+  cppHost,
+  CppNode,
+  fastStartup,
+  type CppNodeOptions,
+} from "../system/interop/cppProcesses.js";
 import type { NamespaceNetwork } from "../system/processes/network/namespaceNetwork.js";
 import { eventually, waitTimeoutMs } from "./eventually.js";
 import { runInTerminal } from "./terminal.js";

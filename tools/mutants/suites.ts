@@ -23,7 +23,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
     ...servers,
     rules: [
       "test/raft/handshake/",
-"test/cluster/identity/",
+      "test/cluster/identity/",
       "test/raft/driver/",
       "test/raft/raftRpcUtil/",
       "test/system/security/catchingUp.slow.test.ts",
@@ -74,7 +74,10 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
     scenarios: ["test/kvserver/watch/watch.test.ts"],
     rules: ["test/kvserver/watch/watchHub.test.ts"],
   },
-  storage: { ...servers, rules: ["test/raft/persister/", "test/lib/dirLock.test.ts", "test/lib/nodeFs.test.ts"] },
+  storage: {
+    ...servers,
+    rules: ["test/raft/persister/", "test/lib/dirLock.test.ts", "test/lib/nodeFs.test.ts"],
+  },
   rpc: {
     seeds: ["test/rpc/fuzz/fuzz.test.ts"],
     scenarios: ["test/rpc/soak.test.ts"],
@@ -105,7 +108,10 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
   clerk: { ...servers, rules: ["test/clerk/"] },
   access: {
     seeds: ["test/kvserver/requests/secrecy.test.ts"],
-    scenarios: ["test/system/security/catchingUp.slow.test.ts", "test/system/security/methods.slow.test.ts"],
+    scenarios: [
+      "test/system/security/catchingUp.slow.test.ts",
+      "test/system/security/methods.slow.test.ts",
+    ],
     rules: [
       "test/kvserver/requests/accessControl.slow.test.ts",
       "test/cluster/audit.test.ts",

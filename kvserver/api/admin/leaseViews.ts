@@ -15,7 +15,13 @@ import {
   type LockHolder,
   type WatcherView,
 } from "./storeApiTypes.js";
-import { formatRange, formatValue, readRanges, toDisplayText, type StoreCaller } from "./keyBrowser.js";
+import {
+  formatRange,
+  formatValue,
+  readRanges,
+  toDisplayText,
+  type StoreCaller,
+} from "./keyBrowser.js";
 
 type Server = Pick<FrontEndParts, "store" | "watches" | "access" | "compactor">;
 

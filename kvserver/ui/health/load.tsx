@@ -1,5 +1,11 @@
 import { useState } from "preact/hooks";
-import type { Latency, Overview, Point, Series, TimelineEvent } from "../../../cluster/admin/apiTypes.js";
+import type {
+  Latency,
+  Overview,
+  Point,
+  Series,
+  TimelineEvent,
+} from "../../../cluster/admin/apiTypes.js";
 import { Card } from "../card.js";
 import { clockTime, count, latency } from "../format.js";
 import { usePolled } from "../api.js";

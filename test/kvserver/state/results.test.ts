@@ -17,7 +17,10 @@ import {
   packOutcome,
   unpackRevision,
 } from "../../../kvserver/state/packedOutcome.js";
-import { Evaluation, type EvaluationConfig } from "../../../kvserver/state/transactionEvaluation.js";
+import {
+  Evaluation,
+  type EvaluationConfig,
+} from "../../../kvserver/state/transactionEvaluation.js";
 import { Output, type KeyValueState } from "../../../kvserver/state/results.js";
 import { writeResultEntry } from "../../../proto/keyValueCodecs.js";
 import { createRead } from "../../../proto/keyValueParts.js";

@@ -37,7 +37,9 @@ test("messages cite the docs as commands that work, and not as paths", async () 
   // The bundle has no comments, and continues long strings with a backslash.
   const code = read(bundle).replaceAll("\\\n", "");
   expect(code.match(/.{0,40}\b(docs|deploy|examples)\/[\w/-]+\.\w+/g)).toBeNull();
-  const texts = installed.files.filter((file) => /^(examples\/deploy|docs)\/.*\.(ya?ml|sh|json)$/.test(file));
+  const texts = installed.files.filter((file) =>
+    /^(examples\/deploy|docs)\/.*\.(ya?ml|sh|json)$/.test(file),
+  );
   const cited = [code, ...texts.map(read)].join().matchAll(/"mprpc (docs[ a-z/-]*)\\?"/g);
   const commands = new Set([...cited].map(([, command]) => command!));
   expect(commands.size).toBeGreaterThan(10);

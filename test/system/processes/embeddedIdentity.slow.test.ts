@@ -3,7 +3,12 @@ import { once } from "node:events";
 import { mkdir, rm } from "node:fs/promises";
 import path from "node:path";
 import { describe, expect, it } from "vitest";
-import { RemovedError, startNode, type ClerkError, type EmbeddedNode } from "../../../embed/index.js";
+import {
+  RemovedError,
+  startNode,
+  type ClerkError,
+  type EmbeddedNode,
+} from "../../../embed/index.js";
 import { planInstances, start, whenReady } from "../../embed/instances.js";
 import { eventually } from "../../support/eventually.js";
 import { tempDir } from "../../support/tempDir.js";

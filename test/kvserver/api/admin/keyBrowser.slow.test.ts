@@ -1,6 +1,11 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
 import type { Overview } from "../../../../cluster/admin/apiTypes.js";
-import type { KeyPage, KeyView, LeaseList, PrefixSize } from "../../../../kvserver/api/admin/storeApiTypes.js";
+import type {
+  KeyPage,
+  KeyView,
+  LeaseList,
+  PrefixSize,
+} from "../../../../kvserver/api/admin/storeApiTypes.js";
 import { AccessMethods } from "../../../../proto/index.js";
 import { OperationKind } from "../../../../proto/keyValue.js";
 import { eventually, waitTimeoutMs } from "../../../support/eventually.js";

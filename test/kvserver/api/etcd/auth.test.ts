@@ -1,5 +1,8 @@
 import { expect, test } from "vitest";
-import { AuthDescriptor, MaintenanceDescriptor } from "../../../../kvserver/api/etcd/gen/services.js";
+import {
+  AuthDescriptor,
+  MaintenanceDescriptor,
+} from "../../../../kvserver/api/etcd/gen/services.js";
 import type { Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 import { steadyLeader } from "../../../support/inProcessCluster.js";

@@ -1,5 +1,9 @@
 import { toLatin1 } from "../../../../lib/bytes.js";
-import type { AttemptDone, PutAppendRequest, ServerNode } from "../../../../clerk/calls/serverNode.js";
+import type {
+  AttemptDone,
+  PutAppendRequest,
+  ServerNode,
+} from "../../../../clerk/calls/serverNode.js";
 import {
   OperationKind,
   Outcome,
@@ -7,7 +11,11 @@ import {
   type ReadRequest,
   type WriteRequest,
 } from "../../../../proto/keyValue.js";
-import { readRequestCodec, writeRequestCodec, type Init } from "../../../../proto/keyValueCodecs.js";
+import {
+  readRequestCodec,
+  writeRequestCodec,
+  type Init,
+} from "../../../../proto/keyValueCodecs.js";
 import { parseWriteOp } from "../../../../proto/operations.js";
 import { machineMicros, OrderedClock } from "../recorder.js";
 import type { StoreResponse, ReadCall, StoreCall, WriteCall } from "./storeCall.js";

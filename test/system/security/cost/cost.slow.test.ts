@@ -5,7 +5,10 @@ import protobuf from "protobufjs";
 import descriptor from "protobufjs/ext/descriptor.js";
 import { expect, test } from "vitest";
 import { AdminServer } from "../../../../cluster/admin/http/adminServer.js";
-import { PendingRequests, type PendingRequest } from "../../../../cluster/replica/pendingRequests.js";
+import {
+  PendingRequests,
+  type PendingRequest,
+} from "../../../../cluster/replica/pendingRequests.js";
 import { ResultMemory } from "../../../../kvserver/requests/resultMemory.js";
 import { History } from "../../../../kvserver/mvcc/history.js";
 import { MiB } from "../../../../lib/bytes.js";
