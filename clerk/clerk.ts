@@ -108,7 +108,7 @@ export interface StatusOptions {
   /** Query only the node with this ID. Default: all nodes. */
   readonly node?: number | undefined;
   /**
-   * Let each node probe its peers and report the results in `status.Links`, and detect C++ nodes (`cppRole`). If a node
+   * Let each node probe its peers and report the results in `status.links`, and detect C++ nodes (`cppRole`). If a node
    * is unresponsive, this takes up to 2 seconds longer than `timeoutMs`. Default: false.
    */
   readonly probe?: boolean | undefined;
@@ -299,11 +299,11 @@ export class Clerk extends Namespace {
       id: ids[at]!,
     }));
     // If a configured address belongs to another cluster, the Clerk may have picked the wrong one.
-    const clusterIds = new Set(["", ...members.map(({ status }) => status?.ClusterId)]);
+    const clusterIds = new Set(["", ...members.map(({ status }) => status?.clusterId)]);
     const foreign = (await Promise.all(seeds)).flatMap((seed) =>
-      seed.status === null || clusterIds.has(seed.status.ClusterId)
+      seed.status === null || clusterIds.has(seed.status.clusterId)
         ? []
-        : { ...seed, id: seed.status.NodeId },
+        : { ...seed, id: seed.status.nodeId },
     );
     return [...members, ...foreign].sort((a, b) => a.id - b.id);
   }

@@ -120,8 +120,8 @@ export class RaftServerRpcUtil implements ServerNode {
     });
   }
 
-  status(timeoutMs: number, done: AttemptDone<ServerStatus>, ProbePeers = false): Attempt {
-    return this.call(MaintenanceMethods.Status, { ProbePeers }, timeoutMs, (reply, failure) =>
+  status(timeoutMs: number, done: AttemptDone<ServerStatus>, probePeers = false): Attempt {
+    return this.call(MaintenanceMethods.Status, { probePeers }, timeoutMs, (reply, failure) =>
       done(reply === null ? null : toStatus(reply), failure),
     );
   }

@@ -233,7 +233,7 @@ async function change(
   const print = (lines: string): Promise<void> => terminal.writeOut(escapeControls(lines, "\n"));
   const certs = getCertsDirectory(values, terminal.env);
   const usesSecret = Boolean(values["secret-file"] || terminal.env["KV_SECRET"]);
-  const isInsecure = now.reachability.nodes.some(({ status }) => status?.Insecure);
+  const isInsecure = now.reachability.nodes.some(({ status }) => status?.insecure);
   const usesClusterKey = (certs === undefined && !usesSecret) || isInsecure;
   const added = after.members.find((member) => member.id === addedId);
   const { stateMachine, isEmbedded } = getDeployment(now.reachability.nodes);

@@ -185,7 +185,7 @@ async function readLog(
 }
 
 async function requireCppLeader(clerk: Clerk): Promise<void> {
-  const leader = (await clerk.status()).find(({ status }) => status?.Role === "leader");
+  const leader = (await clerk.status()).find(({ status }) => status?.role === "leader");
   if (leader === undefined) return;
   const problem = `the leader, node ${leader.id}, is not a C++ node, so there is nothing to compare`;
   throw new Error(`${problem}; run this check before you replace the C++ leader`);

@@ -71,36 +71,36 @@ function omitUnreported(node: NodeStatus): object {
   if (status === null) return node;
   if (isBrief(status))
     return { ...node, status: Object.fromEntries(briefFields.map((name) => [name, status[name]])) };
-  if (getStateMachineName(status.Application) === null) return node;
-  const Load = status.Load && omitStoreFields(status.Load);
-  return { ...node, status: { ...omitStoreFields(status), Load } };
+  if (getStateMachineName(status.application) === null) return node;
+  const load = status.load && omitStoreFields(status.load);
+  return { ...node, status: { ...omitStoreFields(status), load } };
 }
 
 function omitStoreFields(fields: object): object {
-  const isForStore = /Keys|Sessions|Revision|History|DataBytes|LowMemory|Leases|Watch/;
+  const isForStore = /keys|sessions|revision|history|dataBytes|lowMemory|leases|watch/i;
   return Object.fromEntries(Object.entries(fields).filter(([name]) => !isForStore.test(name)));
 }
 
 type Columns = Readonly<Record<string, (status: ServerStatus) => string | number>>;
 
 const logColumns: Columns = {
-  role: (status) => status.Role,
-  term: (status) => status.Term,
-  commit: (status) => status.CommitIndex,
-  applied: (status) => status.LastApplied,
-  log: (status) => status.LastLogIndex,
+  role: (status) => status.role,
+  term: (status) => status.term,
+  commit: (status) => status.commitIndex,
+  applied: (status) => status.lastApplied,
+  log: (status) => status.lastLogIndex,
 };
 const storeColumns: Columns = {
-  revision: (status) => status.Revision,
-  keys: (status) => status.Keys,
-  data: (status) => formatBytes(status.DataBytes),
-  sessions: (status) => status.Sessions,
+  revision: (status) => status.revision,
+  keys: (status) => status.keys,
+  data: (status) => formatBytes(status.dataBytes),
+  sessions: (status) => status.sessions,
 };
 const customColumns: Columns = {
-  snapshot: ({ SnapshotBytes }) => (SnapshotBytes > 0 ? formatBytes(SnapshotBytes) : "-"),
+  snapshot: ({ snapshotBytes }) => (snapshotBytes > 0 ? formatBytes(snapshotBytes) : "-"),
 };
 const nodeColumns: Columns = {
-  software: (status) => status.Version || "-",
+  software: (status) => status.version || "-",
   version: formatVersion,
   tls: formatTls,
 };
@@ -111,9 +111,9 @@ export function formatStatus(nodes: readonly NodeStatus[]): string {
   const { clusterId, sentence, findings } = diagnose(nodes, Date.now());
   const { stateMachine } = getDeployment(nodes);
   const notes = nodes.map(({ id, problem, status }) => {
-    if (status?.ClusterId && status.ClusterId !== clusterId)
-      return `belongs to cluster ${status.ClusterId}`;
-    if (status?.WaitingFor) return status.WaitingFor;
+    if (status?.clusterId && status.clusterId !== clusterId)
+      return `belongs to cluster ${status.clusterId}`;
+    if (status?.waitingFor) return status.waitingFor;
     if (status !== null && isBrief(status))
       return `details require ${stateMachine === null ? "permission to read all keys" : "a client certificate"}`;
     return problem ?? findings.find(({ node }) => node === id)?.what ?? null;
@@ -140,11 +140,11 @@ export function formatIdentity(clusterId: string, nodes: readonly NodeStatus[]):
 
 /** Returns the leader's figures as a line, or "" if it has not reported any. */
 function formatHistory(nodes: readonly NodeStatus[]): string {
-  const leader = nodes.find(({ status }) => status?.Role === "leader")?.status;
-  if (!leader?.MaxHistoryMs) return "";
-  const age = `${formatDuration(leader.HistoryMs)} of ${formatDuration(leader.MaxHistoryMs)}`;
-  const size = `${formatBytes(leader.HistoryBytes)} of ${formatBytes(leader.HistoryLimitBytes)}`;
-  return `History: ${age}, ${size}, from revision ${leader.HistoryFloor}\n`;
+  const leader = nodes.find(({ status }) => status?.role === "leader")?.status;
+  if (!leader?.maxHistoryMs) return "";
+  const age = `${formatDuration(leader.historyMs)} of ${formatDuration(leader.maxHistoryMs)}`;
+  const size = `${formatBytes(leader.historyBytes)} of ${formatBytes(leader.historyLimitBytes)}`;
+  return `History: ${age}, ${size}, from revision ${leader.historyFloor}\n`;
 }
 
 function formatRow({ id, address, status, cppRole }: NodeStatus, columns: Columns): string[] {
@@ -157,10 +157,10 @@ function formatRow({ id, address, status, cppRole }: NodeStatus, columns: Column
 
 /** Formats the "tls" column: days until expiry, such as "364 d (CA 3649 d)", or "plain", or both, or "secret". */
 function formatTls(status: ServerStatus): string {
-  const { CertificateExpiresAtMs, CaExpiresAtMs, Insecure, UsesSecret } = status;
-  if (UsesSecret) return "secret";
-  const days = `${daysUntil(CertificateExpiresAtMs)} d (CA ${daysUntil(CaExpiresAtMs)} d)`;
-  const parts = [...(CertificateExpiresAtMs > 0 ? [days] : []), ...(Insecure ? ["plain"] : [])];
+  const { certificateExpiresAtMs, caExpiresAtMs, insecure, usesSecret } = status;
+  if (usesSecret) return "secret";
+  const days = `${daysUntil(certificateExpiresAtMs)} d (CA ${daysUntil(caExpiresAtMs)} d)`;
+  const parts = [...(certificateExpiresAtMs > 0 ? [days] : []), ...(insecure ? ["plain"] : [])];
   return parts.join(", ");
 }
 
@@ -168,8 +168,8 @@ function daysUntil(ms: number): number {
   return Math.floor((ms - Date.now()) / (24 * 3600 * 1000));
 }
 
-function formatVersion({ ClusterVersion, KnownVersion }: ServerStatus): string {
-  return KnownVersion > ClusterVersion
-    ? `${ClusterVersion} of ${KnownVersion}`
-    : String(ClusterVersion);
+function formatVersion({ clusterVersion, knownVersion }: ServerStatus): string {
+  return knownVersion > clusterVersion
+    ? `${clusterVersion} of ${knownVersion}`
+    : String(clusterVersion);
 }

@@ -118,15 +118,15 @@ async function sample(
   const missingNodes = [...channels.keys()].filter(
     (id, index) =>
       (isStore && responses[index]!.status === "rejected") ||
-      !nodes.find((node) => node.id === id)?.status?.Load,
+      !nodes.find((node) => node.id === id)?.status?.load,
   );
   const clients = nodes.flatMap(({ id: node, status }) =>
-    (status?.Load?.Clients ?? []).map(({ Peer, User, CallsPerS, BytesPerS }) => ({
-      client: Peer,
-      user: User,
+    (status?.load?.clients ?? []).map(({ peer, user, callsPerS, bytesPerS }) => ({
+      client: peer,
+      user,
       node,
-      requestsPerS: CallsPerS,
-      bytesPerS: BytesPerS,
+      requestsPerS: callsPerS,
+      bytesPerS,
     })),
   );
   const busyKeys = [...keys.values()].sort(
@@ -140,9 +140,9 @@ async function sample(
 }
 
 function getRates({ id: node, status }: NodeStatus): NonNullable<Top["nodes"]> {
-  if (!status?.Load) return [];
-  const { WritesPerS, AppliedPerS, ReadsPerS } = status.Load;
-  return [{ node, proposalsPerS: WritesPerS, appliedPerS: AppliedPerS, readsPerS: ReadsPerS }];
+  if (!status?.load) return [];
+  const { writesPerS, appliedPerS, readsPerS } = status.load;
+  return [{ node, proposalsPerS: writesPerS, appliedPerS, readsPerS }];
 }
 
 function format({ clients, keys = [], nodes, missingNodes }: Top): string {

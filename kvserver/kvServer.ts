@@ -162,22 +162,22 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
     const { keyCount, sessionCount, data, dataBytes, leases, isNative } = this.machine;
     const { policy, ageMs } = this.compactor;
     return {
-      AllowsCppNodes: this.compatibility.allowsCppNodes,
-      Keys: keyCount,
-      Sessions: sessionCount,
-      Revision: data.revision,
-      HistoryFloor: data.floor,
-      HistoryBytes: data.historyBytes,
-      HistoryMs: ageMs,
-      ...(isNative && { MaxHistoryMs: policy.maxAgeMs, MaxHistoryBytes: policy.maxBytes }),
-      HistoryLimitBytes: isNative ? this.compactor.getLimit() : data.maxHistoryBytes,
-      HistoryIsAtLimit: data.isHistoryAtLimit,
-      DataBytes: dataBytes,
-      LowMemoryNode: (this.storageQuota.lowMemoryNode ?? -1) + 1,
-      MaxDataBytes: this.storageQuota.maxBytes,
-      Alarm: findAlarm(this.raft.committedMembers) ?? "",
-      Leases: leases.sharedCount,
-      KeysWithTtl: leases.privateCount,
+      allowsCppNodes: this.compatibility.allowsCppNodes,
+      keys: keyCount,
+      sessions: sessionCount,
+      revision: data.revision,
+      historyFloor: data.floor,
+      historyBytes: data.historyBytes,
+      historyMs: ageMs,
+      ...(isNative && { maxHistoryMs: policy.maxAgeMs, maxHistoryBytes: policy.maxBytes }),
+      historyLimitBytes: isNative ? this.compactor.getLimit() : data.maxHistoryBytes,
+      historyIsAtLimit: data.isHistoryAtLimit,
+      dataBytes,
+      lowMemoryNode: this.storageQuota.lowMemoryNode ?? null,
+      maxDataBytes: this.storageQuota.maxBytes,
+      alarm: findAlarm(this.raft.committedMembers) ?? "",
+      leases: leases.sharedCount,
+      keysWithTtl: leases.privateCount,
     };
   }
 

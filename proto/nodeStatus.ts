@@ -20,11 +20,11 @@ export interface ClientLoad extends Fields<mprpc.maintenance.v1.ClientLoad.$Prop
 type AllLoad = Fields<mprpc.maintenance.v1.NodeLoad.$Properties>;
 
 /** A node's load metrics over the last few seconds. */
-export interface LoadStatus extends Omit<AllLoad, "Stages" | "Clients"> {
+export interface LoadStatus extends Omit<AllLoad, "stages" | "clients"> {
   /** Write latency by stage, measured on the leader: "queue", "disk", "network", "apply" and "total". */
-  readonly Stages: readonly StageTimes[];
+  readonly stages: readonly StageTimes[];
   /** The busiest clients, by descending request rate. Visible only to admins and nodes. */
-  readonly Clients: readonly ClientLoad[];
+  readonly clients: readonly ClientLoad[];
 }
 
 type AllStatus = Fields<mprpc.maintenance.v1.StatusReply.$Properties>;
@@ -32,18 +32,22 @@ type AllStatus = Fields<mprpc.maintenance.v1.StatusReply.$Properties>;
 /** A node's status: the fields of `StatusReply` in maintenance.proto. Check `isBrief` before using them. */
 export interface ServerStatus extends Omit<
   AllStatus,
-  "Peers" | "Links" | "Load" | "Voters" | "DifferingNodes"
+  "peers" | "links" | "load" | "voters" | "differingNodes" | "leaderId" | "lowMemoryNode"
 > {
+  /** The leader's member ID, or null if the node does not know it. */
+  readonly leaderId: number | null;
+  /** The node whose lack of memory has lowered `maxDataBytes`, or null. Only the leader knows of other nodes. */
+  readonly lowMemoryNode: number | null;
   /** Leader only: the replication progress of each peer. */
-  readonly Peers: readonly PeerStatus[];
+  readonly peers: readonly PeerStatus[];
   /** Only with `StatusOptions.probe`: this node's connectivity to each other member. */
-  readonly Links: readonly LinkStatus[];
+  readonly links: readonly LinkStatus[];
   /** Recent load and resource usage. Null if the client lacks read permission on all keys. */
-  readonly Load: LoadStatus | null;
+  readonly load: LoadStatus | null;
   /** IDs of the voting members. */
-  readonly Voters: readonly number[];
+  readonly voters: readonly number[];
   /** Voters whose data has diverged from the majority, or all voters if no majority agrees. */
-  readonly DifferingNodes: readonly number[];
+  readonly differingNodes: readonly number[];
 }
 
 /** The outcome of asking one node for its status. */
@@ -75,8 +79,8 @@ export function measureClock(
   status: ServerStatus | null,
   sentMs: number,
 ): Pick<NodeStatus, "clockOffset"> {
-  if (!status?.ClockMs) return {};
-  return { clockOffset: { minMs: status.ClockMs - Date.now(), maxMs: status.ClockMs - sentMs } };
+  if (!status?.clockMs) return {};
+  return { clockOffset: { minMs: status.clockMs - Date.now(), maxMs: status.clockMs - sentMs } };
 }
 
 /** A node that responded to a Status request. */
@@ -88,28 +92,28 @@ export interface NodeStatusReply {
 
 /** The status fields visible to clients that lack read permission on all keys. */
 export const briefFields = [
-  "NodeId",
-  "Role",
-  "Term",
-  "LeaderHint",
-  "Version",
-  "ClockMs",
-  "ProcessId",
-  "Voters",
-  "ClusterId",
-  "Application",
-  "Embedded",
+  "nodeId",
+  "role",
+  "term",
+  "leaderId",
+  "version",
+  "clockMs",
+  "processId",
+  "voters",
+  "clusterId",
+  "application",
+  "embedded",
 ] as const;
 
 /**
  * Returns true if the status has only the node's identity, role, version and clock, because the client lacks read
  * permission on all keys. The other fields then hold meaningless protobuf defaults (0, "", false).
  */
-export function isBrief({ KnownVersion }: ServerStatus): boolean {
-  return KnownVersion === 0;
+export function isBrief({ knownVersion }: ServerStatus): boolean {
+  return knownVersion === 0;
 }
 
-/** The start of `Application` for a custom state machine. The store's name has no colon. */
+/** The start of `application` for a custom state machine. The store's name has no colon. */
 export const customPrefix = "custom:";
 
 /** Returns the name of the custom state machine that a node runs, or null for the key-value store. */
@@ -125,8 +129,8 @@ export interface Deployment {
 }
 
 export function getDeployment(nodes: readonly Pick<NodeStatus, "status">[]): Deployment {
-  const application = nodes.find(({ status }) => status !== null)?.status?.Application ?? "";
-  const isEmbedded = nodes.some(({ status }) => status?.Embedded);
+  const application = nodes.find(({ status }) => status !== null)?.status?.application ?? "";
+  const isEmbedded = nodes.some(({ status }) => status?.embedded);
   return { stateMachine: getStateMachineName(application), isEmbedded };
 }
 

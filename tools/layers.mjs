@@ -21,9 +21,9 @@ const imports = {
   "rpc/v1": ["lib", "rpc", "rpc/connection", "rpc/frames", "rpc/protobuf"],
   proto: ["lib", "rpc", "rpc/generators/pbjs"],
   raft: belowRaft,
-  "raft/core": [],
+  "raft/core": ["lib/bytes"],
   clerk: [...belowRaft, "config"],
-  "clerk/adapters": ["clerk/index"],
+  "clerk/adapters": ["clerk/index", "clerk/clerkError", "lib"],
   "clerk/main": [...belowEmbed, "cli"],
   cluster: belowCluster,
   // As in etcd, the Lock and Election services run the client's algorithm.

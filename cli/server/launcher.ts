@@ -12,7 +12,7 @@ export interface LaunchedStatus {
   readonly term: number;
   /** Empty or absent if the node has no cluster ID. */
   readonly clusterId?: string;
-  /** See `StatusReply.WaitingFor`. */
+  /** See `StatusReply.waitingFor`. */
   readonly waitingFor?: string;
   /** PID of the responding process, used to detect that an unrelated process holds the port. */
   readonly processId?: number;

@@ -220,11 +220,11 @@ async function queryStatus(
   try {
     const status = await new Maintenance_Stub(channel).Status({}, { timeoutMs: 1_000 });
     return {
-      role: status.Role,
-      term: status.Term,
-      clusterId: status.ClusterId,
-      waitingFor: status.WaitingFor,
-      processId: status.ProcessId,
+      role: status.role,
+      term: status.term,
+      clusterId: status.clusterId,
+      waitingFor: status.waitingFor,
+      processId: status.processId,
     };
   } catch {
     return undefined;

@@ -104,12 +104,12 @@ export class ClusterView {
 
   #addPoint(): void {
     const { atMs, nodes } = this.#latest;
-    const load = findLeader(nodes)?.status?.Load ?? null;
+    const load = findLeader(nodes)?.status?.load ?? null;
     this.points.push({
       atMs,
       put: getLatency(load, "total"),
       stages: getStages(load),
-      writesPerS: load?.WritesPerS ?? -1,
+      writesPerS: load?.writesPerS ?? -1,
       readsPerS: sumReadsPerS(nodes),
     });
     if (this.points.length > maxPoints) this.points.shift();
@@ -121,10 +121,10 @@ export function getStages(load: LoadStatus | null): Stage[] {
 }
 
 export function getLatency(load: LoadStatus | null, stage: StageName | "total"): Latency {
-  const found = load?.Stages.find(({ Name }) => Name === stage);
-  return found === undefined ? zeroLatency : { p50Ms: found.P50Ms, p99Ms: found.P99Ms };
+  const found = load?.stages.find(({ name }) => name === stage);
+  return found === undefined ? zeroLatency : { p50Ms: found.p50Ms, p99Ms: found.p99Ms };
 }
 
 export function sumReadsPerS(nodes: readonly NodeStatus[]): number {
-  return nodes.reduce((sum, { status }) => sum + (status?.Load?.ReadsPerS ?? 0), 0);
+  return nodes.reduce((sum, { status }) => sum + (status?.load?.readsPerS ?? 0), 0);
 }

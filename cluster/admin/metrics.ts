@@ -149,15 +149,15 @@ export class Metrics {
   #storageMetrics(): MetricFamily[] {
     const { replica, persister } = this.#config;
     const status = withDefaults(replica.status);
-    const { CertificateExpiresAtMs, CaExpiresAtMs } = status;
+    const { certificateExpiresAtMs, caExpiresAtMs } = status;
     const expiries = [
-      [CertificateExpiresAtMs, "own"],
-      [CaExpiresAtMs, "ca"],
+      [certificateExpiresAtMs, "own"],
+      [caExpiresAtMs, "ca"],
     ] as const;
     const { freeBytes, isLow } = persister.space;
     return [
       gauge("mprpc_snapshot_bytes", "Estimated size of a snapshot of the state.", [
-        status.SnapshotBytes,
+        status.snapshotBytes,
       ]),
       gauge("mprpc_log_bytes", "Size of the WAL on disk.", [persister.logBytes]),
       gauge(

@@ -21,8 +21,8 @@ export interface Observation {
 /** Returns the leader with the highest term. */
 export function findLeader(nodes: readonly NodeStatus[]): NodeStatus | undefined {
   return nodes
-    .filter(({ status }) => status?.Role === "leader")
-    .sort((a, b) => b.status!.Term - a.status!.Term)[0];
+    .filter(({ status }) => status?.role === "leader")
+    .sort((a, b) => b.status!.term - a.status!.term)[0];
 }
 
 /**
@@ -55,7 +55,7 @@ async function fetchStatus(
   try {
     const status =
       id === raft.id
-        ? withDefaults({ Links: await probeLinks(raft), ...config.status })
+        ? withDefaults({ links: await probeLinks(raft), ...config.status })
         : toStatus(await requestStatus(raft, id, via));
     return { id, address, status, problem: null, ...measureClock(status, sentMs) };
   } catch (error) {

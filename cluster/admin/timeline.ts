@@ -62,32 +62,32 @@ export class Timeline {
   }
 
   #compareStart({ id, status }: NodeStatus, atMs: number): void {
-    const startedMs = status?.Load?.StartedMs ?? 0;
+    const startedMs = status?.load?.startedMs ?? 0;
     if (startedMs === 0 || startedMs === this.#startedMs.get(id)) return;
     this.#startedMs.set(id, startedMs);
-    this.add("start", `Node ${id} started`, atMs - status!.UptimeMs);
+    this.add("start", `Node ${id} started`, atMs - status!.uptimeMs);
   }
 
   #compareBackup({ id, status }: NodeStatus, atMs: number): void {
-    const backupMs = status?.LastBackupMs ?? 0;
+    const backupMs = status?.lastBackupMs ?? 0;
     if (backupMs === 0 || backupMs === this.#backupMs.get(id)) return;
     this.#backupMs.set(id, backupMs);
     // The other node's clock may be skewed, so only its difference is used.
-    const agoMs = Math.max(0, status!.ClockMs - backupMs);
+    const agoMs = Math.max(0, status!.clockMs - backupMs);
     this.add("backup", `A backup was taken from node ${id}`, atMs - agoMs);
   }
 
   #compareLeader(nodes: readonly NodeStatus[], atMs: number): void {
     const leader = findLeader(nodes);
-    if (leader === undefined || (leader.status!.Term === this.#term && leader.id === this.#leader))
+    if (leader === undefined || (leader.status!.term === this.#term && leader.id === this.#leader))
       return;
-    const { Term } = leader.status!;
+    const { term } = leader.status!;
     // The first leader that this node sees may have been elected long ago.
     const isFirst = this.#leader < 0;
-    this.#term = Term;
+    this.#term = term;
     this.#leader = leader.id;
-    if (isFirst) this.add("start", `Node ${leader.id} is the leader in term ${Term}`, atMs);
-    else this.add("election", `Node ${leader.id} became the leader in term ${Term}`, atMs);
+    if (isFirst) this.add("start", `Node ${leader.id} is the leader in term ${term}`, atMs);
+    else this.add("election", `Node ${leader.id} became the leader in term ${term}`, atMs);
   }
 
   #compareMembers(now: Members, atMs: number): void {

@@ -26,9 +26,9 @@ export class Trends {
     this.#sampledMs = atMs;
     for (const { id, status } of nodes) {
       if (status === null) continue;
-      this.#add(`disk ${id}`, { atMs, value: status.DiskFreeBytes });
-      if (status.Role !== "leader") continue;
-      this.#add("data", { atMs, value: status.MaxDataBytes - status.DataBytes });
+      this.#add(`disk ${id}`, { atMs, value: status.diskFreeBytes });
+      if (status.role !== "leader") continue;
+      this.#add("data", { atMs, value: status.maxDataBytes - status.dataBytes });
     }
   }
 
@@ -42,12 +42,12 @@ export class Trends {
       if (status === null) continue;
       forecasts.push(...certificateForecast(id, status));
       // 0 means that the free space is unknown.
-      if (!status.DiskIsLow && status.DiskFreeBytes > 0)
+      if (!status.diskIsLow && status.diskFreeBytes > 0)
         forecasts.push(this.#diskForecast(id, status, atMs));
     }
     const leader = findLeader(nodes)?.status;
     // A custom state machine has no quota.
-    if (leader && leader.MaxDataBytes > 0) forecasts.push(this.#dataForecast(leader, atMs));
+    if (leader && leader.maxDataBytes > 0) forecasts.push(this.#dataForecast(leader, atMs));
     const ahead = forecasts.filter((forecast) => forecast.atMs === null || forecast.atMs > atMs);
     return [
       ...findings.filter(hasOccurred).map(({ what, why, remedy }) => ({ what, atMs, why, remedy })),
@@ -55,20 +55,20 @@ export class Trends {
     ];
   }
 
-  #diskForecast(id: number, { DiskFreeBytes }: ServerStatus, nowMs: number): Forecast {
+  #diskForecast(id: number, { diskFreeBytes }: ServerStatus, nowMs: number): Forecast {
     return {
       what: `Node ${id} runs out of disk space`,
       atMs: this.#zeroAt(`disk ${id}`, nowMs),
-      why: `${formatBytes(DiskFreeBytes)} free`,
+      why: `${formatBytes(diskFreeBytes)} free`,
       remedy: `Free up disk space on node ${id}, or expand the volume`,
     };
   }
 
-  #dataForecast({ DataBytes, MaxDataBytes }: ServerStatus, nowMs: number): Forecast {
+  #dataForecast({ dataBytes, maxDataBytes }: ServerStatus, nowMs: number): Forecast {
     return {
       what: "Storage quota is reached",
       atMs: this.#zeroAt("data", nowMs),
-      why: `${formatBytes(DataBytes)} of ${formatBytes(MaxDataBytes)} used`,
+      why: `${formatBytes(dataBytes)} of ${formatBytes(maxDataBytes)} used`,
       remedy: "Delete keys, or raise maxDataBytes on all nodes",
     };
   }
@@ -99,15 +99,15 @@ function hasOccurred({ id, severity }: Finding): boolean {
 }
 
 function certificateForecast(id: number, status: ServerStatus): Forecast[] {
-  const { CertificateExpiresAtMs, CaExpiresAtMs } = status;
-  if (CertificateExpiresAtMs === 0) return [];
-  const remedy = getRenewalAdvice(id, status.Embedded);
+  const { certificateExpiresAtMs, caExpiresAtMs } = status;
+  if (certificateExpiresAtMs === 0) return [];
+  const remedy = getRenewalAdvice(id, status.embedded);
   const why = "node certificates are valid for one year, CA certificates for ten";
   return [
-    { what: `The certificate of node ${id} expires`, atMs: CertificateExpiresAtMs, why, remedy },
+    { what: `The certificate of node ${id} expires`, atMs: certificateExpiresAtMs, why, remedy },
     {
       what: `The CA certificate of node ${id} expires`,
-      atMs: CaExpiresAtMs,
+      atMs: caExpiresAtMs,
       why,
       remedy: caRotationAdvice,
     },

@@ -1,11 +1,11 @@
-import type { Terminal } from "../../cli/commandLine.js";
 import type { StorageFs } from "../../lib/storageFs.js";
 
 /** The process environment of the `mprpc data` commands, injectable for tests. */
-export interface DataContext extends Pick<
-  Terminal,
-  "env" | "stderrIsTty" | "writeOut" | "writeErr"
-> {
+export interface DataContext {
+  readonly env: Readonly<Record<string, string | undefined>>;
+  readonly stderrIsTty: boolean;
+  readonly writeOut: (data: string | Uint8Array) => Promise<void>;
+  readonly writeErr: (text: string) => void;
   readonly fs: StorageFs;
   /** Aborted on Ctrl-C. The command then removes its partial files and exits. */
   readonly signal: AbortSignal;

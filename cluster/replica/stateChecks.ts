@@ -65,7 +65,7 @@ interface LastCheck {
  * - Without a majority hash, the correct data is unknown. All nodes log an error and take no other action.
  */
 export class StateChecks {
-  /** Diverged voters. See `DifferingNodes` in proto/maintenance.proto. */
+  /** Diverged voters. See `differingNodes` in proto/maintenance.proto. */
   differing: readonly number[] = [];
   readonly #config: StateChecksConfig;
   readonly #hashes = new Map<number, number>();

@@ -96,38 +96,38 @@ export class LoadMeter {
     const seconds = Math.max(0.001, (now.atMs - before.atMs) / 1000);
     const busy = performance.eventLoopUtilization(now.busyTime, before.busyTime).utilization;
     const clients = this.#clientsSince(before, now, seconds);
-    const sum = (name: "CallsPerS" | "BytesPerS"): number =>
+    const sum = (name: "callsPerS" | "bytesPerS"): number =>
       clients.reduce((total, client) => total + client[name], 0);
     this.#addSample(now);
     const waiting = this.#samples.find(({ committed }) => committed > now.applied);
     this.#report = {
-      StartedMs: this.#startedMs,
-      MemoryBytes: process.memoryUsage.rss(),
+      startedMs: this.#startedMs,
+      memoryBytes: process.memoryUsage.rss(),
       // Utilization is unreliable over less than a second.
-      Busy: seconds < 1 ? 0 : busy,
+      busy: seconds < 1 ? 0 : busy,
       // A hung fsync is never recorded in the histogram. The one in progress is the median only if it is the only one.
-      SyncP50Ms: this.#syncs.quantileMs(0.5) || syncingMs,
-      SyncP99Ms: Math.max(syncingMs, this.#syncs.quantileMs(0.99)),
-      Connections: provider.clients,
-      MaxConnections: provider.maxConnections,
-      Watchers: watches?.watchers.length ?? 0,
-      StalledWatchers: stalledWatchers.length,
-      StalledWatcherMs: stalledWatchers[0]?.stalledMs ?? 0,
-      StalledWatcherPeer: stalledWatchers[0]?.controller.peer ?? "",
-      ReadsPerS: (now.reads - before.reads) / seconds,
-      WritesPerS: (now.writes - before.writes) / seconds,
-      RejectedPerS: (now.rejected - before.rejected) / seconds,
-      Stages: this.#stages.map(([Name, times]) => ({
-        Name,
-        P50Ms: times.quantileMs(0.5),
-        P99Ms: times.quantileMs(0.99),
+      syncP50Ms: this.#syncs.quantileMs(0.5) || syncingMs,
+      syncP99Ms: Math.max(syncingMs, this.#syncs.quantileMs(0.99)),
+      connections: provider.clients,
+      maxConnections: provider.maxConnections,
+      watchers: watches?.watchers.length ?? 0,
+      stalledWatchers: stalledWatchers.length,
+      stalledWatcherMs: stalledWatchers[0]?.stalledMs ?? 0,
+      stalledWatcherPeer: stalledWatchers[0]?.controller.peer ?? "",
+      readsPerS: (now.reads - before.reads) / seconds,
+      writesPerS: (now.writes - before.writes) / seconds,
+      rejectedPerS: (now.rejected - before.rejected) / seconds,
+      stages: this.#stages.map(([name, times]) => ({
+        name,
+        p50Ms: times.quantileMs(0.5),
+        p99Ms: times.quantileMs(0.99),
       })),
-      Clients: clients.slice(0, clientsShown),
-      AllCallsPerS: sum("CallsPerS"),
-      AllBytesPerS: sum("BytesPerS"),
-      Elections: this.#samples.at(-1)!.term - this.#samples[0]!.term,
-      ApplyLagMs: Math.round(now.atMs - (waiting ?? now).atMs),
-      AppliedPerS: Math.max(0, now.applied - before.applied) / seconds,
+      clients: clients.slice(0, clientsShown),
+      allCallsPerS: sum("callsPerS"),
+      allBytesPerS: sum("bytesPerS"),
+      elections: this.#samples.at(-1)!.term - this.#samples[0]!.term,
+      applyLagMs: Math.round(now.atMs - (waiting ?? now).atMs),
+      appliedPerS: Math.max(0, now.applied - before.applied) / seconds,
     };
     for (const [, times] of this.#stages) times.advance();
     this.#syncs.advance();
@@ -147,16 +147,16 @@ export class LoadMeter {
       const then = before.calls.get(origin) ?? { calls: 0, bytes: 0 };
       return {
         origin,
-        CallsPerS: (calls - then.calls) / seconds,
-        BytesPerS: (bytes - then.bytes) / seconds,
+        callsPerS: (calls - then.calls) / seconds,
+        bytesPerS: (bytes - then.bytes) / seconds,
       };
     });
     return clients
-      .filter(({ CallsPerS }) => CallsPerS > 0)
-      .sort((a, b) => b.CallsPerS - a.CallsPerS || b.BytesPerS - a.BytesPerS)
+      .filter(({ callsPerS }) => callsPerS > 0)
+      .sort((a, b) => b.callsPerS - a.callsPerS || b.bytesPerS - a.bytesPerS)
       .map(({ origin, ...rates }) => ({
-        Peer: origin.peer,
-        User: this.#config.access.getUserForOrigin(origin).name,
+        peer: origin.peer,
+        user: this.#config.access.getUserForOrigin(origin).name,
         ...rates,
       }));
   }

@@ -50,8 +50,8 @@ export class MaintenanceService extends Maintenance {
       ...reports,
       describeState: () => ({
         ...reports.describeState(),
-        LastBackupMs: this.lastBackupMs,
-        BackupProblem: this.backupProblem,
+        lastBackupMs: this.lastBackupMs,
+        backupProblem: this.backupProblem,
       }),
     };
   }

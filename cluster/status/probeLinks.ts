@@ -10,7 +10,7 @@ export async function probeLinks(
 ): Promise<mprpc.maintenance.v1.LinkStatus.$Properties[]> {
   const links = raft.members.members.map(async ({ id }) => {
     const problem = await raft.probe(id);
-    return problem === undefined ? [] : [{ NodeId: id, Problem: problem }];
+    return problem === undefined ? [] : [{ nodeId: id, problem }];
   });
   return (await Promise.all(links)).flat();
 }
@@ -29,7 +29,7 @@ export async function requestStatus(
   if (channel === undefined)
     throw new RpcError(RpcStatus.UNAVAILABLE, `no connection to node ${via}`);
   const isDirect = via === member;
-  const request = { ProbePeers: true, ForwardTo: isDirect ? 0 : member + 1 };
+  const request = { probePeers: true, forwardTo: isDirect ? null : member };
   // Allow one probe timeout for the probes and one for each hop.
   const timeoutMs = probeTimeoutMs * (isDirect ? 2 : 3);
   return callUnary(channel, MaintenanceMethods.Status, request, { timeoutMs });

@@ -30,7 +30,7 @@ export interface NodeReports {
   readonly startedMs: number;
   /** Returns the port's TLS state. */
   readonly security: () => PortSecurity;
-  /** Returns why the node does not belong to a cluster yet: see `StatusReply.WaitingFor`. */
+  /** Returns why the node does not belong to a cluster yet: see `StatusReply.waitingFor`. */
   readonly waitingFor: () => string;
   /** Returns recent load metrics, or null if load is not being measured. */
   readonly load: () => LoadReport | null;
@@ -41,8 +41,8 @@ export interface NodeReports {
 export function redactStatus(status: Reply, detail: StatusDetail): Reply {
   if (detail === "brief")
     return Object.fromEntries(briefFields.map((name) => [name, status[name]]));
-  if (detail === "admin" || !status.Load) return status;
-  return { ...status, Load: { ...status.Load, Clients: [], StalledWatcherPeer: "" } };
+  if (detail === "admin" || !status.load) return status;
+  return { ...status, load: { ...status.load, clients: [], stalledWatcherPeer: "" } };
 }
 
 /** Builds the `Status` reply. */
@@ -50,33 +50,33 @@ export async function statusReply(
   parts: ReplicaParts,
   reports: NodeReports,
   controller: MprpcController,
-  { ProbePeers, ForwardTo }: mprpc.maintenance.v1.StatusRequest,
+  { probePeers, forwardTo }: mprpc.maintenance.v1.StatusRequest,
 ): Promise<Reply> {
   const { principal } = controller.origin;
-  if (ForwardTo > 0) {
-    if (principal?.privileged === true) return requestStatus(parts.raft, ForwardTo - 1);
-    throw new RpcError(RpcStatus.PERMISSION_DENIED, "only members may set ForwardTo");
+  if (forwardTo !== null) {
+    if (principal?.privileged === true) return requestStatus(parts.raft, forwardTo);
+    throw new RpcError(RpcStatus.PERMISSION_DENIED, "only members may set forwardTo");
   }
   const detail = parts.access.getUserForStatus(controller.origin).statusDetail;
   if (detail === "brief") return briefStatus(parts, reports);
-  const Links = ProbePeers ? await probeLinks(parts.raft) : [];
-  return redactStatus({ ...fullStatus(parts, reports), Links }, detail);
+  const links = probePeers ? await probeLinks(parts.raft) : [];
+  return redactStatus({ ...fullStatus(parts, reports), links }, detail);
 }
 
 function briefStatus({ raft }: ReplicaParts, reports: NodeReports): Reply {
   const { role, term, leader } = raft.status();
   return {
-    NodeId: raft.id,
-    Role: role,
-    Term: term,
-    LeaderHint: leader + 1,
-    Version: reports.version,
-    ClockMs: Date.now(),
-    ProcessId: process.pid,
-    Voters: getVoterIds(raft.members),
-    ClusterId: raft.committedMembers.clusterId ?? "",
-    Application: reports.application,
-    Embedded: reports.isEmbedded,
+    nodeId: raft.id,
+    role,
+    term,
+    leaderId: leader === -1 ? null : leader,
+    version: reports.version,
+    clockMs: Date.now(),
+    processId: process.pid,
+    voters: getVoterIds(raft.members),
+    clusterId: raft.committedMembers.clusterId ?? "",
+    application: reports.application,
+    embedded: reports.isEmbedded,
   };
 }
 
@@ -93,35 +93,35 @@ export function fullStatus(parts: ReplicaParts, reports: NodeReports): Reply {
   return {
     ...briefStatus(parts, reports),
     ...reports.describeState(),
-    CommitIndex: state.commitIndex,
-    LastApplied: parts.state.lastCompleted,
-    LastLogIndex: state.lastLogIndex,
-    SnapshotIndex: state.snapshotIndex,
-    SnapshotBytes: Math.round(parts.state.machine.getSnapshotBytes("full")),
-    UptimeMs: Math.ceil(parts.environment.now() - reports.startedMs),
-    LogBytes: persister.logBytes,
-    LogSyncs: persister.logSyncs,
+    commitIndex: state.commitIndex,
+    lastApplied: parts.state.lastCompleted,
+    lastLogIndex: state.lastLogIndex,
+    snapshotIndex: state.snapshotIndex,
+    snapshotBytes: Math.round(parts.state.machine.getSnapshotBytes("full")),
+    uptimeMs: Math.ceil(parts.environment.now() - reports.startedMs),
+    logBytes: persister.logBytes,
+    logSyncs: persister.logSyncs,
     // `freeBytes` is Infinity if the free space is unknown.
-    DiskFreeBytes: Number.isFinite(freeBytes) ? freeBytes : 0,
-    DiskIsLow: isLow,
-    ClusterVersion: raft.clusterVersion,
-    KnownVersion: raft.knownVersion,
-    CertificateExpiresAtMs: certificateExpiresAtMs,
-    CaExpiresAtMs: caExpiresAtMs,
-    Insecure: insecure,
-    UsesSecret: usesSecret,
-    DifferingNodes: [...checks.differing],
-    Directory: path.resolve(directory),
-    Load: reports.load(),
-    WaitingFor: reports.waitingFor(),
-    Loading: parts.state.loading,
-    Joining: raft.isJoining,
-    Peers: state.followers.map((follower) => ({
-      NodeId: follower.id,
-      MatchIndex: follower.matchIndex,
-      NextIndex: follower.nextIndex,
-      State: follower.joining ? "joining" : follower.state,
-      Reachable: raft.isResponsive(follower),
+    diskFreeBytes: Number.isFinite(freeBytes) ? freeBytes : 0,
+    diskIsLow: isLow,
+    clusterVersion: raft.clusterVersion,
+    knownVersion: raft.knownVersion,
+    certificateExpiresAtMs,
+    caExpiresAtMs,
+    insecure,
+    usesSecret,
+    differingNodes: [...checks.differing],
+    directory: path.resolve(directory),
+    load: reports.load(),
+    waitingFor: reports.waitingFor(),
+    loading: parts.state.loading,
+    joining: raft.isJoining,
+    peers: state.followers.map((follower) => ({
+      nodeId: follower.id,
+      matchIndex: follower.matchIndex,
+      nextIndex: follower.nextIndex,
+      state: follower.joining ? "joining" : follower.state,
+      reachable: raft.isResponsive(follower),
     })),
   };
 }

@@ -73,7 +73,7 @@ class LocalKeyValueService extends KeyValueService {
     const { raft } = this.#server;
     if (raft.committedMembers.clusterId !== undefined) return super.callMethod(...call);
     const [, controller, , done] = call;
-    const reason = this.#server.status.WaitingFor || "waiting for its peers";
+    const reason = this.#server.status.waitingFor || "waiting for its peers";
     rejectCall(controller, done, RpcStatus.UNAVAILABLE, `the node has no cluster yet: ${reason}`);
   }
 }

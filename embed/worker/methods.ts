@@ -64,7 +64,7 @@ async function callStatus(
   { probe = false, timeoutMs = defaultStatusTimeoutMs }: StatusQuery,
 ): Promise<mprpc.maintenance.v1.StatusReply> {
   const method = MaintenanceMethods.Status;
-  const request = { ProbePeers: probe };
+  const request = { probePeers: probe };
   if (id !== raft.id) {
     const channel = raft.channelTo(id);
     if (channel === undefined) throw new Error(`not connected to node ${id}`);

@@ -201,13 +201,13 @@ export class FakeCluster {
   }
 
   #getStatus(id: number): ServerStatus {
-    const Links = Object.entries(this.#ports).map(([member, port]) => {
-      const NodeId = Number(member);
-      const isCut = this.brokenLinks.some(([from, to]) => from === id && to === NodeId);
-      return { NodeId, Problem: isCut || this.#down.has(port) ? "timed out" : "" };
+    const links = Object.entries(this.#ports).map(([member, port]) => {
+      const nodeId = Number(member);
+      const isCut = this.brokenLinks.some(([from, to]) => from === id && to === nodeId);
+      return { nodeId, problem: isCut || this.#down.has(port) ? "timed out" : "" };
     });
     return toStatus(
-      mprpc.maintenance.v1.StatusReply.create({ NodeId: id, Links, CommitIndex: this.#index }),
+      mprpc.maintenance.v1.StatusReply.create({ nodeId: id, links, commitIndex: this.#index }),
     );
   }
 

@@ -109,7 +109,7 @@ describe.each([{}, { login }])("a Clerk with the settings %j", (settings) => {
       return code === "UNREACHABLE" && message.includes("does not belong to a cluster yet");
     });
     expect(empty.getPrivateMethods()).toEqual([]);
-    expect(await clerk.status()).toMatchObject([{ status: { NodeId: 0 } }]);
+    expect(await clerk.status()).toMatchObject([{ status: { nodeId: 0 } }]);
     expect(empty.getPrivateMethods()).toEqual(["Status"]);
   });
 

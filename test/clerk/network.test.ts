@@ -87,21 +87,21 @@ describe("over TCP", () => {
     await servers[2]!.close();
     const [first, second, third] = await clerk.status();
     expect(first).toMatchObject({ id: 0, problem: null });
-    expect(first!.status).toMatchObject({ Role: "leader", Term: 7, Keys: 1, CommitIndex: 0 });
-    expect(first!.status!.Peers).toEqual([
-      { NodeId: 5, MatchIndex: 0, NextIndex: 0, State: "probe", Reachable: false },
+    expect(first!.status).toMatchObject({ role: "leader", term: 7, keys: 1, commitIndex: 0 });
+    expect(first!.status!.peers).toEqual([
+      { nodeId: 5, matchIndex: 0, nextIndex: 0, state: "probe", reachable: false },
     ]);
-    expect(second!.status!.Role).toBe("follower");
+    expect(second!.status!.role).toBe("follower");
     expect(third).toMatchObject({ status: null });
     expect(third!.problem).toMatch(/refused|ECONN|closed/);
     const table = formatStatus([first!, second!, third!]).split("\n");
     expect(table[1]).toMatch(/^0 +127\.0\.0\.1:[0-9]+ +leader +7 +0 +0 +0 +0 +1 +0 B +0 +\S+ +2\b/);
     const [week, years] = [7.5, 3000.5].map((days) => Date.now() + days * 24 * 3600 * 1000);
-    const expiry = { CertificateExpiresAtMs: week!, CaExpiresAtMs: years!, Insecure: true };
+    const expiry = { certificateExpiresAtMs: week!, caExpiresAtMs: years!, insecure: true };
     expect(formatStatus([{ ...first!, status: { ...first!.status!, ...expiry } }])).toMatch(
       / 7 d \(CA 3000 d\), plain {2}The certificate of node 0 expires in 7 days\n/,
     );
-    const status = { Keys: 1, Leases: 0, Peers: [{ NodeId: 5, NextIndex: 0 }] };
+    const status = { keys: 1, leases: 0, peers: [{ nodeId: 5, nextIndex: 0 }] };
     expect(JSON.parse(jsonLines([first!]))).toMatchObject({ id: 0, problem: null, status });
   });
 

@@ -196,7 +196,7 @@ describe("a cluster without TLS", () => {
       [{ host, port: (await freePorts(1))[0]! }],
       ["Can't connect", "Check that the host and port are correct"],
     );
-    await expect(cluster.call(MaintenanceMethods.Status, { ForwardTo: 1 }, 0)).rejects.toThrow(
+    await expect(cluster.call(MaintenanceMethods.Status, { forwardTo: 1 }, 0)).rejects.toThrow(
       "only members",
     );
   });

@@ -124,10 +124,10 @@ it("limit status to what the nodes report to a user with restricted permissions"
   const [, row] = (await output(status, `-f ${cluster.nodesFile}`)).split("\n");
   expect(row).toMatch(/^0 +\S+ +[a-z-]+ +\d+( +-){7} +\d+\.\d+\S+( +-){2} +details require/);
   const [json] = (await output(status, `-f ${cluster.nodesFile} --json`)).split("\n");
-  expect(JSON.parse(json!)).toHaveProperty("status.Term");
-  expect(JSON.parse(json!)).not.toHaveProperty("status.Keys");
+  expect(JSON.parse(json!)).toHaveProperty("status.term");
+  expect(JSON.parse(json!)).not.toHaveProperty("status.keys");
   // Without the voters, the verdict would count learners toward the quorum.
-  expect(JSON.parse(json!)).toHaveProperty("status.Voters.0", 0);
+  expect(JSON.parse(json!)).toHaveProperty("status.voters.0", 0);
 });
 
 it("change nothing if the password confirmation does not match", async () => {

@@ -94,8 +94,8 @@ describe("a cluster with a custom state machine", () => {
     const clerk = new Clerk(address);
     onTestFinished(() => clerk.close());
     const getBacklog = async (): Promise<number> => {
-      const { CommitIndex, LastApplied } = (await clerk.status({ node: 0 }))[0]!.status!;
-      return CommitIndex - LastApplied;
+      const { commitIndex, lastApplied } = (await clerk.status({ node: 0 }))[0]!.status!;
+      return commitIndex - lastApplied;
     };
     const replica = cluster.replica(0);
     const results = ["a", "wait", "b", "c"].map((command) => replica.propose(command));
@@ -110,13 +110,13 @@ describe("a cluster with a custom state machine", () => {
   });
 });
 
-const behind = (ApplyLagMs: number, AppliedPerS: number) => ({
-  LastApplied: 3,
-  Load: { ApplyLagMs, AppliedPerS },
+const behind = (applyLagMs: number, appliedPerS: number) => ({
+  lastApplied: 3,
+  load: { applyLagMs, appliedPerS },
 });
 
 describe("the diagnosis", () => {
-  const custom = { Application: "custom:gate", Embedded: true, LastApplied: 10, MaxDataBytes: 0 };
+  const custom = { application: "custom:gate", embedded: true, lastApplied: 10, maxDataBytes: 0 };
   const find = (...nodes: (object | string)[]) => {
     const all = nodes.map((node) => (typeof node === "string" ? node : { ...custom, ...node }));
     return diagnose(createStatuses(nodes.length, ...all), 1_000).findings;
@@ -129,18 +129,18 @@ describe("the diagnosis", () => {
     ]);
   });
 
-  test.each([[[2]], [[0, 1, 2]]])("promises no rebuild when nodes %j diverge", (DifferingNodes) => {
-    const [finding] = find({ DifferingNodes }, {}, {});
+  test.each([[[2]], [[0, 1, 2]]])("promises no rebuild when nodes %j diverge", (differingNodes) => {
+    const [finding] = find({ differingNodes }, {}, {});
     expect(finding!.why).toContain("not deterministic");
     expect(finding!.remedy).not.toContain("automatically");
   });
 
   test("gives embedded nodes no advice that applies only to servers", () => {
-    const store = { Application: "kv", Directory: "/data/node0" };
-    const expiring = { ...store, CertificateExpiresAtMs: 2_000, CaExpiresAtMs: 3_000 };
+    const store = { application: "kv", directory: "/data/node0" };
+    const expiring = { ...store, certificateExpiresAtMs: 2_000, caExpiresAtMs: 3_000 };
     const findings = find(
       expiring,
-      { ...store, DiskIsLow: true },
+      { ...store, diskIsLow: true },
       store,
       "ECONNREFUSED",
       "certificate has expired",

@@ -46,7 +46,7 @@ describe("startNode", () => {
       expect(await clerk.getString("count")).toBe("3");
       const { members } = await clerk.members.list();
       expect(members.map(({ id }) => id)).toEqual([0, 1, 2]);
-      expect((await clerk.status()).map(({ status }) => status?.NodeId)).toEqual([0, 1, 2]);
+      expect((await clerk.status()).map(({ status }) => status?.nodeId)).toEqual([0, 1, 2]);
     }
     const leader = nodes.find((node) => node.isLeader) ?? nodes[0]!;
     const [a, b] = nodes.filter((node) => node !== leader) as [EmbeddedNode, EmbeddedNode];

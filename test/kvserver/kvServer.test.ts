@@ -244,8 +244,8 @@ describe("KvServer", () => {
   it("reports its state", async () => {
     await startAsLeader();
     await server.putAppend({ Key: "k", ClientId: alice, RequestId: 1 });
-    const isLeader = { NodeId: 0, Role: "leader", LeaderHint: 1 };
-    expect(await server.status()).toMatchObject({ ...isLeader, Keys: 1, Sessions: 1 });
+    const isLeader = { nodeId: 0, role: "leader", leaderId: 0 };
+    expect(await server.status()).toMatchObject({ ...isLeader, keys: 1, sessions: 1 });
   });
 });
 

@@ -50,15 +50,15 @@ function getStatus(
   leader: number,
 ): mprpc.maintenance.v1.StatusReply.$Properties {
   return {
-    NodeId: id,
-    Role: id === leader ? "leader" : "follower",
-    Term: 7,
-    LeaderHint: leader + 1,
-    Keys: model.store.size,
-    ClusterVersion: 2,
-    KnownVersion: 2,
-    Insecure: true,
-    Peers: [{ NodeId: 5, State: "probe" }],
+    nodeId: id,
+    role: id === leader ? "leader" : "follower",
+    term: 7,
+    leaderId: leader < 0 ? null : leader,
+    keys: model.store.size,
+    clusterVersion: 2,
+    knownVersion: 2,
+    insecure: true,
+    peers: [{ nodeId: 5, state: "probe" }],
   };
 }
 

@@ -337,7 +337,7 @@ export class ProcessCluster {
   async #termAsLeader(node: NodeProcess): Promise<number> {
     if (node instanceof CppNode) return node.role === "leader" ? node.term : -1;
     const status = node.id < this.nodes.length ? await this.status(node.id) : null;
-    return status?.Role === "leader" ? status.Term : -1;
+    return status?.role === "leader" ? status.term : -1;
   }
 
   #spawn(id: number, args: readonly string[], shell = ""): NodeProcess {

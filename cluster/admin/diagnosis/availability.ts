@@ -56,13 +56,13 @@ function isLeaderKnown(reachability: Reachability, voters: readonly number[]): b
   return reachability.nodes.some(({ id, status, cppRole }) => {
     if (status === null) return cppRole === "leader";
     // A leader needs an election timeout to notice that it has lost its quorum.
-    if (status.Role === "leader") {
+    if (status.role === "leader") {
       const reached = voters.filter((voter) => reachability.reaches(id, voter) !== false);
       return reached.length >= getQuorum(voters.length);
     }
     // The leader may be unreachable from this host but still reachable from its followers.
-    const leader = status.LeaderHint - 1;
-    if (leader < 0 || reachability.responds(leader)) return false;
+    const leader = status.leaderId;
+    if (leader === null || reachability.responds(leader)) return false;
     return reachability.reaches(id, leader) !== false;
   });
 }
@@ -86,10 +86,10 @@ function describeNoLeader(
     joining.some((from) => reachability.reaches(from, id) === false),
   );
   const isNew = reports.every(
-    ({ status }) => (status.Joining || isBrief(status)) && status.Term === 0,
+    ({ status }) => (status.joining || isBrief(status)) && status.term === 0,
   );
   const mayBootstrap = reports.every(
-    ({ status }) => !status.WaitingFor.includes("existing cluster"),
+    ({ status }) => !status.waitingFor.includes("existing cluster"),
   );
   if (isNew && mayBootstrap && awaited.length > 0)
     return {
@@ -170,7 +170,7 @@ function describeSilentNode(
   if (cause.isRejection)
     return { ...down, what: `Connections to node ${node} are rejected`, remedy: advice };
   const isMixed = reachability.nodes.some(
-    (each) => each.cppRole !== undefined || each.status?.AllowsCppNodes,
+    (each) => each.cppRole !== undefined || each.status?.allowsCppNodes,
   );
   if (isMixed)
     return {

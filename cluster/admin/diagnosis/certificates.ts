@@ -21,14 +21,14 @@ export function describeExpired(node: number, isEmbedded: boolean): Finding {
 }
 
 export function certificateFindings({ id, status }: NodeStatusReply, nowMs: number): Finding[] {
-  const { CertificateExpiresAtMs, CaExpiresAtMs, Insecure, UsesSecret, Embedded } = status;
-  if (CertificateExpiresAtMs === 0)
-    return Insecure || UsesSecret || isBrief(status) ? [] : [describeUnreadable(id, Embedded)];
-  const isOwn = CertificateExpiresAtMs <= CaExpiresAtMs;
-  const days = (Math.min(CertificateExpiresAtMs, CaExpiresAtMs) - nowMs) / dayMs;
+  const { certificateExpiresAtMs, caExpiresAtMs, insecure, usesSecret, embedded } = status;
+  if (certificateExpiresAtMs === 0)
+    return insecure || usesSecret || isBrief(status) ? [] : [describeUnreadable(id, embedded)];
+  const isOwn = certificateExpiresAtMs <= caExpiresAtMs;
+  const days = (Math.min(certificateExpiresAtMs, caExpiresAtMs) - nowMs) / dayMs;
   if (days >= 30) return [];
   const what = isOwn ? `The certificate of node ${id}` : `A CA certificate of node ${id} (ca.crt)`;
-  const remedy = isOwn ? getRenewalAdvice(id, Embedded) : caRotationAdvice;
+  const remedy = isOwn ? getRenewalAdvice(id, embedded) : caRotationAdvice;
   if (days < 0) return [certificateFinding(id, "critical", `${what} has expired`, remedy)];
   const severity = days < 7 ? "warning" : "notice";
   return [certificateFinding(id, severity, `${what} expires in ${Math.floor(days)} days`, remedy)];

@@ -5,7 +5,7 @@ import { formatNodes } from "./availability.js";
 import { sameConfigAdvice } from "./connectionErrors.js";
 import type { Reachability } from "./reachability.js";
 
-/** Remedies by `StatusReply.WaitingFor`; see cluster/identity/bootstrap.ts. The first match applies. */
+/** Remedies by `StatusReply.waitingFor`; see cluster/identity/bootstrap.ts. The first match applies. */
 const waitingRemedies: readonly (readonly [RegExp, string])[] = [
   [/config file|member lists differ/, sameConfigAdvice],
   [/same certificate/, 'Give each node its own directory from "mprpc cert node"'],
@@ -32,14 +32,14 @@ const admissionRemedy =
 export function groupByCluster(nodes: readonly NodeStatus[]): [id: string, nodes: NodeStatus[]][] {
   const reported = new Map<number, string>();
   for (const { status } of nodes)
-    for (const { NodeId, Problem } of status?.Links ?? []) {
-      const [, ...both] = /different clusters, (\w+) and (\w+)/.exec(Problem) ?? [];
-      const other = both.find((id) => id !== status!.ClusterId);
-      if (other !== undefined) reported.set(NodeId, other);
+    for (const { nodeId, problem } of status?.links ?? []) {
+      const [, ...both] = /different clusters, (\w+) and (\w+)/.exec(problem) ?? [];
+      const other = both.find((id) => id !== status!.clusterId);
+      if (other !== undefined) reported.set(nodeId, other);
     }
   const groups = new Map<string, NodeStatus[]>();
   for (const node of nodes) {
-    const clusterId = node.status?.ClusterId ?? reported.get(node.id);
+    const clusterId = node.status?.clusterId ?? reported.get(node.id);
     if (clusterId) groups.set(clusterId, [...(groups.get(clusterId) ?? []), node]);
   }
   return [...groups].sort(([, a], [, b]) => b.length - a.length);
@@ -67,7 +67,7 @@ export function waitingFindings(reachability: Reachability): Finding[] {
   return reachability.nodes
     .filter(({ id }) => reachability.isWaiting(id))
     .map(({ id, status }) => {
-      const why = status?.WaitingFor || "it has no data, and has not been admitted yet";
+      const why = status?.waitingFor || "it has no data, and has not been admitted yet";
       return {
         id: "node-waiting",
         severity: "warning",

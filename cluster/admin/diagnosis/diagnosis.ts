@@ -60,10 +60,10 @@ export function diagnose(allNodes: readonly NodeStatus[], nowMs: number): Verdic
     status === null ? [] : [{ id, address, status }],
   );
   const newest = reports.reduce<ServerStatus | null>(
-    (best, { status }) => (best === null || status.CommitIndex > best.CommitIndex ? status : best),
+    (best, { status }) => (best === null || status.commitIndex > best.commitIndex ? status : best),
     null,
   );
-  const voters = newest?.Voters.length ? newest.Voters : nodes.map(({ id }) => id);
+  const voters = newest?.voters.length ? newest.voters : nodes.map(({ id }) => id);
   const reachability = new Reachability(nodes);
   const tolerance = reachability.getFaultTolerance(voters);
   const findings = [
@@ -174,7 +174,7 @@ function loadFindings(reports: readonly NodeStatusReply[]): Finding[] {
 function electionFindings(reports: readonly NodeStatusReply[]): Finding[] {
   // Elections are counted as term increases, which a rejoining node overestimates. The lower median ignores such
   // outliers.
-  const seen = reports.map(({ status }) => status.Load?.Elections ?? 0).sort((a, b) => a - b);
+  const seen = reports.map(({ status }) => status.load?.elections ?? 0).sort((a, b) => a - b);
   const elections = seen[Math.floor((seen.length - 1) / 2)] ?? 0;
   if (elections <= maxExpectedElections) return [];
   return [
@@ -189,14 +189,14 @@ function electionFindings(reports: readonly NodeStatusReply[]): Finding[] {
   ];
 }
 
-function connectionFindings({ id, status: { Load } }: NodeStatusReply): Finding[] {
-  if (Load === null || Load.Connections < nearlyFull * Load.MaxConnections) return [];
+function connectionFindings({ id, status: { load } }: NodeStatusReply): Finding[] {
+  if (load === null || load.connections < nearlyFull * load.maxConnections) return [];
   return [
     {
       id: "connections-full",
-      severity: Load.Connections >= Load.MaxConnections ? "critical" : "warning",
+      severity: load.connections >= load.maxConnections ? "critical" : "warning",
       node: id,
-      what: `Node ${id} is ${Load.Connections >= Load.MaxConnections ? "at" : "near"} its connection limit (${Load.Connections} of ${Load.MaxConnections})`,
+      what: `Node ${id} is ${load.connections >= load.maxConnections ? "at" : "near"} its connection limit (${load.connections} of ${load.maxConnections})`,
       why: "at the limit, the node rejects new connections",
       remedy:
         "Identify the connected clients (run ss -tn on the node), or raise maxConnections and the file descriptor limit (ulimit -n)",
@@ -204,38 +204,38 @@ function connectionFindings({ id, status: { Load } }: NodeStatusReply): Finding[
   ];
 }
 
-function backupFindings({ id, status: { BackupProblem } }: NodeStatusReply): Finding[] {
-  if (BackupProblem === "") return [];
+function backupFindings({ id, status: { backupProblem } }: NodeStatusReply): Finding[] {
+  if (backupProblem === "") return [];
   return [
     {
       id: "backup-failed",
       severity: "warning",
       node: id,
       what: `The last scheduled backup of node ${id} failed`,
-      why: BackupProblem,
+      why: backupProblem,
       remedy: `Free up space in backupDir on node ${id}, or configure a different directory. The node retries every minute`,
     },
   ];
 }
 
 function followerFindings(reports: readonly NodeStatusReply[]): Finding[] {
-  const leader = reports.find(({ status }) => status.Role === "leader");
+  const leader = reports.find(({ status }) => status.role === "leader");
   if (leader === undefined) return [];
   const findings: Finding[] = [];
-  for (const { NodeId, MatchIndex, State, Reachable } of leader.status.Peers) {
-    if (!reports.some(({ id }) => id === NodeId)) continue;
-    const behind = leader.status.LastLogIndex - MatchIndex;
-    if (Reachable && behind > maxLagEntries)
+  for (const { nodeId, matchIndex, state, reachable } of leader.status.peers) {
+    if (!reports.some(({ id }) => id === nodeId)) continue;
+    const behind = leader.status.lastLogIndex - matchIndex;
+    if (reachable && behind > maxLagEntries)
       findings.push({
         id: "node-behind",
         severity: "warning",
-        node: NodeId,
-        what: `Node ${NodeId} is ${behind.toLocaleString("en-US")} log entries behind the leader`,
+        node: nodeId,
+        what: `Node ${nodeId} is ${behind.toLocaleString("en-US")} log entries behind the leader`,
         why:
-          State === "snapshot"
+          state === "snapshot"
             ? "it is receiving a snapshot, because the entries it needs have been compacted"
             : "its disk or network can't keep up with the write rate, or it has just started",
-        remedy: `Wait for it to catch up. If the lag persists, check disk and network performance on node ${NodeId}`,
+        remedy: `Wait for it to catch up. If the lag persists, check disk and network performance on node ${nodeId}`,
       });
   }
   return findings;
@@ -243,27 +243,32 @@ function followerFindings(reports: readonly NodeStatusReply[]): Finding[] {
 
 function dataFindings(reports: readonly NodeStatusReply[]): Finding[] {
   const findings: Finding[] = [];
-  const leader = reports.find(({ status }) => status.Role === "leader") ?? reports[0];
-  const { DataBytes = 0, MaxDataBytes = 0, LowMemoryNode = 0, Alarm = "" } = leader?.status ?? {};
-  if (Alarm !== "")
+  const leader = reports.find(({ status }) => status.role === "leader") ?? reports[0];
+  const {
+    dataBytes = 0,
+    maxDataBytes = 0,
+    lowMemoryNode = null,
+    alarm = "",
+  } = leader?.status ?? {};
+  if (alarm !== "")
     findings.push({
       id: "alarm-raised",
       severity: "critical",
-      what: `The ${Alarm} alarm is raised: ${Alarm === "CORRUPT" ? "all writes" : "puts and new leases"} are rejected`,
+      what: `The ${alarm} alarm is raised: ${alarm === "CORRUPT" ? "all writes" : "puts and new leases"} are rejected`,
       why: "an administrator or a tool raised it through the etcd API, and the audit log names the user. It stays until it is cleared, even across restarts. Reads still work",
       remedy: 'Once its cause is resolved, run "etcdctl alarm disarm"',
     });
-  if (MaxDataBytes > 0 && DataBytes >= nearlyFull * MaxDataBytes) {
-    const isFull = DataBytes >= MaxDataBytes;
-    const usage = `${formatBytes(DataBytes)} of ${formatBytes(MaxDataBytes)}`;
+  if (maxDataBytes > 0 && dataBytes >= nearlyFull * maxDataBytes) {
+    const isFull = dataBytes >= maxDataBytes;
+    const usage = `${formatBytes(dataBytes)} of ${formatBytes(maxDataBytes)}`;
     findings.push({
       id: "data-full",
       severity: isFull ? "critical" : "warning",
       what: isFull
         ? `Storage is full (${usage}): writes are rejected`
         : `Storage is nearly full (${usage})`,
-      why: `at the limit (${LowMemoryNode > 0 ? `what fits in the memory of node ${LowMemoryNode - 1}` : "maxDataBytes"}), the cluster rejects writes that add data. Reads and deletes still work`,
-      remedy: `Delete keys, or ${LowMemoryNode > 0 ? "give that node more memory" : "raise maxDataBytes on every node"} (see "mprpc docs cluster storage-quota")`,
+      why: `at the limit (${lowMemoryNode !== null ? `what fits in the memory of node ${lowMemoryNode}` : "maxDataBytes"}), the cluster rejects writes that add data. Reads and deletes still work`,
+      remedy: `Delete keys, or ${lowMemoryNode !== null ? "give that node more memory" : "raise maxDataBytes on every node"} (see "mprpc docs cluster storage-quota")`,
     });
   }
   findings.push(...historyFindings(leader?.status), ...divergenceFindings(reports));
@@ -275,10 +280,10 @@ function dataFindings(reports: readonly NodeStatusReply[]): Finding[] {
  * node.
  */
 function divergenceFindings(reports: readonly NodeStatusReply[]): Finding[] {
-  const newest = reports.toSorted((a, b) => b.status.LastApplied - a.status.LastApplied)[0];
-  const nodes = newest?.status.DifferingNodes ?? [];
+  const newest = reports.toSorted((a, b) => b.status.lastApplied - a.status.lastApplied)[0];
+  const nodes = newest?.status.differingNodes ?? [];
   if (nodes.length === 0) return [];
-  const isMinority = nodes.length <= (newest!.status.Voters.length - 1) / 2;
+  const isMinority = nodes.length <= (newest!.status.voters.length - 1) / 2;
   const names = nodes.join(", ");
   const finding = {
     id: "replicas-differ",

@@ -12,7 +12,7 @@ const slowSyncFactor = 5;
 
 export function diskFindings(reports: readonly NodeStatusReply[]): Finding[] {
   return reports.flatMap((report) => [
-    ...(report.status.DiskIsLow ? [describeFullDisk(report, reports)] : []),
+    ...(report.status.diskIsLow ? [describeFullDisk(report, reports)] : []),
     ...slowDiskFindings(report, reports),
   ]);
 }
@@ -21,17 +21,17 @@ function describeFullDisk(
   { id, status }: NodeStatusReply,
   reports: readonly NodeStatusReply[],
 ): Finding {
-  const all = reports.every((report) => report.status.DiskIsLow);
-  const affectsClients = all || status.Role === "leader";
-  const { Directory, Embedded } = status;
-  const logs = Directory && !Embedded ? `. Node logs: ${describeLogLocation(Directory)}` : "";
+  const all = reports.every((report) => report.status.diskIsLow);
+  const affectsClients = all || status.role === "leader";
+  const { directory, embedded } = status;
+  const logs = directory && !embedded ? `. Node logs: ${describeLogLocation(directory)}` : "";
   return {
     id: "disk-full",
     severity: affectsClients ? "critical" : "warning",
     node: id,
     what: `The disk of node ${id} is full`,
-    why: `only ${formatBytes(status.DiskFreeBytes)} free, which is below diskReserveBytes. ${affectsClients ? "The cluster rejects writes" : "The node can't become the leader"} until space is freed`,
-    remedy: `Free up space on the volume containing ${Directory || "the data directory"}, or expand it. No restart is required${logs}`,
+    why: `only ${formatBytes(status.diskFreeBytes)} free, which is below diskReserveBytes. ${affectsClients ? "The cluster rejects writes" : "The node can't become the leader"} until space is freed`,
+    remedy: `Free up space on the volume containing ${directory || "the data directory"}, or expand it. No restart is required${logs}`,
   };
 }
 
@@ -42,14 +42,14 @@ function slowDiskFindings(
   const others = reports.filter((report) => report.id !== id);
   // Ignore nodes that report 0, which means that they have no recent fsync samples.
   const othersMs = others
-    .map((report) => report.status.Load?.SyncP50Ms ?? 0)
+    .map((report) => report.status.load?.syncP50Ms ?? 0)
     .filter((ms) => ms > 0)
     .sort((a, b) => a - b);
   const usualMs = othersMs[Math.floor(othersMs.length / 2)] ?? 0;
-  const syncMs = status.Load?.SyncP50Ms ?? 0;
+  const syncMs = status.load?.syncP50Ms ?? 0;
   if (syncMs <= Math.max(slowSyncMs, slowSyncFactor * usualMs)) return [];
   const usual = usualMs > 0 ? `, compared with ${usualMs.toFixed(1)} ms on other nodes` : "";
-  const isLeader = status.Role === "leader" && others.length > 0;
+  const isLeader = status.role === "leader" && others.length > 0;
   return [
     {
       id: "disk-slow",
@@ -69,6 +69,6 @@ export function describeLogLocation(directory: string): string {
 
 /** Infers the data directory of an unresponsive node from those of its peers, assuming identical directory layouts. */
 export function guessDataDirectory(id: number, reports: readonly NodeStatusReply[]): string | null {
-  const known = reports.find(({ status }) => status.Directory !== "")?.status.Directory;
+  const known = reports.find(({ status }) => status.directory !== "")?.status.directory;
   return known === undefined ? null : path.join(path.dirname(known), `node${id}`);
 }

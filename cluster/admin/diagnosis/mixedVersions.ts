@@ -4,11 +4,11 @@ import type { Finding } from "../apiTypes.js";
 /** Reports nodes that run different releases, or builds of one release that support different cluster versions. */
 export function versionFindings(reports: readonly NodeStatusReply[]): Finding[] {
   const detailed = reports.filter(({ status }) => !isBrief(status));
-  const supportDiffers = new Set(detailed.map(({ status }) => status.KnownVersion)).size > 1;
+  const supportDiffers = new Set(detailed.map(({ status }) => status.knownVersion)).size > 1;
   const nodesByVersion = new Map<string, number[]>();
   for (const { id, status } of supportDiffers ? detailed : reports) {
-    const support = supportDiffers ? ` (up to cluster version ${status.KnownVersion})` : "";
-    const version = `${status.Version || "an unknown version"}${support}`;
+    const support = supportDiffers ? ` (up to cluster version ${status.knownVersion})` : "";
+    const version = `${status.version || "an unknown version"}${support}`;
     nodesByVersion.set(version, [...(nodesByVersion.get(version) ?? []), id]);
   }
   if (nodesByVersion.size < 2) return [];

@@ -27,16 +27,16 @@ interface Client {
 
 /** Reports overloaded nodes, and the responsible client if a single one dominates the load. */
 export function floodFindings(reports: readonly NodeStatusReply[]): Finding[] {
-  const busy = reports.flatMap(({ id, status: { Load } }) => {
-    const state = Load === null ? null : describeOverload(id, Load);
+  const busy = reports.flatMap(({ id, status: { load } }) => {
+    const state = load === null ? null : describeOverload(id, load);
     return state === null ? [] : [{ id, state }];
   });
   const [first] = busy;
   if (first === undefined) return [];
   const clients = aggregateClients(reports);
-  const sum = (name: "AllCallsPerS" | "AllBytesPerS"): number =>
-    reports.reduce((total, { status }) => total + (status.Load?.[name] ?? 0), 0);
-  const [allCalls, allBytes] = [sum("AllCallsPerS"), sum("AllBytesPerS")];
+  const sum = (name: "allCallsPerS" | "allBytesPerS"): number =>
+    reports.reduce((total, { status }) => total + (status.load?.[name] ?? 0), 0);
+  const [allCalls, allBytes] = [sum("allCallsPerS"), sum("allBytesPerS")];
   const getShare = ({ callsPerS, bytesPerS }: Client): number =>
     Math.max(callsPerS / allCalls || 0, bytesPerS / allBytes || 0);
   const [client] = clients.toSorted((a, b) => getShare(b) - getShare(a));
@@ -80,24 +80,24 @@ function isHeavyClient({ callsPerS, bytesPerS }: Client): boolean {
 }
 
 /** Describes a node's overload symptoms, or returns null if it is not overloaded. */
-function describeOverload(id: number, { Busy, RejectedPerS, Stages }: LoadStatus): string | null {
-  if (RejectedPerS >= 1)
-    return `node ${id} is rejecting ${count(RejectedPerS)} requests per second`;
-  const queueMs = Stages.find(({ Name }) => Name === "queue")?.P50Ms ?? 0;
-  if (Busy < (queueMs > maxQueueMs ? maxBusyWithQueue : maxBusy)) return null;
-  const state = `node ${id} is at ${percent(Busy)} event-loop utilization`;
-  return Busy < maxBusy ? `${state}, with a median queue wait of ${count(queueMs)} ms` : state;
+function describeOverload(id: number, { busy, rejectedPerS, stages }: LoadStatus): string | null {
+  if (rejectedPerS >= 1)
+    return `node ${id} is rejecting ${count(rejectedPerS)} requests per second`;
+  const queueMs = stages.find(({ name }) => name === "queue")?.p50Ms ?? 0;
+  if (busy < (queueMs > maxQueueMs ? maxBusyWithQueue : maxBusy)) return null;
+  const state = `node ${id} is at ${percent(busy)} event-loop utilization`;
+  return busy < maxBusy ? `${state}, with a median queue wait of ${count(queueMs)} ms` : state;
 }
 
 function aggregateClients(reports: readonly NodeStatusReply[]): Client[] {
   const clients = new Map<string, Client>();
   for (const { status } of reports)
-    for (const { Peer, User, CallsPerS, BytesPerS } of status.Load?.Clients ?? []) {
-      const name = User === "" ? `client ${getPeerHost(Peer)}` : `user ${User}`;
-      const busiest = { peer: Peer, callsPerS: CallsPerS };
+    for (const { peer, user, callsPerS, bytesPerS } of status.load?.clients ?? []) {
+      const name = user === "" ? `client ${getPeerHost(peer)}` : `user ${user}`;
+      const busiest = { peer, callsPerS };
       const client = clients.get(name) ?? {
         name,
-        user: User,
+        user,
         connections: 0,
         callsPerS: 0,
         bytesPerS: 0,
@@ -105,9 +105,9 @@ function aggregateClients(reports: readonly NodeStatusReply[]): Client[] {
       };
       clients.set(name, client);
       client.connections++;
-      client.callsPerS += CallsPerS;
-      client.bytesPerS += BytesPerS;
-      if (CallsPerS > client.busiest.callsPerS) client.busiest = busiest;
+      client.callsPerS += callsPerS;
+      client.bytesPerS += bytesPerS;
+      if (callsPerS > client.busiest.callsPerS) client.busiest = busiest;
     }
   return [...clients.values()];
 }

@@ -39,13 +39,13 @@ export class Reachability {
     this.nodes = nodes;
     for (const { id, status } of nodes) {
       if (status === null) continue;
-      if (status.WaitingFor !== "") this.#waiting.add(id);
+      if (status.waitingFor !== "") this.#waiting.add(id);
       const row = new Map<number, string>();
-      for (const { NodeId, Problem } of status.Links) {
+      for (const { nodeId, problem } of status.links) {
         // The handshake with a node that has no cluster fails, although the link works.
-        const [, waiting] = waitingNode.exec(Problem) ?? [];
+        const [, waiting] = waitingNode.exec(problem) ?? [];
         if (waiting !== undefined) this.#waiting.add(Number(waiting));
-        row.set(NodeId, waiting === undefined ? Problem : "");
+        row.set(nodeId, waiting === undefined ? problem : "");
       }
       this.#problems.set(id, row);
     }
@@ -83,7 +83,7 @@ export class Reachability {
 
   /** Whether the node has no data yet, and therefore does not vote. */
   isJoining(id: number): boolean {
-    return this.isWaiting(id) || this.#find(id)?.status?.Joining === true;
+    return this.isWaiting(id) || this.#find(id)?.status?.joining === true;
   }
 
   /** Whether the node responds to the leader's probes, but not to its heartbeats and entries. */
@@ -92,7 +92,7 @@ export class Reachability {
     return this.nodes.some(
       (leader) =>
         this.reaches(leader.id, id) === true &&
-        leader.status!.Peers.some(({ NodeId, Reachable }) => NodeId === id && !Reachable),
+        leader.status!.peers.some(({ nodeId, reachable }) => nodeId === id && !reachable),
     );
   }
 
@@ -117,9 +117,9 @@ export class Reachability {
   /** A lagging node can't acknowledge new writes until it catches up, which never happens if its disk hangs. */
   #isBehind(id: number): boolean {
     return this.nodes.some(({ status }) =>
-      status?.Peers.some(
-        ({ NodeId, MatchIndex }) =>
-          NodeId === id && status.LastLogIndex - MatchIndex > maxLagEntries,
+      status?.peers.some(
+        ({ nodeId, matchIndex }) =>
+          nodeId === id && status.lastLogIndex - matchIndex > maxLagEntries,
       ),
     );
   }

@@ -5,15 +5,15 @@ import type { Finding } from "../apiTypes.js";
 
 /** Reports that the size limit keeps the history from reaching its retention time. */
 export function historyFindings(leader: ServerStatus | undefined): Finding[] {
-  if (!leader?.HistoryIsAtLimit || leader.HistoryMs >= leader.MaxHistoryMs) return [];
-  const { HistoryMs, MaxHistoryMs, HistoryLimitBytes, MaxHistoryBytes } = leader;
-  const lacksSpace = HistoryLimitBytes < MaxHistoryBytes;
+  if (!leader?.historyIsAtLimit || leader.historyMs >= leader.maxHistoryMs) return [];
+  const { historyMs, maxHistoryMs, historyLimitBytes, maxHistoryBytes } = leader;
+  const lacksSpace = historyLimitBytes < maxHistoryBytes;
   return [
     {
       id: "history-short",
       severity: "warning",
-      what: `The history reaches back ${formatDuration(HistoryMs)} instead of ${formatDuration(MaxHistoryMs)}`,
-      why: `it has reached ${lacksSpace ? "what the data leaves of the storage quota" : "its size limit"}, ${formatBytes(HistoryLimitBytes)}. Paginated reads and watches that lag further behind fail as compacted`,
+      what: `The history reaches back ${formatDuration(historyMs)} instead of ${formatDuration(maxHistoryMs)}`,
+      why: `it has reached ${lacksSpace ? "what the data leaves of the storage quota" : "its size limit"}, ${formatBytes(historyLimitBytes)}. Paginated reads and watches that lag further behind fail as compacted`,
       remedy: `${lacksSpace ? "Delete keys, or give the nodes more memory and a higher maxDataBytes" : 'Raise the limit with "mprpc history --max-bytes SIZE"'}. If clients need less history, lower the time with "mprpc history --max-age TIME"`,
     },
   ];

@@ -13,11 +13,11 @@ const maxApplyLagMs = 4_000;
  * because it does not wait for either.
  */
 export function stateMachineFindings({ id, status }: NodeStatusReply): Finding[] {
-  if (!isBehind(status)) return status.Loading ? [describeLoading(id, status)] : [];
-  const { CommitIndex, LastApplied, Load } = status;
-  const count = CommitIndex - LastApplied;
+  if (!isBehind(status)) return status.loading ? [describeLoading(id, status)] : [];
+  const { commitIndex, lastApplied, load } = status;
+  const count = commitIndex - lastApplied;
   const entries = `${count.toLocaleString("en-US")} committed ${count === 1 ? "entry is" : "entries are"}`;
-  const why = `${entries} not applied after at least ${Math.round(Load!.ApplyLagMs / 1000)} s. Proposals and read barriers on this node have to wait, and the node stops if the backlog keeps growing`;
+  const why = `${entries} not applied after at least ${Math.round(load!.applyLagMs / 1000)} s. Proposals and read barriers on this node have to wait, and the node stops if the backlog keeps growing`;
   if (isStuck(status))
     return [
       {
@@ -42,12 +42,12 @@ export function stateMachineFindings({ id, status }: NodeStatusReply): Finding[]
   ];
 }
 
-function describeLoading(id: number, { Loading, Role }: ServerStatus): Finding {
+function describeLoading(id: number, { loading, role }: ServerStatus): Finding {
   return {
     id: "node-loading",
-    severity: Role === "leader" ? "critical" : "warning",
+    severity: role === "leader" ? "critical" : "warning",
     node: id,
-    what: `Node ${id} is ${Loading}`,
+    what: `Node ${id} is ${loading}`,
     why: "it has just started, or has received a snapshot. It votes and stores new entries, but requests to it have to wait",
     remedy: "Wait for it to finish before you restart another node",
   };
@@ -55,10 +55,10 @@ function describeLoading(id: number, { Loading, Role }: ServerStatus): Finding {
 
 /** Whether a custom state machine has made no progress recently, although entries are waiting. */
 export function isStuck(status: ServerStatus): boolean {
-  return isBehind(status) && status.Load!.AppliedPerS === 0;
+  return isBehind(status) && status.load!.appliedPerS === 0;
 }
 
-function isBehind({ Application, CommitIndex, LastApplied, Load }: ServerStatus): boolean {
-  if (getStateMachineName(Application) === null || Load === null) return false;
-  return LastApplied < CommitIndex && Load.ApplyLagMs >= maxApplyLagMs;
+function isBehind({ application, commitIndex, lastApplied, load }: ServerStatus): boolean {
+  if (getStateMachineName(application) === null || load === null) return false;
+  return lastApplied < commitIndex && load.applyLagMs >= maxApplyLagMs;
 }

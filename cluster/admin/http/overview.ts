@@ -26,16 +26,16 @@ export function buildOverview(
   const own = nodes.find(({ id }) => id === raft.id)?.status ?? null;
   const isBrief = detail === "brief";
   const status = isBrief ? null : (leader?.status ?? own);
-  const load = leader?.status?.Load ?? null;
-  const { Connections = -1, MaxConnections = -1 } = own?.Load ?? {};
-  const connections = { name: "Connections", value: Connections, max: MaxConnections };
+  const load = leader?.status?.load ?? null;
+  const { connections: value = -1, maxConnections = -1 } = own?.load ?? {};
+  const connections = { name: "Connections", value, max: maxConnections };
   const { getUsage = getLogUsage } = extension ?? {};
   return {
     nowMs: atMs,
     node: raft.id,
     clusterId: raft.committedMembers.clusterId ?? "",
     clusterName: view.config.clusterName,
-    stateMachine: getStateMachineName(view.config.replica.status.Application ?? ""),
+    stateMachine: getStateMachineName(view.config.replica.status.application ?? ""),
     leader: leader?.id ?? null,
     term: raft.term,
     isBrief,
@@ -49,7 +49,7 @@ export function buildOverview(
     })),
     rates: {
       readsPerS: isBrief ? -1 : sumReadsPerS(nodes),
-      writesPerS: load?.WritesPerS ?? -1,
+      writesPerS: load?.writesPerS ?? -1,
     },
     stages: getStages(load),
     put: getLatency(load, "total"),
@@ -57,11 +57,11 @@ export function buildOverview(
   };
 }
 
-function getLogUsage({ CommitIndex, LogBytes, SnapshotBytes }: ServerStatus): Figure[] {
+function getLogUsage({ commitIndex, logBytes, snapshotBytes }: ServerStatus): Figure[] {
   return [
-    { name: "Commit index", value: CommitIndex },
-    { name: "Log on disk", value: LogBytes, isBytes: true },
-    { name: "Last snapshot", value: SnapshotBytes || -1, isBytes: true },
+    { name: "Commit index", value: commitIndex },
+    { name: "Log on disk", value: logBytes, isBytes: true },
+    { name: "Last snapshot", value: snapshotBytes || -1, isBytes: true },
   ];
 }
 
@@ -72,23 +72,23 @@ function toNodeView(
   me: number,
 ): Omit<NodeView, "links"> {
   const status = nodes.find((node) => node.id === id)?.status ?? null;
-  const load = status?.Load ?? null;
-  const peer = leader?.status?.Peers.find(({ NodeId }) => NodeId === id);
+  const load = status?.load ?? null;
+  const peer = leader?.status?.peers.find(({ nodeId }) => nodeId === id);
   // A new leader resets every match index to 0, so 0 means unknown.
-  const isMatchKnown = peer !== undefined && peer.MatchIndex > 0;
-  const lagEntries = isMatchKnown ? leader!.status!.LastLogIndex - peer.MatchIndex : -1;
+  const isMatchKnown = peer !== undefined && peer.matchIndex > 0;
+  const lagEntries = isMatchKnown ? leader!.status!.lastLogIndex - peer.matchIndex : -1;
   return {
     id,
     addresses: [...addresses],
     role: id === leader?.id ? "leader" : role === "voter" ? "follower" : role,
     isSelf: id === me,
-    reachable: status !== null && peer?.Reachable !== false,
+    reachable: status !== null && peer?.reachable !== false,
     lagEntries: id === leader?.id ? 0 : lagEntries,
-    version: status?.Version ?? "",
-    unappliedEntries: load === null ? -1 : status!.CommitIndex - status!.LastApplied,
-    startedMs: status?.UptimeMs ? atMs - status.UptimeMs : -1,
-    syncP99Ms: load?.SyncP99Ms ?? -1,
-    diskFreeBytes: status?.DiskIsLow || status?.DiskFreeBytes ? status.DiskFreeBytes : -1,
-    memoryBytes: load?.MemoryBytes ?? -1,
+    version: status?.version ?? "",
+    unappliedEntries: load === null ? -1 : status!.commitIndex - status!.lastApplied,
+    startedMs: status?.uptimeMs ? atMs - status.uptimeMs : -1,
+    syncP99Ms: load?.syncP99Ms ?? -1,
+    diskFreeBytes: status?.diskIsLow || status?.diskFreeBytes ? status.diskFreeBytes : -1,
+    memoryBytes: load?.memoryBytes ?? -1,
   };
 }

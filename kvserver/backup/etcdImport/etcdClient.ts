@@ -1,6 +1,5 @@
 /** A client for the unary, read-only calls that an import makes to etcd. */
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Login } from "../../../clerk/login.js";
 import { parseAddress } from "../../../lib/address.js";
 import { AuthMethods, KVMethods } from "../../api/etcd/gen/services.js";
 import { MiB } from "../../../lib/bytes.js";
@@ -15,7 +14,7 @@ export interface EtcdClientOptions {
   /** Members of one cluster, as http:// or https:// URLs. */
   readonly endpoints: readonly string[];
   readonly tls: ClientTlsOptions;
-  readonly login: Login | undefined;
+  readonly login: { readonly user: string; readonly password: string } | undefined;
   /** Timeout of each attempt of a call. */
   readonly timeoutMs: number;
   readonly signal: AbortSignal;

@@ -52,7 +52,7 @@ test("a starting node is live on both HTTP ports, and says why it is not ready",
   verify();
   await started;
   await eventually("the snapshot to be opened", async () =>
-    cluster.node(0).server.status.Loading?.includes("0%"),
+    cluster.node(0).server.status.loading?.includes("0%"),
   );
   expect(await get("/livez")).toEqual(["200 ok", "200 ok"]);
   for (const text of await get("/readyz"))

@@ -14,25 +14,25 @@ export function createStatuses(
     const difference = differences[id] ?? {};
     if (typeof difference === "string") return { id, address, status: null, problem: difference };
     const status: Status = {
-      NodeId: id,
-      Role: id === 0 ? "leader" : "follower",
-      CommitIndex: 10,
-      LastLogIndex: 10,
-      KnownVersion: 4,
-      Version: "1.0.0",
-      MaxDataBytes: 1000,
-      Insecure: true,
-      Voters: ids,
-      Peers:
-        id === 0 ? ids.slice(1).map((NodeId) => ({ NodeId, MatchIndex: 10, Reachable: true })) : [],
-      Links: ids
+      nodeId: id,
+      role: id === 0 ? "leader" : "follower",
+      commitIndex: 10,
+      lastLogIndex: 10,
+      knownVersion: 4,
+      version: "1.0.0",
+      maxDataBytes: 1000,
+      insecure: true,
+      voters: ids,
+      peers:
+        id === 0 ? ids.slice(1).map((nodeId) => ({ nodeId, matchIndex: 10, reachable: true })) : [],
+      links: ids
         .filter((peer) => peer !== id)
-        .map((NodeId) => {
-          const peer = differences[NodeId];
-          return { NodeId, Problem: typeof peer === "string" ? peer : "" };
+        .map((nodeId) => {
+          const peer = differences[nodeId];
+          return { nodeId, problem: typeof peer === "string" ? peer : "" };
         }),
       ...difference,
-      Load: { MaxConnections: 100, SyncP50Ms: 1, ...difference.Load },
+      load: { maxConnections: 100, syncP50Ms: 1, ...difference.load },
     };
     const { StatusReply } = mprpc.maintenance.v1;
     const encoded = StatusReply.encode(status).finish();

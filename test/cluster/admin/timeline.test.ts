@@ -6,11 +6,11 @@ import { createStatuses } from "./status.js";
 
 test("events are ordered by when they happened, whatever the clocks of the nodes say", () => {
   const timeline = new Timeline();
-  const observe = (atMs: number, Term: number): void => {
+  const observe = (atMs: number, term: number): void => {
     const nodes = createStatuses(
       2,
-      { Term, UptimeMs: 1_000, Load: { StartedMs: 1 } },
-      { UptimeMs: 5_000, Load: { StartedMs: 1 }, ClockMs: 900_000, LastBackupMs: 897_000 },
+      { term, uptimeMs: 1_000, load: { startedMs: 1 } },
+      { uptimeMs: 5_000, load: { startedMs: 1 }, clockMs: 900_000, lastBackupMs: 897_000 },
     );
     timeline.compare({ atMs, nodes }, { index: 1 } as Members, diagnose(nodes, atMs));
   };

@@ -23,11 +23,11 @@ it("does not count writes rejected by the storage limit as a flood", async () =>
     "a load report that includes the reads",
     async (): Promise<LoadStatus | undefined> => {
       for (let read = 0; read < reads; read++) await clerk.get("x");
-      const found = (await clerk.status())[0]?.status?.Load;
-      return found && found.ReadsPerS > 20 ? found : undefined;
+      const found = (await clerk.status())[0]?.status?.load;
+      return found && found.readsPerS > 20 ? found : undefined;
     },
   );
-  expect(load.RejectedPerS).toBe(0);
+  expect(load.rejectedPerS).toBe(0);
   stopped.abort();
   await Promise.all(writing);
 });
@@ -41,11 +41,11 @@ it("counts requests from etcd clients", async () => {
     for (let read = 0; read < reads; read++)
       await caller.call(KVDescriptor, "Range", { key: Buffer.from("x") });
     const [node] = await clerk.status();
-    const found = node?.status?.Load ?? undefined;
-    return found && found.ReadsPerS > 5 && found;
+    const found = node?.status?.load ?? undefined;
+    return found && found.readsPerS > 5 && found;
   });
   // The Clerk has only requested the status.
-  expect(load.Clients[0]!.CallsPerS).toBeGreaterThan(5);
+  expect(load.clients[0]!.callsPerS).toBeGreaterThan(5);
 });
 
 function createMeter(
@@ -74,22 +74,22 @@ it("reports an apply lag only for entries that were already committed at an earl
   );
   await new Promise((resolve) => setTimeout(resolve, 5));
   meter.advance();
-  expect(meter.report.ApplyLagMs).toBeGreaterThan(0);
-  expect(meter.report.AppliedPerS).toBe(0);
+  expect(meter.report.applyLagMs).toBeGreaterThan(0);
+  expect(meter.report.appliedPerS).toBe(0);
   Object.assign(indexes, { committed: 20, applied: 10 });
   meter.advance();
-  expect(meter.report.ApplyLagMs).toBe(0);
-  expect(meter.report.AppliedPerS).toBeGreaterThan(0);
+  expect(meter.report.applyLagMs).toBe(0);
+  expect(meter.report.appliedPerS).toBeGreaterThan(0);
 });
 
 it("reports one slow fsync as the median only if no other has completed", () => {
   const persister = { syncTimes: new Histogram(), syncingMs: 300 };
   const meter = createMeter(undefined, persister);
-  expect(meter.report.SyncP50Ms).toBe(300);
+  expect(meter.report.syncP50Ms).toBe(300);
   persister.syncTimes.observe(1, 10);
   meter.advance();
-  expect(meter.report.SyncP50Ms).toBeLessThan(2);
-  expect(meter.report.SyncP99Ms).toBe(300);
+  expect(meter.report.syncP50Ms).toBeLessThan(2);
+  expect(meter.report.syncP99Ms).toBe(300);
 });
 
 it("counts elections only from the first term that a new node learns", () => {
@@ -98,7 +98,7 @@ it("counts elections only from the first term that a new node learns", () => {
   const elections = [40, 40, 42].map((term) => {
     raft.term = term;
     meter.advance();
-    return meter.report.Elections;
+    return meter.report.elections;
   });
   expect(elections).toEqual([0, 0, 2]);
 });

@@ -36,7 +36,7 @@ it("stays available when the leader is partitioned, and the old leader catches u
   cluster.reconnect();
   const applied = await eventually("the old leader to catch up", async () => {
     const all = await clerk.status();
-    const indexes = all.map(({ status }) => status?.LastApplied);
+    const indexes = all.map(({ status }) => status?.lastApplied);
     return new Set(indexes).size === 1 && indexes;
   });
   expect(applied).not.toContain(undefined);

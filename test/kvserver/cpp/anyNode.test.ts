@@ -73,7 +73,7 @@ test("identical writes of processes at different nodes are all applied, and thei
     clerk.exit();
   }
   expect(await cluster.getString("log")).toBe("a;".repeat(6));
-  await eventually("all sessions to close", async () => (await cluster.status()).Sessions === 0);
+  await eventually("all sessions to close", async () => (await cluster.status()).sessions === 0);
 });
 
 test("a unique client's retries and late duplicates are applied once, at any node", async () => {

@@ -49,7 +49,7 @@ function createProcess(clientId: Uint8Array = sharedId): V1Process {
 const uniqueId = Buffer.from("unique");
 
 async function sessions(): Promise<number> {
-  return (await server.status()).Sessions;
+  return (await server.status()).sessions;
 }
 
 const step = fc.record({

@@ -337,10 +337,10 @@ describe("with users", () => {
     const { Status } = MaintenanceMethods;
     for (const origin of [connection(), app]) {
       const { reply } = await store.call(Status, {}, origin);
-      expect(reply).toMatchObject({ Role: "leader", Keys: 0, Revision: 0 });
+      expect(reply).toMatchObject({ role: "leader", keys: 0, revision: 0 });
     }
     const { reply } = await store.call(Status, {}, root);
-    expect(reply).toMatchObject({ Role: "leader", Keys: 2 });
+    expect(reply).toMatchObject({ role: "leader", keys: 2 });
   });
 
   describe("an access change", () => {

@@ -65,12 +65,12 @@ it("rejects writes but serves reads while the disk is nearly full, and resumes a
       `(diskReserveBytes)`,
   );
   expect(await server.read("x")).toBe("1");
-  expect(await server.status()).toMatchObject({ DiskIsLow: true, DiskFreeBytes: reserve - 1 });
+  expect(await server.status()).toMatchObject({ diskIsLow: true, diskFreeBytes: reserve - 1 });
   expect(warned).toEqual(["the disk is nearly full: rejecting writes and avoiding leadership"]);
   await diskHas(5 * MiB);
   expect(await getErr(put("x", "2"))).toBe("OK");
   expect(await server.read("x")).toBe("2");
-  expect(await server.status()).toMatchObject({ DiskIsLow: false });
+  expect(await server.status()).toMatchObject({ diskIsLow: false });
 });
 
 it("still returns OK for a retry of an applied write", async () => {
@@ -93,15 +93,15 @@ it("takes a snapshot only when there is enough free space", async () => {
   for (let i = 0; i < 20; i++) await put(`key ${i}`, value);
   // Free space exceeds the state size plus half the reserve, so the snapshot fits.
   for (let i = 0; i < 200; i++) await put("key", value);
-  await eventually("a snapshot", async () => (await server.status()).SnapshotIndex > 0);
+  await eventually("a snapshot", async () => (await server.status()).snapshotIndex > 0);
 
   const large = Buffer.alloc(500_000, "v");
   for (let i = 0; i < 20; i++) await put(`large ${i}`, large);
   expect(warned).toEqual(["not enough disk space for a snapshot"]);
-  const before = (await server.status()).SnapshotIndex;
+  const before = (await server.status()).snapshotIndex;
   for (let i = 0; i < 5; i++) await put("key", value);
-  expect((await server.status()).SnapshotIndex).toBe(before);
+  expect((await server.status()).snapshotIndex).toBe(before);
   await diskHas(100 * MiB);
   await put("key", value);
-  await eventually("the next snapshot", async () => (await server.status()).SnapshotIndex > before);
+  await eventually("the next snapshot", async () => (await server.status()).snapshotIndex > before);
 });

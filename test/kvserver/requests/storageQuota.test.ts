@@ -32,8 +32,8 @@ const put = (key: string, valueBytes: number): Init<KvOperation> => ({
 test("every leader enforces the smallest limit of all nodes, and deletes and leases always work", async () => {
   for (let round = 0; round < 2; round++) {
     for (let i = 0; i < 10; i++) await write(put(`${i}`, 10_000));
-    const { DataBytes, MaxDataBytes } = await cluster.status();
-    expect([MaxDataBytes, DataBytes > maxDataBytes]).toEqual([maxDataBytes, true]);
+    const { dataBytes, maxDataBytes: quota } = await cluster.status();
+    expect([quota, dataBytes > maxDataBytes]).toEqual([maxDataBytes, true]);
     const adding = [
       put("new", 1),
       put("0", 10_001),

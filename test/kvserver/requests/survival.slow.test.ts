@@ -39,10 +39,10 @@ const faults: Readonly<Record<string, () => Promise<unknown>>> = {
   "a leader change": () => cluster.changeLeader(),
   "a restart of all nodes": () => cluster.restartAll(),
   "a snapshot, and a restart of all nodes": async () => {
-    const { CommitIndex } = await cluster.status();
+    const { commitIndex } = await cluster.status();
     await eventually("a snapshot of the earlier writes", async () => {
       await fillLog();
-      return (await cluster.status()).SnapshotIndex >= CommitIndex;
+      return (await cluster.status()).snapshotIndex >= commitIndex;
     });
     await cluster.restartAll();
   },
@@ -135,12 +135,12 @@ test("a node that is installing a snapshot serves stale reads from a consistent 
   await writeBoth();
   const behind = await cluster.follower();
   await cluster.stop(behind);
-  const { LastLogIndex } = await cluster.status();
+  const { lastLogIndex } = await cluster.status();
   await fillLog();
   await writeBoth();
   await eventually("the log to be compacted past the node's last entry", async () => {
     await fillLog();
-    return cluster.node(await cluster.leader()).raft.status().firstLogIndex > LastLogIndex + 1;
+    return cluster.node(await cluster.leader()).raft.status().firstLogIndex > lastLogIndex + 1;
   });
   await cluster.start(behind);
   await eventually("the snapshot", async () => {
@@ -153,5 +153,5 @@ test("a node that is installing a snapshot serves stale reads from a consistent 
       expect(entries.map(({ value }) => text(value))).toEqual(expected);
     return last === 1;
   });
-  expect((await cluster.status(behind)).SnapshotIndex).toBeGreaterThan(LastLogIndex);
+  expect((await cluster.status(behind)).snapshotIndex).toBeGreaterThan(lastLogIndex);
 });

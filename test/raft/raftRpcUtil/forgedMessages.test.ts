@@ -25,9 +25,9 @@ afterAll(() => cluster.close());
 function observe(): Promise<{ term: number; leader: number }> {
   return eventually("all nodes to agree on a leader", async () => {
     const statuses = (await clerk.status()).map(({ status }) => status);
-    const leader = statuses.findIndex((status) => status?.Role === "leader");
-    const terms = new Set(statuses.map((status) => status?.Term));
-    return leader >= 0 && terms.size === 1 && { term: statuses[leader]!.Term, leader };
+    const leader = statuses.findIndex((status) => status?.role === "leader");
+    const terms = new Set(statuses.map((status) => status?.term));
+    return leader >= 0 && terms.size === 1 && { term: statuses[leader]!.term, leader };
   });
 }
 

@@ -303,7 +303,7 @@ export class SimServer implements ProcessHost {
 
   /** The nodes that this server considers diverged. */
   get differing(): readonly number[] {
-    return this.#process?.kvServer?.status.DifferingNodes ?? [];
+    return this.#process?.kvServer?.status.differingNodes ?? [];
   }
 
   // --- request handling

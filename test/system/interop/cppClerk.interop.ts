@@ -48,7 +48,7 @@ async function restart(id: number): Promise<void> {
   await cluster.restart(id, "SIGTERM");
   await eventually(
     `node ${id} follows a leader`,
-    async () => ((await cluster.status(id))?.LeaderHint ?? 0) > 0,
+    async () => ((await cluster.status(id))?.leaderId ?? null) !== null,
   );
 }
 

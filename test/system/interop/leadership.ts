@@ -23,10 +23,10 @@ export async function ensureJsLeader(cluster: ProcessCluster): Promise<number> {
     }
     for (const id of stoppedCppNodes(cluster)) cluster.start(id);
     const status = await cluster.status(leader);
-    if (status?.Role !== "leader") return false;
-    if (status.Term !== goal.term) goal = { term: status.Term, index: status.LastLogIndex };
+    if (status?.role !== "leader") return false;
+    if (status.term !== goal.term) goal = { term: status.term, index: status.lastLogIndex };
     seen = JSON.stringify([goal, status]);
-    const has = status.Peers.filter(({ MatchIndex }) => MatchIndex >= goal.index);
+    const has = status.peers.filter(({ matchIndex }) => matchIndex >= goal.index);
     return has.length === cluster.kinds.length - 1 && leader;
   }).catch((error: unknown) => {
     throw new Error(`${describeNodes(cluster)}\n${seen}`, { cause: error });

@@ -47,8 +47,8 @@ function startJs(id: number, ...args: string[]): void {
 async function caughtUp(id: number): Promise<void> {
   await eventually(`node ${id} to catch up`, async () => {
     const states = (await clerk.status({ timeoutMs: 500 })).map(({ status }) => status);
-    const commit = states.find((status) => status?.Role === "leader")?.CommitIndex;
-    return commit !== undefined && (states[id]?.LastApplied ?? 0) >= commit - 50;
+    const commit = states.find((status) => status?.role === "leader")?.commitIndex;
+    return commit !== undefined && (states[id]?.lastApplied ?? 0) >= commit - 50;
   });
 }
 
@@ -131,7 +131,7 @@ it("migrates node by node under load without losing an acknowledged put", async 
   // The nodes agree on a cluster ID and raise the cluster version in the background, while they keep serving puts.
   await eventually("cluster version 2 on all nodes", async () => {
     const nodes = await clerk.status({ timeoutMs: 500 });
-    return nodes.every(({ status }) => status?.ClusterVersion === nativeVersion);
+    return nodes.every(({ status }) => status?.clusterVersion === nativeVersion);
   });
   expect(await clerk.delete({ prefix: "key." })).toMatchObject({ count: load.count });
   console.log(`migration: ${load.count} puts, 5 nodes replaced, 3 restarted`);

@@ -101,7 +101,7 @@ describe("protocol v1 clerks", () => {
     }
     // Each session was closed along with its client's connections.
     await eventually("all sessions to close", async () =>
-      (await statuses()).every((status) => (status?.Sessions ?? 0) === 0),
+      (await statuses()).every((status) => (status?.sessions ?? 0) === 0),
     );
     const pair = [new V1Clerk(cluster.ports), new V1Clerk(cluster.ports)];
     for (const value of ["c;", "d;"]) await Promise.all(pair.map((client) => client.append(value)));

@@ -156,7 +156,7 @@ describe("a JS follower of a C++ leader", () => {
     while (!(await startCppNodesWith(count, value))) await cluster.close();
     cluster.start(2);
     await eventually("the follower to have all keys", async () => {
-      return ((await cluster.status(2))?.Keys ?? 0) === count;
+      return ((await cluster.status(2))?.keys ?? 0) === count;
     });
     expect(cluster.unexpectedExits).toEqual([]);
   });

@@ -23,9 +23,9 @@ test.skipIf(!hasPromtool)("storage quota, connection limit and a lagging node", 
   // A pending small write would block the node's event loop on the stalled disk.
   await eventually("every node has the whole log", async () => {
     const states = (await clerk.status()).map(({ status }) => status);
-    const applied = states[0]?.LastApplied;
+    const applied = states[0]?.lastApplied;
     return states.every(
-      (state) => state?.ClusterVersion === knownVersion && state.LastApplied === applied,
+      (state) => state?.clusterVersion === knownVersion && state.lastApplied === applied,
     );
   });
   const leader = await cluster.leader();
@@ -87,7 +87,7 @@ test.skipIf(!hasPromtool)("frequent leader changes", async () => {
   const cluster = await startProcesses(3, [], { admin: true });
   const clerk = cluster.client;
   const electionsSeen = async (): Promise<number> =>
-    Math.min(...(await clerk.status()).map(({ status }) => status?.Load?.Elections ?? 0));
+    Math.min(...(await clerk.status()).map(({ status }) => status?.load?.elections ?? 0));
   // The number of elections needed depends on when each node starts counting.
   while ((await electionsSeen()) < 6) {
     const leader = await cluster.leader();

@@ -79,13 +79,13 @@ describe("a cluster of processes", () => {
     await workload.finish();
     const caughtUp = await eventually("the follower to catch up", async () => {
       const states = await clerk.status({ timeoutMs: 1_000 });
-      const target = Math.max(...states.map(({ status }) => status?.CommitIndex ?? 0));
+      const target = Math.max(...states.map(({ status }) => status?.commitIndex ?? 0));
       const { status } = states[away]!;
-      return status !== null && status.LastApplied >= target && status;
+      return status !== null && status.lastApplied >= target && status;
     });
-    expect(caughtUp.SnapshotIndex).toBeGreaterThan(0);
+    expect(caughtUp.snapshotIndex).toBeGreaterThan(0);
     const states = await clerk.status();
-    expect(caughtUp.Keys).toBe(Math.max(...states.map(({ status }) => status?.Keys ?? 0)));
+    expect(caughtUp.keys).toBe(Math.max(...states.map(({ status }) => status?.keys ?? 0)));
     expect(cluster.processes.get(away)!.output).toContain("snapshot installed");
   });
 

@@ -24,7 +24,7 @@ function getBallastPath(id: number): string {
 
 async function lowDisks(): Promise<number[]> {
   const all = await clerk.status({ timeoutMs: 2_000 });
-  return all.flatMap(({ id, status }) => (status?.DiskIsLow === true ? [id] : []));
+  return all.flatMap(({ id, status }) => (status?.diskIsLow === true ? [id] : []));
 }
 
 /** Returns the error of a definitely rejected put. Retries, because on a busy machine the outcome can be unknown. */

@@ -76,8 +76,8 @@ async function stop({ processes }: Instance): Promise<void> {
 async function findLeader(clerk: Clerk): Promise<{ id: number; term: number }> {
   return eventually("a leader", async () => {
     const nodes = await clerk.status();
-    const term = Math.max(...nodes.map(({ status }) => status?.Term ?? 0));
-    const leader = nodes.find(({ status }) => status?.Role === "leader" && status.Term === term);
+    const term = Math.max(...nodes.map(({ status }) => status?.term ?? 0));
+    const leader = nodes.find(({ status }) => status?.role === "leader" && status.term === term);
     return leader && { id: leader.id, term };
   });
 }

@@ -22,9 +22,9 @@ async function restartEach(clerk: Clerk): Promise<void> {
     cluster.start(id, ["--certs", cluster.certs(`node${id}`)]);
     await eventually(`node ${id} is up to date`, async () => {
       const nodes = await clerk.status({ timeoutMs: 500 });
-      const applied = nodes.map(({ status }) => status?.LastApplied ?? -1);
-      const { Role = "" } = nodes[id]!.status ?? {};
-      return /^(leader|follower)$/.test(Role) && applied[id]! >= Math.max(...applied) - 100;
+      const applied = nodes.map(({ status }) => status?.lastApplied ?? -1);
+      const { role = "" } = nodes[id]!.status ?? {};
+      return /^(leader|follower)$/.test(role) && applied[id]! >= Math.max(...applied) - 100;
     });
   }
 }
@@ -52,7 +52,7 @@ test("a plaintext cluster switches to TLS node by node without a failed call", a
   expect(await encrypted.getString("plain")).toBe(plainValue);
   expect(await encrypted.getString("encrypted")).toBe(encryptedValue);
   const states = await encrypted.status();
-  expect(states.map(({ status }) => status?.Insecure)).toEqual([false, false, false]);
+  expect(states.map(({ status }) => status?.insecure)).toEqual([false, false, false]);
   const list = await runInTerminal(call, [
     `127.0.0.1:${cluster.ports[0]}`,
     "list",

@@ -154,7 +154,7 @@ test("a wiped node with its certificate may come back at another address", async
 test("a node does not start with a missing or foreign member file, and --rebuild repairs it", async () => {
   const [cluster, other] = await Promise.all([startProcesses(3), startProcesses(1)]);
   await Promise.all([cluster.client.put("x", "1"), other.client.put("x", "1")]);
-  await eventually("node 0 to catch up", async () => (await cluster.status(0))!.LastApplied > 2);
+  await eventually("node 0 to catch up", async () => (await cluster.status(0))!.lastApplied > 2);
   const file = path.join(cluster.nodeDir(0), "member");
   const expectFailure = async (text: string): Promise<void> => {
     const node = cluster.start(0);

@@ -82,7 +82,7 @@ describe("a launched cluster", () => {
     const tls = path.join(path.dirname(launched.nodesFile), "certs", "me");
     const clerk = new Clerk(launched.nodesFile, { timeoutMs: waitTimeoutMs, tls });
     await clerk.put("x", "1");
-    expect((await clerk.status()).map(({ status }) => status?.Insecure)).toEqual([false, false]);
+    expect((await clerk.status()).map(({ status }) => status?.insecure)).toEqual([false, false]);
     await clerk.close();
   });
 

@@ -45,7 +45,7 @@ test("a follower survives a real memory limit: writes are rejected, and resume a
     Promise.all(Array.from({ length: 128 }, (_, i) => client.put(`${batch}/${i}`, value)));
   const caughtUp = (): Promise<unknown> =>
     eventually("the follower catches up", async () => {
-      const revisions = (await client.status()).map(({ status }) => status?.Revision);
+      const revisions = (await client.status()).map(({ status }) => status?.revision);
       return new Set(revisions).size === 1;
     });
   let batch = 0;

@@ -52,7 +52,7 @@ it("a cluster starts C++-compatible with commandCodec=boost, and migrates withou
   for (const id of [0, 1, 2]) await cluster.restart(id, "SIGTERM");
   clerk = cluster.clerk();
   await eventually("native mode", async () =>
-    (await clerk.status()).every(({ status }) => status?.ClusterVersion === 2),
+    (await clerk.status()).every(({ status }) => status?.clusterVersion === 2),
   );
   expect(await clerk.getString("stock")).toBe("10");
   await expectNativeMode();

@@ -139,7 +139,7 @@ test("a node takes scheduled backups and retains the newest", async () => {
   const args = [backedUp, "-f", cluster.nodesFile, "--data-dir", fresh];
   expect(await runInTerminal(restore, args)).toMatchObject({ code: 0, err: "" });
   const [node] = await clerk.status();
-  expect(node!.status!.LastBackupMs).toBeGreaterThan(0);
+  expect(node!.status!.lastBackupMs).toBeGreaterThan(0);
 });
 
 test("only administrators can take a backup", async () => {

@@ -43,7 +43,7 @@ it.each([
   const value = Buffer.alloc(4 * KiB);
   for (let i = 0; i < 200; i++) await clerk.put(`key${i}`, value);
   const [one] = await clerk.status();
-  expect(one?.status?.SnapshotIndex).toBeGreaterThan(0);
+  expect(one?.status?.snapshotIndex).toBeGreaterThan(0);
   expect(node.child.exitCode).toBeNull();
   expect(node.output).toContain("maxConnections");
 });

@@ -59,7 +59,7 @@ it("the cluster works while clients keep opening more streams than allowed", asy
   const follower = (leader + 1) % 3;
   await cluster.restart(follower);
   const applied = await eventually("the node has caught up", async () => {
-    const indexes = (await clerk.status()).map(({ status }) => status?.LastApplied ?? 0);
+    const indexes = (await clerk.status()).map(({ status }) => status?.lastApplied ?? 0);
     return indexes[follower] === Math.max(...indexes) && indexes[follower];
   });
   expect(applied).toBeGreaterThan(20);

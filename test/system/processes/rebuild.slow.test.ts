@@ -148,7 +148,7 @@ test("a node whose data has diverged rebuilds automatically", async () => {
   );
   await eventually("the replicas to converge", async () => {
     const nodes = await clerk.status();
-    return nodes.every(({ status }) => status?.DifferingNodes.length === 0);
+    return nodes.every(({ status }) => status?.differingNodes.length === 0);
   });
   await expectAllWithout(2);
   expect(wrong.child.exitCode).toBe(null);

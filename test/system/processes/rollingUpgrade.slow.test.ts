@@ -37,7 +37,7 @@ async function waitForVersion(version: number): Promise<void> {
   await eventually(`version ${version} on all nodes`, async () => {
     const nodes = await clerk.status({ timeoutMs: 1_000 });
     const ready = nodes.filter(
-      ({ status }) => status?.ClusterVersion === version && !status.Joining,
+      ({ status }) => status?.clusterVersion === version && !status.joining,
     );
     return ready.length === cluster.processes.size;
   });

@@ -78,7 +78,7 @@ describe.each([
         code: "UNAUTHENTICATED",
       });
       const status = await new Maintenance_Stub(channel).Status({});
-      expect(status).toMatchObject({ NodeId: 0, LastLogIndex: 0 });
+      expect(status).toMatchObject({ nodeId: 0, lastLogIndex: 0 });
     }
     expect(cluster.unexpectedExits).toEqual([]);
   }
@@ -88,7 +88,7 @@ describe.each([
     await cluster.client.put("x", "1");
     const kept = await removeNode2(cluster);
     await cluster.stop(1);
-    await eventually("no leader", async () => (await cluster.status(0))?.LeaderHint === 0);
+    await eventually("no leader", async () => (await cluster.status(0))?.leaderId === null);
     await attack(cluster, kept);
     await cluster.restart(0);
     await attack(cluster, kept);

@@ -5,7 +5,7 @@ import { Prng } from "../../../support/prng.js";
 import { createStatuses } from "../status.js";
 
 const rejected = "connect ECONNREFUSED";
-const follower = { Role: "follower", Peers: [] };
+const follower = { role: "follower", peers: [] };
 
 /** @param links broken links; "1>2" means that node 1 can't reach node 2. */
 function breakLinks(
@@ -15,10 +15,10 @@ function breakLinks(
 ): NodeStatus[] {
   return nodes.map((node) => {
     if (node.status === null) return node;
-    const Links = node.status.Links.map((link) =>
-      links.includes(`${node.id}>${link.NodeId}`) ? { ...link, Problem: problem } : link,
+    const probes = node.status.links.map((link) =>
+      links.includes(`${node.id}>${link.nodeId}`) ? { ...link, problem } : link,
     );
-    return { ...node, status: { ...node.status, Links } };
+    return { ...node, status: { ...node.status, links: probes } };
   });
 }
 
@@ -84,22 +84,22 @@ describe("fault tolerance", () => {
   });
 
   it("does not count a voter that is still being rebuilt", () => {
-    expect(judge(createStatuses(3, {}, { Joining: true }))).toMatchObject({
+    expect(judge(createStatuses(3, {}, { joining: true }))).toMatchObject({
       faultTolerance: 0,
       ids: ["node-joining"],
     });
   });
 
   it("does not count a voter that is far behind", () => {
-    const Peers = [{ NodeId: 1, MatchIndex: 10, Reachable: true }];
-    expect(judge(createStatuses(3, { LastLogIndex: 50_000, Peers }))).toMatchObject({
+    const peers = [{ nodeId: 1, matchIndex: 10, reachable: true }];
+    expect(judge(createStatuses(3, { lastLogIndex: 50_000, peers }))).toMatchObject({
       faultTolerance: 0,
       ids: ["node-behind"],
     });
   });
 
   it("is not reduced by the broken links of a learner", () => {
-    const nodes = createStatuses(4, { Voters: [0, 1, 2], CommitIndex: 11 });
+    const nodes = createStatuses(4, { voters: [0, 1, 2], commitIndex: 11 });
     expect(judge(breakLinks(nodes, ["3>1"]))).toMatchObject({
       faultTolerance: 1,
       ids: ["links-broken"],
@@ -109,7 +109,7 @@ describe("fault tolerance", () => {
 
 describe("a node that the caller can't reach", () => {
   it("is not reported as down while other nodes reach it", () => {
-    expect(judge(hide(createStatuses(3, {}, { LeaderHint: 1 }), [0]))).toMatchObject({
+    expect(judge(hide(createStatuses(3, {}, { leaderId: 0 }), [0]))).toMatchObject({
       ids: ["node-unreachable"],
       sentence:
         "The cluster is available, but node 0 is reachable from its peers, but not from this host. Fault tolerance can't be verified: it is at most 1 of 3 nodes.",
@@ -132,7 +132,7 @@ describe("without a leader, the diagnosis", () => {
 
   it("does not trust a leader that has lost its quorum, or followers of a dead leader", () => {
     expect(judge(createStatuses(3, {}, rejected, rejected)).ids).toContain("no-leader");
-    expect(judge(createStatuses(3, rejected, { LeaderHint: 1 })).ids).toContain("no-leader");
+    expect(judge(createStatuses(3, rejected, { leaderId: 0 })).ids).toContain("no-leader");
   });
 
   it("blames the network only if links are broken", () => {
@@ -146,7 +146,7 @@ describe("without a leader, the diagnosis", () => {
 
   it("explains that nodes without data do not vote", () => {
     const { findings } = judge(
-      createStatuses(3, { ...follower, Term: 4 }, { Joining: true }, rejected),
+      createStatuses(3, { ...follower, term: 4 }, { joining: true }, rejected),
     );
     expect(findings[0]!.why).toContain("no data on node 1");
   });
@@ -169,14 +169,14 @@ it.each([
 });
 
 it("explains why a single node withholds its status", () => {
-  const brief = { KnownVersion: 0, LastLogIndex: 0, Links: [] };
+  const brief = { knownVersion: 0, lastLogIndex: 0, links: [] };
   const { findings, faultTolerance } = judge(createStatuses(3, {}, {}, brief));
   expect(findings[0]!.what).toContain("not authorized to view the status of node 2");
   expect(faultTolerance).toBe(0);
 });
 
 it("never advises restarting a node that may be a C++ node", () => {
-  const { findings } = judge(createStatuses(3, { AllowsCppNodes: true }, {}, "timed out"));
+  const { findings } = judge(createStatuses(3, { allowsCppNodes: true }, {}, "timed out"));
   expect(findings[0]!.remedy).toContain("a restart erases the data of a C++ node");
   expect(findings[0]!.remedy).not.toMatch(/then restart it/i);
 });

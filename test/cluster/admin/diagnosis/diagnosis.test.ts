@@ -7,7 +7,7 @@ const dayMs = 24 * 3600 * 1000;
 
 /** The status of a node whose certificate expires in `days` days. */
 function expiresIn(days: number) {
-  return { CertificateExpiresAtMs: nowMs + days * dayMs, CaExpiresAtMs: nowMs + 3000 * dayMs };
+  return { certificateExpiresAtMs: nowMs + days * dayMs, caExpiresAtMs: nowMs + 3000 * dayMs };
 }
 
 function findingsIn(...args: Parameters<typeof createStatuses>): string[] {
@@ -25,8 +25,8 @@ function doNextIn(...args: Parameters<typeof createStatuses>): string {
   return diagnose(createStatuses(...args), nowMs).findings[0]!.remedy;
 }
 
-function connection(Peer: string, CallsPerS: number, User = "") {
-  return { Peer, CallsPerS, User };
+function connection(peer: string, callsPerS: number, user = "") {
+  return { peer, callsPerS, user };
 }
 
 describe("the verdict", () => {
@@ -44,7 +44,7 @@ describe("the verdict", () => {
   });
 
   it("does not count learners", () => {
-    expect(sentenceOf(4, { Voters: [0, 1, 2], CommitIndex: 11 })).toBe(
+    expect(sentenceOf(4, { voters: [0, 1, 2], commitIndex: 11 })).toBe(
       "Healthy. Tolerates 1 node failure.",
     );
   });
@@ -52,7 +52,7 @@ describe("the verdict", () => {
 
 describe("common incidents", () => {
   test("a full disk", () => {
-    const isFull = { DiskIsLow: true };
+    const isFull = { diskIsLow: true };
     expect(findingsIn(3, {}, isFull)).toEqual(["warning disk-full 1"]);
     expect(findingsIn(3, isFull, isFull, isFull)[0]).toBe("critical disk-full 0");
     expect(sentenceOf(3, isFull, isFull, isFull)).toBe(
@@ -61,7 +61,7 @@ describe("common incidents", () => {
   });
 
   test("a slow disk on one node", () => {
-    const slow = { Load: { SyncP50Ms: 80 } };
+    const slow = { load: { syncP50Ms: 80 } };
     expect(findingsIn(3, {}, {}, slow)).toEqual(["warning disk-slow 2"]);
     // All disks are equally slow, so none is an outlier.
     expect(findingsIn(3, slow, slow, slow)).toEqual([]);
@@ -84,19 +84,19 @@ describe("common incidents", () => {
 
   test("a certificate whose new files are invalid", () => {
     // The node keeps using the old certificate but can no longer report its expiry.
-    expect(findingsIn(3, {}, { Insecure: false })).toEqual(["warning certificate-unreadable 1"]);
+    expect(findingsIn(3, {}, { insecure: false })).toEqual(["warning certificate-unreadable 1"]);
   });
 
   describe("a client that floods the cluster", () => {
-    const load = { Busy: 0.97, AllCallsPerS: 1000, AllBytesPerS: 2000 };
-    const quiet = { AllCallsPerS: 1000, AllBytesPerS: 2000 };
+    const load = { busy: 0.97, allCallsPerS: 1000, allBytesPerS: 2000 };
+    const quiet = { allCallsPerS: 1000, allBytesPerS: 2000 };
     const other = connection("10.0.0.8:5000", 100);
 
     it("is reported with its connections aggregated across all nodes", () => {
       const cluster = createStatuses(
         3,
-        { Load: { ...load, Clients: [connection("10.0.0.9:5000", 600), other] } },
-        { Load: { ...quiet, Clients: [connection("10.0.0.9:5001", 900)] } },
+        { load: { ...load, clients: [connection("10.0.0.9:5000", 600), other] } },
+        { load: { ...quiet, clients: [connection("10.0.0.9:5001", 900)] } },
       );
       const [flood, ...more] = diagnose(cluster, nowMs).findings;
       expect(more).toEqual([]);
@@ -108,18 +108,18 @@ describe("common incidents", () => {
     });
 
     it("is reported by user name, with the command that sets a rate limit", () => {
-      const Clients = [connection("10.0.0.9:1", 450, "app"), connection("10.0.0.7:1", 450, "app")];
-      const [flood] = diagnose(createStatuses(3, { Load: { ...load, Clients } }), nowMs).findings;
+      const clients = [connection("10.0.0.9:1", 450, "app"), connection("10.0.0.7:1", 450, "app")];
+      const [flood] = diagnose(createStatuses(3, { load: { ...load, clients } }), nowMs).findings;
       expect(flood!.what).toBe("The user app is flooding the cluster");
       expect(flood!.remedy).toContain('"mprpc user set app --requests N"');
     });
 
     it("is listed first, together with its likely effects", () => {
-      const Clients = [connection("10.0.0.9:5000", 900)];
-      const flooded = { ...load, Clients, Elections: 8, SyncP50Ms: 90 };
-      const seen = { Load: { Elections: 8 } };
+      const clients = [connection("10.0.0.9:5000", 900)];
+      const flooded = { ...load, clients, elections: 8, syncP50Ms: 90 };
+      const seen = { load: { elections: 8 } };
       const gone = "connect ECONNREFUSED";
-      const { findings } = diagnose(createStatuses(4, { Load: flooded }, seen, seen, gone), nowMs);
+      const { findings } = diagnose(createStatuses(4, { load: flooded }, seen, seen, gone), nowMs);
       expect(findings.map(({ id }) => id)).toEqual(["client-flood", "node-down"]);
       expect(findings[0]!.why).toContain(
         "the disk of node 0 is slow; the cluster has held 8 elections",
@@ -127,16 +127,16 @@ describe("common incidents", () => {
     });
 
     it("is not reported while the nodes have spare capacity, or when the clients are not visible", () => {
-      const Clients = [connection("10.0.0.9:5000", 900)];
-      expect(findingsIn(3, { Load: { ...quiet, Clients } })).toEqual([]);
-      expect(findingsIn(3, { Load: load })).toEqual(["warning node-busy 0"]);
+      const clients = [connection("10.0.0.9:5000", 900)];
+      expect(findingsIn(3, { load: { ...quiet, clients } })).toEqual([]);
+      expect(findingsIn(3, { load })).toEqual(["warning node-busy 0"]);
       // A CPU-starved node is busy even with a single request.
-      const alone = { ...load, Clients: [connection("10.0.0.9:5000", 3)], AllCallsPerS: 3 };
-      expect(findingsIn(3, { Load: alone })).toEqual(["warning node-busy 0"]);
-      const half = { ...quiet, Clients, Busy: 0.6 };
-      const queue = [{ Name: "queue", P50Ms: 64 }];
-      expect(findingsIn(3, { Load: half })).toEqual([]);
-      expect(findingsIn(3, { Load: { ...half, Stages: queue } })).toEqual([
+      const alone = { ...load, clients: [connection("10.0.0.9:5000", 3)], allCallsPerS: 3 };
+      expect(findingsIn(3, { load: alone })).toEqual(["warning node-busy 0"]);
+      const half = { ...quiet, clients, busy: 0.6 };
+      const queue = [{ name: "queue", p50Ms: 64 }];
+      expect(findingsIn(3, { load: half })).toEqual([]);
+      expect(findingsIn(3, { load: { ...half, stages: queue } })).toEqual([
         "warning client-flood 0",
       ]);
     });
@@ -155,17 +155,17 @@ describe("common incidents", () => {
 });
 
 it("detects frequent elections, but not when a single node has merely missed terms", () => {
-  const seen = { Load: { Elections: 8 } };
+  const seen = { load: { elections: 8 } };
   expect(findingsIn(3, seen, seen)).toEqual(["warning many-elections"]);
   expect(findingsIn(3, seen)).toEqual([]);
 });
 
 it("prints the data and log locations, and the full certificate command", () => {
-  const stopped = doNextIn(3, { Directory: "/data/node0" }, {}, "connect ECONNREFUSED");
+  const stopped = doNextIn(3, { directory: "/data/node0" }, {}, "connect ECONNREFUSED");
   expect(stopped).toContain("if its machine is set up like the others: /data/node2");
   expect(stopped).toContain("rebuilding-a-node");
   expect(stopped).toContain("/data/node2.log");
-  const full = doNextIn(3, {}, { Directory: "/data/node1", DiskIsLow: true });
+  const full = doNextIn(3, {}, { directory: "/data/node1", diskIsLow: true });
   expect(full).toContain("/data/node1");
   expect(doNextIn(3, {}, {}, "certificate has expired")).toContain(
     '"mprpc cert node DIR -f NODES -i 2"',
@@ -173,42 +173,42 @@ it("prints the data and log locations, and the full certificate command", () => 
 });
 
 it("detects exhausted limits, lagging nodes, and nodes that the leader can't reach", () => {
-  expect(findingsIn(3, { Alarm: "NOSPACE" })).toEqual(["critical alarm-raised"]);
-  expect(findingsIn(3, { DataBytes: 850 })).toEqual(["warning data-full"]);
-  expect(findingsIn(3, { DataBytes: 1000 })).toEqual(["critical data-full"]);
-  expect(findingsIn(3, {}, { Load: { Connections: 90 } })).toEqual(["warning connections-full 1"]);
-  expect(findingsIn(3, {}, { KnownVersion: 3 })).toEqual(["notice mixed-versions"]);
+  expect(findingsIn(3, { alarm: "NOSPACE" })).toEqual(["critical alarm-raised"]);
+  expect(findingsIn(3, { dataBytes: 850 })).toEqual(["warning data-full"]);
+  expect(findingsIn(3, { dataBytes: 1000 })).toEqual(["critical data-full"]);
+  expect(findingsIn(3, {}, { load: { connections: 90 } })).toEqual(["warning connections-full 1"]);
+  expect(findingsIn(3, {}, { knownVersion: 3 })).toEqual(["notice mixed-versions"]);
   const peers = [
-    { NodeId: 1, MatchIndex: 10 },
-    { NodeId: 2, MatchIndex: 10, Reachable: true },
+    { nodeId: 1, matchIndex: 10 },
+    { nodeId: 2, matchIndex: 10, reachable: true },
   ];
-  expect(findingsIn(3, { LastLogIndex: 50_000, Peers: peers })).toEqual([
+  expect(findingsIn(3, { lastLogIndex: 50_000, peers })).toEqual([
     "warning node-stalled 1",
     "warning node-behind 2",
   ]);
 });
 
 test("a node that is loading its state is reported with its progress", () => {
-  const loading = { Loading: "loading a snapshot (40%)" };
+  const loading = { loading: "loading a snapshot (40%)" };
   expect(findingsIn(3, {}, loading)).toEqual(["warning node-loading 1"]);
   expect(sentenceOf(3, {}, loading)).toContain("but node 1 is loading a snapshot (40%).");
   expect(findingsIn(3, loading)).toEqual(["critical node-loading 0"]);
 });
 
 test("a failed scheduled backup is reported with its reason", () => {
-  const BackupProblem = "the disk is full";
-  expect(findingsIn(3, {}, { BackupProblem })).toEqual(["warning backup-failed 1"]);
+  const backupProblem = "the disk is full";
+  expect(findingsIn(3, {}, { backupProblem })).toEqual(["warning backup-failed 1"]);
 });
 
 describe("divergent replicas", () => {
   it("identifies the minority, which rebuilds itself", () => {
-    const knows = { DifferingNodes: [2] };
+    const knows = { differingNodes: [2] };
     expect(findingsIn(3, knows, knows, knows)).toEqual(["warning replicas-differ"]);
     expect(sentenceOf(3, knows)).toContain("the data on node 2 has diverged");
   });
 
   it("is critical when no majority agrees", () => {
-    const knows = { DifferingNodes: [0, 1, 2] };
+    const knows = { differingNodes: [0, 1, 2] };
     expect(findingsIn(3, knows, knows, knows)).toEqual(["critical replicas-differ"]);
   });
 });

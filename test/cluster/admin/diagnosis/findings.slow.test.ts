@@ -52,34 +52,34 @@ describe("clock skew", () => {
 });
 
 test("mixed software versions are listed with their nodes", () => {
-  expect(findAll(3, {}, { Version: "1.0.1" })).toMatchObject([
+  expect(findAll(3, {}, { version: "1.0.1" })).toMatchObject([
     { id: "mixed-versions", why: expect.stringContaining("1.0.0 on nodes 0, 2; 1.0.1 on node 1") },
   ]);
-  expect(findAll(2, {}, { KnownVersion: 3 })[0]!.why).toContain("version 3) on node 1");
+  expect(findAll(2, {}, { knownVersion: 3 })[0]!.why).toContain("version 3) on node 1");
 });
 
 test("the headline reports a limit that has been reached", () => {
-  expect(headline(3, { DataBytes: 1000 })).toMatch(/^Storage is full .*writes are rejected/);
-  expect(headline(3, { DataBytes: 850 })).toContain("storage is nearly full (850 B of 1000 B)");
-  expect(headline(3, { Load: { Connections: 100 } })).toContain("is at its connection limit");
+  expect(headline(3, { dataBytes: 1000 })).toMatch(/^Storage is full .*writes are rejected/);
+  expect(headline(3, { dataBytes: 850 })).toContain("storage is nearly full (850 B of 1000 B)");
+  expect(headline(3, { load: { connections: 100 } })).toContain("is at its connection limit");
 });
 
 describe("a finding prints the figure that triggered it", () => {
   test("the median for a slow disk", () => {
-    const usual = { Load: { SyncP50Ms: 2, SyncP99Ms: 107.6 } };
-    const [slow] = findAll(3, usual, usual, { Load: { SyncP50Ms: 45, SyncP99Ms: 54 } });
+    const usual = { load: { syncP50Ms: 2, syncP99Ms: 107.6 } };
+    const [slow] = findAll(3, usual, usual, { load: { syncP50Ms: 45, syncP99Ms: 54 } });
     expect(slow!.why).toContain("median fsync latency is 45.0 ms, compared with 2.0 ms");
   });
 
   test("the queue wait for a node that is only half busy", () => {
-    const [busy] = findAll(3, { Load: { Busy: 0.6, Stages: [{ Name: "queue", P50Ms: 64 }] } });
+    const [busy] = findAll(3, { load: { busy: 0.6, stages: [{ name: "queue", p50Ms: 64 }] } });
     expect(busy!.why).toContain("median queue wait of 64 ms");
   });
 
   test("the share of the bytes for a client that sends few requests", () => {
-    const Clients = [{ Peer: "10.0.0.9:1", CallsPerS: 10, BytesPerS: 9e6 }];
-    const Load = { Busy: 1, AllCallsPerS: 1000, AllBytesPerS: 1e7, Clients };
-    expect(findAll(3, { Load })[0]!.why).toContain("90% of all bytes");
+    const clients = [{ peer: "10.0.0.9:1", callsPerS: 10, bytesPerS: 9e6 }];
+    const load = { busy: 1, allCallsPerS: 1000, allBytesPerS: 1e7, clients };
+    expect(findAll(3, { load })[0]!.why).toContain("90% of all bytes");
   });
 });
 

@@ -23,14 +23,14 @@ test("leader-only metrics are unknown while the leader is unreachable", () => {
 });
 
 test("the lag of a node that the leader has never reached is unknown, as is unmeasured disk space", () => {
-  const Peers = [{ NodeId: 1, MatchIndex: 7, Reachable: true }, { NodeId: 2 }];
-  const { nodes } = createOverview(createStatuses(3, { Peers, DiskFreeBytes: 5 }, {}, "timed out"));
+  const peers = [{ nodeId: 1, matchIndex: 7, reachable: true }, { nodeId: 2 }];
+  const { nodes } = createOverview(createStatuses(3, { peers, diskFreeBytes: 5 }, {}, "timed out"));
   expect(nodes.map(({ lagEntries }) => lagEntries)).toEqual([0, 3, -1]);
   expect(nodes.map(({ diskFreeBytes }) => diskFreeBytes)).toEqual([5, -1, -1]);
 });
 
 test("a node's start time does not depend on its wall clock", () => {
-  const nodes = createStatuses(2, { UptimeMs: 40_000, Load: { StartedMs: 9_000_000 } });
+  const nodes = createStatuses(2, { uptimeMs: 40_000, load: { startedMs: 9_000_000 } });
   expect(createOverview(nodes).nodes[0]!.startedMs).toBe(60_000);
 });
 

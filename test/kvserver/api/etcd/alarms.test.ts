@@ -62,7 +62,7 @@ test("CORRUPT rejects all writes but no reads, also after a restart", async () =
   expect(await call(KVDescriptor, "Range", { key })).toHaveProperty("reply.count", 1);
   const health = await fetch(`http://${ports.cluster.etcdAddresses[1]}/health`);
   expect(await health.json()).toEqual({ health: "false", reason: "ALARM CORRUPT" });
-  expect(await ports.cluster.status()).toMatchObject({ Alarm: "CORRUPT" });
+  expect(await ports.cluster.status()).toMatchObject({ alarm: "CORRUPT" });
   expect(await callAlarm({ ...request, action: DEACTIVATE })).toHaveLength(1);
   expect(await put()).toHaveProperty("reply");
 });

@@ -271,7 +271,7 @@ export const methodCases: Readonly<Record<string, MethodCase>> = {
   },
 
   Status: local({}, users()),
-  Alarm: { request: {}, quorum: users(), noQuorum: users(timeout), own: [waitsFirst] },
+  alarm: { request: {}, quorum: users(), noQuorum: users(timeout), own: [waitsFirst] },
   "Alarm that is raised": {
     request: { ...alarm, action: AlarmAction.ACTIVATE },
     quorum: admins(),
@@ -414,7 +414,7 @@ export const oldEtcd: Readonly<Record<string, Partial<Expectation> | null>> = {
   MemberList: both(all(ok)),
   "MemberList, linearizable": both(all(ok)),
   Status: both(all(ok)),
-  Alarm: oldAlarm,
+  alarm: oldAlarm,
   "Alarm that is raised": oldAlarm,
   "Alarm that is cleared": oldAlarm,
   MoveLeader: both(all("9 etcdserver: not leader")),

@@ -64,7 +64,7 @@ describe("a host that disappears without a FIN or a reset", () => {
       network.heal();
       await eventually("the old leader to follow", async () => {
         const states = await clerk.status({ timeoutMs: 500 });
-        return states[isolatedId]?.status?.Role === "follower";
+        return states[isolatedId]?.status?.role === "follower";
       });
     }
     await expectAllInOrder();
@@ -81,8 +81,8 @@ describe("a host that disappears without a FIN or a reset", () => {
     network.heal();
     await eventually("the node to catch up", async () => {
       const states = await clerk.status({ timeoutMs: 500 });
-      const commit = Math.max(...states.map(({ status }) => status?.CommitIndex ?? 0));
-      return (states[isolatedId]?.status?.LastApplied ?? -1) >= commit - 100;
+      const commit = Math.max(...states.map(({ status }) => status?.commitIndex ?? 0));
+      return (states[isolatedId]?.status?.lastApplied ?? -1) >= commit - 100;
     });
     await expectAllInOrder();
   });
