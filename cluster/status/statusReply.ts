@@ -53,7 +53,7 @@ export async function statusReply(
   { probePeers, forwardTo }: mprpc.maintenance.v1.StatusRequest,
 ): Promise<Reply> {
   const { principal } = controller.origin;
-  if (forwardTo !== null) {
+  if (typeof forwardTo === "number") {
     if (principal?.privileged === true) return requestStatus(parts.raft, forwardTo);
     throw new RpcError(RpcStatus.PERMISSION_DENIED, "only members may set forwardTo");
   }

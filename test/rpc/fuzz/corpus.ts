@@ -51,7 +51,7 @@ function argsOfGet(text: string): Buffer {
 /** Recorded requests of C++ clerks, single and pipelined, plus some requests for this service. */
 function v1Streams(): Buffer[][] {
   const vectors = ["frames", "wire"].flatMap((name) => {
-    const text = readFileSync(join("test", "interop", "vectors", `${name}.json`), "utf8");
+    const text = readFileSync(join("test", "system/interop", "vectors", `${name}.json`), "utf8");
     return (JSON.parse(text) as { vectors: Vector[] }).vectors;
   });
   const frames = vectors
