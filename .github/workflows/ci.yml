@@ -14,21 +14,20 @@ concurrency:
 
 jobs:
   check:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 45
-    # .ci/run installs Debian 12 packages as root. Node.js 20 is the oldest supported release line.
-    container:
-      image: node:20-bookworm
-      # --privileged: the tests create network and mount namespaces, and mount a tmpfs to fill a disk.
-      # --init: orphaned processes must be reaped, or the tests would take a killed node for a running one.
-      options: --privileged --init
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      # The checkout belongs to the runner's user, which is not mapped in the tests' user namespaces.
-      - run: chown -R root:root .
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
-      - run: .ci/run
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: [lint, docs, unit, interop, package]
+    uses: ./.github/workflows/stage.yml
+    with:
+      stage: ${{ matrix.stage }}
+
+  clusters:
+    strategy:
+      fail-fast: false
+      matrix:
+        shard: [1/3, 2/3, 3/3]
+    uses: ./.github/workflows/stage.yml
+    with:
+      stage: clusters
+      shard: ${{ matrix.shard }}
