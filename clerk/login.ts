@@ -1,5 +1,5 @@
 /** TLS, authentication and server checks for a client's connections. */
-import { isLoopbackHost } from "../lib/loopback.js";
+import { isLoopbackHost } from "../lib/address.js";
 import { getErrorMessage } from "../lib/errors.js";
 import type { OptionNames } from "../lib/optionNames.js";
 import { AccessMethods, ClusterMethods } from "../proto/index.js";

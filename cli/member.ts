@@ -14,8 +14,7 @@ import {
 } from "./commandLine.js";
 import { ClerkError } from "../clerk/clerkError.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
-import { parseAddress } from "../lib/address.js";
-import { isLoopbackHost } from "../lib/loopback.js";
+import { parseAddress, isLoopbackHost } from "../lib/address.js";
 import { fetchClusterState, forecast, summarize, type PlannedChange } from "./member/forecast.js";
 import { Cluster_Stub } from "../proto/index.js";
 import { getDeployment } from "../proto/nodeStatus.js";

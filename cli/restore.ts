@@ -1,7 +1,7 @@
 /** `mprpc restore`: creates a new cluster from a backup. */
 import { existsSync } from "node:fs";
 import path from "node:path";
-import { type DataContext } from "../cluster/backup/dataContext.js";
+import type { DataContext } from "../cluster/backup/dataContext.js";
 import { describeCluster, type NewCluster } from "../cluster/backup/newCluster.js";
 import { restore } from "../cluster/backup/restoreBackup.js";
 import { createBootstrap } from "../cluster/node/nodeBootstrap.js";
@@ -9,9 +9,8 @@ import { MprpcConfig } from "../config/index.js";
 import { kvFormat } from "../kvserver/backup/kvFormat.js";
 import { resolveDataDir } from "./server/serverCommand.js";
 import { readSettings } from "../kvserver/settings.js";
-import { canonicalAddress, parseAddress, wildcardHosts } from "../lib/address.js";
+import { canonicalAddress, parseAddress, wildcardHosts, isLoopbackHost } from "../lib/address.js";
 import { checkOperands, exitCodes, UsageError, type Command } from "./commandLine.js";
-import { isLoopbackHost } from "../lib/loopback.js";
 import { createDataContext, getExitCode } from "./data.js";
 import { chooseCompatibility } from "../kvserver/cpp/compatibility.js";
 

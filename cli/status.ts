@@ -1,5 +1,11 @@
 /** `mprpc status`: prints one line per node and a summary of the cluster's health. */
-import type { ServerStatus } from "../clerk/calls/serverNode.js";
+import {
+  type ServerStatus,
+  briefFields,
+  getDeployment,
+  getStateMachineName,
+  isBrief,
+} from "../proto/nodeStatus.js";
 import type { ClerkSettings, NodeStatus } from "../clerk/clerk.js";
 import { diagnose } from "../cluster/admin/diagnosis/diagnosis.js";
 import { checkOperands, exitCodes, type Command } from "./commandLine.js";
@@ -8,7 +14,6 @@ import { formatDuration } from "../lib/duration.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
 import { clusterFlags, clusterHelp, parseTimeout, withClerk } from "./openClerk.js";
 import { formatTable } from "./table.js";
-import { briefFields, getDeployment, getStateMachineName, isBrief } from "../proto/nodeStatus.js";
 
 const help = `Usage: mprpc status [options]
 

@@ -1,5 +1,5 @@
 /** Plain-object types for the status messages in maintenance.proto. */
-import type { mprpc } from "./index.js";
+import { mprpc } from "./index.js";
 
 type Fields<Message> = {
   readonly [Name in keyof Message]-?: NonNullable<Message[Name]>;
@@ -149,4 +149,9 @@ function plain(value: unknown): unknown {
     if (typeof field !== "function") fields[name] = plain(field);
   }
   return fields;
+}
+
+/** Fills in default values, as for remote nodes. */
+export function withDefaults(status: mprpc.maintenance.v1.StatusReply.$Properties): ServerStatus {
+  return toStatus(mprpc.maintenance.v1.StatusReply.create(status));
 }

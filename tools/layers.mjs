@@ -37,7 +37,7 @@ const imports = {
 /** A layer offers its top-level files, each `index.ts`, and these modules. The rest is private. */
 const offers = {
   "rpc/http": ["crossSite", "httpError"],
-  "rpc/tls": ["sharedSecret", "tlsCheck", "tlsDirectory", "tlsOptions"],
+  "rpc/tls": ["sharedSecret", "tlsFiles", "tlsDirectory", "tlsOptions"],
   "raft/cpp": ["cppCluster", "options"],
   "raft/handshake": ["clusterKey", "memberKey", "nodeHandshake", "nodeHello", "peerDirectory"],
   "raft/persister": [
@@ -51,7 +51,7 @@ const offers = {
     "storageIdentity",
   ],
   "raft/raftRpcUtil": ["raftMethods"],
-  "clerk/calls": ["knownCluster", "memberList", "serverNode"],
+  "clerk/calls": ["knownCluster", "memberList"],
   "cluster/admin": [
     "apiTypes",
     "diagnosis/availability",
@@ -60,7 +60,6 @@ const offers = {
     "extension",
     "http/httpAuth",
     "metrics",
-    "observer",
   ],
   "cluster/backup": [
     "backupFormat",
@@ -70,10 +69,10 @@ const offers = {
     "formatEntry",
     "inspectDirectory",
     "newCluster",
-    "newDirectory",
+
     "opaqueFormat",
     "progressBar",
-    "readBackup",
+
     "readState",
     "restoreBackup",
     "writeBackup",

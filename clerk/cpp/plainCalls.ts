@@ -1,11 +1,19 @@
-import { noBytes } from "../../lib/bytes.js";
-import { OperationKind, type KvReply } from "../../proto/keyValue.js";
+import { noBytes, toLatin1 } from "../../lib/bytes.js";
+import { OperationKind, type KvReply, Outcome } from "../../proto/keyValue.js";
 import { writes } from "../../proto/operations.js";
 import type { Call } from "../calls/call.js";
 import { GetCall, OpenSessionCall, WriteCall } from "../calls/callKinds.js";
-import type { Attempt, AttemptDone, ServerNode } from "../calls/serverNode.js";
-import { convertReplies } from "./convertReplies.js";
+import type {
+  Attempt,
+  AttemptDone,
+  ServerNode,
+  AttemptFailure,
+  ServerReply,
+} from "../calls/serverNode.js";
 import { V1Reads } from "./v1.js";
+import { Err, readErr } from "../../proto/err.js";
+import { noEntry, none } from "../../proto/keyValueParts.js";
+import { RpcStatus } from "../../rpc/status.js";
 
 /**
  * Sends calls through `kvServerRpc`, to nodes that are or may be C++ nodes. These, and nodes in C++-compatible mode,
@@ -61,4 +69,40 @@ function putAppend(node: ServerNode, call: WriteCall, timeoutMs: number): Attemp
     RequestId: call.requestId,
   };
   return node.putAppend(request, timeoutMs, convertReplies(call.done!));
+}
+
+const maxErrBytes = 64;
+
+/** `kvServerRpc` has no MVCC revisions, so every write reports revision 1. */
+const firstRevision = 1;
+
+const outcomes: Readonly<Record<Err, Outcome>> = {
+  [Err.ok]: Outcome.ok,
+  [Err.noKey]: Outcome.ok,
+  [Err.wrongLeader]: Outcome.wrongLeader,
+  [Err.sessionExpired]: Outcome.sessionExpired,
+  [Err.valueTooLarge]: Outcome.valueTooLarge,
+};
+
+/** Wraps `done` so that it receives `kvServerRpc` replies in the `KeyValue` format. */
+export function convertReplies(done: AttemptDone<KvReply>): AttemptDone<ServerReply> {
+  return (reply, failure) => {
+    const err = reply === null ? null : readErr(reply.Err);
+    if (reply === null) done(null, failure);
+    else if (err === null) done(null, unknownErr(reply.Err));
+    else done(converted(reply, err), null);
+  };
+}
+
+function converted({ LeaderHint, Value = noBytes }: ServerReply, err: Err): KvReply {
+  const entries = err === Err.ok ? [{ ...noEntry, value: Value }] : none;
+  const results = [{ entries, count: 0, more: false, results: none, succeeded: false }];
+  return { outcome: outcomes[err], leader: LeaderHint, revision: firstRevision, results };
+}
+
+function unknownErr(err: Uint8Array): AttemptFailure {
+  // Truncated, because it appears only in an error message.
+  const text = toLatin1(err.subarray(0, maxErrBytes));
+  const response = `returned Err=${JSON.stringify(text)}`;
+  return { status: RpcStatus.INTERNAL, text: response, sent: true };
 }

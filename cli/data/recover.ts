@@ -20,8 +20,9 @@ import {
   describeCluster,
   type ClusterSeed,
   type NewCluster,
+  checkEmptyDirectory,
+  createNodeDirectory,
 } from "../../cluster/backup/newCluster.js";
-import { checkEmptyDirectory, createNodeDirectory } from "../../cluster/backup/newDirectory.js";
 import {
   findFormat,
   getLastEntry,

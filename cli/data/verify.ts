@@ -12,7 +12,7 @@ import {
 } from "./corruption.js";
 import { inspectAll, newestSnapshot, whileLocked } from "../../cluster/backup/inspectDirectory.js";
 import { formatContent } from "../../cluster/backup/formatEntry.js";
-import { readBackup } from "../../cluster/backup/readBackup.js";
+import { readBackup } from "../../cluster/backup/restoreBackup.js";
 import { findFormat, readState, snapshotChunks } from "../../cluster/backup/readState.js";
 import type { StateFormat } from "../../cluster/stateFormat.js";
 import type { DataContext } from "../../cluster/backup/dataContext.js";

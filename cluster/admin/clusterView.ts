@@ -1,16 +1,10 @@
-import type { LoadStatus, NodeStatus } from "../../proto/nodeStatus.js";
+import { type LoadStatus, type NodeStatus, withDefaults } from "../../proto/nodeStatus.js";
 import type { StatusDetail } from "../accessPolicy.js";
 import { redactStatus } from "../status/statusReply.js";
 import type { Latency, Point, Stage, StageName } from "./apiTypes.js";
 import { diagnose, type Verdict } from "./diagnosis/diagnosis.js";
 import type { LoadMeter } from "../status/loadMeter.js";
-import {
-  findLeader,
-  observe,
-  withDefaults,
-  type Observation,
-  type ObserverConfig,
-} from "./observer.js";
+import { findLeader, observe, type Observation, type ObserverConfig } from "./observer.js";
 import { Timeline } from "./timeline.js";
 import { Trends } from "./trends.js";
 

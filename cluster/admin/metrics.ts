@@ -7,7 +7,7 @@ import { statusFromNumber, statusName } from "../../rpc/status.js";
 import type { ProviderLoad, RpcProvider } from "../../rpc/rpcProvider.js";
 import type { ReplicaServer } from "../replicaServer.js";
 import type { ClusterView } from "./clusterView.js";
-import { withDefaults } from "./observer.js";
+import { withDefaults } from "../../proto/nodeStatus.js";
 
 export interface MetricsConfig {
   readonly raft: Raft;

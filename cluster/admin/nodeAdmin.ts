@@ -1,9 +1,8 @@
 import { lookup } from "node:dns/promises";
 import { hostname } from "node:os";
-import { formatAddress, parseAddress } from "../../lib/address.js";
+import { formatAddress, parseAddress, isLoopback } from "../../lib/address.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
-import { isLoopback } from "../../lib/loopback.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import { ThrottledLog } from "../../rpc/throttledLog.js";
@@ -21,7 +20,7 @@ import { ClusterView } from "./clusterView.js";
 import { requireFullStatus } from "./http/httpAuth.js";
 import { isStuck } from "./diagnosis/stuckMachine.js";
 import { Metrics } from "./metrics.js";
-import { withDefaults } from "./observer.js";
+import { withDefaults } from "../../proto/nodeStatus.js";
 
 export interface NodeAdminConfig {
   readonly options: Partial<NodeOptions>;

@@ -1,11 +1,5 @@
 import { getErrorMessage } from "../../lib/errors.js";
-import {
-  measureClock,
-  toStatus,
-  type NodeStatus,
-  type ServerStatus,
-} from "../../proto/nodeStatus.js";
-import { mprpc } from "../../proto/index.js";
+import { measureClock, toStatus, withDefaults, type NodeStatus } from "../../proto/nodeStatus.js";
 import type { ReplicaServer } from "../replicaServer.js";
 import { probeLinks, requestStatus } from "../status/probeLinks.js";
 import { Reachability } from "./diagnosis/reachability.js";
@@ -61,9 +55,4 @@ async function fetchStatus(
   } catch (error) {
     return { id, address, status: null, problem: getErrorMessage(error) };
   }
-}
-
-/** Fills in default values, as for remote nodes. */
-export function withDefaults(status: mprpc.maintenance.v1.StatusReply.$Properties): ServerStatus {
-  return toStatus(mprpc.maintenance.v1.StatusReply.create(status));
 }

@@ -20,6 +20,11 @@ import { getMemberFilePath, writeMemberFile } from "../identity/memberFile.js";
 import { MemberKey } from "../../raft/handshake/memberKey.js";
 import { isForStateMachine } from "../commandHead.js";
 import type { Chunks, StateFormat, Successor } from "../stateFormat.js";
+import { readdir, rm } from "node:fs/promises";
+import path from "node:path";
+import { getErrorCode } from "../../lib/errors.js";
+import type { StorageOptions } from "../../raft/persister/options.js";
+import { DataError, type DataContext } from "./dataContext.js";
 
 /** What a new cluster starts with. */
 export interface ClusterSeed {
@@ -137,4 +142,39 @@ function save(persister: WalPersister, batch: Parameters<WalPersister["save"]>[0
     persister.onFailure = reject;
     persister.save(batch, resolve);
   });
+}
+
+/** Calls `writeNewCluster` for the node's directory in `dataDir`. If that fails, nothing is left behind. */
+export async function createNodeDirectory(
+  dataDir: string,
+  seed: ClusterSeed,
+  { fs, writeErr }: DataContext,
+  storage: Partial<StorageOptions> = {},
+): Promise<NewCluster> {
+  const directory = path.join(dataDir, `node${seed.nodeId}`);
+  const temporary = `${directory}.new-${process.pid}`;
+  const warn = (message: string): void => writeErr(`mprpc: ${message}\n`);
+  const removeTemporary = (): Promise<void> => rm(temporary, { recursive: true, force: true });
+  // A killed process may have had the same PID.
+  await removeTemporary();
+  try {
+    const environment = { fs, wallClock: Date.now, warn, storage };
+    const cluster = await writeNewCluster(temporary, seed, environment);
+    await fs.rename(temporary, directory);
+    await fs.syncDirectory(path.resolve(dataDir));
+    return cluster;
+  } finally {
+    await removeTemporary();
+  }
+}
+
+/** @throws DataError if the directory exists and is not empty. */
+export async function checkEmptyDirectory(directory: string): Promise<void> {
+  try {
+    if ((await readdir(directory)).length === 0) return;
+  } catch (error) {
+    if (getErrorCode(error) === "ENOENT") return;
+    throw error;
+  }
+  throw new DataError(`${directory} is not empty and will not be overwritten: move it away first`);
 }

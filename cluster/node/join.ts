@@ -7,11 +7,16 @@ import { readdir } from "node:fs/promises";
 import { networkInterfaces } from "node:os";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { wildcardHosts, formatAddress, parseAddress } from "../../lib/address.js";
+import {
+  wildcardHosts,
+  formatAddress,
+  parseAddress,
+  isLoopback,
+  isLoopbackHost,
+} from "../../lib/address.js";
 import { ConfigError } from "../../lib/configError.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
-import { isLoopback, isLoopbackHost } from "../../lib/loopback.js";
 import { Cluster_Stub, mprpc } from "../../proto/index.js";
 import { decodeMembers, firstMembers, type Members } from "../../raft/core/index.js";
 import { nodeFs } from "../../lib/nodeFs.js";

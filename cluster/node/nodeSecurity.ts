@@ -3,7 +3,7 @@ import { lookup } from "node:dns/promises";
 import { ConfigError } from "../../lib/configError.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
-import { isLoopback } from "../../lib/loopback.js";
+import { isLoopback } from "../../lib/address.js";
 import { splitAltNames } from "../../rpc/peerIdentity.js";
 import {
   readRevocationList,

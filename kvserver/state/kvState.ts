@@ -3,7 +3,7 @@ import type { SkipList } from "../skipList.js";
 import type { LeaseTable } from "./leases.js";
 import type { Retention } from "./log/historyEntry.js";
 import type { Sessions } from "./sessions.js";
-import type { AccessRecord } from "./users/accessRecord.js";
+import type { AccessRecord } from "./users/accessDocument.js";
 
 /** The parts of `KvStateMachine` that snapshots and hashes cover. */
 export interface KvState {

@@ -6,7 +6,7 @@ import { clusterIdBytes, type ClusterVersion } from "../../raft/core/index.js";
 import { describeUnsupportedFormat, fileFormat } from "../../lib/fileFormat.js";
 import { freshBytes } from "../../lib/freshBytes.js";
 import type { Version } from "../mvcc/versionedStore.js";
-import type { AccessRecord } from "./users/accessRecord.js";
+import type { AccessRecord } from "./users/accessDocument.js";
 import type { LeaseRecord } from "./leases.js";
 import type { Retention } from "./log/historyEntry.js";
 import type { SessionRecord } from "./sessionTable.js";

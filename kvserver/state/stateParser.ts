@@ -1,6 +1,6 @@
 /** Streaming parser for snapshot records (see `stateSnapshot.ts`). */
 import { allocateBytes } from "../../lib/freshBytes.js";
-import type { AccessRecord } from "./users/accessRecord.js";
+import type { AccessRecord } from "./users/accessDocument.js";
 import type { LeaseRecord } from "./leases.js";
 import type { SessionRecord } from "./sessionTable.js";
 import { SnapshotFormatError } from "../../cluster/rawStateMachine.js";

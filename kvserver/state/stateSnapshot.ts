@@ -30,7 +30,7 @@ import { maxSlabContentBytes } from "../mvcc/byteArena.js";
 import { allocateBytes } from "../../lib/freshBytes.js";
 import type { Change, Cursor, StoreSnapshot, Version } from "../mvcc/versionedStore.js";
 import type { KvState } from "./kvState.js";
-import type { AccessRecord } from "./users/accessRecord.js";
+import type { AccessRecord } from "./users/accessDocument.js";
 import type { LeaseSnapshot } from "./leases.js";
 import type { SessionRecord } from "./sessionTable.js";
 import {

@@ -10,13 +10,19 @@ import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { RequestError } from "../../cluster/requestError.js";
 import type { KvOptions } from "../options.js";
 import { hasLeader, type LinearizableReads } from "../../cluster/replica/linearizableReads.js";
-import { noAccessRecord, type AccessRecord } from "../state/users/accessRecord.js";
+import { noAccessRecord, type AccessRecord } from "../state/users/accessDocument.js";
 import { oldestChange, type VersionedStore } from "../mvcc/versionedStore.js";
-import { catchUp } from "./catchUp.js";
 import { nativeWatchOptions } from "./events.js";
 import { HistoryPin, type PinnedStore } from "./historyPin.js";
 import { Scan, type ScannedState } from "./scan.js";
-import { toEndPosition, inSteps, Watcher, type WatchAccess, type WatcherOwner } from "./watcher.js";
+import {
+  toEndPosition,
+  inSteps,
+  Watcher,
+  type WatchAccess,
+  type WatcherOwner,
+  comparePositions,
+} from "./watcher.js";
 
 /**
  * A broadcast of at least this many replies delays the next one by `throttleFactor` times its own duration, up to
@@ -472,17 +478,53 @@ export class WatchHub implements WatcherOwner {
         account.queue.delete(watcher);
         if (watchers.push(watcher) === maxCatchUpWatchers) break;
       }
-      yield* catchUp(watchers, {
-        state: this.#config.state,
-        getTarget: () => this.#target,
-        canRead: (scan) => this.#canRead(scan),
-        join: (watcher) => this.#join(watcher),
-        fallBehind: (watcher) => this.#fallBehind(watcher),
-      });
+      yield* this.#scanHistory(watchers);
       if (account.queue.size > 0) yield;
     }
     account.isCatchingUp = false;
     if (this.#progressRequests.size > 0) this.#scheduleBroadcast();
+  }
+
+  /**
+   * Reads the history once for many lagging watchers, such as those that resume here after another node has failed. Each
+   * receives events from the moment the scan reaches its position, until it is up to date or its client is not ready.
+   */
+  *#scanHistory(watchers: Watcher[]): Job {
+    watchers.sort((a, b) => comparePositions(a.position, b.position));
+    const scan = new Scan(watchers[0]!.position);
+    // A fixed goal ends the scan even under constant writes, so that other watchers are not starved.
+    const goal = this.#target;
+    const isAttached = (watcher: Watcher): boolean => watcher.scan === scan;
+    const offered = (watcher: Watcher, isTaken: boolean): void => {
+      if (!isTaken) this.#fallBehind(watcher);
+      else if (isAttached(watcher)) this.#join(watcher);
+      if (!isAttached(watcher)) scan.remove(watcher);
+    };
+    for (const watcher of watchers) watcher.scan = scan;
+    for (let reached = 0; ; yield) {
+      if (!watchers.some((watcher, i) => i < reached && isAttached(watcher))) {
+        if (reached === watchers.length) return;
+        scan.skipTo(watchers[reached]!.position);
+      }
+      const first = reached;
+      for (; reached < watchers.length; reached++)
+        if (comparePositions(watchers[reached]!.position, scan.position) > 0) break;
+      yield* inSteps(watchers.slice(first, reached), (watcher) => scan.add(watcher));
+      if (!this.#canRead(scan)) break;
+      const limit = watchers[reached]?.position ?? toEndPosition(this.#target);
+      yield* scan.advance(this.#config.state.machine, limit, offered);
+      const end = scan.position;
+      if (reached < watchers.length || end.revision < goal || end.offset > 0) continue;
+      // Advance the watchers that had no events in the last chunk.
+      const empty = { start: end, end, events: [], bytes: 0, eventCount: 0 };
+      yield* inSteps(watchers, (watcher) => {
+        if (isAttached(watcher)) offered(watcher, watcher.take(empty));
+      });
+      break;
+    }
+    yield* inSteps(watchers, (watcher) => {
+      if (isAttached(watcher)) this.#fallBehind(watcher);
+    });
   }
 
   // --- periodic work

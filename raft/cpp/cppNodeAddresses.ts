@@ -1,7 +1,6 @@
 import { lookup } from "node:dns/promises";
 import { isIP } from "node:net";
-import { getPeerHost, parseSubnets } from "../../lib/address.js";
-import { isLoopback } from "../../lib/loopback.js";
+import { getPeerHost, parseSubnets, isLoopback } from "../../lib/address.js";
 
 /** The minimum time between two DNS lookups. */
 const minLookupIntervalMs = 5_000;

@@ -1,12 +1,16 @@
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
-import { rpcLimits, type RpcOptions } from "../options.js";
+import { rpcLimits } from "../options.js";
 import { CallWindow } from "./callWindow.js";
 import type { ChannelConnection, ChannelConnectionOwner } from "./channel.js";
-import type { CallCarrier, ClientCall, ClientStream } from "./clientCall.js";
-import { ClientReplies, type ClientRepliesOwner } from "./clientReplies.js";
+import {
+  type CallCarrier,
+  type ClientCall,
+  type ClientStream,
+  streamForUnaryCall,
+} from "./clientCall.js";
 import { RequestSender } from "./requestSender.js";
-import { noStreams } from "../v1/v1Replies.js";
+import { noStreams, V1Replies } from "../v1/v1Replies.js";
 import { Connection, type ConnectionOwner } from "../connection/connection.js";
 import {
   defaultStreamWindowBytes,
@@ -17,13 +21,26 @@ import {
   writeCredit,
   type FrameLimits,
   type RequestFramer,
+  goAwayFlag,
+  headersFlag,
+  moreFlag,
+  pongFlag,
+  rejectedFlag,
+  ReplyHeader,
+  replyCreditFlag,
+  replyMark,
+  replyPingFlag,
+  tooLarge,
 } from "../frames/framing.js";
 import { toTimeoutMs } from "../connection/deadlineTimer.js";
 import { IdleTimer, type IdleTimerOwner } from "../connection/idleTimer.js";
 import { Keepalive, type KeepaliveOwner } from "../connection/keepalive.js";
 import type { MprpcController } from "../mprpcController.js";
-import { RpcError, RpcStatus } from "../status.js";
+import { RpcError, RpcStatus, statusFromNumber } from "../status.js";
 import { unavailable } from "../connection/systemError.js";
+import { FrameReader, type FrameSink } from "../frames/frameReader.js";
+import { FrameWatch } from "../connection/frameWatch.js";
+import { isTlsAlert } from "../tls/tlsError.js";
 
 /** Largest timeout that a header can encode; longer ones are clamped. */
 const maxTimeoutMs = 0xffff_ffff;
@@ -34,13 +51,16 @@ const pingCallId = Number.MAX_SAFE_INTEGER;
 
 /**
  * An established client connection. Until the first reply confirms protocol v2, only one call is in flight at a time,
- * and abandoning that call closes the connection.
+ * and abandoning that call closes the connection. The first byte of the first reply identifies the protocol version:
+ *
+ *     unknown ── 0x00 ──► v2: frames, each tagged with a call ID
+ *        └── other byte ► v1: unframed messages; at most one call in flight
  */
 export class ClientConnection
   implements
     ChannelConnection,
     ConnectionOwner,
-    ClientRepliesOwner,
+    FrameSink<ReplyHeader>,
     CallCarrier,
     KeepaliveOwner,
     IdleTimerOwner
@@ -48,7 +68,14 @@ export class ClientConnection
   readonly #owner: ChannelConnectionOwner;
   readonly #connection: Connection;
   readonly #window: CallWindow;
-  readonly #replies: ClientReplies;
+  readonly #frames: FrameReader<ReplyHeader>;
+  readonly #watch: FrameWatch;
+  /** Null unless the server uses protocol v1. */
+  #v1: V1Replies<ClientCall> | null = null;
+  #protocolVersion: 1 | 2 | undefined = undefined;
+  #hasReceivedFrame = false;
+  /** The output position of the last pong. */
+  #pongedAt = -1;
   readonly #requests: RequestSender;
   readonly #requestLimits: FrameLimits;
   #lost: RpcError | null = null;
@@ -66,7 +93,16 @@ export class ClientConnection
     this.#requestLimits = { maxHeaderBytes, maxBodyBytes };
     this.#connection = new Connection(socket, this, options);
     this.#connection.needed = false;
-    this.#replies = new ClientReplies(this.#connection, this.#window, this);
+    const { maxReplyBytes, frameTimeoutMs } = options;
+    this.#frames = new FrameReader(
+      new ReplyHeader(),
+      true,
+      { maxHeaderBytes, maxBodyBytes: maxReplyBytes },
+      this,
+    );
+    this.#watch = new FrameWatch(this.#frames, frameTimeoutMs, () => {
+      this.#failConnection(`incomplete reply from ${owner.address} after ${frameTimeoutMs} ms`);
+    });
     this.#requests = new RequestSender(this.#connection, options, this.#requestLimits);
     this.#keepalive = new Keepalive(this, options.keepaliveMs, options.keepaliveTimeoutMs);
     this.#keepalive.start();
@@ -74,16 +110,12 @@ export class ClientConnection
     this.#idle.start(options.idleTimeoutMs);
   }
 
-  get options(): RpcOptions {
-    return this.#owner.options;
-  }
-
   get address(): string {
     return this.#owner.address;
   }
 
   get protocolVersion(): 1 | 2 | undefined {
-    return this.#replies.protocolVersion;
+    return this.#protocolVersion;
   }
 
   get isNegotiating(): boolean {
@@ -137,7 +169,7 @@ export class ClientConnection
     }
   }
 
-  onV2(): void {
+  #beginStreams(): void {
     this.#window.forEach((call) => {
       if (call.stream !== null) this.#beginStream(call, call.stream);
     });
@@ -194,7 +226,7 @@ export class ClientConnection
   }
 
   isReceiving(now: number): boolean {
-    return this.#replies.midReply && this.#keepalive.silentMs(now) < rpcLimits.maxReplyPauseMs;
+    return this.#frames.midFrame && this.#keepalive.silentMs(now) < rpcLimits.maxReplyPauseMs;
   }
 
   forEachCall(visit: (call: ClientCall) => void): void {
@@ -244,7 +276,12 @@ export class ClientConnection
   onData(chunk: Buffer): void {
     if (this.#lost !== null || chunk.length === 0) return;
     this.#keepalive.recordActivity();
-    this.#replies.push(chunk);
+    if (this.#protocolVersion === undefined && !this.#detectProtocol(chunk)) return;
+    if (this.#v1 !== null) this.#v1.push(chunk);
+    else {
+      this.#frames.push(chunk);
+      this.#watch.onChunk();
+    }
     if (this.hasCapacity) this.#owner.onDrain();
     this.#onCallsEnded();
   }
@@ -263,25 +300,153 @@ export class ClientConnection
     if (!full && this.hasCapacity) this.#owner.onDrain();
   }
 
-  onGoAway(): void {
+  onFrame(header: ReplyHeader, bytes: Buffer, start: number, end: number): void {
+    this.#hasReceivedFrame = true;
+    const call = this.#window.find(header.callId);
+    if (call === null) {
+      if (header.callId === 0) this.#onControl(header);
+      // Any other frame is a late reply to a completed call.
+      return;
+    }
+    if ((header.flags & headersFlag) !== 0) {
+      if (!call.ended) call.controller.replyMetadata = header.metadata.keep();
+      return;
+    }
+    if (call.stream !== null || (header.flags & moreFlag) !== 0) {
+      this.#onStreamFrame(call, header, bytes, start, end);
+      return;
+    }
+    this.#onLastFrame(call, header);
+    if (header.status === RpcStatus.OK) call.complete(bytes, start, end);
+    else this.#onFailure(call, header);
+  }
+
+  #onLastFrame(call: ClientCall, header: ReplyHeader): void {
+    this.#window.remove(call);
+    call.controller.trailingMetadata = header.metadata.keep();
+  }
+
+  onOversized(header: ReplyHeader): void {
+    const call = this.#window.find(header.callId);
+    if (call === null) return;
+    const error = tooLarge("reply", header.bodySize, this.#owner.options.maxReplyBytes);
+    if ((header.flags & moreFlag) !== 0) {
+      this.#abortCall(call, error);
+      return;
+    }
+    this.#window.remove(call);
+    call.failWith(error, false);
+  }
+
+  onGarbage(reason: string): void {
+    this.#failConnection(`${this.#owner.address} violated the protocol: ${reason}`);
+  }
+
+  /** Detects the protocol version from the first chunk. Returns false if the server is not an mprpc server. */
+  #detectProtocol(chunk: Buffer): boolean {
+    if (isTlsAlert(chunk)) {
+      this.#failConnection(`${this.#owner.address} speaks TLS, but this channel does not`);
+      return false;
+    }
+    if (isHttp2(chunk)) {
+      this.#failConnection(`${this.#owner.address} speaks HTTP/2 (probably gRPC), not mprpc`);
+      return false;
+    }
+    if (chunk[0] !== replyMark) {
+      this.#protocolVersion = 1;
+      const { maxReplyBytes } = this.#owner.options;
+      this.#v1 = new V1Replies(this.#window, maxReplyBytes, {
+        onGarbage: (reason) => this.onGarbage(reason),
+        onProtocolError: (error) => this.destroy(error),
+      });
+      return true;
+    }
+    this.#protocolVersion = 2;
+    this.#beginStreams();
+    return true;
+  }
+
+  #failConnection(text: string): void {
+    this.destroy(new RpcError(RpcStatus.UNAVAILABLE, text));
+  }
+
+  /** Fails the call with the server's status, or resends it if the server did not execute it. */
+  #onFailure(call: ClientCall, header: ReplyHeader): void {
+    const rejected = (header.flags & rejectedFlag) !== 0;
+    // A new connection helps only if the server is draining this one.
+    if (rejected && !call.retried && this.#retired && this.#owner.onRejected(call)) return;
+    const { status, errorText, details } = header;
+    call.fail(errorText, statusFromNumber(status), rejected, undefined, details);
+    if (status === RpcStatus.UNAUTHENTICATED) this.#onUnauthenticated();
+  }
+
+  /** Handles a connection-level frame. */
+  #onControl({ flags }: ReplyHeader): void {
+    if ((flags & replyPingFlag) !== 0) this.#pong();
+    if ((flags & goAwayFlag) !== 0) this.#onGoAway();
+  }
+
+  /** Keeps at most one pong buffered, so a server that pings but never reads cannot exhaust the client's memory. */
+  #pong(): void {
+    const { bytesWritten, position } = this.#connection;
+    if (this.#pongedAt >= bytesWritten) return;
+    this.#pongedAt = position;
+    writeControl(this.#connection.open(), 0, pongFlag);
+  }
+
+  #onStreamFrame(
+    call: ClientCall,
+    header: ReplyHeader,
+    bytes: Buffer,
+    start: number,
+    end: number,
+  ): void {
+    const { stream } = call;
+    if ((header.flags & replyCreditFlag) !== 0) {
+      stream?.onCredit(header.credit);
+      return;
+    }
+    if ((header.flags & moreFlag) !== 0) {
+      const problem =
+        stream === null ? streamForUnaryCall() : stream.receive(call, bytes, start, end);
+      if (problem !== null) this.#abortCall(call, problem);
+      return;
+    }
+    this.#onLastFrame(call, header);
+    if (header.status !== RpcStatus.OK) {
+      this.#onFailure(call, header);
+      return;
+    }
+    if (stream?.hasOneReply === true) call.complete(bytes, start, end);
+    else if (end > start) {
+      const text = "received a single message in response to a streaming call";
+      call.failWith(new RpcError(RpcStatus.INTERNAL, text), false);
+    } else call.succeed(null);
+  }
+
+  /** Fails a call after a stream-level protocol violation, and cancels it on the server. */
+  #abortCall(call: ClientCall, error: RpcError): void {
+    if (call.ended) return;
+    this.#window.remove(call);
+    writeCancel(this.#connection.open(), call.id);
+    call.failWith(error, false);
+  }
+
+  #onGoAway(): void {
     const text = `${this.address} is draining this connection`;
     this.#retire(new RpcError(RpcStatus.UNAVAILABLE, text));
   }
 
-  /** Resends a rejected call only if the server is draining; otherwise a new connection would not help. */
-  onRejected(call: ClientCall): boolean {
-    return this.#retired && this.#owner.onRejected(call);
-  }
-
   /** Retires the connection, so that the client reauthenticates on a new one. */
-  onUnauthenticated(): void {
+  #onUnauthenticated(): void {
     if (!this.#owner.hasCredentials) return;
     const text = `${this.address} requires the client to reauthenticate`;
     this.#retire(new RpcError(RpcStatus.UNAUTHENTICATED, text));
   }
 
-  onProtocolError(error: RpcError): void {
-    this.destroy(error);
+  /** At least one complete reply has arrived. */
+  get #hasReplied(): boolean {
+    return this.#hasReceivedFrame || this.#v1?.everReplied === true;
   }
 
   #retire(error: RpcError | null): void {
@@ -303,14 +468,15 @@ export class ClientConnection
     const likelyCause = isTls
       ? "require another certificate"
       : "accept only TLS, with certificates or a secret";
-    const hint = this.#replies.everReplied ? "" : ` without a reply; it may ${likelyCause}`;
+    const hint = this.#hasReplied ? "" : ` without a reply; it may ${likelyCause}`;
     return new RpcError(RpcStatus.UNAVAILABLE, `${this.address} closed the connection${hint}`);
   }
 
   #lose(error: RpcError): void {
     if (this.#lost !== null) return;
     this.#lost = error;
-    this.#replies.stop();
+    this.#frames.stop();
+    this.#watch.stop();
     this.#keepalive.stop();
     this.#idle.stop();
     const { bytesWritten } = this.#connection;
@@ -320,10 +486,17 @@ export class ClientConnection
       if (notSent && this.closedToCancel && this.#owner.onUnsent(call)) return;
       call.fail(error.message, error.status, notSent, error);
     });
-    this.#owner.onLost(this, error, this.#replies.everReplied);
+    this.#owner.onLost(this, error, this.#hasReplied);
   }
 }
 
 function wireTimeout(deadline: number, now: number): number {
   return deadline === Infinity ? 0 : Math.min(toTimeoutMs(deadline, now), maxTimeoutMs);
+}
+
+/** Returns true if `chunk` starts with an HTTP/2 SETTINGS frame. In mprpc the second byte is never 0. */
+function isHttp2(chunk: Buffer): boolean {
+  return (
+    chunk.length >= 9 && chunk.readUInt16BE(0) === 0 && chunk.readUIntBE(3, 6) === 0x0400_0000_0000
+  );
 }

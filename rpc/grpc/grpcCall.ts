@@ -7,7 +7,7 @@ import type { MprpcController } from "../mprpcController.js";
 import type { RpcOptions } from "../options.js";
 import { checkSize, type Account } from "../server/admission.js";
 import type { CallRunner } from "../server/callRunner.js";
-import type { IncomingRequests, RequestWindow } from "../server/incomingRequests.js";
+import type { IncomingRequests, RequestWindow } from "../server/decodeRequest.js";
 import type { RegisteredMethod } from "../server/methodTable.js";
 import { checkMetadata } from "../server/replyLimits.js";
 import { ServerCall, type ServerCallOwner } from "../server/serverCall.js";

@@ -1,7 +1,7 @@
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
 import { asError } from "../../lib/errors.js";
-import { isLoopback } from "../../lib/loopback.js";
+import { isLoopback } from "../../lib/address.js";
 import { DeadlineTimer } from "../connection/deadlineTimer.js";
 import { Fifo } from "../../lib/fifo.js";
 import { peerIdentity } from "../peerIdentity.js";
@@ -10,8 +10,7 @@ import { RpcError, RpcStatus } from "../status.js";
 import type { CallOrigin, MprpcController } from "../mprpcController.js";
 import { rpcLimits, type RpcOptions } from "../options.js";
 import { checkSize, type Account, type Authenticator, type SharedLimits } from "./admission.js";
-import { decodeRequest } from "./decodeRequest.js";
-import { IncomingRequests, type RequestWindow } from "./incomingRequests.js";
+import { decodeRequest, IncomingRequests, type RequestWindow } from "./decodeRequest.js";
 import type { MethodTable, RegisteredMethod } from "./methodTable.js";
 import { toStreamSource } from "../streamSource.js";
 import { ServerCalls, type CallStream, type ServerCall } from "./serverCall.js";

@@ -2,7 +2,7 @@ import { noFields, type MetadataFields } from "../metadata.js";
 import type { RpcError } from "../status.js";
 import { checkMetadata, fitEnding, type CallEnding } from "./replyLimits.js";
 import { unsendable } from "./serverErrors.js";
-import type { IncomingRequests } from "./incomingRequests.js";
+import type { IncomingRequests } from "./decodeRequest.js";
 import type { RegisteredMethod } from "./methodTable.js";
 import type { MprpcController } from "../mprpcController.js";
 import type { StreamSender } from "../streams/streamSender.js";

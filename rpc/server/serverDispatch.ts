@@ -5,6 +5,14 @@ import {
   notifyFlag,
   rejectedFlag,
   type RequestHeader,
+  headersFlag,
+  writeStatus,
+  type FrameLimits,
+  moreFlag,
+  replyCreditFlag,
+  maxStreamCredit,
+  defaultStreamWindowBytes,
+  writeReplyControl,
 } from "../frames/framing.js";
 import { V1Connection } from "../v1/v1Connection.js";
 import type { RegisteredMethod } from "./methodTable.js";
@@ -18,10 +26,18 @@ import {
 } from "./callRunner.js";
 import { oneWayId, v1Id, ServerCall, type ServerCallOwner } from "./serverCall.js";
 import { checkSize, type Account } from "./admission.js";
-import { bytesPerField, decoded } from "./decodeRequest.js";
-import { ServerReplies } from "./serverReplies.js";
-import { creditOverflow, StreamingCalls } from "./streamingCalls.js";
+import { bytesPerField, decoded, type IncomingRequests } from "./decodeRequest.js";
 import { RpcError, RpcStatus } from "../status.js";
+import { type MetadataFields, noFields } from "../metadata.js";
+import { checkMetadata, fitRejection } from "./replyLimits.js";
+import { unsendable } from "./serverErrors.js";
+import { streamsReplies, streamsRequests } from "../service.js";
+import { ReceiveWindow } from "../streams/receiveWindow.js";
+import { OutputBackpressure, type DrainWaiter } from "../streams/outputBackpressure.js";
+import { StreamSender, type StreamSenderOwner } from "../streams/streamSender.js";
+
+/** Reply size estimate until the connection has sent its first reply. */
+const replyBytesGuess = 1024 * 1024;
 
 export interface ServerDispatchOwner {
   /** Backpressure signal: stop dispatching requests while `full` is true. */
@@ -35,7 +51,9 @@ export interface ServerDispatchOwner {
 }
 
 /** Dispatches an mprpc connection's requests to its `CallRunner`, and encodes the results as replies. */
-export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
+export class ServerDispatch
+  implements ServerCallOwner, CallRunnerOwner, StreamSenderOwner<ServerCall>
+{
   readonly #context: ProviderContext;
   readonly #owner: ServerDispatchOwner;
   readonly #connection: Connection;
@@ -43,8 +61,11 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
   readonly origin: CallOrigin;
   readonly #account: Account;
   readonly #runner: CallRunner;
-  readonly #streams: StreamingCalls;
-  readonly #replies: ServerReplies;
+  readonly #streams = new Map<number, ServerCall>();
+  readonly #backpressure: OutputBackpressure;
+  readonly #replyLimits: FrameLimits;
+  /** A slowly decaying maximum of the past reply sizes; -1 before the first reply. */
+  #replyBytes = -1;
   /** Null until a protocol v1 request arrives. */
   #v1: V1Connection<ServerCall> | null = null;
 
@@ -68,17 +89,11 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     };
     this.#runner = new CallRunner(peer, context, this, account);
     const { options } = context;
-    const replyLimits = {
+    this.#replyLimits = {
       maxHeaderBytes: options.maxHeaderBytes,
       maxBodyBytes: options.maxReplyBytes,
     };
-    this.#replies = new ServerReplies(connection, replyLimits, this.#runner);
-    this.#streams = new StreamingCalls(connection, {
-      options,
-      replyLimits,
-      runner: this.#runner,
-      replies: this.#replies,
-    });
+    this.#backpressure = new OutputBackpressure(connection, options);
   }
 
   get callsRunning(): number {
@@ -91,12 +106,12 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
 
   /** An estimate of the next reply's size. */
   get replyBytes(): number {
-    return this.#replies.replyBytes;
+    return this.#replyBytes < 0 ? replyBytesGuess : this.#replyBytes;
   }
 
-  /** Estimated total size of the replies to in-flight calls. */
+  /** Estimated total size of the replies to in-flight calls; 0 at first, so slow calls are not assumed to be large. */
   get expectedBytes(): number {
-    return this.#runner.inFlight * this.#replies.replyBytesSeen;
+    return this.#runner.inFlight * Math.max(0, this.#replyBytes);
   }
 
   /** True if no call is in flight and no reply is pending. */
@@ -124,7 +139,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
   /** Returns the error that prevents buffering the body of this frame, or null. */
   checkBody(header: RequestHeader): RpcError | null {
     const { bodySize, callId, flags } = header;
-    const stream = (flags & messageFlag) === 0 ? null : this.#streams.find(callId);
+    const stream = (flags & messageFlag) === 0 ? null : this.#findStream(callId);
     const authError =
       stream === null
         ? this.#account.authenticate(this.#createController(header))
@@ -154,14 +169,14 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
 
   /** Handles a grant of `credit` more bytes for a reply stream. */
   grant(callId: number, credit: number): void {
-    const replies = this.#streams.find(callId)?.stream?.replies;
+    const replies = this.#findStream(callId)?.stream?.replies;
     if (replies?.grant(credit) === false) this.#breakStream(callId, creditOverflow());
   }
 
   /** Handles a request-stream frame: a message, the end of the stream, or both. */
   receive(header: RequestHeader, bytes: Buffer, start: number, end: number): void {
     const { callId, flags } = header;
-    const call = this.#streams.find(callId);
+    const call = this.#findStream(callId);
     const requests = call?.stream?.requests;
     // Frames may still be in flight after the call has completed.
     if (!requests || call?.replied) return;
@@ -174,13 +189,13 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
 
   /** Fails a stream whose next request is not accepted. */
   rejectMessage(callId: number, error: RpcError): void {
-    const requests = this.#streams.find(callId)?.stream?.requests ?? null;
+    const requests = this.#findStream(callId)?.stream?.requests ?? null;
     if (requests !== null) this.#breakStream(callId, error);
   }
 
   /** Fails a stream because of a client error. */
   #breakStream(callId: number, error: RpcError): void {
-    const call = this.#streams.find(callId);
+    const call = this.#findStream(callId);
     if (call === null || call.replied) return;
     call.controller.setThrown(error);
     this.#runner.endEarly(call);
@@ -206,16 +221,57 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     this.#v1?.sendReply(call, response);
   }
 
+  #noteReplySize(bytes: number): void {
+    this.#replyBytes = Math.max(bytes, this.#replyBytes - (this.#replyBytes >> 3));
+  }
+
+  /** Sends the handler's response. */
   sendReply(call: ServerCall, response: unknown): void {
-    this.#replies.sendReply(call, response, this.#runner.count === 1);
+    const { controller, callId } = call;
+    if (controller.failed() || call.streamsReplies) {
+      this.writeStatus(call);
+      return;
+    }
+    try {
+      const trailers = checkMetadata(
+        controller.trailingMetadataFields,
+        this.#replyLimits.maxHeaderBytes,
+      );
+      this.sendHeaders(call, false);
+      const writer = this.#connection.open(this.#runner.count === 1);
+      this.#noteReplySize(
+        call.offered.framer.write(writer, callId, trailers, response, this.#replyLimits),
+      );
+    } catch (error) {
+      this.#setBroken(call, error);
+      this.writeStatus(call);
+    }
   }
 
-  sendHeaders(call: ServerCall): void {
-    this.#replies.sendHeaders(call, true);
+  #setBroken(call: ServerCall, error: unknown): void {
+    call.controller.setThrown(unsendable(error));
+    this.#runner.report(call, error);
   }
 
+  /**
+   * Sends the reply metadata, unless that has happened. Empty metadata needs no frame unless the handler asked for it.
+   * @throws RpcError if it exceeds a limit.
+   */
+  sendHeaders(call: ServerCall, evenIfEmpty = true): void {
+    const headers = call.takeHeaders(this.#replyLimits.maxHeaderBytes);
+    if (evenIfEmpty || headers.length > 0) this.#writeHeaders(call, headers);
+  }
+
+  #writeHeaders({ callId }: ServerCall, metadata: MetadataFields): void {
+    const frame = { status: RpcStatus.OK, errorText: "", metadata, flags: headersFlag };
+    writeStatus(this.#connection.open(), callId, frame);
+  }
+
+  /** Sends a call's error status, or a stream's final status. */
   writeStatus(call: ServerCall): void {
-    this.#replies.writeStatus(call);
+    const ending = call.getEnding(this.#replyLimits.maxHeaderBytes, this.#runner);
+    if (ending.headers.length > 0) this.#writeHeaders(call, ending.headers);
+    writeStatus(this.#connection.open(), call.callId, ending);
   }
 
   rejectStarted(call: ServerCall, error: RpcError): void {
@@ -232,7 +288,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
   }
 
   onCallEnded(call: ServerCall): void {
-    if (call.stream !== null) this.#streams.remove(call);
+    if (call.stream !== null) this.#removeStream(call);
     this.#owner.onCallEnded();
   }
 
@@ -260,7 +316,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
   ): void {
     const streamRejection = !offered.streams
       ? null
-      : (this.#streams.checkRequest(offered, callId, header.credit) ??
+      : (this.#checkStreamRequest(offered, callId, header.credit) ??
         this.#runner.checkStreamMethod(offered) ??
         this.#runner.checkStreamAdmission(header.bodySize));
     if (streamRejection !== null) {
@@ -317,7 +373,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     }
     if (timeoutMs > 0) this.#runner.setDeadline(call.controller, timeoutMs);
     if (call.callId === oneWayId) call.replied = true;
-    if (call.offered.streams) this.#streams.add(call, credit);
+    if (call.offered.streams) this.#addStream(call, credit);
   }
 
   #v1Connection(): V1Connection<ServerCall> {
@@ -328,8 +384,8 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
       {
         onReplied: (call) => this.#runner.release(call),
         onCannotReply: () => this.#owner.onCannotReply(),
-        onReplyEncoded: (bytes) => this.#replies.noteSize(bytes),
-        onReplyBroken: (call, error) => this.#replies.setBroken(call, error),
+        onReplyEncoded: (bytes) => this.#noteReplySize(bytes),
+        onReplyBroken: (call, error) => this.#setBroken(call, error),
       },
     );
     return this.#v1;
@@ -338,7 +394,10 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
   #reject(callId: number, error: RpcError, flags = 0): void {
     if (callId === v1Id) this.#v1Connection().reject();
     else if (callId === oneWayId) this.#context.onError(error, { peer: this.#peer, method: "" });
-    else this.#replies.reject(callId, error, flags);
+    else {
+      const ending = fitRejection(error, this.#replyLimits.maxHeaderBytes);
+      writeStatus(this.#connection.open(), callId, { ...ending, flags });
+    }
   }
 
   /** Rejects a call and records it in the statistics. */
@@ -346,9 +405,98 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     this.#runner.countRejected(offered, error);
     this.#reject(callId, error, flags);
   }
+
+  // --- streams
+
+  /** Returns the error that prevents opening a stream, or null. `credit` is the request's initial window. */
+  #checkStreamRequest(offered: RegisteredMethod, callId: number, credit: number): RpcError | null {
+    const { serviceName, name } = offered.method;
+    const method = `${serviceName}.${name}`;
+    if (callId === v1Id)
+      return new RpcError(RpcStatus.UNIMPLEMENTED, `${method} requires protocol v2`);
+    if (callId === oneWayId)
+      return new RpcError(
+        RpcStatus.INVALID_ARGUMENT,
+        `${method} is a streaming method and cannot be called one-way`,
+      );
+    return credit > maxStreamCredit ? creditOverflow() : null;
+  }
+
+  /** Sets up the stream of `call`. `credit` is the initial window for its replies. */
+  #addStream(call: ServerCall, credit: number): void {
+    const { callId, offered } = call;
+    const { method } = offered;
+    this.#streams.set(callId, call);
+    const grant = (bytes: number): void => {
+      if (!call.replied) writeReplyControl(this.#connection.open(), callId, replyCreditFlag, bytes);
+    };
+    const window = credit === 0 ? defaultStreamWindowBytes : credit;
+    call.stream = {
+      requests: streamsRequests(method) ? this.#createRequests(call, grant) : null,
+      replies: streamsReplies(method) ? new StreamSender(this, call, window) : null,
+    };
+  }
+
+  #createRequests(call: ServerCall, grant: (bytes: number) => void): IncomingRequests {
+    const { streamWindowBytes } = this.#context.options;
+    // Clients start with the default window, so grant any excess explicitly.
+    const window = new ReceiveWindow(Math.max(streamWindowBytes, defaultStreamWindowBytes));
+    const more = window.size - defaultStreamWindowBytes;
+    if (more > 0) grant(more);
+    return this.#runner.createRequests(call, {
+      receive: (bytes) => {
+        const cost = window.receive(bytes);
+        if (cost >= 0) return cost;
+        return new RpcError(RpcStatus.INVALID_ARGUMENT, "client exceeded its flow-control credit");
+      },
+      take: (cost) => {
+        const due = window.take(cost);
+        if (due > 0) grant(due);
+      },
+      checkDecoded: (bytes) => this.#runner.checkStreamBytes(bytes),
+    });
+  }
+
+  #removeStream(call: ServerCall): void {
+    // A misbehaving client may have reused the ID for another stream.
+    if (this.#streams.get(call.callId) === call) this.#streams.delete(call.callId);
+    const replies = call.stream?.replies;
+    if (replies) this.#backpressure.remove(replies);
+  }
+
+  /** Returns the open stream with this ID, or null. */
+  #findStream(callId: number): ServerCall | null {
+    return this.#streams.get(callId) ?? null;
+  }
+
+  hasCapacity(sender: DrainWaiter): boolean {
+    return this.#backpressure.canSend(sender);
+  }
+
+  sendMessage(call: ServerCall, message: unknown): number {
+    const { offered, callId } = call;
+    try {
+      this.sendHeaders(call, false);
+      const writer = this.#connection.open();
+      return offered.framer.write(writer, callId, noFields, message, this.#replyLimits, moreFlag);
+    } catch (error) {
+      this.#setBroken(call, error);
+      this.#runner.endEarly(call);
+      return -1;
+    }
+  }
+
+  onSourceEnded(call: ServerCall): void {
+    call.done(null);
+  }
 }
 
 function getCallId({ callId, flags }: RequestHeader): number {
   if (callId === 0) return v1Id;
   return (flags & notifyFlag) === 0 ? callId : oneWayId;
+}
+
+/** Creates the error for a client that grants more than `maxStreamCredit`. */
+function creditOverflow(): RpcError {
+  return new RpcError(RpcStatus.INVALID_ARGUMENT, `stream credit exceeds ${maxStreamCredit} bytes`);
 }

@@ -1,7 +1,6 @@
 import { join } from "node:path";
 import type { PeerIdentity } from "../peerIdentity.js";
-import { parseCertificates } from "./tlsCheck.js";
-import { TlsFiles, type TlsSource } from "./tlsFiles.js";
+import { parseCertificates, TlsFiles, type TlsSource } from "./tlsFiles.js";
 import type { ClientTlsOptions } from "./tlsOptions.js";
 import { readFileSync } from "node:fs";
 import { getErrorCode } from "../../lib/errors.js";

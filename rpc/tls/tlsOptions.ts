@@ -1,8 +1,7 @@
 import type { SecureVersion } from "node:tls";
 import type { OptionNames } from "../../lib/optionNames.js";
 import type { PeerIdentity } from "../peerIdentity.js";
-import { checkCredentials } from "./tlsCheck.js";
-import type { TlsCredentials, TlsSource } from "./tlsFiles.js";
+import { checkCredentials, type TlsCredentials, type TlsSource } from "./tlsFiles.js";
 
 /** The TLS options that clients and servers have in common. */
 export interface TlsOptions {

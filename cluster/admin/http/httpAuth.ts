@@ -1,6 +1,6 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { TLSSocket } from "node:tls";
-import { isLoopback } from "../../../lib/loopback.js";
+import { isLoopback } from "../../../lib/address.js";
 import { peerIdentity, type Principal } from "../../../rpc/peerIdentity.js";
 import { HttpError } from "../../../rpc/http/httpError.js";
 import { MprpcController, type CallOrigin } from "../../../rpc/mprpcController.js";

@@ -1,8 +1,7 @@
 import { counter, gauge, type MetricFamily } from "../../../cluster/admin/metrics.js";
-import { withDefaults } from "../../../cluster/admin/observer.js";
+import { withDefaults, type NodeStatus, type ServerStatus } from "../../../proto/nodeStatus.js";
 import type { Figure } from "../../../cluster/admin/apiTypes.js";
 import { replicated } from "../../../proto/limits.js";
-import type { NodeStatus, ServerStatus } from "../../../proto/nodeStatus.js";
 import type { FrontEndParts } from "../../requests/serviceParts.js";
 
 export function getStoreMetrics(server: FrontEndParts): MetricFamily[] {

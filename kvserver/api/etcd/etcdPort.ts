@@ -19,7 +19,6 @@ import { AuthService } from "./authService.js";
 import { Backend } from "./backend.js";
 import { ClusterService } from "./etcdClusterService.js";
 import { ElectionService, LockService } from "./lockServices.js";
-import { loadEtcdTls } from "./etcdTls.js";
 import { createHttpPages } from "./httpPages.js";
 import { httpRoutes } from "./httpRoutes.js";
 import { KvService } from "./kvService.js";
@@ -28,6 +27,9 @@ import { MaintenanceService } from "./etcdMaintenanceService.js";
 import { createEtcdAuthenticator, Tokens } from "./authTokens.js";
 import { WatchService } from "./watchService.js";
 import { wrapService } from "./wrapService.js";
+import { getErrorMessage } from "../../../lib/errors.js";
+import { checkCredentials } from "../../../rpc/tls/tlsFiles.js";
+import { TlsFiles, type ServerTlsOptions } from "../../../rpc/index.js";
 
 export interface EtcdPortConfig {
   readonly options: Partial<KvNodeOptions>;
@@ -128,4 +130,22 @@ export async function resolveEtcdAddress(
 function getEtcdPort(options: Partial<KvNodeOptions>, port: number): number {
   const { etcdPort } = { ...kvNodeDefaults, ...options };
   return etcdPort < 0 ? port + 2000 : etcdPort;
+}
+
+/**
+ * Returns the TLS options for the etcd port's own certificate; undefined without `etcdCertFile`. Its CA is trusted only on
+ * that port, so it can't issue a member's certificate.
+ * @throws ConfigError if a file is unreadable or invalid.
+ */
+export function loadEtcdTls(options: Partial<KvNodeOptions>): ServerTlsOptions | undefined {
+  const { etcdCertFile: cert, etcdKeyFile: key, etcdTrustedCaFile: ca } = options;
+  if (!cert) return undefined;
+  const files = new TlsFiles({ cert, key, ca: ca || undefined });
+  try {
+    checkCredentials(files.load(), files.paths);
+  } catch (cause) {
+    throw new ConfigError("etcd API", 0, getErrorMessage(cause), { cause });
+  }
+  // Client certificates are optional, because users can log in with a password instead.
+  return { credentials: files, requestCert: Boolean(ca), rejectUnauthorized: false };
 }

@@ -1,6 +1,7 @@
 import { DocumentCodec, type mprpc } from "../../../proto/index.js";
 import { isPrefixRange, prefixRange } from "../../../proto/keyValue.js";
 import { encodeMessage } from "../../../rpc/byteWriter.js";
+import { noBytes } from "../../../lib/bytes.js";
 
 /** See proto/access.proto. */
 export type AccessDocument = Omit<mprpc.access.v1.Document, "revision">;
@@ -38,3 +39,13 @@ export function withRangeGrants(role: Role, permissions: readonly RangeGrant[]):
     range_grants: permissions.filter((permission) => !isPrefixRange(permission)),
   };
 }
+
+/** The replicated users and roles. Immutable: every change replaces the whole record. */
+export interface AccessRecord {
+  /** Incremented on every change. 0 if users have never been configured. */
+  readonly revision: number;
+  /** An encoded `Document` (proto/access.proto), opaque to the state machine. */
+  readonly document: Uint8Array;
+}
+
+export const noAccessRecord: AccessRecord = Object.freeze({ revision: 0, document: noBytes });

@@ -13,7 +13,7 @@ describe.skipIf(chromiumPath === null)("on a non-loopback address, the admin UI"
   let address: string;
 
   beforeAll(async () => {
-    // Makes the node treat 127.0.0.1 as a non-loopback address. See lib/loopback.ts.
+    // Makes the node treat 127.0.0.1 as a non-loopback address. See lib/address.ts.
     vi.spyOn(BlockList.prototype, "check").mockReturnValue(false);
     const [adminPort] = await freePorts(1);
     address = `https://127.0.0.1:${adminPort}/`;

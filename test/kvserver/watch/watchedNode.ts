@@ -1,4 +1,4 @@
-import { noAccessRecord, type AccessRecord } from "../../../kvserver/state/users/accessRecord.js";
+import { noAccessRecord, type AccessRecord } from "../../../kvserver/state/users/accessDocument.js";
 import { SkipList } from "../../../kvserver/skipList.js";
 import { LeaseTable } from "../../../kvserver/state/leases.js";
 import { unrestrictedUser } from "../../../kvserver/state/users/users.js";

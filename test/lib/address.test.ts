@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { isLoopback, isLoopbackHost } from "../../lib/loopback.js";
+import { isLoopback, isLoopbackHost } from "../../lib/address.js";
 
 test("distinguishes loopback addresses from all others", () => {
   const inside = ["127.0.0.1", "127.255.0.9", "::1", "0:0:0:0:0:0:0:1", "::ffff:127.0.0.1"];
