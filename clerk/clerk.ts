@@ -16,7 +16,7 @@ import { MprpcChannel, type ChannelOptions } from "../rpc/mprpcChannel.js";
 import { rpcDefaults, resolveRpcOptions, type RpcOptions } from "../rpc/options.js";
 import { callOptionNames, type CallOptions } from "./calls/call.js";
 import { Calls, checkTimeout } from "./calls/calls.js";
-import { isOutsideCluster, KnownCluster } from "./calls/knownCluster.js";
+import { KnownCluster } from "./calls/knownCluster.js";
 import type { MemberList } from "./calls/memberList.js";
 import { NodeTable, type ClerkNode, type KnownNode } from "./calls/nodeTable.js";
 import type { ServerNode } from "./calls/serverNode.js";
@@ -344,8 +344,8 @@ export class Clerk extends Namespace {
     if (this.#calls.closing.aborted)
       return { id, address: stub.address, status: null, problem: "the Clerk is closed" };
     const result = await fetchStatus(stub, timeoutMs, probe);
-    if (this.#connectForStatus === null || !isOutsideCluster(result.problem ?? ""))
-      return { id, ...result };
+    const isOutside = result.reason === "wrongCluster" || result.reason === "noCluster";
+    if (this.#connectForStatus === null || !isOutside) return { id, ...result };
     const outsider = this.#connectForStatus(node);
     return {
       id,

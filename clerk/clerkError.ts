@@ -1,7 +1,7 @@
 import { formatValue } from "../lib/errors.js";
 import { checkOptionNames } from "../lib/optionNames.js";
 
-/** Error codes of the Clerk, with their message prefixes. The codes are stable. */
+/** Error codes of the Clerk, embedded nodes and replicas, with their message prefixes. The codes are stable. */
 export const clerkErrorCodes = {
   /** A key, value, option or node address is invalid. */
   INVALID_ARGUMENT: "invalid argument",
@@ -11,6 +11,8 @@ export const clerkErrorCodes = {
   TOO_LARGE: "too large",
   /** The store has reached its quota (`maxDataBytes`), or a node is low on memory. Deletes are still accepted. */
   STORE_FULL: "storage quota exceeded",
+  /** A CORRUPT alarm is active. Nothing was changed: repair the cluster, then disarm the alarm. */
+  CORRUPT: "the data is marked as corrupt",
   /** The request would visit more keys than the server allows. Nothing was changed: split it, or raise the setting. */
   TOO_MANY_KEYS: "request exceeds the server's maxKeysPerRequest",
   /** The results would exceed 16 MiB or the server's limit. Nothing was changed: read large ranges with `list`. */
@@ -31,8 +33,8 @@ export const clerkErrorCodes = {
   FUTURE_REVISION: "revision is in the future",
   /** The operation is unavailable in C++-compatible mode, at the current cluster version, or with a custom state machine. */
   NOT_SUPPORTED: "not supported by the cluster",
-  /** The queue already holds `maxQueuedCalls` calls. */
-  QUEUE_FULL: "call queue is full",
+  /** The queue already holds `maxQueuedCalls` calls, or too many calls are pending on a replica. */
+  OVERLOADED: "call queue is full",
   /** The user lacks the required permission, or the client has not authenticated. */
   PERMISSION_DENIED: "permission denied",
   /** The user does not exist, or the password is incorrect or has been revoked. */
@@ -50,10 +52,12 @@ export const clerkErrorCodes = {
   TIMEOUT: "deadline exceeded",
   /** The call's AbortSignal was aborted. */
   CANCELLED: "canceled by AbortSignal",
-  /** The Clerk was closed before or during the call. */
-  CLOSED: "the Clerk is closed",
+  /** The Clerk, node or replica was closed, or has failed, before or during the call. */
+  CLOSED: "closed",
   /** The session expired while the outcome of an earlier attempt was unknown, so the write can't be retried safely. */
   SESSION_EXPIRED: "session expired",
+  /** A replica has caught up from a snapshot that may contain the command. A snapshot holds no results. */
+  RESULT_LOST: "result lost",
 } as const;
 
 /** The values of `ClerkError.code`. `clerkErrorCodes` explains each. */
@@ -66,7 +70,7 @@ interface ClerkErrorDetails {
   readonly key?: string | undefined;
 }
 
-/** The error of a failed Clerk call. Match on `code`; messages may change in any release. */
+/** The error of a failed call to a Clerk, an embedded node or a replica. Match on `code`; messages may change in any release. */
 export class ClerkError extends Error {
   /** Identifies the class in logs and stack traces. */
   override readonly name = "ClerkError";

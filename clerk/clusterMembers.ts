@@ -8,7 +8,6 @@ import { RpcStatus } from "../rpc/status.js";
 import { callOptionNames, Call, type CallOptions } from "./calls/call.js";
 import { checkTimeout, type Calls } from "./calls/calls.js";
 import { readMembers, type ClusterMember, type MemberList } from "./calls/memberList.js";
-import { isWrongCluster } from "./calls/knownCluster.js";
 import type { KnownNode } from "./calls/nodeTable.js";
 import { getRemedy } from "./calls/outcome.js";
 import type { Attempt, AttemptFailure, ServerNode, NodeReply } from "./calls/serverNode.js";
@@ -178,9 +177,13 @@ export class ClusterMembers {
       stub.call(ClusterMethods.ListMembers, {}, timeoutMs, (reply, failure) => {
         if (reply === null) return reject(toClerkError(stub, failure!));
         const members = readMembers(reply);
-        const text = this.#calls.table.cluster.checkList(members, node);
-        if (text !== null)
-          return reject(toClerkError(stub, { status: RpcStatus.UNAVAILABLE, text, sent: true }));
+        const problem = this.#calls.table.cluster.checkList(members, node);
+        if (problem !== null) {
+          const { reason, message: text } = problem;
+          return reject(
+            toClerkError(stub, { status: RpcStatus.UNAVAILABLE, reason, text, sent: true }),
+          );
+        }
         this.#calls.updateMembers(node, members);
         resolve(members);
       });
@@ -268,7 +271,7 @@ function checkAddress(address: string): string {
 }
 
 function toClerkError({ address }: ServerNode, failure: AttemptFailure): ClerkError {
-  const remedy = isWrongCluster(failure) ? "WRONG_CLUSTER" : getRemedy(failure);
+  const remedy = failure.reason === "wrongCluster" ? "WRONG_CLUSTER" : getRemedy(failure);
   const code = remedy === "nextNode" || remedy === "wait" ? "UNREACHABLE" : remedy;
   return new ClerkError(code, `${address}: ${failure.text}`);
 }

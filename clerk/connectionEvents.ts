@@ -80,8 +80,7 @@ export class ConnectionMonitor {
       this.#isConnected = false;
       return this.#emit("disconnect", event);
     }
-    // Ignore numbers, such as durations, that vary between attempts.
-    const kind = `${event.address} ${error.message.replaceAll(/\d+/g, "")}`;
+    const kind = `${event.address} ${error.code} ${error.reason}`;
     if (this.#reported.has(kind) || this.#reported.size >= maxErrorsPerOutage) return;
     this.#reported.add(kind);
     this.#emit("connectionError", event);

@@ -26,7 +26,7 @@ export async function fetchStatus(
   if (cppRole !== undefined)
     return { address, status, problem: "C++ node: responds, but reports no status", cppRole };
   const problem = failure?.text ?? "the node uses protocol v1, which does not report status";
-  return { address, status, problem };
+  return { address, status, problem, reason: failure?.reason };
 }
 
 /** Infers a C++ node's role from a read, which only the leader can serve. Returns undefined if there is no response. */

@@ -18,6 +18,7 @@ import type { ClientTlsOptions } from "../rpc/index.js";
 import type { KnownCluster, Source } from "./calls/knownCluster.js";
 import { readMembers, type MemberList } from "./calls/memberList.js";
 import { checkOptions, ClerkError, invalidArgument } from "./clerkError.js";
+import { toRpcError, type Problem } from "../proto/problem.js";
 
 /** Login timeout. Allows for queueing, because a node verifies passwords serially. */
 export const loginTimeoutMs = 10_000;
@@ -143,8 +144,8 @@ async function fetchMembers(connection: ManagedConnection): Promise<MemberList> 
   }
 }
 
-function rejectIf(problem: string | null): void {
-  if (problem !== null) throw new RpcError(RpcStatus.UNAVAILABLE, problem);
+function rejectIf(problem: Problem | null): void {
+  if (problem !== null) throw toRpcError(RpcStatus.UNAVAILABLE, problem);
 }
 
 function loadSecret(secret: SharedSecret): ClientTlsOptions {

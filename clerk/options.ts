@@ -18,7 +18,7 @@ export const clerkDefaults = {
   maxBackoffMs: 250,
   /** Maximum number of calls that await a reply. Additional calls are queued in order. */
   maxCallsInFlight: 1024,
-  /** Maximum number of queued calls. Additional calls fail with QUEUE_FULL. */
+  /** Maximum number of queued calls. Additional calls fail with OVERLOADED. */
   maxQueuedCalls: 65_536,
 };
 

@@ -1,9 +1,4 @@
-import {
-  MaintenanceMethods,
-  KeyValueMethods,
-  kvServerRpcMethods,
-  FailureCodec,
-} from "../proto/index.js";
+import { MaintenanceMethods, KeyValueMethods, kvServerRpcMethods } from "../proto/index.js";
 import { toStatus, type ServerStatus } from "../proto/nodeStatus.js";
 import type {
   KeepAliveReply,
@@ -23,7 +18,6 @@ import {
 } from "../proto/keyValueCodecs.js";
 import { MessageStream } from "../rpc/messageStream.js";
 import { MprpcController } from "../rpc/mprpcController.js";
-import { findDetail } from "../rpc/errorDetail.js";
 import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "../rpc/service.js";
 import type {
   Attempt,
@@ -115,7 +109,7 @@ export class RaftServerRpcUtil implements ServerNode {
   openSession(clientId: Uint8Array, timeoutMs: number, done: AttemptDone<NodeReply>): Attempt {
     const request = { client_id: clientId };
     return this.call(KeyValueMethods.OpenSession, request, timeoutMs, (reply, failure) => {
-      this.rejectsSessions = failure?.store?.reason === "unsupported";
+      this.rejectsSessions = failure?.reason === "unsupported";
       done(reply, failure);
     });
   }
@@ -142,9 +136,8 @@ export class RaftServerRpcUtil implements ServerNode {
       this.#monitor?.onCallEnded(controller);
       if (reply !== null) return done(reply, null);
       const { status, sent } = controller;
-      const store =
-        controller.details.length > 0 ? findDetail(controller.error(), FailureCodec) : null;
-      return done(null, { status, text: controller.errorText(), sent, ...(store && { store }) });
+      const { message: text, reason } = controller.error();
+      return done(null, { status, text, reason, sent });
     });
     return controller;
   }

@@ -60,7 +60,7 @@ export class Updates {
       this.#waiting.set(name, [update]);
       void this.#drain(Uint8Array.from(key), name);
     } else if (waiting.length < this.#calls.options.maxQueuedCalls) waiting.push(update);
-    else throw new ClerkError("QUEUE_FULL", "too many queued updates for this key");
+    else throw new ClerkError("OVERLOADED", "too many queued updates for this key");
   }
 
   async #drain(key: Uint8Array, name: string): Promise<void> {

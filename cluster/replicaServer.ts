@@ -132,7 +132,7 @@ export abstract class ReplicaServer<
       isEmbedded: config.isEmbedded ?? false,
       startedMs: environment.now(),
       security: config.security ?? (() => unprotected),
-      waitingFor: config.waitingFor ?? (() => ""),
+      waitingFor: config.waitingFor ?? (() => undefined),
       load: () => this.load(),
       describeState: () => this.describeState(),
     });

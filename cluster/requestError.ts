@@ -7,6 +7,8 @@ const rejections = {
   /** The write does not fit in a log entry. */
   tooLarge: RpcStatus.INVALID_ARGUMENT,
   unauthenticated: RpcStatus.UNAUTHENTICATED,
+  /** No users exist yet, so only a client certificate grants access. */
+  noCertificate: RpcStatus.UNAUTHENTICATED,
   denied: RpcStatus.PERMISSION_DENIED,
   /** A rate limit or a queue is exhausted. A later attempt may succeed. */
   overloaded: RpcStatus.RESOURCE_EXHAUSTED,
@@ -48,11 +50,10 @@ const reasonsByStatus = new Map<RpcStatus, RequestErrorReason>([
 
 /** A failed request. Front ends map the `reason` to their own errors. */
 export class RequestError extends RpcError {
-  readonly reason: RequestErrorReason;
+  declare readonly reason: RequestErrorReason;
 
   private constructor(reason: RequestErrorReason, message: string, options?: ErrorOptions) {
-    super(statuses[reason], message, options);
-    this.reason = reason;
+    super(statuses[reason], message, { ...options, reason });
   }
 
   get mayHaveHappened(): boolean {
@@ -63,8 +64,11 @@ export class RequestError extends RpcError {
     return withoutStack(() => new RequestError(reason, message, options));
   }
 
-  /** For a failure that is known only by its status, such as that of a forwarded call. */
-  static fromStatus(status: RpcStatus, message: string): RequestError {
+  /** Restores the error of a forwarded call. An error of the RPC layer is classified by its status. */
+  static from({ status, reason, message }: RpcError): RequestError {
+    const known = reason as RequestErrorReason;
+    // "notLeader" would be about the other node, and would make this one redirect its client.
+    if (statuses[known] === status && known !== "notLeader") return RequestError.of(known, message);
     return RequestError.of(reasonsByStatus.get(status) ?? "internal", message);
   }
 }

@@ -9,7 +9,7 @@ export { StateDivergedError } from "../cluster/replica/stateChecks.js";
 export { ConfigError } from "../lib/configError.js";
 export type { Logger } from "../lib/logger.js";
 export { StorageError, storageErrorCodes, type StorageErrorCode } from "../lib/storageError.js";
-export { NodeClosedError, type NodeEvents } from "./nodeWorker.js";
+export { type NodeEvents } from "./nodeWorker.js";
 export type { EmbedOptions } from "./options.js";
 export {
   startNode,
@@ -17,7 +17,6 @@ export {
   type StartNodeOptions,
   type StoreSettings,
 } from "./startNode.js";
-export { ReplicaError, replicaErrorCodes, type ReplicaErrorCode } from "./machine/replicaError.js";
 export type { ReplicaCallOptions, ReplicaCalls } from "./machine/replicatedMachine.js";
 export type { SnapshotChunk, SnapshotData, StateMachine } from "./machine/stateMachine.js";
 export {

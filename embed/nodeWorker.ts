@@ -18,6 +18,7 @@ import {
 } from "./workerMessages.js";
 import { resolveOptions, type EmbedOptions } from "./options.js";
 import { createPortSocket } from "./portSocket.js";
+import { ClerkError } from "../clerk/clerkError.js";
 
 /** The events that an `EmbeddedNode` or a `Replica` emits, with their arguments. */
 export interface NodeEvents {
@@ -32,20 +33,9 @@ export interface NodeEvents {
   close: [];
 }
 
-/** A call was made on a node that has been closed or has failed. The failure, if any, is the `cause`. */
-export class NodeClosedError extends Error {
-  /** Identifies the class in logs and stack traces. */
-  override readonly name = "NodeClosedError";
-  /** The same code as that of a `ClerkError` or `ReplicaError` after closing. */
-  readonly code = "CLOSED";
-
-  /** @internal */
-  constructor(cause?: Error) {
-    super(
-      cause ? `the node has failed: ${cause.message}` : "the node is closed",
-      cause && { cause },
-    );
-  }
+function closedError(cause?: Error): ClerkError {
+  const text = cause ? `the node has failed: ${cause.message}` : "the node is closed";
+  return new ClerkError("CLOSED", text, { cause });
 }
 
 interface Pending {
@@ -154,7 +144,7 @@ export class NodeWorker extends EventEmitter<NodeEvents> {
    * Resolves once this node has reached a leader, has caught up with it, and votes (unless it is meant to stay a
    * learner). From then on, a rolling deployment can restart the next instance. There is no timeout: the first instance
    * of a new cluster waits for all others, so their start must not depend on this promise.
-   * @throws NodeClosedError if the node is closed or fails first.
+   * @throws ClerkError CLOSED if the node is closed or fails first.
    */
   ready(): Promise<void> {
     if (this.#closing !== null || this.#hasExited) this.#ready = null;
@@ -163,7 +153,7 @@ export class NodeWorker extends EventEmitter<NodeEvents> {
 
   /**
    * Returns the status of each member, ordered by ID, as in `mprpc status`.
-   * @throws NodeClosedError
+   * @throws ClerkError CLOSED
    */
   status(): Promise<NodeStatus[]> {
     return this.call("status", {});
@@ -203,7 +193,7 @@ export class NodeWorker extends EventEmitter<NodeEvents> {
     ...args: Parameters<WorkerMethods[Name]>
   ): ReturnType<WorkerMethods[Name]> {
     return new Promise((resolve, reject) => {
-      if (this.#closing !== null || this.#hasExited) throw new NodeClosedError(this.#failure);
+      if (this.#closing !== null || this.#hasExited) throw closedError(this.#failure);
       const id = this.#nextCallId++;
       this.#calls.set(id, { resolve, reject });
       this.#post({ type: "call", id, method, args });
@@ -263,7 +253,7 @@ export class NodeWorker extends EventEmitter<NodeEvents> {
       this.#failure ??= new Error("the node's worker thread exited unexpectedly");
       this.#closing = this.closeClients(this.#failure);
     }
-    for (const call of this.#calls.values()) call.reject(new NodeClosedError(this.#failure));
+    for (const call of this.#calls.values()) call.reject(closedError(this.#failure));
     this.#calls.clear();
     if (this.#starting !== null) return this.#starting.reject(this.#failure ?? signal?.reason);
     // Listeners run on their own stack, so that an exception in one can't reject `close`.

@@ -1,6 +1,6 @@
 import type { Socket } from "node:net";
 import { checkStatusOptions, Clerk, type NodeStatus, type StatusOptions } from "../clerk/clerk.js";
-import { ClerkError, invalidArgument } from "../clerk/clerkError.js";
+import { invalidArgument } from "../clerk/clerkError.js";
 import { loginTimeoutMs, type Login } from "../clerk/login.js";
 import { NodeChannels } from "../clerk/nodeChannels.js";
 import { clerkDefaults, type ClerkOptions } from "../clerk/options.js";
@@ -11,7 +11,7 @@ import { AccessMethods } from "../proto/index.js";
 import type { ChannelCredentials } from "../rpc/authentication.js";
 import { callUnary } from "../rpc/stub.js";
 import { MprpcChannel } from "../rpc/mprpcChannel.js";
-import { NodeWorker, type NodeClosedError } from "./nodeWorker.js";
+import { NodeWorker } from "./nodeWorker.js";
 import { checkOptions, embedOptionNames, type EmbedOptions } from "./options.js";
 import { localRpcOptions } from "./portSocket.js";
 
@@ -135,9 +135,7 @@ class LocalClerk extends Clerk {
   /** The node queries its peers, because this Clerk has no credentials for them. */
   override async status(options: StatusOptions = {}): Promise<NodeStatus[]> {
     checkStatusOptions(options);
-    const statuses = await this.#node.status(options).catch((cause: NodeClosedError) => {
-      throw new ClerkError("CLOSED", cause.message, { cause });
-    });
+    const statuses = await this.#node.status(options);
     if (statuses.length > 0) return statuses;
     throw invalidArgument(`node ${options.node} is not a member of the cluster`);
   }

@@ -24,6 +24,11 @@ export function asError(thrown: unknown): Error {
   return isError(thrown) ? thrown : new Error(String(thrown));
 }
 
+/** Creates an error with a `code`, like those of Node.js. */
+export function codedError(code: string | undefined, message: string, cause?: unknown): Error {
+  return Object.assign(new Error(message, { cause }), { code });
+}
+
 /** Returns a system error's code, such as `ENOENT`, or the message of any other error. */
 export function getErrorCode(thrown: unknown): string {
   const code = isError(thrown) && "code" in thrown ? thrown.code : undefined;

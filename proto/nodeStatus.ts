@@ -60,6 +60,8 @@ export interface NodeStatus {
   readonly status: ServerStatus | null;
   /** The error message if `status` is null. */
   readonly problem: string | null;
+  /** The `RpcError.reason` of `problem`, such as "wrongCluster" or "ECONNREFUSED". */
+  readonly reason?: string | undefined;
   /** Set if a probe identified a C++ node, which has no Status method. "follower" includes candidates. */
   readonly cppRole?: "leader" | "follower";
   /** How far the node's clock is from the caller's. Absent if the node has not reported its time. */

@@ -369,7 +369,7 @@ export class Raft {
   }
 
   /** See `RaftPeer.probe`. Undefined for this node, and for a peer that can't be probed. @internal */
-  probe(member: number): Promise<string> | undefined {
+  probe(member: number): Promise<Error | null> | undefined {
     return this.#peers.get(member)?.probe?.(this.#me);
   }
 

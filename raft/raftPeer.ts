@@ -50,11 +50,11 @@ export interface RaftPeer {
    */
   ReadIndex?(from: number, term: number, done: (index: number) => void): void;
   /**
-   * Checks that the peer is responsive. Resolves to "" on success or to an error message. Never rejects.
+   * Checks that the peer is responsive. Resolves to null on success, or to the error. Never rejects.
    * @param from the ID of the requesting node.
    * @internal
    */
-  probe?(from: number): Promise<string>;
+  probe?(from: number): Promise<Error | null>;
   /** Opens any missing connections immediately, skipping the reconnect backoff. @internal */
   connectNow?(): void;
   /** Closes and reopens all connections, which forces the peer to reauthenticate. @internal */

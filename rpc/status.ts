@@ -1,3 +1,5 @@
+import { decodeErrorInfo, encodeErrorInfo, errorInfoType } from "./errorInfo.js";
+
 /** Call status codes. Names and numbers match gRPC's. */
 export const RpcStatus = {
   /** The call succeeded. */
@@ -72,6 +74,10 @@ export interface CallStatus {
 
 /** The `cause` of an `RpcError`, which stays in this process, and the details that are sent to the client. */
 export interface RpcErrorOptions extends ErrorOptions {
+  /** A stable identifier of the cause, such as "soldOut". It is sent as a `google.rpc.ErrorInfo` detail. */
+  readonly reason?: string | undefined;
+  /** Values that go with `reason`, such as the ID of the item. Default: none. */
+  readonly context?: Readonly<Record<string, string>>;
   /** Machine-readable messages, created with `detail`. Default: none. */
   readonly details?: readonly ErrorDetail[];
 }
@@ -82,6 +88,13 @@ export class RpcError extends Error {
   readonly status: RpcStatus;
   /** The name of `status`. */
   readonly code: RpcStatusName;
+  /**
+   * Identifies the cause more precisely than `code`. Without one of its own, an error has that of its `cause`, or
+   * the cause's Node.js error code, such as "ECONNREFUSED". Such a reason stays in this process.
+   */
+  readonly reason: string | undefined;
+  /** The values that go with `reason`. */
+  readonly context: Readonly<Record<string, string>>;
   /** Messages attached by the handler. Those that do not fit in the reply header are dropped. */
   readonly details: readonly ErrorDetail[];
 
@@ -91,8 +104,24 @@ export class RpcError extends Error {
     this.name = "RpcError";
     this.status = status;
     this.code = statusName(status);
-    this.details = options.details ?? noDetails;
+    const { reason, context = {}, details = noDetails, cause } = options;
+    const own = reason === undefined ? undefined : { reason, context };
+    const received = details.find(({ type }) => type === errorInfoType);
+    const inherited = cause instanceof RpcError ? cause : undefined;
+    const info = own ?? (received && decodeErrorInfo(received.value)) ?? inherited;
+    this.reason = info?.reason ?? getReason(cause);
+    this.context = info?.context ?? {};
+    this.details = own
+      ? [{ type: errorInfoType, value: encodeErrorInfo(own) }, ...details]
+      : details;
   }
+}
+
+/** Returns the reason of an `RpcError`, or the `code` of another error. */
+export function getReason(error: unknown): string | undefined {
+  if (error instanceof RpcError) return error.reason;
+  const { code } = Object(error) as { code?: unknown };
+  return typeof code === "string" ? code : undefined;
 }
 
 /**

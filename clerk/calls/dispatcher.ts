@@ -79,7 +79,7 @@ export class Dispatcher {
     this.#queue.add(call);
     this.#pump();
     if (this.#queue.size > this.#options.maxQueuedCalls && !call.settled && !call.inFlight) {
-      this.#fail(call, "QUEUE_FULL");
+      this.#fail(call, "OVERLOADED");
     }
   }
 

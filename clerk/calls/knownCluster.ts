@@ -2,19 +2,7 @@ import { haveSameLineage } from "../../lib/clusterId.js";
 import type { ManagedConnection } from "../../rpc/authentication.js";
 import { getCertificateNodeIds } from "../../rpc/tls/tlsDirectory.js";
 import type { MemberList } from "./memberList.js";
-
-/** Failures reach the Clerk's retry logic as text, which these phrases identify. */
-const wrongClusterText = "the node belongs to cluster";
-const noClusterText = "the node does not belong to a cluster yet";
-
-export function isWrongCluster({ text }: { readonly text: string }): boolean {
-  return text.includes(wrongClusterText);
-}
-
-/** Returns true for the failure of a node that belongs to another cluster, or to none. */
-export function isOutsideCluster(text: string): boolean {
-  return isWrongCluster({ text }) || text.includes(noClusterText);
-}
+import type { Problem } from "../../proto/problem.js";
 
 /** The node at the other end of a connection. Its ID is -1 if it is only a seed. */
 export interface Source {
@@ -51,10 +39,12 @@ export class KnownCluster {
     return this.#id;
   }
 
-  /** Returns an error message if the server's certificate is revoked; otherwise null. */
-  checkCertificate({ identity }: ManagedConnection): string | null {
+  /** Returns the problem if the server's certificate is revoked; otherwise null. */
+  checkCertificate({ identity }: ManagedConnection): Problem | null {
     const id = getCertificateNodeIds(identity).find((each) => this.#revoked.has(each));
-    return id === undefined ? null : `certificate ${id} is revoked: the node has been removed`;
+    return id === undefined
+      ? null
+      : { reason: "revoked", message: `certificate ${id} is revoked: the node has been removed` };
   }
 
   /** Called when no member responds. */
@@ -62,21 +52,32 @@ export class KnownCluster {
     this.#isAvailable = false;
   }
 
-  /** Returns an error message if `node`, which sent `list`, is not in this cluster or a later restore; otherwise null. */
+  /** Returns the problem if `node`, which sent `list`, is not in this cluster or a later restore; otherwise null. */
   checkList(
     { clusterId, generation }: Pick<MemberList, "clusterId" | "generation">,
     node?: Source,
-  ): string | null {
+  ): Problem | null {
     const known = this.#id;
     if (known === undefined || clusterId === known) return null;
-    if (clusterId === undefined) return noClusterText;
-    const problem = `${wrongClusterText} ${clusterId}, but this client`;
-    if (this.#isPinned) return `${problem} is configured with clusterId=${known}`;
-    if (!haveSameLineage(clusterId, known)) return `${problem} uses the unrelated cluster ${known}`;
+    if (clusterId === undefined)
+      return { reason: "noCluster", message: "the node does not belong to a cluster yet" };
+    const problem = `the node belongs to cluster ${clusterId}, but this client`;
+    if (this.#isPinned)
+      return {
+        reason: "wrongCluster",
+        message: `${problem} is configured with clusterId=${known}`,
+      };
+    if (!haveSameLineage(clusterId, known))
+      return { reason: "wrongCluster", message: `${problem} uses the unrelated cluster ${known}` };
     // A restore on a machine that is not a member, next to a working cluster, is a rehearsal and not a successor.
     if (this.#isAvailable && node?.id === -1)
-      return `${problem} uses ${known}, which is still running`;
-    return generation > this.#generation ? null : `${problem} uses the later restore ${known}`;
+      return {
+        reason: "wrongCluster",
+        message: `${problem} uses ${known}, which is still running`,
+      };
+    return generation > this.#generation
+      ? null
+      : { reason: "wrongCluster", message: `${problem} uses the later restore ${known}` };
   }
 
   /** Learns from a list that `node` sent over an accepted connection. Ignores it and returns false if it is foreign. */
@@ -111,8 +112,8 @@ export class KnownCluster {
     for (const connection of Array.from(this.#connections.keys())) {
       const problem = isRestored
         ? `the cluster has been restored as ${this.#id}`
-        : this.checkCertificate(connection);
-      if (problem !== null) connection.close(problem);
+        : this.checkCertificate(connection)?.message;
+      if (problem !== undefined) connection.close(problem);
     }
   }
 }

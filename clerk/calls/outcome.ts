@@ -40,19 +40,21 @@ const permanentErrors: ReadonlyMap<RpcStatus, ClerkErrorCode> = new Map([
   [RpcStatus.FAILED_PRECONDITION, "NOT_SUPPORTED"],
 ]);
 
-/** The RPC layer sends no error details, so its size limits are told from overload by the setting that they name. */
-const rpcSizeLimit = /max(Request|Reply|Header)Bytes/;
+/** The reasons that say more than their status does. */
+const codesByReason = new Map<string | undefined, ClerkErrorCode>([
+  ["tooLarge", "TOO_LARGE"],
+  ["replyTooLarge", "TOO_LARGE"],
+  ["storageFull", "STORE_FULL"],
+  ["corrupt", "CORRUPT"],
+]);
 
-export function mayHaveExecuted({ sent, status, text, store }: AttemptFailure): boolean {
-  if (store !== undefined) return sent && store.may_have_happened;
-  // An oversized reply implies that the request was executed.
-  const isReplyTooLarge = status === RpcStatus.RESOURCE_EXHAUSTED && text.includes("maxReplyBytes");
-  return sent && (!notExecuted.has(status) || isReplyTooLarge);
+export function mayHaveExecuted({ sent, status, reason }: AttemptFailure): boolean {
+  return sent && (!notExecuted.has(status) || reason === "replyTooLarge");
 }
 
-export function getRemedy({ status, text, store }: AttemptFailure): Remedy {
-  if (store?.reason === "tooLarge") return "TOO_LARGE";
-  if (store?.reason === "storageFull") return "STORE_FULL";
-  if (status !== RpcStatus.RESOURCE_EXHAUSTED) return permanentErrors.get(status) ?? "nextNode";
-  return store === undefined && rpcSizeLimit.test(text) ? "TOO_LARGE" : "wait";
+export function getRemedy({ status, reason }: AttemptFailure): Remedy {
+  // A failed connection may have the reason of another call, such as a login.
+  if (status === RpcStatus.UNAVAILABLE) return "nextNode";
+  const retry = status === RpcStatus.RESOURCE_EXHAUSTED ? "wait" : "nextNode";
+  return codesByReason.get(reason) ?? permanentErrors.get(status) ?? retry;
 }

@@ -8,7 +8,6 @@ import type { ClerkEnvironment } from "../../lib/environment.js";
 import { PlainCalls } from "../cpp/plainCalls.js";
 import { isTooLargeForV1 } from "../cpp/v1.js";
 import type { ClerkErrorCode } from "../clerkError.js";
-import { isWrongCluster } from "./knownCluster.js";
 import { LeaderTracker } from "./leaderTracker.js";
 import type { MemberList } from "./memberList.js";
 import { Membership } from "./memberRefresh.js";
@@ -405,7 +404,8 @@ export class Attempts {
     call.failedNode = call.node;
     call.lastFailure = failure;
     if (failure.sent) call.reached = true;
-    if (isWrongCluster(failure)) (call.foreignNodes ??= new Map()).set(call.node!, failure);
+    if (failure.reason === "wrongCluster")
+      (call.foreignNodes ??= new Map()).set(call.node!, failure);
     else call.foreignNodes?.delete(call.node!);
   }
 

@@ -50,10 +50,10 @@ export interface AttemptFailure {
   /** Never OK. */
   readonly status: RpcStatus;
   readonly text: string;
+  /** See `RpcError.reason`. */
+  readonly reason?: string | undefined;
   /** False guarantees that the request never left this process. */
   readonly sent: boolean;
-  /** Set if the error comes from the store rather than the RPC layer. See `Failure` in keyValue.proto. */
-  readonly store?: { readonly reason: string; readonly may_have_happened: boolean };
 }
 
 /** Called exactly once, and never synchronously. */

@@ -3,6 +3,7 @@ import { measureClock, toStatus, withDefaults, type NodeStatus } from "../../pro
 import type { ReplicaServer } from "../replicaServer.js";
 import { probeLinks, requestStatus } from "../status/probeLinks.js";
 import { Reachability } from "./diagnosis/reachability.js";
+import { getReason } from "../../rpc/status.js";
 
 export type ObserverConfig = Pick<ReplicaServer, "raft" | "status">;
 
@@ -53,6 +54,6 @@ async function fetchStatus(
         : toStatus(await requestStatus(raft, id, via));
     return { id, address, status, problem: null, ...measureClock(status, sentMs) };
   } catch (error) {
-    return { id, address, status: null, problem: getErrorMessage(error) };
+    return { id, address, status: null, problem: getErrorMessage(error), reason: getReason(error) };
   }
 }

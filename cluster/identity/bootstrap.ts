@@ -12,6 +12,7 @@ import { createClusterId } from "../../lib/clusterId.js";
 import { nativeVersion, findMember, type Member, type Members } from "../../raft/core/index.js";
 import { isRevoked, type Peer } from "../../raft/handshake/peerDirectory.js";
 import { createSecret } from "../../lib/secrets.js";
+import type { Problem } from "../../proto/problem.js";
 
 /**
  * When a node may create a cluster: once it has reached "all" listed peers, a "majority" of them (`--new-cluster`), or
@@ -65,13 +66,13 @@ export function withIdentities(
 }
 
 /** Returns the cluster that this node belongs to from now on, or what it is waiting for. */
-export function chooseCluster(situation: Situation): Members | string {
+export function chooseCluster(situation: Situation): Members | Problem {
   const existing = situation.reports.filter(({ peer }) => peer.clusterId !== undefined);
   if (existing.length > 0) return findOwnCluster(situation, existing);
   return findObstacle(situation) ?? createCluster(situation.listed);
 }
 
-function findOwnCluster({ self, clusterId }: Situation, all: readonly Report[]): Members | string {
+function findOwnCluster({ self, clusterId }: Situation, all: readonly Report[]): Members | Problem {
   const dialed = all.filter(({ isDialed }) => isDialed);
   // A dialed peer may be outdated, or removed without knowing it, so the members that it lists count too.
   const isListed = ({ peer }: Report): boolean =>
@@ -103,7 +104,10 @@ function findOwnCluster({ self, clusterId }: Situation, all: readonly Report[]):
   const next = isKnown
     ? `waiting for its leader to admit this node${self.isCppCompatible ? ", which requires --rebuild unless the cluster is migrating right now" : " at its recorded address"}`
     : `node ${self.id} is not one of its members: add it with "mprpc server --join" (an embedded node joins by itself)`;
-  return `found an existing cluster (${[...new Set(names)].sort().join(", ")}): ${next}`;
+  return {
+    reason: isKnown ? "awaitingAdmission" : "notMember",
+    message: `found an existing cluster (${[...new Set(names)].sort().join(", ")}): ${next}`,
+  };
 }
 
 /** Keys are free, so nodes are told apart by their certificates or, if they have none, by their IDs. */
@@ -116,25 +120,37 @@ function countNodes(reports: readonly Report[]): number {
 }
 
 /** Returns null if this node may create the cluster now. */
-function findObstacle({ self, mode, listed, reports, waitedMs }: Situation): string | null {
-  if (mode === "never") return "waiting for a member of an existing cluster";
+function findObstacle({ self, mode, listed, reports, waitedMs }: Situation): Problem | null {
+  if (mode === "never")
+    return { reason: "awaitingAdmission", message: "waiting for a member of an existing cluster" };
   const founders = listed.members.filter(({ publicKey }) => publicKey !== undefined);
   const missing = listed.members.filter((member) => !founders.includes(member));
   const isEnough = mode === "majority" ? founders.length > missing.length : missing.length === 0;
   for (const { id, publicKey } of founders) {
     if (id === self.id) continue;
     const report = reports.find(({ peer }) => peer.publicKey === publicKey);
-    if (report === undefined) return `waiting for node ${id}`;
+    if (report === undefined)
+      return { reason: "awaitingFounders", message: `waiting for node ${id}` };
     const problem = findDisagreement(report, self, listed, isEnough);
     if (problem !== null) return problem;
   }
-  if (!isEnough) return `waiting for ${formatNodes(missing)} to bootstrap a new cluster`;
+  if (!isEnough)
+    return {
+      reason: "awaitingFounders",
+      message: `waiting for ${formatNodes(missing)} to bootstrap a new cluster`,
+    };
   const certificates = founders.flatMap(({ certificateId }) => certificateId ?? []);
   if (new Set(certificates).size < certificates.length)
-    return "two nodes have the same certificate: give each node its own";
+    return {
+      reason: "duplicateCertificate",
+      message: "two nodes have the same certificate: give each node its own",
+    };
   const [{ id: first } = self] = founders;
   if (first === self.id && waitedMs >= first * precedenceMs) return null;
-  return `waiting for node ${first} to bootstrap a new cluster`;
+  return {
+    reason: "awaitingFounders",
+    message: `waiting for node ${first} to bootstrap a new cluster`,
+  };
 }
 
 /** @param comparesKeys whether the peer must also have reached the same nodes. */
@@ -143,21 +159,35 @@ function findDisagreement(
   self: Situation["self"],
   listed: Members,
   comparesKeys: boolean,
-): string | null {
-  if (peer.knownVersion < nativeVersion) return `node ${peer.id} runs with commandCodec=boost`;
-  if (members === null) return `node ${peer.id} is waiting for an existing cluster`;
+): Problem | null {
+  if (peer.knownVersion < nativeVersion)
+    return { reason: "migrating", message: `node ${peer.id} runs with commandCodec=boost` };
+  if (members === null)
+    return {
+      reason: "awaitingAdmission",
+      message: `node ${peer.id} is waiting for an existing cluster`,
+    };
   // An empty node would vote for any log, so it has to catch up before a migrated cluster gets its ID.
   if (peer.isCppCompatible !== self.isCppCompatible)
-    return `only one of nodes ${self.id} and ${peer.id} has data: run the other one with commandCodec=boost until it has caught up`;
+    return {
+      reason: "migrating",
+      message: `only one of nodes ${self.id} and ${peer.id} has data: run the other one with commandCodec=boost until it has caught up`,
+    };
   const [ours, theirs] = [formatNodes(listed.members), formatNodes(members.members)];
   if (ours !== theirs)
-    return `the initial member lists differ: node ${self.id} lists ${ours}, node ${peer.id} lists ${theirs}`;
+    return {
+      reason: "configMismatch",
+      message: `the initial member lists differ: node ${self.id} lists ${ours}, node ${peer.id} lists ${theirs}`,
+    };
   // Keys are compared instead of addresses, because nodes may know each other under different names.
   const other = listed.members.find(
     ({ publicKey }, at) => publicKey !== undefined && publicKey !== members.members[at]!.publicKey,
   );
   if (other === undefined || !comparesKeys) return null;
-  return `node ${peer.id} has not reached the same node ${other.id} as this node: check that all machines have the same config file or peers option`;
+  return {
+    reason: "configMismatch",
+    message: `node ${peer.id} has not reached the same node ${other.id} as this node: check that all machines have the same config file or peers option`,
+  };
 }
 
 function formatNodes(members: readonly Member[]): string {

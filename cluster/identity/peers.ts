@@ -29,6 +29,7 @@ import type { MemberState } from "./memberFile.js";
 import { NodeHandshake } from "../../raft/handshake/nodeHandshake.js";
 import type { Contact, Introduction } from "../../raft/handshake/nodeHello.js";
 import { isRevoked, PeerDirectory, type Peer } from "../../raft/handshake/peerDirectory.js";
+import type { Problem } from "../../proto/problem.js";
 
 /** Probe intervals, which double with each round: without a cluster, and in a cluster without a leader. */
 const withoutCluster = { minMs: 50, maxMs: 1_000 };
@@ -95,7 +96,7 @@ export class Peers {
   #startedAt = 0;
   /** The latest reason for waiting, which is reported once it has lasted for `patienceMs`. */
   #obstacle = { text: "", since: 0 };
-  #waitingFor = "";
+  #waitingFor: Problem | undefined;
   #probeTimer: Timer | undefined;
   #updateTimer: Timer | undefined;
 
@@ -121,9 +122,9 @@ export class Peers {
     return this.#config.options.tls;
   }
 
-  /** What this node is waiting for while it has no cluster; otherwise empty. */
-  get waitingFor(): string {
-    return this.directory.clusterId === undefined ? this.#waitingFor : "";
+  /** What this node is waiting for while it has no cluster. */
+  get waitingFor(): Problem | undefined {
+    return this.directory.clusterId === undefined ? this.#waitingFor : undefined;
   }
 
   /** Implements `RaftConfig.connect`. Raft closes the stub when the peer is removed from the cluster. */
@@ -428,11 +429,13 @@ export class Peers {
       this.#freshReports,
     ];
     const choice = chooseCluster({ self, mode, clusterId, listed, reports, waitedMs });
-    if (typeof choice !== "string") return void this.#adopt(choice);
-    if (choice !== this.#obstacle.text) this.#obstacle = { text: choice, since: waitedMs };
-    if (choice === this.#waitingFor || waitedMs < this.#obstacle.since + patienceMs) return;
+    if ("members" in choice) return void this.#adopt(choice);
+    const { message } = choice;
+    if (message !== this.#obstacle.text) this.#obstacle = { text: message, since: waitedMs };
+    if (message === this.#waitingFor?.message || waitedMs < this.#obstacle.since + patienceMs)
+      return;
     this.#waitingFor = choice;
-    log[self.isCppCompatible ? "info" : "warn"]({ node: self.id }, choice);
+    log[self.isCppCompatible ? "info" : "warn"]({ node: self.id }, message);
   }
 
   /** The cluster ID is durable before any peer sees it. */

@@ -25,6 +25,7 @@ import { platform } from "../../lib/platform.js";
 import { reportRecovery } from "./recoveryReport.js";
 import { RemovedError } from "./removedError.js";
 import { nativePeerMode, type PeerMode } from "./peerMode.js";
+import type { Problem } from "../../proto/problem.js";
 
 /** How long a removed node keeps serving the member list to connected clients before it exits. */
 const removedNodeDrainMs = 8_000;
@@ -140,8 +141,8 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       isEmbedded: config.isEmbedded ?? false,
       security: () => security.status(),
       // A node in C++-compatible mode serves without a cluster ID.
-      waitingFor: (): string =>
-        node.#peers?.directory.isCppCompatible === false ? node.#peers.waitingFor : "",
+      waitingFor: (): Problem | undefined =>
+        node.#peers?.directory.isCppCompatible === false ? node.#peers.waitingFor : undefined,
     });
     const tls = security.serverTls;
     const provider = new RpcProvider({

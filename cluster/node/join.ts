@@ -239,7 +239,7 @@ async function addToCluster(
   // A seed that fails these checks is skipped, because it may be a stale address.
   const onPeer = ({ clusterId, certificateId = "" }: Peer): void => {
     const expected = settings.node.clusterId;
-    if (readRevocationList().has(certificateId)) skip(describeRevocation(certificateId));
+    if (readRevocationList().has(certificateId)) skip(describeRevocation(certificateId).message);
     if (expected && clusterId !== expected) skip(`the node is not in cluster ${expected}`);
   };
   const handshake = new NodeHandshake({

@@ -9,8 +9,10 @@ export async function probeLinks(
   raft: Raft,
 ): Promise<mprpc.maintenance.v1.LinkStatus.$Properties[]> {
   const links = raft.members.members.map(async ({ id }) => {
-    const problem = await raft.probe(id);
-    return problem === undefined ? [] : [{ nodeId: id, problem }];
+    const error = await raft.probe(id);
+    if (error === undefined) return [];
+    const { reason = "", context = {} } = error instanceof RpcError ? error : {};
+    return [{ nodeId: id, problem: error?.message ?? "", reason, context }];
   });
   return (await Promise.all(links)).flat();
 }

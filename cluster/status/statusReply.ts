@@ -8,6 +8,7 @@ import type { StatusDetail } from "../accessPolicy.js";
 import type { ReplicaParts } from "../replica/replicaParts.js";
 import { probeLinks, requestStatus } from "./probeLinks.js";
 import type { LoadReport } from "./loadMeter.js";
+import type { Problem } from "../../proto/problem.js";
 
 type Reply = mprpc.maintenance.v1.StatusReply.$Properties;
 
@@ -31,7 +32,7 @@ export interface NodeReports {
   /** Returns the port's TLS state. */
   readonly security: () => PortSecurity;
   /** Returns why the node does not belong to a cluster yet: see `StatusReply.waitingFor`. */
-  readonly waitingFor: () => string;
+  readonly waitingFor: () => Problem | undefined;
   /** Returns recent load metrics, or null if load is not being measured. */
   readonly load: () => LoadReport | null;
   /** Returns the fields that describe the state and its backups. */
@@ -113,7 +114,8 @@ export function fullStatus(parts: ReplicaParts, reports: NodeReports): Reply {
     differingNodes: [...checks.differing],
     directory: path.resolve(directory),
     load: reports.load(),
-    waitingFor: reports.waitingFor(),
+    waitingFor: reports.waitingFor()?.message ?? "",
+    waitingReason: reports.waitingFor()?.reason ?? "",
     loading: parts.state.loading,
     joining: raft.isJoining,
     peers: state.followers.map((follower) => ({

@@ -7,14 +7,14 @@ import { formatValue, getErrorMessage } from "../../lib/errors.js";
 import { checkOptionNames, type OptionNames } from "../../lib/optionNames.js";
 import { toPostable, type CustomMachine } from "./machineLink.js";
 import { MachineRunner, toBytes } from "./machineRunner.js";
-import { ReplicaError, type ReplicaErrorCode } from "./replicaError.js";
+import { ClerkError, type ClerkErrorCode } from "../../clerk/clerkError.js";
 import type { StateMachine } from "./stateMachine.js";
 
 /** The deadline and cancellation of `propose` or `readBarrier`. */
 export interface ReplicaCallOptions {
   /** Deadline in ms, including elections and retries. Above 0; `Infinity` disables it. Default: 30,000. */
   readonly timeoutMs?: number | undefined;
-  /** Aborting it fails the call with ABORTED. A command may still be applied: see `ReplicaError.mayHaveHappened`. */
+  /** Aborting it fails the call with CANCELLED. A command may still be applied: see `ClerkError.mayHaveHappened`. */
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -24,14 +24,14 @@ export interface ReplicaCalls<Command, Result> {
    * Replicates a command, and resolves to what this replica's `apply` returned for it. The command is then durable on a
    * majority. It is retried across leader changes, and applied exactly once. Concurrent commands are unordered.
    * @param command at most 4 MiB when encoded. `apply` receives a decoded copy.
-   * @throws the error that `apply` threw, or a `ReplicaError`: see its `mayHaveHappened`.
+   * @throws the error that `apply` threw, or a `ClerkError`: see its `mayHaveHappened`.
    */
   propose(command: Command, options?: ReplicaCallOptions): Promise<Result>;
 
   /**
    * Resolves once the local state includes every command whose `propose` had resolved, on any replica, before this call.
    * Reading the state right then, before any other `await`, is linearizable. Writes nothing to the log (Raft dissertation §6.4).
-   * @throws ReplicaError
+   * @throws ClerkError
    */
   readBarrier(options?: ReplicaCallOptions): Promise<void>;
 }
@@ -87,7 +87,7 @@ export class ReplicatedMachine<Command, Result> implements ReplicaCalls<Command,
     const outcomes = {
       resolve: (id: number, result: unknown) => this.#take(id)?.resolve(result),
       reject: (id: number, error: unknown) => this.#take(id)?.reject(error),
-      fail: (id: number, code: ReplicaErrorCode, text: string) => this.#fail(id, code, text),
+      fail: (id: number, code: ClerkErrorCode, text: string) => this.#fail(id, code, text),
     };
     this.#runner = new MachineRunner(port1, this.custom, machine, codec, outcomes, (error) => {
       this.close(error);
@@ -146,11 +146,11 @@ export class ReplicatedMachine<Command, Result> implements ReplicaCalls<Command,
     const bytes = command?.length ?? null;
     if (typeof timeoutMs !== "number" || !(timeoutMs > 0))
       throw invalidArgument(`timeoutMs must be greater than 0, not ${formatValue(timeoutMs)}`);
-    if (this.#closed !== null) throw new ReplicaError("CLOSED", this.#closedText, this.#closed);
+    if (this.#closed !== null) throw new ClerkError("CLOSED", this.#closedText, this.#closed);
     if (signal?.aborted === true)
-      throw new ReplicaError("ABORTED", `${method} was aborted`, { cause: signal.reason });
+      throw new ClerkError("CANCELLED", `${method} was aborted`, { cause: signal.reason });
     if (this.#calls.size >= maxPendingCalls || this.#pendingBytes > maxPendingBytes)
-      throw new ReplicaError("OVERLOADED", "too many pending calls: wait for earlier ones");
+      throw new ClerkError("OVERLOADED", "too many pending calls: wait for earlier ones");
     const id = ++this.#lastId;
     const expire = (): void => {
       const why = "no leader or quorum is reachable, or the state machine is behind";
@@ -161,7 +161,7 @@ export class ReplicatedMachine<Command, Result> implements ReplicaCalls<Command,
       const timer =
         timeoutMs > maxTimerMs ? undefined : setTimeout(() => setImmediate(expire), timeoutMs);
       const onAbort = (): void =>
-        this.#fail(id, "ABORTED", `${method} was aborted`, signal!.reason);
+        this.#fail(id, "CANCELLED", `${method} was aborted`, signal!.reason);
       const call = { bytes, signal, timer, resolve, reject, onAbort };
       if (signal !== undefined) listenToAbort(signal, call);
       this.#calls.set(id, call);
@@ -181,17 +181,18 @@ export class ReplicatedMachine<Command, Result> implements ReplicaCalls<Command,
     return call;
   }
 
-  #fail(id: number, code: ReplicaErrorCode, text: string, cause?: unknown): void {
+  #fail(id: number, code: ClerkErrorCode, text: string, cause?: unknown): void {
     const call = this.#take(id);
     if (call === undefined) return;
     this.#runner.link.notify("cancel", id);
     const mayHaveHappened = call.bytes !== null && code !== "INVALID_ARGUMENT";
-    call.reject(new ReplicaError(code, text, { mayHaveHappened, ...(cause ? { cause } : {}) }));
+    const explanation = mayHaveHappened ? `${text}; the command may take effect` : text;
+    call.reject(new ClerkError(code, explanation, { mayHaveHappened, cause }));
   }
 }
 
-function invalidArgument(message: string, cause?: unknown): ReplicaError {
-  return new ReplicaError("INVALID_ARGUMENT", message, cause === undefined ? {} : { cause });
+function invalidArgument(message: string, cause?: unknown): ClerkError {
+  return new ClerkError("INVALID_ARGUMENT", message, { cause });
 }
 
 function checkMethods(name: string, object: object, methods: readonly string[]): void {

@@ -111,7 +111,7 @@ function callLeader(
 ): void {
   store.callLeader(method, request, controller, (reply) => {
     if (!(reply instanceof RequestError)) return done(reply);
-    controller.setFailed(reply.message, reply.status);
+    controller.setThrown(reply);
     done(null);
   });
 }

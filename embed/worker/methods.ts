@@ -10,6 +10,7 @@ import { MprpcController } from "../../rpc/mprpcController.js";
 import { encodeMessage } from "../../rpc/byteWriter.js";
 import type { StatusQuery, WorkerMethods } from "../workerMessages.js";
 import type { Instance } from "./instance.js";
+import { getReason } from "../../rpc/status.js";
 
 /** Polling interval of `ready`, which grows with the time that has passed. */
 const minPollMs = 2;
@@ -54,7 +55,7 @@ async function fetchStatus(node: ClusterNode, id: number, query: StatusQuery): P
     const status = toStatus(await callStatus(node, id, query));
     return { id, address, status, problem: null, ...measureClock(status, sentMs) };
   } catch (error) {
-    return { id, address, status: null, problem: getErrorMessage(error) };
+    return { id, address, status: null, problem: getErrorMessage(error), reason: getReason(error) };
   }
 }
 

@@ -6,7 +6,8 @@ import { KiB, MiB } from "../../lib/bytes.js";
 import { ConfigError } from "../../lib/configError.js";
 import { raftDefaults, type RaftOptions } from "../../raft/options.js";
 import type { KvNodeOptions, KvOptions } from "../options.js";
-import { encodeBoostOp, isBoostOp, OpCodecError } from "../state/cpp/boostOp.js";
+import { encodeBoostOp, isBoostOp } from "../state/cpp/boostOp.js";
+import { ArchiveError } from "../state/cpp/boostArchive.js";
 import { mixedNoop, type OpRules } from "../state/cpp/opEntries.js";
 
 export interface Compatibility extends OpRules {
@@ -71,7 +72,7 @@ const withCppNodes: Compatibility = {
 
   encodeOp(op) {
     if (op.clientId.length > 0 && op.requestId > 0) return encodeBoostOp(op);
-    throw new OpCodecError(
+    throw new ArchiveError(
       "in a cluster with C++ nodes, a write requires a ClientId and a RequestId of at least 1",
     );
   },

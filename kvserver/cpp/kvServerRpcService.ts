@@ -10,7 +10,6 @@ import { parseWriteOp } from "../../proto/operations.js";
 import type { MethodDescriptor, RpcService } from "../../rpc/service.js";
 import { RpcStatus } from "../../rpc/status.js";
 import { MprpcController, type CallOrigin } from "../../rpc/mprpcController.js";
-import { rejectCall } from "../../rpc/stub.js";
 import { checkReads } from "../state/users/permissions.js";
 import type { Op } from "../state/cpp/boostOp.js";
 import { toTxn } from "../state/cpp/opEntries.js";
@@ -213,13 +212,15 @@ export class KvServerRpcService implements RpcService {
 
   /** Protocol v1 has no status codes, so its clients are redirected if a retry may succeed. */
   #fail(
-    { status, reason, message }: RequestError,
+    { status, reason, message, details }: RequestError,
     controller: MprpcController,
     done: ReplyCallback,
   ): void {
     const isPermanent = status !== RpcStatus.UNAVAILABLE && status !== RpcStatus.RESOURCE_EXHAUSTED;
-    if (reason !== "notLeader" && (isPermanent || controller.protocolVersion === 2))
-      return rejectCall(controller, done, status, message);
+    if (reason !== "notLeader" && (isPermanent || controller.protocolVersion === 2)) {
+      controller.setFailed(message, status, undefined, details);
+      return done(null);
+    }
     const redirect = (): void =>
       this.#parts.redirects.redirect((LeaderHint) =>
         done({ Err: errBytes(Err.wrongLeader), LeaderHint }),

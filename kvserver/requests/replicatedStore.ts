@@ -612,7 +612,7 @@ export class ReplicatedStore implements Store {
     const client = { credential: access.getCredential(controller), peer: controller.peer };
     forwarding.callLeader(method, message, client, request.timeLeftMs).then(received, (error) => {
       if (error instanceof RpcError && !retriedStatuses.has(error.status))
-        request.finish(RequestError.fromStatus(error.status, error.message));
+        request.finish(RequestError.from(error));
       else requests.retry(request, () => this.#callLeader(method, message, request, received));
     });
   }

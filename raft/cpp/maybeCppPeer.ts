@@ -35,7 +35,7 @@ const maxProbeAttempts = 3;
 export interface MonitoredPeer extends RaftPeer {
   onLost: () => void;
   connectNow(): void;
-  probe(from: number): Promise<string>;
+  probe(from: number): Promise<Error | null>;
 }
 
 /**
@@ -58,7 +58,7 @@ export class MaybeCppPeer implements RaftPeer {
   readonly #kind: PeerKind;
   readonly #errorLog: ThrottledLog;
   readonly #timers = new Set<NodeJS.Timeout>();
-  #probe: Promise<string> | null = null;
+  #probe: Promise<Error | null> | null = null;
 
   /** @param kind detects the peer's implementation. It must also be the credentials of `peer`'s channel. */
   constructor(peer: MonitoredPeer, kind: PeerKind, options: MaybeCppPeerOptions) {
@@ -132,23 +132,23 @@ export class MaybeCppPeer implements RaftPeer {
     else this.#failLater(0, done);
   }
 
-  async probe(from: number): Promise<string> {
+  async probe(from: number): Promise<Error | null> {
     if (this.#kind.name === "typescript") return this.#peer.probe(from);
     this.#probe ??= this.#probeCppNode(from).finally(() => (this.#probe = null));
     return this.#probe;
   }
 
   /** Probes a C++ node, which may drop requests. Retries with short timeouts to avoid delaying heartbeats. */
-  async #probeCppNode(from: number): Promise<string> {
+  async #probeCppNode(from: number): Promise<Error | null> {
     for (let attempt = 0; attempt < maxProbeAttempts; attempt++) {
       if (this.#kind.name !== "cpp")
-        return "not connected: the node is down, unreachable or starting";
+        return new Error("not connected: the node is down, unreachable or starting");
       const reply = await new Promise((resolve) =>
         this.#peer.RequestVote(createTermQuery(from), resolve),
       );
-      if (reply !== null) return "";
+      if (reply !== null) return null;
     }
-    return "C++ node is not responding";
+    return new Error("C++ node is not responding");
   }
 
   /** Called when a protocol v1 Raft request arrives from this peer. */

@@ -9,11 +9,13 @@ import {
   encodeIntroduction,
   Exchange,
   reject,
+  rejectWith,
   type LocalNode,
   type NodeHello,
 } from "./nodeHello.js";
-import { describeRevocation, uninitialized, type Peer } from "./peerDirectory.js";
+import { describeRevocation, type Peer } from "./peerDirectory.js";
 import type { ThrottledLog } from "../../rpc/throttledLog.js";
+import type { Problem } from "../../proto/problem.js";
 
 export interface CredentialsOptions {
   /** Suppresses the timeout warning, because C++ nodes never respond to the handshake. */
@@ -69,18 +71,20 @@ export class NodeCredentials implements ChannelCredentials {
     const hello = exchange.readHello(first.Hello);
     const peer = exchange.verifyProof(first.Proof);
     const { id, certificateId } = peer;
-    if (this.#member !== null && id !== this.#member) reject(describeWrongNode(this.#member, id));
+    if (this.#member !== null && id !== this.#member)
+      rejectWith(describeWrongNode(this.#member, id));
     if (certificateId !== undefined && directory?.isCertificateRevoked(certificateId) === true)
-      reject(describeRevocation(certificateId));
+      rejectWith(describeRevocation(certificateId));
     const args = { Proof: exchange.createProof(), Introduction: encodeIntroduction(node, peer) };
     const reply = await callUnary(connection, nodeHandshakeMethods.Prove, args, options);
     const contact = this.#member === null ? "seed" : "member";
     node.onPeer?.(peer, decodeIntroduction(reply.Introduction, peer), contact, connection.address);
     if (onProbed !== undefined) return onProbed(peer);
-    const problem = directory?.checkRecipient(peer) ?? reply.Rejection;
+    const problem = directory?.checkRecipient(peer) ?? null;
     // A joining node is not a member yet, and needs the connection to become one.
     if (node.me < 0) return;
-    if (problem !== "") reject(problem);
+    if (problem !== null) rejectWith(problem);
+    if (reply.Rejection !== "") reject(reply.Rejection, reply.RejectionReason);
     this.#recordLimits(peer, hello);
   }
 
@@ -96,11 +100,10 @@ export class NodeCredentials implements ChannelCredentials {
   /** Logs authentication failures, which need a configuration change, but not transient errors. */
   #logFailure(error: unknown): void {
     if (!(error instanceof RpcError)) return;
-    const { status, message } = error;
+    const { status, reason, message } = error;
     if (status === RpcStatus.UNAVAILABLE || status === RpcStatus.CANCELLED) return;
     const timedOut = status === RpcStatus.DEADLINE_EXCEEDED;
-    if (message.endsWith(uninitialized) || (timedOut && this.#options.maybeCppNode === true))
-      return;
+    if (reason === "noCluster" || (timedOut && this.#options.maybeCppNode === true)) return;
     const hint = timedOut ? "; if the peer is a C++ node, set commandCodec=boost" : "";
     const node = this.#member;
     const who = node === null ? "a node" : `node ${node}`;
@@ -108,6 +111,9 @@ export class NodeCredentials implements ChannelCredentials {
   }
 }
 
-export function describeWrongNode(expected: number, found: number): string {
-  return `expected node ${expected} at this address but found node ${found}: check that all machines have the same config file or peers option`;
+export function describeWrongNode(expected: number, found: number): Problem {
+  return {
+    reason: "configMismatch",
+    message: `expected node ${expected} at this address but found node ${found}: check that all machines have the same config file or peers option`,
+  };
 }

@@ -11,12 +11,15 @@ import {
   Exchange,
   getClusterKey,
   reject,
+  rejectWith,
   type LocalNode,
   type NodeHandshakeOptions,
   type NodeHello,
 } from "./nodeHello.js";
-import { uninitialized, type Peer } from "./peerDirectory.js";
+import type { Peer } from "./peerDirectory.js";
 import { ThrottledLog } from "../../rpc/throttledLog.js";
+import type { Problem } from "../../proto/problem.js";
+import { getReason, RpcError, RpcStatus } from "../../rpc/status.js";
 
 /** Maximum time between the hello reply and the client's proof. */
 const maxProofMs = 5_000;
@@ -127,7 +130,7 @@ export class NodeHandshake extends nodeHandshake {
       const { me } = this.#node;
       const exchange = new Exchange(this.#node, "server", !!origin.encrypted, origin.identity);
       const hello = exchange.readHello(Hello);
-      if (hello.To !== 0 && hello.To !== me + 1) reject(describeWrongNode(hello.To - 1, me));
+      if (hello.To !== 0 && hello.To !== me + 1) rejectWith(describeWrongNode(hello.To - 1, me));
       this.#challenges.set(origin, { exchange, hello, until: performance.now() + maxProofMs });
       return { Hello: exchange.createHello(), Proof: exchange.createProof() };
     });
@@ -151,18 +154,23 @@ export class NodeHandshake extends nodeHandshake {
         origin.authenticate?.(this.#createIdentity(peer, exchange.keyId));
         const fields = { node: peer.id, version: hello.Version, peer: origin.peer };
         if (problem === null) this.#log.info(fields, `node ${peer.id} connected`);
-        else if (peer.id >= 0 && !problem.endsWith(uninitialized)) this.#warn(origin, problem);
+        else if (peer.id >= 0 && problem.reason !== "noCluster")
+          this.#warn(origin, problem.message);
       }
       this.#node.onPeer?.(peer, introduction, "inbound");
       if (problem === null) this.#node.raft?.nodeConnected(peer.id);
-      return { Introduction: encodeIntroduction(this.#node, peer), Rejection: problem ?? "" };
+      return {
+        Introduction: encodeIntroduction(this.#node, peer),
+        Rejection: problem?.message ?? "",
+        RejectionReason: problem?.reason ?? "",
+      };
     });
   }
 
-  #check(peer: Peer): string | null {
+  #check(peer: Peer): Problem | null {
     const { directory } = this.#node;
     if (directory !== undefined) return directory.check(peer);
-    return peer.id < 0 ? "the node is not a member" : null;
+    return peer.id < 0 ? { reason: "notMember", message: "the node is not a member" } : null;
   }
 
   #createIdentity(peer: Peer, keyId: string | undefined): NodeIdentity {
@@ -172,7 +180,7 @@ export class NodeHandshake extends nodeHandshake {
         keyId === undefined
           ? node.directory?.isCertificateRevoked(peer.certificateId!) !== true
           : getClusterKey(node)?.find(keyId) !== undefined,
-      checkMember: () => this.#check(peer),
+      checkMember: () => this.#check(peer)?.message ?? null,
     });
   }
 
@@ -181,7 +189,9 @@ export class NodeHandshake extends nodeHandshake {
       return step();
     } catch (error) {
       this.#warn(origin, getErrorMessage(error));
-      return reject(getErrorMessage(error));
+      const reason = getReason(error);
+      const context = error instanceof RpcError ? error.context : {};
+      throw new RpcError(RpcStatus.UNAUTHENTICATED, getErrorMessage(error), { reason, context });
     }
   }
 

@@ -15,6 +15,7 @@ import type { ClusterKey } from "./clusterKey.js";
 import { verifySignature, type MemberKey } from "./memberKey.js";
 import { describeClusterMismatch, type Peer, type PeerDirectory } from "./peerDirectory.js";
 import { computeMac, getSecretId, isSameMac } from "../../lib/secrets.js";
+import { toRpcError, type Problem } from "../../proto/problem.js";
 
 export type NodeHello = raftRpcProctoc.NodeHello;
 type NodeProof = raftRpcProctoc.NodeProof.$Properties;
@@ -90,8 +91,12 @@ export function getClusterKey({ key }: NodeHandshakeOptions): ClusterKey | null 
   return typeof key === "function" ? key() : key;
 }
 
-export function reject(reason: string): never {
-  throw new RpcError(RpcStatus.UNAUTHENTICATED, reason);
+export function reject(message: string, reason?: string): never {
+  throw new RpcError(RpcStatus.UNAUTHENTICATED, message, { reason });
+}
+
+export function rejectWith(problem: Problem): never {
+  throw toRpcError(RpcStatus.UNAUTHENTICATED, problem);
 }
 
 /** One side of one handshake. Every method throws an RpcError UNAUTHENTICATED if the peer is not acceptable. */
@@ -158,16 +163,21 @@ export class Exchange {
       const [theirs, own] = [hello.Application, this.#application].map((it) => JSON.stringify(it));
       reject(
         `the nodes run different applications: the ${this.#other} runs ${theirs}, and the ${this.#side} runs ${own}. Check the peer addresses`,
+        "wrongApplication",
       );
     }
     const ours = directory?.clusterId;
     if (hello.ClusterId !== "" && ours !== undefined && hello.ClusterId !== ours)
-      reject(describeClusterMismatch(hello.ClusterId, ours));
-    if (me >= 0 && hello.Member === me + 1) reject(`client and server are both node ${me}`);
+      rejectWith(describeClusterMismatch(hello.ClusterId, ours));
+    if (me >= 0 && hello.Member === me + 1)
+      reject(`client and server are both node ${me}`, "configMismatch");
     const version = raft?.clusterVersion ?? 1;
     if (hello.KnownVersion < version) {
       const supports = `the ${this.#other} supports only up to ${hello.KnownVersion}`;
-      reject(`the cluster version is ${version}, but ${supports}: upgrade its binary`);
+      reject(
+        `the cluster version is ${version}, but ${supports}: upgrade its binary`,
+        "versionMismatch",
+      );
     }
     return (this.#theirs = hello);
   }
@@ -188,9 +198,9 @@ export class Exchange {
     const proves = (secret: string | Uint8Array, purpose: string, mac?: Uint8Array | null) =>
       isSameMac(computeMac(secret, purpose, transcript), mac ?? noBytes);
     if (this.#key !== undefined && !proves(this.#key.bytes, "cluster key", proof?.ClusterKey))
-      reject(`the ${this.#other} failed to prove that it has the cluster key`);
+      reject(`the ${this.#other} failed to prove that it has the cluster key`, "wrongClusterKey");
     if (!verifySignature(hello.PublicKey, transcript, proof?.Signature ?? noBytes))
-      reject(`the ${this.#other} failed to prove that it has its member key`);
+      reject(`the ${this.#other} failed to prove that it has its member key`, "wrongMemberKey");
     const secret = this.#secret;
     const knowsSecret = secret !== undefined && proves(secret, "membership", proof?.Secret);
     const shared = [hello.SecretId, ...(knowsSecret ? [getSecretId(secret)] : [])];
@@ -211,8 +221,10 @@ export class Exchange {
   #useKey(id: string): void {
     if (this.#isEncrypted) return;
     const key = getClusterKey(this.#node);
-    if (key === null) reject(`the ${this.#side} has no cluster key, and accepts only TLS peers`);
-    const bytes = key.find(id) ?? reject("client and server have different cluster keys");
+    if (key === null)
+      reject(`the ${this.#side} has no cluster key, and accepts only TLS peers`, "tlsRequired");
+    const bytes =
+      key.find(id) ?? reject("client and server have different cluster keys", "wrongClusterKey");
     this.#key = { id, bytes };
   }
 
@@ -222,10 +234,13 @@ export class Exchange {
     const untrusted = this.#certificate?.authorizationError;
     if (untrusted !== undefined) {
       const clock = `current time on node ${me}: ${new Date().toISOString()}`;
-      reject(`${this.#other} certificate is not trusted: ${untrusted} (${clock})`);
+      reject(`${this.#other} certificate is not trusted: ${untrusted} (${clock})`, untrusted);
     }
     if (getCertificateNodeIds(this.#certificate).length === 0)
-      reject(`the ${this.#other} has no node certificate: create one with "mprpc cert node"`);
+      reject(
+        `the ${this.#other} has no node certificate: create one with "mprpc cert node"`,
+        "wrongCertificate",
+      );
     if (directory && readRevocationList) directory.revocationList = readRevocationList();
   }
 
@@ -245,7 +260,10 @@ function decodeHello(bytes: Uint8Array): NodeHello {
     reject("failed to decode hello message");
   }
   if (hello.Protocol !== protocolVersion)
-    reject(`handshake version mismatch: received ${hello.Protocol}, expected ${protocolVersion}`);
+    reject(
+      `handshake version mismatch: received ${hello.Protocol}, expected ${protocolVersion}`,
+      "versionMismatch",
+    );
   if (hello.Random.length !== randomBytesCount)
     reject(`hello message must contain ${randomBytesCount} random bytes`);
   if (hello.ClusterId !== "" && !isClusterId(hello.ClusterId)) reject("malformed cluster ID");

@@ -2,6 +2,7 @@ import { parseAddress } from "../../lib/address.js";
 import type { ServerAddress } from "../../rpc/index.js";
 import { findMember, type Member, type Members } from "../core/members.js";
 import { getSecretId } from "../../lib/secrets.js";
+import type { Problem } from "../../proto/problem.js";
 
 /** Maximum number of addresses stored per member. */
 const maxAddresses = 8;
@@ -125,14 +126,14 @@ export class PeerDirectory {
   }
 
   /** Returns null if `peer` is the member that it claims to be, and otherwise the reason why it is not. */
-  check(peer: Peer): string | null {
+  check(peer: Peer): Problem | null {
     const { id, clusterId, publicKey } = peer;
-    if (id < 0) return "the node is not a member";
+    if (id < 0) return { reason: "notMember", message: "the node is not a member" };
     if (clusterId === undefined || this.clusterId === undefined) return this.#checkWithoutId(peer);
     if (clusterId !== this.clusterId) return describeClusterMismatch(clusterId, this.clusterId);
     const member = this.find(id);
     if (member === undefined && id < this.#committed.nextId)
-      return `node ${id} was removed from the cluster`;
+      return { reason: "revoked", message: `node ${id} was removed from the cluster` };
     const problem = this.checkCertificate(peer);
     if (problem !== null) return problem;
     // This node may be lagging, and must accept a leader that its configuration doesn't list (thesis §4.1).
@@ -148,20 +149,23 @@ export class PeerDirectory {
    * Like `check`, for a peer that this node sends Raft requests to. It must have the latest key in the log, committed or
    * not: the entry that replaces a key contains the next secret, and the old key's votes must not count after it.
    */
-  checkRecipient(peer: Peer): string | null {
+  checkRecipient(peer: Peer): Problem | null {
     const isLatest = (this.find(peer.id)?.publicKey ?? peer.publicKey) === peer.publicKey;
     return this.check(peer) ?? (isLatest ? null : describeWrongKey(peer.id));
   }
 
   /** Returns null unless the peer's certificate is revoked or belongs to another member. */
-  checkCertificate({ id, certificateId }: Pick<Peer, "id" | "certificateId">): string | null {
+  checkCertificate({ id, certificateId }: Pick<Peer, "id" | "certificateId">): Problem | null {
     if (certificateId === undefined) return null;
     if (this.isCertificateRevoked(certificateId)) return describeRevocation(certificateId);
     const own = this.find(id)?.certificateId;
     if (own === certificateId) return null;
     const isTaken = this.#newest.members.some((each) => each.certificateId === certificateId);
     if (own === undefined && !isTaken) return null;
-    return `the certificate does not belong to node ${id}: see "mprpc member list"`;
+    return {
+      reason: "wrongCertificate",
+      message: `the certificate does not belong to node ${id}: see "mprpc member list"`,
+    };
   }
 
   isCertificateRevoked(certificateId: string): boolean {
@@ -211,37 +215,56 @@ export class PeerDirectory {
   }
 
   /** Without a cluster ID on both sides, only C++-compatible mode permits Raft messages. The peer's word is not enough for that: it could plant a log on an empty node. */
-  #checkWithoutId({ id, clusterId, isCppCompatible }: Peer): string | null {
+  #checkWithoutId({ id, clusterId, isCppCompatible }: Peer): Problem | null {
     if (this.find(id) === undefined && clusterId === undefined && id >= this.#committed.nextId)
       return describeUnknownMember(id);
     const isExempt = clusterId === this.clusterId && isCppCompatible && this.isCppCompatible;
-    return isExempt ? null : `node ${clusterId === undefined ? id : this.#me} ${uninitialized}`;
+    if (isExempt) return null;
+    const node = String(clusterId === undefined ? id : this.#me);
+    return {
+      reason: "noCluster",
+      message: `node ${node} does not belong to a cluster yet`,
+      context: { node },
+    };
   }
 }
 
-/** The end of the message for a node without a cluster ID. This is normal while a cluster bootstraps. */
-export const uninitialized = "does not belong to a cluster yet";
-
-export function describeClusterMismatch(theirs: string, ours: string): string {
+export function describeClusterMismatch(theirs: string, ours: string): Problem {
   const advice =
     'To move a node to the other cluster, stop it, delete its data directory, and start it with "--join" or, if it is embedded, with that cluster\'s peers';
-  return `the nodes belong to different clusters, ${theirs} and ${ours}. ${advice}`;
+  return {
+    reason: "wrongCluster",
+    message: `the nodes belong to different clusters, ${theirs} and ${ours}. ${advice}`,
+    context: { theirs, ours },
+  };
 }
 
-export function describeRevocation(certificateId: string): string {
-  return `certificate ${certificateId} is revoked: it belongs to a removed node`;
+export function describeRevocation(certificateId: string): Problem {
+  return {
+    reason: "revoked",
+    message: `certificate ${certificateId} is revoked: it belongs to a removed node`,
+  };
 }
 
-function describeWrongList(id: number): string {
-  return `the member file of node ${id} is forged or too old: delete its data directory, and restart it`;
+function describeWrongList(id: number): Problem {
+  return {
+    reason: "forgedMemberFile",
+    message: `the member file of node ${id} is forged or too old: delete its data directory, and restart it`,
+  };
 }
 
-function describeWrongKey(id: number): string {
-  return `the node does not have the member key of node ${id}`;
+function describeWrongKey(id: number): Problem {
+  return {
+    reason: "wrongMemberKey",
+    message: `the node does not have the member key of node ${id}`,
+  };
 }
 
-function describeUnknownMember(id: number): string {
-  return `node ${id} is not a known member: add a new node with "mprpc server --join", or embed it with an empty dataDir`;
+function describeUnknownMember(id: number): Problem {
+  return {
+    reason: "configMismatch",
+    message: `node ${id} is not a known member: add a new node with "mprpc server --join", or embed it with an empty dataDir`,
+  };
 }
 
 function merge(first: readonly string[] = [], then: readonly string[] = []): readonly string[] {

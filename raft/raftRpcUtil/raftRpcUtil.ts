@@ -1,4 +1,4 @@
-import { getErrorCode, isError, getErrorMessage } from "../../lib/errors.js";
+import { getErrorCode, isError, asError } from "../../lib/errors.js";
 import { silentLogger, type Logger } from "../../lib/logger.js";
 import { raftRpcMethods } from "../../proto/index.js";
 import { probeTimeoutMs } from "../../proto/limits.js";
@@ -87,7 +87,7 @@ export class RaftRpcUtil implements RaftPeer {
   readonly #warnings: ThrottledLog;
   readonly #reconnectMs: number;
   readonly #reconnects = new Map<PeerChannel, NodeJS.Timeout>();
-  #probe: Promise<string> | null = null;
+  #probe: Promise<Error | null> | null = null;
 
   /** Creates the client for `Raft.init`. The peer need not be running yet. */
   constructor(
@@ -184,11 +184,11 @@ export class RaftRpcUtil implements RaftPeer {
    * callers share one request, so that clients can't flood the heartbeat connection.
    * @internal
    */
-  probe(from: number): Promise<string> {
+  probe(from: number): Promise<Error | null> {
     const request = toVoteArgs(createTermQuery(from));
     const options = { timeoutMs: probeTimeoutMs };
     this.#probe ??= callUnary(this.#channel, raftRpcMethods.RequestVote, request, options)
-      .then(() => "", getErrorMessage)
+      .then(() => null, asError)
       .finally(() => (this.#probe = null));
     return this.#probe;
   }

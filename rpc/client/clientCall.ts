@@ -128,8 +128,9 @@ export class ClientCall implements AbortListener {
     try {
       response = decodePart(this.kind.response, bytes, start, end);
     } catch (error) {
-      const text = getErrorMessage(error);
-      this.fail(`failed to decode reply: ${text}`, RpcStatus.INTERNAL, false, error);
+      const text = `failed to decode reply: ${getErrorMessage(error)}`;
+      const { details } = new RpcError(RpcStatus.INTERNAL, text, { reason: "wrongProtocol" });
+      this.fail(text, RpcStatus.INTERNAL, false, error, details);
       return;
     }
     this.succeed(response);

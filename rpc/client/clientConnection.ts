@@ -339,17 +339,26 @@ export class ClientConnection
   }
 
   onGarbage(reason: string): void {
-    this.#failConnection(`${this.#owner.address} violated the protocol: ${reason}`);
+    this.#failConnection(
+      `${this.#owner.address} violated the protocol: ${reason}`,
+      "wrongProtocol",
+    );
   }
 
   /** Detects the protocol version from the first chunk. Returns false if the server is not an mprpc server. */
   #detectProtocol(chunk: Buffer): boolean {
     if (isTlsAlert(chunk)) {
-      this.#failConnection(`${this.#owner.address} speaks TLS, but this channel does not`);
+      this.#failConnection(
+        `${this.#owner.address} speaks TLS, but this channel does not`,
+        "tlsRequired",
+      );
       return false;
     }
     if (isHttp2(chunk)) {
-      this.#failConnection(`${this.#owner.address} speaks HTTP/2 (probably gRPC), not mprpc`);
+      this.#failConnection(
+        `${this.#owner.address} speaks HTTP/2 (probably gRPC), not mprpc`,
+        "wrongProtocol",
+      );
       return false;
     }
     if (chunk[0] !== replyMark) {
@@ -366,8 +375,8 @@ export class ClientConnection
     return true;
   }
 
-  #failConnection(text: string): void {
-    this.destroy(new RpcError(RpcStatus.UNAVAILABLE, text));
+  #failConnection(text: string, reason?: string): void {
+    this.destroy(new RpcError(RpcStatus.UNAVAILABLE, text, { reason }));
   }
 
   /** Fails the call with the server's status, or resends it if the server did not execute it. */
@@ -469,7 +478,10 @@ export class ClientConnection
       ? "require another certificate"
       : "accept only TLS, with certificates or a secret";
     const hint = this.#hasReplied ? "" : ` without a reply; it may ${likelyCause}`;
-    return new RpcError(RpcStatus.UNAVAILABLE, `${this.address} closed the connection${hint}`);
+    const reason = isTls || this.#hasReplied ? undefined : "tlsRequired";
+    return new RpcError(RpcStatus.UNAVAILABLE, `${this.address} closed the connection${hint}`, {
+      reason,
+    });
   }
 
   #lose(error: RpcError): void {

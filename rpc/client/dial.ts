@@ -5,9 +5,9 @@ import {
   type SecureContext,
   type TLSSocket,
 } from "node:tls";
-import { asError, getErrorMessage } from "../../lib/errors.js";
+import { codedError, asError, getErrorMessage } from "../../lib/errors.js";
 import { peerIdentity } from "../peerIdentity.js";
-import type { RpcError } from "../status.js";
+import { getReason, type RpcError } from "../status.js";
 import { unavailable } from "../connection/systemError.js";
 import { maybePlain, tlsErrorText } from "../tls/tlsError.js";
 import {
@@ -185,8 +185,9 @@ export class Dialer {
     const hint = maybePlain(failure)
       ? " (does the server speak TLS, or require another certificate?)"
       : "";
-    const text = new Error(`${tlsErrorText(failure)}${hint}${this.#staleHint}`, { cause: failure });
-    return unavailable(`TLS handshake with ${address}`, text);
+    const code = maybePlain(failure) ? "tlsUnsupported" : getReason(failure);
+    const text = `${tlsErrorText(failure)}${hint}${this.#staleHint}`;
+    return unavailable(`TLS handshake with ${address}`, codedError(code, text, failure));
   }
 }
 

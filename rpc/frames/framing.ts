@@ -146,16 +146,19 @@ function checkSizes(what: Framed, header: number, body: number, limits: FrameLim
   if (body > limits.maxBodyBytes) throw tooLarge(what, body, limits.maxBodyBytes);
   if (header <= limits.maxHeaderBytes) return;
   const text = `the ${what} header is ${header} bytes; maxHeaderBytes is ${limits.maxHeaderBytes}`;
-  throw new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
+  throw new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text, { reason: sizeReasons[what] });
 }
 
 type Framed = "request" | "reply";
+
+/** The reasons differ because a call with an oversized reply has been executed. */
+const sizeReasons = { request: "tooLarge", reply: "replyTooLarge" } as const;
 
 /** Creates the error for a message that exceeds its size limit. */
 export function tooLarge(what: Framed, bytes: number, maxBytes: number): RpcError {
   const limit = what === "request" ? "maxRequestBytes" : "maxReplyBytes";
   const text = `the ${what} is ${bytes} bytes; ${limit} is ${maxBytes}`;
-  return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
+  return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text, { reason: sizeReasons[what] });
 }
 
 /** Appends the frame that cancels a call. */

@@ -207,7 +207,7 @@ export class GrpcClientCall
   }
 
   onBadFrame(error: RpcError): void {
-    this.end({ status: error.status, errorText: error.message });
+    this.end({ status: error.status, errorText: error.message, details: error.details });
   }
 
   #onTrailers(trailers: HeaderList): void {

@@ -120,7 +120,8 @@ export class GrpcClientConnection
     this.#idle.stop();
     this.session.destroy();
     this.#socket.destroy();
-    for (const call of this.#calls) call.end({ status: error.status, errorText: error.message });
+    for (const call of this.#calls)
+      call.end({ status: error.status, errorText: error.message, details: error.details });
     this.#owner.onLost(this, error, this.callsBegun > 0);
   }
 

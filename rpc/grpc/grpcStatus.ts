@@ -8,8 +8,8 @@ import {
   type ErrorDetail,
 } from "../status.js";
 import { ByteWriter } from "../byteWriter.js";
-import { MessageReader } from "../messageReader.js";
 import type { HeaderList } from "./transport.js";
+import { readFields, readString } from "../errorInfo.js";
 
 export const okTrailers: HeaderList = ["grpc-status", "0"];
 
@@ -65,23 +65,11 @@ function encodeDetails(status: RpcStatus, text: string, details: readonly ErrorD
 function decodeDetails(base64: string): readonly ErrorDetail[] {
   try {
     return readFields(Buffer.from(base64, "base64"), 0x1a).map((any) => {
-      const url = Buffer.from(readFields(any, 0x0a).at(-1) ?? []).toString();
+      const url = readString(any, 0x0a);
       const value = readFields(any, 0x12).at(-1) ?? Buffer.alloc(0);
       return { type: url.slice(url.lastIndexOf("/") + 1), value };
     });
   } catch {
     return noDetails;
   }
-}
-
-/** Returns the contents of the length-delimited fields with this tag. */
-function readFields(message: Uint8Array, wanted: number): Uint8Array[] {
-  const reader = new MessageReader(message);
-  const values = [];
-  while (reader.pos < reader.len) {
-    const tag = reader.uint32();
-    if (tag === wanted) values.push(reader.bytes());
-    else reader.skipType(tag & 7);
-  }
-  return values;
 }

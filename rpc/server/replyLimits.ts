@@ -33,7 +33,7 @@ function findExcess(fields: MetadataFields, maxBytes: number): RpcError | null {
   for (const field of fields) bytes += field.length;
   if (bytes <= maxBytes) return null;
   const text = `the reply header is ${bytes} bytes; maxHeaderBytes is ${maxBytes}`;
-  return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
+  return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text, { reason: "replyTooLarge" });
 }
 
 function dropIfExcessive(fields: MetadataFields, maxBytes: number): MetadataFields {

@@ -299,10 +299,13 @@ export class ServerDispatch
       return new RpcError(
         RpcStatus.UNIMPLEMENTED,
         `service ${serviceName} has no method ${methodName}`,
+        { reason: "unknownMethod" },
       );
     return (
       rejectUnknownService?.(serviceName) ??
-      new RpcError(RpcStatus.UNIMPLEMENTED, `unknown service ${serviceName}`)
+      new RpcError(RpcStatus.UNIMPLEMENTED, `unknown service ${serviceName}`, {
+        reason: "unknownMethod",
+      })
     );
   }
 

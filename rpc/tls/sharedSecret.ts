@@ -15,6 +15,7 @@ import {
 } from "node:crypto";
 import type { PeerIdentity } from "../peerIdentity.js";
 import type { ClientTlsOptions, ServerTlsOptions } from "./tlsOptions.js";
+import { codedError } from "../../lib/errors.js";
 
 /**
  * A random string of at least 16 characters, or up to 4 of them during a rotation: the holder presents the first, and
@@ -75,11 +76,13 @@ export function createSecretTls(secret: SharedSecret): {
       rejectUnauthorized: false,
       verifyServer(identity) {
         if (!hasSharedSecret(identity))
-          throw new Error(
+          throw codedError(
+            "wrongSecret",
             "the secrets differ, or the server uses certificates instead of a secret",
           );
         if (!identity!.subjectAltNames.includes(`DNS:${own.name}`))
-          throw new Error(
+          throw codedError(
+            "wrongSecret",
             "the secrets differ: the server does not accept the first one in the list",
           );
       },

@@ -3,7 +3,7 @@ import type { PeerIdentity } from "../peerIdentity.js";
 import { parseCertificates, TlsFiles, type TlsSource } from "./tlsFiles.js";
 import type { ClientTlsOptions } from "./tlsOptions.js";
 import { readFileSync } from "node:fs";
-import { getErrorCode } from "../../lib/errors.js";
+import { codedError, getErrorCode, getErrorMessage } from "../../lib/errors.js";
 
 /** DNS name present in every node's certificate, so a client can verify that its peer is a cluster node. */
 export const anyNodeName = "node.mprpc.internal";
@@ -92,10 +92,13 @@ export function readRevocationList(directory: string): ReadonlySet<string> {
     text = readFileSync(file, "latin1");
   } catch (error) {
     if (getErrorCode(error) === "ENOENT") return new Set();
-    throw error;
+    throw codedError("badRevocationList", getErrorMessage(error), error);
   }
   const ids = text.split("\n").map((line) => line.replace(/#.*/s, "").trim());
   const invalid = ids.findIndex((id) => !/^([0-9a-f]{32})?$/.test(id));
   if (invalid === -1) return new Set(ids.filter((id) => id !== ""));
-  throw new Error(`${file}:${invalid + 1}: expected a certificate ID of 32 hexadecimal digits`);
+  throw codedError(
+    "badRevocationList",
+    `${file}:${invalid + 1}: expected a certificate ID of 32 hexadecimal digits`,
+  );
 }

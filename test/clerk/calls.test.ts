@@ -303,7 +303,7 @@ describe("concurrency limits", () => {
     const { clerk, nodes } = await openedHarness(1, { maxCallsInFlight: 1, maxQueuedCalls: 2 });
     const calls = ["a", "b", "c"].map((key) => clerk.put(key, "1"));
     const failure = await getFailure(clerk.put("d", "1"));
-    expect(failure).toMatchObject({ code: "QUEUE_FULL", mayHaveHappened: false });
+    expect(failure).toMatchObject({ code: "OVERLOADED", mayHaveHappened: false });
     for (let left = 3; left > 0; left--) nodes[0]!.only.reply("OK");
     await Promise.all(calls);
   });
@@ -372,6 +372,7 @@ describe("status", () => {
       address: "node:1",
       status: null,
       problem: "connection refused",
+      reason: "ECONNREFUSED",
     });
     expect(second!.problem).toContain("protocol v1");
     expect(third!.problem).toContain("100 ms");

@@ -1,16 +1,13 @@
 import { expect, test } from "vitest";
 import { RaftServerRpcUtil, type ServerChannel } from "../../clerk/raftServerRpcUtil.js";
-import { FailureCodec } from "../../proto/index.js";
-import { detail } from "../../rpc/errorDetail.js";
-import { RpcStatus } from "../../rpc/index.js";
+import { RequestError } from "../../cluster/requestError.js";
 
 test("a rejection of sessions is forgotten when a node restarts, since it may have been upgraded", () => {
   const channel: ServerChannel = {
     protocolVersion: 2,
     onConnected: () => {},
     callMethod: (_method, controller, _request, done) => {
-      const details = [detail(FailureCodec, { reason: "unsupported" })];
-      controller.setFailed("no sessions", RpcStatus.FAILED_PRECONDITION, undefined, details);
+      controller.setThrown(RequestError.of("unsupported", "no sessions"));
       done(null);
     },
     callStream: () => ({ grant: () => {} }),

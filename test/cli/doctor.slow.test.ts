@@ -253,7 +253,7 @@ describe("a healthy cluster with TLS is not reported as down", () => {
     await writeIdentity(cluster.certs("node2"), cluster.certificateAuthority!.ca, expired);
     await vi.waitFor(async () => {
       cluster.node(2).reconnect();
-      expect(await cluster.node(2).raft.probe(0)).toContain(
+      expect((await cluster.node(2).raft.probe(0))?.message).toContain(
         "CERT_HAS_EXPIRED (current time on node 0:",
       );
     }, waitTimeoutMs);

@@ -2,7 +2,6 @@ import { once } from "node:events";
 import { describe, expect, it } from "vitest";
 import {
   ConfigError,
-  NodeClosedError,
   startNode,
   StorageError,
   type EmbeddedNode,
@@ -21,7 +20,7 @@ describe("startNode", () => {
     expect(locked).toMatchObject({ code: "LOCKED" });
     await Promise.all([first.close(), first.close()]);
     await expect(first.clerk.get("x")).rejects.toMatchObject({ code: "CLOSED" });
-    await expect(first.ready()).rejects.toBeInstanceOf(NodeClosedError);
+    await expect(first.ready()).rejects.toMatchObject({ name: "ClerkError", code: "CLOSED" });
 
     const controller = new AbortController();
     const second = await start({ dataDir, signal: controller.signal });

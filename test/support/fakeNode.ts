@@ -11,7 +11,6 @@ import type {
   WatchStream,
   NodeReply,
 } from "../../clerk/calls/serverNode.js";
-import type { RequestError } from "../../cluster/requestError.js";
 import { noBytes } from "../../lib/bytes.js";
 import {
   OperationKind,
@@ -25,7 +24,7 @@ import {
 } from "../../proto/keyValue.js";
 import { readRequestCodec, writeRequestCodec, type Init } from "../../proto/keyValueCodecs.js";
 import { writes } from "../../proto/operations.js";
-import { RpcStatus } from "../../rpc/status.js";
+import { type RpcError, RpcStatus } from "../../rpc/status.js";
 import type { VirtualEnvironment } from "./virtualClock.js";
 import { roundTrip } from "./encoding.js";
 
@@ -126,17 +125,11 @@ export class FakeRequest implements Attempt {
   }
 
   fail(code: RpcStatus, text = "it broke", sent = true): void {
-    this.#end(null, { status: code, text, sent });
+    this.#end(null, { status: code, text, sent, ...(!sent && { reason: "ECONNREFUSED" }) });
   }
 
-  /** Fails like the store, with a `Failure` detail. */
-  failWith({ status, message: text, reason, mayHaveHappened }: RequestError): void {
-    this.#end(null, {
-      status,
-      text,
-      sent: true,
-      store: { reason, may_have_happened: mayHaveHappened },
-    });
+  failWith({ status, message: text, reason }: RpcError): void {
+    this.#end(null, { status, text, reason, sent: true });
   }
 
   #succeed(reply: object): void {

@@ -41,7 +41,7 @@ export function availabilityFindings(
 }
 
 function describeNoConnection(nodes: readonly NodeStatus[]): Finding {
-  const { problem, advice, isRejection } = findCause(nodes.flatMap((node) => node.problem ?? []));
+  const { problem, advice, isRejection } = findCause(nodes);
   return {
     id: "cannot-connect",
     // A server that rejects this client may still be serving all others.
@@ -89,7 +89,7 @@ function describeNoLeader(
     ({ status }) => (status.joining || isBrief(status)) && status.term === 0,
   );
   const mayBootstrap = reports.every(
-    ({ status }) => !status.waitingFor.includes("existing cluster"),
+    ({ status }) => !["awaitingAdmission", "notMember"].includes(status.waitingReason),
   );
   if (isNew && mayBootstrap && awaited.length > 0)
     return {
@@ -137,16 +137,14 @@ function describeNoLeader(
 }
 
 function describeSilentNode(
-  { id: node, problem }: NodeStatus,
+  { id: node, problem, reason }: NodeStatus,
   reachability: Reachability,
   reports: readonly NodeStatusReply[],
   hasLeader: boolean,
 ): Finding {
-  const ownProblems = problem === null ? [] : [problem];
+  const ownProblems = problem === null ? [] : [{ problem, reason }];
   const finding = { severity: "warning", node } as const;
-  const peerProblems = reachability.brokenLinks.flatMap((link) =>
-    link.to === node ? link.problem : [],
-  );
+  const peerProblems = reachability.brokenLinks.filter((link) => link.to === node);
   const isRunning = reachability.isRunning(node);
   const cause = findCause(isRunning ? ownProblems : [...peerProblems, ...ownProblems]);
   if (isRunning)
@@ -158,7 +156,7 @@ function describeSilentNode(
       remedy: cause.advice,
     };
   const { isEmbedded } = getDeployment(reports);
-  if (/certificate has expired/.test(cause.problem)) return describeExpired(node, isEmbedded);
+  if (cause.reason === "CERT_HAS_EXPIRED") return describeExpired(node, isEmbedded);
   const isConfirmed = peerProblems.length > 0;
   const down = {
     ...finding,
@@ -226,7 +224,7 @@ function linkFindings(reachability: Reachability): Finding[] {
 }
 
 function explainLinks(links: readonly BrokenLink[]): Pick<Finding, "severity" | "why" | "remedy"> {
-  const { problem, advice, peerAdvice } = findCause(links.map((link) => link.problem));
+  const { problem, advice, peerAdvice } = findCause(links);
   const { from, to } = links.find((link) => link.problem === problem)!;
   return {
     severity: "warning",

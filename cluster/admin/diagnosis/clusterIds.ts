@@ -4,24 +4,18 @@ import type { Finding } from "../apiTypes.js";
 import { formatNodes } from "./availability.js";
 import { sameConfigAdvice } from "./connectionErrors.js";
 import type { Reachability } from "./reachability.js";
+import type { ProblemReason } from "../../../proto/problem.js";
 
-/** Remedies by `StatusReply.waitingFor`; see cluster/identity/bootstrap.ts. The first match applies. */
-const waitingRemedies: readonly (readonly [RegExp, string])[] = [
-  [/config file|member lists differ/, sameConfigAdvice],
-  [/same certificate/, 'Give each node its own directory from "mprpc cert node"'],
-  [
-    /is not one of its members/,
+/** Remedies by `StatusReply.waitingReason`; see cluster/identity/bootstrap.ts. */
+const waitingRemedies: Partial<Record<ProblemReason, string>> = {
+  configMismatch: sameConfigAdvice,
+  duplicateCertificate: 'Give each node its own directory from "mprpc cert node"',
+  notMember:
     'Stop the node, and start it with "--join HOST:PORT" instead of "-i", and with a new certificate if the cluster uses TLS. An embedded node joins by itself once it reaches the leader',
-  ],
-  [
-    /to bootstrap a new cluster|^waiting for node/,
+  awaitingFounders:
     "Start all of the initial members, and resolve any connection errors between them",
-  ],
-  [
-    /commandCodec=boost|has data/,
-    'Finish the migration on all nodes (see "mprpc docs migrating-from-cpp")',
-  ],
-];
+  migrating: 'Finish the migration on all nodes (see "mprpc docs migrating-from-cpp")',
+};
 const admissionRemedy =
   'The leader admits an empty node that has the address and the certificate shown by "mprpc member list", so the other members must be running and have a leader. Check the clusterId setting too, if there is one';
 
@@ -32,9 +26,9 @@ const admissionRemedy =
 export function groupByCluster(nodes: readonly NodeStatus[]): [id: string, nodes: NodeStatus[]][] {
   const reported = new Map<number, string>();
   for (const { status } of nodes)
-    for (const { nodeId, problem } of status?.links ?? []) {
-      const [, ...both] = /different clusters, (\w+) and (\w+)/.exec(problem) ?? [];
-      const other = both.find((id) => id !== status!.clusterId);
+    for (const { nodeId, reason, context } of status?.links ?? []) {
+      if (reason !== "wrongCluster") continue;
+      const other = [context["theirs"], context["ours"]].find((id) => id !== status!.clusterId);
       if (other !== undefined) reported.set(nodeId, other);
     }
   const groups = new Map<string, NodeStatus[]>();
@@ -74,7 +68,7 @@ export function waitingFindings(reachability: Reachability): Finding[] {
         node: id,
         what: `Node ${id} does not belong to a cluster yet`,
         why,
-        remedy: waitingRemedies.find(([pattern]) => pattern.test(why))?.[1] ?? admissionRemedy,
+        remedy: waitingRemedies[status?.waitingReason as ProblemReason] ?? admissionRemedy,
       };
     });
 }

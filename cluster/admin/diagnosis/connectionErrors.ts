@@ -1,7 +1,10 @@
-/** Classifies connection errors by cause. Peers report their errors as strings, so this matches on the message. */
+/** Classifies connection errors by their `RpcError.reason`: one of ours, or an error code of Node.js. */
+import type { NodeStatus } from "../../../proto/nodeStatus.js";
+
+type Failure = Pick<NodeStatus, "problem" | "reason">;
 
 export interface ConnectionCause {
-  readonly pattern: RegExp;
+  readonly reasons: readonly string[];
   /** True if the server was reached but rejected the connection, so neither a network fix nor a restart will help. */
   readonly isRejection: boolean;
   /** Remedy for an error between a client and a node. */
@@ -16,13 +19,13 @@ export const sameConfigAdvice =
 /** Ordered from most to least specific. */
 const causes: readonly ConnectionCause[] = [
   {
-    pattern: /member file of node \d+ is forged/,
+    reasons: ["forgedMemberFile"],
     isRejection: true,
     advice:
       "Make sure that no removed node is running, then delete the named node's data directory and restart it",
   },
   {
-    pattern: /secrets differ/,
+    reasons: ["wrongSecret"],
     isRejection: true,
     advice:
       "Check that --secret-file (or KV_SECRET) has the cluster's secret, or use --certs if the cluster has certificates",
@@ -30,49 +33,58 @@ const causes: readonly ConnectionCause[] = [
       'Use the same secret on all nodes. During a rotation, every node must accept the first secret of every other node (see "mprpc docs security rotating-the-secret")',
   },
   {
-    pattern: /different applications/,
+    reasons: ["wrongApplication"],
     isRejection: true,
     advice:
       "Check that the peer addresses belong to this cluster, and that all nodes run the same state machine",
   },
   {
-    pattern: /certificate has expired|CERT_HAS_EXPIRED|not yet valid|CERT_NOT_YET_VALID/i,
+    reasons: ["CERT_HAS_EXPIRED", "CERT_NOT_YET_VALID"],
     isRejection: true,
     advice:
       'Compare the system clocks ("date -u"): clock skew can make a valid certificate look expired or not yet valid. If the clocks are correct, renew the certificate ("mprpc cert --help")',
   },
   {
-    pattern: /revoked\.txt/,
+    reasons: ["badRevocationList"],
     isRejection: true,
     advice:
       'Make revoked.txt readable, with one certificate ID per line (see "mprpc docs members after-a-removal")',
   },
   {
-    pattern: /is revoked|was removed from the cluster/,
+    reasons: ["revoked"],
     isRejection: true,
     advice:
       'Check "mprpc member list". If the node is not listed, it was removed: stop it, and delete its address from the clients. If it is listed, it has the wrong certificate, or its ID is in revoked.txt by mistake',
   },
   {
-    pattern: /certificate does not belong|has no node certificate/,
+    reasons: ["wrongCertificate"],
     isRejection: true,
     advice:
       'Start the node with its registered certificate (see "mprpc member list"). If that certificate is lost, replace the node (see "mprpc docs members replacing-a-node")',
   },
   {
-    pattern: /member key/,
+    reasons: ["wrongMemberKey"],
     isRejection: true,
     advice:
       "The node runs from a data directory that the cluster does not know, such as an old copy. Check its path. If the current directory is lost, move this one away and restart the node",
   },
   {
-    pattern: /different clusters|belongs to cluster/,
+    reasons: ["wrongCluster"],
     isRejection: true,
     advice: "Check that the addresses and the clusterId setting belong to the intended cluster",
   },
   {
-    pattern:
-      /self.signed|unable.to.(verify|get)|signature.failure|unknown ca|altnames|certificate is not trusted/i,
+    reasons: [
+      "DEPTH_ZERO_SELF_SIGNED_CERT",
+      "SELF_SIGNED_CERT_IN_CHAIN",
+      "UNABLE_TO_VERIFY_LEAF_SIGNATURE",
+      "UNABLE_TO_GET_ISSUER_CERT",
+      "UNABLE_TO_GET_ISSUER_CERT_LOCALLY",
+      "CERT_SIGNATURE_FAILURE",
+      "INVALID_PURPOSE",
+      "ERR_SSL_TLSV1_ALERT_UNKNOWN_CA",
+      "ERR_TLS_CERT_ALTNAME_INVALID",
+    ],
     isRejection: true,
     advice:
       "Check that --certs (or KV_CERTS) points to a directory containing this cluster's ca.crt, or use --secret-file if the cluster has a shared secret",
@@ -80,52 +92,52 @@ const causes: readonly ConnectionCause[] = [
       'Check that each node has its own certificate, and that all are issued by the same CA ("mprpc cert --help")',
   },
   {
-    pattern: /accepts? only TLS|speaks TLS, but/,
+    reasons: ["tlsRequired"],
     isRejection: true,
     advice:
       "If the cluster uses TLS, pass --certs DIR or set KV_CERTS; for a shared secret, --secret-file FILE or KV_SECRET. Otherwise check that the port is correct",
     peerAdvice: "Enable TLS (certificates or a secret) on all nodes, or disable it on all nodes",
   },
   {
-    pattern: /does the server speak TLS/,
+    reasons: ["tlsUnsupported"],
     isRejection: true,
     advice:
       "If the cluster does not use TLS, omit --certs and unset KV_CERTS, and likewise --secret-file and KV_SECRET. Otherwise check that the port is correct",
     peerAdvice: "Enable TLS (certificates or a secret) on all nodes, or disable it on all nodes",
   },
   {
-    pattern: /upgrade its binary|handshake version mismatch/,
+    reasons: ["versionMismatch"],
     isRejection: true,
     advice: 'Upgrade the node that runs the older software (see "mprpc docs upgrading")',
   },
   {
-    pattern: /cluster key/,
+    reasons: ["wrongClusterKey"],
     isRejection: true,
     advice:
       "Use the same cluster key on all nodes: compare their cluster.key files (--cluster-key)",
   },
   {
-    pattern: /config file|member lists differ|are both node|is not a known member/,
+    reasons: ["configMismatch"],
     isRejection: true,
     advice: sameConfigAdvice,
   },
   {
-    pattern: /wrong user or password|login is no longer valid/,
+    reasons: ["unauthenticated"],
     isRejection: true,
     advice: "Check the username and password (--login, or KV_USER and KV_PASSWORD)",
   },
   {
-    pattern: /speaks HTTP|violated the protocol|failed to decode|unknown service|no method/,
+    reasons: ["wrongProtocol", "unknownMethod"],
     isRejection: true,
     advice: "Check that the address uses the node's RPC port, not its admin or etcd port",
   },
   {
-    pattern: /ENOTFOUND|EAI_AGAIN/,
+    reasons: ["ENOTFOUND", "EAI_AGAIN"],
     isRejection: false,
     advice: "Check that the hostname is correct and resolves",
   },
   {
-    pattern: /ECONNREFUSED|connection refused/,
+    reasons: ["ECONNREFUSED"],
     isRejection: false,
     advice:
       "No server is listening at this address. Check that the host and port are correct, the node is running, and no firewall is blocking the connection",
@@ -133,17 +145,19 @@ const causes: readonly ConnectionCause[] = [
 ];
 
 const unknownCause: ConnectionCause = {
-  pattern: /^/,
+  reasons: [],
   isRejection: false,
   advice:
     "Check that the host and port are correct, firewalls allow traffic in both directions, and the process is not paused or overloaded",
 };
 
-/** Classifies `problems` and returns the most specific cause, along with the message that matched it. */
-export function findCause(problems: readonly string[]): ConnectionCause & { problem: string } {
+/** Returns the most specific cause among `failures`, along with the failure that has it. */
+export function findCause(
+  failures: readonly Failure[],
+): ConnectionCause & Failure & { problem: string } {
   for (const cause of causes) {
-    const problem = problems.find((text) => cause.pattern.test(text));
-    if (problem !== undefined) return { ...cause, problem };
+    const found = failures.find(({ reason = "" }) => cause.reasons.includes(reason));
+    if (found?.problem) return { ...cause, problem: found.problem, reason: found.reason };
   }
-  return { ...unknownCause, problem: problems[0] ?? "no response" };
+  return { ...unknownCause, problem: failures[0]?.problem ?? "no response" };
 }

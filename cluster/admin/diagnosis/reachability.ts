@@ -1,5 +1,4 @@
 import type { NodeStatus } from "../../../proto/nodeStatus.js";
-import { uninitialized } from "../../../raft/handshake/peerDirectory.js";
 import type { Link } from "../apiTypes.js";
 
 /** A failed connection from node `from` to node `to`. */
@@ -7,6 +6,7 @@ export interface BrokenLink {
   readonly from: number;
   readonly to: number;
   readonly problem: string;
+  readonly reason: string;
 }
 
 /**
@@ -25,8 +25,6 @@ export function getQuorum(voterCount: number): number {
   return Math.floor(voterCount / 2) + 1;
 }
 
-const waitingNode = new RegExp(`node ([0-9]+) ${uninitialized}`);
-
 /** The cluster's directed connectivity graph, as reported by the nodes. The state of a link may be unknown. */
 export class Reachability {
   readonly nodes: readonly NodeStatus[];
@@ -37,21 +35,20 @@ export class Reachability {
 
   constructor(nodes: readonly NodeStatus[]) {
     this.nodes = nodes;
+    const brokenLinks: BrokenLink[] = [];
     for (const { id, status } of nodes) {
       if (status === null) continue;
       if (status.waitingFor !== "") this.#waiting.add(id);
       const row = new Map<number, string>();
-      for (const { nodeId, problem } of status.links) {
+      for (const { nodeId, problem, reason, context } of status.links) {
         // The handshake with a node that has no cluster fails, although the link works.
-        const [, waiting] = waitingNode.exec(problem) ?? [];
-        if (waiting !== undefined) this.#waiting.add(Number(waiting));
-        row.set(nodeId, waiting === undefined ? problem : "");
+        if (reason === "noCluster") this.#waiting.add(Number(context["node"] ?? nodeId));
+        else if (problem !== "") brokenLinks.push({ from: id, to: nodeId, problem, reason });
+        row.set(nodeId, reason === "noCluster" ? "" : problem);
       }
       this.#problems.set(id, row);
     }
-    this.brokenLinks = [...this.#problems].flatMap(([from, row]) =>
-      [...row].flatMap(([to, problem]) => (problem === "" ? [] : [{ from, to, problem }])),
-    );
+    this.brokenLinks = brokenLinks;
   }
 
   /** Returns whether `from` can connect to `to`, or undefined if the link state is unknown. */

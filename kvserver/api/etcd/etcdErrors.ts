@@ -7,7 +7,6 @@ import {
 import { Outcome } from "../../../proto/keyValue.js";
 import { RpcError, RpcStatus, statusName, withoutStack } from "../../../rpc/status.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
-import { noCertificateText } from "../../state/users/clients.js";
 import { type StoreReply } from "../../store.js";
 
 const errors = {
@@ -93,6 +92,7 @@ const errorsByReason: Readonly<Record<RequestErrorReason, EtcdErrorName | null>>
   invalid: null,
   tooLarge: "requestTooLarge",
   unauthenticated: "userEmpty",
+  noCertificate: null,
   denied: "permissionDenied",
   overloaded: null,
   storageFull: "noSpace",
@@ -128,9 +128,9 @@ const errorsByOutcome: Readonly<Record<Outcome, EtcdErrorName | null>> = {
 export function toEtcdError(error: RequestError, controller: MprpcController): RpcError {
   const { reason, status, message, cause } = error;
   // Clients reauthenticate only on this error, for example after a password reset.
-  if (reason === "unauthenticated" && controller.origin.principal !== undefined)
+  if (status === RpcStatus.UNAUTHENTICATED && controller.origin.principal !== undefined)
     return etcdError("invalidToken");
-  const name = message === noCertificateText ? null : errorsByReason[reason];
+  const name = errorsByReason[reason];
   if (name !== null) return etcdError(name);
   return withoutStack(() => new RpcError(status, `etcdserver: ${message}`, { cause }));
 }

@@ -216,7 +216,7 @@ export class WatchStream implements StreamSource {
     if (this.#watches.get(id) !== watch) return;
     const isConfirmed = watch !== this.#creating;
     this.#remove(id, watch);
-    const failure = RequestError.fromStatus(controller.status, controller.errorText());
+    const failure = RequestError.from(controller.error());
     const error = toEtcdError(failure, controller);
     if (error.status === RpcStatus.UNAVAILABLE) this.#fail(error);
     else if (!isConfirmed) this.#reject(toCancelReason(error));

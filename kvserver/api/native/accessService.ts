@@ -36,7 +36,7 @@ export class AccessService extends Access {
     // Accept unknown users while access control is disabled, so that clients can be given credentials before it is
     // enabled.
     else if (access.users.isAuthEnabled || access.users.find(user) !== undefined)
-      throw new RpcError(RpcStatus.UNAUTHENTICATED, wrongLoginText);
+      throw new RpcError(RpcStatus.UNAUTHENTICATED, wrongLoginText, { reason: "unauthenticated" });
     return {};
   }
 

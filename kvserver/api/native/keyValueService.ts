@@ -1,6 +1,6 @@
 import { RequestError } from "../../../cluster/requestError.js";
 import { KiB, noBytes } from "../../../lib/bytes.js";
-import { FailureCodec, KeyValueDescriptor, type OpenSessionRequest } from "../../../proto/index.js";
+import { KeyValueDescriptor, type OpenSessionRequest } from "../../../proto/index.js";
 import {
   Outcome,
   type KeepAliveRequest,
@@ -17,7 +17,6 @@ import {
   type ReceivedWrite,
 } from "../../../proto/keyValueCodecs.js";
 import { none } from "../../../proto/keyValueParts.js";
-import { detail } from "../../../rpc/errorDetail.js";
 import {
   withMethods,
   type MethodDescriptor,
@@ -136,8 +135,7 @@ export class KeyValueService implements RpcService {
       return this.#parts.redirects.redirect((leader) =>
         done({ outcome: Outcome.wrongLeader, leader, revision: 0, results: none, ttlMs: none }),
       );
-    const failure = { reason: error.reason, may_have_happened: error.mayHaveHappened };
-    controller.setFailed(error.message, error.status, error.cause, [detail(FailureCodec, failure)]);
+    controller.setFailed(error.message, error.status, error.cause, error.details);
     done(null);
   }
 }

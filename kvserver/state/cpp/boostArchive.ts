@@ -18,7 +18,7 @@ const maxUint32 = 2 ** 32 - 1;
 
 const signature = new TextEncoder().encode("serialization::archive");
 
-/** The input is not a valid archive, or does not contain the expected type. */
+/** The input is not a valid archive of the expected type, or a value cannot be encoded as one. */
 export class ArchiveError extends Error {
   override readonly name = "ArchiveError";
   readonly code = "ERR_ARCHIVE";

@@ -21,12 +21,6 @@ export interface Op {
   readonly logTimeMs: number;
 }
 
-/** A command could not be decoded as an `Op`, or an `Op` could not be encoded. */
-export class OpCodecError extends Error {
-  override readonly name = "OpCodecError";
-  readonly code = "ERR_OP_CODEC";
-}
-
 /** Keeps an AppendEntries request to a C++ node below 60,000 bytes. */
 export const maxCommandBytes = 59_500;
 
@@ -47,7 +41,7 @@ export function isBoostOp(command: Uint8Array): boolean {
 }
 
 /**
- * @throws OpCodecError if RequestId is not an int32, another numeric field is not a safe integer, or the command is too
+ * @throws ArchiveError if RequestId is not an int32, another numeric field is not a safe integer, or the command is too
  *   large for C++ nodes.
  */
 export function encodeBoostOp(
@@ -55,16 +49,16 @@ export function encodeBoostOp(
   { maxBytes = maxCommandBytes, version = opArchiveVersion } = {},
 ): Uint8Array {
   const name = operations.find(([operation]) => operation === op.operation)?.[1];
-  if (name === undefined) throw new OpCodecError(`cannot encode operation ${op.operation}`);
+  if (name === undefined) throw new ArchiveError(`cannot encode operation ${op.operation}`);
   if (!Number.isInteger(op.requestId) || op.requestId > maxInt32 || op.requestId < -maxInt32 - 1) {
-    throw new OpCodecError(`RequestId ${op.requestId} is not an int32, which C++ nodes require`);
+    throw new ArchiveError(`RequestId ${op.requestId} is not an int32, which C++ nodes require`);
   }
   const archive = startOpArchive(name, op, version);
   if (op.firstUnfinished !== 0 || op.logTimeMs !== 0) archive.trailer(sessionPart(op));
   const command = archive.finish();
   if (command.length <= maxBytes) return command;
   const size = `command too large: ${command.length} bytes`;
-  throw new OpCodecError(`${size}, but C++ nodes accept at most ${maxBytes}`);
+  throw new ArchiveError(`${size}, but C++ nodes accept at most ${maxBytes}`);
 }
 
 /** Writes the fields that C++ nodes read. `operation` is raw bytes so that tests can pass invalid names. */
@@ -82,19 +76,9 @@ export function startOpArchive(
     .integer(op.requestId);
 }
 
-/** @throws OpCodecError if `command` is not a Boost-encoded op. */
+/** @throws ArchiveError if `command` is not a Boost-encoded op. */
 export function decodeBoostOp(command: Uint8Array): Op {
-  try {
-    return readOp(new ArchiveReader(command));
-  } catch (error) {
-    if (!(error instanceof ArchiveError)) throw error;
-    throw new OpCodecError(`invalid Boost-encoded operation: ${error.message}`, {
-      cause: error,
-    });
-  }
-}
-
-function readOp(archive: ArchiveReader): Op {
+  const archive = new ArchiveReader(command);
   archive.beginObject("Op");
   const name = archive.string();
   const key = archive.string();
@@ -111,7 +95,7 @@ const maxSessionPartChars = 64;
 
 function sessionPart({ firstUnfinished, logTimeMs }: Op): string {
   if (!Number.isSafeInteger(firstUnfinished) || !Number.isSafeInteger(logTimeMs)) {
-    throw new OpCodecError("numeric operation field is not a safe integer");
+    throw new ArchiveError("numeric operation field is not a safe integer");
   }
   return ` session ${firstUnfinished} ${logTimeMs}`;
 }

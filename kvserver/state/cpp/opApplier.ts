@@ -2,7 +2,8 @@ import { Outcome } from "../../../proto/keyValue.js";
 import type { Write } from "../../../proto/operations.js";
 import { packOutcome, type PackedOutcome } from "../packedOutcome.js";
 import type { Sessions } from "../sessions.js";
-import { decodeBoostOp, OpCodecError, type Op } from "./boostOp.js";
+import { decodeBoostOp, type Op } from "./boostOp.js";
+import { ArchiveError } from "./boostArchive.js";
 
 /** The outcome recorded for a Get. Its revision is a placeholder. */
 const executed = packOutcome(Outcome.ok, 1);
@@ -76,7 +77,7 @@ export class OpApplier {
     try {
       return decodeBoostOp(command);
     } catch (error) {
-      if (!(error instanceof OpCodecError)) throw error;
+      if (!(error instanceof ArchiveError)) throw error;
       if (!this.#hasSkipped) this.#config.onUndecodable(index, error);
       this.#hasSkipped = true;
       return undefined;

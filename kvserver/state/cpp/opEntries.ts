@@ -8,12 +8,13 @@ import { OperationKind, type Txn, type WriteRequest } from "../../../proto/keyVa
 import { createOperation } from "../../../proto/writeRequestCodec.js";
 import { SessionAction } from "../log/entries.js";
 import { RequestError } from "../../../cluster/requestError.js";
-import { encodeBoostOp, OpCodecError, type Op } from "./boostOp.js";
+import { encodeBoostOp, type Op } from "./boostOp.js";
+import { ArchiveError } from "./boostArchive.js";
 
 /** What such a log may contain. The rules are less strict while a migrated cluster waits for its new version. */
 export interface OpRules {
   readonly allowsCppNodes: boolean;
-  /** @throws OpCodecError if a member would not apply the write. */
+  /** @throws ArchiveError if a member would not apply the write. */
   encodeOp(op: Op): Uint8Array;
 }
 
@@ -69,7 +70,7 @@ export function encodeWriteOp(
   try {
     return rules.encodeOp(op);
   } catch (error) {
-    if (!(error instanceof OpCodecError)) throw error;
+    if (!(error instanceof ArchiveError)) throw error;
     return RequestError.of("invalid", error.message);
   }
 }

@@ -14,8 +14,8 @@ const unauthenticated = createDeniedUser(
   "unauthenticated",
   `authentication required: log in, or connect with a client certificate (${help})`,
 );
-export const noCertificateText = `no administrator exists yet: connect with a client certificate, or set allowAnonymous=true to give clients without one full access (${help})`;
-const noCertificate = createDeniedUser("unauthenticated", noCertificateText);
+const noCertificateText = `no administrator exists yet: connect with a client certificate, or set allowAnonymous=true to give clients without one full access (${help})`;
+const noCertificate = createDeniedUser("noCertificate", noCertificateText);
 const revokedLogin = createDeniedUser("unauthenticated", "login is no longer valid");
 const noSuchUser = createDeniedUser("denied", "unknown user in client certificate");
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { RequestError } from "../../../cluster/requestError.js";
+import { RequestError, type RequestErrorReason } from "../../../cluster/requestError.js";
 import { RpcStatus } from "../../../rpc/status.js";
 import { tooLarge } from "../../../rpc/frames/framing.js";
 import { getFailure, knownHarness, openedHarness } from "../harness.js";
@@ -164,14 +164,14 @@ describe("RESOURCE_EXHAUSTED", () => {
   it("for a frame above the node's limit: the write fails immediately", async () => {
     const { clerk, nodes } = await openedHarness(2);
     const failure = getFailure(clerk.put("x", "1"));
-    nodes[0]!.only.fail(RpcStatus.RESOURCE_EXHAUSTED, "request over maxRequestBytes (10)");
+    nodes[0]!.only.failWith(tooLarge("request", 11, 10));
     expect(await failure).toMatchObject({ code: "TOO_LARGE", mayHaveHappened: false });
   });
 
   it("for an oversized reply: the write was applied", async () => {
     const { clerk, nodes } = await openedHarness(2);
     const failure = getFailure(clerk.transaction().append("log", "1").read("large").commit());
-    nodes[0]!.only.fail(RpcStatus.RESOURCE_EXHAUSTED, tooLarge("reply", 11, 10).message);
+    nodes[0]!.only.failWith(tooLarge("reply", 11, 10));
     expect(await failure).toMatchObject({ code: "TOO_LARGE", mayHaveHappened: true });
   });
 
@@ -191,3 +191,35 @@ describe("RESOURCE_EXHAUSTED", () => {
     expect(nodes[0]!.open).toHaveLength(1);
   });
 });
+
+// "notLeader" reaches a Clerk as a redirect. TIMEOUT means that the Clerk has kept retrying.
+const codes: Record<Exclude<RequestErrorReason, "notLeader">, string> = {
+  invalid: "INVALID_ARGUMENT",
+  tooLarge: "TOO_LARGE",
+  unauthenticated: "UNAUTHENTICATED",
+  noCertificate: "UNAUTHENTICATED",
+  denied: "PERMISSION_DENIED",
+  storageFull: "STORE_FULL",
+  corrupt: "CORRUPT",
+  unsupported: "NOT_SUPPORTED",
+  overloaded: "TIMEOUT",
+  diskFull: "TIMEOUT",
+  timeout: "TIMEOUT",
+  leaderChanged: "TIMEOUT",
+  unavailable: "TIMEOUT",
+  canceled: "TIMEOUT",
+  internal: "TIMEOUT",
+};
+
+it.each(Object.entries(codes))(
+  "the reason %s becomes %s, whatever the text",
+  async (reason, code) => {
+    const { clerk, nodes, clock } = await openedHarness(1);
+    const error = RequestError.of(reason as RequestErrorReason, "maxReplyBytes");
+    expect(RequestError.from(error).reason).toBe(reason);
+    nodes[0]!.onRequest = (request) => request.failWith(error);
+    const failure = getFailure(clerk.put("x", "1", { timeoutMs: 300 }));
+    await clock.advance(300);
+    expect(await failure).toMatchObject({ code, mayHaveHappened: error.mayHaveHappened });
+  },
+);

@@ -3,6 +3,11 @@ import { toStatus, type NodeStatus } from "../../../proto/nodeStatus.js";
 
 type Status = mprpc.maintenance.v1.StatusReply.$Properties;
 
+/** The last word of `problem` serves as its reason. */
+export function toFailure(problem: string): { problem: string; reason: string } {
+  return { problem, reason: problem.split(" ").at(-1)! };
+}
+
 /** Creates the node statuses of a healthy cluster with node 0 as leader, applying per-node overrides. */
 export function createStatuses(
   size: number,
@@ -12,7 +17,8 @@ export function createStatuses(
   return ids.map((id) => {
     const address = `127.0.0.1:${1000 + id}`;
     const difference = differences[id] ?? {};
-    if (typeof difference === "string") return { id, address, status: null, problem: difference };
+    if (typeof difference === "string")
+      return { id, address, status: null, ...toFailure(difference) };
     const status: Status = {
       nodeId: id,
       role: id === 0 ? "leader" : "follower",
@@ -29,7 +35,7 @@ export function createStatuses(
         .filter((peer) => peer !== id)
         .map((nodeId) => {
           const peer = differences[nodeId];
-          return { nodeId, problem: typeof peer === "string" ? peer : "" };
+          return { nodeId, ...toFailure(typeof peer === "string" ? peer : "") };
         }),
       ...difference,
       load: { maxConnections: 100, syncP50Ms: 1, ...difference.load },

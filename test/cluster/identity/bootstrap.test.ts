@@ -37,7 +37,15 @@ function report(id: number, members: Members | null, more: Partial<Peer> = {}): 
 function choose(more: Partial<Situation> = {}): Members | string {
   const listed = more.listed ?? view(3, all);
   const reports = [1, 2].map((id) => report(id, listed));
-  return chooseCluster({ self: peer(0), mode: "all", listed, reports, waitedMs: 0, ...more });
+  const choice = chooseCluster({
+    self: peer(0),
+    mode: "all",
+    listed,
+    reports,
+    waitedMs: 0,
+    ...more,
+  });
+  return "members" in choice ? choice : choice.message;
 }
 
 describe("a new cluster", () => {

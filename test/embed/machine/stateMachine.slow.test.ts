@@ -130,7 +130,7 @@ describe("propose", () => {
     const aborted = replica.propose("x", { signal: abort.signal });
     const pending = replica.propose("y").catch((error: unknown) => error);
     abort.abort();
-    await expect(aborted).rejects.toMatchObject({ code: "ABORTED", mayHaveHappened: true });
+    await expect(aborted).rejects.toMatchObject({ code: "CANCELLED", mayHaveHappened: true });
     await cluster.crash(follower);
     expect(await pending).toMatchObject({ code: "CLOSED", mayHaveHappened: true });
     const closed = { code: "CLOSED", mayHaveHappened: false };

@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { Outcome } from "../../../proto/keyValue.js";
 import { mixedNoop } from "../../../kvserver/state/cpp/opEntries.js";
 import { encodeWrite } from "../../../kvserver/state/log/entries.js";
-import { OpCodecError } from "../../../kvserver/state/cpp/boostOp.js";
+import { ArchiveError } from "../../../kvserver/state/cpp/boostArchive.js";
 import { unpackOutcome } from "../../../kvserver/state/packedOutcome.js";
 import { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { replicated } from "../../../proto/limits.js";
@@ -115,7 +115,7 @@ describe("KvStateMachine", () => {
     machine.apply(bytes("22 rubbish"), 7);
     machine.apply(bytes("2"), 8);
     expect(stateDigest(machine)).toBe(before);
-    expect(reports).toEqual([[7, expect.any(OpCodecError)]]);
+    expect(reports).toEqual([[7, expect.any(ArchiveError)]]);
   });
 
   test("a command from a newer version stops the node, because its peers apply it", () => {

@@ -42,8 +42,8 @@ class SilentPeer implements MonitoredPeer {
   TimeoutNow(): void {
     this.sent.push("TimeoutNow");
   }
-  async probe(): Promise<string> {
-    return "";
+  async probe(): Promise<Error | null> {
+    return null;
   }
 
   connectNow(): void {

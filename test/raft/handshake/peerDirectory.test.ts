@@ -49,16 +49,22 @@ describe("a peer is a member", () => {
   test("with its own key and certificate, and the same cluster ID", () => {
     expect(directory.check(peer(1))).toBeNull();
     expect(directory.check(peer(1, { certificateId: undefined }))).toBeNull();
-    expect(directory.check(peer(1, { publicKey: "k2" }))).toContain("member key of node 1");
-    expect(directory.check(peer(1, { certificateId: "c2" }))).toContain(
+    expect(directory.check(peer(1, { publicKey: "k2" }))?.message).toContain(
+      "member key of node 1",
+    );
+    expect(directory.check(peer(1, { certificateId: "c2" }))?.message).toContain(
       "does not belong to node 1",
     );
-    expect(directory.check(peer(1, { clusterId: "b".repeat(32) }))).toContain("different clusters");
-    expect(directory.check(peer(1, { clusterId: undefined }))).toContain("belong to a cluster yet");
+    expect(directory.check(peer(1, { clusterId: "b".repeat(32) }))?.message).toContain(
+      "different clusters",
+    );
+    expect(directory.check(peer(1, { clusterId: undefined }))?.message).toContain(
+      "belong to a cluster yet",
+    );
   });
 
   test("of a lagging node that does not list it, if it knows the membership secret", () => {
-    expect(directory.check(peer(3))).toContain("node 3 is not a known member");
+    expect(directory.check(peer(3))?.message).toContain("node 3 is not a known member");
     expect(directory.check(peer(3, { secret: "s0" }))).toBeNull();
     expect(directory.check(peer(3, { secret: "s0", certificateId: "c1" }))).not.toBeNull();
   });
@@ -70,12 +76,16 @@ describe("a removed node", () => {
   const plain = { publicKey: "k2", certificateId: undefined, secret: "s0" };
 
   test("is rejected under its own ID, even with the new secret", () => {
-    expect(directory.check(peer(2, { ...plain, secret: "s9" }))).toContain("node 2 was removed");
+    expect(directory.check(peer(2, { ...plain, secret: "s9" }))?.message).toContain(
+      "node 2 was removed",
+    );
   });
 
   test.each([1, 3, 4, 1e6])("is rejected under the ID %d", (id) => {
     expect(directory.check(peer(id, plain))).not.toBeNull();
-    expect(directory.check(peer(id, { certificateId: "c2", secret: "s9" }))).toContain("revoked");
+    expect(directory.check(peer(id, { certificateId: "c2", secret: "s9" }))?.message).toContain(
+      "revoked",
+    );
   });
 
   test("stays removed while an older log is replayed", () => {
@@ -90,7 +100,7 @@ test("a member's new key revokes its old key and secret, but not its certificate
   const members = three.members.map((it) => (it.id === 1 ? { ...it, publicKey: "new" } : it));
   directory.commit(change(three, 5, members));
   expect(directory.check(peer(1, { publicKey: "new", secretNumber: 1 }))).toBeNull();
-  expect(directory.check(peer(1, { secret: "s0" }))).toContain("member key of node 1");
+  expect(directory.check(peer(1, { secret: "s0" }))?.message).toContain("member key of node 1");
 });
 
 test("a node with a new key is no member with a member list that a removed node gave it", () => {
@@ -106,7 +116,7 @@ test("a node with a new key is no member with a member list that a removed node 
 test("the revocation list applies to a member that the log does not know to be removed", () => {
   const directory = new PeerDirectory(0, three);
   directory.revocationList = new Set(["c2"]);
-  expect(directory.check(peer(2))).toContain("revoked");
+  expect(directory.check(peer(2))?.message).toContain("revoked");
 });
 
 test("a member list that may still be rolled back removes no node", () => {

@@ -482,7 +482,8 @@ export class Machines implements NodeKind<Machine> {
       if (node === null) return `machine ${id} is off`;
       const { raft, peers, directory } = node;
       const state = { ...raft.status(), followers: undefined, isJoining: raft.isJoining };
-      const text = peers.waitingFor || `${directory.history?.name} ${JSON.stringify(state)}`;
+      const text =
+        peers.waitingFor?.message ?? `${directory.history?.name} ${JSON.stringify(state)}`;
       return `machine ${id} is node ${raft.id}, key ${directory.key.publicKey}: ${text}`;
     });
     const lists = this.#histories.all.map(

@@ -1,11 +1,7 @@
 import { readdirSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import { ArchiveError } from "../../../kvserver/state/cpp/boostArchive.js";
-import {
-  startOpArchive,
-  OpCodecError,
-  decodeBoostOp,
-} from "../../../kvserver/state/cpp/boostOp.js";
+import { startOpArchive, decodeBoostOp } from "../../../kvserver/state/cpp/boostOp.js";
 import { rpcDefaults } from "../../../rpc/options.js";
 import {
   readOriginalRaftState,
@@ -174,7 +170,7 @@ function readerOutcomes(): Counts {
       outcome();
       read++;
     } else {
-      expect(outcome).toThrow(kind === "op" ? OpCodecError : ArchiveError);
+      expect(outcome).toThrow(ArchiveError);
       rejected++;
     }
   }

@@ -2,7 +2,7 @@ import { describe, expect, it } from "vitest";
 import { diagnose, type Verdict } from "../../../../cluster/admin/diagnosis/diagnosis.js";
 import type { NodeStatus } from "../../../../proto/nodeStatus.js";
 import { Prng } from "../../../support/prng.js";
-import { createStatuses } from "../status.js";
+import { toFailure, createStatuses } from "../status.js";
 
 const rejected = "connect ECONNREFUSED";
 const follower = { role: "follower", peers: [] };
@@ -16,7 +16,7 @@ function breakLinks(
   return nodes.map((node) => {
     if (node.status === null) return node;
     const probes = node.status.links.map((link) =>
-      links.includes(`${node.id}>${link.nodeId}`) ? { ...link, problem } : link,
+      links.includes(`${node.id}>${link.nodeId}`) ? { ...link, ...toFailure(problem) } : link,
     );
     return { ...node, status: { ...node.status, links: probes } };
   });
@@ -117,7 +117,7 @@ describe("a node that the caller can't reach", () => {
   });
 
   it("is described by its peers' error if that is more specific", () => {
-    const nodes = createStatuses(3, {}, {}, "their cluster keys have different IDs");
+    const nodes = createStatuses(3, {}, {}, "wrongClusterKey");
     const [finding] = judge(hide(nodes, [2])).findings;
     expect(finding!.remedy).toContain("same cluster key");
   });
@@ -153,16 +153,15 @@ describe("without a leader, the diagnosis", () => {
 });
 
 it("suggests clock skew as a cause of certificate errors between nodes", () => {
-  const problem = "TLS handshake with 10.0.0.1:1: certificate has expired";
+  const problem = "TLS handshake with 10.0.0.1:1: CERT_HAS_EXPIRED";
   const { ids, findings } = judge(breakLinks(createStatuses(3), ["2>0", "2>1"], problem));
   expect(ids).toEqual(["node-cut-off"]);
   expect(findings[0]!.remedy).toContain("clock skew");
 });
 
 it.each([
-  ["connecting to login.example:1: getaddrinfo ENOTFOUND login.example", "hostname"],
-  ["the cluster version is 3, but the server supports only up to 2: upgrade its binary", "Upgrade"],
-  ["handshake version mismatch: client 2, server 1", "Upgrade"],
+  ["connecting to login.example:1: getaddrinfo ENOTFOUND", "hostname"],
+  ["versionMismatch", "Upgrade"],
 ])("finds the cause of %j", (problem, remedy) => {
   const { findings } = judge(breakLinks(createStatuses(3), ["2>0"], problem));
   expect(findings[0]!.remedy).toContain(remedy);

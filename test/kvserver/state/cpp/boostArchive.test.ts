@@ -3,7 +3,6 @@ import { describe, expect, test } from "vitest";
 import { ArchiveError } from "../../../../kvserver/state/cpp/boostArchive.js";
 import {
   startOpArchive,
-  OpCodecError,
   decodeBoostOp,
   encodeBoostOp,
 } from "../../../../kvserver/state/cpp/boostOp.js";
@@ -75,7 +74,7 @@ describe("an operation in a Boost archive", () => {
   );
 
   test.each([2 ** 31, -(2 ** 31) - 1])("can't have the RequestId %d", (requestId) => {
-    expect(() => encodeBoostOp({ ...put, requestId })).toThrow(OpCodecError);
+    expect(() => encodeBoostOp({ ...put, requestId })).toThrow(ArchiveError);
   });
 });
 
@@ -121,7 +120,7 @@ describe("the archive reader", () => {
   });
 
   test.each(rejected)("rejects $kind: $name", (vector) => {
-    const typed = vector.kind === "op" ? OpCodecError : ArchiveError;
+    const typed = ArchiveError;
     expect(() => read(vector)).toThrow(typed);
   });
 
@@ -155,7 +154,7 @@ test("arbitrary bytes decode to an op or throw the typed error", () => {
       try {
         decodeBoostOp(Buffer.concat([bytes(head), tail]));
       } catch (error) {
-        if (!(error instanceof OpCodecError)) throw error;
+        if (!(error instanceof ArchiveError)) throw error;
       }
     }),
   );
