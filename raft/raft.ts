@@ -10,6 +10,7 @@ import {
   type Members,
   type Ready,
   type Reply,
+  type ChangeRejection,
 } from "./core/index.js";
 import { firstVersion } from "./core/clusterVersions.js";
 import type {
@@ -390,9 +391,10 @@ export class Raft {
    * is rejected.
    * @internal
    */
-  changeMembers(next: Members): number | string {
-    if (this.#state !== "running") return "this node is starting or stopping";
-    if (this.#config.connect === undefined) return "this node can't connect to new members";
+  changeMembers(next: Members): number | ChangeRejection {
+    if (this.#state !== "running") return { message: "this node is starting or stopping" };
+    if (this.#config.connect === undefined)
+      return { message: "this node can't connect to new members" };
     this.#tick();
     const result = this.#core.changeMembers(next);
     this.#schedule();

@@ -291,7 +291,7 @@ export class Peers {
     const current = raft.members;
     const members = current.members.map((member) => this.#getUpdated(member, emptyNode));
     if (JSON.stringify(members) === JSON.stringify(current.members)) return;
-    if (typeof raft.changeMembers({ ...current, members }) === "string") return;
+    if (typeof raft.changeMembers({ ...current, members }) !== "number") return;
     for (const [at, { id, publicKey }] of members.entries())
       if (publicKey !== current.members[at]!.publicKey)
         log.warn({ node: id }, `node ${id} has a new data directory: recording its new member key`);

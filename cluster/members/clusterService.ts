@@ -1,7 +1,6 @@
 import { Cluster, type mprpc } from "../../proto/index.js";
 import {
   nativeVersion,
-  membersBusy,
   encodeMembers,
   getVoterIds,
   type Member,
@@ -13,7 +12,7 @@ import { NodeIdentity } from "../../raft/handshake/nodeHandshake.js";
 import { RpcError, RpcStatus } from "../../rpc/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { requireAdmin, type ReplicaParts } from "../replica/replicaParts.js";
-import { notLeaderError, preconditionError } from "../requestError.js";
+import { notLeaderError, preconditionError, unavailable } from "../requestError.js";
 import {
   addMember,
   promoteMember,
@@ -153,7 +152,9 @@ export class ClusterService extends Cluster {
     const next = planned(now);
     // A retry must wait for the original request's entry to commit, because it could still be overwritten.
     const index = next === now ? now.index : raft.changeMembers(next);
-    if (typeof index === "string") throw toChangeError(index);
+    // A joining node retries after UNAVAILABLE, and treats other rejections as fatal.
+    if (typeof index !== "number")
+      throw index.isTemporary ? unavailable(index.message) : preconditionError(index.message);
     await this.#waitAsLeader(term, () => raft.committedMembers.index >= index);
     if (next === now) return this.ListMembers();
     const { name: user } = access.getUserForOrigin(controller.origin);
@@ -199,13 +200,6 @@ export class ClusterService extends Cluster {
       behind: isLeader ? lastLogIndex - matchIndex : 0,
     };
   }
-}
-
-/** Maps transient failures to UNAVAILABLE, which a joining node retries; it treats other rejections as fatal. */
-function toChangeError(why: string): RpcError {
-  const { isChanging, notAcceptingWrites } = membersBusy;
-  const isTemporary = why === isChanging || why === notAcceptingWrites;
-  return isTemporary ? new RpcError(RpcStatus.UNAVAILABLE, why) : preconditionError(why);
 }
 
 /**

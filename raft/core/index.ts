@@ -13,7 +13,7 @@ export {
 } from "./members.js";
 export { InvariantError } from "./invariant.js";
 export { createTermQuery } from "./joining.js";
-export { type FollowerStatus, membersBusy } from "./leader.js";
+export { type FollowerStatus, type ChangeRejection } from "./leader.js";
 export type { CoreOptions, CoreStart, ProposeResult } from "./coreOptions.js";
 export type { PeerPolicy } from "./peerPolicy.js";
 export { RaftCore } from "./raftCore.js";

@@ -74,11 +74,12 @@ const unreachableTimeouts = 4;
  */
 const catchUpTimeouts = 2;
 
-/** Transient errors for a membership change. The same request can be retried. */
-export const membersBusy = {
-  isChanging: "another membership change is in progress: try again soon",
-  notAcceptingWrites: "the leader is temporarily not accepting writes: try again soon",
-} as const;
+/** Why a membership change was not started. */
+export interface ChangeRejection {
+  readonly message: string;
+  /** Set if the same request can be retried right away. */
+  readonly isTemporary?: boolean;
+}
 
 /**
  * The lease duration (thesis §6.4.1), measured from sending a heartbeat that a quorum acknowledges. Each node in that
@@ -288,16 +289,27 @@ export class Leader {
   // --- Membership (Raft §6)
 
   /** See `RaftCore.changeMembers`. */
-  changeMembers(next: Members, now: number): number | string {
+  changeMembers(next: Members, now: number): number | ChangeRejection {
     if (this.#log.versions.newest.version < nativeVersion)
-      return "membership changes are not supported in C++-compatible mode";
-    if (this.#isChanging) return membersBusy.isChanging;
-    if (!this.#acceptsEntries) return membersBusy.notAcceptingWrites;
+      return { message: "membership changes are not supported in C++-compatible mode" };
+    if (this.#isChanging)
+      return {
+        message: "another membership change is in progress: try again soon",
+        isTemporary: true,
+      };
+    if (!this.#acceptsEntries)
+      return {
+        message: "the leader is temporarily not accepting writes: try again soon",
+        isTemporary: true,
+      };
     const { record } = this.#configuration;
     const problem = validateChange(record, next);
-    if (problem !== null) return problem;
+    if (problem !== null) return { message: problem };
     if (!this.#canElect(next))
-      return "too many of the new voters are unresponsive or have no data: try again after they have caught up";
+      return {
+        message:
+          "too many of the new voters are unresponsive or have no data: try again after they have caught up",
+      };
     return this.#logMembers(beginChange(record, next), now);
   }
 

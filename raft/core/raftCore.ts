@@ -5,7 +5,7 @@ import { maxSyncMs, type CoreOptions, type CoreStart, type ProposeResult } from 
 import { appendToLog } from "./follower.js";
 import { invariant } from "./invariant.js";
 import { createTermQuery, Joining, lostEntries } from "./joining.js";
-import { Leader, type FollowerStatus } from "./leader.js";
+import { Leader, type FollowerStatus, type ChangeRejection } from "./leader.js";
 import type { Members } from "./members.js";
 import { Outbox } from "./outbox.js";
 import { plainPolicy, type PeerPolicy } from "./peerPolicy.js";
@@ -280,8 +280,8 @@ export class RaftCore {
    * Proposes a membership change (Raft §6). If the voters differ, it uses joint consensus and completes automatically
    * (see `beginChange`). Returns the index of the log entry, or an error message.
    */
-  changeMembers(next: Members): number | string {
-    return this.#leader?.changeMembers(next, this.#now) ?? this.#notLeaderMessage;
+  changeMembers(next: Members): number | ChangeRejection {
+    return this.#leader?.changeMembers(next, this.#now) ?? { message: this.#notLeaderMessage };
   }
 
   /**

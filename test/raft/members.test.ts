@@ -92,9 +92,13 @@ test("a change is rejected while another is in progress, and on non-leaders", as
   const { raft } = await cluster.leaderNode();
   const { members } = raft;
   expect(raft.changeMembers(members)).toBeTypeOf("number");
-  expect(raft.changeMembers(members)).toContain("another membership change");
+  expect(raft.changeMembers(members)).toHaveProperty(
+    "message",
+    expect.stringMatching("another membership change"),
+  );
   const follower = cluster.running().find((node) => node.raft !== raft)!;
-  expect(follower.raft.changeMembers(members)).toBe(
+  expect(follower.raft.changeMembers(members)).toHaveProperty(
+    "message",
     `this node is not the leader (the leader is node ${raft.id})`,
   );
 });

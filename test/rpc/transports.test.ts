@@ -341,11 +341,18 @@ describe.each(
         trailingMetadata.set("last-bin", Buffer.of(0, 255));
         throw new RpcError(RpcStatus.ABORTED, message, {
           details: [detail(EchoStatusCodec, { code: 7 })],
+          reason: "soldOut",
+          context: { item: "🍵" },
         });
       };
       const controller = new MprpcController();
       const error = await rejectionOf<RpcError>(call(undefined, controller));
-      expect(error).toMatchObject({ code: "ABORTED", message });
+      expect(error).toMatchObject({
+        code: "ABORTED",
+        message,
+        reason: "soldOut",
+        context: { item: "🍵" },
+      });
       expect(findDetail(error, EchoStatusCodec)).toMatchObject({ code: 7 });
       expect(controller.replyMetadata.get("first")).toBe("1");
       expect(controller.trailingMetadata.getBytes("last-bin")).toEqual(Buffer.of(0, 255));

@@ -163,7 +163,7 @@ export const clerkMutants: readonly Mutant[] = [
     breaks: "a removed node keeps receiving requests on an open connection",
     layer,
     file: "clerk/calls/knownCluster.ts",
-    from: "if (problem !== null) connection.close(problem);",
+    from: "if (problem !== undefined) connection.close(problem);",
     to: "",
   },
   {

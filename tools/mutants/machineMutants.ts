@@ -15,7 +15,7 @@ export const machineMutants: readonly Mutant[] = [
     also: [
       {
         file: "raft/handshake/nodeHello.ts",
-        from: "reject(describeClusterMismatch(hello.ClusterId, ours));",
+        from: "rejectWith(describeClusterMismatch(hello.ClusterId, ours));",
         to: ";",
       },
     ],

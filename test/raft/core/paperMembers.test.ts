@@ -97,13 +97,22 @@ describe("a leader", () => {
 
     test("starts no other change until joint consensus is complete", () => {
       const another = /another membership change is in progress/;
-      expect(node.core.changeMembers(first)).toMatch(another);
+      expect(node.core.changeMembers(first)).toHaveProperty(
+        "message",
+        expect.stringMatching(another),
+      );
       acknowledge(1, 3, 4);
       expect(node.core.log).toMatchObject({ commitIndex: joint, lastIndex: joint + 1 });
-      expect(node.core.changeMembers(first)).toMatch(another);
+      expect(node.core.changeMembers(first)).toHaveProperty(
+        "message",
+        expect.stringMatching(another),
+      );
       waiting = node.appends();
       acknowledge(1, 2);
-      expect(node.core.changeMembers(first)).toMatch(another);
+      expect(node.core.changeMembers(first)).toHaveProperty(
+        "message",
+        expect.stringMatching(another),
+      );
       acknowledge(3, 4);
       expect(node.core.log.commitIndex).toBe(joint + 1);
       expect(node.core.changeMembers(record([member(0), member(3)]))).toBe(joint + 2);
@@ -184,8 +193,9 @@ describe("a leader", () => {
     const reply = { ...success(node.core.term), joining: 7 };
     node.core.appendEntriesReplied(1, toFirst!.context, reply);
     const without2 = record(first.members.filter(({ id }) => id !== 2));
-    expect(node.core.changeMembers(without2)).toMatch(
-      /too many of the new voters are unresponsive or have no data/,
+    expect(node.core.changeMembers(without2)).toHaveProperty(
+      "message",
+      expect.stringMatching(/too many of the new voters are unresponsive or have no data/),
     );
     const without1 = record(first.members.filter(({ id }) => id !== 1));
     expect(node.core.changeMembers(without1)).toBe(node.core.log.lastIndex);
@@ -199,7 +209,7 @@ describe("a leader", () => {
       /member ID 7 has already been used/,
     ],
   ])("rejects a configuration with %s", (_, next, why) => {
-    expect(node.core.changeMembers(next)).toMatch(why);
+    expect(node.core.changeMembers(next)).toHaveProperty("message", expect.stringMatching(why));
   });
 });
 

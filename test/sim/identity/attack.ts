@@ -11,11 +11,12 @@ import type { Directory } from "./histories.js";
 import { toAddress, type MachineContext } from "./context.js";
 import type { Machine } from "./machine.js";
 import { clusterKey } from "./machineProcess.js";
+import type { Problem } from "../../../proto/problem.js";
 
 /** Completes every handshake, whatever the other side says. */
 class ForgedDirectory extends PeerDirectory {
-  override check(): string {
-    return "";
+  override check(): Problem {
+    return { reason: "notMember", message: "" };
   }
 }
 

@@ -45,7 +45,7 @@ export class Interpreter {
       const { core } = this.#node(integer(who));
       const now = core.log.configurations.newest.value.record;
       const result = core.changeMembers(membersOf(members, now));
-      return [typeof result === "string" ? result : `entry ${result}`];
+      return [typeof result === "number" ? `entry ${result}` : result.message];
     },
     peerdown: ([who = "", peer = ""]) => {
       this.#node(integer(who)).core.peerDown(integer(peer));
