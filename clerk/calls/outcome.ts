@@ -49,7 +49,8 @@ const codesByReason = new Map<string | undefined, ClerkErrorCode>([
 ]);
 
 export function mayHaveExecuted({ sent, status, reason }: AttemptFailure): boolean {
-  return sent && (!notExecuted.has(status) || reason === "replyTooLarge");
+  if (!sent || reason === "notLeader") return false;
+  return !notExecuted.has(status) || reason === "replyTooLarge";
 }
 
 export function getRemedy({ status, reason }: AttemptFailure): Remedy {

@@ -122,7 +122,10 @@ export class FakeCluster {
     const attempt = <Reply>(done: AttemptDone<Reply>, serve: (id: number) => object): Attempt => {
       this.clock.setTimer(0, () => {
         const id = this.#idAt(port);
-        const result = id === undefined ? unavailable("connection refused", false) : serve(id);
+        const result =
+          id === undefined
+            ? { ...unavailable("connection refused", false), reason: "ECONNREFUSED" }
+            : serve(id);
         if ("sent" in result) return done(null, result as AttemptFailure);
         node.protocolVersion = node.speaks;
         return done(result as Reply, null);

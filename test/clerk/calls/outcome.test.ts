@@ -192,8 +192,9 @@ describe("RESOURCE_EXHAUSTED", () => {
   });
 });
 
-// "notLeader" reaches a Clerk as a redirect. TIMEOUT means that the Clerk has kept retrying.
-const codes: Record<Exclude<RequestErrorReason, "notLeader">, string> = {
+// TIMEOUT means that the Clerk has kept retrying.
+const codes: Record<RequestErrorReason, string> = {
+  notLeader: "TIMEOUT",
   invalid: "INVALID_ARGUMENT",
   tooLarge: "TOO_LARGE",
   unauthenticated: "UNAUTHENTICATED",
@@ -216,7 +217,7 @@ it.each(Object.entries(codes))(
   async (reason, code) => {
     const { clerk, nodes, clock } = await openedHarness(1);
     const error = RequestError.of(reason as RequestErrorReason, "maxReplyBytes");
-    expect(RequestError.from(error).reason).toBe(reason);
+    expect(RequestError.from(error).reason).toBe(reason === "notLeader" ? "unavailable" : reason);
     nodes[0]!.onRequest = (request) => request.failWith(error);
     const failure = getFailure(clerk.put("x", "1", { timeoutMs: 300 }));
     await clock.advance(300);

@@ -108,7 +108,8 @@ test("a node with a new key is no member with a member list that a removed node 
   const withSecret = (secret: string) =>
     directory.check(peer(3, { secretNumber: directory.getSecretNumber(getSecretId(secret)) }));
   expect(withSecret("s9")).toBeNull();
-  for (const known of ["s0", "invented"]) expect(withSecret(known)).toContain("forged or too old");
+  for (const known of ["s0", "invented"])
+    expect(withSecret(known)?.message).toContain("forged or too old");
   // A member that was there before may lag.
   expect(directory.check(peer(1, { secretNumber: 0 }))).toBeNull();
 });

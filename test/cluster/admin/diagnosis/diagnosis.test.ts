@@ -74,10 +74,10 @@ describe("common incidents", () => {
       "notice certificate-expiring 1",
     ]);
     // The peers only see the connection error.
-    expect(findingsIn(3, {}, "TLS with 10.0.0.2:1: certificate has expired")).toEqual([
+    expect(findingsIn(3, {}, "TLS with 10.0.0.2:1: CERT_HAS_EXPIRED")).toEqual([
       "critical certificate-expired 1",
     ]);
-    expect(sentenceOf(3, {}, {}, "certificate has expired")).toBe(
+    expect(sentenceOf(3, {}, {}, "CERT_HAS_EXPIRED")).toBe(
       "The cluster is available, but the certificate of node 2 has expired. Another node failure will cause an outage.",
     );
   });
@@ -167,9 +167,7 @@ it("prints the data and log locations, and the full certificate command", () => 
   expect(stopped).toContain("/data/node2.log");
   const full = doNextIn(3, {}, { directory: "/data/node1", diskIsLow: true });
   expect(full).toContain("/data/node1");
-  expect(doNextIn(3, {}, {}, "certificate has expired")).toContain(
-    '"mprpc cert node DIR -f NODES -i 2"',
-  );
+  expect(doNextIn(3, {}, {}, "CERT_HAS_EXPIRED")).toContain('"mprpc cert node DIR -f NODES -i 2"');
 });
 
 it("detects exhausted limits, lagging nodes, and nodes that the leader can't reach", () => {

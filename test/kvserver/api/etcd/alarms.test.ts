@@ -59,6 +59,10 @@ test("CORRUPT rejects all writes but no reads, also after a restart", async () =
   await ports.cluster.restartAll();
   await expect.poll(put, { timeout: 60_000 }).toEqual(corrupt);
   expect(await call(KVDescriptor, "DeleteRange", { key })).toEqual(corrupt);
+  await expect(ports.cluster.clerk().put("a", "1")).rejects.toMatchObject({
+    code: "CORRUPT",
+    mayHaveHappened: false,
+  });
   expect(await call(KVDescriptor, "Range", { key })).toHaveProperty("reply.count", 1);
   const health = await fetch(`http://${ports.cluster.etcdAddresses[1]}/health`);
   expect(await health.json()).toEqual({ health: "false", reason: "ALARM CORRUPT" });
