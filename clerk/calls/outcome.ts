@@ -49,8 +49,8 @@ const codesByReason = new Map<string | undefined, ClerkErrorCode>([
 ]);
 
 export function mayHaveExecuted({ sent, status, reason }: AttemptFailure): boolean {
-  if (!sent || reason === "notLeader") return false;
-  return !notExecuted.has(status) || reason === "replyTooLarge";
+  if (reason === "notLeader") return false;
+  return sent && (!notExecuted.has(status) || reason === "replyTooLarge");
 }
 
 export function getRemedy({ status, reason }: AttemptFailure): Remedy {
