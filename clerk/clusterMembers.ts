@@ -128,7 +128,7 @@ export class ClusterMembers {
     checkOptions("members.replace", options, callOptionNames);
     checkInteger(id, 0, "the node ID");
     const addresses = typeof by === "number" ? await this.#learnerAddresses(by, id) : by;
-    return this.#add(addresses, { replaces: id + 1 }, options);
+    return this.#add(addresses, { replaces: id }, options);
   }
 
   async #learnerAddresses(id: number, replaced: number): Promise<readonly string[]> {

@@ -63,6 +63,10 @@ export abstract class ReplicaServer<
   Options extends ReplicaOptions = ReplicaOptions,
 > implements ReplicaParts<Machine> {
   abstract readonly access: AccessPolicy;
+  /** These three depend on `access`, so the subclass creates them with `createServices`. */
+  abstract readonly cluster: ClusterService;
+  abstract readonly maintenance: MaintenanceService;
+  abstract readonly forwarding: ForwardingService;
   readonly raft: Raft;
   readonly persister: Persister;
   readonly options: Options;
@@ -76,13 +80,11 @@ export abstract class ReplicaServer<
   readonly reads: LinearizableReads;
   readonly checks: StateChecks;
   readonly audit: Audit;
-  readonly cluster: ClusterService;
-  readonly maintenance: MaintenanceService;
-  readonly forwarding: ForwardingService;
   /** Called if a command could not be applied. No requests are served afterwards. */
   onFailure: (error: Error) => void = () => {};
   /** Returns recent load metrics for Status, or null if load is not being measured. */
   load: () => LoadReport | null = () => null;
+  readonly #reports: NodeReports;
   readonly #applying: Promise<void>;
 
   protected constructor(
@@ -124,9 +126,7 @@ export abstract class ReplicaServer<
     this.checks = new StateChecks({ raft, environment, state, log, everyMs: options.stateCheckMs });
     this.reads = new LinearizableReads(raft, state, () => environment.now());
     this.audit = new Audit(config.audit ?? log, environment);
-    this.cluster = new ClusterService(this);
-    this.forwarding = new ForwardingService(this);
-    this.maintenance = new MaintenanceService(this, {
+    this.#reports = {
       version: config.version ?? "",
       application: config.application ?? "",
       isEmbedded: config.isEmbedded ?? false,
@@ -135,12 +135,30 @@ export abstract class ReplicaServer<
       waitingFor: config.waitingFor ?? (() => undefined),
       load: () => this.load(),
       describeState: () => this.describeState(),
-    });
+    };
     raft.onSoftState = ({ role }) => this.onRoleChange(role === "leader");
     this.applyChan = new ApplyChan(raft.options);
     this.#applying = this.applyChan
       .consume((batch) => state.apply(batch))
       .catch((error: unknown) => this.onFailure(error as Error));
+  }
+
+  protected createServices(access: AccessPolicy) {
+    const { raft, persister, environment, state, proposals, reads, checks, audit } = this;
+    const common = { raft, environment, access };
+    return {
+      cluster: new ClusterService({ ...common, reads, audit }),
+      maintenance: new MaintenanceService(
+        { ...common, persister, state, reads, checks, audit },
+        this.#reports,
+      ),
+      forwarding: new ForwardingService({
+        ...common,
+        proposals,
+        getServices: () => this.services,
+        canForward: (command) => this.canForward(command),
+      }),
+    };
   }
 
   /** All services of the node's main port. Register them with one provider. */

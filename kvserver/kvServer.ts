@@ -66,9 +66,11 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
   readonly kvServerRpc: KvServerRpcService;
   readonly keyValue: KeyValueService;
   readonly access: AccessControl;
+  readonly cluster;
+  readonly maintenance;
+  readonly forwarding;
   readonly passwords: Passwords;
   readonly watches: WatchHub;
-  readonly keepAlives: KeepAlives;
   readonly storageQuota: StorageQuota;
   readonly compactor: Compactor;
   readonly busyKeys: BusyKeys;
@@ -88,36 +90,71 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
     );
     this.compatibility = compatibility;
     const { raft, persister, environment, options, state, audit } = this;
+    const { clock, requests, proposals, reads, redirects } = this;
+    const node = { raft, environment, options, state };
     const { recovered } = persister;
     const mayHaveUsers = raft.knownVersion >= nativeVersion;
-    this.storageQuota = new StorageQuota(this);
-    this.compactor = new Compactor(this);
+    const storageQuota = (this.storageQuota = new StorageQuota(node));
+    this.compactor = new Compactor({ ...node, clock, requests, proposals, storageQuota });
     this.#measureMemory = config.measureMemory ?? (() => unlimitedMemory);
     this.busyKeys = new BusyKeys(environment);
     this.passwords = new Passwords(environment);
-    this.#expiry = new LeaseExpiry(this);
-    this.watches = new WatchHub(this);
+    this.#expiry = new LeaseExpiry({ raft, environment, state, clock });
+    this.watches = new WatchHub({ ...node, reads });
     this.access = new AccessControl({
-      raft,
-      options,
-      environment,
-      state,
+      ...node,
       usersLoggedAt: mayHaveUsers ? findLastAccessIndex(recovered) : 0,
       isCatchingUp: mayHaveUsers && recovered.hardState.joining === true,
       watches: this.watches,
       passwords: this.passwords,
       audit,
     });
-    this.keepAlives = new KeepAlives(this);
-    const store = new ReplicatedStore(this);
+    const { cluster, maintenance, forwarding } = this.createServices(this.access);
+    this.cluster = cluster;
+    this.maintenance = maintenance;
+    this.forwarding = forwarding;
+
+    const { access, busyKeys, compactor, passwords, watches } = this;
+    const requestPath = { ...node, clock, requests, proposals, reads, forwarding };
+    const keepAlives = new KeepAlives(requestPath);
+    const store = new ReplicatedStore({
+      ...requestPath,
+      access,
+      busyKeys,
+      watches,
+      keepAlives,
+      compatibility,
+    });
     this.store = store;
-    this.kvServerRpc = new KvServerRpcService(this, store);
-    this.keyValue = new KeyValueService(this, store);
+    this.kvServerRpc = new KvServerRpcService(
+      { raft, environment, options, access, requests, redirects },
+      store,
+    );
+    this.keyValue = new KeyValueService({ state, redirects }, store);
     this.#services = [
       this.kvServerRpc,
       this.keyValue,
-      new AccessService(this),
-      new KvMaintenanceService(this),
+      new AccessService({
+        raft,
+        state,
+        clock,
+        requests,
+        proposals,
+        reads,
+        access,
+        passwords,
+        audit,
+      }),
+      new KvMaintenanceService({
+        state,
+        reads,
+        access,
+        audit,
+        busyKeys,
+        compactor,
+        storageQuota,
+        cluster,
+      }),
     ];
   }
 

@@ -216,3 +216,8 @@ export function existence(key: Uint8Array): Compare {
 export function areOverlapping(a: Range, b: Range): boolean {
   return isBeforeEnd(a.key, b) && isBeforeEnd(b.key, a);
 }
+
+/** Encodes the leader for a redirect: its ID plus 1, so that the default value of the field means unknown. */
+export function toLeaderHint(leaderId: number | undefined): number {
+  return leaderId === undefined ? 0 : leaderId + 1;
+}

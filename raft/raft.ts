@@ -278,7 +278,8 @@ export class Raft {
   }
 
   #requestReadIndex(done: (index: number) => void): void {
-    const leader = this.leaderHint - 1;
+    const leader = this.leaderId;
+    if (leader === undefined) return done(-1);
     if (leader === this.#me) return this.readIndex(done);
     const peer = this.#peers.get(leader);
     if (peer?.ReadIndex === undefined) done(-1);
@@ -365,8 +366,8 @@ export class Raft {
   }
 
   /** Returns a channel for small non-Raft calls to a member; undefined for this node and for C++ nodes. @internal */
-  channelTo(member: number): UnaryChannel | undefined {
-    return this.#peers.get(member)?.channel;
+  channelTo(member: number | undefined): UnaryChannel | undefined {
+    return member === undefined ? undefined : this.#peers.get(member)?.channel;
   }
 
   /** See `RaftPeer.probe`. Undefined for this node, and for a peer that can't be probed. @internal */
@@ -432,9 +433,10 @@ export class Raft {
     return this.#state === "running";
   }
 
-  /** The leader's ID plus 1, or 0 if there is no leader. Sent on the wire as LeaderHint. @internal */
-  get leaderHint(): number {
-    return this.#state === "running" ? this.#core.currentLeader + 1 : 0;
+  /** The ID of the leader, which may be this node, or undefined if none is known. */
+  get leaderId(): number | undefined {
+    const isKnown = this.#state === "running" && this.#core.currentLeader !== -1;
+    return isKnown ? this.#core.currentLeader : undefined;
   }
 
   /**

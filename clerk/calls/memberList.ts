@@ -50,14 +50,9 @@ const roles = new Map<mprpc.cluster.v1.Member.Role, ClusterMember["role"]>([
   [Role.LEAVING, "leaving"],
 ]);
 
-/** Decodes an optional number, encoded as value + 1 with 0 meaning absent. */
-function optional(sent: number): number | undefined {
-  return sent === 0 ? undefined : sent - 1;
-}
-
 export function readMembers(sent: mprpc.cluster.v1.MemberList.$Properties): MemberList {
   const list = mprpc.cluster.v1.MemberList.create(sent);
-  const leader = optional(list.leader);
+  const leader = list.leader ?? undefined;
   const isFromLeader = leader === list.reported_by;
   const members = list.members.map((member): ClusterMember => {
     return {
@@ -65,7 +60,7 @@ export function readMembers(sent: mprpc.cluster.v1.MemberList.$Properties): Memb
       role: roles.get(member.role) ?? "learner",
       addresses: member.addresses,
       becomesVoter: member.becomes_voter,
-      replaces: optional(member.replaces),
+      replaces: member.replaces ?? undefined,
       reachable: isFromLeader ? member.reachable : undefined,
       behind: isFromLeader ? member.behind : undefined,
       certificateId: member.certificate_id || undefined,

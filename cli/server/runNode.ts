@@ -208,7 +208,8 @@ export class RunningNode {
   warnUnlessContacted(): void {
     setTimeout(() => {
       const { isStopping, node } = this.#supervisor;
-      if (isStopping || node.raft.status().lastLogIndex > 0 || node.raft.leaderHint > 0) return;
+      if (isStopping || node.raft.status().lastLogIndex > 0 || node.raft.leaderId !== undefined)
+        return;
       const problem = `the leader has not connected to this node at ${this.#config.bootstrap.addresses.join(",")}, so it remains a learner`;
       const advice = `Check the firewall, restart the node with a reachable --advertise address, or run "mprpc member remove ${this.#id}"`;
       this.#log.warn({}, `${problem}. ${advice}`);

@@ -1,6 +1,6 @@
 /**
  * JSON responses of the admin API, used by the admin UI and other clients. Timestamps are milliseconds since the Unix
- * epoch. A number is -1 if unknown, and a latency is 0 if nothing was measured.
+ * epoch. A number is null if unknown, and a latency is 0 if nothing was measured.
  *
  * | path            | response                                    |
  * | --------------- | ------------------------------------------- |
@@ -54,23 +54,23 @@ export interface NodeView {
   reachable: boolean;
   /** The results of this node's probes of its peers. A link that is not listed is in an unknown state. */
   links: Link[];
-  lagEntries: number;
-  /** Empty until the node has reported its status. The numeric fields below are -1 until then. */
+  lagEntries: number | null;
+  /** Empty until the node has reported its status. The numeric fields below are null until then. */
   version: string;
   /** Committed entries that the node's state machine has not applied yet. */
-  unappliedEntries: number;
-  startedMs: number;
-  syncP99Ms: number;
-  diskFreeBytes: number;
+  unappliedEntries: number | null;
+  startedMs: number | null;
+  syncP99Ms: number | null;
+  diskFreeBytes: number | null;
   /** Of the whole process, which includes the application if the node is embedded. */
-  memoryBytes: number;
+  memoryBytes: number | null;
 }
 
 /** A size or a count, with its limit if it has one. */
 export interface Figure {
   name: string;
-  value: number;
-  max?: number;
+  value: number | null;
+  max?: number | null;
   isBytes?: boolean;
 }
 
@@ -95,7 +95,7 @@ export interface Overview {
   faultTolerance: number;
   findings: Finding[];
   nodes: NodeView[];
-  rates: { readsPerS: number; writesPerS: number };
+  rates: { readsPerS: number | null; writesPerS: number | null };
   stages: Stage[];
   put: Latency;
   /** Empty if `isBrief`. */
@@ -106,8 +106,8 @@ export interface Point {
   atMs: number;
   put: Latency;
   stages: Stage[];
-  writesPerS: number;
-  readsPerS: number;
+  writesPerS: number | null;
+  readsPerS: number | null;
 }
 
 /** The last 15 minutes at 5 s resolution, oldest first. */

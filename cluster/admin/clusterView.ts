@@ -103,7 +103,7 @@ export class ClusterView {
       atMs,
       put: getLatency(load, "total"),
       stages: getStages(load),
-      writesPerS: load?.writesPerS ?? -1,
+      writesPerS: load?.writesPerS ?? null,
       readsPerS: sumReadsPerS(nodes),
     });
     if (this.points.length > maxPoints) this.points.shift();

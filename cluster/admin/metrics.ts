@@ -131,7 +131,7 @@ export class Metrics {
         Number(role === "leader"),
       ]),
       gauge("mprpc_has_leader", "1 if this node has a known leader, otherwise 0.", [
-        Number(raft.leaderHint > 0),
+        Number(raft.leaderId !== undefined),
       ]),
       gauge("mprpc_term", "Current Raft term.", [term]),
       gauge("mprpc_commit_index", "Index of the last committed log entry.", [commitIndex]),

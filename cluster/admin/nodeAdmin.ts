@@ -160,7 +160,7 @@ export class NodeAdmin {
       ? "the node is stopping"
       : replica.loading !== "" || replica.lastApplied === 0
         ? `the node is ${replica.loading || "loading its state"}`
-        : raft.leaderHint === 0
+        : raft.leaderId === undefined
           ? "the node has no leader"
           : isStuck(withDefaults(replica.status))
             ? "the state machine is stuck"

@@ -16,7 +16,7 @@ export class Timeline {
   /** Recorded events, newest first. */
   readonly events: TimelineEvent[] = [];
   #term = 0;
-  #leader = -1;
+  #leader: number | undefined;
   #members: Members | null = null;
   readonly #startedMs = new Map<number, number>();
   readonly #backupMs = new Map<number, number>();
@@ -83,7 +83,7 @@ export class Timeline {
       return;
     const { term } = leader.status!;
     // The first leader that this node sees may have been elected long ago.
-    const isFirst = this.#leader < 0;
+    const isFirst = this.#leader === undefined;
     this.#term = term;
     this.#leader = leader.id;
     if (isFirst) this.add("start", `Node ${leader.id} is the leader in term ${term}`, atMs);

@@ -58,7 +58,7 @@ export class ClusterService extends Cluster {
     return {
       reported_by: raft.id,
       // Don't advertise a new leader yet: its member list and reachability data may be stale.
-      leader: isNewLeader ? 0 : raft.leaderHint,
+      leader: isNewLeader ? null : (raft.leaderId ?? null),
       index,
       members: members.map((member) => this.#describe(member)),
       old_voters: [...oldVoters],
@@ -82,9 +82,9 @@ export class ClusterService extends Cluster {
       publicKey: node?.publicKey,
       certificateId: node?.certificateId,
       staysLearner: stays_learner,
-      replaces: replaces > 0 ? replaces - 1 : undefined,
+      replaces: replaces ?? undefined,
     };
-    let id = -1;
+    let id!: number;
     const members = await this.change("AddMember", controller, (now) => {
       if (node?.isAdmitted === false)
         throw new RpcError(RpcStatus.UNAUTHENTICATED, notAdmittedText);
@@ -194,7 +194,7 @@ export class ClusterService extends Cluster {
       role: roleNames.indexOf(member.role),
       addresses: [...member.addresses],
       becomes_voter: member.becomesVoter === true,
-      replaces: (member.replaces ?? -1) + 1,
+      replaces: member.replaces ?? null,
       reachable: isLeader && this.#isResponsive(member.id),
       certificate_id: member.certificateId ?? "",
       behind: isLeader ? lastLogIndex - matchIndex : 0,

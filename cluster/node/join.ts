@@ -255,7 +255,7 @@ async function addToCluster(
   const request = {
     addresses: [...addresses],
     stays_learner: staysLearner,
-    replaces: (replaces ?? -1) + 1,
+    replaces: replaces ?? null,
   };
   const candidates = new Map(seeds.map((seed) => [formatAddress(seed.host, seed.port), seed]));
   for (;;) {

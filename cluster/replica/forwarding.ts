@@ -20,15 +20,15 @@ export interface ForwardingConfig extends Pick<
   "raft" | "environment" | "proposals" | "access"
 > {
   /** The services that clients may call. */
-  readonly services: readonly RpcService[];
+  getServices(): readonly RpcService[];
   canForward(command: Uint8Array): boolean;
 }
 
 /** Both ends of the `Forwarding` service: see proto/forwarding.proto. */
 export class ForwardingService extends Forwarding {
   readonly #config: ForwardingConfig;
-  /** Calls to other nodes that are in flight, with the `leaderHint` of their target. */
-  readonly #calls = new Map<MprpcController, number>();
+  /** Calls to other nodes that are in flight, with the ID of their target. */
+  readonly #calls = new Map<MprpcController, number | undefined>();
   #emptyReply: Promise<ProposeReply> | null = null;
 
   constructor(config: ForwardingConfig) {
@@ -50,11 +50,11 @@ export class ForwardingService extends Forwarding {
     const { serviceName: service, name } = method;
     const encoded = encodeMessage(method.request, request);
     const call = { service, method: name, request: encoded, credential, peer };
-    if (raft.leaderHint === raft.id + 1) return method.response.decode(await this.#execute(call));
-    const channel = raft.channelTo(raft.leaderHint - 1);
+    if (raft.leaderId === raft.id) return method.response.decode(await this.#execute(call));
+    const channel = raft.channelTo(raft.leaderId);
     if (channel === undefined) throw notLeaderError;
     const controller = new MprpcController({ timeoutMs });
-    this.#calls.set(controller, raft.leaderHint);
+    this.#calls.set(controller, raft.leaderId);
     try {
       const { reply } = await callUnary(channel, ForwardingMethods.Call, call, controller);
       return method.response.decode(reply);
@@ -65,9 +65,9 @@ export class ForwardingService extends Forwarding {
 
   /** Cancels the calls to a former leader, which may never respond. */
   leaderChanged(): void {
-    const { leaderHint } = this.#config.raft;
+    const { leaderId } = this.#config.raft;
     for (const [controller, target] of this.#calls)
-      if (target !== leaderHint) controller.startCancel();
+      if (target !== leaderId) controller.startCancel();
   }
 
   override Propose(
@@ -103,9 +103,9 @@ export class ForwardingService extends Forwarding {
   }
 
   #execute(call: ForwardedCall, parent?: MprpcController): Promise<Uint8Array> {
-    const service = this.#config.services.find(
-      ({ descriptor }) => descriptor.name === call.service,
-    );
+    const service = this.#config
+      .getServices()
+      .find(({ descriptor }) => descriptor.name === call.service);
     const method = service?.descriptor.methods.find(({ name }) => name === call.method);
     if (method === undefined || (method.kind ?? "unary") !== "unary")
       throw new RpcError(RpcStatus.UNIMPLEMENTED, `cannot forward ${call.service}.${call.method}`);

@@ -41,10 +41,10 @@ export class LinearizableReads {
   }
 
   /**
-   * Works on any node. Calls `serve` with the state's staleness once that is at most `maxAgeMs`, or with -1 if no
-   * leader responds. `serve` must read synchronously.
+   * Works on any node. Calls `serve` with the state's staleness once that is at most `maxAgeMs`, or with undefined
+   * if no leader responds. `serve` must read synchronously.
    */
-  whenRecent(maxAgeMs: number, serve: (ageMs: number) => void): void {
+  whenRecent(maxAgeMs: number, serve: (ageMs: number | undefined) => void): void {
     const calledMs = this.#now();
     const { index, atMs } = this.#upToDate;
     const ageMs = calledMs - atMs;
@@ -58,10 +58,20 @@ export class LinearizableReads {
     this.whenUpToDate((isLeader) => {
       if (isLeader) return serveNow();
       this.#raft.readIndexOfLeader((readIndex) => {
-        if (readIndex < 0) serve(-1);
+        if (readIndex < 0) serve(undefined);
         else this.#state.whenApplied(readIndex, serveNow);
       });
     });
+  }
+
+  /** Waits until this node has applied every acknowledged write. Resolves to false if no leader responds. */
+  tryBarrier(): Promise<boolean> {
+    return new Promise((resolve) => this.whenRecent(0, (ageMs) => resolve(ageMs !== undefined)));
+  }
+
+  /** Like `tryBarrier`, but resolves to false unless this node is the leader. */
+  tryLeaderBarrier(): Promise<boolean> {
+    return new Promise((resolve) => this.whenUpToDate(resolve));
   }
 
   #confirmWithQuorum(serve: (isLeader: boolean) => void): void {

@@ -135,7 +135,7 @@ export class Proposals {
     const { isLeader, term } = raft.getState();
     if (request.controller.isCanceled()) return request.finish(canceledError);
     if (!isLeader && leaderOnly) return request.finish(notLeaderError);
-    const channel = isLeader ? undefined : raft.channelTo(raft.leaderHint - 1);
+    const channel = isLeader ? undefined : raft.channelTo(raft.leaderId);
     if (!isLeader && channel === undefined) return this.#proposeLater(proposal);
     const hasId = hasHead(command);
     const sequence = ++this.#sequence;
@@ -259,7 +259,7 @@ export class Proposals {
     const { raft, environment } = this.#config;
     const { request, term } = attempt;
     if (request.controller.isCanceled()) return request.finish(canceledError);
-    const channel = raft.channelTo(raft.leaderHint - 1);
+    const channel = raft.channelTo(raft.leaderId);
     if (channel === undefined) return this.#forwardLater(attempt, command);
     let batch = this.#batch;
     if (batch?.term !== term || batch.bytes + command.length > maxBatchBytes) {

@@ -1,8 +1,8 @@
 import type { RaftEnvironment } from "../../lib/environment.js";
 import type { Raft } from "../../raft/raft.js";
 
-/** @param leader the leader's ID plus 1, or 0 if unknown. */
-type RedirectCallback = (leader: number) => void;
+/** @param leader the leader's ID, if it is known. */
+type RedirectCallback = (leader: number | undefined) => void;
 
 /**
  * Sends "wrong leader" replies. During a leadership transfer, which usually takes a few milliseconds, they are held
@@ -10,20 +10,20 @@ type RedirectCallback = (leader: number) => void;
  * bounds the number of held replies.
  */
 export class Redirects {
-  readonly #raft: Pick<Raft, "id" | "leaderHint" | "options">;
+  readonly #raft: Pick<Raft, "id" | "leaderId" | "options">;
   readonly #environment: RaftEnvironment;
   #held: RedirectCallback[] = [];
   #cancelTimer: (() => void) | null = null;
 
-  constructor(raft: Pick<Raft, "id" | "leaderHint" | "options">, environment: RaftEnvironment) {
+  constructor(raft: Pick<Raft, "id" | "leaderId" | "options">, environment: RaftEnvironment) {
     this.#raft = raft;
     this.#environment = environment;
   }
 
   /** Calls `respond` immediately, or after the leadership transfer in progress. */
   redirect(respond: RedirectCallback): void {
-    if (this.#cancelTimer !== null && this.#nextLeader === 0) this.#held.push(respond);
-    else respond(this.#raft.leaderHint);
+    if (this.#cancelTimer !== null && !this.#hasNextLeader) this.#held.push(respond);
+    else respond(this.#raft.leaderId);
   }
 
   /** Called when a leadership transfer starts. It times out after the maximum election timeout. */
@@ -34,19 +34,18 @@ export class Redirects {
   }
 
   roleChanged(isLeader: boolean): void {
-    if (isLeader || this.#nextLeader !== 0) this.release();
+    if (isLeader || this.#hasNextLeader) this.release();
   }
 
   /** Sends all held replies. */
   release(): void {
     this.#cancelTimer?.();
     this.#cancelTimer = null;
-    for (const respond of this.#held.splice(0)) respond(this.#raft.leaderHint);
+    for (const respond of this.#held.splice(0)) respond(this.#raft.leaderId);
   }
 
-  /** The leader hint if it points to another node, otherwise 0. */
-  get #nextLeader(): number {
-    const { id, leaderHint } = this.#raft;
-    return leaderHint === id + 1 ? 0 : leaderHint;
+  get #hasNextLeader(): boolean {
+    const { id, leaderId } = this.#raft;
+    return leaderId !== undefined && leaderId !== id;
   }
 }

@@ -36,16 +36,12 @@ export interface ReplicaParts<Machine extends RawStateMachine = RawStateMachine>
  * Waits until all earlier changes are applied. @throws RpcError unless this node is the leader and the caller is an
  * administrator.
  */
-export function requireAdmin(
+export async function requireAdmin(
   { reads, access }: Pick<ReplicaParts, "reads" | "access">,
   method: string,
   controller: MprpcController,
 ): Promise<void> {
-  return new Promise((resolve, reject) =>
-    reads.whenUpToDate((isLeader) => {
-      const rejection = isLeader ? access.authorizeAdmin(method, controller) : notLeaderError;
-      if (rejection === null) resolve();
-      else reject(rejection);
-    }),
-  );
+  if (!(await reads.tryLeaderBarrier())) throw notLeaderError;
+  const rejection = access.authorizeAdmin(method, controller);
+  if (rejection !== null) throw rejection;
 }

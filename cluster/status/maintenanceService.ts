@@ -9,7 +9,7 @@ import type { ReplicaParts } from "../replica/replicaParts.js";
 import { unavailable } from "../requestError.js";
 import type { RawSnapshot } from "../rawStateMachine.js";
 import { delay } from "../../lib/environment.js";
-import { fullStatus, statusReply, type NodeReports } from "./statusReply.js";
+import { fullStatus, statusReply, type NodeReports, type StatusParts } from "./statusReply.js";
 
 /** A point-in-time snapshot of the state, for a backup. */
 export interface BackupState {
@@ -31,9 +31,11 @@ const maxBeginMs = 60_000;
 /** A backup whose client has not read for this long is aborted if another backup is waiting. */
 const maxIdleMs = 30_000;
 
+type Parts = StatusParts & Pick<ReplicaParts, "reads" | "audit">;
+
 /** Implements the `Maintenance` service. See proto/maintenance.proto. */
 export class MaintenanceService extends Maintenance {
-  readonly #config: ReplicaParts;
+  readonly #config: Parts;
   readonly #reports: NodeReports;
   /** When the last backup completed, in Unix ms; 0 if none since the node started. */
   lastBackupMs = 0;
@@ -43,7 +45,7 @@ export class MaintenanceService extends Maintenance {
   /** When the last chunk of `#snapshot` was read. */
   #readMs = 0;
 
-  constructor(config: ReplicaParts, reports: NodeReports) {
+  constructor(config: Parts, reports: NodeReports) {
     super();
     this.#config = config;
     this.#reports = {
@@ -70,7 +72,7 @@ export class MaintenanceService extends Maintenance {
 
   override async RaiseVersion(_request: object, controller: MprpcController): Promise<object> {
     const { raft, reads } = this.#config;
-    await new Promise((resolve) => reads.whenUpToDate(resolve));
+    await reads.tryLeaderBarrier();
     this.#admit("RaiseVersion", controller);
     const rejection = raft.raiseClusterVersion();
     if (rejection !== null) throw new RpcError(RpcStatus.FAILED_PRECONDITION, rejection);
@@ -131,8 +133,7 @@ export class MaintenanceService extends Maintenance {
     readonly shouldContinue: () => boolean;
   }): Promise<BackupState> {
     const { reads, environment, state } = this.#config;
-    const ageMs = await new Promise<number>((resolve) => reads.whenRecent(0, resolve));
-    if (ageMs < 0 && !allowStale)
+    if (!(await reads.tryBarrier()) && !allowStale)
       throw unavailable("the cluster has no leader, so this node may be missing recent writes");
     const until = environment.now() + maxBeginMs;
     for (;;) {

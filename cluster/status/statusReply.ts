@@ -12,6 +12,11 @@ import type { Problem } from "../../proto/problem.js";
 
 type Reply = mprpc.maintenance.v1.StatusReply.$Properties;
 
+export type StatusParts = Pick<
+  ReplicaParts,
+  "raft" | "persister" | "environment" | "state" | "checks" | "access"
+>;
+
 export interface PortSecurity {
   readonly certificateExpiresAtMs: number;
   readonly caExpiresAtMs: number;
@@ -48,7 +53,7 @@ export function redactStatus(status: Reply, detail: StatusDetail): Reply {
 
 /** Builds the `Status` reply. */
 export async function statusReply(
-  parts: ReplicaParts,
+  parts: StatusParts,
   reports: NodeReports,
   controller: MprpcController,
   { probePeers, forwardTo }: mprpc.maintenance.v1.StatusRequest,
@@ -64,13 +69,13 @@ export async function statusReply(
   return redactStatus({ ...fullStatus(parts, reports), links }, detail);
 }
 
-function briefStatus({ raft }: ReplicaParts, reports: NodeReports): Reply {
-  const { role, term, leader } = raft.status();
+function briefStatus({ raft }: StatusParts, reports: NodeReports): Reply {
+  const { role, term } = raft.status();
   return {
     nodeId: raft.id,
     role,
     term,
-    leaderId: leader === -1 ? null : leader,
+    leaderId: raft.leaderId ?? null,
     version: reports.version,
     clockMs: Date.now(),
     processId: process.pid,
@@ -81,7 +86,7 @@ function briefStatus({ raft }: ReplicaParts, reports: NodeReports): Reply {
   };
 }
 
-export function fullStatus(parts: ReplicaParts, reports: NodeReports): Reply {
+export function fullStatus(parts: StatusParts, reports: NodeReports): Reply {
   const { raft, persister, checks } = parts;
   const state = raft.status();
   const {

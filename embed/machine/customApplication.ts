@@ -137,7 +137,7 @@ export class CustomApplication implements Application<CustomServer>, NodeCalls, 
     this.#server.reads.whenRecent(0, (ageMs) => {
       if (request.isFinished) return;
       request.finish(null);
-      if (ageMs < 0) return this.#retry(callId, 0, () => this.#read(callId));
+      if (ageMs === undefined) return this.#retry(callId, 0, () => this.#read(callId));
       this.readCount++;
       void this.#server.machine.flush();
       this.#link.notify("settle", callId, null, "");

@@ -22,6 +22,9 @@ const maxBacklogBytes = 1024 * MiB;
 /** Replicates the state machine of `startReplica`. It has no services of its own, and no users. */
 export class CustomServer extends ReplicaServer<RemoteMachine> {
   readonly access: AccessPolicy;
+  readonly cluster;
+  readonly maintenance;
+  readonly forwarding;
   readonly #owner: ServerOwner;
   #cancelCheck: Timer | undefined;
 
@@ -29,6 +32,10 @@ export class CustomServer extends ReplicaServer<RemoteMachine> {
     const factory = { create: () => machine, restore: machine.restore.bind(machine) };
     super(config, { ...replicaDefaults, ...config.options }, factory);
     this.access = createPolicyWithoutUsers(this.options.allowAnonymous);
+    const { cluster, maintenance, forwarding } = this.createServices(this.access);
+    this.cluster = cluster;
+    this.maintenance = maintenance;
+    this.forwarding = forwarding;
     this.#owner = owner;
     this.#watchBacklog(0, config.persister.logBytes);
   }

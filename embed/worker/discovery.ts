@@ -93,7 +93,7 @@ export async function findClusters(
     (await Promise.all(Array.from(all, (address) => ask(address, options)))).flat();
   const sightings = await askAll(addresses);
   const leaders = sightings
-    .flatMap(({ list }) => list.members.find(({ id }) => id === list.leader - 1)?.addresses ?? [])
+    .flatMap(({ list }) => list.members.find(({ id }) => id === list.leader)?.addresses ?? [])
     .filter((address) => !addresses.includes(address));
   return [...sightings, ...(await askAll(new Set(leaders)))];
 }

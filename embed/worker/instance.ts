@@ -159,8 +159,7 @@ export class Instance {
     this.#local = this.#embedded.createLocalProvider?.(node.server, settings);
     const { raft } = node;
     const { onSoftState } = raft;
-    const report = (): void =>
-      this.#owner.onRole(id, raft.leaderHint === 0 ? undefined : raft.leaderHint - 1);
+    const report = (): void => this.#owner.onRole(id, raft.leaderId);
     raft.onSoftState = (state) => {
       onSoftState(state);
       report();
@@ -190,7 +189,7 @@ export class Instance {
         const { clusterId } = raft.committedMembers;
         checkOneCluster(sightings, clusterId);
         // Only a leader's list is current, and only a leader can admit this node.
-        const leader = sightings.find(({ list }) => list.leader === list.reported_by + 1);
+        const leader = sightings.find(({ list }) => list.leader === list.reported_by);
         if (clusterId === undefined && leader !== undefined) await this.#enter(raft.id, leader);
       }
     }

@@ -45,7 +45,7 @@ async function isReady(node: ClusterNode | undefined): Promise<boolean> {
   const member = findMember(raft.committedMembers, raft.id);
   if (index === 0 || oldVoters.length > 0 || member === undefined) return false;
   if (member.role === "learner" && member.becomesVoter === true) return false;
-  return new Promise((resolve) => server.reads.whenRecent(0, (ageMs) => resolve(ageMs >= 0)));
+  return server.reads.tryBarrier();
 }
 
 async function fetchStatus(node: ClusterNode, id: number, query: StatusQuery): Promise<NodeStatus> {

@@ -3,7 +3,7 @@ import { noBytes } from "../../lib/bytes.js";
 import { varintBytes } from "../../lib/varint.js";
 import { Err, errBytes, writeReply } from "../../proto/err.js";
 import { kvServerRpcDescriptor, type GetArgs, type PutAppendArgs } from "../../proto/index.js";
-import { Outcome } from "../../proto/keyValue.js";
+import { Outcome, toLeaderHint } from "../../proto/keyValue.js";
 import { decodeEntries, writeResultEntry } from "../../proto/keyValueCodecs.js";
 import { createRead } from "../../proto/keyValueParts.js";
 import { parseWriteOp } from "../../proto/operations.js";
@@ -23,6 +23,10 @@ import { maxRequestBytesInFlight, type ServiceParts } from "../requests/serviceP
 import { SessionAction } from "../state/log/entries.js";
 import { nativeVersion } from "../../raft/core/index.js";
 
+type Parts = Pick<
+  ServiceParts,
+  "raft" | "environment" | "options" | "access" | "requests" | "redirects"
+>;
 type ReplyCallback = (response: unknown) => void;
 
 const leaderOnly: ResultOptions = { redirects: true, format: writeResultEntry };
@@ -47,7 +51,7 @@ const okReplyBytes = 5;
 export class KvServerRpcService implements RpcService {
   readonly descriptor = kvServerRpcDescriptor;
   readonly maxRequestBytesInFlight = maxRequestBytesInFlight;
-  readonly #parts: ServiceParts;
+  readonly #parts: Parts;
   readonly #store: ReplicatedStore;
   /** The timeout of each protocol v1 connection whose last call has timed out. */
   readonly #raisedTimeoutsMs = new WeakMap<CallOrigin, number>();
@@ -56,7 +60,7 @@ export class KvServerRpcService implements RpcService {
   readonly #stockWrites = new Set<Promise<void>>();
   #isDraining = false;
 
-  constructor(parts: ServiceParts, store: ReplicatedStore) {
+  constructor(parts: Parts, store: ReplicatedStore) {
     this.#parts = parts;
     this.#store = store;
     this.#stockSessions = new StockSessions(() => parts.environment.random());
@@ -222,8 +226,8 @@ export class KvServerRpcService implements RpcService {
       return done(null);
     }
     const redirect = (): void =>
-      this.#parts.redirects.redirect((LeaderHint) =>
-        done({ Err: errBytes(Err.wrongLeader), LeaderHint }),
+      this.#parts.redirects.redirect((leader) =>
+        done({ Err: errBytes(Err.wrongLeader), LeaderHint: toLeaderHint(leader) }),
       );
     if (status === RpcStatus.RESOURCE_EXHAUSTED) this.#throttle(redirect);
     else redirect();

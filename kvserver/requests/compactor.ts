@@ -1,5 +1,5 @@
 import type { ReplicaParts } from "../../cluster/replica/replicaParts.js";
-import { RequestError } from "../../cluster/requestError.js";
+import { toPromise } from "../../cluster/requestError.js";
 import { MiB } from "../../lib/bytes.js";
 import type { Timer } from "../../lib/environment.js";
 import { keysPerStep } from "../../lib/scheduler.js";
@@ -12,7 +12,10 @@ import { RevisionTimes, type RevisionAge } from "./revisionTimes.js";
 
 export type RetentionPolicy = Pick<Retention, "maxAgeMs" | "maxBytes">;
 
-export interface CompactorConfig extends ReplicaParts<KvStateMachine> {
+export interface CompactorConfig extends Pick<
+  ReplicaParts<KvStateMachine>,
+  "raft" | "environment" | "state" | "clock" | "requests" | "proposals"
+> {
   readonly options: KvOptions;
   readonly storageQuota: Pick<StorageQuota, "maxBytes">;
 }
@@ -69,14 +72,12 @@ export class Compactor {
   }
 
   /** Changes the nonzero fields of the policy. Resolves once this node, which must be the leader, has applied that. */
-  setPolicy(change: RetentionPolicy, controller: MprpcController): Promise<void> {
+  async setPolicy(change: RetentionPolicy, controller: MprpcController): Promise<void> {
     const { raft, requests, proposals } = this.#config;
     const limitBytes = change.maxBytes > 0 ? this.getLimit(change.maxBytes) : 0;
     const command = encodeHistoryEntry(0, { ...change, limitBytes });
-    return new Promise((resolve, reject) => {
-      const request = requests.add<null>(controller, (reply) =>
-        reply instanceof RequestError ? reject(reply) : resolve(),
-      );
+    await toPromise<null>((done) => {
+      const request = requests.add(controller, done);
       const applied = (): void => request.finish(null);
       proposals.propose({ request, command, leaderOnly: true, output: null, applied });
       this.#proposed = { term: raft.term, index: raft.status().lastLogIndex };

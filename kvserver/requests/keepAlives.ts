@@ -1,5 +1,10 @@
 import { noBytes } from "../../lib/bytes.js";
-import { Outcome, type KeepAliveReply, type KeepAliveRequest } from "../../proto/keyValue.js";
+import {
+  Outcome,
+  type KeepAliveReply,
+  type KeepAliveRequest,
+  toLeaderHint,
+} from "../../proto/keyValue.js";
 import { keepAliveMethod } from "../../proto/keyValueCodecs.js";
 import { replicated } from "../../proto/limits.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
@@ -117,7 +122,7 @@ export class KeepAlives {
   }
 
   #redirect(calls: readonly KeepAliveCall[]): void {
-    const leader = this.#config.raft.leaderHint;
+    const leader = toLeaderHint(this.#config.raft.leaderId);
     for (const { done } of calls) done({ outcome: Outcome.wrongLeader, leader, ttlMs: [] });
   }
 }

@@ -45,7 +45,7 @@ import type {
 } from "../store.js";
 import type { WatchOptions } from "../watch/events.js";
 import type { WatchAccess } from "../watch/watcher.js";
-import type { KeepAlives } from "./keepAlives.js";
+import type { KeepAlives, KeepAlivesConfig } from "./keepAlives.js";
 import { checkKeepAlive, checkRead, checkWatch, checkWrite, checkClientId } from "./validation.js";
 import { describeLeases } from "./leaseReads.js";
 import { LocalReads, type LocalRead } from "./localReads.js";
@@ -53,7 +53,8 @@ import type { PendingRequest } from "../../cluster/replica/pendingRequests.js";
 import { ResultMemory } from "./resultMemory.js";
 import type { ServiceParts } from "./serviceParts.js";
 
-export interface ReplicatedStoreConfig extends ServiceParts {
+export interface ReplicatedStoreConfig
+  extends KeepAlivesConfig, Pick<ServiceParts, "access" | "busyKeys" | "watches"> {
   readonly keepAlives: KeepAlives;
   readonly compatibility: OpRules;
 }
@@ -386,15 +387,15 @@ export class ReplicatedStore implements Store {
         RequestError.of("overloaded", "too many requests are waiting for the log"),
       );
     this.#barrierWaits++;
-    const passed = (ageMs: number): void => {
+    const passed = (ageMs: number | undefined): void => {
       this.#barrierWaits--;
       if (request.isFinished) return;
-      if (ageMs >= 0) serve(ageMs);
+      if (ageMs !== undefined) serve(ageMs);
       else if (options.redirects === true) request.finish(notLeaderError);
       else requests.retry(request, () => this.#barrier(true, maxAgeMs, request, options, serve));
     };
     if (isForAnyNode) reads.whenRecent(maxAgeMs, passed);
-    else reads.whenUpToDate((isLeader) => passed(isLeader ? 0 : -1));
+    else reads.whenUpToDate((isLeader) => passed(isLeader ? 0 : undefined));
   }
 
   /** Calls `serve` once this node has applied all acknowledged changes to users and leases. */

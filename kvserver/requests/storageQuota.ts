@@ -80,10 +80,10 @@ export class StorageQuota {
       return this.#updateLimit();
     }
     this.setMemberCapacity(raft.id, capacity_bytes);
-    if (raft.leaderHint === raft.id + 1) return;
+    if (raft.leaderId === raft.id) return;
     const controller = new MprpcController({ timeoutMs: capacityTtlMs });
     raft
-      .channelTo(raft.leaderHint - 1)
+      .channelTo(raft.leaderId)
       ?.callMethod(KvMaintenanceMethods.ReportCapacity, controller, { capacity_bytes }, () => {});
   }
 

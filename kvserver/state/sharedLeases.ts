@@ -19,6 +19,9 @@ const maxEnded = 4096;
 /**
  * Column-oriented storage for client-granted leases and their keys. A lease is identified by its row in the typed
  * arrays. Row 0 is the sentinel of a circular list in grant order.
+ *
+ * Puts look up leases, and the storage quota allows tens of millions of them. That many ordinary objects would exhaust the
+ * JavaScript heap, whose limit does not apply to typed arrays.
  */
 export class SharedLeases {
   #size = 0;

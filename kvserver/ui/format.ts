@@ -1,9 +1,9 @@
-/** Formats numbers and times for display. Negative numbers mean unknown. */
+/** Formats numbers and times for display. Null means unknown. */
 const unknown = "–";
 const grouped = new Intl.NumberFormat("en");
 
-export function count(value: number): string {
-  return value < 0 ? unknown : grouped.format(Math.round(value));
+export function count(value: number | null): string {
+  return value === null ? unknown : grouped.format(Math.round(value));
 }
 
 /** Formats a count with a singular or plural noun: "1 key", "12 keys". */
@@ -11,8 +11,8 @@ export function counted(value: number, one: string, many = `${one}s`): string {
   return `${count(value)} ${value === 1 ? one : many}`;
 }
 
-export function bytes(value: number): string {
-  if (value < 0) return unknown;
+export function bytes(value: number | null): string {
+  if (value === null) return unknown;
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];
   const unit = value < 1 ? 0 : Math.min(units.length - 1, Math.floor(Math.log2(value) / 10));
   const scaled = value / 1024 ** unit;
@@ -20,8 +20,8 @@ export function bytes(value: number): string {
 }
 
 /** Formats a latency with two or three digits: "0.42 ms", "38 ms", "1.2 s". 0 means no measurement. */
-export function latency(ms: number): string {
-  if (ms <= 0) return unknown;
+export function latency(ms: number | null): string {
+  if (ms === null || ms === 0) return unknown;
   if (ms >= 1000) return `${(ms / 1000).toFixed(1)} s`;
   if (ms >= 9.95) return `${ms.toFixed(0)} ms`;
   return `${ms.toFixed(ms >= 0.995 ? 1 : 2)} ms`;

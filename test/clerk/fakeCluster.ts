@@ -223,7 +223,7 @@ export class FakeCluster {
     }));
     return {
       reported_by: id,
-      leader: this.#leader + 1,
+      leader: this.#leader < 0 ? null : this.#leader,
       index: this.#index,
       members,
       old_voters: [],

@@ -37,7 +37,7 @@ async function serve(port: number, list: MemberList, certs?: string) {
     descriptor: ClusterDescriptor,
     callMethod(_method, _controller, _request, done) {
       if (state.isOverloaded) throw new RpcError(RpcStatus.RESOURCE_EXHAUSTED, "overloaded");
-      done({ index: 1, leader: id + 1, members: toMembers([port]), ...state.list });
+      done({ index: 1, leader: id, members: toMembers([port]), ...state.list });
     },
   };
   const { close } = await serveModel(new StoreModel(), {
@@ -117,11 +117,11 @@ describe.each([{}, { login }])("a Clerk with the settings %j", (settings) => {
     const ports = (await freePorts(2)) as [number, number];
     const members = toMembers(ports);
     const stray = await serve(ports[0], { members });
-    const member = await serve(ports[1], { members, reported_by: 1, leader: 1 });
+    const member = await serve(ports[1], { members, reported_by: 1, leader: 0 });
     const clerk = connect(ports, settings);
     await clerk.get("x");
     await clerk.status();
-    stray.list = { members, leader: 0 };
+    stray.list = { members, leader: null };
     member.list = { members, reported_by: 1, cluster_id: ours };
     await clerk.members.list();
     stray.list = { cluster_id: unrelated };
@@ -236,7 +236,7 @@ describe("a removed node", () => {
     const liar = await serve(ports[0], { ...list, index: 1e12 }, join(all, revoked));
     const clerk = connect(ports, { tls: join(all, "client"), login });
     await clerk.put("x", "1");
-    liar.list = { ...liar.list, leader: 0 };
+    liar.list = { ...liar.list, leader: null };
     await serve(
       ports[1],
       { ...list, reported_by: 1, revoked_certificates: [revoked] },
@@ -299,7 +299,7 @@ describe("a removed node", () => {
 
     const members = [toMembers(ports)[0]!, { id: 2, addresses: [`127.0.0.1:${ports[1]}`] }];
     impostor.list = { cluster_id: ours, index: 3, members, reported_by: 2 };
-    await serve(ports[0], { ...impostor.list, reported_by: 0, leader: 3 });
+    await serve(ports[0], { ...impostor.list, reported_by: 0, leader: 2 });
     await eventually(
       "the login",
       async () => (await clerk.status(), impostor.methods.includes("Login")),

@@ -194,8 +194,8 @@ describe("clerk.members", () => {
       'AddMember {"stays_learner":true,"addresses":["node:3"]}',
       'PromoteMember {"id":4}',
       'RemoveMember {"id":0,"force":true}',
-      'AddMember {"replaces":1,"addresses":["node:4","[::1]:4"]}',
-      'AddMember {"replaces":1,"addresses":["node:2"]}',
+      'AddMember {"replaces":0,"addresses":["node:4","[::1]:4"]}',
+      'AddMember {"replaces":0,"addresses":["node:2"]}',
     ]);
   });
 

@@ -147,7 +147,7 @@ describe("a cluster without TLS", () => {
     cluster = await startNodes(3);
     await cluster.stop(1);
     await cluster.stop(2);
-    await vi.waitFor(() => expect(cluster.node(0).raft.leaderHint).toBe(0), waitTimeoutMs);
+    await vi.waitFor(() => expect(cluster.node(0).raft.leaderId).toBeUndefined(), waitTimeoutMs);
     const waiting = await startEmpty(cluster, 1, cluster.nodes);
     const texts = ["waiting for its leader to admit this node", "no data on node 1"];
     const { findings } = await expectDiagnosis(cluster.nodes, texts);

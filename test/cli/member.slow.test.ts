@@ -55,7 +55,7 @@ describe("member list", () => {
   it("shows each node and the cluster's fault tolerance", async () => {
     const cluster = new FakeCluster({ 0: 29016, 1: 29017, 2: 29018, 3: 4 }, 0);
     cluster.cutOff(29018);
-    cluster.details = { 2: { behind: 7 }, 3: { role: 1, becomes_voter: true, replaces: 3 } };
+    cluster.details = { 2: { behind: 7 }, 3: { role: 1, becomes_voter: true, replaces: 2 } };
     const { out } = await run(cluster, ["list"]);
     expect(out).toBe(`2 of 3 voters are reachable: the cluster tolerates no further failure.
 id  role     address     reachable  lag
@@ -174,8 +174,8 @@ For an embedded node, start the application at node:4 with an empty dataDir inst
     await run(cluster, ["replace", "2", "node:4"]);
     await run(cluster, ["replace", "2", "1"]);
     expect(cluster.changes).toEqual([
-      'AddMember {"replaces":3,"addresses":["node:4"]}',
-      'AddMember {"replaces":3,"addresses":["node:29017"]}',
+      'AddMember {"replaces":2,"addresses":["node:4"]}',
+      'AddMember {"replaces":2,"addresses":["node:29017"]}',
     ]);
   });
 });
@@ -192,7 +192,7 @@ describe("a removal", () => {
 
   it("is not reported while the replacement has not started", async () => {
     const cluster = new FakeCluster({ 0: 29016, 1: 29017, 2: 29018, 3: 4 }, 0);
-    cluster.details = { 3: { role: 1, becomes_voter: true, replaces: 3 } };
+    cluster.details = { 3: { role: 1, becomes_voter: true, replaces: 2 } };
     cluster.cutOff(4);
     cluster.nextId = 3;
     const { out } = await run(cluster, ["replace", "2", "node:4"]);

@@ -35,7 +35,7 @@ export function membersAt(
 
 async function listOfLeader(stub: Cluster_Stub): Promise<mprpc.cluster.v1.MemberList> {
   const list = await stub.ListMembers({});
-  if (list.leader === list.reported_by + 1) return list;
+  if (list.leader === list.reported_by) return list;
   throw new RpcError(RpcStatus.UNAVAILABLE, "not the leader");
 }
 

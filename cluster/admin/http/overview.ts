@@ -27,7 +27,7 @@ export function buildOverview(
   const isBrief = detail === "brief";
   const status = isBrief ? null : (leader?.status ?? own);
   const load = leader?.status?.load ?? null;
-  const { connections: value = -1, maxConnections = -1 } = own?.load ?? {};
+  const { connections: value = null, maxConnections = null } = own?.load ?? {};
   const connections = { name: "Connections", value, max: maxConnections };
   const { getUsage = getLogUsage } = extension ?? {};
   return {
@@ -48,8 +48,8 @@ export function buildOverview(
       links: reachability.getLinks(member.id),
     })),
     rates: {
-      readsPerS: isBrief ? -1 : sumReadsPerS(nodes),
-      writesPerS: load?.writesPerS ?? -1,
+      readsPerS: isBrief ? null : sumReadsPerS(nodes),
+      writesPerS: load?.writesPerS ?? null,
     },
     stages: getStages(load),
     put: getLatency(load, "total"),
@@ -61,7 +61,7 @@ function getLogUsage({ commitIndex, logBytes, snapshotBytes }: ServerStatus): Fi
   return [
     { name: "Commit index", value: commitIndex },
     { name: "Log on disk", value: logBytes, isBytes: true },
-    { name: "Last snapshot", value: snapshotBytes || -1, isBytes: true },
+    { name: "Last snapshot", value: snapshotBytes || null, isBytes: true },
   ];
 }
 
@@ -76,7 +76,7 @@ function toNodeView(
   const peer = leader?.status?.peers.find(({ nodeId }) => nodeId === id);
   // A new leader resets every match index to 0, so 0 means unknown.
   const isMatchKnown = peer !== undefined && peer.matchIndex > 0;
-  const lagEntries = isMatchKnown ? leader!.status!.lastLogIndex - peer.matchIndex : -1;
+  const lagEntries = isMatchKnown ? leader!.status!.lastLogIndex - peer.matchIndex : null;
   return {
     id,
     addresses: [...addresses],
@@ -85,10 +85,10 @@ function toNodeView(
     reachable: status !== null && peer?.reachable !== false,
     lagEntries: id === leader?.id ? 0 : lagEntries,
     version: status?.version ?? "",
-    unappliedEntries: load === null ? -1 : status!.commitIndex - status!.lastApplied,
-    startedMs: status?.uptimeMs ? atMs - status.uptimeMs : -1,
-    syncP99Ms: load?.syncP99Ms ?? -1,
-    diskFreeBytes: status?.diskIsLow || status?.diskFreeBytes ? status.diskFreeBytes : -1,
-    memoryBytes: load?.memoryBytes ?? -1,
+    unappliedEntries: load === null ? null : status!.commitIndex - status!.lastApplied,
+    startedMs: status?.uptimeMs ? atMs - status.uptimeMs : null,
+    syncP99Ms: load?.syncP99Ms ?? null,
+    diskFreeBytes: status?.diskIsLow || status?.diskFreeBytes ? status.diskFreeBytes : null,
+    memoryBytes: load?.memoryBytes ?? null,
   };
 }

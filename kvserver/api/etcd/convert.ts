@@ -39,4 +39,5 @@ export function toReadRequest(reads: ReadRequest["reads"], revision = 0, stale =
   return { reads, revision, stale, anyNode: true, maxAgeMs: 0 } satisfies ReadRequest;
 }
 
-export const toMemberId = (node: number): bigint => BigInt(node + 1);
+export const toMemberId = (node: number | undefined): bigint =>
+  node === undefined ? 0n : BigInt(node + 1);

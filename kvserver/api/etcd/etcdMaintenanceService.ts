@@ -10,7 +10,7 @@ import { findMember } from "../../../raft/core/index.js";
 import type { MprpcController } from "../../../rpc/mprpcController.js";
 import type { ResultOptions, StoreReply } from "../../store.js";
 import type { Backend } from "./backend.js";
-import { toNumber, toReadRequest } from "./convert.js";
+import { toNumber, toReadRequest, toMemberId } from "./convert.js";
 import { callStore, etcdError, toEtcdError, unsupported } from "./etcdErrors.js";
 import { etcdserverpb as pb } from "./gen/messages.js";
 import { Maintenance } from "./gen/services.js";
@@ -60,9 +60,9 @@ export class MaintenanceService extends Maintenance {
       dbSizeInUse: dbSize,
       dbSizeQuota: BigInt(kvServer.storageQuota.maxBytes),
       isLearner: findMember(raft.committedMembers, raft.id)?.role === "learner",
-      errors: raft.leaderHint === 0 ? [etcdError("noLeader").message, ...alarms] : alarms,
+      errors: raft.leaderId === undefined ? [etcdError("noLeader").message, ...alarms] : alarms,
       downgradeInfo: {},
-      leader: BigInt(raft.leaderHint),
+      leader: toMemberId(raft.leaderId),
       raftIndex: BigInt(commitIndex),
       raftTerm: BigInt(raft.term),
       raftAppliedIndex: BigInt(kvServer.lastApplied),
@@ -146,7 +146,7 @@ export class MaintenanceService extends Maintenance {
   override async MoveLeader({ targetID }: pb.MoveLeaderRequest) {
     const { raft } = this.#backend;
     if (!raft.getState().isLeader) throw etcdError("notLeader");
-    const isTargetLeader = (): boolean => BigInt(raft.leaderHint) === targetID;
+    const isTargetLeader = (): boolean => toMemberId(raft.leaderId) === targetID;
     if (isTargetLeader()) return { header: this.#backend.header() };
     // ID 0 would map to node -1, which Raft interprets as any follower.
     if (targetID === 0n || !raft.transferLeadership(Number(targetID) - 1))

@@ -56,7 +56,7 @@ async function getHealth(backend: Backend, query: URLSearchParams, controller: M
   const alarm = listAlarmNames(backend).find((name) => !query.getAll("exclude").includes(name));
   if (alarm !== undefined) throw unhealthy(`ALARM ${alarm}`);
   const isSerializable = query.get("serializable") === "true";
-  if (!isSerializable && backend.raft.leaderHint === 0) throw unhealthy("RAFT NO LEADER");
+  if (!isSerializable && backend.raft.leaderId === undefined) throw unhealthy("RAFT NO LEADER");
   const problem = await checkRead(backend, isSerializable, controller);
   if (problem !== null) throw unhealthy(`RANGE ERROR:${problem}`);
   return { health: "true", reason: "" };

@@ -13,12 +13,17 @@ import { applyAccessChange, type ChangeRequest } from "./accessChange.js";
 import { decodeDocument, type Secret } from "../../state/users/accessDocument.js";
 import { Users } from "../../state/users/users.js";
 
+type Parts = Pick<
+  ServiceParts,
+  "raft" | "state" | "clock" | "requests" | "proposals" | "reads" | "access" | "passwords" | "audit"
+>;
+
 /** Implements the `Access` service: see proto/access.proto. */
 export class AccessService extends Access {
   readonly authenticates = true;
-  readonly #config: ServiceParts;
+  readonly #config: Parts;
 
-  constructor(config: ServiceParts) {
+  constructor(config: Parts) {
     super();
     this.#config = config;
   }

@@ -6,6 +6,7 @@ import {
   type KeepAliveRequest,
   type ReadRequest,
   type WatchRequest,
+  toLeaderHint,
 } from "../../../proto/keyValue.js";
 import {
   keepAliveMethod,
@@ -133,7 +134,13 @@ export class KeyValueService implements RpcService {
   #fail(error: RequestError, controller: MprpcController, done: ReplyCallback): void {
     if (error.reason === "notLeader")
       return this.#parts.redirects.redirect((leader) =>
-        done({ outcome: Outcome.wrongLeader, leader, revision: 0, results: none, ttlMs: none }),
+        done({
+          outcome: Outcome.wrongLeader,
+          leader: toLeaderHint(leader),
+          revision: 0,
+          results: none,
+          ttlMs: none,
+        }),
       );
     controller.setFailed(error.message, error.status, error.cause, error.details);
     done(null);

@@ -3,8 +3,8 @@ interface GraphProps {
   readonly shownMs: number;
   /** Sample times, in milliseconds since the Unix epoch. */
   readonly times: readonly number[];
-  /** Negative values are unknown, and leave a gap. */
-  readonly line: readonly number[];
+  /** Null is unknown, and leaves a gap. */
+  readonly line: readonly (number | null)[];
   readonly area: readonly number[];
   readonly max: number;
   readonly format: (value: number) => string;
@@ -25,7 +25,7 @@ export function Graph(props: GraphProps) {
     `${x(times[at]!)} ${(100 - (100 * value) / max).toFixed(1)}`;
   const linePath = line
     .map((value, at) =>
-      value < 0 ? "" : `${(line[at - 1] ?? -1) < 0 ? "M" : "L"}${point(value, at)}`,
+      value === null ? "" : `${(line[at - 1] ?? null) === null ? "M" : "L"}${point(value, at)}`,
     )
     .join("");
   const vertical = (at: number): string => `M${x(at)} 0V100`;

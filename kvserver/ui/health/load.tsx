@@ -25,7 +25,7 @@ const latencies: Readonly<Record<string, (moment: Moment) => Latency>> = {
   Apply: ({ stages }) => findStage(stages, "apply"),
 };
 
-const rates: Readonly<Record<string, (moment: Moment) => number>> = {
+const rates: Readonly<Record<string, (moment: Moment) => number | null>> = {
   Writes: ({ writesPerS }) => writesPerS,
   Reads: ({ readsPerS }) => readsPerS,
 };
@@ -107,8 +107,8 @@ export function Load({ overview, events }: LoadProps) {
             <Graph
               {...common}
               line={points.map(of)}
-              area={points.map((point) => Math.max(0, of(point)))}
-              max={roundUp(Math.max(10, ...points.map(of)))}
+              area={points.map((point) => of(point) ?? 0)}
+              max={roundUp(Math.max(10, ...points.map((point) => of(point) ?? 0)))}
               format={count}
             />
           </div>

@@ -35,7 +35,7 @@ export function Nodes({ overview }: { readonly overview: Overview }) {
             latency(node.syncP99Ms),
             bytes(node.diskFreeBytes),
             bytes(node.memoryBytes),
-            node.startedMs > 0 ? span(nowMs - node.startedMs) : "–",
+            node.startedMs !== null ? span(nowMs - node.startedMs) : "–",
             node.version || "–",
           ],
         }))}

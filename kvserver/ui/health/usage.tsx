@@ -19,7 +19,7 @@ export function Usage({ figures }: { readonly figures: readonly Figure[] }) {
 
 function FigureItem({ name, value, max, isBytes = false }: Figure) {
   const text = isBytes ? bytes : count;
-  const share = max === undefined || max <= 0 ? 0 : Math.min(1, value / max);
+  const share = value && max ? Math.min(1, value / max) : 0;
   return (
     <div class={share >= nearlyFull ? "trouble" : ""}>
       <dt>{name}</dt>

@@ -29,7 +29,7 @@ test("no leader returns a member list older than an acknowledged change", async 
   const cluster = await startNodes(5);
   for (let left = 5; left > 2; left--) {
     const { leader } = await membersAt(cluster.nodes);
-    const id = leader - 1;
+    const id = leader!;
     await atLeader(cluster.nodes, (stub) => stub.RemoveMember({ id }));
     const { members } = await membersAt(cluster.nodes);
     const removed = members.find((member) => member.id === id);

@@ -18,7 +18,7 @@ test("a stale read is served immediately within its staleness bound", () => {
     readIndexOfLeader: (done: (index: number) => void) => done(9),
   };
   const reads = new LinearizableReads(raft as unknown as Raft, state, () => nowMs);
-  const ages: number[] = [];
+  const ages: (number | undefined)[] = [];
   const read = (maxAgeMs: number): unknown => reads.whenRecent(maxAgeMs, (age) => ages.push(age));
   const apply = (index: number): void => {
     lastApplied = index;

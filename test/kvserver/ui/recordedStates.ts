@@ -36,7 +36,13 @@ export interface RecordedState {
   forecasts: Forecast[];
 }
 
-const gone = { reachable: false, syncP99Ms: -1, memoryBytes: -1, diskFreeBytes: -1, startedMs: -1 };
+const gone = {
+  reachable: false,
+  syncP99Ms: null,
+  memoryBytes: null,
+  diskFreeBytes: null,
+  startedMs: null,
+};
 
 const incidents: Readonly<Record<string, (nowMs: number) => Incident>> = {
   healthy: () => ({}),

@@ -212,7 +212,7 @@ export class MachineProcess implements SimProcess {
       memberKey: key,
       raft: { ...raft, setSupportedVersion: () => {}, nodeConnected: () => {} },
     });
-    const request = { addresses: [toAddress(machine.id)], replaces: (setup.replaces ?? -1) + 1 };
+    const request = { addresses: [toAddress(machine.id)], replaces: setup.replaces ?? null };
     for (const seed of setup.seeds!) {
       const credentials = handshake.credentialsFor(null);
       const channel = new MprpcChannel({ host: toHostName(seed), port, credentials });

@@ -285,7 +285,7 @@ export class SimServer implements ProcessHost {
   /** Starts an election immediately, as if the leader had sent TimeoutNow. */
   campaign(): void {
     const raft = this.#process!.raft!;
-    const request = { term: raft.getState().term, from: raft.leaderHint - 1 };
+    const request = { term: raft.getState().term, from: raft.status().leader };
     raft.timeoutNow({ type: "TimeoutNow", ...request }, () => {});
   }
 

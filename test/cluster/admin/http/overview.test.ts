@@ -18,15 +18,15 @@ function createOverview(nodes: readonly NodeStatus[]) {
 
 test("leader-only metrics are unknown while the leader is unreachable", () => {
   const { rates, nodes } = createOverview(createStatuses(3, "timed out"));
-  expect(rates.writesPerS).toBe(-1);
-  expect(nodes.map(({ lagEntries }) => lagEntries)).toEqual([-1, -1, -1]);
+  expect(rates.writesPerS).toBe(null);
+  expect(nodes.map(({ lagEntries }) => lagEntries)).toEqual([null, null, null]);
 });
 
 test("the lag of a node that the leader has never reached is unknown, as is unmeasured disk space", () => {
   const peers = [{ nodeId: 1, matchIndex: 7, reachable: true }, { nodeId: 2 }];
   const { nodes } = createOverview(createStatuses(3, { peers, diskFreeBytes: 5 }, {}, "timed out"));
-  expect(nodes.map(({ lagEntries }) => lagEntries)).toEqual([0, 3, -1]);
-  expect(nodes.map(({ diskFreeBytes }) => diskFreeBytes)).toEqual([5, -1, -1]);
+  expect(nodes.map(({ lagEntries }) => lagEntries)).toEqual([0, 3, null]);
+  expect(nodes.map(({ diskFreeBytes }) => diskFreeBytes)).toEqual([5, null, null]);
 });
 
 test("a node's start time does not depend on its wall clock", () => {

@@ -23,7 +23,10 @@ test("calls and streams that require a leader outlast an election", async () => 
   // The election cannot end before the calls have arrived.
   cluster.cutOffRaft(other);
   await cluster.stop(old);
-  await eventually("the loss of the leader", async () => cluster.node(id).raft.leaderHint === 0);
+  await eventually(
+    "the loss of the leader",
+    async () => cluster.node(id).raft.leaderId === undefined,
+  );
   watches.push(caller.stream(WatchDescriptor, "Watch"));
   watches[1]!.send({ create_request: { key, start_revision: 1n } });
   const put = caller.call(KVDescriptor, "Put", { key });

@@ -271,7 +271,7 @@ export const methodCases: Readonly<Record<string, MethodCase>> = {
   },
 
   Status: local({}, users()),
-  alarm: { request: {}, quorum: users(), noQuorum: users(timeout), own: [waitsFirst] },
+  Alarm: { request: {}, quorum: users(), noQuorum: users(timeout), own: [waitsFirst] },
   "Alarm that is raised": {
     request: { ...alarm, action: AlarmAction.ACTIVATE },
     quorum: admins(),
@@ -414,7 +414,7 @@ export const oldEtcd: Readonly<Record<string, Partial<Expectation> | null>> = {
   MemberList: both(all(ok)),
   "MemberList, linearizable": both(all(ok)),
   Status: both(all(ok)),
-  alarm: oldAlarm,
+  Alarm: oldAlarm,
   "Alarm that is raised": oldAlarm,
   "Alarm that is cleared": oldAlarm,
   MoveLeader: both(all("9 etcdserver: not leader")),
