@@ -1,7 +1,6 @@
 #!/usr/bin/env node
 /** The Clerk test program, the counterpart of the original's `callerMain`. */
 import {
-  checkOperands,
   printError,
   exitCodes,
   parseInteger,
@@ -11,35 +10,25 @@ import {
 } from "../cli/commandLine.js";
 import { Clerk } from "./clerk.js";
 
-const help = `Usage: node dist/clerk/main.js -f FILE [options]
+const description = `Tests a cluster: puts a value, gets it back and compares the two, in a loop.
+It works with nodes of this project and of the C++ original.`;
 
-Tests a cluster: puts a value, gets it back and compares the two, in a loop.
-It works with nodes of this project and of the C++ original.
-
-  -f, --file FILE    the config file, or HOST:PORT of a node (default: KV_NODES)
-  -n, --count N      number of put/get pairs (default 500)
-  --key KEY          the key to overwrite (default x); no other client may
-                     write it during the test
-  --certs DIR        the client's TLS certificates (default: KV_CERTS)
-  --timeout MS       deadline of each call (default 30000)
-  -h, --help
-
-Exit codes: 0 every value matched; 1 a mismatch, or a call failed; 2 usage error.
-`;
+const notes = `Exit codes: 0 every value matched; 1 a mismatch, or a call failed; 2 usage error.`;
 
 const flags = {
-  file: { type: "string", short: "f" },
-  count: { type: "string", short: "n", default: "500" },
-  key: { type: "string", default: "x" },
-  certs: { type: "string" },
-  timeout: { type: "string", default: "30000" },
+  "-f, --file <file>": "the config file, or HOST:PORT of a node (default: KV_NODES)",
+  "-n, --count <n>": ["number of put/get pairs", "500"],
+  "--key <key>": ["the key to overwrite; no other client may write it during the test", "x"],
+  "--certs <dir>": "the client's TLS certificates (default: KV_CERTS)",
+  "--timeout <ms>": ["deadline of each call", "30000"],
 } as const;
 
 const command: Command<typeof flags> = {
-  help,
+  name: "node dist/clerk/main.js",
+  description,
+  notes,
   flags,
-  async run(values, operands, terminal) {
-    checkOperands("the Clerk test program", [], operands);
+  async run(values, _operands, terminal) {
     const { key } = values;
     const nodes = values.file || terminal.env["KV_NODES"];
     if (!nodes) throw new UsageError("missing required option -f FILE (config file)");

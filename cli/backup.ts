@@ -9,56 +9,33 @@ import {
   type BackupSource,
 } from "../cluster/backup/writeBackup.js";
 import { kvFormat } from "../kvserver/backup/kvFormat.js";
-import {
-  checkOperands,
-  exitCodes,
-  parseInteger,
-  type Command,
-  type Values,
-} from "./commandLine.js";
+import { exitCodes, parseInteger, type Command, type Values } from "./commandLine.js";
 import { crc32 } from "../lib/crc32.js";
 import { getErrorMessage } from "../lib/errors.js";
 import { Maintenance_Stub, mprpc } from "../proto/index.js";
 import type { MessageStream } from "../rpc/messageStream.js";
 import type { MprpcChannel } from "../rpc/mprpcChannel.js";
 import { createDataContext, getExitCode } from "./data.js";
-import {
-  canFailOver,
-  channelsTo,
-  clusterFlags,
-  clusterHelp,
-  parseTimeout,
-  withClerk,
-} from "./openClerk.js";
+import { canFailOver, channelsTo, clusterFlags, parseTimeout, withClerk } from "./openClerk.js";
 
-const help = `Usage: mprpc backup FILE [options]
-
-Writes a point-in-time backup of a running cluster: all keys, values, leases,
+const description = `Writes a point-in-time backup of a running cluster: all keys, values, leases,
 sessions, users and roles, or the state of a custom state machine. It includes
 every write that was acknowledged before the command started. The data is
 streamed from a learner or follower if possible, with failover to other nodes.
 FILE is created atomically, after the data has been synced to disk and verified.
 
 Use "mprpc restore" to create a new cluster from a backup. If authentication is
-enabled, backups require administrator permissions.
+enabled, backups require administrator permissions.`;
 
-  --force            overwrite FILE
-  --node ID          back up from this node
-  --stale            allow a backup while the cluster has no leader; the latest
-                     writes may be missing
-${clusterHelp}
-  --timeout MS       timeout for each node's response (default 2000)
-  -h, --help
-
-Exit codes: 0 success; 1 no node could send a backup; 2 usage error; 73 disk
-full; 74 I/O error; 130 interrupted.
-`;
+const notes = `Exit codes: 0 success; 1 no node could send a backup; 2 usage error; 73 disk
+full; 74 I/O error; 130 interrupted.`;
 
 const flags = {
+  "--force": "overwrite FILE",
+  "--node <id>": "back up from this node",
+  "--stale": "allow a backup while the cluster has no leader; the latest writes may be missing",
   ...clusterFlags,
-  force: { type: "boolean" },
-  node: { type: "string" },
-  stale: { type: "boolean" },
+  "--timeout <ms>": "timeout for each node's response (default 2000)",
 } as const;
 
 /** Flow-control window of the backup stream. Allows 20 MB/s at a round-trip time of 50 ms. */
@@ -69,12 +46,13 @@ export const command = backupCommand();
 /** @param machine file system and clock; tests inject their own. */
 export function backupCommand(machine?: Pick<DataContext, "fs" | "now">): Command<typeof flags> {
   return {
-    help,
+    name: "mprpc backup",
+    operands: "<file>",
+    description,
+    notes,
     flags,
     getExitCode,
-    async run(values, operands, terminal) {
-      checkOperands("backup", ["FILE"], operands);
-      const [file = ""] = operands;
+    async run(values, [file = ""], terminal) {
       const context = createDataContext(terminal, machine);
       await checkOutputFile({ file, force: values.force === true }, context);
       const members = await withClerk(values, terminal, {}, (clerk) =>

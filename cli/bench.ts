@@ -1,40 +1,22 @@
 /** `mprpc bench`: measures puts, then gets of the same keys, at a configurable concurrency. */
 import { createHistogram, type RecordableHistogram } from "node:perf_hooks";
 import type { Clerk, ClerkSettings } from "../clerk/clerk.js";
-import {
-  checkOperands,
-  exitCodes,
-  parseInteger,
-  type Command,
-  type Terminal,
-} from "./commandLine.js";
+import { exitCodes, parseInteger, type Command, type Terminal } from "./commandLine.js";
 import { ClerkError } from "../clerk/clerkError.js";
 import { getErrorMessage } from "../lib/errors.js";
-import { clusterFlags, clusterHelp, withClerk } from "./openClerk.js";
+import { clusterFlags, withClerk } from "./openClerk.js";
 
-const help = `Usage: mprpc bench [options]
+const description = `Measures the throughput and latency of puts, then gets, on the keys bench-0,
+bench-1 and so on.`;
 
-Measures the throughput and latency of puts, then gets, on the keys bench-0,
-bench-1 and so on.
+const notes = `Exit codes: 0 success; 1 a request failed; 2 usage error.`;
 
-${clusterHelp}
-  --timeout MS       timeout of each request (default 30000)
-  -n, --count N      number of puts, and of gets (default 500)
-  -c, --concurrency N  requests in flight (default 1)
-  --value-bytes N    value size (default 16)
-  --key-count N      number of distinct keys (default 1000)
-  -h, --help
-
-Exit codes: 0 success; 1 a request failed; 2 usage error.
-`;
-
-const number = { type: "string" } as const;
 const flags = {
+  "-n, --count <n>": ["number of puts, and of gets", "500"],
+  "-c, --concurrency <n>": ["requests in flight", "1"],
+  "--value-bytes <n>": ["value size", "16"],
+  "--key-count <n>": ["number of distinct keys", "1000"],
   ...clusterFlags,
-  count: { ...number, short: "n", default: "500" },
-  concurrency: { ...number, short: "c", default: "1" },
-  "value-bytes": { ...number, default: "16" },
-  "key-count": { ...number, default: "1000" },
 } as const;
 
 export const command = benchCommand({});
@@ -42,17 +24,16 @@ export const command = benchCommand({});
 /** @param settings Clerk overrides, which tests use to inject nodes. */
 export function benchCommand(settings: ClerkSettings): Command<typeof flags> {
   return {
-    help,
+    name: "mprpc bench",
+    description,
+    notes,
     flags,
-    run(values, operands, terminal) {
-      checkOperands("bench", [], operands);
-      const parseFlag = (name: "count" | "concurrency" | "value-bytes" | "key-count", min = 1) =>
-        parseInteger(`--${name}`, values[name], min, 1_000_000_000);
+    run(values, _operands, terminal) {
       const plan: Plan = {
-        count: parseFlag("count"),
-        concurrency: parseFlag("concurrency"),
-        valueBytes: parseFlag("value-bytes", 0),
-        keyCount: parseFlag("key-count"),
+        count: parseInteger("--count", values.count, 1, 1e9),
+        concurrency: parseInteger("--concurrency", values.concurrency, 1, 1e9),
+        valueBytes: parseInteger("--value-bytes", values.valueBytes, 0, 1e9),
+        keyCount: parseInteger("--key-count", values.keyCount, 1, 1e9),
       };
       const clerkSettings = { ...settings, maxCallsInFlight: plan.concurrency };
       return withClerk(values, terminal, clerkSettings, (clerk) => bench(clerk, plan, terminal));

@@ -40,77 +40,47 @@ import { parseTimeout } from "./openClerk.js";
 /** Maximum size of one JSON request on standard input. */
 const maxRequestJsonBytes = 16 * 1024 * 1024;
 
-const help = `Usage: mprpc call [options] HOST:PORT list [SERVICE]
-       mprpc call [options] HOST:PORT describe [NAME]
-       mprpc call [options] HOST:PORT SERVICE.METHOD [JSON]
+const description = `Inspects or calls a server. The target and its argument are one of:
 
-Lists a server's services or a service's methods, describes services, messages
-and enums as .proto declarations, or calls a method. Each response message is
-printed as one line of JSON.
+  list [SERVICE]         list the services, or the methods of one
+  describe [NAME]        print a service, message or enum in .proto syntax
+  SERVICE.METHOD [JSON]  call a method; prints one line of JSON per response
 
 JSON is the request in protobuf's JSON mapping: bytes are base64 and 64-bit
 integers are strings. It defaults to {}; "-" reads it from standard input. For a
 client-streaming method, "-" sends each input line as a request as soon as it is
 read. The package name of a service is optional. Schemas come from the server's
-Reflection service unless --proto is given.
+Reflection service unless --proto is given.`;
 
-  --proto FILE          use this .proto file instead of reflection; may be
-                        repeated
-  --proto-path DIR      search this directory for imports; may be repeated
-  --full-names          with --proto: the server's code was generated with
-                        "mprpc gen --full-names"
-  --timeout MS          deadline of each call (default 30000; none for streams)
-  --metadata KEY=VALUE  add request metadata (base64 if KEY ends in -bin); may
-                        be repeated
-  -v, --verbose         print response metadata to standard error
+const notes = `Exit codes: 0 status OK; otherwise 64 plus the status code, such as 78 for
+UNAVAILABLE; 1 unknown service or method, or invalid .proto file; 2 usage error.`;
 
-  --tls                 use TLS; implied by each of the following options
-  --ca FILE             CA certificates to trust, in PEM format (default: the
-                        Node.js trust store)
-  --cert FILE           client certificate, in PEM format
-  --key FILE            private key of the client certificate, in PEM format
-  --servername NAME     name to verify in the server's certificate
-                        (default: HOST)
-  --certs DIR           certificate directory created by "mprpc cert", for calls
-                        to a cluster node; replaces the four options above
-  --secret-file FILE    file with a cluster's shared secret, instead of --certs
-  --insecure            skip certificate verification; for testing only
-  -h, --help
-
-Exit codes: 0 status OK; otherwise 64 plus the status code, such as 78 for
-UNAVAILABLE; 1 unknown service or method, or invalid .proto file; 2 usage error.
-`;
-
-const option = { type: "string" } as const;
-const flag = { type: "boolean", default: false } as const;
-const repeated = { type: "string", multiple: true, default: [] as string[] } as const;
 const flags = {
-  proto: repeated,
-  "proto-path": repeated,
-  "full-names": flag,
-  timeout: option,
-  metadata: repeated,
-  verbose: { ...flag, short: "v" },
-  tls: flag,
-  ca: option,
-  cert: option,
-  key: option,
-  servername: option,
-  certs: option,
-  "secret-file": option,
-  insecure: flag,
+  "--proto <file>": ["use this .proto file instead of reflection", []],
+  "--proto-path <dir>": ["search this directory for imports", []],
+  "--full-names": 'with --proto: the server\'s code was generated with "mprpc gen --full-names"',
+  "--timeout <ms>": "deadline of each call (default 30000; none for streams)",
+  "--metadata <key=value>": ["add request metadata (base64 if KEY ends in -bin)", []],
+  "-v, --verbose": "print response metadata to standard error",
+  "--tls": "use TLS; implied by each of the following options",
+  "--ca <file>": "CA certificates to trust, in PEM format (default: the Node.js trust store)",
+  "--cert <file>": "client certificate, in PEM format",
+  "--key <file>": "private key of the client certificate, in PEM format",
+  "--servername <name>": "name to verify in the server's certificate (default: HOST)",
+  "--certs <dir>": `certificate directory created by "mprpc cert", for calls to a cluster node;
+    replaces the four options above`,
+  "--secret-file <file>": "file with a cluster's shared secret, instead of --certs",
+  "--insecure": "skip certificate verification; for testing only",
 } as const;
 type CallFlags = Values<typeof flags>;
 
 export const command: Command<typeof flags> = {
-  help,
+  name: "mprpc call",
+  operands: "<host:port> <target> [argument]",
+  description,
+  notes,
   flags,
-  async run(values, operands, terminal) {
-    const [address, target, argument, ...rest] = operands;
-    if (address === undefined || target === undefined || rest.length > 0)
-      throw new UsageError(
-        "expected HOST:PORT, then list, describe or a method, and at most one argument",
-      );
+  async run(values, [address = "", target = "", argument], terminal) {
     const options: CallOptions = {
       timeoutMs: parseTimeout(values).timeoutMs,
       metadata: parseMetadata(values.metadata),
@@ -163,7 +133,7 @@ class Caller {
   }
 
   get #schemas(): SchemaSource {
-    const { proto, "proto-path": importPaths, "full-names": fullNames } = this.#flags;
+    const { proto, protoPath: importPaths, fullNames = false } = this.#flags;
     if (proto.length > 0) return fromFiles(proto, importPaths, fullNames);
     return fromReflection(this.#channel, this.#options.timeoutMs);
   }
@@ -277,7 +247,7 @@ async function readTls(values: CallFlags): Promise<ClientTlsOptions | undefined>
   const { tls, insecure, ca, cert, key, servername, certs } = values;
   if (certs !== undefined) return createClientTlsOptions(certs);
   // Like KV_CERTS, KV_SECRET is ignored, because the server need not be a cluster node.
-  const secret = await loadSharedSecret(values["secret-file"], {});
+  const secret = await loadSharedSecret(values.secretFile, {});
   if (secret !== undefined) return createSecretTls(secret).client;
   if ((cert === undefined) !== (key === undefined))
     throw new UsageError("--cert and --key must be used together");

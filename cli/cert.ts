@@ -18,57 +18,26 @@ import {
   writeCa,
   writeIdentity,
 } from "./cert/identityDirectory.js";
-import { findSubcommand } from "./subcommands.js";
 
-const help = `Usage: mprpc cert COMMAND ...
-
-Issues the certificates that the nodes and users of a cluster use for TLS
+const description = `Issues the certificates that the nodes and users of a cluster use for TLS
 encryption and authentication. Issuing requires two optional packages:
-npm install -g @peculiar/x509 reflect-metadata (in a project, omit -g)
+npm install -g @peculiar/x509 reflect-metadata (in a project, omit -g)`;
 
-  init DIR [-f NODES]
-                     create a certificate authority (CA), valid for 10 years:
-                     DIR/ca.crt and DIR/ca.key. Do not store ca.key on the
-                     nodes: its holder can impersonate any node or user. With
-                     -f, also run "node" and "client DIR root"
-  node DIR -f NODES [-i N]
-                     issue a certificate, valid for one year, for node N or for
-                     every node in the config file, in DIR/node0 and so on. Each
-                     directory also gets a copy of the config file, nodes.conf
-  node DIR --new NAME [--host HOST]
-                     issue a certificate in DIR/NAME for a node that will join
-                     later, or for an embedded node. etcd clients require HOST
-                     to match the address that they connect to
-  client DIR NAME    issue a certificate, valid for one year, for the user NAME,
-                     in DIR/NAME
-  revoke DIR ID|NAME add the certificate of a removed node to ${revocationListFile} in DIR
-                     and its subdirectories. ID is printed by "mprpc member
-                     remove"; NAME is a subdirectory, such as node2. DIR may
-                     also be the --certs directory of one node or client
-
-To renew a certificate, run "node" or "client" again and deploy the new files.
+const notes = `To renew a certificate, run "node" or "client" again and deploy the new files.
 Running nodes and clients reload them without a restart. A node keeps the
 certificate ID of the tls.crt that is replaced, unless that ID is revoked.
 
-To rotate the CA:
-  init DIR --add     create a new CA and keep trusting the old one. Distribute
-                     each subdirectory of DIR to its node or user before
-                     renewing any certificate
-  init DIR --only-newest
-                     then stop trusting the old CA, and redistribute them
-
-  -f, --file FILE    the config file
-  -i, --id N         only node N
-  -h, --help
-`;
+To rotate the CA, run "init --add" and distribute each subdirectory to its node
+or user. Then renew all certificates, run "init --only-newest", and distribute
+the subdirectories again.`;
 
 const flags = {
-  file: { type: "string", short: "f" },
-  id: { type: "string", short: "i" },
-  new: { type: "string" },
-  host: { type: "string" },
-  add: { type: "boolean" },
-  "only-newest": { type: "boolean" },
+  "-f, --file <file>": "the config file",
+  "-i, --id <n>": "only node N",
+  "--new <name>": "issue DIR/NAME for an embedded node, or for one that will join later",
+  "--host <host>": "with --new: the address that etcd clients connect to",
+  "--add": "create a new CA and keep trusting the old one",
+  "--only-newest": "stop trusting the old CA",
 } as const;
 
 /** Names are also used as directory names, and must not collide with `node0`, `node1` and so on. */
@@ -82,18 +51,42 @@ interface CertContext {
 
 /** Each handler resolves to the message to print. */
 const subcommands = {
-  init: { takes: ["DIR"], flags: ["file", "add", "only-newest"], run: init },
-  node: { takes: ["DIR"], flags: ["file", "id", "new", "host"], run: issueNodes },
-  client: { takes: ["DIR", "NAME"], flags: [], run: issueClient },
-  revoke: { takes: ["DIR", "ID|NAME"], flags: [], run: revoke },
+  init: {
+    operands: "<dir>",
+    description: `create a certificate authority (CA), valid for 10 years. Keep DIR/ca.key off
+      the nodes: its holder can impersonate anyone. With -f, also run "node" and "client DIR root"`,
+    flags: ["file", "add", "onlyNewest"],
+    run: init,
+  },
+  node: {
+    operands: "<dir>",
+    description: `issue certificates for the nodes in the config file, valid for one year, in
+      DIR/node0 and so on. Each directory also gets a copy of the config file, nodes.conf`,
+    flags: ["file", "id", "new", "host"],
+    run: issueNodes,
+  },
+  client: {
+    operands: "<dir> <name>",
+    description: "issue a user's certificate, valid for one year, in DIR/NAME",
+    run: issueClient,
+  },
+  revoke: {
+    operands: "<dir> <id|name>",
+    description: `add the certificate of a removed node to ${revocationListFile} in DIR and its
+      subdirectories. ID is printed by "member remove"; NAME is a subdirectory, such as node2. DIR may
+      also be the --certs directory of one node or client`,
+    run: revoke,
+  },
 };
 
 export const command: Command<typeof flags> = {
-  help,
+  name: "mprpc cert",
+  description,
+  notes,
   flags,
   subcommands,
   async run(values, operands, terminal) {
-    const { run } = findSubcommand("cert", subcommands, operands, values);
+    const { run } = subcommands[operands[0] as keyof typeof subcommands];
     const [, directory = "", name = ""] = operands;
     await terminal.writeOut(`${await run({ directory, name, values })}\n`);
     return exitCodes.done;
@@ -113,7 +106,7 @@ async function loadCa(directory: string): Promise<CertificateAuthority> {
 
 async function init(context: CertContext): Promise<string> {
   const { directory, values } = context;
-  if (values.add === true || values["only-newest"] === true) return rotateCa(context);
+  if (values.add === true || values.onlyNewest === true) return rotateCa(context);
   const file = join(directory, "ca.crt");
   if (existsSync(file)) throw new Error(`${file} already exists; use --add to rotate the CA`);
   // Validate the config file first, because "init" can't be rerun once the CA exists.
@@ -130,7 +123,7 @@ async function rotateCa({ directory, values }: CertContext): Promise<string> {
   if (values.file !== undefined)
     throw new UsageError('-f is only for a new CA: renew certificates with "mprpc cert node"');
   const file = join(directory, "ca.crt");
-  if (values["only-newest"] === true) {
+  if (values.onlyNewest === true) {
     const { newest } = await loadCa(directory);
     await write(directory, "ca.crt", newest);
     await distributeCa(directory, newest);

@@ -1,7 +1,7 @@
 /** Infrastructure shared by all `mprpc` commands: flags, help, errors, exit codes and terminal I/O. */
 import { createInterface } from "node:readline";
 import { Writable } from "node:stream";
-import { parseArgs, type ParseArgsConfig } from "node:util";
+import { Command as Program, CommanderError, Option } from "commander";
 import { emptyBuffer } from "../lib/bytes.js";
 import { getErrorMessage } from "../lib/errors.js";
 import { escapeControls } from "../lib/escape.js";
@@ -62,21 +62,51 @@ export interface Terminal {
   interrupted(): AbortSignal;
 }
 
-type Flags = NonNullable<ParseArgsConfig["options"]>;
-type Config<T extends Flags> = { readonly options: T; readonly allowPositionals: true };
-/** A command's flag values, as returned by `parseArgs`. */
-export type Values<T extends Flags> = ReturnType<typeof parseArgs<Config<T>>>["values"];
+/**
+ * Maps each flag, in commander's syntax, to its description, or to its description and default value. A flag whose
+ * default is `[]` may be repeated.
+ */
+type Flags = Readonly<Record<string, string | readonly [string, string | readonly []]>>;
 
-export interface Command<T extends Flags = Flags> {
-  /** Printed by `--help`. */
-  readonly help: string;
-  /** In `parseArgs` format. `--help` is added automatically. */
-  readonly flags: T;
-  /** Keyed by name; used for shell completion. */
-  readonly subcommands?: Readonly<Record<string, unknown>>;
+/** The name under which commander reports a flag: `dataDir` for "-d, --data-dir <dir>". */
+type NameOf<Flag> = Flag extends `${string}--${infer Long}`
+  ? CamelCase<Long extends `${infer Name} ${string}` ? Name : Long>
+  : never;
+type CamelCase<Name> = Name extends `${infer First}-${infer Rest}`
+  ? `${First}${Capitalize<CamelCase<Rest>>}`
+  : Name & string;
+
+/** The parsed values of `T`. A flag without a default is absent unless it was given. */
+export type Values<T extends Flags> = {
+  [F in keyof T as NameOf<F>]?: T[F] extends string
+    ? F extends `${string}>`
+      ? string
+      : boolean
+    : unknown;
+} & {
+  [F in keyof T as T[F] extends string ? never : NameOf<F>]: T[F][1] extends string
+    ? string
+    : string[];
+};
+
+export interface Subcommand {
+  /** In commander's syntax, such as "<name> [command...]". */
+  readonly operands?: string;
+  readonly description: string;
+  /** Names of the command's flags that apply here. A flag that no subcommand lists applies to all. */
+  readonly flags?: readonly string[];
+}
+
+export interface Command<T extends Flags = Flags> extends Omit<Subcommand, "flags"> {
+  /** What the user types to run it. */
+  readonly name: string;
+  /** Printed at the end of the help. */
+  readonly notes?: string;
+  readonly flags?: T;
+  readonly subcommands?: Readonly<Record<string, Subcommand>>;
   /** Servers keep running after a broken pipe on stdout or stderr. */
   readonly isServer?: boolean;
-  /** Resolves to the exit code. */
+  /** Resolves to the exit code. If there are subcommands, the first operand is the name of one. */
   run(values: Values<T>, operands: readonly string[], terminal: Terminal): Promise<number>;
   /** Maps an error thrown by `run` to an exit code. Default: `exitCodes.failed`. */
   getExitCode?(error: unknown): number;
@@ -89,11 +119,9 @@ export async function runCommand<T extends Flags>(
   terminal: Terminal,
 ): Promise<number> {
   try {
-    const options = { ...command.flags, help: { type: "boolean", short: "h" } } as const;
-    const { values, positionals } = parse(args, options);
-    const { help, ...others } = values as Values<T> & { readonly help?: boolean };
-    if (help !== true) return await command.run(others as Values<T>, positionals, terminal);
-    await terminal.writeOut(command.help);
+    const parsed = parseCommandLine(command, args);
+    if (!("help" in parsed)) return await command.run(parsed.values, parsed.operands, terminal);
+    await terminal.writeOut(parsed.help);
     return exitCodes.done;
   } catch (error) {
     if (error instanceof UsageError) {
@@ -105,24 +133,65 @@ export async function runCommand<T extends Flags>(
   }
 }
 
-/** Escapes negative numbers, which `parseArgs` would treat as flags. Arguments cannot contain NUL. */
-const mark = "\0";
-
-function parse<T extends Flags>(args: readonly string[], options: T) {
-  const isNegative = (arg: string, at: number): boolean =>
-    /^-[0-9.]/.test(arg) && args[at - 1]?.startsWith("-") !== true;
-  const marked = args.map((arg, at) => (isNegative(arg, at) ? mark + arg : arg));
+/** @throws UsageError for an unknown flag or subcommand, or a wrong number of operands. */
+export function parseCommandLine<T extends Flags>(
+  command: Command<T>,
+  args: readonly string[],
+): { values: Values<T>; operands: string[] } | { help: string } {
+  let help = "";
+  const program = new Program(command.name)
+    .exitOverride()
+    .configureOutput({ writeOut: (text) => (help += text), writeErr: () => {} })
+    .configureHelp({ showGlobalOptions: true, minWidthToWrap: 20 });
+  define(program, command);
   try {
-    const { values, positionals } = parseArgs({ args: marked, options, allowPositionals: true });
-    return { values, positionals: positionals.map((operand) => operand.replace(mark, "")) };
+    const chosenName = program.parse(args, { from: "user" }).args[0];
+    const chosen = program.commands.find((each) => each.name() === chosenName);
+    const operands = chosen === undefined ? program.args : [chosen.name(), ...chosen.args];
+    return { values: (chosen ?? program).optsWithGlobals(), operands };
   } catch (error) {
-    throw new UsageError(getErrorMessage(error), { cause: error });
+    if (!(error instanceof CommanderError)) throw error;
+    if (error.exitCode === 0) return { help };
+    if (error.code !== "commander.help") throw new UsageError(error.message.replace("error: ", ""));
+    throw new UsageError(`expected one of ${Object.keys(command.subcommands ?? {}).join(", ")}`);
   }
+}
+
+function define<T extends Flags>(program: Program, command: Command<T>): void {
+  program.description(command.description);
+  if (command.operands !== undefined) program.arguments(command.operands);
+  if (command.notes !== undefined) program.addHelpText("afterAll", `\n${command.notes}`);
+  const subcommands = Object.entries(command.subcommands ?? {}).map(([name, each]) => ({
+    parser: program.command(`${name} ${each.operands ?? ""}`).description(unwrap(each.description)),
+    flags: each.flags ?? [],
+  }));
+  for (const option of createOptions(command.flags)) {
+    const owners = subcommands.filter(({ flags }) => flags.includes(option.attributeName()));
+    for (const { parser } of owners) parser.addOption(option);
+    if (owners.length === 0) program.addOption(option);
+  }
+}
+
+export function createOptions(flags: Flags = {}): Option[] {
+  return Object.entries(flags).map(([syntax, flag]) => {
+    if (typeof flag === "string") return new Option(syntax, unwrap(flag));
+    const [description, initial] = flag;
+    const option = new Option(syntax, unwrap(description));
+    if (typeof initial === "string") return option.default(initial, initial);
+    return option
+      .default([], "none; may be repeated")
+      .argParser<string[]>((value, earlier) => [...earlier, value]);
+  });
+}
+
+/** Joins the lines of `text`. */
+function unwrap(text: string): string {
+  return text.replaceAll(/\s*\n\s*/g, " ");
 }
 
 /** Writes `message` to stderr as a single line, with control characters escaped. */
 export function printError(terminal: Pick<Terminal, "writeErr">, message: string): void {
-  terminal.writeErr(`mprpc: ${escapeControls(message.replaceAll(/\s*\n\s*/g, " "))}\n`);
+  terminal.writeErr(`mprpc: ${escapeControls(unwrap(message))}\n`);
 }
 
 /** Runs a command on the process's standard streams, then exits. */
@@ -218,19 +287,6 @@ export async function confirm(
       "cannot prompt for confirmation because stdin is not a terminal; pass --yes",
     );
   return /^y(es)?$/i.test(response.trim());
-}
-
-/** @throws UsageError unless the operands match `names`. Brackets mark an optional name, and "..." a repeated one. */
-export function checkOperands(
-  command: string,
-  names: readonly string[],
-  operands: readonly string[],
-): void {
-  const min = names.filter((name) => !name.startsWith("[")).length;
-  const max = names.at(-1)?.includes("...") === true ? Infinity : names.length;
-  if (operands.length >= min && operands.length <= max) return;
-  const wanted = names.length === 0 ? "no operands" : names.join(" ");
-  throw new UsageError(`${command} expects ${wanted}, but got ${operands.length} operands`);
 }
 
 /** @throws UsageError naming `flag` unless `text` is an integer from `min` to `max`. */

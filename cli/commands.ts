@@ -4,7 +4,10 @@ type LoadModule = () => Promise<{ readonly command: Command }>;
 
 /** Each command's module and summary. A module is loaded on demand, so that a client does not load the server. */
 export const commands: Readonly<Record<string, readonly [load: LoadModule, summary: string]>> = {
-  server: [() => import("./server.js"), "run a node, or a whole cluster on this machine"],
+  server: [
+    () => import("./server/serverCommand.js"),
+    "run a node, or a whole cluster on this machine",
+  ],
   kv: [() => import("./kv.js"), "read, write, watch and lock keys"],
   status: [() => import("./status.js"), "show the status of every node"],
   doctor: [() => import("./doctor.js"), "diagnose cluster problems and suggest fixes"],

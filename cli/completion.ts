@@ -1,25 +1,21 @@
 /** `mprpc completion`: shell completion scripts for commands, subcommands and options. */
-import { checkOperands, exitCodes, UsageError, type Command } from "./commandLine.js";
+import type { Option } from "commander";
+import { createOptions, exitCodes, UsageError, type Command } from "./commandLine.js";
 import { commands } from "./commands.js";
 
-const help = `Usage: mprpc completion SHELL
-
-Prints a completion script for bash, zsh or fish. To install it:
+const description = `Prints a completion script for bash, zsh or fish. To install it:
 
   bash   add this to ~/.bashrc:  source <(mprpc completion bash)
   zsh    add this to ~/.zshrc, after compinit:  source <(mprpc completion zsh)
-  fish   mprpc completion fish > ~/.config/fish/completions/mprpc.fish
+  fish   mprpc completion fish > ~/.config/fish/completions/mprpc.fish`;
 
-  -h, --help
-
-Exit codes: 0 success; 2 usage error.
-`;
+const notes = `Exit codes: 0 success; 2 usage error.`;
 
 interface CommandInfo {
   readonly name: string;
   readonly about: string;
   readonly subcommands: readonly string[];
-  readonly flags: Command["flags"];
+  readonly flags: readonly Option[];
 }
 
 const shells: Readonly<Record<string, (all: readonly CommandInfo[]) => string>> = {
@@ -29,18 +25,23 @@ const shells: Readonly<Record<string, (all: readonly CommandInfo[]) => string>> 
 };
 
 export const command: Command = {
-  help,
-  flags: {},
-  subcommands: shells,
+  name: "mprpc completion",
+  operands: "<shell>",
+  description,
+  notes,
   async run(_values, operands, terminal) {
-    checkOperands("completion", ["SHELL"], operands);
     const [name = ""] = operands;
     const script = Object.hasOwn(shells, name) ? shells[name] : undefined;
     if (script === undefined) throw new UsageError(`SHELL must be bash, zsh or fish, not ${name}`);
     const all: CommandInfo[] = [];
     for (const [each, [load, about]] of Object.entries(commands)) {
-      const { flags, subcommands = {} } = (await load()).command;
-      all.push({ name: each, about, flags, subcommands: Object.keys(subcommands) });
+      const { flags, subcommands = each === "completion" ? shells : {} } = (await load()).command;
+      all.push({
+        name: each,
+        about,
+        flags: createOptions(flags),
+        subcommands: Object.keys(subcommands),
+      });
     }
     await terminal.writeOut(script(all));
     return exitCodes.done;
@@ -48,7 +49,7 @@ export const command: Command = {
 };
 
 function formatOptions({ flags }: CommandInfo): string {
-  return [...Object.keys(flags), "help"].map((flag) => `--${flag}`).join(" ");
+  return [...flags.map(({ long }) => long), "--help"].join(" ");
 }
 
 function bash(all: readonly CommandInfo[]): string {
@@ -99,9 +100,9 @@ function fish(all: readonly CommandInfo[]): string {
     return [
       `complete -c mprpc -n __fish_use_subcommand -f -a ${name} -d "${about}"`,
       ...(subcommands.length === 0 ? [] : [`${after} -a "${subcommands.join(" ")}"`]),
-      ...Object.entries(flags).map(([flag, { type, short }]) => {
-        const shortForm = short === undefined ? "" : ` -s ${short}`;
-        return `${after} -l ${flag}${shortForm}${type === "string" ? " -r" : ""}`;
+      ...flags.map(({ long = "", short, required }) => {
+        const shortForm = short === undefined ? "" : ` -s ${short.slice(1)}`;
+        return `${after} -l ${long.slice(2)}${shortForm}${required ? " -r" : ""}`;
       }),
     ];
   });

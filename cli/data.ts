@@ -20,64 +20,56 @@ import {
   type Values,
 } from "./commandLine.js";
 import { nodeFs } from "../lib/nodeFs.js";
-import { findSubcommand } from "./subcommands.js";
 
-const help = `Usage: mprpc data COMMAND ...
+const description = `Inspects and exports the data directory of a stopped node. The directory is not
+modified, but it is locked, so the node can't start until the command exits.`;
 
-Inspects and exports the data directory of a stopped node. The directory is not
-modified, but it is locked, so the node can't start until the command exits.
-
-  list DIR [--json]
-      show the cluster ID, node ID, term, vote, log, segments, snapshots and any
-      corruption
-  dump DIR [--from I] [--to I] [--keys]
-      print the log entries, one per line. --keys: print lengths instead of
-      values
-  dump DIR --state [--keys]
-      print the snapshot's keys and values, one pair per line, or the bytes of a
-      custom state machine's snapshot
-  verify DIR [--json]
-      verify all checksums, and that the files are consistent with each other
-  verify FILE [--json]
-      verify a backup, including one from "etcdctl snapshot save"
-  export DIR FILE [--through-log] [--force]
-      write a backup from the latest snapshot, which holds only committed data.
-      --through-log: also apply all later log entries; the most recent may be
-      uncommitted. Stop a majority of the nodes and export the one with the most
-      up-to-date log, by term and then index (see list). Not supported for a
-      custom state machine. --force: overwrite FILE
-  recover DIR [DIR...] --to NEW [--yes]
-      recover from a permanent loss of quorum: report which surviving data
-      directory has the most up-to-date log and which writes may be lost, then
-      create a single-node cluster from that log in the directory NEW. The
-      directories may be copies
-
-  -h, --help
-
-Dumps show printable ASCII as is, and all other bytes as \\xNN.
+const notes = `Dumps show printable ASCII as is, and all other bytes as \\xNN.
 
 Exit codes: 0 success; 2 usage error; 65 data corruption; 73 disk full; 74 I/O
-error; 77 directory locked or unusable; 130 interrupted; 1 any other error.
-`;
+error; 77 directory locked or unusable; 130 interrupted; 1 any other error.`;
 
 const flags = {
-  json: { type: "boolean" },
-  from: { type: "string" },
-  to: { type: "string" },
-  keys: { type: "boolean" },
-  state: { type: "boolean" },
-  "through-log": { type: "boolean" },
-  force: { type: "boolean" },
-  yes: { type: "boolean" },
+  "--json": "print JSON",
+  "--from <index>": "the first entry",
+  "--to <target>": "the index of the last entry to dump, or the directory of the recovered cluster",
+  "--keys": "print lengths instead of values",
+  "--state": "print the snapshot's keys and values, or the bytes of a custom state machine",
+  "--through-log": `also apply the later log entries; the most recent may be uncommitted. Stop a
+    majority of the nodes and export the one with the most up-to-date log, by term and then index (see
+    list). Not supported for a custom state machine`,
+  "--force": "overwrite FILE",
+  "--yes": "do not ask for confirmation",
 } as const;
 
-/** Operands and flags accepted by each subcommand. */
-const commands = {
-  list: { takes: ["DIR"], flags: ["json"] },
-  dump: { takes: ["DIR"], flags: ["from", "to", "keys", "state"] },
-  verify: { takes: ["DIR"], flags: ["json"] },
-  export: { takes: ["DIR", "FILE"], flags: ["through-log", "force"] },
-  recover: { takes: ["DIR", "[DIR...]"], flags: ["to", "yes"] },
+const subcommands = {
+  list: {
+    operands: "<dir>",
+    description: "show the IDs, term, vote, log, segments, snapshots and any corruption",
+    flags: ["json"],
+  },
+  dump: {
+    operands: "<dir>",
+    description: "print the log entries, one per line",
+    flags: ["from", "to", "keys", "state"],
+  },
+  verify: {
+    operands: "<dir|file>",
+    description: 'verify a data directory or a backup, including one from "etcdctl snapshot save"',
+    flags: ["json"],
+  },
+  export: {
+    operands: "<dir> <file>",
+    description: "write a backup from the latest snapshot, which holds only committed data",
+    flags: ["throughLog", "force"],
+  },
+  recover: {
+    operands: "<dir...>",
+    description: `recover from a permanent loss of quorum: report which surviving directory, or
+      copy of one, has the most up-to-date log and which writes may be lost, then create a single-node
+      cluster from that log in the directory --to`,
+    flags: ["to", "yes"],
+  },
 };
 
 const machine = { fs: nodeFs, now: () => performance.now() };
@@ -87,12 +79,13 @@ export const command = dataCommand(machine);
 /** @param context file system and clock; tests inject their own. */
 export function dataCommand(context: Pick<DataContext, "fs" | "now">): Command<typeof flags> {
   return {
-    help,
+    name: "mprpc data",
+    description,
+    notes,
     flags,
-    subcommands: commands,
+    subcommands,
     getExitCode,
     async run(values, operands, terminal) {
-      findSubcommand("data", commands, operands, values);
       const whole = createDataContext(terminal, context);
       try {
         const [name, ...directories] = operands;
@@ -143,7 +136,7 @@ function runOne(
     const range = { from: parseIndex("--from", from) ?? 0, to: parseIndex("--to", to) ?? Infinity };
     return dump({ directory: first, ...range, keysOnly: keys, state }, kvFormat, context);
   }
-  const { "through-log": throughLog = false, force = false } = values;
+  const { throughLog = false, force = false } = values;
   return exportState({ directory: first, file: second, throughLog, force }, kvFormat, context);
 }
 

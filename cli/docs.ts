@@ -2,25 +2,21 @@
 import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
-import { checkOperands, exitCodes, UsageError, type Command } from "./commandLine.js";
+import { exitCodes, UsageError, type Command } from "./commandLine.js";
 import { resolvePackageFile } from "../lib/version.js";
 
-const help = `Usage: mprpc docs [PAGE [SECTION]]
-
-Prints a page of the documentation as Markdown, or one of its sections. Without
+const description = `Prints a page of the documentation as Markdown, or one of its sections. Without
 PAGE, lists the pages and shows where they are installed. SECTION is a heading
-in lowercase with hyphens, as in "mprpc docs cluster exit-codes".
+in lowercase with hyphens, as in "mprpc docs cluster exit-codes".`;
 
-  -h, --help
-
-Exit codes: 0 success; 2 usage error.
-`;
+const notes = `Exit codes: 0 success; 2 usage error.`;
 
 export const command: Command = {
-  help,
-  flags: {},
+  name: "mprpc docs",
+  operands: "[page] [section]",
+  description,
+  notes,
   async run(_values, operands, terminal) {
-    checkOperands("docs", ["[PAGE]", "[SECTION]"], operands);
     const [name, section] = operands;
     const directory = fileURLToPath(resolvePackageFile("docs"));
     const pages = readPages(directory);

@@ -2,42 +2,38 @@
 import type { ClerkSettings, NodeStatus } from "../clerk/clerk.js";
 import type { Finding } from "../cluster/admin/apiTypes.js";
 import { diagnose, type Verdict } from "../cluster/admin/diagnosis/diagnosis.js";
-import { checkOperands, exitCodes, type Command } from "./commandLine.js";
+import { exitCodes, type Command } from "./commandLine.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
-import { clusterFlags, clusterHelp, parseTimeout, withClerk } from "./openClerk.js";
+import { clusterFlags, parseTimeout, withClerk } from "./openClerk.js";
 import { formatIdentity } from "./status.js";
 
-const help = `Usage: mprpc doctor [options]
-
-Queries all nodes and reports each problem with its cause and a suggested fix,
+const description = `Queries all nodes and reports each problem with its cause and a suggested fix,
 most severe first. Each node probes its peers, and the fault tolerance is
 computed from the working links.
 
   critical   clients are affected now
   warning    the cluster is at risk of an outage
-  notice     not urgent
+  notice     not urgent`;
 
-${clusterHelp}
-  --json             print the report as one JSON object
-  --timeout MS       timeout for each node, not counting its peer probes
-                     (default 2000)
-  -h, --help
+const notes = `Exit codes: 0 healthy, or only notices; 1 warnings or critical problems; 2 usage
+error.`;
 
-Exit codes: 0 healthy, or only notices; 1 warnings or critical problems; 2 usage
-error.
-`;
-
-const flags = { ...clusterFlags, json: { type: "boolean" } } as const;
+const flags = {
+  "--json": "print the report as one JSON object",
+  ...clusterFlags,
+  "--timeout <ms>": "timeout for each node, not counting its peer probes (default 2000)",
+} as const;
 
 export const command = doctorCommand({});
 
 /** @param settings Clerk overrides, which tests use to inject nodes. */
 export function doctorCommand(settings: ClerkSettings): Command<typeof flags> {
   return {
-    help,
+    name: "mprpc doctor",
+    description,
+    notes,
     flags,
-    run(values, operands, terminal) {
-      checkOperands("doctor", [], operands);
+    run(values, _operands, terminal) {
       return withClerk(values, terminal, settings, async (clerk) => {
         const nodes = await clerk.status({ ...parseTimeout(values), probe: true });
         const verdict = diagnose(nodes, Date.now());

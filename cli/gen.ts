@@ -6,40 +6,37 @@ import { generateMessages, type Module } from "../rpc/gen/messages.js";
 import { loadSchema } from "../rpc/gen/schema.js";
 import { generateServices } from "../rpc/gen/services.js";
 
-const help = `Usage: mprpc gen --out DIR [options] FILE.proto ...
+const description = `Writes messages.js, services.js and their .d.ts files to DIR.`;
 
-Writes messages.js, services.js and their .d.ts files to DIR.
-
-  --out DIR          output directory; created if necessary
-  --proto-path DIR   search DIR for imports, before the importing file's
-                     directory and the working directory; may be repeated.
-                     google/protobuf/*.proto are built in
-  --int64 TYPE       type of 64-bit integers: number (default; values beyond
-                     2^53 are errors) or bigint
-  --full-names       use package-qualified service names on the wire, so that
-                     one server can offer shop.v1.Users and shop.v2.Users. Must
-                     match on servers and clients; not supported by C++ peers
-  --runtime PATH     import path of the runtime in the generated code
-                     (default mprpc-raft/rpc/runtime)
-  -h, --help
-
-Exit codes: 0 success; 1 invalid .proto file; 2 usage error.
-`;
+const notes = `Exit codes: 0 success; 1 invalid .proto file; 2 usage error.`;
 
 const flags = {
-  out: { type: "string" },
-  "proto-path": { type: "string", multiple: true, default: [] as string[] },
-  int64: { type: "string", default: "number" },
-  "full-names": { type: "boolean", default: false },
-  runtime: { type: "string", default: "mprpc-raft/rpc/runtime" },
+  "--out <dir>": "output directory; created if necessary",
+  "--proto-path <dir>": [
+    `search DIR for imports, before the importing file's directory and the working
+    directory. google/protobuf/*.proto are built in`,
+    [],
+  ],
+  "--int64 <type>": [
+    "type of 64-bit integers: number (values beyond 2^53 are errors) or bigint",
+    "number",
+  ],
+  "--full-names": `use package-qualified service names on the wire, so that one server can offer
+    shop.v1.Users and shop.v2.Users. Must match on servers and clients; not supported by C++ peers`,
+  "--runtime <path>": [
+    "import path of the runtime in the generated code",
+    "mprpc-raft/rpc/runtime",
+  ],
 } as const;
 
 export const command: Command<typeof flags> = {
-  help,
+  name: "mprpc gen",
+  operands: "<file.proto...>",
+  description,
+  notes,
   flags,
-  async run({ out, int64, runtime, "proto-path": importPaths, "full-names": fullNames }, files) {
+  async run({ out, int64, runtime, protoPath: importPaths, fullNames = false }, files) {
     if (out === undefined) throw new UsageError("missing required option --out DIR");
-    if (files.length === 0) throw new UsageError("specify at least one .proto file");
     if (int64 !== "number" && int64 !== "bigint")
       throw new UsageError(`--int64 must be number or bigint, not ${int64}`);
     const schema = loadSchema(files, importPaths);

@@ -1,45 +1,35 @@
 /** `mprpc history`: shows or changes the history's retention policy. */
 import { formatBytes, KiB, MiB } from "../lib/bytes.js";
-import { checkOperands, exitCodes, UsageError, type Command } from "./commandLine.js";
+import { exitCodes, UsageError, type Command } from "./commandLine.js";
 import { formatDuration } from "../lib/duration.js";
-import { clusterFlags, clusterHelp, withClerk } from "./openClerk.js";
+import { clusterFlags, withClerk } from "./openClerk.js";
 
-const help = `Usage: mprpc history [options]
-
-Changes the given limits of the cluster's history, and prints both. Watches and
+const description = `Changes the given limits of the cluster's history, and prints both. Watches and
 reads of past revisions need the history. A revision is compacted once it
-exceeds either limit. "mprpc status" shows how far back the history reaches.
+exceeds either limit. "mprpc status" shows how far back the history reaches.`;
 
-  --max-age TIME     how long a revision stays readable after it was replaced,
-                     in ms, s, m, h or d, such as 15m (initially 5m)
-  --max-bytes SIZE   size of the history, in bytes, KiB, MiB or GiB, such as
-                     4GiB (initially 1GiB, or 32MiB on embedded nodes). It gets
-                     less if the data leaves less of the storage quota
-
-${clusterHelp}
-  --timeout MS       request timeout (default 30000)
-  -h, --help
-
-Requires administrator permissions.
-`;
+const notes = `Requires administrator permissions.`;
 
 const flags = {
+  "--max-age <time>": `how long a revision stays readable after it was replaced, in ms, s, m, h or d,
+    such as 15m (initially 5m)`,
+  "--max-bytes <size>": `size of the history, in bytes, KiB, MiB or GiB, such as 4GiB (initially 1GiB,
+    or 32MiB on embedded nodes). It gets less if the data leaves less of the storage quota`,
   ...clusterFlags,
-  "max-age": { type: "string" },
-  "max-bytes": { type: "string" },
 } as const;
 
 const timeUnits = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };
 const sizeUnits = { "": 1, KiB, MiB, GiB: 1024 * MiB };
 
 export const command: Command<typeof flags> = {
-  help,
+  name: "mprpc history",
+  description,
+  notes,
   flags,
-  run(values, operands, terminal) {
-    checkOperands("history", [], operands);
+  run(values, _operands, terminal) {
     const change = {
-      maxAgeMs: parseQuantity("--max-age", values["max-age"], timeUnits, "15m"),
-      maxBytes: parseQuantity("--max-bytes", values["max-bytes"], sizeUnits, "4GiB"),
+      maxAgeMs: parseQuantity("--max-age", values.maxAge, timeUnits, "15m"),
+      maxBytes: parseQuantity("--max-bytes", values.maxBytes, sizeUnits, "4GiB"),
     };
     return withClerk(values, terminal, {}, async (clerk) => {
       const { maxAgeMs, maxBytes } = await clerk.setRetention(change);

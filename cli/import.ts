@@ -8,7 +8,6 @@ import { Users } from "../kvserver/state/users/users.js";
 import { parseAddress } from "../lib/address.js";
 import { formatBytes, MiB } from "../lib/bytes.js";
 import {
-  checkOperands,
   exitCodes,
   printError,
   UsageError,
@@ -29,9 +28,7 @@ import type { ClientTlsOptions } from "../rpc/index.js";
 import { EtcdClient } from "../kvserver/backup/etcdImport/etcdClient.js";
 import { parseTimeout } from "./openClerk.js";
 
-const help = `Usage: mprpc import FILE --from-etcd ENDPOINTS [options]
-
-Copies an etcd cluster (3.4 or later) to the backup FILE, and verifies the copy
+const description = `Copies an etcd cluster (3.4 or later) to the backup FILE, and verifies the copy
 against etcd. Then "mprpc restore FILE" creates a cluster from it. The copy has
 all keys with their revisions and versions, all leases with their remaining
 time, and all users and roles. etcd is not modified.
@@ -39,43 +36,27 @@ time, and all users and roles. etcd is not modified.
 Stop all writers first: the command fails if etcd is written to during the copy.
 
 etcd does not reveal passwords. If it requires authentication, so does the new
-cluster, and only the users in --user and --passwords keep their passwords.
+cluster, and only the users in --user and --passwords keep their passwords.`;
 
-  --from-etcd LIST   client URLs of the etcd members, separated by commas
-  --cacert FILE      CA certificate that verifies the members' certificates
-  --cert FILE        client certificate
-  --key FILE         private key of the client certificate
-  --insecure-skip-tls-verify
-                     do not verify the members' certificates
-  --user NAME[:PASSWORD]
-                     a user with the root role; prompts for a missing password
-  --password TEXT    the password of --user
-  --passwords FILE   passwords of other users, as lines of NAME:PASSWORD; must
-                     be readable only by its owner
-  --allow-writes     only warn about writes during the copy, as in a rehearsal
-  --force            overwrite FILE
-  --timeout MS       timeout for each request to etcd (default 60000)
-  -h, --help
-
-As with etcdctl, the defaults of --cacert, --cert, --key, --user and --password
+const notes = `As with etcdctl, the defaults of --cacert, --cert, --key, --user and --password
 are ETCDCTL_CACERT, ETCDCTL_CERT and so on.
 
 Exit codes: 0 copied and verified; 2 usage error; 73 disk full; 74 I/O error;
-130 interrupted; 1 any other error. FILE is created only on success.
-`;
+130 interrupted; 1 any other error. FILE is created only on success.`;
 
 const flags = {
-  "from-etcd": { type: "string" },
-  cacert: { type: "string" },
-  cert: { type: "string" },
-  key: { type: "string" },
-  "insecure-skip-tls-verify": { type: "boolean" },
-  user: { type: "string" },
-  password: { type: "string" },
-  passwords: { type: "string" },
-  "allow-writes": { type: "boolean" },
-  force: { type: "boolean" },
-  timeout: { type: "string" },
+  "--from-etcd <list>": "client URLs of the etcd members, separated by commas",
+  "--cacert <file>": "CA certificate that verifies the members' certificates",
+  "--cert <file>": "client certificate",
+  "--key <file>": "private key of the client certificate",
+  "--insecure-skip-tls-verify": "do not verify the members' certificates",
+  "--user <name[:password]>": "a user with the root role; prompts for a missing password",
+  "--password <text>": "the password of --user",
+  "--passwords <file>":
+    "passwords of other users, as lines of NAME:PASSWORD; must be readable only by its owner",
+  "--allow-writes": "only warn about writes during the copy, as in a rehearsal",
+  "--force": "overwrite FILE",
+  "--timeout <ms>": "timeout for each request to etcd (default 60000)",
 } as const;
 
 type Flags = Values<typeof flags>;
@@ -88,12 +69,13 @@ export const command = importCommand();
 /** @param machine file system and clock; tests inject their own. */
 export function importCommand(machine?: Pick<DataContext, "fs" | "now">): Command<typeof flags> {
   return {
-    help,
+    name: "mprpc import",
+    operands: "<file>",
+    description,
+    notes,
     flags,
     getExitCode,
-    async run(given, operands, terminal) {
-      checkOperands("import", ["FILE"], operands);
-      const [file = ""] = operands;
+    async run(given, [file = ""], terminal) {
       const values = { ...readEtcdctlVariables(terminal.env), ...given };
       const endpoints = parseEndpoints(values);
       const { timeoutMs = defaultTimeoutMs } = parseTimeout(values);
@@ -144,7 +126,7 @@ function readEtcdctlVariables(env: Terminal["env"]): Flags {
 
 /** An endpoint without a scheme uses TLS if any TLS flag is set. */
 function parseEndpoints(values: Flags): string[] {
-  const { "from-etcd": list, cacert, cert, "insecure-skip-tls-verify": skipsVerify } = values;
+  const { fromEtcd: list, cacert, cert, insecureSkipTlsVerify: skipsVerify } = values;
   if (list === undefined) throw new UsageError("missing required option --from-etcd ENDPOINTS");
   const defaultScheme = cacert || cert || skipsVerify ? "https://" : "http://";
   return list.split(",").map((text) => {
@@ -161,7 +143,7 @@ async function loadTls(values: Flags): Promise<ClientTlsOptions> {
     [values.cacert, values.cert, values.key].map(async (file) => file && readFile(file)),
   );
   const credentials = { ...(ca && { ca }), ...(cert && key && { cert, key }) };
-  return { credentials, rejectUnauthorized: values["insecure-skip-tls-verify"] !== true };
+  return { credentials, rejectUnauthorized: values.insecureSkipTlsVerify !== true };
 }
 
 async function readLogin({ user, password }: Flags, terminal: Terminal) {
@@ -202,7 +184,7 @@ async function reportWrites(
   if (count === 0) return;
   for (const write of listed) printError(context, `${write} during the copy`);
   const problem = `etcd is still being written to, so the copy lacks ${formatCount(count, "change")}`;
-  if (values["allow-writes"] === true) return printError(context, `warning: ${problem}`);
+  if (values.allowWrites === true) return printError(context, `warning: ${problem}`);
   throw new DataError(`${problem}: stop all writers and import again, or pass --allow-writes`);
 }
 

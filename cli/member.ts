@@ -23,53 +23,23 @@ import {
   channelsTo,
   getCertsDirectory,
   clusterFlags,
-  clusterHelp,
   parseTimeout,
   withClerk,
 } from "./openClerk.js";
-import { findSubcommand } from "./subcommands.js";
 import { formatTable } from "./table.js";
 
-const help = `Usage: mprpc member COMMAND ...
+const description = `Lists and changes the members of a running cluster. Each change prints the fault
+tolerance before and after, asks for confirmation if it would decrease, and
+waits until the change is complete.`;
 
-Lists and changes the members of a running cluster.
-
-  list [--json]
-      show each member's role, reachability, replication lag in log entries and
-      certificate ID
-  add HOST:PORT [--learner]
-      add a member, which becomes a voter once it has caught up. A node started
-      with "mprpc server --join", or an embedded node, adds itself; this command
-      registers it in advance. --learner: the node replicates all data but does
-      not vote
-  promote ID
-      promote a learner to voter once it has caught up
-  remove ID [--force]
-      remove a member, which then shuts down. Rejected if the remaining voters
-      would have no quorum. --force: remove it even if quorum is lost. Waits
-      for all reachable members to commit the removal, adds the certificate to
-      revoked.txt in the --certs directory, and lists the secrets to rotate
-  replace ID HOST:PORT
-      atomically replace a member with a new node. A learner's ID may be given
-      instead of HOST:PORT
-
-Each change prints the fault tolerance before and after, asks for confirmation
-if it would decrease, and waits until the change is complete.
-
-${clusterHelp}
-  --yes              do not ask for confirmation
-  --timeout MS       request timeout (default 30000)
-  -h, --help
-
-Exit codes: 0 success; 1 rejected, or no response; 2 usage error.
-`;
+const notes = `Exit codes: 0 success; 1 rejected, or no response; 2 usage error.`;
 
 const flags = {
+  "--yes": "do not ask for confirmation",
+  "--json": "print JSON",
+  "--learner": "the node replicates all data but does not vote",
+  "--force": "remove it even if the remaining voters would have no quorum",
   ...clusterFlags,
-  json: { type: "boolean" },
-  learner: { type: "boolean" },
-  force: { type: "boolean" },
-  yes: { type: "boolean" },
 } as const;
 
 /** Polling interval while waiting for a membership change to complete. */
@@ -88,11 +58,37 @@ interface MemberContext {
 
 /** Each handler resolves to the exit code. */
 const subcommands = {
-  list: { takes: [], flags: ["json"], run: list },
-  add: { takes: ["HOST:PORT"], flags: ["learner", "yes"], run: add },
-  promote: { takes: ["ID"], flags: ["yes"], run: promote },
-  remove: { takes: ["ID"], flags: ["force", "yes"], run: remove },
-  replace: { takes: ["ID", "HOST:PORT"], flags: ["yes"], run: replace },
+  list: {
+    description: "show each member's role, reachability, lag in log entries and certificate ID",
+    flags: ["json"],
+    run: list,
+  },
+  add: {
+    operands: "<host:port>",
+    description: `register a member in advance; it becomes a voter once it has caught up. An
+      embedded node, or one started with --join, adds itself`,
+    flags: ["learner", "yes"],
+    run: add,
+  },
+  promote: {
+    operands: "<id>",
+    description: "promote a learner to voter once it has caught up",
+    flags: ["yes"],
+    run: promote,
+  },
+  remove: {
+    operands: "<id>",
+    description: `remove a member, which then shuts down. Adds its certificate to revoked.txt in
+      the --certs directory, and lists the secrets to rotate`,
+    flags: ["force", "yes"],
+    run: remove,
+  },
+  replace: {
+    operands: "<id> <host:port|id>",
+    description: "atomically replace a member with a new node or a learner",
+    flags: ["yes"],
+    run: replace,
+  },
 };
 
 export const command = memberCommand({});
@@ -116,12 +112,13 @@ export function memberCommand(
   fetchList = fetchOwnList,
 ): Command<typeof flags> {
   return {
-    help,
+    name: "mprpc member",
+    description,
+    notes,
     flags,
     subcommands,
     run(values, operands, terminal) {
-      const common = Object.keys(clusterFlags);
-      const { run } = findSubcommand("member", subcommands, operands, values, common);
+      const { run } = subcommands[operands[0] as keyof typeof subcommands];
       return withClerk(values, terminal, settings, (clerk) =>
         run({ clerk, operands: operands.slice(1), values, terminal, fetchList }),
       );
@@ -231,7 +228,7 @@ async function change(
   if (terminal.stderrIsTty) terminal.writeErr(clearLine);
   const print = (lines: string): Promise<void> => terminal.writeOut(escapeControls(lines, "\n"));
   const certs = getCertsDirectory(values, terminal.env);
-  const usesSecret = Boolean(values["secret-file"] || terminal.env["KV_SECRET"]);
+  const usesSecret = Boolean(values.secretFile || terminal.env["KV_SECRET"]);
   const isInsecure = now.reachability.nodes.some(({ status }) => status?.insecure);
   const usesClusterKey = (certs === undefined && !usesSecret) || isInsecure;
   const added = after.members.find((member) => member.id === addedId);

@@ -19,57 +19,50 @@ import { escapeBytes } from "../lib/escape.js";
 import { getErrorMessage } from "../lib/errors.js";
 import { nodeFs } from "../lib/nodeFs.js";
 import { parseBytes } from "./kv/notation.js";
-import { clusterFlags, clusterHelp, parseTimeout, withClerk } from "./openClerk.js";
-import { findSubcommand } from "./subcommands.js";
+import { clusterFlags, parseTimeout, withClerk } from "./openClerk.js";
 
-const help = `Usage: mprpc migrate COMMAND [options]
+const description = `Migrates the data of a C++ cluster. Stop all writers first, and keep the C++
+nodes running: a restart erases their data.`;
 
-Migrates the data of a C++ cluster. Stop all writers first, and keep the C++
-nodes running: a restart erases their data.
-
-  copy KEYS --from CPP_FILE -f FILE
-      copy keys from the C++ cluster to a new cluster, then read each key from
-      both and compare. KEYS is a file with one key per line, or "-" for
-      standard input; C++ nodes can't list their keys. Works with any C++
-      cluster, including one started by raftCoreRun
-  check DIR -f FILE [--repair]
-      during a rolling replacement of C++ nodes: compare every key in a new
-      node's log with the value that the C++ leader serves. DIR is that node's
-      data directory, such as data/node2; the node keeps running
-
-  --from CPP_FILE    copy: the config file of the C++ cluster
-  --escaped          copy: \\xNN in KEYS is one byte; a backslash is \\x5c
-  --repair           check: rewrite each mismatched key on all nodes with the
-                     C++ leader's value
-${clusterHelp}
-  --timeout MS       request timeout (default 30000)
-  -h, --help
-
-Exit codes: 0 verified or repaired; 1 a key is missing or differs, or a request
-failed; 2 usage error.
-`;
+const notes = `Exit codes: 0 verified or repaired; 1 a key is missing or differs, or a request
+failed; 2 usage error.`;
 
 const flags = {
+  "--from <cpp_file>": "the config file of the C++ cluster",
+  "--escaped": "\\xNN in KEYS is one byte; a backslash is \\x5c",
+  "--repair": "rewrite each mismatched key on all nodes with the C++ leader's value",
   ...clusterFlags,
-  from: { type: "string" },
-  escaped: { type: "boolean" },
-  repair: { type: "boolean" },
 } as const;
 
 const subcommands = {
-  copy: { takes: ["KEYS"], flags: ["from", "escaped"], run: copy },
-  check: { takes: ["DIR"], flags: ["repair"], run: check },
+  copy: {
+    operands: "<keys>",
+    description: `copy keys from any C++ cluster to a new cluster, then read each key from both
+      and compare. KEYS is a file with one key per line, or "-" for standard input; C++ nodes can't list
+      their keys`,
+    flags: ["from", "escaped"],
+    run: copy,
+  },
+  check: {
+    operands: "<dir>",
+    description: `during a rolling replacement of C++ nodes: compare every key in a new node's
+      log with the value that the C++ leader serves. DIR is that node's data directory, such as
+      data/node2; the node keeps running`,
+    flags: ["repair"],
+    run: check,
+  },
 };
 
 const maxKeyListBytes = 256 * 1024 * 1024;
 
 export const command: Command<typeof flags> = {
-  help,
+  name: "mprpc migrate",
+  description,
+  notes,
   flags,
   subcommands,
   run(values, operands, terminal) {
-    const common = Object.keys(clusterFlags);
-    const { run } = findSubcommand("migrate", subcommands, operands, values, common);
+    const { run } = subcommands[operands[0] as keyof typeof subcommands];
     return withClerk(values, terminal, {}, (clerk) => run(clerk, operands[1]!, values, terminal));
   },
 };

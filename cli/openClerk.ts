@@ -18,22 +18,14 @@ import { MprpcChannel, type ChannelOptions } from "../rpc/mprpcChannel.js";
 import { RpcError, RpcStatus } from "../rpc/status.js";
 
 export const clusterFlags = {
-  file: { type: "string", short: "f" },
-  certs: { type: "string" },
-  "secret-file": { type: "string" },
-  login: { type: "string" },
-  timeout: { type: "string" },
+  "-f, --file <file>": "the config file, or HOST:PORT of one or more nodes (default: KV_NODES)",
+  "--certs <dir>": "TLS certificate directory created by mprpc cert (default: KV_CERTS)",
+  "--secret-file <file>":
+    "file with the cluster's shared secret, instead of --certs (default: the value of KV_SECRET)",
+  "--login <file>": `credentials file with the lines user=NAME and password=...; must be readable
+    only by its owner (default: KV_LOGIN, or KV_USER and KV_PASSWORD)`,
+  "--timeout <ms>": "request timeout (default 30000)",
 } as const;
-
-export const clusterHelp = `  -f, --file FILE    the config file, or HOST:PORT of one or more nodes
-                     (default: KV_NODES)
-  --certs DIR        TLS certificate directory created by mprpc cert
-                     (default: KV_CERTS)
-  --secret-file FILE file with the cluster's shared secret, instead of --certs
-                     (default: the value of KV_SECRET)
-  --login FILE       credentials file with the lines user=NAME and password=...;
-                     must be readable only by its owner (default: KV_LOGIN, or
-                     KV_USER and KV_PASSWORD)`;
 
 const maxLoginFileBytes = 64 * 1024;
 /** How long a command waits for any node to respond before it reports connection errors. */
@@ -119,7 +111,7 @@ export function getCertsDirectory(
 
 export async function loadSecurity(values: ClusterValues, env: Terminal["env"]): Promise<Security> {
   const tls = getCertsDirectory(values, env);
-  const secret = await loadSharedSecret(values["secret-file"], env);
+  const secret = await loadSharedSecret(values.secretFile, env);
   if (tls !== undefined && secret !== undefined)
     throw new UsageError("--certs (KV_CERTS) and --secret-file (KV_SECRET) are mutually exclusive");
   return { tls, secret, login: await loadLogin(values, env) };

@@ -10,13 +10,11 @@ import { kvFormat } from "../kvserver/backup/kvFormat.js";
 import { resolveDataDir } from "./server/serverCommand.js";
 import { readSettings } from "../kvserver/settings.js";
 import { canonicalAddress, parseAddress, wildcardHosts, isLoopbackHost } from "../lib/address.js";
-import { checkOperands, exitCodes, UsageError, type Command } from "./commandLine.js";
+import { exitCodes, UsageError, type Command } from "./commandLine.js";
 import { createDataContext, getExitCode } from "./data.js";
 import { chooseCompatibility } from "../kvserver/cpp/compatibility.js";
 
-const help = `Usage: mprpc restore FILE (-f NODES | --peers LIST) [options]
-
-Creates a new cluster from a backup, by writing the data directory of node 0.
+const description = `Creates a new cluster from a backup, by writing the data directory of node 0.
 The backup may come from "mprpc backup", or from "etcdctl snapshot save" against
 one of these nodes. For etcd's own data, see "mprpc import".
 
@@ -25,35 +23,28 @@ data from node 0.
 
 First stop all nodes of the old cluster, and move their data directories away on
 every machine. This command never overwrites data. If only one node has lost its
-data, add --rebuild to that node's usual command line instead.
+data, add --rebuild to that node's usual command line instead.`;
 
-  -f, --file NODES   the config file of nodes that run as "mprpc server"
-  --peers LIST       for nodes that are embedded in an application: their
-                     "peers" option, as HOST:PORT,HOST:PORT,... Node 0 is the
-                     first in sorted order. "none": a node without an address
-  -i, --id N         not supported: each run would create a separate cluster
-  --data-dir DIR     parent of the nodes' data directories; node 0 uses
-                     DIR/node0 (default: KV_DATA_DIR, or ./data)
-  -h, --help
-
-Exit codes: 0 success; 2 usage error; 65 corrupt backup; 73 disk full; 74 I/O
-error; 130 interrupted; 1 any other error.
-`;
+const notes = `Exit codes: 0 success; 2 usage error; 65 corrupt backup; 73 disk full; 74 I/O
+error; 130 interrupted; 1 any other error.`;
 
 const flags = {
-  file: { type: "string", short: "f" },
-  peers: { type: "string" },
-  id: { type: "string", short: "i" },
-  "data-dir": { type: "string" },
+  "-f, --file <nodes>": 'the config file of nodes that run as "mprpc server"',
+  "--peers <list>": `for nodes that are embedded in an application: their "peers" option, as
+    HOST:PORT,HOST:PORT,... Node 0 is the first in sorted order. "none": a node without an address`,
+  "-i, --id <n>": "not supported: each run would create a separate cluster",
+  "--data-dir <dir>":
+    "parent of the nodes' data directories; node 0 uses DIR/node0 (default: KV_DATA_DIR, or ./data)",
 } as const;
 
 export const command: Command<typeof flags> = {
-  help,
+  name: "mprpc restore",
+  operands: "<file>",
+  description,
+  notes,
   flags,
   getExitCode,
-  async run(values, operands, terminal) {
-    checkOperands("restore", ["FILE"], operands);
-    const [file = ""] = operands;
+  async run(values, [file = ""], terminal) {
     const { file: configPath, peers } = values;
     if ((configPath === undefined) === (peers === undefined))
       throw new UsageError("pass either -f NODES (config file) or --peers LIST (embedded nodes)");
@@ -62,7 +53,7 @@ export const command: Command<typeof flags> = {
         "restore has no -i, because each run creates a separate cluster: run it once, on the machine of node 0, " +
           "and start the other nodes with empty data directories",
       );
-    const dataDir = resolveDataDir(values["data-dir"], terminal.env);
+    const dataDir = resolveDataDir(values.dataDir, terminal.env);
     const context = createDataContext(terminal);
     await context.writeOut(
       configPath === undefined

@@ -4,41 +4,21 @@ import { exitCodes, type Command, type Values } from "./commandLine.js";
 import { endOfKeys, type Range } from "../proto/keyValue.js";
 import { withAccess, type AccessClient } from "./accessClient.js";
 import { parseBytes, displayBytes } from "./kv/notation.js";
-import { clusterFlags, clusterHelp } from "./openClerk.js";
-import { findSubcommand } from "./subcommands.js";
+import { clusterFlags } from "./openClerk.js";
 
-const help = `Usage: mprpc role COMMAND [options]
+const description = `Manages roles and their permissions. Requires administrator permissions.
+Changes also apply to connected clients.`;
 
-  list               list the roles in "role set" syntax, followed by their key
-                     and range permissions in parentheses
-  set NAME [--read PREFIX]... [--write PREFIX]... [--admin]
-                     create a role, or replace its prefix permissions; an empty
-                     PREFIX matches all keys. Permissions for single keys and
-                     ranges are kept: manage them with "etcdctl role"
-  remove NAME        remove a role and revoke it from all users
-
-  --read PREFIX      grant read permission; may be repeated
-  --write PREFIX     grant write permission; may be repeated. Deletes, appends
-                     and locks also require --read
-  --admin            grant all permissions, including user and role management
-  --escaped          \\xNN denotes one byte in PREFIX and in the output
-
-${clusterHelp}
-  --timeout MS       request timeout (default 30000)
-  -h, --help
-
-Requires administrator permissions. Changes also apply to connected clients.
-`;
-
-const prefixes = { type: "string", multiple: true } as const;
 const flags = {
+  "--read <prefix>": ["grant read permission", []],
+  "--write <prefix>": [
+    "grant write permission. Deletes, appends and locks also require --read",
+    [],
+  ],
+  "--admin": "grant all permissions, including user and role management",
+  "--escaped": "\\xNN denotes one byte in PREFIX and in the output",
   ...clusterFlags,
-  read: prefixes,
-  write: prefixes,
-  admin: { type: "boolean" },
-  escaped: { type: "boolean" },
 } as const;
-const commonFlags = [...Object.keys(clusterFlags), "escaped"];
 
 interface RoleContext {
   readonly access: AccessClient;
@@ -48,17 +28,32 @@ interface RoleContext {
 
 /** Each handler resolves to the text to print. */
 const subcommands = {
-  list: { takes: [], flags: [], run: list },
-  set: { takes: ["NAME"], flags: ["read", "write", "admin"], run: set },
-  remove: { takes: ["NAME"], flags: [], run: remove },
+  list: {
+    description:
+      'list the roles in "role set" syntax, with key and range permissions in parentheses',
+    run: list,
+  },
+  set: {
+    operands: "<name>",
+    description: `create a role, or replace its prefix permissions; an empty prefix matches all
+      keys. Permissions for single keys and ranges are kept: manage them with "etcdctl role"`,
+    flags: ["read", "write", "admin"],
+    run: set,
+  },
+  remove: {
+    operands: "<name>",
+    description: "remove a role and revoke it from all users",
+    run: remove,
+  },
 };
 
 export const command: Command<typeof flags> = {
-  help,
+  name: "mprpc role",
+  description,
   flags,
   subcommands,
   async run(values, operands, terminal) {
-    const { run } = findSubcommand("role", subcommands, operands, values, commonFlags);
+    const { run } = subcommands[operands[0] as keyof typeof subcommands];
     const name = operands[1] ?? "";
     await terminal.writeOut(
       await withAccess(values, terminal, (access) => run({ access, name, values })),

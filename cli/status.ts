@@ -8,16 +8,14 @@ import {
 } from "../proto/nodeStatus.js";
 import type { ClerkSettings, NodeStatus } from "../clerk/clerk.js";
 import { diagnose } from "../cluster/admin/diagnosis/diagnosis.js";
-import { checkOperands, exitCodes, type Command } from "./commandLine.js";
+import { exitCodes, type Command } from "./commandLine.js";
 import { formatBytes } from "../lib/bytes.js";
 import { formatDuration } from "../lib/duration.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
-import { clusterFlags, clusterHelp, parseTimeout, withClerk } from "./openClerk.js";
+import { clusterFlags, parseTimeout, withClerk } from "./openClerk.js";
 import { formatTable } from "./table.js";
 
-const help = `Usage: mprpc status [options]
-
-Prints each node's role, term, log position, revision, key count, data size,
+const description = `Prints each node's role, term, log position, revision, key count, data size,
 session count, software version and cluster version, followed by the cluster
 ID, the extent of the history and a health summary. For a custom state machine,
 it prints the name and the size of the last snapshot instead of the store's
@@ -28,29 +26,27 @@ waiting for the other nodes to be upgraded. "tls" shows the days until the
 node's certificate and its CA certificate expire, "secret" if it uses a shared
 secret instead, and "plain" if it accepts connections without TLS.
 "-" marks a value that the node did not report.
-Run "mprpc doctor" for a detailed diagnosis.
+Run "mprpc doctor" for a detailed diagnosis.`;
 
-${clusterHelp}
-  --json             print each node's full status as one JSON object, including
-                     the storage quota, oldest readable revision and lease count
-  --timeout MS       timeout for each node, not counting its peer probes
-                     (default 2000)
-  -h, --help
+const notes = `Exit codes: 0 success; 1 a node did not respond; 2 usage error.`;
 
-Exit codes: 0 success; 1 a node did not respond; 2 usage error.
-`;
-
-const flags = { ...clusterFlags, json: { type: "boolean" } } as const;
+const flags = {
+  "--json": `print each node's full status as one JSON object, including the storage quota,
+    oldest readable revision and lease count`,
+  ...clusterFlags,
+  "--timeout <ms>": "timeout for each node, not counting its peer probes (default 2000)",
+} as const;
 
 export const command = statusCommand({});
 
 /** @param settings Clerk overrides, which tests use to inject nodes. */
 export function statusCommand(settings: ClerkSettings): Command<typeof flags> {
   return {
-    help,
+    name: "mprpc status",
+    description,
+    notes,
     flags,
-    run(values, operands, terminal) {
-      checkOperands("status", [], operands);
+    run(values, _operands, terminal) {
       return withClerk(values, terminal, settings, async (clerk) => {
         const nodes = await clerk.status({ ...parseTimeout(values), probe: true });
         const isJson = values.json === true;

@@ -2,36 +2,28 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Clerk } from "../clerk/clerk.js";
 import { clerkDefaults } from "../clerk/options.js";
-import { exitCodes, checkOperands, type Command } from "./commandLine.js";
+import { exitCodes, type Command } from "./commandLine.js";
 import { formatBytes } from "../lib/bytes.js";
 import { escapeBytes, escapeControls, printableJson } from "../lib/escape.js";
 import { KvMaintenance_Stub } from "../proto/index.js";
 import { getDeployment, type NodeStatus } from "../proto/nodeStatus.js";
 import type { MprpcChannel } from "../rpc/mprpcChannel.js";
-import { channelsTo, clusterFlags, clusterHelp, parseTimeout, withClerk } from "./openClerk.js";
+import { channelsTo, clusterFlags, parseTimeout, withClerk } from "./openClerk.js";
 import { formatTable } from "./table.js";
 
-const help = `Usage: mprpc top [options]
-
-Shows the clients and keys with the highest request rates. On a terminal, the
+const description = `Shows the clients and keys with the highest request rates. On a terminal, the
 display refreshes until Ctrl-C; otherwise it is printed once. Each connection
 counts as one client, and a range request counts toward its first key. If
 authentication is enabled, this command requires administrator permissions.
-For a custom state machine, it shows each node's rates instead of keys.
+For a custom state machine, it shows each node's rates instead of keys.`;
 
-${clusterHelp}
-  --once             print once and exit
-  --json             print once, as a JSON object
-  --timeout MS       timeout for each node's response (default 2000)
-  -h, --help
-
-Exit codes: 0 success; 1 no node responded; 2 usage error.
-`;
+const notes = `Exit codes: 0 success; 1 no node responded; 2 usage error.`;
 
 const flags = {
+  "--once": "print once and exit",
+  "--json": "print once, as a JSON object",
   ...clusterFlags,
-  once: { type: "boolean" },
-  json: { type: "boolean" },
+  "--timeout <ms>": "timeout for each node's response (default 2000)",
 } as const;
 
 /** Per-node request sampling window. */
@@ -67,10 +59,11 @@ interface Top {
 }
 
 export const command: Command<typeof flags> = {
-  help,
+  name: "mprpc top",
+  description,
+  notes,
   flags,
-  async run(values, operands, terminal) {
-    checkOperands("top", [], operands);
+  async run(values, _operands, terminal) {
     return withClerk(values, terminal, {}, async (clerk) => {
       const list = await clerk.members.list(parseTimeout(values));
       const channelTo = await channelsTo(list, values, terminal);

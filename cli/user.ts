@@ -13,47 +13,23 @@ import {
 } from "./commandLine.js";
 import type { mprpc } from "../proto/index.js";
 import { withAccess, type AccessClient } from "./accessClient.js";
-import { clusterFlags, clusterHelp, formatLogin } from "./openClerk.js";
-import { findSubcommand } from "./subcommands.js";
+import { clusterFlags, formatLogin } from "./openClerk.js";
 
-const help = `Usage: mprpc user COMMAND [options]
-
-  list               list the users in "user set" syntax, with their token IDs
-  set NAME [options] create a user, or update the given attributes
-  remove NAME        remove a user
-  revoke NAME ID     revoke the token with this ID
-
-Options of "set":
-  --admin, --no-admin
-                     grant or revoke all permissions, including user and role
-                     management. Access is unrestricted until an administrator
-                     exists
-  --role ROLE        replace the user's roles; may be repeated. --role ""
-                     removes all roles
-  --requests N       rate limit in requests per second per node; 0: unlimited
-  --bytes N          rate limit in bytes per second per node; 0: unlimited
-  --password         set a new password, read from standard input without echo
-  --token FILE       create a token and write it to a new file for --login. A
-                     user can have several tokens, which allows rotation
-
-${clusterHelp}
-  --timeout MS       request timeout (default 30000)
-  -h, --help
-
-Requires administrator permissions. Changes also apply to connected clients.
-`;
+const description = `Manages users, passwords and tokens. Requires administrator permissions.
+Changes also apply to connected clients.`;
 
 const flags = {
+  "--admin": `grant all permissions, including user and role management. Access is
+    unrestricted until an administrator exists`,
+  "--role <role>": ['replace the user\'s roles. --role "" removes all roles', []],
+  "--requests <n>": "rate limit in requests per second per node; 0: unlimited",
+  "--bytes <n>": "rate limit in bytes per second per node; 0: unlimited",
+  "--password": "set a new password, read from standard input without echo",
+  "--token <file>": `create a token and write it to a new file for --login. A user can have several
+    tokens, which allows rotation`,
+  "--no-admin": "revoke what --admin grants",
   ...clusterFlags,
-  admin: { type: "boolean" },
-  "no-admin": { type: "boolean" },
-  role: { type: "string", multiple: true },
-  requests: { type: "string" },
-  bytes: { type: "string" },
-  password: { type: "boolean" },
-  token: { type: "string" },
 } as const;
-const attributeFlags = ["admin", "no-admin", "role", "requests", "bytes"] as const;
 
 const maxPasswordBytes = 4096;
 const tokenBytes = 32;
@@ -69,19 +45,24 @@ interface UserContext {
 
 /** Each handler resolves to the text to print. */
 const subcommands = {
-  list: { takes: [], flags: [], run: list },
-  set: { takes: ["NAME"], flags: [...attributeFlags, "password", "token"], run: set },
-  remove: { takes: ["NAME"], flags: [], run: remove },
-  revoke: { takes: ["NAME", "ID"], flags: [], run: revoke },
+  list: { description: 'list the users in "user set" syntax, with their token IDs', run: list },
+  set: {
+    operands: "<name>",
+    description: "create a user, or update the given attributes",
+    flags: ["admin", "role", "requests", "bytes", "password", "token"],
+    run: set,
+  },
+  remove: { operands: "<name>", description: "remove a user", run: remove },
+  revoke: { operands: "<name> <id>", description: "revoke the token with this ID", run: revoke },
 };
 
 export const command: Command<typeof flags> = {
-  help,
+  name: "mprpc user",
+  description,
   flags,
   subcommands,
   async run(values, operands, terminal) {
-    const common = Object.keys(clusterFlags);
-    const { run } = findSubcommand("user", subcommands, operands, values, common);
+    const { run } = subcommands[operands[0] as keyof typeof subcommands];
     const [, name = "", id = ""] = operands;
     await terminal.writeOut(
       await withAccess(values, terminal, (access) => run({ access, name, id, values, terminal })),
@@ -144,16 +125,17 @@ async function changedUser({
   name,
   values,
 }: UserContext): Promise<mprpc.access.v1.User.$Properties | null> {
-  const { admin, "no-admin": noAdmin, role, requests, bytes } = values;
+  const { admin, role, requests, bytes } = values;
   const maxRequests = parseLimit("--requests", requests, 2 ** 32 - 1);
   const maxBytes = parseLimit("--bytes", bytes, Number.MAX_SAFE_INTEGER);
   const { users } = await access.list();
   const old = users.find((user) => user.name === name);
-  if (old !== undefined && attributeFlags.every((flag) => values[flag] === undefined)) return null;
+  const roles = role.length > 0 ? role.filter((one) => one !== "") : undefined;
+  if (old !== undefined && (roles ?? admin ?? requests ?? bytes) === undefined) return null;
   return {
     name,
-    roles: role?.filter((one) => one !== "") ?? old?.roles ?? [],
-    admin: noAdmin === true ? false : (admin ?? old?.admin ?? false),
+    roles: roles ?? old?.roles ?? [],
+    admin: admin ?? old?.admin ?? false,
     requests_per_second: maxRequests ?? old?.requests_per_second ?? 0,
     bytes_per_second: maxBytes ?? old?.bytes_per_second ?? 0,
   };

@@ -22,14 +22,15 @@ export type Conflict = readonly [keys: readonly string[], message: string];
 export class SettingsSchema<T extends Tables> {
   readonly #tables: T;
   readonly #findConflict: (settings: SettingValues<T>) => Conflict | undefined;
-  readonly #options = new Map<string, Option<unknown>>();
+  /** Keyed by the name of the setting. */
+  readonly options = new Map<string, Option<unknown>>();
 
   constructor(tables: T, findConflict: (settings: SettingValues<T>) => Conflict | undefined) {
     this.#tables = tables;
     this.#findConflict = findConflict;
     for (const [key, option] of Object.values(tables).flatMap((table) => Object.entries(table)))
       if (typeof option !== "number" && option.description !== undefined)
-        this.#options.set(key, option);
+        this.options.set(key, option);
   }
 
   /**
@@ -44,7 +45,7 @@ export class SettingsSchema<T extends Tables> {
     const inputs = new Map<string, Input>();
     for (const [key, { value, line }] of config.options)
       inputs.set(key, { value, line, source: config.fileName });
-    for (const key of this.#options.keys()) {
+    for (const key of this.options.keys()) {
       const source = environmentName(key);
       const value = environment[source]?.trim() ?? "";
       if (value !== "") inputs.set(key, { value, source, line: 0 });
@@ -63,20 +64,11 @@ export class SettingsSchema<T extends Tables> {
     throw new ConfigError(input?.source ?? "settings", input?.line ?? 0, conflict[1]);
   }
 
-  /** Help text with one paragraph per setting. */
-  describe(): string {
-    const paragraphs = [...this.#options].map(([key, option]) => {
-      const text = option.description!.replaceAll(/(.{1,74})(?:\s+|$)/g, "      $1\n");
-      return `  ${key}=${String(option.default)} (${option.expected})\n${text}`;
-    });
-    return paragraphs.join("");
-  }
-
   #parse(key: string, { value, source, line }: Input): unknown {
-    const option = this.#options.get(key);
+    const option = this.options.get(key);
     if (option === undefined) {
       const problem = `unknown setting ${key}`;
-      throw new ConfigError(source, line, `${problem} (mprpc server --help lists all settings)`);
+      throw new ConfigError(source, line, `${problem} ("mprpc docs settings" lists all settings)`);
     }
     const parsed = parseAs(typeof option.default, value);
     if (option.isValid(parsed)) return parsed;

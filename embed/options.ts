@@ -39,7 +39,7 @@ export interface EmbedOptions<Settings = Record<string, string | number | boolea
   /** `host:port` to listen on. Default: the port of `address` on all interfaces, or on loopback if `address` is. */
   readonly listen?: string | undefined;
   /**
-   * The settings of `mprpc server` (see its `--help`). `KV_*` environment variables are not read. Because the
+   * See docs/reference/settings.md. `KV_*` environment variables are not read. Because the
    * node shares its process, some defaults differ: the admin port is closed unless `adminPort` is set, `heartbeatMs` is
    * 100 unless `minElectionTimeoutMs` is set, `maxConnections` is 1024, and `maxDataBytes` is a quarter of the memory, up to 1 GiB.
    */

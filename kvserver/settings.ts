@@ -25,4 +25,4 @@ function findEtcdConflict(node: Partial<KvNodeOptions>): Conflict | undefined {
 export type Settings = SettingValues<typeof kvTables>;
 /** Reads and validates the server's settings: see `SettingsSchema.read`. */
 export const readSettings = schema.read.bind(schema);
-export const describeSettings = (): string => schema.describe();
+export const allSettings = schema.options;

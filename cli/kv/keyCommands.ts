@@ -129,7 +129,7 @@ function parseAmount(text = ""): number {
 }
 
 function parseReadOptions({ values }: KvContext): Pick<ReadOptions, "maxAgeMs"> {
-  const maxAge = values["max-age"];
+  const maxAge = values.maxAge;
   return maxAge === undefined ? {} : { maxAgeMs: parseInteger("--max-age", maxAge, 0, maxNumber) };
 }
 

@@ -1,24 +1,26 @@
 /** Arguments shared by the `mprpc kv` subcommand handlers. */
 import type { Namespace } from "../../clerk/index.js";
-import type { Terminal, Values } from "../commandLine.js";
-import type { Subcommand } from "../subcommands.js";
+import type { Subcommand, Terminal, Values } from "../commandLine.js";
 import { clusterFlags } from "../openClerk.js";
 
 export const flags = {
+  "--namespace <prefix>": `use a namespace, as with clerk.namespace(PREFIX): PREFIX is prepended to keys,
+    and removed from the output`,
+  "--prefix": "all keys that start with KEY",
+  "--keys": "omit the values",
+  "--ttl <ms>": "time to live of the key, or of the lease (default for leases: 10000)",
+  "--lease <id>": "attach the key to this lease",
+  "--from <revision>": "start at this revision",
+  "--initial": "print the current state first",
+  "--max-age <ms>":
+    'allow any node to serve data up to MS milliseconds stale; --json reports the age as "ageMs"',
+  "--permits <n>": "maximum number of concurrent holders (default 1)",
+  "--try": "fail instead of waiting",
+  "--json": "print one JSON object per line",
+  "--hex": "keys and values are hexadecimal, in both input and output",
+  "--escaped":
+    "\\xNN denotes one byte in both input and output, as in mprpc data dump; a backslash is \\x5c",
   ...clusterFlags,
-  hex: { type: "boolean" },
-  escaped: { type: "boolean" },
-  json: { type: "boolean" },
-  namespace: { type: "string" },
-  prefix: { type: "boolean" },
-  keys: { type: "boolean" },
-  ttl: { type: "string" },
-  lease: { type: "string" },
-  from: { type: "string" },
-  initial: { type: "boolean" },
-  "max-age": { type: "string" },
-  permits: { type: "string" },
-  try: { type: "boolean" },
 } as const;
 
 export type KvValues = Values<typeof flags>;

@@ -3,13 +3,18 @@ import { wildcardHosts, formatAddress, parseAddress } from "../../lib/address.js
 import { parseInteger, UsageError, type Values } from "../commandLine.js";
 import type { ServerAddress } from "../../rpc/index.js";
 import type { JoinOptions } from "../../cluster/node/join.js";
+import { defaultNodePort } from "../../cluster/options.js";
 
 export const joinFlags = {
-  join: { type: "string" },
-  listen: { type: "string" },
-  advertise: { type: "string" },
-  learner: { type: "boolean" },
-  replace: { type: "string" },
+  "--join <host:port>": `join the cluster through these comma-separated members, or restart a node that
+    has joined. The node becomes a voter once it has caught up. With -i: peer addresses to try in
+    addition to those in the config file`,
+  "--listen <host:port>": `listen address of a joining node (default: port ${defaultNodePort} on the
+    interface that routes to the cluster; restarts keep the previous port). The admin port is 1000
+    higher`,
+  "--advertise <host:port>": "comma-separated addresses to advertise (default: --listen)",
+  "--learner": "join as a non-voting member",
+  "--replace <n>": "replace node N, which may be down",
 } as const;
 
 /** Returns undefined unless the flags request a join. @param isNew false if `-i` selects a node of the config file. */

@@ -3,10 +3,8 @@ import { existsSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { setFlagsFromString } from "node:v8";
-import { defaultNodePort } from "../../cluster/options.js";
 import { MprpcConfig, type NodeAddress } from "../../config/mprpcConfig.js";
 import {
-  checkOperands,
   exitCodes,
   parseInteger,
   stopSignals,
@@ -23,7 +21,7 @@ import { ClusterKey } from "../../raft/raftRpcUtil/index.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { checkSecret, createSecretTls } from "../../rpc/tls/sharedSecret.js";
 import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
-import { describeSettings, readSettings } from "../../kvserver/settings.js";
+import { readSettings } from "../../kvserver/settings.js";
 import { writeConfigWithFreePorts } from "./localConfig.js";
 import { launch, type LaunchedStatus, type SignalSource } from "./launcher.js";
 import type { StartMode } from "../../cluster/node/nodeStorage.js";
@@ -41,97 +39,61 @@ import {
 } from "./runNode.js";
 import { storageExitCode } from "./storageExitCode.js";
 
-const help = `Usage: mprpc server -f FILE [-i N | -n N] [options]
-       mprpc server --join HOST:PORT [options]
-
-Runs the nodes of a replicated key-value store. Without -i, runs every node in
+const description = `Runs the nodes of a replicated key-value store. Without -i, runs every node in
 the config file as a child process until Ctrl-C. With --join, adds a new node
-to a running cluster.
+to a running cluster.`;
 
-  -f, --file FILE    the config file
-  -i, --id N         run only node N, in this process
-  -n, --nodes N      create FILE (which must not exist) with N nodes on free
-                     local ports, and run them
-  --new-cluster      bootstrap a new cluster once a majority of the nodes are
-                     up, instead of all of them. For the first start only
-  --rebuild          quarantine the node's data and fetch it from its peers;
-                     requires -i or --join, and all other nodes to be running
-  --join HOST:PORT   join the cluster through these comma-separated members, or
-                     restart a node that has joined. The node becomes a voter
-                     once it has caught up. With -i: peer addresses to try in
-                     addition to those in the config file
-  --listen HOST:PORT listen address of a joining node (default: port ${defaultNodePort} on
-                     the interface that routes to the cluster; restarts keep
-                     the previous port). The admin port is 1000 higher
-  --advertise HOST:PORT
-                     comma-separated addresses to advertise (default: --listen)
-  --learner          join as a non-voting member
-  --replace N        replace node N, which may be down
-  --data-dir DIR     data directory (default ./data)
-  --cluster-key FILE key that admits nodes on unencrypted connections,
-                     identical on all machines (default cluster.key in the data
-                     directory); without -i, it is created if missing. Not used
-                     with --certs, unless insecure=true
-  --certs DIR        the node's directory from "mprpc cert"; without -i and
-                     --join, the parent directory of all nodes' certificates
-  --secret-file FILE file with a shared secret that encrypts and authenticates
-                     all connections, instead of --certs and --cluster-key
-                     (default: the value of KV_SECRET). During a rotation, one
-                     secret per line: the node presents the first
-  --create-cluster-key FILE
-                     generate a cluster key file and exit
-  --stop-with-parent stop when the parent process exits; intended for
-                     package.json scripts, after "exec"
-  --log-level LEVEL  ${logLevels.join(", ")}
-                     (default info)
-  --set KEY=VALUE    override a config file setting; may be repeated
-  -h, --help
-  -v, --version
-
-The environment variables KV_DATA_DIR, KV_CLUSTER_KEY, KV_CERTS and
+const notes = `The environment variables KV_DATA_DIR, KV_CLUSTER_KEY, KV_CERTS and
 KV_LOG_LEVEL set the options of the same name.
 
-Settings are KEY=VALUE lines in the config file. Environment variables override
-them (KV_HEARTBEAT_MS for heartbeatMs), and --set overrides both.
+For the settings, run "mprpc docs settings".
 
-${describeSettings()}
 Exit codes: 0 stopped by SIGTERM or Ctrl-C; 2 usage error; 65 data is corrupt
 or missing; 70 internal error; 73 disk full; 74 disk I/O error; 77 the data
 directory is in use or belongs to another node; 78 the node was removed from
-the cluster; 1 any other error.
-`;
+the cluster; 1 any other error.`;
 
 const flags = {
-  file: { type: "string", short: "f" },
-  id: { type: "string", short: "i" },
-  nodes: { type: "string", short: "n" },
-  "data-dir": { type: "string" },
-  "cluster-key": { type: "string" },
-  certs: { type: "string" },
-  "secret-file": { type: "string" },
-  "create-cluster-key": { type: "string" },
+  "-f, --file <file>": "the config file",
+  "-i, --id <n>": "run only node N, in this process",
+  "-n, --nodes <n>":
+    "create FILE (which must not exist) with N nodes on free local ports, and run them",
+  "--new-cluster": `bootstrap a new cluster once a majority of the nodes are up, instead of all of
+    them. For the first start only`,
+  "--rebuild": `quarantine the node's data and fetch it from its peers; requires -i or --join,
+    and all other nodes to be running`,
   ...joinFlags,
-  "new-cluster": { type: "boolean" },
-  rebuild: { type: "boolean" },
-  "stop-with-parent": { type: "boolean" },
-  "log-level": { type: "string" },
-  set: { type: "string", multiple: true, default: [] as string[] },
-  version: { type: "boolean", short: "v" },
+  "--data-dir <dir>": "data directory (default ./data)",
+  "--cluster-key <file>": `key that admits nodes on unencrypted connections, identical on all machines
+    (default cluster.key in the data directory); without -i, it is created if missing. Not used with
+    --certs, unless insecure=true`,
+  "--certs <dir>": `the node's directory from "mprpc cert"; without -i and --join, the parent
+    directory of all nodes' certificates`,
+  "--secret-file <file>": `file with a shared secret that encrypts and authenticates all connections,
+    instead of --certs and --cluster-key (default: the value of KV_SECRET). During a rotation, one
+    secret per line: the node presents the first`,
+  "--create-cluster-key <file>": "generate a cluster key file and exit",
+  "--stop-with-parent":
+    'stop when the parent process exits; intended for package.json scripts, after "exec"',
+  "--log-level <level>": `${logLevels.join(", ")} (default info)`,
+  "--set <key=value>": ["override a config file setting", []],
+  "-v, --version": "print the version",
 } as const;
 type ServerFlags = Values<typeof flags>;
 
 export const command: Command<typeof flags> = {
-  help,
+  name: "mprpc server",
+  description,
+  notes,
   flags,
   isServer: true,
   getExitCode: storageExitCode,
-  async run(values, operands, terminal) {
-    checkOperands("server", [], operands);
+  async run(values, _operands, terminal) {
     if (values.version === true) {
       await terminal.writeOut(`${packageVersion()}\n`);
       return exitCodes.done;
     }
-    const newKey = values["create-cluster-key"];
+    const newKey = values.createClusterKey;
     if (newKey !== undefined) {
       await ClusterKey.create(newKey);
       await terminal.writeOut(`Created ${newKey}: copy it to every machine in the cluster\n`);
@@ -177,8 +139,6 @@ async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
   const { certs, secret, secretFile, configPath } = args;
   const root = certs === undefined ? undefined : path.join(certs, "root");
   const client = root ? ` --certs ${root}` : secretFile ? ` --secret-file ${secretFile}` : "";
-  // `mprpc` is on the PATH only if the package is installed globally.
-  const mprpc = path.basename(process.argv[1] ?? "") === "mprpc" ? "mprpc" : "npx mprpc-raft";
   return launch({
     nodes: configFile.nodes,
     dataDir: args.dataDir,
@@ -187,9 +147,11 @@ async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
       queryStatus(node, certs && getNodeCertsDirectory(certs, node.id), secret),
     signals: signalsFor(args),
     hints: [
-      ...(root === undefined || existsSync(root) ? [] : [`${mprpc} cert client ${certs} root`]),
-      `${mprpc} kv put x 1 -f ${configPath}${client}`,
-      `${mprpc} kv get x -f ${configPath}${client}`,
+      ...(root === undefined || existsSync(root)
+        ? []
+        : [`npx mprpc-raft cert client ${certs} root`]),
+      `npx mprpc-raft kv put x 1 -f ${configPath}${client}`,
+      `npx mprpc-raft kv get x -f ${configPath}${client}`,
     ],
     print: (line) => void terminal.writeOut(`${line}\n`),
     printError: (line) => terminal.writeErr(`${line}\n`),
@@ -260,12 +222,12 @@ export function runArguments(values: ServerFlags, env: Terminal["env"]): RunArgu
     throw new UsageError(
       "-n and --certs are mutually exclusive: certificates are issued for an existing config file. Unset KV_CERTS and omit --certs",
     );
-  const secretFile = values["secret-file"] || undefined;
-  if ((secretFile || env["KV_SECRET"]) && (certs || values["cluster-key"] || env["KV_CLUSTER_KEY"]))
+  const secretFile = values.secretFile || undefined;
+  if ((secretFile || env["KV_SECRET"]) && (certs || values.clusterKey || env["KV_CLUSTER_KEY"]))
     throw new UsageError(
       "--secret-file (KV_SECRET) can't be combined with --certs (KV_CERTS) or --cluster-key (KV_CLUSTER_KEY)",
     );
-  const dataDir = resolveDataDir(values["data-dir"], env);
+  const dataDir = resolveDataDir(values.dataDir, env);
   return {
     configPath: values.file ?? "",
     nodeId,
@@ -274,12 +236,11 @@ export function runArguments(values: ServerFlags, env: Terminal["env"]): RunArgu
     newNodes,
     newNode,
     dataDir,
-    clusterKeyFile:
-      values["cluster-key"] || env["KV_CLUSTER_KEY"] || path.join(dataDir, "cluster.key"),
+    clusterKeyFile: values.clusterKey || env["KV_CLUSTER_KEY"] || path.join(dataDir, "cluster.key"),
     certs,
     secretFile,
-    stopWithParent: values["stop-with-parent"] === true,
-    logLevel: parseLogLevel(values["log-level"], env["KV_LOG_LEVEL"]),
+    stopWithParent: values.stopWithParent === true,
+    logLevel: parseLogLevel(values.logLevel, env["KV_LOG_LEVEL"]),
     settings: parseSettingFlags(values.set),
   };
 }
@@ -307,7 +268,7 @@ export function resolveDataDir(flag: string | undefined, env: Terminal["env"]): 
   return flag || env["KV_DATA_DIR"] || "./data";
 }
 
-function parseStartMode({ "new-cluster": isNewCluster, rebuild }: ServerFlags): StartMode {
+function parseStartMode({ newCluster: isNewCluster, rebuild }: ServerFlags): StartMode {
   if (isNewCluster === true && rebuild === true)
     throw new UsageError("--new-cluster and --rebuild are mutually exclusive");
   if (isNewCluster === true) return "newCluster";

@@ -71,13 +71,13 @@ describe("put, append, get", () => {
   });
 
   it.each([
-    [[], /kv expects one of put, append, .*, not ""/],
-    [["pot", "k", "v"], /not "pot"/],
-    [["put", "k"], /put expects KEY VALUE, but got 1/],
+    [[], /expected one of put, append, /],
+    [["pot", "k", "v"], /unknown command 'pot'.*Did you mean put/],
+    [["put", "k"], /missing required argument 'value'/],
     [["get", "a", "b"], /but got 2/],
     [["put", "k", "v", "--timeout", "0"], /--timeout must be an integer/],
     [["put", "k", "v", "--ttl", "1.5"], /--ttl must be an integer/],
-    [["get", "k", "--ttl", "5"], /get does not accept --ttl/],
+    [["get", "k", "--ttl", "5"], /unknown option '--ttl'/],
     [["put", "k", "v", "--timeout", "1e3"], /--timeout/],
     [["put", "xy", "00", "--hex"], /invalid hex string "xy"/],
     [["get", "0", "--hex"], /invalid hex string "0"/],
@@ -183,7 +183,7 @@ describe("bench", () => {
   });
 
   it.each([
-    ["x", /expects no operands/],
+    ["x", /Expected 0 arguments/],
     ["-n 0", /--count/],
     ["-c 99999999999", /--concurrency/],
   ])("rejects %s", async (line, message) => {

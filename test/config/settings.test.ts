@@ -2,7 +2,7 @@ import { describe, expect, test } from "vitest";
 import { ConfigError, MprpcConfig } from "../../config/index.js";
 import { environmentName } from "../../config/settings.js";
 import { kvDefaults, kvNodeDefaults } from "../../kvserver/options.js";
-import { describeSettings, readSettings } from "../../kvserver/settings.js";
+import { allSettings, readSettings } from "../../kvserver/settings.js";
 import { raftDefaults } from "../../raft/options.js";
 import { storageDefaults } from "../../raft/persister/options.js";
 import { rpcDefaults } from "../../rpc/options.js";
@@ -71,10 +71,8 @@ describe("settings", () => {
       clusterName: "staging",
       cppSourceAddresses: "10.0.0.0/8",
     };
-    const help = describeSettings();
-    const explained = Object.entries(all).filter(([key]) => help.includes(`  ${key}=`));
+    const explained = Object.entries(all).filter(([key]) => allSettings.has(key));
     expect(explained).toHaveLength(44);
-    expect(help).toContain("  heartbeatMs=25 (an integer from 1 to 60000)\n      Interval between");
     const groups = readSettings(list(...explained.map(([key, value]) => `${key}=${value}`)));
     expect(Object.assign({}, ...Object.values(groups))).toEqual(Object.fromEntries(explained));
   });

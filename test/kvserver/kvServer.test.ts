@@ -317,7 +317,7 @@ describe("a leader that is transferring leadership", () => {
 
   it("does not report itself as leader before it knows the committed membership", async () => {
     await startAsLeader({}, [null, votingPeer(), silentPeer()]);
-    expect(server.kvServer.cluster.ListMembers().leader).toBe(0);
+    expect(server.kvServer.cluster.ListMembers().leader).toBeNull();
     await server.stop();
     await startAsLeader({}, [null, followingPeer(), silentPeer()]);
     await eventually(

@@ -78,8 +78,8 @@ export const operatorMutants: readonly Mutant[] = [
     breaks: "a partitioned node backs up stale data although stale backups were not allowed",
     layer: "backup",
     file: maintenance,
-    from: "ageMs < 0 && !allowStale",
-    to: "ageMs < -1",
+    from: "!(await reads.tryBarrier()) && !allowStale",
+    to: "!(await reads.tryBarrier()) && allowStale === undefined",
   },
   {
     name: "backup not read back",

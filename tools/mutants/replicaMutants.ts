@@ -10,7 +10,7 @@ export const replicaMutants: readonly Mutant[] = [
     breaks: "readBarrier resolves on a partitioned replica",
     layer,
     file: "embed/machine/customApplication.ts",
-    from: "if (ageMs < 0) return this.#retry(callId, 0, () => this.#read(callId));",
+    from: "if (ageMs === undefined) return this.#retry(callId, 0, () => this.#read(callId));",
     to: "",
   },
   {

@@ -1,12 +1,14 @@
-import { parseArgs } from "node:util";
+import assert from "node:assert/strict";
 import { describe, expect, test } from "vitest";
 import type { RunArguments } from "../../../cli/server/runNode.js";
 import { command, nodeArguments, runArguments } from "../../../cli/server/serverCommand.js";
 import { runInTerminal } from "../../support/terminal.js";
+import { parseCommandLine } from "../../../cli/commandLine.js";
 
 function run(line: string, environment: Record<string, string> = {}): RunArguments {
-  const { values } = parseArgs({ args: line.split(" "), options: command.flags });
-  return runArguments(values, environment);
+  const parsed = parseCommandLine(command, line.split(" "));
+  assert("values" in parsed);
+  return runArguments(parsed.values, environment);
 }
 
 describe("the command line", () => {
@@ -89,7 +91,7 @@ describe("the command line", () => {
     ["-f a --log-level loud", "--log-level must be one of trace, debug, info"],
     ["-f a --set x", '--set expects KEY=VALUE, not "x"'],
     ["-f a --set =x", "--set expects KEY=VALUE"],
-    ["-f a extra", "server expects no operands, but got 1"],
+    ["-f a extra", "Expected 0 arguments but got 1"],
   ])("is rejected with a one-line reason: %s", async (line, message) => {
     const { code, err } = await runInTerminal(command, line.split(" "));
     expect(code).toBe(2);

@@ -343,7 +343,7 @@ test("a lagging follower does not forward a call without a certificate once acce
   const { controller } = new StoreClient(store, "", { encrypted: true });
   const list = toPromise((done) => store.callLeader(AccessMethods.List, {}, controller, done));
   cluster.reconnect();
-  await expect(list).rejects.toMatchObject({ reason: "unauthenticated" });
+  await expect(list).rejects.toMatchObject({ reason: "noCertificate" });
 });
 
 test("a lagging follower does not renew a lease for anyone once access control is enabled", async () => {

@@ -2,7 +2,7 @@ import { readdir, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { beforeEach, describe, expect, it } from "vitest";
 import { command as kv } from "../../../cli/kv.js";
-import { command as server } from "../../../cli/server.js";
+import { command as server } from "../../../cli/server/serverCommand.js";
 import { freePorts } from "../../support/freePorts.js";
 import { eventually } from "../../support/eventually.js";
 import { mainScript, mprpcScript } from "../../support/processCluster.js";
