@@ -28,9 +28,9 @@ export const loginTimeoutMs = 10_000;
  * loopback.
  */
 export interface Login {
-  /** The name of a user created with `mprpc user`. */
+  /** The name of a user created with `mprpc-raft user`. */
   readonly user: string;
-  /** A password, or a token created with `mprpc user`. */
+  /** A password, or a token created with `mprpc-raft user`. */
   readonly password: string;
 }
 
@@ -38,7 +38,7 @@ const loginNames: OptionNames<Login> = { user: true, password: true };
 
 export interface Security {
   /**
-   * TLS options, or a directory created by `mprpc cert` that contains `ca.crt`, optionally the revocation list
+   * TLS options, or a directory created by `mprpc-raft cert` that contains `ca.crt`, optionally the revocation list
    * `revoked.txt` and, for certificate authentication, `tls.crt` and `tls.key`. Default: no encryption.
    */
   readonly tls?: string | Omit<ClientTlsOptions, "allowPlain"> | undefined;

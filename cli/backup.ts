@@ -1,4 +1,4 @@
-/** `mprpc backup`: online backup of a running cluster. */
+/** `mprpc-raft backup`: online backup of a running cluster. */
 import type { ClusterMember, MemberList } from "../clerk/index.js";
 import { Interrupted, type DataContext } from "../cluster/backup/dataContext.js";
 import { selectFormat } from "../cluster/backup/opaqueFormat.js";
@@ -24,8 +24,8 @@ every write that was acknowledged before the command started. The data is
 streamed from a learner or follower if possible, with failover to other nodes.
 FILE is created atomically, after the data has been synced to disk and verified.
 
-Use "mprpc restore" to create a new cluster from a backup. If authentication is
-enabled, backups require administrator permissions.`;
+Use "npx mprpc-raft restore" to create a new cluster from a backup. If
+authentication is enabled, backups require administrator permissions.`;
 
 const notes = `Exit codes: 0 success; 1 no node could send a backup; 2 usage error; 73 disk
 full; 74 I/O error; 130 interrupted.`;
@@ -46,7 +46,7 @@ export const command = backupCommand();
 /** @param machine file system and clock; tests inject their own. */
 export function backupCommand(machine?: Pick<DataContext, "fs" | "now">): Command<typeof flags> {
   return {
-    name: "mprpc backup",
+    name: "npx mprpc-raft backup",
     operands: "<file>",
     description,
     notes,
@@ -70,7 +70,7 @@ export function backupCommand(machine?: Pick<DataContext, "fs" | "now">): Comman
           if (context.signal.aborted) throw new Interrupted();
           if (!canFailOver(error) || at === nodes.length - 1) throw error;
           context.writeErr(
-            `mprpc: node ${node.id}: ${getErrorMessage(error)}; trying another node\n`,
+            `mprpc-raft: node ${node.id}: ${getErrorMessage(error)}; trying another node\n`,
           );
         }
       }

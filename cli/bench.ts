@@ -1,4 +1,4 @@
-/** `mprpc bench`: measures puts, then gets of the same keys, at a configurable concurrency. */
+/** `mprpc-raft bench`: measures puts, then gets of the same keys, at a configurable concurrency. */
 import { createHistogram, type RecordableHistogram } from "node:perf_hooks";
 import type { Clerk, ClerkSettings } from "../clerk/clerk.js";
 import { exitCodes, parseInteger, type Command, type Terminal } from "./commandLine.js";
@@ -24,7 +24,7 @@ export const command = benchCommand({});
 /** @param settings Clerk overrides, which tests use to inject nodes. */
 export function benchCommand(settings: ClerkSettings): Command<typeof flags> {
   return {
-    name: "mprpc bench",
+    name: "npx mprpc-raft bench",
     description,
     notes,
     flags,

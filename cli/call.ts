@@ -1,4 +1,4 @@
-/** `mprpc call`: lists, describes and calls the services of a running server. */
+/** `mprpc-raft call`: lists, describes and calls the services of a running server. */
 import type protobuf from "protobufjs";
 import { parseAddress } from "../lib/address.js";
 import { getErrorMessage } from "../lib/errors.js";
@@ -58,7 +58,8 @@ UNAVAILABLE; 1 unknown service or method, or invalid .proto file; 2 usage error.
 const flags = {
   "--proto <file>": ["use this .proto file instead of reflection", []],
   "--proto-path <dir>": ["search this directory for imports", []],
-  "--full-names": 'with --proto: the server\'s code was generated with "mprpc gen --full-names"',
+  "--full-names":
+    'with --proto: the server\'s code was generated with "npx mprpc-raft gen --full-names"',
   "--timeout <ms>": "deadline of each call (default 30000; none for streams)",
   "--metadata <key=value>": ["add request metadata (base64 if KEY ends in -bin)", []],
   "-v, --verbose": "print response metadata to standard error",
@@ -67,7 +68,7 @@ const flags = {
   "--cert <file>": "client certificate, in PEM format",
   "--key <file>": "private key of the client certificate, in PEM format",
   "--servername <name>": "name to verify in the server's certificate (default: HOST)",
-  "--certs <dir>": `certificate directory created by "mprpc cert", for calls to a cluster node;
+  "--certs <dir>": `certificate directory created by "npx mprpc-raft cert", for calls to a cluster node;
     replaces the four options above`,
   "--secret-file <file>": "file with a cluster's shared secret, instead of --certs",
   "--insecure": "skip certificate verification; for testing only",
@@ -75,7 +76,7 @@ const flags = {
 type CallFlags = Values<typeof flags>;
 
 export const command: Command<typeof flags> = {
-  name: "mprpc call",
+  name: "npx mprpc-raft call",
   operands: "<host:port> <target> [argument]",
   description,
   notes,

@@ -1,4 +1,4 @@
-/** `mprpc cert`: manages a cluster's CA, and issues and revokes certificates. */
+/** `mprpc-raft cert`: manages a cluster's CA, and issues and revokes certificates. */
 import { randomBytes, X509Certificate } from "node:crypto";
 import { existsSync } from "node:fs";
 import { readFile } from "node:fs/promises";
@@ -80,7 +80,7 @@ const subcommands = {
 };
 
 export const command: Command<typeof flags> = {
-  name: "mprpc cert",
+  name: "npx mprpc-raft cert",
   description,
   notes,
   flags,
@@ -114,14 +114,16 @@ async function init(context: CertContext): Promise<string> {
   await writeCa(directory, await (await importCa()).create());
   const created = `Created ${file} and ca.key. Keep ca.key on this machine`;
   if (values.file === undefined)
-    return `${created}. Next: mprpc cert node ${directory} -f NODES\nFor each embedded node instead: mprpc cert node ${directory} --new NAME`;
+    return `${created}. Next: npx mprpc-raft cert node ${directory} -f NODES\nFor each embedded node instead: npx mprpc-raft cert node ${directory} --new NAME`;
   const issued = [await issueNodes(context), await issueClient({ ...context, name: "root" })];
   return [created, ...issued].join("\n");
 }
 
 async function rotateCa({ directory, values }: CertContext): Promise<string> {
   if (values.file !== undefined)
-    throw new UsageError('-f is only for a new CA: renew certificates with "mprpc cert node"');
+    throw new UsageError(
+      '-f is only for a new CA: renew certificates with "npx mprpc-raft cert node"',
+    );
   const file = join(directory, "ca.crt");
   if (values.onlyNewest === true) {
     const { newest } = await loadCa(directory);
@@ -157,7 +159,7 @@ async function issueNodes(context: CertContext): Promise<string> {
     lines.push(await issueNode(directory, own, host));
     await write(own, "nodes.conf", configText);
   }
-  const start = "mprpc server -f nodeN/nodes.conf -i N --certs nodeN";
+  const start = "npx mprpc-raft server -f nodeN/nodes.conf -i N --certs nodeN";
   return `${lines.join("\n")}\nCopy each directory to its machine. To start node N there, run: ${start}`;
 }
 
@@ -166,7 +168,7 @@ async function issueNewNode({ directory, name, values }: CertContext): Promise<s
   if (host === null)
     throw new UsageError(`invalid --host ${values.host}: expected a hostname or IP address`);
   const issued = await issueNode(directory, getIdentityDirectory(directory, name), host);
-  return `${issued}\nCopy it to the new machine, then run: mprpc server --join HOST:PORT --certs ${name}\nFor an embedded node, pass the directory as the "certs" option`;
+  return `${issued}\nCopy it to the new machine, then run: npx mprpc-raft server --join HOST:PORT --certs ${name}\nFor an embedded node, pass the directory as the "certs" option`;
 }
 
 /**
@@ -223,7 +225,7 @@ async function revoke({ directory, name }: CertContext): Promise<string> {
   const id = /^[0-9a-f]{32}$/.test(name) ? name : (await readNodeCertificate(own))?.id;
   if (id === undefined)
     throw new UsageError(
-      `${name} is not a certificate ID, and ${own} has no node certificate. To lock out a user, run "mprpc user remove"`,
+      `${name} is not a certificate ID, and ${own} has no node certificate. To lock out a user, run "npx mprpc-raft user remove"`,
     );
   await mergeRevocationLists(directory, [id]);
   return `Added certificate ${id} to ${join(directory, revocationListFile)} and to the lists in its subdirectories. Copy the file to every node and client, next to ca.crt. No restart is required`;

@@ -1,4 +1,4 @@
-/** Infrastructure shared by all `mprpc` commands: flags, help, errors, exit codes and terminal I/O. */
+/** Infrastructure shared by all `mprpc-raft` commands: flags, help, errors, exit codes and terminal I/O. */
 import { createInterface } from "node:readline";
 import { Writable } from "node:stream";
 import { Command as Program, CommanderError, Option } from "commander";
@@ -6,7 +6,7 @@ import { emptyBuffer } from "../lib/bytes.js";
 import { getErrorMessage } from "../lib/errors.js";
 import { escapeControls } from "../lib/escape.js";
 
-/** Exit codes, following sysexits.h where possible. `mprpc call` adds one for each RPC status. */
+/** Exit codes, following sysexits.h where possible. `mprpc-raft call` adds one for each RPC status. */
 export const exitCodes = {
   done: 0,
   /** General failure. A write that exits with this code was not applied. */
@@ -56,7 +56,7 @@ export interface Terminal {
   /** Like `prompt`, but does not echo the input. */
   promptSecret(prompt: string): Promise<string | null>;
   /**
-   * Returns a signal that is aborted on Ctrl-C or a broken pipe, as in `mprpc ... | head -1`. Calling this disables the
+   * Returns a signal that is aborted on Ctrl-C or a broken pipe, as in `mprpc-raft ... | head -1`. Calling this disables the
    * default termination, so the command must exit by itself.
    */
   interrupted(): AbortSignal;
@@ -191,7 +191,7 @@ function unwrap(text: string): string {
 
 /** Writes `message` to stderr as a single line, with control characters escaped. */
 export function printError(terminal: Pick<Terminal, "writeErr">, message: string): void {
-  terminal.writeErr(`mprpc: ${escapeControls(unwrap(message))}\n`);
+  terminal.writeErr(`mprpc-raft: ${escapeControls(unwrap(message))}\n`);
 }
 
 /** Runs a command on the process's standard streams, then exits. */

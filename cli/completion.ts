@@ -1,13 +1,14 @@
-/** `mprpc completion`: shell completion scripts for commands, subcommands and options. */
+/** `mprpc-raft completion`: shell completion scripts for commands, subcommands and options. */
 import type { Option } from "commander";
 import { createOptions, exitCodes, UsageError, type Command } from "./commandLine.js";
 import { commands } from "./commands.js";
 
-const description = `Prints a completion script for bash, zsh or fish. To install it:
+const description = `Prints a completion script for bash, zsh or fish. It completes the globally
+installed command. To install it:
 
-  bash   add this to ~/.bashrc:  source <(mprpc completion bash)
-  zsh    add this to ~/.zshrc, after compinit:  source <(mprpc completion zsh)
-  fish   mprpc completion fish > ~/.config/fish/completions/mprpc.fish`;
+  bash   in ~/.bashrc:  source <(mprpc-raft completion bash)
+  zsh    in ~/.zshrc, after compinit:  source <(mprpc-raft completion zsh)
+  fish   mprpc-raft completion fish > ~/.config/fish/completions/mprpc-raft.fish`;
 
 const notes = `Exit codes: 0 success; 2 usage error.`;
 
@@ -25,7 +26,7 @@ const shells: Readonly<Record<string, (all: readonly CommandInfo[]) => string>> 
 };
 
 export const command: Command = {
-  name: "mprpc completion",
+  name: "npx mprpc-raft completion",
   operands: "<shell>",
   description,
   notes,
@@ -68,7 +69,7 @@ ${cases.join("")}  esac
     *) COMPREPLY=($(compgen -W "$names" -- "$word")) ;;
   esac
 }
-complete -o default -F _mprpc mprpc
+complete -o default -F _mprpc mprpc-raft
 `;
 }
 
@@ -78,7 +79,7 @@ function zsh(all: readonly CommandInfo[]): string {
     (each) =>
       `    ${each.name}) names=(${each.subcommands.join(" ")}); options=(${formatOptions(each)}) ;;\n`,
   );
-  return `#compdef mprpc
+  return `#compdef mprpc-raft
 _mprpc() {
   local -a all names options
   all=(
@@ -90,15 +91,15 @@ ${cases.join("")}  esac
   elif (( CURRENT == 3 && $#names > 0 )); then compadd -a names
   else _files; fi
 }
-compdef _mprpc mprpc
+compdef _mprpc mprpc-raft
 `;
 }
 
 function fish(all: readonly CommandInfo[]): string {
   const lines = all.flatMap(({ name, about, subcommands, flags }) => {
-    const after = `complete -c mprpc -n "__fish_seen_subcommand_from ${name}"`;
+    const after = `complete -c mprpc-raft -n "__fish_seen_subcommand_from ${name}"`;
     return [
-      `complete -c mprpc -n __fish_use_subcommand -f -a ${name} -d "${about}"`,
+      `complete -c mprpc-raft -n __fish_use_subcommand -f -a ${name} -d "${about}"`,
       ...(subcommands.length === 0 ? [] : [`${after} -a "${subcommands.join(" ")}"`]),
       ...flags.map(({ long = "", short, required }) => {
         const shortForm = short === undefined ? "" : ` -s ${short.slice(1)}`;

@@ -1,4 +1,4 @@
-/** `mprpc data`: inspects and exports the data directory of a stopped node. */
+/** `mprpc-raft data`: inspects and exports the data directory of a stopped node. */
 import { statSync } from "node:fs";
 import { performance } from "node:perf_hooks";
 import { BackupError } from "../cluster/backup/backupFormat.js";
@@ -79,7 +79,7 @@ export const command = dataCommand(machine);
 /** @param context file system and clock; tests inject their own. */
 export function dataCommand(context: Pick<DataContext, "fs" | "now">): Command<typeof flags> {
   return {
-    name: "mprpc data",
+    name: "npx mprpc-raft data",
     description,
     notes,
     flags,

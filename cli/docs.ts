@@ -1,4 +1,4 @@
-/** `mprpc docs`: prints the documentation that is installed with the package. */
+/** `npx mprpc-raft docs`: prints the documentation that is installed with the package. */
 import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
@@ -7,12 +7,12 @@ import { resolvePackageFile } from "../lib/version.js";
 
 const description = `Prints a page of the documentation as Markdown, or one of its sections. Without
 PAGE, lists the pages and shows where they are installed. SECTION is a heading
-in lowercase with hyphens, as in "mprpc docs cluster exit-codes".`;
+in lowercase with hyphens, as in "npx mprpc-raft docs cluster exit-codes".`;
 
 const notes = `Exit codes: 0 success; 2 usage error.`;
 
 export const command: Command = {
-  name: "mprpc docs",
+  name: "npx mprpc-raft docs",
   operands: "[page] [section]",
   description,
   notes,
@@ -28,7 +28,8 @@ export const command: Command = {
       return exitCodes.done;
     }
     const page = pages.get(name);
-    if (page === undefined) throw new UsageError(`unknown page "${name}": "mprpc docs" lists them`);
+    if (page === undefined)
+      throw new UsageError(`unknown page "${name}": "npx mprpc-raft docs" lists them`);
     await terminal.writeOut(section === undefined ? page : findSection(page, section));
     return exitCodes.done;
   },

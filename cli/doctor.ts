@@ -1,4 +1,4 @@
-/** `mprpc doctor`: diagnoses cluster problems and suggests fixes. */
+/** `mprpc-raft doctor`: diagnoses cluster problems and suggests fixes. */
 import type { ClerkSettings, NodeStatus } from "../clerk/clerk.js";
 import type { Finding } from "../cluster/admin/apiTypes.js";
 import { diagnose, type Verdict } from "../cluster/admin/diagnosis/diagnosis.js";
@@ -29,7 +29,7 @@ export const command = doctorCommand({});
 /** @param settings Clerk overrides, which tests use to inject nodes. */
 export function doctorCommand(settings: ClerkSettings): Command<typeof flags> {
   return {
-    name: "mprpc doctor",
+    name: "npx mprpc-raft doctor",
     description,
     notes,
     flags,

@@ -1,4 +1,4 @@
-/** `mprpc gen`: generates messages, codecs, services and stubs from .proto files. */
+/** `mprpc-raft gen`: generates messages, codecs, services and stubs from .proto files. */
 import { mkdirSync, renameSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { exitCodes, UsageError, type Command } from "./commandLine.js";
@@ -30,7 +30,7 @@ const flags = {
 } as const;
 
 export const command: Command<typeof flags> = {
-  name: "mprpc gen",
+  name: "npx mprpc-raft gen",
   operands: "<file.proto...>",
   description,
   notes,

@@ -1,4 +1,4 @@
-/** `mprpc history`: shows or changes the history's retention policy. */
+/** `mprpc-raft history`: shows or changes the history's retention policy. */
 import { formatBytes, KiB, MiB } from "../lib/bytes.js";
 import { exitCodes, UsageError, type Command } from "./commandLine.js";
 import { formatDuration } from "../lib/duration.js";
@@ -6,7 +6,8 @@ import { clusterFlags, withClerk } from "./openClerk.js";
 
 const description = `Changes the given limits of the cluster's history, and prints both. Watches and
 reads of past revisions need the history. A revision is compacted once it
-exceeds either limit. "mprpc status" shows how far back the history reaches.`;
+exceeds either limit. "npx mprpc-raft status" shows how far back the history
+reaches.`;
 
 const notes = `Requires administrator permissions.`;
 
@@ -22,7 +23,7 @@ const timeUnits = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };
 const sizeUnits = { "": 1, KiB, MiB, GiB: 1024 * MiB };
 
 export const command: Command<typeof flags> = {
-  name: "mprpc history",
+  name: "npx mprpc-raft history",
   description,
   notes,
   flags,

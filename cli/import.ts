@@ -1,4 +1,4 @@
-/** `mprpc import`: copies an etcd cluster to a backup file. See docs/guides/etcd.md. */
+/** `mprpc-raft import`: copies an etcd cluster to a backup file. See docs/guides/etcd.md. */
 import { readFile } from "node:fs/promises";
 import type { Login } from "../clerk/login.js";
 import { DataError, Interrupted, type DataContext } from "../cluster/backup/dataContext.js";
@@ -29,9 +29,9 @@ import { EtcdClient } from "../kvserver/backup/etcdImport/etcdClient.js";
 import { parseTimeout } from "./openClerk.js";
 
 const description = `Copies an etcd cluster (3.4 or later) to the backup FILE, and verifies the copy
-against etcd. Then "mprpc restore FILE" creates a cluster from it. The copy has
-all keys with their revisions and versions, all leases with their remaining
-time, and all users and roles. etcd is not modified.
+against etcd. Then "npx mprpc-raft restore FILE" creates a cluster from it. The
+copy has all keys with their revisions and versions, all leases with their
+remaining time, and all users and roles. etcd is not modified.
 
 Stop all writers first: the command fails if etcd is written to during the copy.
 
@@ -69,7 +69,7 @@ export const command = importCommand();
 /** @param machine file system and clock; tests inject their own. */
 export function importCommand(machine?: Pick<DataContext, "fs" | "now">): Command<typeof flags> {
   return {
-    name: "mprpc import",
+    name: "npx mprpc-raft import",
     operands: "<file>",
     description,
     notes,
@@ -225,7 +225,7 @@ function describeImport(file: string, fileBytes: number, inventory: Inventory): 
   }
   if (users.isAuthEnabled && !users.haveAdministratorWithSecret)
     lines.push("No administrator has a password: start the new cluster with TLS, or pass --user.");
-  lines.push(`To create the new cluster, run: mprpc restore ${file} -f NODES`);
+  lines.push(`To create the new cluster, run: npx mprpc-raft restore ${file} -f NODES`);
   return `${lines.join("\n")}\n`;
 }
 

@@ -1,4 +1,4 @@
-/** `mprpc kv`: command-line interface to the Clerk. */
+/** `mprpc-raft kv`: command-line interface to the Clerk. */
 import type { ClerkSettings } from "../clerk/index.js";
 import { UsageError, type Command } from "./commandLine.js";
 import { add, append, count, del, get, list, put, txn, watch } from "./kv/keyCommands.js";
@@ -95,7 +95,7 @@ export const command = kvCommand({});
 /** @param settings Clerk overrides, which tests use to inject nodes. */
 export function kvCommand(settings: ClerkSettings): Command<typeof flags> {
   return {
-    name: "mprpc kv",
+    name: "npx mprpc-raft kv",
     description,
     notes,
     flags,

@@ -1,15 +1,15 @@
 #!/usr/bin/env node
-/** Entry point of `mprpc`: loads and runs the requested command. */
+/** Entry point of `mprpc-raft`: loads and runs the requested command. */
 import { printError, exitCodes, runProcess } from "./commandLine.js";
 import { packageVersion } from "../lib/version.js";
 import { commands } from "./commands.js";
 
 const list = Object.entries(commands).map(([name, [, what]]) => `  ${name.padEnd(12)}${what}\n`);
-const help = `Usage: mprpc COMMAND ...
+const help = `Usage: npx mprpc-raft COMMAND ...
 
 ${list.join("")}
-Run "mprpc COMMAND --help" for details, or "mprpc --version" for the version.
-To set up a cluster on three machines, run "mprpc docs cluster".
+Run "npx mprpc-raft COMMAND --help" for details. --version prints the version.
+To set up a cluster on three machines, run "npx mprpc-raft docs cluster".
 `;
 
 const [name = "--help", ...args] = process.argv.slice(2);
@@ -21,7 +21,7 @@ if (Object.hasOwn(commands, name)) {
 } else if (name === "--version" || name === "-v") {
   process.stdout.write(`${packageVersion()}\n`);
 } else {
-  const message = `unknown command ${JSON.stringify(name)} (see mprpc --help)`;
+  const message = `unknown command ${JSON.stringify(name)} (see npx mprpc-raft --help)`;
   printError({ writeErr: (text) => process.stderr.write(text) }, message);
   process.exitCode = exitCodes.usage;
 }

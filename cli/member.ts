@@ -1,4 +1,4 @@
-/** `mprpc member`: lists and changes cluster membership. */
+/** `mprpc-raft member`: lists and changes cluster membership. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { readMembers } from "../clerk/calls/memberList.js";
 import type { ClusterMember, MemberList } from "../clerk/index.js";
@@ -112,7 +112,7 @@ export function memberCommand(
   fetchList = fetchOwnList,
 ): Command<typeof flags> {
   return {
-    name: "mprpc member",
+    name: "npx mprpc-raft member",
     description,
     notes,
     flags,
@@ -215,7 +215,7 @@ async function change(
   if (id !== undefined && removed === undefined)
     throw new ClerkError(
       "REJECTED",
-      `node ${id} is not a member of the cluster: see "mprpc member list"`,
+      `node ${id} is not a member of the cluster: see "npx mprpc-raft member list"`,
     );
   const { text, isWorse } = forecast(now, planned);
   await terminal.writeOut(`${text}\n`);
@@ -244,7 +244,9 @@ async function change(
     ];
     await print(describeStart(added, after, credentialFlags.join("")));
     if (certs !== undefined)
-      await print('CERTS is a new certificate directory from "mprpc cert node DIR --new NAME".\n');
+      await print(
+        'CERTS is a new certificate directory from "npx mprpc-raft cert node DIR --new NAME".\n',
+      );
   } else await print(`${summarize(await fetchClusterState(clerk, {}, after))}\n`);
   if (removed === undefined) return exitCodes.done;
   const { timeoutMs = clerkDefaults.timeoutMs } = parseTimeout(values);
@@ -280,7 +282,7 @@ async function waitForChange(
     if (now?.leader !== undefined) leaderSeenAt = performance.now();
     else if (performance.now() - leaderSeenAt > timeoutMs) {
       const problem = `no leader for ${timeoutMs} ms`;
-      throw new Error(`membership change started, but ${problem}: see "mprpc doctor"`);
+      throw new Error(`membership change started, but ${problem}: see "npx mprpc-raft doctor"`);
     }
     const added = now?.members.find(({ id }) => id === addedId);
     const isPending =
@@ -313,7 +315,7 @@ function describeStart(
   const seeds = members
     .filter(({ reachable }) => reachable === true)
     .map((each) => each.addresses[0]);
-  const join = `mprpc server --join ${seeds.join(",")} --listen ${addresses[0]}`;
+  const join = `npx mprpc-raft server --join ${seeds.join(",")} --listen ${addresses[0]}`;
   return (
     `Node ${id} was added to the cluster. To start it, run on the new machine:\n` +
     `  ${join} --data-dir DIR${credentialFlags}\n` +

@@ -1,4 +1,4 @@
-/** `mprpc migrate`: migrates and verifies the data of a C++ cluster. */
+/** `mprpc-raft migrate`: migrates and verifies the data of a C++ cluster. */
 import { readFile } from "node:fs/promises";
 import { Clerk } from "../clerk/index.js";
 import { inspect } from "../cluster/backup/inspectDirectory.js";
@@ -56,7 +56,7 @@ const subcommands = {
 const maxKeyListBytes = 256 * 1024 * 1024;
 
 export const command: Command<typeof flags> = {
-  name: "mprpc migrate",
+  name: "npx mprpc-raft migrate",
   description,
   notes,
   flags,
@@ -159,7 +159,8 @@ async function readLog(
   if (errors[0] !== undefined) throw errors[0];
   if (start === null || identity === null || logs.some(({ hardState }) => hardState.joining)) {
     const advice = 'wait until it logs "this node can now vote"';
-    const otherwise = "if the C++ nodes take snapshots, it never will: use mprpc migrate copy";
+    const otherwise =
+      "if the C++ nodes take snapshots, it never will: use npx mprpc-raft migrate copy";
     throw new Error(`the node in ${directory} has not caught up: ${advice}; ${otherwise}`);
   }
   if (start.snapshot !== null)

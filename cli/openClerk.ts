@@ -19,7 +19,7 @@ import { RpcError, RpcStatus } from "../rpc/status.js";
 
 export const clusterFlags = {
   "-f, --file <file>": "the config file, or HOST:PORT of one or more nodes (default: KV_NODES)",
-  "--certs <dir>": "TLS certificate directory created by mprpc cert (default: KV_CERTS)",
+  "--certs <dir>": "TLS certificate directory created by npx mprpc-raft cert (default: KV_CERTS)",
   "--secret-file <file>":
     "file with the cluster's shared secret, instead of --certs (default: the value of KV_SECRET)",
   "--login <file>": `credentials file with the lines user=NAME and password=...; must be readable

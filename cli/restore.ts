@@ -1,4 +1,4 @@
-/** `mprpc restore`: creates a new cluster from a backup. */
+/** `mprpc-raft restore`: creates a new cluster from a backup. */
 import { existsSync } from "node:fs";
 import path from "node:path";
 import type { DataContext } from "../cluster/backup/dataContext.js";
@@ -15,8 +15,9 @@ import { createDataContext, getExitCode } from "./data.js";
 import { chooseCompatibility } from "../kvserver/cpp/compatibility.js";
 
 const description = `Creates a new cluster from a backup, by writing the data directory of node 0.
-The backup may come from "mprpc backup", or from "etcdctl snapshot save" against
-one of these nodes. For etcd's own data, see "mprpc import".
+The backup may come from "npx mprpc-raft backup", or from "etcdctl snapshot
+save" against one of these nodes. For etcd's own data, see "npx mprpc-raft
+import".
 
 Run it once, on the machine of node 0. The other nodes start empty and copy the
 data from node 0.
@@ -29,7 +30,7 @@ const notes = `Exit codes: 0 success; 2 usage error; 65 corrupt backup; 73 disk 
 error; 130 interrupted; 1 any other error.`;
 
 const flags = {
-  "-f, --file <nodes>": 'the config file of nodes that run as "mprpc server"',
+  "-f, --file <nodes>": 'the config file of nodes that run as "npx mprpc-raft server"',
   "--peers <list>": `for nodes that are embedded in an application: their "peers" option, as
     HOST:PORT,HOST:PORT,... Node 0 is the first in sorted order. "none": a node without an address`,
   "-i, --id <n>": "not supported: each run would create a separate cluster",
@@ -38,7 +39,7 @@ const flags = {
 } as const;
 
 export const command: Command<typeof flags> = {
-  name: "mprpc restore",
+  name: "npx mprpc-raft restore",
   operands: "<file>",
   description,
   notes,
@@ -85,8 +86,8 @@ async function restoreServers(
 
 /** A backup does not record how its cluster was secured, so the flags are inferred from the config file. */
 function describeStart({ fileName, nodes }: MprpcConfig, dataDir: string): string[] {
-  const start = `mprpc server -f ${fileName} --data-dir ${dataDir}`;
-  // `mprpc cert` stores a copy of the config file with each node's certificate.
+  const start = `npx mprpc-raft server -f ${fileName} --data-dir ${dataDir}`;
+  // `mprpc-raft cert` stores a copy of the config file with each node's certificate.
   const certs = path.dirname(fileName);
   const hasCerts = existsSync(path.join(certs, "tls.crt"));
   if (!hasCerts && nodes.every(({ host }) => isLoopbackHost(host)))
@@ -135,7 +136,7 @@ function describeNextSteps(dataDir: string, cluster: NewCluster, last: readonly 
   const steps = [
     "Stop all nodes of the old cluster, and move their data directories away on every machine.\n" +
       "   A node with its old directory remains a member of the old cluster.",
-    `With certificates, run "mprpc cert revoke" for each old node that will not return.`,
+    `With certificates, run "npx mprpc-raft cert revoke" for each old node that will not return.`,
     ...last,
   ];
   const list = steps.map((step, at) => `${at + 1}. ${step}\n`).join("");

@@ -1,4 +1,4 @@
-/** `mprpc role`: manages roles and their permissions. */
+/** `mprpc-raft role`: manages roles and their permissions. */
 import { equalBytes } from "../lib/bytes.js";
 import { exitCodes, type Command, type Values } from "./commandLine.js";
 import { endOfKeys, type Range } from "../proto/keyValue.js";
@@ -48,7 +48,7 @@ const subcommands = {
 };
 
 export const command: Command<typeof flags> = {
-  name: "mprpc role",
+  name: "npx mprpc-raft role",
   description,
   flags,
   subcommands,

@@ -1,4 +1,4 @@
-/** `mprpc status`: prints one line per node and a summary of the cluster's health. */
+/** `mprpc-raft status`: prints one line per node and a summary of the cluster's health. */
 import {
   type ServerStatus,
   briefFields,
@@ -26,7 +26,7 @@ waiting for the other nodes to be upgraded. "tls" shows the days until the
 node's certificate and its CA certificate expire, "secret" if it uses a shared
 secret instead, and "plain" if it accepts connections without TLS.
 "-" marks a value that the node did not report.
-Run "mprpc doctor" for a detailed diagnosis.`;
+Run "npx mprpc-raft doctor" for a detailed diagnosis.`;
 
 const notes = `Exit codes: 0 success; 1 a node did not respond; 2 usage error.`;
 
@@ -42,7 +42,7 @@ export const command = statusCommand({});
 /** @param settings Clerk overrides, which tests use to inject nodes. */
 export function statusCommand(settings: ClerkSettings): Command<typeof flags> {
   return {
-    name: "mprpc status",
+    name: "npx mprpc-raft status",
     description,
     notes,
     flags,
@@ -120,7 +120,7 @@ export function formatStatus(nodes: readonly NodeStatus[]): string {
     return problem ?? findings.find(({ node }) => node === id)?.what ?? null;
   });
   const isRestricted = nodes.some(({ status }) => status !== null && isBrief(status));
-  const advice = `Run mprpc doctor${isRestricted ? " as an administrator" : ""} for causes and fixes.\n`;
+  const advice = `Run npx mprpc-raft doctor${isRestricted ? " as an administrator" : ""} for causes and fixes.\n`;
   const more = findings.length === 0 ? "" : advice;
   const columns = {
     ...logColumns,

@@ -1,4 +1,4 @@
-/** `mprpc top`: shows a cluster's busiest clients and keys. */
+/** `mprpc-raft top`: shows a cluster's busiest clients and keys. */
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Clerk } from "../clerk/clerk.js";
 import { clerkDefaults } from "../clerk/options.js";
@@ -59,7 +59,7 @@ interface Top {
 }
 
 export const command: Command<typeof flags> = {
-  name: "mprpc top",
+  name: "npx mprpc-raft top",
   description,
   notes,
   flags,

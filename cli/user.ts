@@ -1,4 +1,4 @@
-/** `mprpc user`: manages users, passwords and tokens. */
+/** `mprpc-raft user`: manages users, passwords and tokens. */
 import { randomBytes } from "node:crypto";
 import { unlink, writeFile } from "node:fs/promises";
 import { toHex } from "../lib/bytes.js";
@@ -57,7 +57,7 @@ const subcommands = {
 };
 
 export const command: Command<typeof flags> = {
-  name: "mprpc user",
+  name: "npx mprpc-raft user",
   description,
   flags,
   subcommands,

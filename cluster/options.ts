@@ -56,7 +56,7 @@ export const nodeTable = {
   ),
   clusterId: text(
     "",
-    "32 hexadecimal digits, as shown by mprpc status",
+    "32 hexadecimal digits, as shown by npx mprpc-raft status",
     isClusterId,
     "The only cluster that the node may belong to. With this setting, a node that has lost its data never bootstraps a new cluster. A restore changes the ID.",
   ),

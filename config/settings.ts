@@ -68,7 +68,11 @@ export class SettingsSchema<T extends Tables> {
     const option = this.options.get(key);
     if (option === undefined) {
       const problem = `unknown setting ${key}`;
-      throw new ConfigError(source, line, `${problem} ("mprpc docs settings" lists all settings)`);
+      throw new ConfigError(
+        source,
+        line,
+        `${problem} ("npx mprpc-raft docs settings" lists all settings)`,
+      );
     }
     const parsed = parseAs(typeof option.default, value);
     if (option.isValid(parsed)) return parsed;

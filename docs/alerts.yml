@@ -1,6 +1,6 @@
-# Prometheus alerting rules: add this file to rule_files. The metrics are described in "mprpc docs operating metrics".
+# Prometheus alerting rules: add this file to rule_files. The metrics are described in "npx mprpc-raft docs operating metrics".
 # All nodes usually report the same `mprpc_finding` series, so `max` deduplicates them into one alert per problem.
-# The admin UI and "mprpc doctor" show the cause and the remedy.
+# The admin UI and "mprpc-raft doctor" show the cause and the remedy.
 groups:
   - name: mprpc
     rules:
@@ -83,7 +83,7 @@ groups:
         expr: max by (job) (mprpc_finding{finding="replicas-differ"}) > 0
         labels: { severity: critical }
         annotations:
-          summary: The replicas have diverged. Run "mprpc doctor" for details.
+          summary: The replicas have diverged. Run "npx mprpc-raft doctor" for details.
 
       - alert: MprpcBackupFailed
         expr: max by (job, member) (mprpc_finding{finding="backup-failed"}) > 0
@@ -104,7 +104,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: Node {{ $labels.member }} is overloaded. "mprpc top" shows the busiest clients.
+          summary: Node {{ $labels.member }} is overloaded. "npx mprpc-raft top" shows the busiest clients.
 
       - alert: MprpcManyElections
         expr: max by (job) (mprpc_finding{finding="many-elections"}) > 0
@@ -118,7 +118,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: The clocks of the nodes disagree. "mprpc doctor" shows which, and by how much.
+          summary: The clocks of the nodes disagree. "npx mprpc-raft doctor" shows which, and by how much.
 
       - alert: MprpcWatcherStalled
         expr: max by (job, member) (mprpc_finding{finding="watcher-stalled"}) > 0
@@ -132,7 +132,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: The history reaches its size limit before its retention time. "mprpc doctor" shows what to raise.
+          summary: The history reaches its size limit before its retention time. "npx mprpc-raft doctor" shows what to raise.
 
       # Long enough for a rolling upgrade to finish.
       - alert: MprpcMixedVersions

@@ -152,7 +152,7 @@ export class NodeWorker extends EventEmitter<NodeEvents> {
   }
 
   /**
-   * Returns the status of each member, ordered by ID, as in `mprpc status`.
+   * Returns the status of each member, ordered by ID, as in `mprpc-raft status`.
    * @throws ClerkError CLOSED
    */
   status(): Promise<NodeStatus[]> {

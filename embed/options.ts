@@ -15,7 +15,7 @@ export interface EmbedOptions<Settings = Record<string, string | number | boolea
    */
   readonly dataDir: string;
   /**
-   * `host:port` at which the other instances and the `mprpc` commands reach this one. A host name is resolved for each
+   * `host:port` at which the other instances and the `mprpc-raft` commands reach this one. A host name is resolved for each
    * connection. Requires `secret` or `certs`. Default: a single node that opens no port.
    */
   readonly address?: string | undefined;
@@ -26,7 +26,7 @@ export interface EmbedOptions<Settings = Record<string, string | number | boolea
    * - otherwise joins that cluster as a new member;
    * - or creates a cluster with the others, once all of them are running and empty.
    *
-   * Dropping an address does not remove the member: use `mprpc member remove`. Default: only `address`.
+   * Dropping an address does not remove the member: use `mprpc-raft member remove`. Default: only `address`.
    */
   readonly peers?: readonly string[] | undefined;
   /**
@@ -34,7 +34,7 @@ export interface EmbedOptions<Settings = Record<string, string | number | boolea
    * During a rotation, a list: the node presents the first entry, and accepts any.
    */
   readonly secret?: string | readonly string[] | undefined;
-  /** The directory with this node's certificate, created by `mprpc cert node`, instead of `secret`. */
+  /** The directory with this node's certificate, created by `mprpc-raft cert node`, instead of `secret`. */
   readonly certs?: string | undefined;
   /** `host:port` to listen on. Default: the port of `address` on all interfaces, or on loopback if `address` is. */
   readonly listen?: string | undefined;

@@ -17,7 +17,7 @@ import { localRpcOptions } from "./portSocket.js";
 
 /**
  * The settings of a key-value node. Names that end in `Ms` are in milliseconds, and those that end in `Bytes` in bytes.
- * An embedded node has the defaults of `mprpc server`, except for `adminPort`, `heartbeatMs`, `maxConnections` and
+ * An embedded node has the defaults of `mprpc-raft server`, except for `adminPort`, `heartbeatMs`, `maxConnections` and
  * `maxDataBytes`: see `EmbedOptions.settings`.
  *
  * Some settings constrain each other, and `maxRequestBytes` must be below 32 MiB. A violation is a `ConfigError`.

@@ -11,7 +11,7 @@ import type { StateMachine } from "./machine/stateMachine.js";
 
 /**
  * The settings of a replica. Names that end in `Ms` are in milliseconds, and those that end in `Bytes` in bytes. A
- * replica has the defaults of `mprpc server`, except for `adminPort`, `heartbeatMs` and `maxConnections`: see
+ * replica has the defaults of `mprpc-raft server`, except for `adminPort`, `heartbeatMs` and `maxConnections`: see
  * `EmbedOptions.settings`.
  *
  * Some settings constrain each other, and `maxRequestBytes` must be below 32 MiB. A violation is a `ConfigError`.

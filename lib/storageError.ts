@@ -92,7 +92,7 @@ export function systemError(cause: unknown, doing: string, file: string): Storag
 export const corruptionAdvice =
   "start the node with --rebuild while all other nodes are running, to resync its data from them " +
   "(for an embedded node, move its dataDir away instead). " +
-  "A single-node cluster must be restored from a backup: see mprpc restore";
+  "A single-node cluster must be restored from a backup: see npx mprpc-raft restore";
 
 export function corruptionError(explanation: string, file: string, offset: number): StorageError {
   return new StorageError("CORRUPT", `${explanation}; ${corruptionAdvice}`, { file, offset });

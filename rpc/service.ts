@@ -55,7 +55,7 @@ export function getMethodKind({
   return responseStream === true ? "server_stream" : "unary";
 }
 
-/** The names and codecs of one RPC method. `mprpc gen` exports them as `<Service>Methods`. */
+/** The names and codecs of one RPC method. `mprpc-raft gen` exports them as `<Service>Methods`. */
 export interface MethodDescriptor<Req = unknown, Res = unknown> {
   /** The service name on the wire: `kvServerRpc`, or fully qualified if generated with `--full-names`. */
   readonly serviceName: string;
@@ -88,7 +88,7 @@ export function streamsReplies({ kind }: MethodDescriptor): boolean {
   return kind === "server_stream" || kind === "bidi_stream";
 }
 
-/** The names and methods of one service. `mprpc gen` exports it as `<Service>Descriptor`. */
+/** The names and methods of one service. `mprpc-raft gen` exports it as `<Service>Descriptor`. */
 export interface ServiceDescriptor {
   /** The name on the wire: see `MethodDescriptor.serviceName`. */
   readonly name: string;

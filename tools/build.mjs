@@ -8,7 +8,7 @@ import path from "node:path";
 import { build } from "esbuild";
 
 const libraries = "clerk cluster config embed kvserver lib proto raft rpc".split(" ");
-/** Invocations of `mprpc gen`. `protos` names files in the proto/ directory of `cwd`. */
+/** Invocations of `mprpc-raft gen`. `protos` names files in the proto/ directory of `cwd`. */
 const schemas = [
   {
     out: "proto/gen",

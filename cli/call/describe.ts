@@ -2,7 +2,7 @@ import protobuf from "protobufjs";
 import { getFullName } from "../../rpc/gen/schema.js";
 import { findService } from "./dynamicMethod.js";
 
-/** A declaration that `mprpc call ... describe` can print. */
+/** A declaration that `mprpc-raft call ... describe` can print. */
 export type Declared = protobuf.Service | protobuf.Type | protobuf.Enum;
 
 /** Finds a service by its short or full name, or a message or an enum by its full name. */

@@ -34,7 +34,7 @@ export async function listIdentities(directory: string): Promise<string[]> {
 
 /**
  * Makes the revocation lists of a directory and its subdirectories equal, and returns their IDs. A subdirectory can be
- * ahead, because `mprpc member remove` writes to the administrator's own.
+ * ahead, because `mprpc-raft member remove` writes to the administrator's own.
  */
 export async function mergeRevocationLists(
   directory: string,

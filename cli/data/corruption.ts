@@ -5,7 +5,7 @@ import {
 } from "../../lib/storageError.js";
 import type { NodeInspection } from "../../cluster/backup/inspectDirectory.js";
 
-/** A corruption, as reported by the `mprpc data` commands. */
+/** A corruption, as reported by the `mprpc-raft data` commands. */
 export interface Corruption {
   readonly code: StorageErrorCode;
   readonly what: string;

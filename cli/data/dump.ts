@@ -1,4 +1,4 @@
-/** `mprpc data dump`: prints log entries or the state in a snapshot, one item per line. */
+/** `mprpc-raft data dump`: prints log entries or the state in a snapshot, one item per line. */
 import { exitCodes } from "../commandLine.js";
 import { formatCorruption, listCorruptions } from "./corruption.js";
 import {

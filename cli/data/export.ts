@@ -1,4 +1,4 @@
-/** `mprpc data export`: creates a backup from a data directory. */
+/** `mprpc-raft data export`: creates a backup from a data directory. */
 import type { Inspection } from "../../raft/persister/inspection.js";
 import { formatLocation, listCorruptions } from "./corruption.js";
 import {
@@ -110,21 +110,21 @@ function logSource(
 
 function adviseOnLog(format: StateFormat): string {
   return format.replay === undefined
-    ? 'only the application can apply its log: start the node and run "mprpc backup", after "mprpc data recover" if the quorum is lost'
+    ? 'only the application can apply its log: start the node and run "npx mprpc-raft backup", after "npx mprpc-raft data recover" if the quorum is lost'
     : "use --through-log to export from the log (see --help)";
 }
 
 function warn(inspection: NodeInspection, throughLog: boolean, context: DataContext): void {
   for (const corruption of listCorruptions(inspection)) {
     const text = `${corruption.what} (${formatLocation(corruption)})`;
-    context.writeErr(`mprpc: the backup omits corrupt data: ${text}\n`);
+    context.writeErr(`mprpc-raft: the backup omits corrupt data: ${text}\n`);
   }
   if (throughLog) {
-    context.writeErr("mprpc: the last log entries may be uncommitted; see --help\n");
+    context.writeErr("mprpc-raft: the last log entries may be uncommitted; see --help\n");
   }
   if (inspection.logs.some(({ hardState }) => hardState.joining === true)) {
     const why = "this node is still joining, and may lack acknowledged data";
-    context.writeErr(`mprpc: ${why}; export from another node's directory\n`);
+    context.writeErr(`mprpc-raft: ${why}; export from another node's directory\n`);
   }
 }
 
@@ -137,5 +137,5 @@ function warnOfMissing(
   const last = logs.at(-1)?.last;
   if (last === undefined || last.index <= meta.index) return;
   const rest = `log entries ${meta.index + 1} to ${last.index} are not in the backup`;
-  context.writeErr(`mprpc: ${rest}; ${adviseOnLog(format)}\n`);
+  context.writeErr(`mprpc-raft: ${rest}; ${adviseOnLog(format)}\n`);
 }

@@ -1,4 +1,4 @@
-/** `mprpc data list`: a summary of a data directory. */
+/** `mprpc-raft data list`: a summary of a data directory. */
 import path from "node:path";
 import { toHex } from "../../lib/bytes.js";
 import { withoutSecrets } from "../../raft/core/index.js";

@@ -1,5 +1,5 @@
 /**
- * `mprpc data recover`: creates a single-node cluster from the data of a cluster that has permanently lost quorum.
+ * `mprpc-raft data recover`: creates a single-node cluster from the data of a cluster that has permanently lost quorum.
  * docs/guides/backup.md describes the full procedure.
  */
 import path from "node:path";
@@ -184,17 +184,17 @@ function describeNextSteps(
 ): string {
   const certs = usesCerts ? " --certs CERTS" : "";
   const security = usesCerts
-    ? `CERTS is each node's own certificate directory. Run "mprpc cert revoke" for each old node that will not return.`
+    ? `CERTS is each node's own certificate directory. Run "npx mprpc-raft cert revoke" for each old node that will not return.`
     : `Give each node its usual --secret-file, or its usual --cluster-key and, on a network, --set insecure=true.\nThe default cluster key is the file cluster.key in the old --data-dir.`;
   return `
 Created ${describeCluster(cluster)}, with node ${id} as its only member.
 1. Stop all nodes of the old cluster. If you have set clusterId, update it for all nodes and clients.
 2. Start node ${id}:
-     mprpc server -f NODES -i ${id} --data-dir ${dataDir}${certs}
+     npx mprpc-raft server -f NODES -i ${id} --data-dir ${dataDir}${certs}
    If the node is in no config file:
-     mprpc server --join ${address} --data-dir ${dataDir}${certs}
+     npx mprpc-raft server --join ${address} --data-dir ${dataDir}${certs}
 3. Add each other node with an empty data directory. With its old directory, it remains in the old cluster.
-     mprpc server --join ${address} --data-dir DIR${certs}
+     npx mprpc-raft server --join ${address} --data-dir DIR${certs}
 ${security}
 For nodes that are embedded in an application, instead of steps 2 and 3: start the instance of node ${id} with
 ${dataDir} as its dataDir, and the other instances with an empty dataDir. They join through their peers.

@@ -1,4 +1,4 @@
-/** `mprpc data verify`: checks every checksum, and that the files are consistent with each other. */
+/** `mprpc-raft data verify`: checks every checksum, and that the files are consistent with each other. */
 import type { Inspection } from "../../raft/persister/inspection.js";
 import { StorageError } from "../../lib/storageError.js";
 import { toHex } from "../../lib/bytes.js";

@@ -1,4 +1,4 @@
-/** The `mprpc kv` subcommands that read and write keys. */
+/** The `mprpc-raft kv` subcommands that read and write keys. */
 import { readFile } from "node:fs/promises";
 import type { KeyRange, PutOptions, ReadOptions } from "../../clerk/index.js";
 import { printError, exitCodes, parseInteger, readInput, UsageError } from "../commandLine.js";

@@ -1,4 +1,4 @@
-/** Arguments shared by the `mprpc kv` subcommand handlers. */
+/** Arguments shared by the `mprpc-raft kv` subcommand handlers. */
 import type { Namespace } from "../../clerk/index.js";
 import type { Subcommand, Terminal, Values } from "../commandLine.js";
 import { clusterFlags } from "../openClerk.js";
@@ -19,7 +19,7 @@ export const flags = {
   "--json": "print one JSON object per line",
   "--hex": "keys and values are hexadecimal, in both input and output",
   "--escaped":
-    "\\xNN denotes one byte in both input and output, as in mprpc data dump; a backslash is \\x5c",
+    "\\xNN denotes one byte in both input and output, as in npx mprpc-raft data dump; a backslash is \\x5c",
   ...clusterFlags,
 } as const;
 

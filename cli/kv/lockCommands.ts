@@ -1,4 +1,4 @@
-/** `mprpc kv lock`, `elect` and `lease`: hold a lock, leadership or lease while a command runs. */
+/** `mprpc-raft kv lock`, `elect` and `lease`: hold a lock, leadership or lease while a command runs. */
 import { spawn, type ChildProcess } from "node:child_process";
 import { constants } from "node:os";
 import type { Held, LeaseOptions } from "../../clerk/index.js";

@@ -1,4 +1,4 @@
-/** `mprpc kv txn`: parses a transaction from JSON. */
+/** `mprpc-raft kv txn`: parses a transaction from JSON. */
 import type { KeyValue, Key, KeyRange, Namespace, Transaction } from "../../clerk/index.js";
 import { UsageError } from "../commandLine.js";
 import { getErrorMessage } from "../../lib/errors.js";
@@ -14,7 +14,7 @@ type Steps<OtherwiseReads extends Reads = []> = Transaction<
 >;
 
 /**
- * Builds a transaction from `{"if": [...], "do": [...], "else": [...]}`; see `mprpc kv --help`.
+ * Builds a transaction from `{"if": [...], "do": [...], "else": [...]}`; see `mprpc-raft kv --help`.
  * @throws UsageError quoting the invalid part.
  */
 export function parseTransaction(clerk: Namespace, json: string, notation: Notation): Steps<Reads> {

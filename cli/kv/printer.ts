@@ -1,4 +1,4 @@
-/** Prints the results of `mprpc kv` as tables, or as one JSON object per line. */
+/** Prints the results of `mprpc-raft kv` as tables, or as one JSON object per line. */
 import type { KeyValue, WatchEvent } from "../../clerk/index.js";
 import type { Terminal } from "../commandLine.js";
 import { escapeBytes, printableJson } from "../../lib/escape.js";

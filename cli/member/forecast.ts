@@ -92,7 +92,9 @@ export function summarize(state: ClusterState): string {
   const isPartitioned = state.reachability.brokenLinks.some(
     ({ from, to }) => up.includes(from) && up.includes(to),
   );
-  const but = isPartitioned ? ', but some cannot reach each other (see "mprpc doctor")' : "";
+  const but = isPartitioned
+    ? ', but some cannot reach each other (see "npx mprpc-raft doctor")'
+    : "";
   const outlook = describe(getFaultTolerance(state), up.length < voters.length);
   return `${up.length} of ${voters.length} voters are reachable${but}: the cluster ${outlook}.`;
 }

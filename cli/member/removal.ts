@@ -46,17 +46,17 @@ export async function finishRemoval(removal: Removal): Promise<string> {
   if (removal.usesSecret === true)
     steps.push(
       "It has the shared secret, with which it can still read and modify all data, and join again. To prevent that, " +
-        'rotate the secret (see "mprpc docs security rotating-the-secret").',
+        'rotate the secret (see "npx mprpc-raft docs security rotating-the-secret").',
     );
   else if (certificateId !== undefined)
     steps.push(
-      `A client or a wiped node that does not know of the removal still trusts its certificate. Run "mprpc cert ` +
+      `A client or a wiped node that does not know of the removal still trusts its certificate. Run "npx mprpc-raft cert ` +
         `revoke DIR ${certificateId}" on the CA's directory, and copy ${revocationListFile} to all nodes and clients.`,
     );
   else if (removal.certs !== undefined)
     steps.push(
       "WARNING: it never connected with a certificate, so the cluster can't revoke one. If one was issued for it, it " +
-        `can join again with it: run "mprpc cert revoke DIR NAME" on the CA's directory, and copy ${revocationListFile} to all nodes.`,
+        `can join again with it: run "npx mprpc-raft cert revoke DIR NAME" on the CA's directory, and copy ${revocationListFile} to all nodes.`,
     );
   if (list.members.some((each) => each.id === id))
     return format(`Node ${id} remains a member until its replacement has caught up. Then:`, steps);

@@ -1,4 +1,4 @@
-/** The `mprpc server` flags for joining a cluster. */
+/** The `mprpc-raft server` flags for joining a cluster. */
 import { wildcardHosts, formatAddress, parseAddress } from "../../lib/address.js";
 import { parseInteger, UsageError, type Values } from "../commandLine.js";
 import type { ServerAddress } from "../../rpc/index.js";

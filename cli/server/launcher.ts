@@ -164,7 +164,8 @@ class Launcher {
     const { print } = this.#config;
     const clusterIds = new Set(statuses.flatMap((status) => status?.clusterId || []));
     if (clusterIds.size === 1) print(`Cluster ID: ${[...clusterIds].join()}`);
-    if (clusterIds.size > 1) print('The nodes belong to different clusters: run "mprpc doctor"');
+    if (clusterIds.size > 1)
+      print('The nodes belong to different clusters: run "npx mprpc-raft doctor"');
     for (const [id, status] of statuses.entries()) {
       const { clusterId, waitingFor } = status ?? {};
       const note = waitingFor || (clusterIds.size > 1 && clusterId && `cluster ${clusterId}`);
@@ -183,7 +184,9 @@ class Launcher {
   #onChildExit(child: ChildNode): void {
     this.#wake();
     if (child.exited?.wasRemoved === true)
-      this.#printError(`Node ${child.id} was removed from the cluster; see "mprpc member list"`);
+      this.#printError(
+        `Node ${child.id} was removed from the cluster; see "npx mprpc-raft member list"`,
+      );
     else if (this.#leaderFound && this.#stopRequests === 0)
       this.#printError(`Node ${child.id} exited ${reason(child)}`);
   }

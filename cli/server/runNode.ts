@@ -31,7 +31,7 @@ export type LogLevel = (typeof logLevels)[number];
 /** Placeholder config file for `readSettings`, used when all settings come from flags and the environment. */
 export const noConfigFile = { fileName: "", options: new Map() };
 
-/** The parsed flags and environment variables of `mprpc server`. */
+/** The parsed flags and environment variables of `mprpc-raft server`. */
 export interface RunArguments {
   /** Empty for a node that joins without a config file. */
   readonly configPath: string;
@@ -49,7 +49,7 @@ export interface RunArguments {
   /** Path of the `ClusterKey` file, which only a node with unencrypted connections needs. */
   readonly clusterKeyFile: string;
   /**
-   * The certificate directory from `mprpc cert` for `nodeId`, or its parent when running all nodes. Undefined disables
+   * The certificate directory from `mprpc-raft cert` for `nodeId`, or its parent when running all nodes. Undefined disables
    * TLS.
    */
   readonly certs: string | undefined;
@@ -164,7 +164,7 @@ async function loadClusterKey(file: string): Promise<ClusterKey> {
     return await ClusterKey.load(file);
   } catch (error) {
     if (!isMissing(error)) throw error;
-    const command = `mprpc server --create-cluster-key ${file}`;
+    const command = `npx mprpc-raft server --create-cluster-key ${file}`;
     const advice = `copy this file from another machine in the cluster; for a new cluster, create it on one machine with: ${command}`;
     throw new ConfigError(file, 0, `cluster key is missing; ${advice}`, { cause: error });
   }
@@ -211,7 +211,7 @@ export class RunningNode {
       if (isStopping || node.raft.status().lastLogIndex > 0 || node.raft.leaderId !== undefined)
         return;
       const problem = `the leader has not connected to this node at ${this.#config.bootstrap.addresses.join(",")}, so it remains a learner`;
-      const advice = `Check the firewall, restart the node with a reachable --advertise address, or run "mprpc member remove ${this.#id}"`;
+      const advice = `Check the firewall, restart the node with a reachable --advertise address, or run "npx mprpc-raft member remove ${this.#id}"`;
       this.#log.warn({}, `${problem}. ${advice}`);
     }, maxFirstContactMs).unref();
   }

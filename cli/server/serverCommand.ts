@@ -1,4 +1,4 @@
-/** `mprpc server`: runs one node in this process, or every node of a config file as a child process. */
+/** `mprpc-raft server`: runs one node in this process, or every node of a config file as a child process. */
 import { existsSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
@@ -46,7 +46,7 @@ to a running cluster.`;
 const notes = `The environment variables KV_DATA_DIR, KV_CLUSTER_KEY, KV_CERTS and
 KV_LOG_LEVEL set the options of the same name.
 
-For the settings, run "mprpc docs settings".
+For the settings, run "npx mprpc-raft docs settings".
 
 Exit codes: 0 stopped by SIGTERM or Ctrl-C; 2 usage error; 65 data is corrupt
 or missing; 70 internal error; 73 disk full; 74 disk I/O error; 77 the data
@@ -67,7 +67,7 @@ const flags = {
   "--cluster-key <file>": `key that admits nodes on unencrypted connections, identical on all machines
     (default cluster.key in the data directory); without -i, it is created if missing. Not used with
     --certs, unless insecure=true`,
-  "--certs <dir>": `the node's directory from "mprpc cert"; without -i and --join, the parent
+  "--certs <dir>": `the node's directory from "npx mprpc-raft cert"; without -i and --join, the parent
     directory of all nodes' certificates`,
   "--secret-file <file>": `file with a shared secret that encrypts and authenticates all connections,
     instead of --certs and --cluster-key (default: the value of KV_SECRET). During a rotation, one
@@ -82,7 +82,7 @@ const flags = {
 type ServerFlags = Values<typeof flags>;
 
 export const command: Command<typeof flags> = {
-  name: "mprpc server",
+  name: "npx mprpc-raft server",
   description,
   notes,
   flags,
@@ -162,7 +162,7 @@ async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
 function checkCertsRoot(certs: string, nodes: readonly NodeAddress[]): void {
   const missing = nodes.find(({ id }) => !existsSync(getNodeCertsDirectory(certs, id)));
   if (missing === undefined) return;
-  const advice = `create it with "mprpc cert node". To start the nodes without certificates, unset KV_CERTS and omit --certs`;
+  const advice = `create it with "npx mprpc-raft cert node". To start the nodes without certificates, unset KV_CERTS and omit --certs`;
   throw new ConfigError(certs, 0, `subdirectory node${missing.id} is missing: ${advice}`);
 }
 

@@ -180,7 +180,7 @@ export class Metrics {
     ];
   }
 
-  /** Metrics derived from the diagnosis, which the admin UI and `mprpc doctor` also show. */
+  /** Metrics derived from the diagnosis, which the admin UI and `mprpc-raft doctor` also show. */
   #clusterMetrics(): MetricFamily[] {
     const { findings, faultTolerance } = this.#config.view.verdict("full");
     return [
@@ -194,7 +194,7 @@ export class Metrics {
       ),
       gauge(
         "mprpc_finding",
-        '1 for each active finding: see "mprpc docs operating".',
+        '1 for each active finding: see "npx mprpc-raft docs operating".',
         ...findings.map(({ id, severity, node }): Value => {
           const member = node === undefined ? "" : String(node);
           return [1, { finding: id, severity, member }];

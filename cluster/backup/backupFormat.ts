@@ -81,14 +81,14 @@ export function decodeBackupHeader(bytes: Uint8Array, file: string): BackupHeade
   if (Buffer.compare(bytes.subarray(0, MAGIC.length), MAGIC) !== 0) {
     if (bytes.length === backupHeaderBytes && getU32(bytes, 16) === ETCD_MAGIC) {
       const advice =
-        'restore it with "etcdutl snapshot restore", start that etcd, and copy its data with "mprpc import --from-etcd"';
+        'restore it with "etcdutl snapshot restore", start that etcd, and copy its data with "npx mprpc-raft import --from-etcd"';
       throw new BackupError("this is a snapshot of etcd, not a backup file", file, 0, advice);
     }
     throw new BackupError(
       "not a backup file",
       file,
       0,
-      "create one with mprpc backup or mprpc data export",
+      "create one with npx mprpc-raft backup or npx mprpc-raft data export",
     );
   }
   const format = parseFileFormat(bytes, MAGIC);

@@ -1,6 +1,6 @@
 import type { StorageFs } from "../../lib/storageFs.js";
 
-/** The process environment of the `mprpc data` commands, injectable for tests. */
+/** The process environment of the `mprpc-raft data` commands, injectable for tests. */
 export interface DataContext {
   readonly env: Readonly<Record<string, string | undefined>>;
   readonly stderrIsTty: boolean;

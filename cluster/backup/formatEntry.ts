@@ -1,4 +1,4 @@
-/** Formats log entries for `mprpc data dump`, one per line. */
+/** Formats log entries for `mprpc-raft data dump`, one per line. */
 import { toHex } from "../../lib/bytes.js";
 import { escapeBytes } from "../../lib/escape.js";
 import {

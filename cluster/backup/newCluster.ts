@@ -153,7 +153,7 @@ export async function createNodeDirectory(
 ): Promise<NewCluster> {
   const directory = path.join(dataDir, `node${seed.nodeId}`);
   const temporary = `${directory}.new-${process.pid}`;
-  const warn = (message: string): void => writeErr(`mprpc: ${message}\n`);
+  const warn = (message: string): void => writeErr(`mprpc-raft: ${message}\n`);
   const removeTemporary = (): Promise<void> => rm(temporary, { recursive: true, force: true });
   // A killed process may have had the same PID.
   await removeTemporary();

@@ -1,4 +1,4 @@
-/** `mprpc restore`: creates a new cluster from a backup. See docs/guides/backup.md. */
+/** `mprpc-raft restore`: creates a new cluster from a backup. See docs/guides/backup.md. */
 import path from "node:path";
 import type { StorageOptions } from "../../raft/persister/options.js";
 import { isQuarantined } from "../identity/quarantine.js";

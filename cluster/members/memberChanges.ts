@@ -160,6 +160,6 @@ function requireMember({ members }: Members, id: number): Member {
 }
 
 function addressInUseError({ id, addresses }: Member): RpcError {
-  const advice = `replace it (--replace ${id}, or "mprpc member replace"), or remove it first`;
+  const advice = `replace it (--replace ${id}, or "npx mprpc-raft member replace"), or remove it first`;
   return preconditionError(`node ${id} already has the address ${addresses.join(", ")}: ${advice}`);
 }

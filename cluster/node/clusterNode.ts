@@ -34,7 +34,7 @@ export interface NodeConfig<Settings extends NodeSettings = NodeSettings> extend
   readonly settings: Settings;
   /** Admits peers on unencrypted connections. A getter supports key rotation; with null, such peers are rejected. */
   readonly clusterKey: ClusterKey | (() => ClusterKey) | null;
-  /** The directory with this node's certificate, created by `mprpc cert node`. Default: none. */
+  /** The directory with this node's certificate, created by `mprpc-raft cert node`. Default: none. */
   readonly certs?: string | undefined;
   /**
    * Encrypts and authenticates all connections to the RPC port, instead of `certs` and `clusterKey`: at least 16

@@ -1,4 +1,4 @@
-/** Options for joining a running cluster: `mprpc server --join`. */
+/** Options for joining a running cluster: `mprpc-raft server --join`. */
 import { createSocket } from "node:dgram";
 import { lookup } from "node:dns/promises";
 import { once } from "node:events";

@@ -67,7 +67,7 @@ export class NodeSecurity {
     }
     if (this.#secretTls === undefined && this.exposesDataAt(address)) {
       const problem = `${node} would listen on ${address} without encryption: anyone on that network could read and modify all data`;
-      const advice = `Give all nodes the same secret (see "mprpc docs security a-shared-secret"), create certificates with "mprpc cert init" (see "mprpc docs cluster") and pass them with --certs, or accept the risk with insecure=true`;
+      const advice = `Give all nodes the same secret (see "npx mprpc-raft docs security a-shared-secret"), create certificates with "npx mprpc-raft cert init" (see "npx mprpc-raft docs cluster") and pass them with --certs, or accept the risk with insecure=true`;
       throw new ConfigError(source.name, source.line, `${problem}. ${advice}`);
     }
     return address;
@@ -145,11 +145,19 @@ export class NodeSecurity {
   #checkCertificate(certs: string): string {
     const { cert } = load(certs, () => this.files!.load());
     if (cert === undefined)
-      throw new ConfigError(certs, 0, `tls.crt is missing: create it with "mprpc cert node"`);
+      throw new ConfigError(
+        certs,
+        0,
+        `tls.crt is missing: create it with "npx mprpc-raft cert node"`,
+      );
     const subjectAltNames = splitAltNames(new X509Certificate(cert).subjectAltName ?? "");
     const [id] = getCertificateNodeIds({ authorized: true, subjectAltNames });
     if (id === undefined)
-      throw new ConfigError(certs, 0, `not a node certificate: create one with "mprpc cert node"`);
+      throw new ConfigError(
+        certs,
+        0,
+        `not a node certificate: create one with "npx mprpc-raft cert node"`,
+      );
     load(certs, this.readRevocationList);
     return id;
   }

@@ -11,7 +11,7 @@ export class RemovedError extends Error {
   constructor(node: number, dataDir: string) {
     const directory = path.join(dataDir, `node${node}`);
     super(
-      `node ${node} was removed from the cluster, or replaced by another data directory, according to its peers. Keep ${directory} until "mprpc member list" shows that the cluster is healthy without it. To use the machine again, add it as a new node (see "mprpc docs members adding-a-node"), or start the embedded node with an empty dataDir`,
+      `node ${node} was removed from the cluster, or replaced by another data directory, according to its peers. Keep ${directory} until "npx mprpc-raft member list" shows that the cluster is healthy without it. To use the machine again, add it as a new node (see "npx mprpc-raft docs members adding-a-node"), or start the embedded node with an empty dataDir`,
     );
   }
 }

@@ -73,7 +73,7 @@ export async function discardEmptyNode(dataDir: string, id: number): Promise<voi
   const { snapshot, evicted, entries } = persister.recovered;
   await persister.close();
   if (snapshot || evicted || entries.length > 0) {
-    const problem = `${directory} has data but no cluster ID: start it with "mprpc server" to finish its migration or to diagnose it`;
+    const problem = `${directory} has data but no cluster ID: start it with "npx mprpc-raft server" to finish its migration or to diagnose it`;
     throw new ConfigError("dataDir", 0, problem);
   }
   // Rename first, because a partly deleted directory would look corrupt after a crash.

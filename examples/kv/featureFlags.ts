@@ -11,7 +11,7 @@ export interface Flag {
 /**
  * Feature flags that can be toggled per user without restarting the servers:
  *
- *     mprpc kv put flag/new-checkout '{"percent": 10, "users": ["ada"]}'
+ *     npx mprpc-raft kv put flag/new-checkout '{"percent": 10, "users": ["ada"]}'
  *
  *     const flags = new FeatureFlags();
  *     void flags.follow(clerk, signal).catch(report);

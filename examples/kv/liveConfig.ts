@@ -3,7 +3,7 @@ import { text, type Clerk } from "mprpc-raft/clerk";
 /**
  * Calls `apply` with the configuration stored under `key`, initially and after every change:
  *
- *     mprpc kv put config/shop '{"discount": 0.1}'
+ *     npx mprpc-raft kv put config/shop '{"discount": 0.1}'
  *
  *     const defaults = { discount: 0, currency: "EUR" };
  *     await followConfig(clerk, "config/shop", defaults, (config) => shop.configure(config), signal);

@@ -1,4 +1,4 @@
-/** Formats the store's log commands for `mprpc data dump`. */
+/** Formats the store's log commands for `mprpc-raft data dump`. */
 import { valueField } from "../../cluster/backup/formatEntry.js";
 import { getLogTime } from "../../cluster/commandHead.js";
 import { noBytes } from "../../lib/bytes.js";

@@ -37,7 +37,8 @@ const nativeFeatures = {
   "--join":
     "membership changes are not supported in a cluster with C++ nodes (commandCodec=boost): finish the migration first",
   restore: "C++ nodes can't join a restored cluster: remove the setting commandCodec=boost",
-  embedding: "an embedded node can't run with commandCodec=boost: use mprpc server instead",
+  embedding:
+    "an embedded node can't run with commandCodec=boost: use npx mprpc-raft server instead",
   secret: "can't be combined with commandCodec=boost: remove one of them",
   "mandatory TLS": "C++ nodes don't support TLS: commandCodec=boost requires insecure=true",
 };

@@ -48,7 +48,7 @@ const ticksPerProgress = 5;
 
 const noLeaderText = "the node has lost contact with the leader";
 const noWatchesText =
-  'watches are not supported in C++-compatible mode (see "mprpc docs migrating-from-cpp")';
+  'watches are not supported in C++-compatible mode (see "npx mprpc-raft docs migrating-from-cpp")';
 
 export interface WatchHubConfig {
   readonly raft: Pick<Raft, "status">;

@@ -89,7 +89,7 @@ export class CppRaftService extends RaftService {
       this.#errorLog.add(
         { node: this.raft.id, leader: LeaderId, lastIncludedIndex: LastSnapShotIncludeIndex },
         "the C++ leader has compacted its log, and its snapshots contain no data, so this node can't catch up: " +
-          "keep the remaining C++ nodes running, and copy the keys to a new cluster with mprpc migrate copy",
+          "keep the remaining C++ nodes running, and copy the keys to a new cluster with npx mprpc-raft migrate copy",
       );
       done(unreadableResponse);
     });

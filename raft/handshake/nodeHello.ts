@@ -238,7 +238,7 @@ export class Exchange {
     }
     if (getCertificateNodeIds(this.#certificate).length === 0)
       reject(
-        `the ${this.#other} has no node certificate: create one with "mprpc cert node"`,
+        `the ${this.#other} has no node certificate: create one with "npx mprpc-raft cert node"`,
         "wrongCertificate",
       );
     if (directory && readRevocationList) directory.revocationList = readRevocationList();

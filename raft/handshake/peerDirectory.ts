@@ -164,7 +164,7 @@ export class PeerDirectory {
     if (own === undefined && !isTaken) return null;
     return {
       reason: "wrongCertificate",
-      message: `the certificate does not belong to node ${id}: see "mprpc member list"`,
+      message: `the certificate does not belong to node ${id}: see "npx mprpc-raft member list"`,
     };
   }
 
@@ -263,7 +263,7 @@ function describeWrongKey(id: number): Problem {
 function describeUnknownMember(id: number): Problem {
   return {
     reason: "configMismatch",
-    message: `node ${id} is not a known member: add a new node with "mprpc server --join", or embed it with an empty dataDir`,
+    message: `node ${id} is not a known member: add a new node with "npx mprpc-raft server --join", or embed it with an empty dataDir`,
   };
 }
 

@@ -1,4 +1,4 @@
-/** Services and stubs for code from generators other than `mprpc gen`. */
+/** Services and stubs for code from generators other than `mprpc-raft gen`. */
 import { isUint8Array } from "node:util/types";
 import { formatValue, getErrorMessage } from "../../lib/errors.js";
 import {
@@ -41,7 +41,7 @@ export interface TypedServiceOptions {
    * `protoc --include_imports --descriptor_set_out`. JSON and reflection need it; binary calls do not.
    */
   readonly schema?: Uint8Array;
-  /** Uses the package-qualified service name on the wire, as `mprpc gen --full-names` does. Default: false. */
+  /** Uses the package-qualified service name on the wire, as `mprpc-raft gen --full-names` does. Default: false. */
   readonly fullNames?: boolean;
 }
 
@@ -54,7 +54,7 @@ export type KindOf<Requests, Replies> = [Requests] extends [true]
     ? "server_stream"
     : "unary";
 
-/** One function per method, with the same parameters and results as in a base class from `mprpc gen`. */
+/** One function per method, with the same parameters and results as in a base class from `mprpc-raft gen`. */
 export type Handlers<Service extends TypedService<unknown>> = {
   [Name in keyof Service["method"]]: Service["method"][Name] extends TypedMethod<
     infer Kind,
@@ -70,7 +70,7 @@ export type Handlers<Service extends TypedService<unknown>> = {
     : never;
 };
 
-/** One function per method, as in a stub from `mprpc gen`. Promises reject with RpcError, and streams throw it. */
+/** One function per method, as in a stub from `mprpc-raft gen`. Promises reject with RpcError, and streams throw it. */
 export type Stub<Service extends TypedService<unknown>> = {
   readonly [Name in keyof Service["method"]]: Service["method"][Name] extends TypedMethod<
     infer Kind,

@@ -13,7 +13,8 @@ import { MessageReader, UnsafeIntegerError } from "../messageReader.js";
 import type { NamedCodec } from "../service.js";
 import { RpcError, RpcStatus } from "../status.js";
 
-const bigintAdvice = '; to use all 64 bits, generate the code with "mprpc gen --int64 bigint"';
+const bigintAdvice =
+  '; to use all 64 bits, generate the code with "npx mprpc-raft gen --int64 bigint"';
 
 /** Shared by all codecs, because decoding is synchronous and never nested. */
 const reader = new MessageReader(noBytes);

@@ -48,7 +48,7 @@ export class MethodTable {
     if (other?.fullName === fullName) throw new Error(`service ${fullName} is already registered`);
     if (other !== undefined)
       throw new Error(
-        `${fullName} and ${other.fullName} both use the wire name ${name}: generate one of them with "mprpc gen --full-names"`,
+        `${fullName} and ${other.fullName} both use the wire name ${name}: generate one of them with "npx mprpc-raft gen --full-names"`,
       );
     this.#services.set(name, service.descriptor);
     if (service.authenticates === true) this.authenticates = true;

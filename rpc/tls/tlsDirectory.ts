@@ -24,7 +24,7 @@ export function getCertificateNodeIds(
 }
 
 /**
- * Loads credentials from a directory created by `mprpc cert`. File names follow Kubernetes TLS secrets. A client that
+ * Loads credentials from a directory created by `mprpc-raft cert`. File names follow Kubernetes TLS secrets. A client that
  * logs in with a password needs only `ca.crt`.
  */
 export function tlsDirectory(directory: string): TlsFiles {

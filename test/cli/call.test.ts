@@ -22,7 +22,7 @@ import { serve } from "../rpc/support.js";
 import { Subprocess } from "../support/subprocess.js";
 import { sharePki } from "../support/fixtures.js";
 
-/** Tests `mprpc call` against a service for which it has no generated code. */
+/** Tests `mprpc-raft call` against a service for which it has no generated code. */
 
 const proto = `syntax = "proto3";
 package shop.v1;
@@ -132,7 +132,7 @@ beforeAll(async () => {
 
 afterAll(() => shop.provider.close(0));
 
-describe("mprpc call", () => {
+describe("mprpc-raft call", () => {
   it("lists services and methods", async () => {
     expect(await call("list")).toEqual({
       code: 0,
@@ -145,7 +145,7 @@ describe("mprpc call", () => {
 
   it("escapes control characters that a server sends", async () => {
     const failed = await call("Shop.Buy", JSON.stringify({ lines: [{ item: hostileText }] }));
-    expect(failed.err).toBe("mprpc: ABORTED: \\x1b[2J\\x9b2J\\u202e\n");
+    expect(failed.err).toBe("mprpc-raft: ABORTED: \\x1b[2J\\x9b2J\\u202e\n");
     const reported = await call("Shop.Buy", "{}", "--metadata", "hostile=1");
     expect(reported.out).toContain("\\u001b[2J\\u009b2J\\u202e");
     expect(JSON.parse(reported.out)).toMatchObject({ seen: hostileText });
@@ -197,7 +197,7 @@ message Order {
     expect(await call("Shop.Buy", request, ...flags)).toEqual({
       code: 0,
       out: '{"totalCount":"9007199254740993","seen":"token=a=b","note":"AP8="}\n',
-      err: 'mprpc: metadata: served-by="one"\n',
+      err: 'mprpc-raft: metadata: served-by="one"\n',
     });
     // The request may also use the .proto field names and be read from stdin.
     const piped = await run([shop.address, "shop.v1.Shop/Buy", "-"], '{"account_id":1}');
@@ -234,7 +234,7 @@ message Order {
     expect(await call("Shop.Follow")).toEqual({
       code: 64 + RpcStatus.ABORTED,
       out: '{"totalCount":"1"}\n{"totalCount":"2"}\n',
-      err: "mprpc: ABORTED: no more\n",
+      err: "mprpc-raft: ABORTED: no more\n",
     });
   });
 
@@ -256,9 +256,9 @@ message Order {
       code: 64 + RpcStatus.FAILED_PRECONDITION,
       out: "",
       err:
-        "mprpc: FAILED_PRECONDITION: sold out\n" +
-        'mprpc: detail: shop.v1.OutOfStock {"item":"gone"}\n' +
-        'mprpc: detail: shop.v1.Unheard "AQI="\n',
+        "mprpc-raft: FAILED_PRECONDITION: sold out\n" +
+        'mprpc-raft: detail: shop.v1.OutOfStock {"item":"gone"}\n' +
+        'mprpc-raft: detail: shop.v1.Unheard "AQI="\n',
     });
   });
 
@@ -321,7 +321,7 @@ message Order {
   });
 });
 
-describe.runIf(hasOpenssl)("mprpc call over TLS", () => {
+describe.runIf(hasOpenssl)("mprpc-raft call over TLS", () => {
   it("trusts only the given CA and presents its client certificate", async () => {
     const secure = await start({ tls: pki.mutualTls() });
     const own = ["--cert", pki.alice.certPath, "--key", pki.alice.keyPath];

@@ -19,7 +19,7 @@ async function errorOf(...args: string[]): Promise<string> {
   return err;
 }
 
-describe("mprpc cert", () => {
+describe("mprpc-raft cert", () => {
   let directory = "";
   let configFile = "";
   const read = (...path: string[]): string => readFileSync(join(directory, ...path), "latin1");
@@ -201,7 +201,7 @@ describe("mprpc cert", () => {
 
   it("reports actionable errors", async () => {
     expect(await errorOf("client", directory, "alice")).toContain(
-      `run "mprpc cert init ${directory}"`,
+      `run "npx mprpc-raft cert init ${directory}"`,
     );
     await cert("init", directory);
     expect(await errorOf("init", directory)).toContain("ca.crt already exists");

@@ -12,7 +12,7 @@ describe.each(Object.entries(commands))("mprpc %s", async (name, [load]) => {
     let out = await outputOf(runInTerminal(command, ["--help"]));
     for (const [each] of subcommands)
       out += await outputOf(runInTerminal(command, [each, "--help"]));
-    expect(out).toMatch(new RegExp(`^Usage: mprpc ${name} `));
+    expect(out).toMatch(new RegExp(`^Usage: npx mprpc-raft ${name} `));
     for (const flag of Object.keys(command.flags ?? {})) expect(out).toContain(flag);
     expect(Math.max(...out.split("\n").map((line) => line.length))).toBeLessThanOrEqual(80);
   });
@@ -25,6 +25,6 @@ describe.each(Object.entries(commands))("mprpc %s", async (name, [load]) => {
   it("rejects an unknown flag with a one-line error", async () => {
     const { code, out, err } = await runInTerminal(command, ["--bogus"]);
     expect({ code, out }).toEqual({ code: 2, out: "" });
-    expect(err).toMatch(/^mprpc: .*--bogus.* \(see --help\)\n$/);
+    expect(err).toMatch(/^mprpc-raft: .*--bogus.* \(see --help\)\n$/);
   });
 });

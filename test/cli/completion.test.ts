@@ -7,11 +7,11 @@ import { execute } from "../support/subprocess.js";
 const scriptFor = (shell: string) => outputOf(runInTerminal(command, [shell]));
 
 test.each([
-  ["mprpc doct", "doctor"],
-  ["mprpc backup --st", "--stale"],
-  ["mprpc member rem", "remove"],
-  ["mprpc member remove 1 --fo", "--force"],
-  ["mprpc backup fil", ""],
+  ["mprpc-raft doct", "doctor"],
+  ["mprpc-raft backup --st", "--stale"],
+  ["mprpc-raft member rem", "remove"],
+  ["mprpc-raft member remove 1 --fo", "--force"],
+  ["mprpc-raft backup fil", ""],
 ])("bash completes %s", async (line, completed) => {
   const words = line.split(" ");
   const script = await scriptFor("bash");
@@ -24,14 +24,14 @@ test.runIf(hasTool("fish"))("fish completes a command and its options", async ()
   const script = await scriptFor("fish");
   const complete = (line: string): Promise<{ stdout: string }> =>
     execute("fish", ["--no-config", "-c", `${script}\ncomplete -C "${line}"`]);
-  expect((await complete("mprpc doct")).stdout).toMatch(/^doctor\t/);
-  expect((await complete("mprpc backup --st")).stdout).toMatch(/^--stale/);
+  expect((await complete("mprpc-raft doct")).stdout).toMatch(/^doctor\t/);
+  expect((await complete("mprpc-raft backup --st")).stdout).toMatch(/^--stale/);
 });
 
 test.runIf(hasTool("zsh"))("zsh completes the options of a command", async () => {
   const script = await scriptFor("zsh");
   // Stubs `compadd`, which only works during interactive completion.
-  const typed = `compadd() { print -- "\${(P)2}" }; words=(mprpc backup --st); CURRENT=3; PREFIX=--st`;
+  const typed = `compadd() { print -- "\${(P)2}" }; words=(mprpc-raft backup --st); CURRENT=3; PREFIX=--st`;
   const lines = ["autoload -U compinit; compinit -D", script, typed, "_mprpc"];
   const { stdout } = await execute("zsh", ["-f", "-c", lines.join("\n")]);
   expect(stdout).toContain("--stale");

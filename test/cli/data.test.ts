@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { run } from "../cluster/backup/support.js";
 
-describe("mprpc data argument parsing", () => {
+describe("mprpc-raft data argument parsing", () => {
   test.each([
     "",
     "frob d",
@@ -21,6 +21,6 @@ describe("mprpc data argument parsing", () => {
     const argv = line === "" ? [] : line.split(" ");
     const { code, out, err } = await run(null, argv);
     expect({ code, out }).toEqual({ code: 2, out: "" });
-    expect(err).toMatch(/^mprpc: .+ \(see --help\)\n$/);
+    expect(err).toMatch(/^mprpc-raft: .+ \(see --help\)\n$/);
   });
 });

@@ -1,4 +1,4 @@
-/** Runs `mprpc doctor` against real nodes, so that it diagnoses real errors. */
+/** Runs `mprpc-raft doctor` against real nodes, so that it diagnoses real errors. */
 import { cp, rm } from "node:fs/promises";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, it, vi } from "vitest";
@@ -23,7 +23,7 @@ import { closeAfterTest, startNodes } from "../support/fixtures.js";
 import type { InProcessCluster } from "../support/inProcessCluster.js";
 import { startSecured } from "../support/access.js";
 
-/** Reruns `mprpc doctor` until its output contains all `texts`, and returns the output. */
+/** Reruns `mprpc-raft doctor` until its output contains all `texts`, and returns the output. */
 function expectDiagnosis(
   nodes: readonly Address[],
   texts: readonly string[],

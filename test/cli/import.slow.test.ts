@@ -88,7 +88,7 @@ async function startRestored(file: string) {
 
 const hasEtcd = hasTool("etcd") && hasTool("etcdctl", "version");
 
-describe.skipIf(!hasEtcd)("mprpc import", () => {
+describe.skipIf(!hasEtcd)("mprpc-raft import", () => {
   test("keeps keys, revisions, versions and leases, and never reuses a revision", async () => {
     const etcd = await startEtcd();
     const [lock, unused] = [2n ** 62n + 1n, -5n];
@@ -144,12 +144,12 @@ describe.skipIf(!hasEtcd)("mprpc import", () => {
     });
     expect(busy.code).toBe(1);
     expect(busy.err.split("\n")).toEqual([
-      "mprpc: users or roles were changed during the copy",
-      "mprpc: lease ff was granted during the copy",
-      'mprpc: key "created" was created during the copy',
-      'mprpc: key "deleted" was deleted during the copy',
-      'mprpc: key "modified" was modified during the copy',
-      'mprpc: key "z" was deleted during the copy',
+      "mprpc-raft: users or roles were changed during the copy",
+      "mprpc-raft: lease ff was granted during the copy",
+      'mprpc-raft: key "created" was created during the copy',
+      'mprpc-raft: key "deleted" was deleted during the copy',
+      'mprpc-raft: key "modified" was modified during the copy',
+      'mprpc-raft: key "z" was deleted during the copy',
       expect.stringContaining("lacks 6 changes: stop all writers"),
       "",
     ]);

@@ -56,7 +56,7 @@ describe("put, append, get", () => {
 
   it("report a missing key", async () => {
     const ran = await kv(["get", "x"]);
-    expect(ran).toEqual({ code: 1, out: "", err: "mprpc: key not found\n" });
+    expect(ran).toEqual({ code: 1, out: "", err: "mprpc-raft: key not found\n" });
   });
 
   it("read a value from standard input", async () => {
@@ -67,7 +67,7 @@ describe("put, append, get", () => {
     expect((await kv(["put", "--hex", "78", "-"], "zz")).code).toBe(2);
     const endless = await kv(["put", "x", "-"], "x".repeat(17 * 1024 * 1024));
     expect(endless).toMatchObject({ code: 1 });
-    expect(endless.err).toMatch(/^mprpc: standard input exceeds .*\n$/);
+    expect(endless.err).toMatch(/^mprpc-raft: standard input exceeds .*\n$/);
   });
 
   it.each([
@@ -104,7 +104,7 @@ describe("a failure", () => {
     const ran = await kv(["put", "x", "1", "--timeout", "100"]);
     expect(ran).toMatchObject({ code: 1, out: "" });
     expect(ran.err).toMatch(
-      /^mprpc: no node reachable before the deadline: the put was not applied; .*connection refused\n$/,
+      /^mprpc-raft: no node reachable before the deadline: the put was not applied; .*connection refused\n$/,
     );
   });
 
@@ -113,8 +113,10 @@ describe("a failure", () => {
     const [interactive, scripted] = await Promise.all(
       [true, false].map((stderrIsTty) => runInTerminal(kvCommand({}), args, { stderrIsTty })),
     );
-    const failure = "mprpc: no node reachable .*ECONNREFUSED.*\n$";
-    expect(interactive!.err).toMatch(new RegExp(`^mprpc: .*ECONNREFUSED.*; retrying\n${failure}`));
+    const failure = "mprpc-raft: no node reachable .*ECONNREFUSED.*\n$";
+    expect(interactive!.err).toMatch(
+      new RegExp(`^mprpc-raft: .*ECONNREFUSED.*; retrying\n${failure}`),
+    );
     expect(scripted!.err).toMatch(new RegExp(`^${failure}`));
   });
 

@@ -12,7 +12,7 @@ import { shareTempDir } from "../support/tempDir.js";
 import { InProcessCluster } from "../support/inProcessCluster.js";
 import { Subprocess } from "../support/subprocess.js";
 
-/** Tests `mprpc kv` against a real node. */
+/** Tests `mprpc-raft kv` against a real node. */
 
 let cluster: InProcessCluster;
 let clerk: Clerk;
@@ -39,7 +39,7 @@ async function jsonOf(args: readonly string[], stdin = ""): Promise<unknown[]> {
     .map((line) => JSON.parse(line) as unknown);
 }
 
-/** Runs `mprpc kv` as a subprocess, to test signals and exit codes. */
+/** Runs `mprpc-raft kv` as a subprocess, to test signals and exit codes. */
 function spawnKv(args: readonly string[]): Subprocess {
   const options: SpawnOptions = {
     env: { ...process.env, ...env },
@@ -145,7 +145,7 @@ describe("txn", () => {
     expect(rejected).toEqual({
       code: 1,
       out: "",
-      err: "mprpc: transaction condition not met\n",
+      err: "mprpc-raft: transaction condition not met\n",
     });
     await clerk.put("txn/a", "1");
     await writeFile(path.join(directory, "swap.json"), swap);
@@ -240,7 +240,11 @@ describe("lock, elect and lease", () => {
     await first.prints("runs with locks/job/");
     expect(await clerk.tryLock("job")).toBeUndefined();
     const busy = await kv(["lock", "job", "--try", "--", "true"]);
-    expect(busy).toEqual({ code: 1, out: "", err: "mprpc: the lock is held by another client\n" });
+    expect(busy).toEqual({
+      code: 1,
+      out: "",
+      err: "mprpc-raft: the lock is held by another client\n",
+    });
     const late = await kv(["lock", "job", "--timeout", "3000", "--", "true"]);
     expect(late).toEqual(busy);
     const second = spawnKv(["lock", "job", "--", "echo", "my turn"]);
@@ -272,7 +276,10 @@ describe("lock, elect and lease", () => {
 
     const lock = await app.lock("mig");
     const busy = await kv(["lock", "mig", ...inApp, "--try", "--", "true"]);
-    expect(busy).toMatchObject({ code: 1, err: "mprpc: the lock is held by another client\n" });
+    expect(busy).toMatchObject({
+      code: 1,
+      err: "mprpc-raft: the lock is held by another client\n",
+    });
     await lock.release();
 
     const running = spawnKv(["elect", "boss", "me", ...inApp, "--json"]);
@@ -297,7 +304,7 @@ describe("lock, elect and lease", () => {
   it("an empty --namespace selects a lock with a slash in its name", async () => {
     const lock = await clerk.lock("jobs/nightly");
     const ran = await kv(["lock", "jobs/nightly", "--namespace", "", "--try", "--", "true"]);
-    expect(ran).toMatchObject({ code: 1, err: "mprpc: the lock is held by another client\n" });
+    expect(ran).toMatchObject({ code: 1, err: "mprpc-raft: the lock is held by another client\n" });
     await lock.release();
   });
 

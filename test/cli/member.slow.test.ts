@@ -16,7 +16,7 @@ import {
   type TestTerminal,
 } from "../support/terminal.js";
 
-/** Runs `mprpc member` against `cluster`, with the node on port 29016 as the configured address. */
+/** Runs `mprpc-raft member` against `cluster`, with the node on port 29016 as the configured address. */
 const run = (...args: Parameters<typeof start>): Promise<CommandResult> =>
   args[0].wait(start(...args));
 
@@ -81,7 +81,7 @@ id  role     address     reachable  lag
     const cluster = threeNodes();
     cluster.brokenLinks = [[1, 2]];
     expect((await run(cluster, ["list"])).out).toContain(
-      '3 of 3 voters are reachable, but some cannot reach each other (see "mprpc doctor"): the cluster tolerates no failure.\n',
+      '3 of 3 voters are reachable, but some cannot reach each other (see "npx mprpc-raft doctor"): the cluster tolerates no failure.\n',
     );
     expect((await run(cluster, ["remove", "0"], { answers: ["n"] })).out).toContain(
       "The cluster tolerates no failure now, and has no connected quorum afterwards.",
@@ -107,7 +107,7 @@ describe("a membership change", () => {
     expect(code).toBe(0);
     expect(out).toBe(`The cluster tolerates 1 failure now, and 1 afterwards.
 Node 3 was added to the cluster. To start it, run on the new machine:
-  mprpc server --join node:29016,node:29017,node:29018 --listen node:4 --data-dir DIR --cluster-key FILE
+  npx mprpc-raft server --join node:29016,node:29017,node:29018 --listen node:4 --data-dir DIR --cluster-key FILE
 For an embedded node, start the application at node:4 with an empty dataDir instead.
 `);
   });
@@ -140,15 +140,15 @@ For an embedded node, start the application at node:4 with an empty dataDir inst
     const text = "node 7 is not a member";
     cluster.rejection = { status: RpcStatus.NOT_FOUND, text, sent: true };
     const { code, err } = await run(cluster, ["promote", "7"]);
-    expect({ code, err }).toEqual({ code: 1, err: `mprpc: request rejected: ${text}\n` });
+    expect({ code, err }).toEqual({ code: 1, err: `mprpc-raft: request rejected: ${text}\n` });
   });
 
   it("prints no fault tolerance for an unknown node", async () => {
     const { code, err, out } = await run(threeNodes(), ["remove", "7", "--yes"]);
-    const text = 'node 7 is not a member of the cluster: see "mprpc member list"';
+    const text = 'node 7 is not a member of the cluster: see "npx mprpc-raft member list"';
     expect({ code, err, out }).toEqual({
       code: 1,
-      err: `mprpc: request rejected: ${text}\n`,
+      err: `mprpc-raft: request rejected: ${text}\n`,
       out: "",
     });
   });
@@ -222,7 +222,7 @@ describe("a removal", () => {
     await cluster.stop(down);
     const out = await member("remove", `${removed}`, "--yes");
     expect(out).toContain(`not confirmed by node ${down}.`);
-    expect(out).toContain(`mprpc cert revoke DIR ${certificateId}`);
+    expect(out).toContain(`npx mprpc-raft cert revoke DIR ${certificateId}`);
     expect(out).not.toContain("cluster key");
     expect([...readRevocationList(env.KV_CERTS)]).toEqual([certificateId]);
     for (const id of [leader, (leader + 3) % 4])

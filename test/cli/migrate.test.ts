@@ -4,7 +4,7 @@ import { command } from "../../cli/migrate.js";
 import { startTestCluster, type TestCluster } from "../../embed/testing/index.js";
 import { runInTerminal, type CommandResult } from "../support/terminal.js";
 
-/** `mprpc migrate copy` between two nodes. test/system/interop/migration.interop.ts uses C++ nodes. */
+/** `mprpc-raft migrate copy` between two nodes. test/system/interop/migration.interop.ts uses C++ nodes. */
 
 let source: TestCluster;
 let target: TestCluster;

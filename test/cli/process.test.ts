@@ -4,7 +4,7 @@ import { mprpcScript } from "../support/processCluster.js";
 import { InProcessCluster } from "../support/inProcessCluster.js";
 import { Subprocess } from "../support/subprocess.js";
 
-describe("mprpc kv as a process", () => {
+describe("mprpc-raft kv as a process", () => {
   let cluster: InProcessCluster;
 
   beforeAll(async () => (cluster = await InProcessCluster.start(1)));

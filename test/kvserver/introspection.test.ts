@@ -2,7 +2,7 @@ import { expect, it } from "vitest";
 import { Health_Stub, Reflection_Stub, ServingStatus } from "../../rpc/services/index.js";
 import { startNodes } from "../support/fixtures.js";
 
-/** The health and reflection services of a node, for load balancers and `mprpc call`. */
+/** The health and reflection services of a node, for load balancers and `mprpc-raft call`. */
 
 it("a node reports its health until it stops, and exposes its schema through reflection", async () => {
   const cluster = await startNodes(1);

@@ -11,7 +11,7 @@ describe.each([
 ] as const)("a %s request", (name, idField) => {
   const codec = kvServerRpcMethods[name].request;
 
-  test("has the same bytes as with mprpc gen, and a numeric RequestId", () => {
+  test("has the same bytes as with mprpc-raft gen, and a numeric RequestId", () => {
     const fields = {
       Key: fc.uint8Array(),
       ClientId: fc.uint8Array(),

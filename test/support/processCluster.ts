@@ -27,7 +27,7 @@ function packageRoot(from: string): string {
 
 export const root = packageRoot(path.dirname(fileURLToPath(import.meta.url)));
 export const mainScript = path.join(root, "dist/kvserver/main.js");
-/** Entry point of the `mprpc` CLI. */
+/** Entry point of the `mprpc-raft` CLI. */
 export const mprpcScript = path.join(root, "dist/cli/main.js");
 
 /**
@@ -166,7 +166,7 @@ export class ProcessCluster {
     return path.join(this.dir, "certs", name);
   }
 
-  /** Runs a subcommand of `mprpc cert` on `certs()`. */
+  /** Runs a subcommand of `mprpc-raft cert` on `certs()`. */
   async runCert(subcommand: string, ...args: readonly string[]): Promise<void> {
     const { code, err } = await runInTerminal(cert, [subcommand, this.certs(), ...args]);
     if (code !== 0 || err !== "") throw new Error(`cert ${subcommand} exited with ${code}: ${err}`);

@@ -12,7 +12,8 @@ import { guessDataDirectory, describeLogLocation } from "./disks.js";
 import { getQuorum, type BrokenLink, type Reachability } from "./reachability.js";
 
 const maxListedLinks = 4;
-const cppWarning = 'a restart erases the data of a C++ node (see "mprpc docs migrating-from-cpp")';
+const cppWarning =
+  'a restart erases the data of a C++ node (see "npx mprpc-raft docs migrating-from-cpp")';
 
 export function availabilityFindings(
   reachability: Reachability,
@@ -122,7 +123,7 @@ function describeNoLeader(
       ...finding,
       why: `no data on ${formatNodes(joining)}. An uninitialized node does not vote until it has caught up with a leader, and the remaining voters can't form a quorum of ${quorum}`,
       remedy:
-        'Start the voters that have data, and check that each node uses its own data directory. A rebuilt node keeps its old data in node*.broken-*; if that is lost too, see "mprpc docs backup recovering-from-quorum-loss". Do not delete any data directory',
+        'Start the voters that have data, and check that each node uses its own data directory. A rebuilt node keeps its old data in node*.broken-*; if that is lost too, see "npx mprpc-raft docs backup recovering-from-quorum-loss". Do not delete any data directory',
     };
   if (reachability.getFaultTolerance(voters).max < 0)
     return {
@@ -179,7 +180,7 @@ function describeSilentNode(
     advice,
     isEmbedded
       ? `If the application has exited, or its node has stopped with an "error" event, check the application's log, then restart it`
-      : 'If the process has exited, check its exit code and last log line (see "mprpc docs cluster exit-codes"), then restart it',
+      : 'If the process has exited, check its exit code and last log line (see "npx mprpc-raft docs cluster exit-codes"), then restart it',
   ];
   const directory = isEmbedded ? null : guessDataDirectory(node, reports);
   if (directory !== null)
@@ -189,8 +190,8 @@ function describeSilentNode(
   if (isConfirmed && hasLeader)
     steps.push(
       isEmbedded
-        ? `If the instance is permanently lost, start one at the same address with an empty dataDir, or run "mprpc member remove ${node}"`
-        : 'If only its data is lost, see "mprpc docs cluster rebuilding-a-node". If the machine is permanently lost, replace the node (see "mprpc docs members replacing-a-node")',
+        ? `If the instance is permanently lost, start one at the same address with an empty dataDir, or run "npx mprpc-raft member remove ${node}"`
+        : 'If only its data is lost, see "npx mprpc-raft docs cluster rebuilding-a-node". If the machine is permanently lost, replace the node (see "npx mprpc-raft docs members replacing-a-node")',
     );
   return { ...down, remedy: steps.join(". ") };
 }

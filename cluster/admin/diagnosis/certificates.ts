@@ -4,13 +4,14 @@ import type { Finding, Severity } from "../apiTypes.js";
 const dayMs = 24 * 3600 * 1000;
 
 /** Operator instructions for rotating the cluster's CA. */
-export const caRotationAdvice = 'Rotate the CA by following the three steps in "mprpc cert --help"';
+export const caRotationAdvice =
+  'Rotate the CA by following the three steps in "npx mprpc-raft cert --help"';
 
 /** Returns operator instructions for renewing a node's certificate. */
 export function getRenewalAdvice(node: number, isEmbedded: boolean): string {
   if (isEmbedded)
-    return `Run "mprpc cert node DIR --new NAME", where DIR contains ca.key and NAME is the name with which the certificate of node ${node} was issued. Copy DIR/NAME to the "certs" directory of that instance. No restart is required`;
-  return `Run "mprpc cert node DIR -f NODES -i ${node}", where DIR contains ca.key and NODES is the config file. Copy DIR/node${node} to that node. No restart is required`;
+    return `Run "npx mprpc-raft cert node DIR --new NAME", where DIR contains ca.key and NAME is the name with which the certificate of node ${node} was issued. Copy DIR/NAME to the "certs" directory of that instance. No restart is required`;
+  return `Run "npx mprpc-raft cert node DIR -f NODES -i ${node}", where DIR contains ca.key and NODES is the config file. Copy DIR/node${node} to that node. No restart is required`;
 }
 
 /** Reports an expired certificate that was detected through connection errors. */

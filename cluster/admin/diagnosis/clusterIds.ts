@@ -9,15 +9,15 @@ import type { ProblemReason } from "../../../proto/problem.js";
 /** Remedies by `StatusReply.waitingReason`; see cluster/identity/bootstrap.ts. */
 const waitingRemedies: Partial<Record<ProblemReason, string>> = {
   configMismatch: sameConfigAdvice,
-  duplicateCertificate: 'Give each node its own directory from "mprpc cert node"',
+  duplicateCertificate: 'Give each node its own directory from "npx mprpc-raft cert node"',
   notMember:
     'Stop the node, and start it with "--join HOST:PORT" instead of "-i", and with a new certificate if the cluster uses TLS. An embedded node joins by itself once it reaches the leader',
   awaitingFounders:
     "Start all of the initial members, and resolve any connection errors between them",
-  migrating: 'Finish the migration on all nodes (see "mprpc docs migrating-from-cpp")',
+  migrating: 'Finish the migration on all nodes (see "npx mprpc-raft docs migrating-from-cpp")',
 };
 const admissionRemedy =
-  'The leader admits an empty node that has the address and the certificate shown by "mprpc member list", so the other members must be running and have a leader. Check the clusterId setting too, if there is one';
+  'The leader admits an empty node that has the address and the certificate shown by "npx mprpc-raft member list", so the other members must be running and have a leader. Check the clusterId setting too, if there is one';
 
 /**
  * Groups the nodes by cluster ID, largest group first. The ID of a node that did not respond may be known from the

@@ -30,7 +30,7 @@ const causes: readonly ConnectionCause[] = [
     advice:
       "Check that --secret-file (or KV_SECRET) has the cluster's secret, or use --certs if the cluster has certificates",
     peerAdvice:
-      'Use the same secret on all nodes. During a rotation, every node must accept the first secret of every other node (see "mprpc docs security rotating-the-secret")',
+      'Use the same secret on all nodes. During a rotation, every node must accept the first secret of every other node (see "npx mprpc-raft docs security rotating-the-secret")',
   },
   {
     reasons: ["wrongApplication"],
@@ -42,25 +42,25 @@ const causes: readonly ConnectionCause[] = [
     reasons: ["CERT_HAS_EXPIRED", "CERT_NOT_YET_VALID"],
     isRejection: true,
     advice:
-      'Compare the system clocks ("date -u"): clock skew can make a valid certificate look expired or not yet valid. If the clocks are correct, renew the certificate ("mprpc cert --help")',
+      'Compare the system clocks ("date -u"): clock skew can make a valid certificate look expired or not yet valid. If the clocks are correct, renew the certificate ("npx mprpc-raft cert --help")',
   },
   {
     reasons: ["badRevocationList"],
     isRejection: true,
     advice:
-      'Make revoked.txt readable, with one certificate ID per line (see "mprpc docs members after-a-removal")',
+      'Make revoked.txt readable, with one certificate ID per line (see "npx mprpc-raft docs members after-a-removal")',
   },
   {
     reasons: ["revoked"],
     isRejection: true,
     advice:
-      'Check "mprpc member list". If the node is not listed, it was removed: stop it, and delete its address from the clients. If it is listed, it has the wrong certificate, or its ID is in revoked.txt by mistake',
+      'Check "npx mprpc-raft member list". If the node is not listed, it was removed: stop it, and delete its address from the clients. If it is listed, it has the wrong certificate, or its ID is in revoked.txt by mistake',
   },
   {
     reasons: ["wrongCertificate"],
     isRejection: true,
     advice:
-      'Start the node with its registered certificate (see "mprpc member list"). If that certificate is lost, replace the node (see "mprpc docs members replacing-a-node")',
+      'Start the node with its registered certificate (see "npx mprpc-raft member list"). If that certificate is lost, replace the node (see "npx mprpc-raft docs members replacing-a-node")',
   },
   {
     reasons: ["wrongMemberKey"],
@@ -89,7 +89,7 @@ const causes: readonly ConnectionCause[] = [
     advice:
       "Check that --certs (or KV_CERTS) points to a directory containing this cluster's ca.crt, or use --secret-file if the cluster has a shared secret",
     peerAdvice:
-      'Check that each node has its own certificate, and that all are issued by the same CA ("mprpc cert --help")',
+      'Check that each node has its own certificate, and that all are issued by the same CA ("npx mprpc-raft cert --help")',
   },
   {
     reasons: ["tlsRequired"],
@@ -108,7 +108,7 @@ const causes: readonly ConnectionCause[] = [
   {
     reasons: ["versionMismatch"],
     isRejection: true,
-    advice: 'Upgrade the node that runs the older software (see "mprpc docs upgrading")',
+    advice: 'Upgrade the node that runs the older software (see "npx mprpc-raft docs upgrading")',
   },
   {
     reasons: ["wrongClusterKey"],

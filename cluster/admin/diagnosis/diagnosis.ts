@@ -40,7 +40,7 @@ const uncertainFindings = new Set(["links-broken", "node-cut-off", "node-behind"
 const severities: readonly Severity[] = ["critical", "warning", "notice", "ok"];
 
 /**
- * Diagnoses a cluster's problems, with causes and remedies, for the admin UI, `mprpc doctor` and the alerts.
+ * Diagnoses a cluster's problems, with causes and remedies, for the admin UI, `mprpc-raft doctor` and the alerts.
  * The only input is each node's status, which must include the results of probing its peers.
  *
  * - critical: clients are affected now.
@@ -153,7 +153,7 @@ function permissionFindings(reports: readonly NodeStatusReply[]): Finding[] {
         ? "The other nodes accept this client's credentials, so check the system clock and ca.crt on the nodes that reject them"
         : hasUsers
           ? "Authenticate as a user with read permission for all keys (--login or --certs)"
-          : 'Pass --certs with a directory from "mprpc cert client"',
+          : 'Pass --certs with a directory from "npx mprpc-raft cert client"',
     },
   ];
 }
@@ -268,7 +268,7 @@ function dataFindings(reports: readonly NodeStatusReply[]): Finding[] {
         ? `Storage is full (${usage}): writes are rejected`
         : `Storage is nearly full (${usage})`,
       why: `at the limit (${lowMemoryNode !== null ? `what fits in the memory of node ${lowMemoryNode}` : "maxDataBytes"}), the cluster rejects writes that add data. Reads and deletes still work`,
-      remedy: `Delete keys, or ${lowMemoryNode !== null ? "give that node more memory" : "raise maxDataBytes on every node"} (see "mprpc docs cluster storage-quota")`,
+      remedy: `Delete keys, or ${lowMemoryNode !== null ? "give that node more memory" : "raise maxDataBytes on every node"} (see "npx mprpc-raft docs cluster storage-quota")`,
     });
   }
   findings.push(...historyFindings(leader?.status), ...divergenceFindings(reports));
@@ -298,7 +298,7 @@ function divergenceFindings(reports: readonly NodeStatusReply[]): Finding[] {
       : "no majority agrees, so the correct state is unknown, and all nodes keep running";
     const repair = isMinority
       ? `Then move the dataDir of node ${names} away and restart it, so that it copies the state from its peers`
-      : 'Then start any stopped nodes. If there is still no majority, back up the node with the correct state, and restore the cluster from it (see "mprpc docs backup restoring-a-backup")';
+      : 'Then start any stopped nodes. If there is still no majority, back up the node with the correct state, and restore the cluster from it (see "npx mprpc-raft docs backup restoring-a-backup")';
     return [
       {
         ...finding,
@@ -315,7 +315,7 @@ function divergenceFindings(reports: readonly NodeStatusReply[]): Finding[] {
         : "no majority agrees, so the correct state is unknown. No data was modified",
       remedy: isMinority
         ? "The node will rebuild its state from its peers automatically. If this recurs, run a memory test on the host"
-        : 'Start any stopped nodes: divergent nodes are rebuilt automatically once a majority agrees. If all nodes are running, compare their data manually (see "mprpc docs cluster replica-divergence")',
+        : 'Start any stopped nodes: divergent nodes are rebuilt automatically once a majority agrees. If all nodes are running, compare their data manually (see "npx mprpc-raft docs cluster replica-divergence")',
     },
   ];
 }

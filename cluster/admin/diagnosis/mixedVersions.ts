@@ -23,7 +23,7 @@ export function versionFindings(reports: readonly NodeStatusReply[]): Finding[] 
       what: "Nodes are running different software versions",
       why: `${groups.join("; ")}. This is expected only during a rolling upgrade: new features stay disabled until all nodes support them`,
       remedy:
-        'Upgrade the remaining nodes one at a time (see "mprpc docs cluster upgrading-a-cluster")',
+        'Upgrade the remaining nodes one at a time (see "npx mprpc-raft docs cluster upgrading-a-cluster")',
     },
   ];
 }

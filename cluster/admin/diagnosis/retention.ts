@@ -14,7 +14,7 @@ export function historyFindings(leader: ServerStatus | undefined): Finding[] {
       severity: "warning",
       what: `The history reaches back ${formatDuration(historyMs)} instead of ${formatDuration(maxHistoryMs)}`,
       why: `it has reached ${lacksSpace ? "what the data leaves of the storage quota" : "its size limit"}, ${formatBytes(historyLimitBytes)}. Paginated reads and watches that lag further behind fail as compacted`,
-      remedy: `${lacksSpace ? "Delete keys, or give the nodes more memory and a higher maxDataBytes" : 'Raise the limit with "mprpc history --max-bytes SIZE"'}. If clients need less history, lower the time with "mprpc history --max-age TIME"`,
+      remedy: `${lacksSpace ? "Delete keys, or give the nodes more memory and a higher maxDataBytes" : 'Raise the limit with "npx mprpc-raft history --max-bytes SIZE"'}. If clients need less history, lower the time with "npx mprpc-raft history --max-age TIME"`,
     },
   ];
 }

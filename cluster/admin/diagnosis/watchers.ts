@@ -10,7 +10,7 @@ export function watcherFindings({ id, status: { load } }: NodeStatusReply): Find
   const port = peer.slice(peer.lastIndexOf(":") + 1);
   const locate =
     peer === ""
-      ? 'Run "mprpc doctor" as an administrator to see the client address'
+      ? 'Run "npx mprpc-raft doctor" as an administrator to see the client address'
       : `To find the process, run "ss -tnp sport = :${port}" on ${getPeerHost(peer)}`;
   return [
     {

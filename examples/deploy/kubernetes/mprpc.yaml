@@ -73,7 +73,7 @@ spec:
                 first=mprpc-0.$domain:29016,mprpc-1.$domain:29016,mprpc-2.$domain:29016
                 set -- --join "$first" --listen "$POD_NAME.$domain:29016"
               fi
-              exec mprpc server "$@" --data-dir /data --certs /data/certs
+              exec mprpc-raft server "$@" --data-dir /data --certs /data/certs
           env:
             - name: POD_NAME
               valueFrom:

@@ -70,7 +70,7 @@ export class AuthService extends Auth {
       const user = document.users.find(({ name }) => name === root);
       if (user?.roles.includes(root) === true)
         return { set_role: { ...findRole(document, root)!, admin: true } };
-      // Authentication may already be enabled by an admin created with `mprpc user`.
+      // Authentication may already be enabled by an admin created with `mprpc-raft user`.
       if (isEnabled(document)) return null;
       throw etcdError(user === undefined ? "noRootUser" : "noRootRole");
     });

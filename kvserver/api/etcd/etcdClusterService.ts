@@ -51,7 +51,7 @@ export class ClusterService extends Cluster {
     return this.#toResponse(list ?? { members });
   }
 
-  /** Registers a new member. The node itself then joins with `mprpc server --join`. */
+  /** Registers a new member. The node itself then joins with `mprpc-raft server --join`. */
   override async MemberAdd(
     { peerURLs, isLearner }: pb.MemberAddRequest,
     controller: MprpcController,

@@ -162,7 +162,7 @@ export class MaintenanceService extends Maintenance {
   }
 
   override Downgrade(): never {
-    throw unsupported('Downgrade; see "mprpc docs upgrading"');
+    throw unsupported('Downgrade; see "npx mprpc-raft docs upgrading"');
   }
 }
 

@@ -55,7 +55,7 @@ export class OpApplier {
    * - An Append replaces the value.
    *
    * The result may still differ from the C++ leader's state, because that leader executes Gets out of log order and may
-   * have started from a diverged follower's state. `mprpc migrate check` detects such differences.
+   * have started from a diverged follower's state. `mprpc-raft migrate check` detects such differences.
    */
   #applyLikeCppLeader(op: Op): PackedOutcome {
     const { operation, clientId, requestId } = op;

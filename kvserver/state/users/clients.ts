@@ -9,7 +9,7 @@ import { unrestrictedUser, createDeniedUser, type User, type Users } from "./use
 
 export type ClientOptions = Pick<KvOptions, "v1User" | "allowAnonymous">;
 
-const help = 'see "mprpc docs security"';
+const help = 'see "npx mprpc-raft docs security"';
 const unauthenticated = createDeniedUser(
   "unauthenticated",
   `authentication required: log in, or connect with a client certificate (${help})`,

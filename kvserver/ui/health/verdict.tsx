@@ -87,7 +87,7 @@ function Disconnected({ live: { overview, receivedMs } }: { readonly live: Live 
     <Banner severity="critical" headline={headline}>
       <p>
         The data below is stale. Open the admin UI of another node
-        {listOtherHosts(overview)}, or run <code>mprpc doctor</code>.
+        {listOtherHosts(overview)}, or run <code>npx mprpc-raft doctor</code>.
       </p>
     </Banner>
   );

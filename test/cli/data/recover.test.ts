@@ -1,4 +1,4 @@
-/** Runs `mprpc data recover`, which creates a new cluster after a permanent loss of quorum. */
+/** Runs `mprpc-raft data recover`, which creates a new cluster after a permanent loss of quorum. */
 import { cp, readdir, rename, truncate } from "node:fs/promises";
 import path from "node:path";
 import { beforeAll, describe, expect, test } from "vitest";

@@ -121,7 +121,7 @@ describe("the launcher", () => {
     cluster.when("Ctrl-C", () => cluster.signals.emit("SIGINT"));
     await cluster.run();
     expect(cluster.lines.slice(5, 9)).toEqual([
-      'The nodes belong to different clusters: run "mprpc doctor"',
+      'The nodes belong to different clusters: run "npx mprpc-raft doctor"',
       "  node 0  cluster a",
       "  node 1  cluster b",
       "  node 2  a leader",
@@ -155,7 +155,7 @@ describe("the launcher", () => {
 
   test("keeps running after a node is removed from the cluster", async () => {
     const cluster = new FakeNodes("run", "run", "removed");
-    const removed = 'Node 2 was removed from the cluster; see "mprpc member list"';
+    const removed = 'Node 2 was removed from the cluster; see "npx mprpc-raft member list"';
     // These lines may come in any order.
     for (const [line, other] of [
       ["Press Ctrl-C to stop the nodes", removed],

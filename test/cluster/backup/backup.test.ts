@@ -186,7 +186,7 @@ describe("export", () => {
       const outcome = await run(disk, ["export", directory, file], interruptedAt(polls));
       wasWhole = outcome.code === 0;
       if (wasWhole) break;
-      expect(outcome).toMatchObject({ code: 130, out: "", err: "mprpc: interrupted\n" });
+      expect(outcome).toMatchObject({ code: 130, out: "", err: "mprpc-raft: interrupted\n" });
       expect(disk.paths()).toEqual(before);
     }
     expect(disk.paths()).toContain(file);

@@ -1,4 +1,4 @@
-/** The identity and first revision of a restored or recovered cluster, and how `mprpc data` treats its directory. */
+/** The identity and first revision of a restored or recovered cluster, and how `mprpc-raft data` treats its directory. */
 import { readFile, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { describe, expect, test } from "vitest";
@@ -102,7 +102,7 @@ async function createDirectory(): Promise<{
   return { directory, clusterId, file: getMemberFilePath(directory) };
 }
 
-describe("mprpc data", () => {
+describe("mprpc-raft data", () => {
   test("shows the cluster ID, and neither prints nor exports a secret", async () => {
     const { directory, clusterId, file } = await createDirectory();
     const { key, members } = (await readMemberFile(nodeFs, file))!;

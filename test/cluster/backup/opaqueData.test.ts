@@ -101,7 +101,10 @@ test("export and restore copy the state unchanged, and the store rejects the res
   const directory = await createDirectory(state);
   const [file, nodes, dataDir] = [`${directory}.backup`, `${directory}.conf`, tempDir()];
   const rejected = await data("export", directory, file, "--through-log");
-  expect(rejected).toMatchObject({ code: 1, err: expect.stringContaining('"mprpc backup"') });
+  expect(rejected).toMatchObject({
+    code: 1,
+    err: expect.stringContaining('"npx mprpc-raft backup"'),
+  });
   await expect(readFile(file)).rejects.toThrow("ENOENT");
   const { out, err } = await data("export", directory, file);
   expect(out).toContain('state machine "letters" after 1 commands');

@@ -82,7 +82,7 @@ export interface CommandOverrides extends Partial<TestTerminal> {
   readonly now?: () => number;
 }
 
-/** Runs `mprpc data`. */
+/** Runs `mprpc-raft data`. */
 export function run(
   disk: MemoryDisk | null,
   argv: readonly string[],

@@ -52,7 +52,7 @@ describe("without certificates, a node", () => {
 
   test.each(["10.0.0.2", "0.0.0.0", "::"])("does not listen on %s", async (host) => {
     await expect(create(host).security.address()).rejects.toThrow(
-      `nodes.conf:2: node 0 would listen on ${host} without encryption: anyone on that network could read and modify all data. Give all nodes the same secret (see "mprpc docs security a-shared-secret"), create certificates with "mprpc cert init"`,
+      `nodes.conf:2: node 0 would listen on ${host} without encryption: anyone on that network could read and modify all data. Give all nodes the same secret (see "npx mprpc-raft docs security a-shared-secret"), create certificates with "npx mprpc-raft cert init"`,
     );
   });
 

@@ -46,7 +46,7 @@ function newDataDir(): string {
   return path.join(dir, `data${directories++}`);
 }
 
-/** Runs `mprpc server`, expects it to fail, and removes the signal handlers that it registered. */
+/** Runs `mprpc-raft server`, expects it to fail, and removes the signal handlers that it registered. */
 async function failToStart(line: string, dataDir: string): Promise<string> {
   const signals = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
   const before = new Set(signals.flatMap((signal) => process.listeners(signal)));

@@ -293,7 +293,7 @@ test("revisions may be larger than 32 bits", () => {
   expect(list.at(bytes("key"), first)).toBeUndefined();
 });
 
-test("changes are found after a revision jump, as caused by `mprpc data recover`", () => {
+test("changes are found after a revision jump, as caused by `mprpc-raft data recover`", () => {
   const old = new SkipList();
   old.enableRevisions();
   const write = (list: SkipList, text: string): number => {

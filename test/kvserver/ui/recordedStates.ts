@@ -95,7 +95,7 @@ const incidents: Readonly<Record<string, (nowMs: number) => Incident>> = {
           what: "The certificate of node 2 has expired",
           why: "with an expired certificate, neither clients nor the other nodes can connect to the node",
           remedy:
-            'Run "mprpc cert node DIR -f NODES -i 2", where DIR contains ca.key and NODES is the config file. Copy DIR/node2 to that node. No restart is required',
+            'Run "npx mprpc-raft cert node DIR -f NODES -i 2", where DIR contains ca.key and NODES is the config file. Copy DIR/node2 to that node. No restart is required',
         },
       ],
     ),
@@ -119,7 +119,7 @@ const incidents: Readonly<Record<string, (nowMs: number) => Incident>> = {
         atMs: nowMs + 3 * dayMs,
         why: "node certificates are valid for one year, CA certificates for ten",
         remedy:
-          'Run "mprpc cert node DIR -f NODES -i 0", where DIR contains ca.key and NODES is the config file. Copy DIR/node0 to that node. No restart is required',
+          'Run "npx mprpc-raft cert node DIR -f NODES -i 0", where DIR contains ca.key and NODES is the config file. Copy DIR/node0 to that node. No restart is required',
       },
     ],
   }),
@@ -136,7 +136,7 @@ const incidents: Readonly<Record<string, (nowMs: number) => Incident>> = {
           what: "The user import is flooding the cluster",
           why: "it sends 48,200 requests and 11.8 MiB per second, 97% of all requests, and node 0 is at 99% event-loop utilization. This delays other clients",
           remedy:
-            'Stop the client. To find its process, run "ss -tnp sport = :52144" on 10.0.7.31. Alternatively, rate-limit the user: "mprpc user set import --requests N"',
+            'Stop the client. To find its process, run "ss -tnp sport = :52144" on 10.0.7.31. Alternatively, rate-limit the user: "npx mprpc-raft user set import --requests N"',
         },
       ],
     ),
@@ -156,7 +156,7 @@ const incidents: Readonly<Record<string, (nowMs: number) => Incident>> = {
         node,
         what: `Node ${node} is not responding`,
         why: "the request timed out",
-        remedy: `Start it again. If its process has exited, the last line of its log and its exit code say why (docs/guides/cluster.md, "Exit codes"). If its machine is lost: "mprpc member replace ${node} HOST:PORT"`,
+        remedy: `Start it again. If its process has exited, the last line of its log and its exit code say why (docs/guides/cluster.md, "Exit codes"). If its machine is lost: "npx mprpc-raft member replace ${node} HOST:PORT"`,
       })),
     ),
     nodes: { 3: { ...gone, lagEntries: 90_113 }, 4: { ...gone, lagEntries: 20_480 } },

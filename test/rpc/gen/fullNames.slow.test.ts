@@ -54,6 +54,6 @@ test("without full names, the second version is rejected", async () => {
   offer(provider, await generated("v1"), "v1");
   const second = await generated("v2");
   expect(() => offer(provider, second, "v2")).toThrow(
-    'shop.v2.Users and shop.v1.Users both use the wire name Users: generate one of them with "mprpc gen --full-names"',
+    'shop.v2.Users and shop.v1.Users both use the wire name Users: generate one of them with "npx mprpc-raft gen --full-names"',
   );
 });

@@ -87,7 +87,7 @@ beforeAll(async () => {
 
 const everythingCodec = () => generated["everything_v1_EverythingCodec"] as Codec<object>;
 
-describe("mprpc gen", () => {
+describe("mprpc-raft gen", () => {
   test("codecs for every kind of field agree with protobufjs", () => {
     const root = new protobuf.Root();
     root.resolvePath = (_origin, target) =>

@@ -114,7 +114,7 @@ describe("imports", () => {
 });
 
 test("a service's schema lists each file under one name, however it is imported", async () => {
-  // As with `mprpc gen *.proto`, the imported file comes first.
+  // As with `mprpc-raft gen *.proto`, the imported file comes first.
   const files = ["base.proto", "left.proto", "sub/right.proto"].map((name) => protos.path(name));
   expect((await protos.generate("one-name", ...files)).err).toBe("");
   const service = (await protos.import("one-name"))["ThirdDescriptor"] as ServiceDescriptor;

@@ -30,7 +30,7 @@ export class Protos {
     return join(this.directory, name);
   }
 
-  /** Runs `mprpc gen` with `--out` inside this directory. */
+  /** Runs `mprpc-raft gen` with `--out` inside this directory. */
   generate(out: string, ...args: string[]): Promise<CommandResult> {
     const runtime = ["--runtime", "../../../rpc/runtime.js"];
     return runInTerminal(command, ["--out", this.path(out), ...runtime, ...args]);

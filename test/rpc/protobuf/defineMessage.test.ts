@@ -133,7 +133,7 @@ describe("generated codecs", () => {
     expect(statusOf(encodeBad({ Term: 2 ** 53 }))).toEqual([
       RpcStatus.INVALID_ARGUMENT,
       "raftRpcProctoc.AppendEntriesArgs.Term: 9007199254740992 is out of range; " +
-        'to use all 64 bits, generate the code with "mprpc gen --int64 bigint"',
+        'to use all 64 bits, generate the code with "npx mprpc-raft gen --int64 bigint"',
     ]);
     expect(statusOf(encodeBad({ Entries: [{}, { LogIndex: 0.5 }] }))[1]).toContain(
       "AppendEntriesArgs.Entries[1].LogIndex: 0.5",

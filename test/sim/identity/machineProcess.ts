@@ -37,7 +37,7 @@ export const settings = {
 /** A committed member list must be in the member file after this time. */
 const maxSaveMs = 200;
 
-/** One run of `mprpc server`, wired like `KvNode` but without TLS and the admin and etcd ports. */
+/** One run of `mprpc-raft server`, wired like `KvNode` but without TLS and the admin and etcd ports. */
 export class MachineProcess implements SimProcess {
   readonly endpoint: number;
   /** Null until the node serves. */

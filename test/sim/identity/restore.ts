@@ -22,7 +22,7 @@ export async function takeBackup({ node }: Machine): Promise<Backup> {
   return { history: node!.directory.history!, last: meta, state };
 }
 
-/** Runs `mprpc restore` on a new disk, and starts `machine` with it. Takes no simulated time. */
+/** Runs `mprpc-raft restore` on a new disk, and starts `machine` with it. Takes no simulated time. */
 export async function restore(
   backup: Backup,
   machine: Machine,

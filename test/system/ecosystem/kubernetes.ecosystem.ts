@@ -177,7 +177,7 @@ describe.skipIf(!isInstalled)("with kubeadm's certificates", () => {
     expect(errors.filter((line) => /no leader|watch|cacher/i.test(line))).toEqual([]);
   });
 
-  test.skipIf(!hasEtcd)("a control plane moves from etcd with mprpc import", async () => {
+  test.skipIf(!hasEtcd)("a control plane moves from etcd with mprpc-raft import", async () => {
     const etcd = await RealEtcd.start({
       "cert-file": pki("etcd/server.crt"),
       "key-file": pki("etcd/server.key"),

@@ -173,7 +173,7 @@ describe("a follower of a C++ leader", () => {
     expect(await getResponse(vote)).toBe("08e8071801");
     expect(node.errors).toEqual([
       "the C++ leader has compacted its log, and its snapshots contain no data, so this node can't catch up: " +
-        "keep the remaining C++ nodes running, and copy the keys to a new cluster with mprpc migrate copy",
+        "keep the remaining C++ nodes running, and copy the keys to a new cluster with npx mprpc-raft migrate copy",
     ]);
   });
 

@@ -235,10 +235,10 @@ it("copies the keys of C++ nodes that take snapshots, as those of raftCoreRun do
 
   // Replacing a node fails with a hint to use `migrate copy`, which still works.
   startJs(follower.id);
-  await cluster.logs(follower.id, "mprpc migrate copy");
+  await cluster.logs(follower.id, "npx mprpc-raft migrate copy");
   const tooEarly = await check(follower.id);
   expect(tooEarly.code).toBe(1);
-  expect(tooEarly.err).toContain("use mprpc migrate copy");
+  expect(tooEarly.err).toContain("use npx mprpc-raft migrate copy");
 
   const target = await startProcesses(1);
   const keyFile = path.join(target.dir, "keys.txt");

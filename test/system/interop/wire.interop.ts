@@ -240,7 +240,7 @@ describe("a snapshot from a C++ leader", () => {
     await eventually("snapshots to be resent", async () => cppNode.snapshotsSent > then + 20);
     const warning =
       "the C++ leader has compacted its log, and its snapshots contain no data, so this node can't catch up: " +
-      "keep the remaining C++ nodes running, and copy the keys to a new cluster with mprpc migrate copy";
+      "keep the remaining C++ nodes running, and copy the keys to a new cluster with npx mprpc-raft migrate copy";
     await cluster.logs(2, warning);
     expect(cppNode.installations).toEqual([]);
     // The leader keeps serving clients.

@@ -242,9 +242,9 @@ it("only the cert command needs the certificate packages, and reports them as mi
   await expect(mprpc("cert", "init", "certs")).rejects.toMatchObject({
     code: 1,
     stderr:
-      'mprpc: this command needs @peculiar/x509 and reflect-metadata: run "npm install @peculiar/x509 reflect-metadata", with -g if mprpc-raft is installed globally\n',
+      'mprpc-raft: this command needs @peculiar/x509 and reflect-metadata: run "npm install @peculiar/x509 reflect-metadata", with -g if mprpc-raft is installed globally\n',
   });
-  expect((await mprpc("cert", "--help")).stdout).toContain("Usage: mprpc cert");
+  expect((await mprpc("cert", "--help")).stdout).toContain("Usage: npx mprpc-raft cert");
 });
 
 describe.each([

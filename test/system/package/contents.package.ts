@@ -40,7 +40,7 @@ test("messages cite the docs as commands that work, and not as paths", async () 
   const texts = installed.files.filter((file) =>
     /^(examples\/deploy|docs)\/.*\.(ya?ml|sh|json)$/.test(file),
   );
-  const cited = [code, ...texts.map(read)].join().matchAll(/"mprpc (docs[ a-z/-]*)\\?"/g);
+  const cited = [code, ...texts.map(read)].join().matchAll(/"npx mprpc-raft (docs[ a-z/-]*)\\?"/g);
   const commands = new Set([...cited].map(([, command]) => command!));
   expect(commands.size).toBeGreaterThan(10);
   for (const command of commands) await outputOf(runInTerminal(docs, command.split(" ").slice(1)));

@@ -55,10 +55,10 @@ async function setUpCluster(
   start = (step: string): string => step,
   page = new Page("docs/guides/cluster.md"),
 ): Promise<void> {
-  await own.run(page.shell("mprpc cert init") + page.shell("scp"));
+  await own.run(page.shell("mprpc-raft cert init") + page.shell("scp"));
   const step = start(page.shell("nohup"));
   await Promise.all(nodes.map((node, id) => node.run(forNode(step, id))));
-  await own.retry(page.shell("mprpc kv put x 1"));
+  await own.retry(page.shell("mprpc-raft kv put x 1"));
 }
 
 /** Starts a node without a certificate on a machine's loopback interface, and waits for its etcd port. */
@@ -89,10 +89,10 @@ const embeddedStore = `import { startNode } from "mprpc-raft";
 
 async function waitForVoters(machine: Machine, ...ids: number[]): Promise<void> {
   const voters = '[.members[] | select(.role == "voter" and .reachable) | .id]';
-  await machine.retry(`mprpc member list --json | jq -e '${voters} == [${ids.join()}]'`);
+  await machine.retry(`mprpc-raft member list --json | jq -e '${voters} == [${ids.join()}]'`);
 }
 
-/** Returns the `mprpc server` command lines in a program's output. */
+/** Returns the `mprpc-raft server` command lines in a program's output. */
 const findServerCommands = (output: string): string[] => output.match(/mprpc server .*/g) ?? [];
 
 const stopAll = (machines: readonly Machine[]) => Promise.all(machines.map((each) => each.stop()));
@@ -121,16 +121,17 @@ testPage("docs/guides/cluster.md", async (page, machines) => {
   const { own, nodes } = machines;
   await setUpCluster(machines, undefined, page);
   expect(await own.run("find ../10.0.0.[123] -name ca.key -o -name cluster.key")).toBe("");
-  const anonymous = "mkdir anonymous; cp certs/ca.crt anonymous; mprpc kv get x --certs anonymous";
+  const anonymous =
+    "mkdir anonymous; cp certs/ca.crt anonymous; mprpc-raft kv get x --certs anonymous";
   expect(await own.run(anonymous, 1)).toContain("certificate");
 
-  const leader = "leader=$(mprpc member list --json | jq .leader)";
+  const leader = "leader=$(mprpc-raft member list --json | jq .leader)";
   const raise = page.shell("RaiseVersion").replace("10.0.0.1", "10.0.0.$((leader + 1))");
   await own.retry(`${leader}; ${raise}`);
 
   await nodes[1].stop();
-  await own.retry(`advice=$(mprpc doctor | tr -s ' \\n' ' ') || true
-    eval "$(grep -o 'mprpc docs [^"]*' <<<"$advice")" | grep '## Exit codes'`);
+  await own.retry(`advice=$(mprpc-raft doctor | tr -s ' \\n' ' ') || true
+    eval "$(grep -o 'mprpc-raft docs [^"]*' <<<"$advice")" | grep '## Exit codes'`);
   await nodes[1].start(page.shell("--rebuild")).prints("this node can now vote");
   await stopAll(nodes);
 
@@ -166,8 +167,8 @@ testPage("docs/guides/members.md", async (page, machines) => {
   await waitForVoters(own, 0, 1, 4);
   expect(await own.run(page.shell("kv get x"))).toBe("1");
 
-  const [join] = findServerCommands(await own.run("mprpc member add 10.0.0.3:29016 --yes"));
-  await own.run("mprpc cert node certs --new added; scp -r certs/added 10.0.0.3:");
+  const [join] = findServerCommands(await own.run("mprpc-raft member add 10.0.0.3:29016 --yes"));
+  await own.run("mprpc-raft cert node certs --new added; scp -r certs/added 10.0.0.3:");
   nodes[2].start(join!.replace("DIR", "empty").replace("CERTS", "added"));
   await waitForVoters(own, 0, 1, 4, 5);
 });
@@ -175,8 +176,10 @@ testPage("docs/guides/members.md", async (page, machines) => {
 testPage("docs/guides/backup.md", async (page, machines) => {
   const { own, nodes } = machines;
   await setUpCluster(machines, enableEtcd);
-  await own.retry(`${page.shell("snapshot save")} mprpc data verify store.backup; rm store.backup`);
-  await own.retry(`${page.shell("mprpc backup store.backup")} scp store.backup 10.0.0.1:`);
+  await own.retry(
+    `${page.shell("snapshot save")} mprpc-raft data verify store.backup; rm store.backup`,
+  );
+  await own.retry(`${page.shell("mprpc-raft backup store.backup")} scp store.backup 10.0.0.1:`);
   await stopAll(nodes);
 
   await Promise.all(nodes.map((node) => node.run("mv data old")));
@@ -195,7 +198,7 @@ testPage("docs/guides/backup.md", async (page, machines) => {
   nodes[id]!.start(first!.replace("NODES", `node${id}/nodes.conf`).replace("CERTS", `node${id}`));
   nodes[2].start(join!.replace("DIR", "empty").replace("CERTS", "node2"));
   await waitForVoters(own, id, 3);
-  expect(await own.run("mprpc kv get x")).toBe("1");
+  expect(await own.run("mprpc-raft kv get x")).toBe("1");
   await stopAll(nodes);
 
   await own.run("unset KV_NODES KV_CERTS");
@@ -228,8 +231,9 @@ describe.runIf(canRun)("on one cluster, in this order", () => {
   testOnCluster("docs/guides/operating.md", async (page, machines) => {
     expect(await machines.own.retry(page.shell("doctor"))).toContain("Tolerates 1 node failure");
     // Commands that `doctor` advises for problems that take too long to provoke.
-    await machines.own.retry(`mprpc top --json; mprpc history --max-bytes 4GiB --max-age 15m
-    mprpc user set app --requests 100; mprpc cert node certs -f nodes.conf -i 0`);
+    await machines.own
+      .retry(`mprpc-raft top --json; mprpc-raft history --max-bytes 4GiB --max-age 15m
+    mprpc-raft user set app --requests 100; mprpc-raft cert node certs -f nodes.conf -i 0`);
     await machines.nodes[0].retry(`${page.shell("readyz").trim()} | grep -x ok`);
   });
 
@@ -237,18 +241,18 @@ describe.runIf(canRun)("on one cluster, in this order", () => {
     const { own } = machines;
     await own.run(page.shell("--ttl"));
     const watch = own.start(page.shell("kv watch"));
-    const put = own.start("while mprpc kv put user:1 Grace; [ ! -e seen ]; do sleep 1; done");
+    const put = own.start("while mprpc-raft kv put user:1 Grace; [ ! -e seen ]; do sleep 1; done");
     await watch.prints("Grace");
-    await own.run("touch seen; mprpc kv put user:1 Ada");
+    await own.run("touch seen; mprpc-raft kv put user:1 Ada");
     await put.exitCode;
     expect(await own.run(page.shell("jq"))).toBe("user:1\n");
-    await own.run("mprpc kv del user:1");
+    await own.run("mprpc-raft kv del user:1");
     // The condition fails.
     await own.run(page.shell('"revision"'), 1);
     for (const program of ["backup.sh", "lead", "server"]) own.write(program, "#!/bin/sh\n");
     await own.run(page.shell("kv elect"));
     own.write("migrate.sh", page.shell("$KV_TOKEN"));
-    await own.run("mprpc kv lock migration -- sh -e migrate.sh");
+    await own.run("mprpc-raft kv lock migration -- sh -e migrate.sh");
     await own.stop();
   });
 
@@ -262,8 +266,8 @@ describe.runIf(canRun)("on one cluster, in this order", () => {
     await own.run("scp *.tgz 10.0.0.4:");
     await old.run(`${install}; ${page.shell("--create-cluster-key")}`);
     for (const id of [0, 1])
-      old.start(`mprpc server -f nodes.conf -i ${id} --data-dir /var/lib/kv --new-cluster`);
-    await old.run("mprpc kv put old 1 -f nodes.conf");
+      old.start(`mprpc-raft server -f nodes.conf -i ${id} --data-dir /var/lib/kv --new-cluster`);
+    await old.run("mprpc-raft kv put old 1 -f nodes.conf");
     await own.run(`echo old >keys.txt; ${page.shell("migrate copy")}`);
 
     const start = page.shell("/var/lib/kv\n").trim();
@@ -287,14 +291,14 @@ describe.runIf(canRun)("on one cluster, in this order", () => {
 
     expect(await own.retry(page.shell("ETCDCTL_CERT"))).toBe("x\n1\n");
 
-    await own.run(`mprpc cert node certs --new etcd --host etcd-1; scp certs/etcd/* 10.0.0.4:
+    await own.run(`mprpc-raft cert node certs --new etcd --host etcd-1; scp certs/etcd/* 10.0.0.4:
     cp certs/ca.crt .; cp certs/root/tls.crt client.crt; cp certs/root/tls.key client.key`);
     etcd.start(`etcd --cert-file tls.crt --key-file tls.key --trusted-ca-file ca.crt \
     --listen-client-urls https://10.0.0.4:2379 --advertise-client-urls https://etcd-1:2379`);
     own.start(page.shell("make-mirror"));
     await own.retry("ETCDCTL_ENDPOINTS=https://etcd-1:2379 etcdctl get x | grep -x 1");
     await own.stop();
-    expect(await own.retry(page.shell("mprpc import"))).toContain("verified against etcd");
+    expect(await own.retry(page.shell("mprpc-raft import"))).toContain("verified against etcd");
     await etcd.stop();
   });
 
@@ -311,7 +315,7 @@ describe.runIf(canRun)("on one cluster, in this order", () => {
 
     await own.run(
       typeInto(
-        "mprpc user set root --admin --password; mprpc user set alice --admin --password",
+        "mprpc-raft user set root --admin --password; mprpc-raft user set alice --admin --password",
         "PASSWORD",
       ),
     );
@@ -321,8 +325,8 @@ describe.runIf(canRun)("on one cluster, in this order", () => {
   testOnCluster("docs/guides/security.md", async (page, machines) => {
     const { own, nodes } = machines;
     await own.run(typeInto(page.shell("user set"), "a-long-password"));
-    await own.run("mprpc kv put app/a 1 --login shop.login");
-    await own.run("mprpc kv put other 1 --login shop.login", 1);
+    await own.run("mprpc-raft kv put app/a 1 --login shop.login");
+    await own.run("mprpc-raft kv put other 1 --login shop.login", 1);
     const logs = await Promise.all(nodes.map((node) => node.run(page.shell("jq"))));
     expect(logs.join("")).toContain('"audit"');
     await stopAll(nodes);
@@ -331,10 +335,10 @@ describe.runIf(canRun)("on one cluster, in this order", () => {
     for (const [id, node] of nodes.entries()) {
       await own.run(`scp secret.txt nodes.conf ${node.host}:`);
       node.start(
-        `rm -r data; unset KV_ETCD_PORT KV_ETCD_HOST; ${forNode(page.shell("mprpc server"), id)}`,
+        `rm -r data; unset KV_ETCD_PORT KV_ETCD_HOST; ${forNode(page.shell("mprpc-raft server"), id)}`,
       );
     }
-    await own.retry(page.shell("mprpc status"));
+    await own.retry(page.shell("mprpc-raft status"));
   });
 });
 

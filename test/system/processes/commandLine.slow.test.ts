@@ -141,7 +141,7 @@ describe("an invalid command line", () => {
     expect(await run(mprpcScript, "frob").result()).toEqual({
       code: 2,
       out: "",
-      err: 'mprpc: unknown command "frob" (see mprpc --help)\n',
+      err: 'mprpc-raft: unknown command "frob" (see npx mprpc-raft --help)\n',
     });
   });
 });

@@ -123,7 +123,7 @@ class Pods {
     const set = all.find(({ kind }) => kind === "StatefulSet") as StatefulSet;
     const pods = new Pods((await freePorts(1))[0]!, set);
     await mkdir(path.join(dir, "bin"));
-    await symlink(mprpcScript, path.join(dir, "bin/mprpc"));
+    await symlink(mprpcScript, path.join(dir, "bin/mprpc-raft"));
     await pods.move(0);
     await execute(path.join(deploy, "kubernetes/makeSecret.sh"), ["4"], {
       cwd: dir,

@@ -121,7 +121,7 @@ describe("a failing disk", () => {
     const id = await cluster.follower();
     await cluster.stop(id, "SIGKILL");
     await disks[id]!.fail("pread", "EIO", ".log");
-    const line = new RegExp(`^mprpc: disk I/O error: read failed with EIO ${ofLog}`);
+    const line = new RegExp(`^mprpc-raft: disk I/O error: read failed with EIO ${ofLog}`);
     await expectEnd(cluster.start(id), exitCodes.diskFailed, line);
     await appender.more(20);
     cluster.start(id);

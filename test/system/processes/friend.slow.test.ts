@@ -40,7 +40,7 @@ it("the caller prints the friend list returned by the callee", async () => {
   expect(await call("7")).toMatchObject({ code: 1, err: "error: there is no user 7\n" });
 });
 
-it("mprpc call gets the schema from the callee", async () => {
+it("mprpc-raft call gets the schema from the callee", async () => {
   const args = ["call", `127.0.1.1:${port}`, "FiendServiceRpc.GetFriendsList", '{"userid":1001}'];
   const { stdout } = await execute(process.execPath, ["dist/cli/main.js", ...args], { cwd: root });
   expect(JSON.parse(stdout)).toMatchObject({ friends: [btoa("Ada")] });

@@ -1,5 +1,5 @@
 /**
- * Incident diagnosis from the on-call operator's view. Each fault is injected into a real cluster; `mprpc doctor`, the
+ * Incident diagnosis from the on-call operator's view. Each fault is injected into a real cluster; `mprpc-raft doctor`, the
  * leader's admin UI and the alerts in docs/alerts.yml must all report its cause and nothing else.
  */
 import { existsSync } from "node:fs";

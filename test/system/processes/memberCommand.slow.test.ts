@@ -10,7 +10,7 @@ import { outputOf, runInTerminal } from "../../support/terminal.js";
 import { startProcesses } from "../../support/fixtures.js";
 import { waitForVoters } from "../../support/clusterCalls.js";
 
-/** Tests `mprpc member` while real nodes join and leave. */
+/** Tests `mprpc-raft member` while real nodes join and leave. */
 
 let cluster: ProcessCluster;
 let clerk: Clerk;
@@ -32,7 +32,7 @@ async function waitUntilConnected(count: number): Promise<void> {
   });
 }
 
-/** Runs `mprpc member`, asserts success and returns its output. */
+/** Runs `mprpc-raft member`, asserts success and returns its output. */
 function member(...args: readonly string[]): Promise<string> {
   const KV_NODES = cluster.nodes.map(({ host, port }) => `${host}:${port}`).join(",");
   return outputOf(runInTerminal(command, args, { env: { KV_NODES } }));

@@ -55,7 +55,7 @@ test("a node with leftover data under its future ID is not added", async () => {
 test("a node that advertises an unreachable address warns, and is promoted once it is corrected", async () => {
   const node = await cluster.join(3, ["--advertise", `127.0.0.1:${(await deadAddress()).port}`]);
   await eventually("the warning", async () => node.output.includes("the leader has not connected"));
-  expect(node.output).toContain("mprpc member remove 3");
+  expect(node.output).toContain("npx mprpc-raft member remove 3");
   await cluster.stop(3, "SIGKILL");
   await cluster.join(3);
   await waitForVoters(cluster, 0, 1, 2, 3);
@@ -174,7 +174,7 @@ test("a new node whose config file lists more nodes does not stop the only node 
   const second = single.start(1, ["-f", longer]);
   await single.logs(1, "found an existing cluster");
   expect(first.errors).toBe("");
-  expect(second.output).toContain(`add it with \\"mprpc server --join\\"`);
+  expect(second.output).toContain(`add it with \\"npx mprpc-raft server --join\\"`);
   expect(await writer.getString("x")).toBe("1");
 });
 

@@ -70,7 +70,7 @@ test("an interrupted backup restarts on another node, or leaves no file behind",
   const cutOff = backupCommand({ fs: onFirstWrite(() => cluster.stop(first, "SIGKILL")), now });
   const again = await runInTerminal(cutOff, args);
   expect(again).toMatchObject({ code: 0, out: expect.stringContaining("1000 keys") as string });
-  expect(again.err).toMatch(new RegExp(`^mprpc: node ${first}: .*; trying another node\n$`));
+  expect(again.err).toMatch(new RegExp(`^mprpc-raft: node ${first}: .*; trying another node\n$`));
 
   const other = `${file}2`;
   const lost = backupCommand({ fs: onFirstWrite(() => cluster.stop(second, "SIGKILL")), now });

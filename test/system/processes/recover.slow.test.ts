@@ -52,7 +52,7 @@ test("a node that is not in any config file can be recovered as a single-node cl
   const to = path.join(cluster.dir, "new");
   const left = path.join(cluster.dir, "joined1", "node1");
   const { out } = await runInTerminal(command, ["recover", left, "--to", to, "--yes"]);
-  expect(out).toContain(` mprpc server --join ${own} --data-dir ${to}\n`);
+  expect(out).toContain(` npx mprpc-raft server --join ${own} --data-dir ${to}\n`);
   const [host, port] = own!.split(":") as [string, string];
   const nodes = [{ host, port: Number(port) }];
   await cp(path.join(cluster.dataDir, "cluster.key"), path.join(to, "cluster.key"));

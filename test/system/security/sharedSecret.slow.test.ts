@@ -233,7 +233,7 @@ describe("a cluster with a shared secret", () => {
     await expect(startNodes(1, settings, options)).rejects.toThrow(problem);
   });
 
-  test("runs as mprpc server, which can also join it", async () => {
+  test("runs as mprpc-raft server, which can also join it", async () => {
     const cluster = await createProcesses(1);
     const file = path.join(cluster.dir, "secret.txt");
     await writeFile(file, `${secret}\n`, { mode: 0o600 });

@@ -104,14 +104,14 @@ describe("common incidents", () => {
       expect(flood!.what).toBe("The client 10.0.0.9 is flooding the cluster");
       expect(flood!.why).toContain("1,500 requests and 0 B per second over 2 connections, 75%");
       expect(flood!.remedy).toContain('"ss -tnp sport = :5001" on 10.0.0.9');
-      expect(flood!.remedy).not.toContain("mprpc user set");
+      expect(flood!.remedy).not.toContain("npx mprpc-raft user set");
     });
 
     it("is reported by user name, with the command that sets a rate limit", () => {
       const clients = [connection("10.0.0.9:1", 450, "app"), connection("10.0.0.7:1", 450, "app")];
       const [flood] = diagnose(createStatuses(3, { load: { ...load, clients } }), nowMs).findings;
       expect(flood!.what).toBe("The user app is flooding the cluster");
-      expect(flood!.remedy).toContain('"mprpc user set app --requests N"');
+      expect(flood!.remedy).toContain('"npx mprpc-raft user set app --requests N"');
     });
 
     it("is listed first, together with its likely effects", () => {
@@ -167,7 +167,9 @@ it("prints the data and log locations, and the full certificate command", () => 
   expect(stopped).toContain("/data/node2.log");
   const full = doNextIn(3, {}, { directory: "/data/node1", diskIsLow: true });
   expect(full).toContain("/data/node1");
-  expect(doNextIn(3, {}, {}, "CERT_HAS_EXPIRED")).toContain('"mprpc cert node DIR -f NODES -i 2"');
+  expect(doNextIn(3, {}, {}, "CERT_HAS_EXPIRED")).toContain(
+    '"npx mprpc-raft cert node DIR -f NODES -i 2"',
+  );
 });
 
 it("detects exhausted limits, lagging nodes, and nodes that the leader can't reach", () => {

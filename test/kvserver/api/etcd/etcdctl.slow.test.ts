@@ -134,11 +134,11 @@ describe.skipIf(!hasTool("etcdctl", "version") || !hasTool("etcd"))("etcdctl", (
     expect(await restored.getString("saved")).toBe(value);
   });
 
-  test("saves a snapshot of etcd, for which mprpc restore points to mprpc import", async () => {
+  test("saves a snapshot of etcd, for which mprpc-raft restore points to mprpc-raft import", async () => {
     const file = path.join(tempDir(), "snapshot.db");
     await etcdctl(etcd.address, `snapshot save ${file}`);
     const { err } = await runInTerminal(restore, [file, "--peers=none", "--data-dir", tempDir()]);
-    expect(err).toMatch(/snapshot of etcd.*mprpc import --from-etcd/);
+    expect(err).toMatch(/snapshot of etcd.*npx mprpc-raft import --from-etcd/);
   });
 
   test("holds a lock while a command runs", async () => {

@@ -99,6 +99,6 @@ test("the last voter can't be removed", async () => {
 test("Downgrade is rejected as UNIMPLEMENTED", async () => {
   expect(await call(MaintenanceDescriptor, "Downgrade", {})).toEqual({
     status: RpcStatus.UNIMPLEMENTED,
-    text: expect.stringContaining('"mprpc docs upgrading"') as string,
+    text: expect.stringContaining('"npx mprpc-raft docs upgrading"') as string,
   });
 });

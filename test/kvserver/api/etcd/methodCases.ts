@@ -33,7 +33,7 @@ export const timeout = "14 etcdserver: request timed out";
 const noUser = "3 etcdserver: user name is empty";
 const badToken = "16 etcdserver: invalid auth token";
 const denied = "7 etcdserver: permission denied";
-const noDowngrade = '12 etcdserver: not supported: Downgrade; see "mprpc docs upgrading"';
+const noDowngrade = '12 etcdserver: not supported: Downgrade; see "npx mprpc-raft docs upgrading"';
 const authFailed = "3 etcdserver: authentication failed, invalid user ID or password";
 const noLeader = "14 etcdserver: no leader";
 
