@@ -142,7 +142,11 @@ export function parseCommandLine<T extends Flags>(
   const program = new Program(command.name)
     .exitOverride()
     .configureOutput({ writeOut: (text) => (help += text), writeErr: () => {} })
-    .configureHelp({ showGlobalOptions: true, minWidthToWrap: 20 });
+    .configureHelp({
+      showGlobalOptions: true,
+      minWidthToWrap: 20,
+      subcommandTerm: (each) => each.name() + each.usage().replace("[options]", ""),
+    });
   define(program, command);
   try {
     const chosenName = program.parse(args, { from: "user" }).args[0];

@@ -269,7 +269,7 @@ message Order {
     ["an unknown service", ["Bank.Pay"], 1, "Bank"],
     ["an undeclared type", ["describe", "shop.v1.Bank"], 1, "symbol shop.v1.Bank not found"],
     ["invalid JSON", ["Shop.Buy", "{"], 2, "invalid JSON in request"],
-    ["a missing method argument", [], 2, "expected HOST:PORT"],
+    ["a missing method argument", [], 2, "missing required argument 'target'"],
     ["bad metadata", ["Shop.Buy", "--metadata", "a b=c"], 2, "--metadata: invalid metadata name"],
     [
       "--cert without --key",

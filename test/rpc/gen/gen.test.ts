@@ -226,7 +226,7 @@ describe("mprpc-raft gen", () => {
 
   test.each([
     ["no --out", ["a.proto"], 2, "missing required option --out DIR"],
-    ["no file", ["--out", "x"], 2, "specify at least one .proto file"],
+    ["no file", ["--out", "x"], 2, "missing required argument 'file.proto'"],
     ["an unknown flag", ["--frobnicate"], 2, "frobnicate"],
     ["a missing file", ["--out", "x", "missing.proto"], 1, "missing.proto"],
   ])("rejects bad arguments: %s", async (_name, args, code, text) => {
