@@ -146,11 +146,11 @@ function formatMembers({ leader, members }: MemberList): string {
     behind === undefined ? "" : String(behind),
     ...(hasCertificates ? [certificateId ?? ""] : []),
   ]);
-  const notes = members.map((member) =>
+  const remarks = members.map((member) =>
     member.id === leader ? "leader" : describePendingChange(member),
   );
   const heading = ["id", "role", "address", "reachable", "lag"];
-  return formatTable(hasCertificates ? [...heading, "certificate"] : heading, rows, notes);
+  return formatTable(hasCertificates ? [...heading, "certificate"] : heading, rows, remarks);
 }
 
 function describePendingChange({ becomesVoter, replaces }: ClusterMember): string | null {

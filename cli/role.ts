@@ -87,7 +87,7 @@ function rangeText({ key, end }: Range, formatKey: (key: Uint8Array) => string):
 }
 
 async function set({ access, name, values }: RoleContext): Promise<string> {
-  const { read = [], write = [], admin = false } = values;
+  const { read, write, admin = false } = values;
   const grants = [
     ...read.map((prefix) => ({ prefix: parseBytes(prefix, values), read: true })),
     ...write.map((prefix) => ({ prefix: parseBytes(prefix, values), write: true })),

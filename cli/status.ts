@@ -111,7 +111,7 @@ const briefColumns = new Set(["role", "term", "software"]);
 export function formatStatus(nodes: readonly NodeStatus[]): string {
   const { clusterId, sentence, findings } = diagnose(nodes, Date.now());
   const { stateMachine } = getDeployment(nodes);
-  const notes = nodes.map(({ id, problem, status }) => {
+  const remarks = nodes.map(({ id, problem, status }) => {
     if (status?.clusterId && status.clusterId !== clusterId)
       return `belongs to cluster ${status.clusterId}`;
     if (status?.waitingFor) return status.waitingFor;
@@ -128,7 +128,7 @@ export function formatStatus(nodes: readonly NodeStatus[]): string {
     ...nodeColumns,
   };
   const rows = nodes.map((node) => formatRow(node, columns));
-  const table = formatTable(["node", "address", ...Object.keys(columns)], rows, notes);
+  const table = formatTable(["node", "address", ...Object.keys(columns)], rows, remarks);
   return `${table}\n${formatIdentity(clusterId, nodes)}${sentence}\n${more}`;
 }
 

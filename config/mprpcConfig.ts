@@ -37,7 +37,7 @@ export interface ConfigValue {
  *
  * IDs are consecutive from 0. Lines may be in any order, and may have whitespace around `=` and CRLF endings.
  * `#` starts a comment at the start of a line or after whitespace. The first value of a duplicate
- * key wins. All other keys are settings: see `npx mprpc-raft docs settings`.
+ * key wins. All other keys are settings: see `npx mprpc-raft docs reference/settings`.
  */
 export class MprpcConfig {
   /** The name that prefixes errors and warnings. */

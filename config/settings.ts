@@ -71,7 +71,7 @@ export class SettingsSchema<T extends Tables> {
       throw new ConfigError(
         source,
         line,
-        `${problem} ("npx mprpc-raft docs settings" lists all settings)`,
+        `${problem} ("npx mprpc-raft docs reference/settings" lists all settings)`,
       );
     }
     const parsed = parseAs(typeof option.default, value);

@@ -2,7 +2,7 @@
  * Building blocks of the option tables. Each layer declares its table in its own `options.ts`.
  *
  * An option with a description is a setting: operators can set it in the config file, in the
- * environment or with `--set`, and `npx mprpc-raft docs settings` prints the description.
+ * environment or with `--set`, and `npx mprpc-raft docs reference/settings` prints the description.
  */
 import { maxTimerMs } from "./environment.js";
 

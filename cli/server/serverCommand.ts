@@ -46,7 +46,7 @@ to a running cluster.`;
 const notes = `The environment variables KV_DATA_DIR, KV_CLUSTER_KEY, KV_CERTS and
 KV_LOG_LEVEL set the options of the same name.
 
-For the settings, run "npx mprpc-raft docs settings".
+For the settings, run "npx mprpc-raft docs reference/settings".
 
 Exit codes: 0 stopped by SIGTERM or Ctrl-C; 2 usage error; 65 data is corrupt
 or missing; 70 internal error; 73 disk full; 74 disk I/O error; 77 the data
@@ -239,7 +239,9 @@ export function runArguments(values: ServerFlags, env: Terminal["env"]): RunArgu
     clusterKeyFile: values.clusterKey || env["KV_CLUSTER_KEY"] || path.join(dataDir, "cluster.key"),
     certs,
     secretFile,
-    stopWithParent: values.stopWithParent === true,
+    // npx passes signals only to the shell through which it runs the command.
+    stopWithParent:
+      values.stopWithParent ?? /^"?mprpc-raft"?$/.test(env["npm_lifecycle_script"] ?? ""),
     logLevel: parseLogLevel(values.logLevel, env["KV_LOG_LEVEL"]),
     settings: parseSettingFlags(values.set),
   };

@@ -20,7 +20,7 @@ export interface TestClusterOptions {
   /** Number of nodes, a positive integer. Default: 3. */
   readonly nodes?: number;
   /**
-   * Node settings, such as `{ minElectionTimeoutMs: 100, maxElectionTimeoutMs: 200 }`. See `npx mprpc-raft docs settings` for
+   * Node settings, such as `{ minElectionTimeoutMs: 100, maxElectionTimeoutMs: 200 }`. See `npx mprpc-raft docs reference/settings` for
    * the full list.
    */
   readonly settings?: Readonly<Record<string, string | number>>;

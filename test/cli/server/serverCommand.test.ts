@@ -45,6 +45,11 @@ describe("the command line", () => {
     expect(run("-n 3 -f a").newNodes).toBe(3);
   });
 
+  test("stops with its parent under npx, but not under another script", () => {
+    expect(run("-f a", { npm_lifecycle_script: "mprpc-raft" }).stopWithParent).toBe(true);
+    expect(run("-f a", { npm_lifecycle_script: "./deploy.sh" }).stopWithParent).toBe(false);
+  });
+
   test("overrides the environment", () => {
     const environment = { KV_DATA_DIR: "/e", KV_LOG_LEVEL: "warn" };
     expect(run("-f a", environment)).toMatchObject({ dataDir: "/e", logLevel: "warn" });

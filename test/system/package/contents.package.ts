@@ -49,7 +49,9 @@ test("messages cite the docs as commands that work, and not as paths", async () 
 test("nothing tells the reader to run npx with the name of another package", () => {
   // Outside a project, `npx mprpc` would download the package named mprpc.
   const pattern = /\b(npx|npm exec|bunx|dlx)\s+(-\S*\s+)*mprpc(?!-raft)/;
-  expect(installed.files.filter((file) => pattern.test(read(file)))).toEqual([]);
+  expect(installed.files.filter((file) => pattern.test(read(file).replaceAll("\\\n", "")))).toEqual(
+    [],
+  );
 });
 
 test.runIf(hasTool("publint"))("publint reports no warnings", async () => {

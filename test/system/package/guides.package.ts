@@ -93,7 +93,8 @@ async function waitForVoters(machine: Machine, ...ids: number[]): Promise<void> 
 }
 
 /** Returns the `mprpc-raft server` command lines in a program's output. */
-const findServerCommands = (output: string): string[] => output.match(/mprpc server .*/g) ?? [];
+const findServerCommands = (output: string): string[] =>
+  output.match(/npx mprpc-raft server .*/g) ?? [];
 
 const stopAll = (machines: readonly Machine[]) => Promise.all(machines.map((each) => each.stop()));
 
@@ -137,7 +138,7 @@ testPage("docs/guides/cluster.md", async (page, machines) => {
 
   const local = `unset KV_NODES KV_CERTS; ${page.shell("-n 3")}`;
   const hints = await own.start(local).prints("kv get x");
-  await own.run(`unset KV_CERTS; ${hints.match(/mprpc kv .*/g)!.join("\n")}`);
+  await own.run(`unset KV_CERTS; ${hints.match(/npx mprpc-raft kv .*/g)!.join("\n")}`);
 });
 
 testPage("docs/guides/deploying.md", async (page, machines) => {
