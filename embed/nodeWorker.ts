@@ -7,7 +7,6 @@ import { ConfigError } from "../lib/configError.js";
 import type { Logger } from "../lib/logger.js";
 import { resolvePackageFile } from "../lib/version.js";
 import type { NodeStatus } from "../proto/nodeStatus.js";
-import { releaseLocksOfThread } from "../lib/dirLock.js";
 import {
   decodeError,
   type ApplicationSpec,
@@ -114,10 +113,8 @@ export class NodeWorker extends EventEmitter<NodeEvents> {
     worker.on("error", (error) => (this.#failure ??= error));
     const abort = (): void => void this.close().catch(() => {});
     signal?.addEventListener("abort", abort);
-    const { threadId } = worker;
-    this.#exited = new Promise((resolve) => worker.once("exit", resolve)).then(async () => {
+    this.#exited = new Promise((resolve) => worker.once("exit", resolve)).then(() => {
       signal?.removeEventListener("abort", abort);
-      await releaseLocksOfThread(data.options.dataDir, threadId);
       this.#onExit(signal);
     });
   }

@@ -4,14 +4,11 @@
  */
 import type { ChildProcess } from "node:child_process";
 import { readFileSync } from "node:fs";
-import { type FileHandle, open, readFile, rename, unlink } from "node:fs/promises";
+import { type FileHandle, open, rename, unlink } from "node:fs/promises";
 import { freemem, totalmem } from "node:os";
 import { dirname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { getErrorCode } from "./errors.js";
-
-/** Placeholder for a boot ID or start time that the OS does not provide. */
-const UNKNOWN = "unknown";
 
 /** Bytes that `unlink` frees per step, which takes 1 to 2 ms. */
 const unlinkStepBytes = 4 * 1024 * 1024;
@@ -90,27 +87,6 @@ export class Platform {
     }
   }
 
-  /** Returns an ID that changes on every reboot, if the OS provides one. */
-  async bootId(): Promise<string> {
-    const id = await this.#readProc("sys/kernel/random/boot_id");
-    return id === null ? UNKNOWN : id.trim().replaceAll("-", "");
-  }
-
-  /**
-   * Returns a process's start time in clock ticks since boot, which detects PID reuse. Returns null if there is no such
-   * process.
-   */
-  async getProcessStartTime(pid: number): Promise<string | null> {
-    const stat = await this.#readProc(`${pid}/stat`);
-    if (stat === null) return isRunning(pid) ? UNKNOWN : null;
-    // The second field is the parenthesized command name, which may contain spaces and parentheses.
-    const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-    const [state] = fields;
-    // Zombie: the process has exited but has not been reaped yet.
-    if (state === "Z" || state === "X") return null;
-    return fields[19] ?? null;
-  }
-
   /** @param parentPid `process.ppid` at startup. */
   hasLostParent(parentPid: number): boolean {
     // Windows does not reparent orphaned processes.
@@ -169,10 +145,6 @@ export class Platform {
       throw error;
     }
     void truncateInSteps(file);
-  }
-
-  async #readProc(name: string): Promise<string | null> {
-    return this.#isLinux ? readFile(`/proc/${name}`, "latin1").catch(() => null) : null;
   }
 }
 

@@ -91,7 +91,7 @@ export class Instance {
     return node?.raft.isRunning === true ? node : undefined;
   }
 
-  /** The directory stays locked until the thread exits: see `releaseLocksOfThread`. */
+  /** The directory stays locked until the thread exits. */
   async start(): Promise<void> {
     const { dataDir, network } = this.#options;
     await nodeFs.makeDirectory(dataDir);

@@ -1,12 +1,12 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { chmod, readdir, writeFile } from "node:fs/promises";
+import { chmod, mkdir, readdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
-import { beforeEach, expect, test } from "vitest";
-import { Platform } from "../../lib/platform.js";
+import { beforeEach, expect, onTestFinished, test } from "vitest";
 import { lockDirectory } from "../../lib/dirLock.js";
 import { WalPersister } from "../../raft/persister/walPersister.js";
 import { tempDir } from "../support/tempDir.js";
+import { hasTool } from "../support/tools.js";
 
 const options = { nodeId: 1, segmentBytes: 4096 };
 let path: string;
@@ -15,18 +15,25 @@ beforeEach(() => void (path = tempDir()));
 
 const locks = async () => (await readdir(path)).filter((name) => name.startsWith("lock."));
 
-/** Writes a lock file like this process's, with the given fields overridden. */
-async function lockOf(other: { pid?: number; start?: string; boot?: string }, system?: Platform) {
-  const release = await lockDirectory(path, system);
-  const [, pid, start, boot] = (await locks())[0]!.split(".");
-  await release();
-  const name = ["lock", other.pid ?? pid, other.start ?? start, other.boot ?? boot, "0"].join(".");
-  await writeFile(join(path, name), "");
-}
-
-async function otherProcess() {
-  const child = spawn(process.execPath, ["-e", "setInterval(() => {}, 1000)"]);
-  await once(child, "spawn");
+/** Starts a process that holds the lock. @param prefix a command that runs it. */
+async function startHolder(system = "linux", prefix: string[] = []) {
+  const script = `
+    const { lockDirectory } = await import("./dist/lib/dirLock.js");
+    await lockDirectory(...process.argv.slice(1));
+    console.log("locked");
+    process.stdin.resume();`;
+  const [command, ...args] = [
+    ...prefix,
+    process.execPath,
+    "--input-type=module",
+    "-e",
+    script,
+    path,
+    system,
+  ];
+  const child = spawn(command, args);
+  onTestFinished(() => void child.kill("SIGKILL"));
+  await once(child.stdout, "data");
   return child;
 }
 
@@ -40,13 +47,16 @@ test("a second open is rejected, and the error names the directory and the proce
   await (await WalPersister.open(path, options)).close();
 });
 
-test.each(["linux", "darwin", "win32"] as const)(
-  "%s: a process holds its lock until it exits",
-  async (name) => {
-    const system = new Platform(name);
-    const child = await otherProcess();
-    const start = await system.getProcessStartTime(child.pid!);
-    await lockOf({ pid: child.pid!, start: start! }, system);
+test.each([
+  ["linux", 1],
+  ["linux", 200],
+  ["darwin", 200],
+] as const)(
+  "%s, name of %i bytes: a process holds its lock until it exits, even while it is paused",
+  async (system, length) => {
+    await mkdir((path = join(path, "x".repeat(length))));
+    const child = await startHolder(system);
+    child.kill("SIGSTOP");
     await expect(lockDirectory(path, system)).rejects.toThrow(
       `data directory is in use: ${path} is locked by process ${child.pid}`,
     );
@@ -60,15 +70,27 @@ test.each(["linux", "darwin", "win32"] as const)(
   },
 );
 
-test("a lock is stale after its pid was reused, or after a reboot", async () => {
-  const child = await otherProcess();
-  for (const other of [{ pid: child.pid!, start: "1" }, { boot: "0".repeat(32) }]) {
-    await lockOf(other);
-    const release = await lockDirectory(path);
-    await release();
-    expect(await locks()).toEqual([]);
-  }
-  child.kill("SIGKILL");
+const container = ["--pid", "--net", "--fork", "--kill-child", "--mount-proc"];
+
+test.runIf(hasTool("unshare", ...container, "true"))(
+  "a process in another container holds its lock",
+  async () => {
+    const child = await startHolder("linux", ["unshare", ...container]);
+    await expect(lockDirectory(path)).rejects.toThrow("is locked by process 1");
+    child.stdin.end();
+    await once(child, "exit");
+    await (
+      await lockDirectory(path)
+    )();
+  },
+);
+
+test("a lock that was copied with its volume is stale, although a process has its pid", async () => {
+  await writeFile(join(path, `lock.${process.pid}.00`), "");
+  await (
+    await lockDirectory(path)
+  )();
+  expect(await locks()).toEqual([]);
 });
 
 test("two simultaneous attempts never both get the lock", async () => {

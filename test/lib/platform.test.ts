@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { mkdir, readdir, readFile, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { describe, expect, test } from "vitest";
-import { Platform } from "../../lib/platform.js";
+import { isRunning, Platform } from "../../lib/platform.js";
 import { tempDir } from "../support/tempDir.js";
 
 test("the file descriptor limit is only available on Linux", () => {
@@ -73,10 +73,10 @@ describe.each(["linux", "darwin", "win32"] as const)("%s", (name) => {
     `;
     const child = fork("-e", [script], { execArgv: [] });
     await once(child, "message");
-    expect(await platform.getProcessStartTime(child.pid!)).not.toBeNull();
+    expect(isRunning(child.pid!)).toBe(true);
     platform.stopChild(child);
     expect(await once(child, "exit")).toEqual([7, null]);
-    expect(await platform.getProcessStartTime(child.pid!)).toBeNull();
+    expect(isRunning(child.pid!)).toBe(false);
     expect(platform.hasLostParent(process.ppid)).toBe(false);
     expect(platform.hasLostParent(child.pid!)).toBe(true);
   });

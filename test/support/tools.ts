@@ -13,9 +13,9 @@ export function reportMissing(reason: string): string {
   return reason;
 }
 
-/** Whether the program `name` is installed. If not, calls `reportMissing`. */
-export function hasTool(name: string, versionArgument = "--version"): boolean {
-  const isInstalled = spawnSync(name, [versionArgument]).status === 0;
+/** Whether the program `name` succeeds with `args`, by default `--version`. If not, calls `reportMissing`. */
+export function hasTool(name: string, ...args: string[]): boolean {
+  const isInstalled = spawnSync(name, args.length > 0 ? args : ["--version"]).status === 0;
   if (!isInstalled) reportMissing(`${name} is not on the PATH`);
   return isInstalled;
 }

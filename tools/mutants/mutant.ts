@@ -26,6 +26,7 @@ export interface Mutant extends Edit {
     | "replica"
     | "watch"
     | "storage"
+    | "lock"
     | "rpc"
     | "http2"
     | "clerk"

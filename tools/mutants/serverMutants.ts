@@ -61,6 +61,22 @@ export const serverMutants: readonly Mutant[] = [
     to: "this.#held.holdForNewSave({ requests: messages.requests, replies: [] });\n      for (const reply of messages.replies) this.#sendReply(reply);",
   },
   {
+    name: "live lock taken for stale",
+    breaks: "a second process removes the lock of a running node, and writes to its directory",
+    layer: "lock",
+    file: "lib/dirLock.ts",
+    from: 'await once(socket, "connect"); return true;',
+    to: 'await once(socket, "connect"); return false;',
+  },
+  {
+    name: "long socket path truncated",
+    breaks: "the lock of a directory with a long path is created somewhere else",
+    layer: "lock",
+    file: "lib/dirLock.ts",
+    from: "<= maxDirectoryBytes",
+    to: "<= 100 * maxDirectoryBytes",
+  },
+  {
     name: "log never synced",
     breaks: "written data counts as durable without a sync",
     layer: "storage",

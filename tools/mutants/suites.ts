@@ -76,8 +76,9 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
   },
   storage: {
     ...servers,
-    rules: ["test/raft/persister/", "test/lib/dirLock.test.ts", "test/lib/nodeFs.test.ts"],
+    rules: ["test/raft/persister/", "test/lib/nodeFs.test.ts"],
   },
+  lock: { seeds: [], scenarios: [], rules: ["test/lib/dirLock.test.ts"] },
   rpc: {
     seeds: ["test/rpc/fuzz/fuzz.test.ts"],
     scenarios: ["test/rpc/soak.test.ts"],
