@@ -57,7 +57,7 @@ export const rpcTable = {
   frameTimeoutMs: duration(30_000),
   /** A peer that reads none of its pending output for this long is disconnected. */
   slowReaderTimeoutMs: duration(30_000),
-  /** Client-side connect timeout, including the TLS handshake. */
+  /** Client-side connect timeout, including the TLS handshake but not the name lookup. */
   connectTimeoutMs: duration(2_000),
   /** Server-side TLS handshake timeout. */
   tlsHandshakeTimeoutMs: duration(5_000),

@@ -1,4 +1,3 @@
-import { lookup } from "node:dns/promises";
 import { hostname } from "node:os";
 import { formatAddress, parseAddress, isLoopback } from "../../lib/address.js";
 import { getErrorMessage } from "../../lib/errors.js";
@@ -21,6 +20,7 @@ import { requireFullStatus } from "./http/httpAuth.js";
 import { isStuck } from "./diagnosis/stuckMachine.js";
 import { Metrics } from "./metrics.js";
 import { withDefaults } from "../../proto/nodeStatus.js";
+import { resolveAddress } from "../../lib/resolver.js";
 
 export interface NodeAdminConfig {
   readonly options: Partial<NodeOptions>;
@@ -189,7 +189,7 @@ export async function resolveAdminAddress(
 ): Promise<{ host: string; port: number; tls: TlsFiles | undefined } | null> {
   const { adminHost, port } = getAdminAddress(options, nodePort);
   if (port === 0) return null;
-  const { address: host } = await lookup(adminHost);
+  const host = await resolveAddress(adminHost);
   if (security.exposesDataAt(host))
     throw new Error(
       "it would expose the data to unauthenticated clients on that network. Configure a certificate for the node (browsers can't use a shared secret), or set adminHost=127.0.0.1 and use a tunnel",

@@ -1,6 +1,5 @@
 /** Options for joining a running cluster: `mprpc-raft server --join`. */
 import { createSocket } from "node:dgram";
-import { lookup } from "node:dns/promises";
 import { once } from "node:events";
 import { existsSync } from "node:fs";
 import { readdir } from "node:fs/promises";
@@ -38,6 +37,7 @@ import type { NodeBootstrap } from "./nodeBootstrap.js";
 import { NodeSecurity } from "./nodeSecurity.js";
 import { checkCanServe } from "./preflight.js";
 import { assertNotInUse, readMemberState } from "../identity/quarantine.js";
+import { resolveAddress, resolveHost } from "../../lib/resolver.js";
 
 export interface JoinOptions {
   /** Addresses of one or more existing members. */
@@ -154,7 +154,7 @@ async function checkReachable(address: string, { seeds, advertise }: JoinOptions
   if (!isLocalOnly) return;
   const interfaces = Object.values(networkInterfaces()).flatMap((list) => list ?? []);
   for (const { host } of seeds) {
-    const seed = (await lookup(host).catch(() => null))?.address;
+    const seed = await resolveAddress(host).catch(() => undefined);
     if (seed === undefined || isLoopback(seed)) continue;
     if (interfaces.some((own) => own.address === seed)) continue;
     const loopback = isAdvertised ? advertise.join(",") : address;
@@ -171,7 +171,7 @@ async function findLocalAddress(others: readonly ServerAddress[]): Promise<strin
   let problem: unknown;
   for (const { host, port } of others) {
     try {
-      const { address, family } = await lookup(host);
+      const { address, family } = (await resolveHost(host))[0]!;
       const socket = createSocket(family === 6 ? "udp6" : "udp4");
       try {
         socket.connect(port, address);

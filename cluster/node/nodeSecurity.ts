@@ -1,5 +1,4 @@
 import { X509Certificate } from "node:crypto";
-import { lookup } from "node:dns/promises";
 import { ConfigError } from "../../lib/configError.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
@@ -17,6 +16,7 @@ import type { TlsFiles, ClientTlsOptions, ServerTlsOptions } from "../../rpc/ind
 import type { PortSecurity } from "../status/statusReply.js";
 import type { NodeSettings } from "../settings.js";
 import type { NodeBootstrap } from "./nodeBootstrap.js";
+import { resolveAddress } from "../../lib/resolver.js";
 
 export interface NodeSecurityOptions {
   /** `id` is absent for a node that has not joined yet. */
@@ -58,7 +58,7 @@ export class NodeSecurity {
     const { bootstrap, log } = this.#options;
     const { id, host, source } = bootstrap;
     const node = id === undefined ? "the new node" : `node ${id}`;
-    const { address } = await lookup(host).catch((error: unknown) => {
+    const address = await resolveAddress(host).catch((error: unknown) => {
       throw new ConfigError(source.name, source.line, `${host}: ${getErrorMessage(error)}`);
     });
     if (!isLoopback(address) && this.isInsecure) {

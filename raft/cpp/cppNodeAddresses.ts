@@ -1,6 +1,6 @@
-import { lookup } from "node:dns/promises";
 import { isIP } from "node:net";
 import { getPeerHost, parseSubnets, isLoopback } from "../../lib/address.js";
+import { resolveHost } from "../../lib/resolver.js";
 
 /** The minimum time between two DNS lookups. */
 const minLookupIntervalMs = 5_000;
@@ -68,7 +68,7 @@ export class CppNodeAddresses {
     this.#lookedUpAt = now;
     await Promise.all(
       this.#hosts.map(async (host, id) => {
-        const found = await lookup(host, { all: true }).catch(() => null);
+        const found = await resolveHost(host).catch(() => null);
         if (found !== null) this.#addresses[id] = found.map(({ address }) => address);
       }),
     );

@@ -1,4 +1,4 @@
-import { isIP, Socket } from "node:net";
+import { isIP, Socket, type LookupFunction } from "node:net";
 import {
   connect as connectTls,
   createSecureContext,
@@ -16,6 +16,7 @@ import {
   type ClientTlsOptions,
 } from "../tls/tlsOptions.js";
 import { connectWithReadBuffer } from "./readBuffer.js";
+import { lookUpHost } from "../../lib/resolver.js";
 
 /** Each `dial` invokes exactly one of these callbacks, asynchronously. */
 export interface DialOwner {
@@ -101,14 +102,22 @@ export class Dialer {
     const address = toHostPort(this.address);
     this.#tried.add(address);
     const tls = this.#plainNext.delete(address) ? undefined : this.#tls;
-    const socket = this.#open(tls);
     let connected = false;
     const giveUp = (): void => {
       if (!connected) socket.destroy(new Error(`timed out after ${this.#timeoutMs} ms`));
     };
     // After a process pause, timers fire before socket events. `setImmediate` lets a connection established during the
     // pause succeed.
-    const timer = setTimeout(() => setImmediate(giveUp), this.#timeoutMs);
+    const startTimer = () => setTimeout(() => setImmediate(giveUp), this.#timeoutMs);
+    let timer = startTimer();
+    const socket = this.#open(tls, (host, options, done) => {
+      // A name lookup has its own timeout, which may be longer.
+      clearTimeout(timer);
+      lookUpHost(host, options, (...result) => {
+        if (!socket.destroyed) timer = startTimer();
+        done(...result);
+      });
+    });
     let failure: Error | null = null;
     let reached = false;
     const onError = (error: Error): void => {
@@ -149,11 +158,11 @@ export class Dialer {
     return this.#addresses().filter((address) => !this.#tried.has(toHostPort(address)));
   }
 
-  #open(tls: ClientTlsOptions | undefined): Socket {
-    const { address } = this;
+  #open(tls: ClientTlsOptions | undefined, lookup: LookupFunction): Socket {
+    const address = { ...this.address, lookup };
     try {
-      if (address === unknownAddress) throw new Error("no address to connect to");
-      if (tls === undefined) return this.#createSocket({ ...address });
+      if (this.address === unknownAddress) throw new Error("no address to connect to");
+      if (tls === undefined) return this.#createSocket(address);
       const { rejectUnauthorized = true } = tls;
       const name = serverName(tls, address.host);
       const named = name === undefined ? {} : { servername: name };

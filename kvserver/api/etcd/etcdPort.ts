@@ -1,4 +1,3 @@
-import { lookup } from "node:dns/promises";
 import { formatAddress, parseAddress } from "../../../lib/address.js";
 import { MiB } from "../../../lib/bytes.js";
 import { ConfigError } from "../../../lib/configError.js";
@@ -30,6 +29,7 @@ import { wrapService } from "./wrapService.js";
 import { getErrorMessage } from "../../../lib/errors.js";
 import { checkCredentials } from "../../../rpc/tls/tlsFiles.js";
 import { TlsFiles, type ServerTlsOptions } from "../../../rpc/index.js";
+import { resolveAddress } from "../../../lib/resolver.js";
 
 export interface EtcdPortConfig {
   readonly options: Partial<KvNodeOptions>;
@@ -115,7 +115,7 @@ export async function resolveEtcdAddress(
   security: EtcdPortConfig["security"],
 ): Promise<ProbeAddress> {
   const { etcdHost } = { ...kvNodeDefaults, ...options };
-  const { address: host } = await lookup(etcdHost);
+  const host = await resolveAddress(etcdHost);
   const tls = loadEtcdTls(options) ?? security.certificateTls;
   if (tls === undefined && security.exposesDataAt(host)) {
     const problem = "anyone on that network could read and modify the data";

@@ -4,15 +4,10 @@
  */
 import dns from "node:dns";
 import { readFileSync } from "node:fs";
-import { syncBuiltinESMExports } from "node:module";
 
-function addressOf(name) {
+const { prototype } = dns.promises.Resolver;
+prototype.resolve6 = async () => [];
+prototype.resolve4 = async (name) => {
   const addresses = JSON.parse(readFileSync(process.env.POD_ADDRESSES, "utf8"));
-  return addresses[name.split(".")[0]] ?? name;
-}
-
-for (const resolver of [dns, dns.promises]) {
-  const { lookup } = resolver;
-  resolver.lookup = (name, ...rest) => lookup.call(resolver, addressOf(name), ...rest);
-}
-syncBuiltinESMExports();
+  return [addresses[name.split(".")[0]] ?? []].flat();
+};

@@ -1,0 +1,108 @@
+/**
+ * Resolves host names without libuv's thread pool. `dns.lookup` runs at most two lookups at a time per process and can't
+ * be canceled, so a name that times out would block all others, including those of the host application.
+ *
+ * Like Go's resolver, this one reads the hosts file, and then queries DNS with the search list of resolv.conf(5). Only
+ * the remaining cases go to the system resolver, one at a time.
+ */
+import dns, { type LookupAddress } from "node:dns";
+import { readFileSync } from "node:fs";
+import { isIP, type LookupFunction } from "node:net";
+import { getErrorCode } from "./errors.js";
+
+const pending = new Map<string, Promise<LookupAddress[]>>();
+let systemQueue: Promise<unknown> = Promise.resolve();
+
+/**
+ * Returns at least one address. Concurrent calls for a name share one lookup, and nothing is cached.
+ * @throws Error with the code ENOTFOUND, or EAI_AGAIN if DNS does not respond.
+ */
+export function resolveHost(host: string): Promise<LookupAddress[]> {
+  if (isIP(host) !== 0) return Promise.resolve([toLookupAddress(host)]);
+  if (!pending.has(host))
+    pending.set(
+      host,
+      resolveName(host).finally(() => pending.delete(host)),
+    );
+  return pending.get(host)!;
+}
+
+/** Returns the first address of `resolveHost`. */
+export async function resolveAddress(host: string): Promise<string> {
+  return (await resolveHost(host))[0]!.address;
+}
+
+/** `resolveHost` as the `lookup` option of a socket. */
+export const lookUpHost: LookupFunction = (host, { all }, done) =>
+  void resolveHost(host).then(
+    (found) => (all ? done(null, found) : done(null, found[0]!.address, found[0]!.family)),
+    (error: Error) => done(error, ""),
+  );
+
+async function resolveName(host: string): Promise<LookupAddress[]> {
+  const listed = readRows("/etc/hosts")
+    .filter(([address, ...names]) => names.includes(host.toLowerCase()) && isIP(address!) !== 0)
+    .map(([address]) => toLookupAddress(address!));
+  if (listed.length > 0) return listed;
+  // macOS and Windows keep their DNS configuration elsewhere.
+  const config = process.platform === "linux" ? readRows("/etc/resolv.conf") : [];
+  if (config.length === 0) return lookUpInSystem(host);
+  try {
+    return await queryDns(host, config);
+  } catch (error) {
+    const [, ...sources] = readRows("/etc/nsswitch.conf").find(([key]) => key === "hosts:") ?? [];
+    if (sources.every((source) => source === "files" || source === "dns")) throw error;
+    return lookUpInSystem(host);
+  }
+}
+
+async function queryDns(host: string, config: string[][]): Promise<LookupAddress[]> {
+  const options = config.filter(([key]) => key === "options").flat();
+  const getOption = (name: string, initial: number): number =>
+    Number(options.findLast((it) => it.startsWith(`${name}:`))?.split(":")[1] ?? initial);
+  const [, ...domains] = config.findLast(([key]) => key === "search" || key === "domain") ?? [];
+  const searched = host.endsWith(".") ? [] : domains.map((domain) => `${host}.${domain}`);
+  const isQualified = host.split(".").length > getOption("ndots", 1);
+  const limits = { timeout: 1000 * getOption("timeout", 5), tries: getOption("attempts", 2) };
+  for (const name of isQualified ? [host, ...searched] : [...searched, host]) {
+    // A resolver shortens its timeout after quick responses, so each name gets a new one.
+    const resolver = new dns.promises.Resolver(limits);
+    const results = await Promise.allSettled([resolver.resolve4(name), resolver.resolve6(name)]);
+    const found = results.flatMap((it) => (it.status === "fulfilled" ? it.value : []));
+    if (found.length > 0) return found.map(toLookupAddress);
+    const codes = results.map((it) => it.status === "rejected" && getErrorCode(it.reason));
+    if (codes.includes(dns.TIMEOUT) || codes.includes(dns.CONNREFUSED))
+      throw lookupError("EAI_AGAIN", host);
+  }
+  throw lookupError("ENOTFOUND", host);
+}
+
+/** Leaves one of libuv's two lookup threads to the application. */
+function lookUpInSystem(host: string): Promise<LookupAddress[]> {
+  const result = systemQueue.then(() => dns.promises.lookup(host, { all: true }));
+  systemQueue = result.catch(() => {});
+  return result;
+}
+
+/** Returns the words of each line in lowercase, without comments. A file that can't be read counts as empty. */
+function readRows(file: string): string[][] {
+  try {
+    const lines = readFileSync(file, "latin1").toLowerCase().split("\n");
+    return lines.map((line) =>
+      line
+        .replace(/[#;].*/, "")
+        .trim()
+        .split(/\s+/),
+    );
+  } catch {
+    return [];
+  }
+}
+
+function toLookupAddress(address: string): LookupAddress {
+  return { address, family: isIP(address) };
+}
+
+function lookupError(code: string, hostname: string): Error {
+  return Object.assign(new Error(`cannot resolve ${hostname} (${code})`), { code, hostname });
+}
