@@ -230,14 +230,13 @@ async function change(
   const certs = getCertsDirectory(values, terminal.env);
   const usesSecret = Boolean(values.secretFile || terminal.env["KV_SECRET"]);
   const isInsecure = now.reachability.nodes.some(({ status }) => status?.insecure);
-  const usesClusterKey = (certs === undefined && !usesSecret) || isInsecure;
+  const acceptsPlaintext = (certs === undefined && !usesSecret) || isInsecure;
   const added = after.members.find((member) => member.id === addedId);
   const { stateMachine, isEmbedded } = getDeployment(now.reachability.nodes);
   if (added?.reachable === false && isEmbedded) await print(describeEmbeddedStart(added, after));
   else if (added?.reachable === false) {
     const isLocal = isLoopbackHost(parseAddress(added.addresses[0] ?? "")?.host ?? "");
     const credentialFlags = [
-      usesClusterKey ? " --cluster-key FILE" : "",
       usesSecret ? " --secret-file FILE" : "",
       certs === undefined ? "" : " --certs CERTS",
       isInsecure && !isLocal ? " --set insecure=true" : "",
@@ -254,7 +253,7 @@ async function change(
     member: removed,
     list: after,
     certs,
-    usesClusterKey,
+    acceptsPlaintext,
     usesSecret,
     timeoutMs,
     isStore: stateMachine === null,

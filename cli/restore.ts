@@ -97,7 +97,7 @@ function describeStart({ fileName, nodes }: MprpcConfig, dataDir: string): strin
   return [
     hasCerts
       ? `Start node 0:\n     ${start} -i 0 --certs ${certs}`
-      : `Start node 0 with its certificate directory, or with its usual --secret-file or --cluster-key instead:\n     ${start} -i 0 --certs CERTS`,
+      : `Start node 0 with its certificate directory, or with its usual --secret-file instead:\n     ${start} -i 0 --certs CERTS`,
     ...(nodes.length > 1 ? [others] : []),
   ];
 }

@@ -1,4 +1,4 @@
-/** Operations on shared secrets: the cluster key and the membership secrets (`Members.secrets`). */
+/** Operations on the membership secrets (`Members.secrets`). */
 import { createHmac, randomBytes, timingSafeEqual } from "node:crypto";
 
 export function createSecret(): string {
@@ -19,7 +19,7 @@ export function isSameMac(expected: Uint8Array, actual: Uint8Array): boolean {
   return expected.length === actual.length && timingSafeEqual(expected, actual);
 }
 
-/** Returns a public name for a secret or a cluster key: 16 hex digits. */
+/** Returns a public name for a secret: 16 hex digits. */
 export function getSecretId(secret: string | Uint8Array): string {
   return computeMac(secret, "key id").toString("hex", 0, 8);
 }

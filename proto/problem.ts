@@ -5,7 +5,6 @@ export type ProblemReason =
   | "wrongCluster"
   | "noCluster"
   | "wrongApplication"
-  | "wrongClusterKey"
   | "wrongMemberKey"
   | "wrongCertificate"
   | "forgedMemberFile"

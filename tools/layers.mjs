@@ -39,7 +39,7 @@ const offers = {
   "rpc/http": ["crossSite", "httpError"],
   "rpc/tls": ["sharedSecret", "tlsFiles", "tlsDirectory", "tlsOptions"],
   "raft/cpp": ["cppCluster", "options"],
-  "raft/handshake": ["clusterKey", "memberKey", "nodeHandshake", "nodeHello", "peerDirectory"],
+  "raft/handshake": ["memberKey", "nodeHandshake", "nodeHello", "peerDirectory"],
   "raft/persister": [
     "diskReserve",
     "inspection",

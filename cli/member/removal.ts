@@ -15,8 +15,8 @@ export interface Removal {
   readonly list: MemberList;
   /** The caller's certificate directory. */
   readonly certs: string | undefined;
-  /** Whether the cluster accepts unencrypted connections, which the cluster key admits. */
-  readonly usesClusterKey: boolean;
+  /** Whether the cluster accepts unencrypted connections. */
+  readonly acceptsPlaintext: boolean;
   readonly usesSecret?: boolean;
   /** Only the key-value store has users and an etcd port. Default: true. */
   readonly isStore?: boolean;
@@ -38,10 +38,10 @@ export async function finishRemoval(removal: Removal): Promise<string> {
       : "Its disk has a copy of all data and all password hashes, and it has seen the passwords and tokens of the users " +
         "who logged in to it. If the machine may be compromised, change these and any secrets in the data.",
   ];
-  if (removal.usesClusterKey)
+  if (removal.acceptsPlaintext)
     steps.push(
-      "It has the cluster key, with which it can join again as a new member. To prevent that, rotate the key: the " +
-        "key file describes how.",
+      "The cluster accepts unencrypted connections, so it can join again as a new member. To prevent that, block it " +
+        "in the firewall.",
     );
   if (removal.usesSecret === true)
     steps.push(
@@ -113,11 +113,11 @@ async function waitForCommit({ member, list, timeoutMs, fetchList }: Removal): P
 
 function describeUnconfirmed(
   ids: readonly number[],
-  { member, usesClusterKey, usesSecret }: Removal,
+  { member, acceptsPlaintext, usesSecret }: Removal,
 ): string {
   const remedies = [
     ...(member.certificateId === undefined ? [] : [`copy ${revocationListFile} to it`]),
-    ...(usesClusterKey ? ["rotate its cluster key"] : []),
+    ...(acceptsPlaintext ? ["block the removed machine in its firewall"] : []),
     ...(usesSecret === true ? ["rotate the shared secret"] : []),
   ];
   return (

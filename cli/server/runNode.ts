@@ -1,6 +1,6 @@
 import path from "node:path";
 import pino from "pino";
-import { ConfigError, MprpcConfig, type Logger } from "../../config/index.js";
+import { MprpcConfig, type Logger } from "../../config/index.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import {
   kvApplication,
@@ -9,9 +9,6 @@ import {
   type KvNodeConfig,
 } from "../../kvserver/kvNode.js";
 import { readSettings, type Settings } from "../../kvserver/settings.js";
-import { ReloadableFile } from "./reloadableFile.js";
-import { ClusterKey } from "../../raft/raftRpcUtil/index.js";
-import { isMissing } from "../../raft/handshake/clusterKey.js";
 import { exitCodes } from "../commandLine.js";
 import type { ServerAddress } from "../../rpc/index.js";
 import { joinCluster, type JoinOptions } from "../../cluster/node/join.js";
@@ -46,8 +43,6 @@ export interface RunArguments {
   readonly newNode: StartMode;
   /** Parent directory, with one subdirectory per node. */
   readonly dataDir: string;
-  /** Path of the `ClusterKey` file, which only a node with unencrypted connections needs. */
-  readonly clusterKeyFile: string;
   /**
    * The certificate directory from `mprpc-raft cert` for `nodeId`, or its parent when running all nodes. Undefined disables
    * TLS.
@@ -71,15 +66,12 @@ export interface RunArguments {
 export async function runNode(args: RunArguments, id: number): Promise<RunningNode> {
   const configFile = MprpcConfig.loadFile(args.configPath);
   configFile.requireNode(id);
-  const { clusterKeyFile, seeds } = args;
+  const { seeds } = args;
   const settings = readSettings(configFile, process.env, args.settings);
-  // Create a key even for a single-node cluster, so that other nodes can join later.
-  if (configFile.nodes.length === 1 && needsClusterKey(args, settings))
-    await ClusterKey.loadOrCreate(clusterKeyFile);
   const log = createNodeLogger(args.logLevel);
   for (const warning of configFile.warnings) log.warn({}, warning);
   const bootstrap = createBootstrap(configFile, id);
-  return start(args, settings, log, await openKeyFile(args, settings), { ...bootstrap, seeds });
+  return start(args, settings, log, { ...bootstrap, seeds });
 }
 
 /** Like `runNode`, for a node that is joining a cluster or has previously joined one. */
@@ -91,11 +83,9 @@ export async function runJoiningNode(
   const config = configPath === "" ? noConfigFile : MprpcConfig.loadFile(configPath);
   const settings = readSettings(config, process.env, args.settings);
   const log = createNodeLogger(args.logLevel);
-  const keyFile = await openKeyFile(args, settings);
   const context = {
     application: kvApplication,
     dataDir,
-    key: keyFile?.content ?? null,
     certs,
     secret,
     settings,
@@ -106,7 +96,7 @@ export async function runJoiningNode(
   const { bootstrap, isNew } = await joinCluster(options, context);
   // A node that is joining for the first time has nothing to rebuild.
   const newNode = isNew ? "join" : args.newNode;
-  const running = await start({ ...args, newNode }, settings, log, keyFile, bootstrap);
+  const running = await start({ ...args, newNode }, settings, log, bootstrap);
   if (isNew) running.warnUnlessContacted();
   return running;
 }
@@ -115,14 +105,12 @@ async function start(
   { dataDir, newNode, certs, secret }: RunArguments,
   settings: Settings,
   log: Logger,
-  keyFile: ReloadableFile<ClusterKey> | null,
   bootstrap: NodeBootstrap,
 ): Promise<RunningNode> {
   const config: KvNodeConfig = {
     bootstrap,
     dataDir,
     newNode,
-    clusterKey: keyFile && (() => keyFile.content),
     certs,
     secret,
     settings,
@@ -140,38 +128,9 @@ async function start(
   const running = new RunningNode(await startKvNode(config), config);
   const { id, host, port } = bootstrap;
   log.info({ pid: process.pid }, `node ${id} on ${formatAddress(host, port)} is serving`);
-  if (keyFile !== null) running.followClusterKey(keyFile);
   return running;
 }
 
-/** Over TLS, node certificates or the shared secret take the place of the cluster key. */
-export function needsClusterKey({ certs, secret }: RunArguments, { node }: Settings): boolean {
-  return secret === undefined && (certs === undefined || node.insecure === true);
-}
-
-async function openKeyFile(
-  args: RunArguments,
-  settings: Settings,
-): Promise<ReloadableFile<ClusterKey> | null> {
-  return needsClusterKey(args, settings)
-    ? ReloadableFile.open(args.clusterKeyFile, loadClusterKey)
-    : null;
-}
-
-/** @throws ConfigError with setup instructions if the key file is missing. */
-async function loadClusterKey(file: string): Promise<ClusterKey> {
-  try {
-    return await ClusterKey.load(file);
-  } catch (error) {
-    if (!isMissing(error)) throw error;
-    const command = `npx mprpc-raft server --create-cluster-key ${file}`;
-    const advice = `copy this file from another machine in the cluster; for a new cluster, create it on one machine with: ${command}`;
-    throw new ConfigError(file, 0, `cluster key is missing; ${advice}`, { cause: error });
-  }
-}
-
-/** Polling interval for the cluster key file. */
-const reloadIntervalMs = 1_000;
 /** Time within which the leader normally contacts a node that has just joined. */
 const maxFirstContactMs = 5_000;
 
@@ -214,25 +173,6 @@ export class RunningNode {
       const advice = `Check the firewall, restart the node with a reachable --advertise address, or run "npx mprpc-raft member remove ${this.#id}"`;
       this.#log.warn({}, `${problem}. ${advice}`);
     }, maxFirstContactMs).unref();
-  }
-
-  /** Reloads the key file once a second, and reconnects to all peers if a key has been revoked. */
-  followClusterKey(file: ReloadableFile<ClusterKey>): void {
-    const poll = async (): Promise<void> => {
-      const before = file.content;
-      try {
-        if (!(await file.refresh())) return;
-        this.#log.info({}, `reloaded ${file.path}`);
-        if (!file.content.includes(before)) this.#supervisor.node.reconnect();
-      } catch (error) {
-        this.#log.error({}, `${getErrorMessage(error)}; keeping the previous content`);
-      }
-    };
-    // Polls never overlap, so a hanging disk blocks at most one thread of the pool that also syncs the WAL.
-    const schedulePoll = (): void => {
-      setTimeout(() => void poll().then(schedulePoll), reloadIntervalMs).unref();
-    };
-    schedulePoll();
   }
 
   /** Starts a graceful shutdown. `ended` resolves when it is complete. */

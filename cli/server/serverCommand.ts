@@ -17,7 +17,6 @@ import { ConfigError } from "../../lib/configError.js";
 import { loadSharedSecret } from "../../lib/secretFile.js";
 import { packageVersion, resolvePackageFile } from "../../lib/version.js";
 import { Maintenance_Stub } from "../../proto/index.js";
-import { ClusterKey } from "../../raft/raftRpcUtil/index.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { checkSecret, createSecretTls } from "../../rpc/tls/sharedSecret.js";
 import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
@@ -29,7 +28,6 @@ import { ScriptSignals, stopWhenParentDies } from "./parentWatch.js";
 import { parseAddressList, joinFlags, parseJoinOptions } from "./joinFlags.js";
 import {
   logLevels,
-  needsClusterKey,
   noConfigFile,
   runJoiningNode,
   runNode,
@@ -43,7 +41,7 @@ const description = `Runs the nodes of a replicated key-value store. Without -i,
 the config file as a child process until Ctrl-C. With --join, adds a new node
 to a running cluster.`;
 
-const notes = `The environment variables KV_DATA_DIR, KV_CLUSTER_KEY, KV_CERTS and
+const notes = `The environment variables KV_DATA_DIR, KV_CERTS and
 KV_LOG_LEVEL set the options of the same name.
 
 For the settings, run "npx mprpc-raft docs reference/settings".
@@ -64,15 +62,11 @@ const flags = {
     and all other nodes to be running`,
   ...joinFlags,
   "--data-dir <dir>": "data directory (default ./data)",
-  "--cluster-key <file>": `key that admits nodes on unencrypted connections, identical on all machines
-    (default cluster.key in the data directory); without -i, it is created if missing. Not used with
-    --certs, unless insecure=true`,
   "--certs <dir>": `the node's directory from "npx mprpc-raft cert"; without -i and --join, the parent
     directory of all nodes' certificates`,
   "--secret-file <file>": `file with a shared secret that encrypts and authenticates all connections,
-    instead of --certs and --cluster-key (default: the value of KV_SECRET). During a rotation, one
+    instead of --certs (default: the value of KV_SECRET). During a rotation, one
     secret per line: the node presents the first`,
-  "--create-cluster-key <file>": "generate a cluster key file and exit",
   "--stop-with-parent":
     'stop when the parent process exits; intended for package.json scripts, after "exec"',
   "--log-level <level>": `${logLevels.join(", ")} (default info)`,
@@ -91,12 +85,6 @@ export const command: Command<typeof flags> = {
   async run(values, _operands, terminal) {
     if (values.version === true) {
       await terminal.writeOut(`${packageVersion()}\n`);
-      return exitCodes.done;
-    }
-    const newKey = values.createClusterKey;
-    if (newKey !== undefined) {
-      await ClusterKey.create(newKey);
-      await terminal.writeOut(`Created ${newKey}: copy it to every machine in the cluster\n`);
       return exitCodes.done;
     }
     const parsed = runArguments(values, terminal.env);
@@ -131,9 +119,9 @@ async function runOne(args: RunArguments, start: () => Promise<RunningNode>): Pr
 
 async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
   const configFile = MprpcConfig.loadFile(args.configPath);
-  const settings = readSettings(configFile, terminal.env, args.settings);
+  // Report invalid settings once, instead of once per node.
+  readSettings(configFile, terminal.env, args.settings);
   if (args.certs !== undefined) checkCertsRoot(args.certs, configFile.nodes);
-  if (needsClusterKey(args, settings)) await ClusterKey.loadOrCreate(args.clusterKeyFile);
   for (const warning of configFile.warnings) terminal.writeErr(`${warning}\n`);
   const script = fileURLToPath(resolvePackageFile("dist/kvserver/main.js"));
   const { certs, secret, secretFile, configPath } = args;
@@ -223,10 +211,8 @@ export function runArguments(values: ServerFlags, env: Terminal["env"]): RunArgu
       "-n and --certs are mutually exclusive: certificates are issued for an existing config file. Unset KV_CERTS and omit --certs",
     );
   const secretFile = values.secretFile || undefined;
-  if ((secretFile || env["KV_SECRET"]) && (certs || values.clusterKey || env["KV_CLUSTER_KEY"]))
-    throw new UsageError(
-      "--secret-file (KV_SECRET) can't be combined with --certs (KV_CERTS) or --cluster-key (KV_CLUSTER_KEY)",
-    );
+  if ((secretFile || env["KV_SECRET"]) && certs)
+    throw new UsageError("--secret-file (KV_SECRET) can't be combined with --certs (KV_CERTS)");
   const dataDir = resolveDataDir(values.dataDir, env);
   return {
     configPath: values.file ?? "",
@@ -236,7 +222,6 @@ export function runArguments(values: ServerFlags, env: Terminal["env"]): RunArgu
     newNodes,
     newNode,
     dataDir,
-    clusterKeyFile: values.clusterKey || env["KV_CLUSTER_KEY"] || path.join(dataDir, "cluster.key"),
     certs,
     secretFile,
     // npx passes signals only to the shell through which it runs the command.
@@ -253,11 +238,10 @@ export function nodeArguments(args: RunArguments, nodeId: number): string[] {
   const own = ["-f", args.configPath, "-i", String(nodeId), "--data-dir", args.dataDir];
   // The child inherits KV_SECRET: a secret must never appear in a command line.
   const secret = args.secretFile === undefined ? [] : ["--secret-file", args.secretFile];
-  const key = args.secret === undefined ? ["--cluster-key", args.clusterKeyFile] : secret;
   const certs =
     args.certs === undefined ? [] : ["--certs", getNodeCertsDirectory(args.certs, nodeId)];
   const newNode = args.newNode === "newCluster" ? ["--new-cluster"] : [];
-  return [...own, ...key, ...certs, "--log-level", args.logLevel, ...newNode, ...settings];
+  return [...own, ...secret, ...certs, "--log-level", args.logLevel, ...newNode, ...settings];
 }
 
 /** Returns null if `-i` was not specified. */

@@ -44,7 +44,7 @@ const updateIntervalMs = 1_000;
 
 export interface PeersConfig extends Pick<
   NodeHandshakeOptions,
-  "key" | "me" | "application" | "version" | "storageQuota" | "readRevocationList"
+  "allowPlaintext" | "me" | "application" | "version" | "storageQuota" | "readRevocationList"
 > {
   readonly raft: Raft;
   readonly state: MemberState;

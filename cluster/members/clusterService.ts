@@ -30,7 +30,7 @@ const pollMs = 2;
 const maxEarlierChangeMs = 5_000;
 
 const notAdmittedText =
-  "the cluster key is no longer valid, or the certificate belongs to a removed node: a new node needs its own certificate";
+  "the certificate belongs to a removed node: a new node needs its own certificate";
 
 /** Indexed by the `Role` enum values in proto/cluster.proto. */
 const roleNames: readonly MemberRole[] = ["voter", "learner", "leaving"];

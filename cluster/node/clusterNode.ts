@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { ConfigError, type Logger } from "../../config/index.js";
+import { type Logger } from "../../config/index.js";
 import type { WalPersister } from "../../raft/persister/index.js";
-import type { ClusterKey, RaftRpcUtilOptions } from "../../raft/raftRpcUtil/index.js";
+import type { RaftRpcUtilOptions } from "../../raft/raftRpcUtil/index.js";
 import { createCallErrorLogger } from "../../rpc/throttledLog.js";
 import { Peers } from "../identity/peers.js";
 import { newAppendEntriesMethod } from "../../raft/raftRpcUtil/raftMethods.js";
@@ -32,12 +32,10 @@ const removedNodeDrainMs = 8_000;
 
 export interface NodeConfig<Settings extends NodeSettings = NodeSettings> extends StorageConfig {
   readonly settings: Settings;
-  /** Admits peers on unencrypted connections. A getter supports key rotation; with null, such peers are rejected. */
-  readonly clusterKey: ClusterKey | (() => ClusterKey) | null;
   /** The directory with this node's certificate, created by `mprpc-raft cert node`. Default: none. */
   readonly certs?: string | undefined;
   /**
-   * Encrypts and authenticates all connections to the RPC port, instead of `certs` and `clusterKey`: at least 16
+   * Encrypts and authenticates all connections to the RPC port, instead of `certs`: at least 16
    * characters. During a rotation, a list: the node presents the first entry, and accepts any. Default: none.
    */
   readonly secret?: string | readonly string[] | undefined;
@@ -83,26 +81,14 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
 
   /**
    * Recovers the node's state and starts serving.
-   * @throws StorageError if the data directory can't be used, RpcError if the port can't be opened, ConfigError if the
-   *   cluster key or a certificate is missing.
+   * @throws StorageError if the data directory can't be used, RpcError if the port can't be opened, ConfigError if a
+   *   certificate is missing.
    */
   static async start<Server extends ReplicaServer, Settings extends NodeSettings>(
     config: NodeConfig<Settings>,
     application: Application<Server, Settings>,
   ): Promise<ClusterNode<Server>> {
     const { bootstrap, settings, log, version } = config;
-    const { members: listed, source } = bootstrap;
-    const { clusterKey, certs, secret } = config;
-    if ((clusterKey ?? certs ?? secret) === undefined && listed.members.length > 1) {
-      const problem = "a multi-node cluster requires a cluster key, a secret or certificates";
-      throw new ConfigError(source.name, 0, problem);
-    }
-    if (clusterKey !== null && secret !== undefined)
-      throw new ConfigError(
-        "secret",
-        0,
-        "can't be combined with a cluster key: remove one of them",
-      );
     const mode = (await application.choosePeerMode?.(config)) ?? nativePeerMode;
     const security = new NodeSecurity(config);
     const address = await security.address();
@@ -199,7 +185,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     return this.#stopping;
   }
 
-  /** Reconnects to all peers after a cluster key has been revoked. */
+  /** Reconnects to all peers and authenticates them again. */
   reconnect(): void {
     if (this.#stopping === null) this.#peers?.reconnect();
   }
@@ -212,7 +198,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     address: string,
     mode: PeerMode,
   ): Promise<void> {
-    const { bootstrap, settings, clusterKey: key, version, log, connect } = config;
+    const { bootstrap, settings, version, log, connect } = config;
     const { id: me } = bootstrap;
     const { raft } = this;
     const storageQuota = application.getStorageQuota?.(this.server);
@@ -221,7 +207,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     const peers = new Peers({
       ...storage,
       me,
-      key,
+      allowPlaintext: !security.isProtected,
       application: application.name,
       raft,
       listed: bootstrap.members,

@@ -21,7 +21,6 @@ import { decodeMembers, firstMembers, type Members } from "../../raft/core/index
 import { nodeFs } from "../../lib/nodeFs.js";
 import { getMemberFilePath, writeMemberFile } from "../identity/memberFile.js";
 import { MemberKey } from "../../raft/handshake/memberKey.js";
-import type { ClusterKey } from "../../raft/raftRpcUtil/index.js";
 import { ThrottledLog } from "../../rpc/throttledLog.js";
 import { NodeHandshake } from "../../raft/handshake/nodeHandshake.js";
 import { describeRevocation, type Peer } from "../../raft/handshake/peerDirectory.js";
@@ -56,7 +55,6 @@ export interface JoinOptions {
 export interface JoinContext {
   readonly application: Pick<Application, "name" | "extraPort">;
   readonly dataDir: string;
-  readonly key: ClusterKey | null;
   /** The directory with this node's certificate. */
   readonly certs: string | undefined;
   /** See `NodeConfig.secret`. */
@@ -226,8 +224,8 @@ async function addToCluster(
   { seeds, staysLearner, replaces }: JoinOptions,
   memberKey: MemberKey,
   addresses: readonly string[],
-  { clientTls: tls, readRevocationList }: NodeSecurity,
-  { dataDir, key, application, settings, version, log }: JoinContext,
+  { clientTls: tls, readRevocationList, isProtected }: NodeSecurity,
+  { dataDir, application, settings, version, log }: JoinContext,
 ): Promise<{ id: number; members: Members }> {
   const warnings = new ThrottledLog((fields, text) => log.warn(fields, text));
   const raft = {
@@ -243,7 +241,7 @@ async function addToCluster(
     if (expected && clusterId !== expected) skip(`the node is not in cluster ${expected}`);
   };
   const handshake = new NodeHandshake({
-    key,
+    allowPlaintext: !isProtected,
     application: application.name,
     me: -1,
     memberKey,

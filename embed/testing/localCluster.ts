@@ -11,7 +11,6 @@ import { formatConfigFile, MprpcConfig } from "../../config/index.js";
 import { freePorts } from "../../lib/freePorts.js";
 import { silentLogger, type Logger } from "../../lib/logger.js";
 import { packageVersion } from "../../lib/version.js";
-import { ClusterKey } from "../../raft/raftRpcUtil/index.js";
 import { NodeGroup } from "./nodeGroup.js";
 import { PartitionablePeer, type Traffic } from "./partitionablePeer.js";
 
@@ -81,7 +80,6 @@ export abstract class LocalCluster<
       ...common,
       bootstrap: createBootstrap(config, id),
       newNode: "join",
-      clusterKey: await ClusterKey.loadOrCreate(path.join(common.dataDir, "cluster.key")),
       version: packageVersion(),
       connect: (to, options) =>
         new PartitionablePeer(options, (traffic) => this.drops(id, to, traffic)),

@@ -151,7 +151,7 @@ export class Instance {
     // A node that may bootstrap already probes its peers, as members.
     const seeds = members.members.length > 0 ? [] : this.#seeds;
     const bootstrap = { ...this.#site, id, addresses, members, seeds, nodes: [] };
-    const fixed = { version: packageVersion(), clusterKey: null, isEmbedded: true };
+    const fixed = { version: packageVersion(), isEmbedded: true };
     const node = await ClusterNode.start(
       { ...fixed, bootstrap, dataDir, newNode, secret, certs, settings, log },
       this.#embedded.application,
@@ -199,7 +199,6 @@ export class Instance {
     const { clientTls: tls, readRevocationList } = this.#security;
     const { clusterId: expected } = this.#settings.node;
     const handshake = new NodeHandshake({
-      key: null,
       me: -1,
       application: this.#embedded.application.name,
       raft: { clusterVersion: 1, knownVersion, setSupportedVersion() {}, nodeConnected() {} },
@@ -238,7 +237,7 @@ export class Instance {
         staysLearner: false,
         replaces: undefined,
       },
-      { application, dataDir, key: null, secret, certs, settings, version, log },
+      { application, dataDir, secret, certs, settings, version, log },
     );
     return bootstrap.id;
   }

@@ -5,13 +5,12 @@ import { MprpcConfig } from "mprpc-raft/config";
 import { kvRaftConfig, KvServer } from "mprpc-raft/kvserver";
 import { WalPersister } from "mprpc-raft/persister";
 import { Raft } from "mprpc-raft/raft";
-import { ClusterKey, NodeHandshake, RaftRpcUtil, RaftService } from "mprpc-raft/raftRpcUtil";
+import { NodeHandshake, RaftRpcUtil, RaftService } from "mprpc-raft/raftRpcUtil";
 import { RpcProvider } from "mprpc-raft/rpc";
 
 const [configFile = "nodes.conf", dataDir = "data/layers"] = process.argv.slice(2);
 const { nodes } = MprpcConfig.loadFile(configFile);
 await mkdir(dataDir, { recursive: true });
-const key = await ClusterKey.loadOrCreate(`${dataDir}/cluster.key`);
 
 /** Starts node `me`, and returns a function that stops it. */
 async function start(me: number): Promise<() => Promise<void>> {
@@ -24,7 +23,7 @@ async function start(me: number): Promise<() => Promise<void>> {
   };
 
   // One port serves the peers and the clerks.
-  const handshake = new NodeHandshake({ key, me, raft });
+  const handshake = new NodeHandshake({ allowPlaintext: true, me, raft });
   const provider = new RpcProvider();
   for (const service of [handshake, new RaftService(raft), ...kvServer.services])
     provider.notifyService(service);

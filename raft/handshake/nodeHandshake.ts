@@ -9,7 +9,6 @@ import {
   decodeIntroduction,
   encodeIntroduction,
   Exchange,
-  getClusterKey,
   reject,
   rejectWith,
   type LocalNode,
@@ -41,7 +40,7 @@ export class NodeIdentity implements Principal {
     this.#checks = checks;
   }
 
-  /** Whether the node's cluster key or certificate is still valid, which entitles it to join. */
+  /** Whether the node's certificate, if it has one, is still valid, which entitles it to join. */
   get isAdmitted(): boolean {
     return this.#checks.isAdmitted();
   }
@@ -53,7 +52,7 @@ export class NodeIdentity implements Principal {
 
   /** Why the connection does not count as a member's, or null if it does. */
   get rejection(): string | null {
-    return this.isAdmitted ? this.#checks.checkMember() : "its key or certificate was revoked";
+    return this.isAdmitted ? this.#checks.checkMember() : "its certificate was revoked";
   }
 
   get privileged(): boolean {
@@ -84,9 +83,8 @@ interface Challenge {
  *        ◄─ introduction ───────────────────
  * ```
  *
- * A node is admitted if it runs the same application and has a node certificate, the shared secret or, without TLS, the
- * cluster key. It is a member if it also has the right cluster ID and member key. No secret
- * is sent.
+ * A node is admitted if it runs the same application and has a node certificate or the shared secret, or if plaintext
+ * is allowed. It is a member if it also has the right cluster ID and member key. No secret is sent.
  *
  * This class is the server side; `credentialsFor` provides the client side. The handshake does not protect later
  * messages from an active man-in-the-middle attacker. Use TLS for that.
@@ -151,7 +149,7 @@ export class NodeHandshake extends nodeHandshake {
       const introduction = decodeIntroduction(args.Introduction, peer);
       const problem = this.#check(peer);
       if (!hello.IsProbe) {
-        origin.authenticate?.(this.#createIdentity(peer, exchange.keyId));
+        origin.authenticate?.(this.#createIdentity(peer));
         const fields = { node: peer.id, version: hello.Version, peer: origin.peer };
         if (problem === null) this.#log.info(fields, `node ${peer.id} connected`);
         else if (peer.id >= 0 && problem.reason !== "noCluster")
@@ -173,13 +171,10 @@ export class NodeHandshake extends nodeHandshake {
     return peer.id < 0 ? { reason: "notMember", message: "the node is not a member" } : null;
   }
 
-  #createIdentity(peer: Peer, keyId: string | undefined): NodeIdentity {
+  #createIdentity(peer: Peer): NodeIdentity {
     const node = this.#node;
     return new NodeIdentity(peer, {
-      isAdmitted: () =>
-        keyId === undefined
-          ? node.directory?.isCertificateRevoked(peer.certificateId!) !== true
-          : getClusterKey(node)?.find(keyId) !== undefined,
+      isAdmitted: () => node.directory?.isCertificateRevoked(peer.certificateId ?? "") !== true,
       checkMember: () => this.#check(peer)?.message ?? null,
     });
   }

@@ -11,7 +11,6 @@ import { hasSharedSecret } from "../../rpc/tls/sharedSecret.js";
 import { getCertificateNodeIds } from "../../rpc/tls/tlsDirectory.js";
 import { decodeMembers, encodeMembers, type Members } from "../core/members.js";
 import type { Raft } from "../raft.js";
-import type { ClusterKey } from "./clusterKey.js";
 import { verifySignature, type MemberKey } from "./memberKey.js";
 import { describeClusterMismatch, type Peer, type PeerDirectory } from "./peerDirectory.js";
 import { computeMac, getSecretId, isSameMac } from "../../lib/secrets.js";
@@ -43,10 +42,10 @@ export type Contact = "inbound" | "member" | "seed";
 /** The identity and credentials with which a node authenticates to its peers. */
 export interface NodeHandshakeOptions {
   /**
-   * Admits peers on unencrypted connections; over TLS, a node certificate or the shared secret does. If a function, it
-   * is called for each handshake, which allows key rotation.
+   * Admits every peer on an unencrypted connection. Use it only on loopback or on a trusted network. Over TLS, a peer
+   * needs a node certificate or the shared secret. Default: false.
    */
-  readonly key: ClusterKey | (() => ClusterKey) | null;
+  readonly allowPlaintext?: boolean;
   /** This node's ID, or -1 if it is not a member yet. */
   readonly me: number;
   /** The name of the state machine. Peers with another name are rejected. Default: "kv", the key-value store. */
@@ -87,10 +86,6 @@ export interface NodeHandshakeOptions {
 
 export type LocalNode = NodeHandshakeOptions & { readonly memberKey: MemberKey };
 
-export function getClusterKey({ key }: NodeHandshakeOptions): ClusterKey | null {
-  return typeof key === "function" ? key() : key;
-}
-
 export function reject(message: string, reason?: string): never {
   throw new RpcError(RpcStatus.UNAUTHENTICATED, message, { reason });
 }
@@ -108,8 +103,6 @@ export class Exchange {
   readonly #certificate: PeerIdentity | undefined;
   /** The membership secret that this node's hello names. */
   readonly #secret: string | undefined;
-  /** The cluster key in use; undefined over TLS. */
-  #key: { readonly id: string; readonly bytes: Uint8Array } | undefined;
   readonly #hellos = { client: noBytes, server: noBytes };
   #theirs!: NodeHello;
 
@@ -122,24 +115,17 @@ export class Exchange {
     this.#secret = node.directory?.secret;
   }
 
-  /** The ID of the cluster key in use; undefined over TLS. */
-  get keyId(): string | undefined {
-    return this.#key?.id;
-  }
-
   get #application(): string {
     return this.#node.application ?? defaultApplication;
   }
 
   createHello(fields: Partial<Pick<NodeHello, "To" | "IsProbe">> = {}): Uint8Array {
     const { me, memberKey, directory, version, raft, storageQuota } = this.#node;
-    if (this.#side === "client") this.#useKey(getClusterKey(this.#node)?.id ?? "");
     return (this.#hellos[this.#side] = encodeMessage(NodeHelloCodec, {
       Protocol: protocolVersion,
       ClusterId: directory?.clusterId ?? "",
       PublicKey: memberKey.publicKey,
       Member: me + 1,
-      KeyId: this.#side === "client" ? (this.keyId ?? "") : "",
       Random: randomBytes(randomBytesCount),
       Version: version ?? "",
       KnownVersion: raft?.knownVersion ?? 1,
@@ -157,8 +143,9 @@ export class Exchange {
     // Copy the bytes: they are a view of the receive buffer, which will be reused.
     const hello = decodeHello((this.#hellos[this.#other] = Uint8Array.from(bytes)));
     const { me, directory, raft } = this.#node;
-    if (this.#side === "server") this.#useKey(hello.KeyId);
     if (this.#isEncrypted) this.#checkCertificate();
+    else if (this.#node.allowPlaintext !== true)
+      reject(`the ${this.#side} accepts only TLS peers`, "tlsRequired");
     if (hello.Application !== this.#application) {
       const [theirs, own] = [hello.Application, this.#application].map((it) => JSON.stringify(it));
       reject(
@@ -186,7 +173,6 @@ export class Exchange {
     const transcript = this.#getTranscript(this.#side);
     const secret = this.#node.directory?.findSecret(this.#theirs.SecretId);
     return {
-      ClusterKey: this.#key ? computeMac(this.#key.bytes, "cluster key", transcript) : noBytes,
       Signature: this.#node.memberKey.sign(transcript),
       Secret: secret === undefined ? noBytes : computeMac(secret, "membership", transcript),
     };
@@ -195,14 +181,12 @@ export class Exchange {
   verifyProof(proof: NodeProof | null | undefined): Peer {
     const hello = this.#theirs;
     const transcript = this.#getTranscript(this.#other);
-    const proves = (secret: string | Uint8Array, purpose: string, mac?: Uint8Array | null) =>
-      isSameMac(computeMac(secret, purpose, transcript), mac ?? noBytes);
-    if (this.#key !== undefined && !proves(this.#key.bytes, "cluster key", proof?.ClusterKey))
-      reject(`the ${this.#other} failed to prove that it has the cluster key`, "wrongClusterKey");
     if (!verifySignature(hello.PublicKey, transcript, proof?.Signature ?? noBytes))
       reject(`the ${this.#other} failed to prove that it has its member key`, "wrongMemberKey");
     const secret = this.#secret;
-    const knowsSecret = secret !== undefined && proves(secret, "membership", proof?.Secret);
+    const knowsSecret =
+      secret !== undefined &&
+      isSameMac(computeMac(secret, "membership", transcript), proof?.Secret ?? noBytes);
     const shared = [hello.SecretId, ...(knowsSecret ? [getSecretId(secret)] : [])];
     return {
       id: hello.Member - 1,
@@ -216,16 +200,6 @@ export class Exchange {
       isCppCompatible: hello.IsCppCompatible,
       knownVersion: hello.KnownVersion,
     };
-  }
-
-  #useKey(id: string): void {
-    if (this.#isEncrypted) return;
-    const key = getClusterKey(this.#node);
-    if (key === null)
-      reject(`the ${this.#side} has no cluster key, and accepts only TLS peers`, "tlsRequired");
-    const bytes =
-      key.find(id) ?? reject("client and server have different cluster keys", "wrongClusterKey");
-    this.#key = { id, bytes };
   }
 
   #checkCertificate(): void {

@@ -3,7 +3,6 @@
  * `NodeHandshake` authenticates their connections.
  * @module
  */
-export { ClusterKey } from "../handshake/clusterKey.js";
 export type { NodeCredentials } from "../handshake/nodeCredentials.js";
 export { NodeHandshake } from "../handshake/nodeHandshake.js";
 export type { NodeHandshakeOptions } from "../handshake/nodeHello.js";

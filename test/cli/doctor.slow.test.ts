@@ -12,7 +12,6 @@ import { diagnose, type Verdict } from "../../cluster/admin/diagnosis/diagnosis.
 import { observe } from "../../cluster/admin/observer.js";
 import { startKvNode, type KvNode } from "../../kvserver/kvNode.js";
 import { MaintenanceMethods } from "../../proto/index.js";
-import { ClusterKey } from "../../raft/handshake/clusterKey.js";
 import { closeLater } from "../support/cleanup.js";
 import { waitTimeoutMs } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";
@@ -102,7 +101,6 @@ describe("a cluster without TLS", () => {
     cluster = await startNodes(3);
     await cluster.stopAll();
     const directory = path.join(cluster.dataDir, "new");
-    await ClusterKey.create(path.join(directory, "cluster.key"));
     for (const id of [0, 1]) await cluster.startIn(directory, id);
     await expectDiagnosis(cluster.nodes, [
       "The cluster is bootstrapping and waiting for node 2.",
@@ -161,7 +159,6 @@ describe("a cluster without TLS", () => {
     await cluster.stop(2);
     const [own, old] = [path.join(cluster.dataDir, "node2"), path.join(cluster.dataDir, "old")];
     await cp(own, path.join(old, "node2"), { recursive: true });
-    await cp(path.join(cluster.dataDir, "cluster.key"), path.join(old, "cluster.key"));
     await rm(own, { recursive: true });
     await cluster.start(2);
     await expectDiagnosis(cluster.nodes, ["Tolerates 1 node failure"]);
@@ -170,20 +167,6 @@ describe("a cluster without TLS", () => {
     await cluster.stop(1);
     await cluster.startIn(old, 2);
     await expectDiagnosis(cluster.nodes, ["member key of node 2", "such as an old copy"]);
-  });
-
-  it("reports a wrong cluster key", async () => {
-    cluster = await startNodes(3);
-    await cluster.stop(2);
-    const directory = path.join(cluster.dataDir, "other");
-    await ClusterKey.create(path.join(directory, "cluster.key"));
-    await cluster.startIn(directory, 2);
-    const texts = [
-      "Node 2 is cut off",
-      "Use the same cluster key on all nodes",
-      '"faultTolerance":0',
-    ];
-    await expectDiagnosis(cluster.nodes, texts);
   });
 
   it("reports unnecessary certificates and a wrong port, and does not forward client probes", async () => {

@@ -107,7 +107,7 @@ describe("a membership change", () => {
     expect(code).toBe(0);
     expect(out).toBe(`The cluster tolerates 1 failure now, and 1 afterwards.
 Node 3 was added to the cluster. To start it, run on the new machine:
-  npx mprpc-raft server --join node:29016,node:29017,node:29018 --listen node:4 --data-dir DIR --cluster-key FILE
+  npx mprpc-raft server --join node:29016,node:29017,node:29018 --listen node:4 --data-dir DIR
 For an embedded node, start the application at node:4 with an empty dataDir instead.
 `);
   });
@@ -181,12 +181,12 @@ For an embedded node, start the application at node:4 with an empty dataDir inst
 });
 
 describe("a removal", () => {
-  it("says what to rotate, including the cluster key without TLS", async () => {
+  it("says what to rotate, and to block the machine without TLS", async () => {
     const { out } = await run(threeNodes(), ["remove", "2", "--yes"]);
     expect(out).toContain("All etcd tokens are now invalid");
     expect(out).toContain("All members have committed the removal.");
     expect(out).toContain("all password hashes");
-    expect(out).toContain("It has the cluster key");
+    expect(out).toContain("firewall");
     expect(out).not.toContain("revoked.txt");
   });
 
@@ -223,7 +223,7 @@ describe("a removal", () => {
     const out = await member("remove", `${removed}`, "--yes");
     expect(out).toContain(`not confirmed by node ${down}.`);
     expect(out).toContain(`npx mprpc-raft cert revoke DIR ${certificateId}`);
-    expect(out).not.toContain("cluster key");
+    expect(out).not.toContain("firewall");
     expect([...readRevocationList(env.KV_CERTS)]).toEqual([certificateId]);
     for (const id of [leader, (leader + 3) % 4])
       expect(cluster.node(id).raft.committedMembers.revokedCertificates).toEqual([certificateId]);

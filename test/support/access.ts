@@ -3,7 +3,6 @@ import path from "node:path";
 import { knownVersion } from "../../cluster/node/peerMode.js";
 import { readMemberState } from "../../cluster/identity/quarantine.js";
 import { Access_Stub, type mprpc } from "../../proto/index.js";
-import { ClusterKey } from "../../raft/handshake/clusterKey.js";
 import { NodeHandshake } from "../../raft/handshake/nodeHandshake.js";
 import { PeerDirectory } from "../../raft/handshake/peerDirectory.js";
 import type { ChannelCredentials } from "../../rpc/authentication.js";
@@ -42,16 +41,15 @@ export async function addUser(
   await changeAccess(cluster, { set_role: { name, grants }, set_user: { name, roles: [name] } });
 }
 
-/** Returns credentials from node `me` to node `to`, as an attacker with the cluster key and `me`'s disk could. */
+/** Returns credentials from node `me` to node `to`, as an attacker with `me`'s disk could. */
 export async function nodeCredentials(
   { dataDir }: InProcessCluster,
   me: number,
   to: number,
 ): Promise<ChannelCredentials> {
-  const key = await ClusterKey.load(path.join(dataDir, "cluster.key"));
   const { key: memberKey, members } = (await readMemberState(path.join(dataDir, `node${me}`)))!;
   const handshake = new NodeHandshake({
-    key,
+    allowPlaintext: true,
     me,
     memberKey,
     directory: new PeerDirectory(me, members!),

@@ -19,7 +19,6 @@ import {
   type WriteRequest,
 } from "../../proto/keyValue.js";
 import { keepAliveMethod, readMethod, writeMethod, type Init } from "../../proto/keyValueCodecs.js";
-import { ClusterKey } from "../../raft/handshake/clusterKey.js";
 import { RpcError, RpcStatus } from "../../rpc/status.js";
 import { callUnary } from "../../rpc/stub.js";
 import type { MethodDescriptor } from "../../rpc/service.js";
@@ -48,7 +47,7 @@ export const steadyLeader = { minElectionTimeoutMs: 20_000, maxElectionTimeoutMs
 export interface InProcessOptions {
   /** Issues certificates for the nodes and "root". The identity "anonymous" has only the CA certificate. */
   readonly tls?: boolean;
-  /** The shared secret, instead of the cluster key. It is read whenever a node starts. */
+  /** The shared secret. It is read whenever a node starts. */
   readonly secret?: KvNodeConfig["secret"];
   /** Addresses, such as those of proxies, at which the nodes reach each other. Default: their own. */
   readonly routes?: readonly { readonly host: string; readonly port: number }[];
@@ -197,10 +196,9 @@ export class InProcessCluster extends TestCluster {
     await this.bootstrap();
   }
 
-  /** Starts a stopped node from a different data directory, using the cluster key stored there. */
+  /** Starts a stopped node from a different data directory. */
   async startIn(dataDir: string, id: number): Promise<void> {
-    const clusterKey = await ClusterKey.load(path.join(dataDir, "cluster.key"));
-    this.#overrides[id] = { dataDir, clusterKey, newNode: "join" };
+    this.#overrides[id] = { dataDir, newNode: "join" };
     await this.start(id);
   }
 
@@ -217,7 +215,7 @@ export class InProcessCluster extends TestCluster {
       ...config,
       settings: readSettings(this.config, this.#options.environments?.[id]),
       certs: this.certificateAuthority && this.certs(`node${id}`),
-      ...(secret !== undefined && { secret, clusterKey: null }),
+      ...(secret !== undefined && { secret }),
       connect: (to, options) => {
         const addresses = () =>
           this.#cutLinks.has(`${id}>${to}`) ? [deadAddress] : [routes?.[to] ?? this.nodes[to]!];

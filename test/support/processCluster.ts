@@ -1,6 +1,6 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { existsSync } from "node:fs";
-import { cp, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
@@ -9,7 +9,6 @@ import { Clerk, type ClerkSettings, type ServerStatus } from "../../clerk/index.
 import { formatConfigFile } from "../../config/index.js";
 
 import { freePorts } from "./freePorts.js";
-import { ClusterKey } from "../../raft/handshake/clusterKey.js";
 import {
   cppHost,
   CppNode,
@@ -124,7 +123,7 @@ export class ProcessCluster {
   }
 
   /**
-   * Writes the config file and the cluster key, and starts no node.
+   * Writes the config file, and starts no node.
    * @param size the number of JS nodes, or the kind of each node.
    * @param settings lines of the config file, such as `snapshotLogBytes=65536`.
    */
@@ -138,7 +137,6 @@ export class ProcessCluster {
     const ports = await freePorts(kinds.length);
     const nodes = ports.map((port, id) => network?.getAddress(id) ?? { host, port });
     const cluster = new ProcessCluster(await createTemporaryDirectory(), nodes, kinds, options);
-    await ClusterKey.create(path.join(cluster.dataDir, "cluster.key"));
     await writeFile(cluster.nodesFile, formatConfigFile(nodes) + [...settings, ""].join("\n"));
     if (network) cluster.defer(() => network.close());
     if (options.admin) cluster.#adminPorts = await freePorts(nodes.length);
@@ -209,7 +207,6 @@ export class ProcessCluster {
   async join(id: number, extra: readonly string[] = [], seeds = this.nodes): Promise<NodeProcess> {
     this.nextId = Math.max(this.nextId, id + 1);
     const dataDir = path.join(this.dir, `joined${id}`);
-    await cp(path.join(this.dataDir, "cluster.key"), path.join(dataDir, "cluster.key"));
     const join = seeds.map(({ host, port }) => `${host}:${port}`).join(",");
     // Nodes on one machine can't share the default port. A restarted node reuses its stored port.
     const isRestart = existsSync(path.join(dataDir, `node${id}`)) || extra.includes("--data-dir");
@@ -299,26 +296,6 @@ export class ProcessCluster {
     return this.exits
       .filter((node) => !(node instanceof CppNode && node.timedOut))
       .map(({ id, output, errors }) => `node ${id} exited: ${output.slice(-2_000)}${errors}`);
-  }
-
-  /**
-   * Performs the three-step rotation described in the key file. `afterStep` is called once all running nodes have
-   * completed a step.
-   */
-  async rotateClusterKey(afterStep = async (): Promise<void> => {}): Promise<void> {
-    const file = path.join(this.dataDir, "cluster.key");
-    const text = await readFile(file, "utf8");
-    const [old = ""] = /^key=.*$/m.exec(text) ?? [];
-    const key = `key=${"5a".repeat(32)}`;
-    for (const [step, keys] of [`${old}\n${key}`, `${key}\n${old}`, key].entries()) {
-      await writeFile(file, text.replace(old, keys));
-      await eventually("all nodes to reload the key", async () =>
-        [...this.processes.values()].every(
-          ({ output }) => output.split(`reloaded ${file}`).length > step + 1,
-        ),
-      );
-      await afterStep();
-    }
   }
 
   /** Runs `cleanup` in `close`, after the nodes have exited and before their files are deleted. */

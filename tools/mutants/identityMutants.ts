@@ -27,7 +27,7 @@ export const identityMutants: readonly Mutant[] = (
     ],
     [
       "identity: any member key accepted",
-      "a holder of the cluster key can claim any member's ID",
+      "an admitted node can claim any member's ID",
       directory,
       "if (owner?.publicKey === publicKey)",
       "if (owner !== undefined)",

@@ -111,12 +111,6 @@ const causes: readonly ConnectionCause[] = [
     advice: 'Upgrade the node that runs the older software (see "npx mprpc-raft docs upgrading")',
   },
   {
-    reasons: ["wrongClusterKey"],
-    isRejection: true,
-    advice:
-      "Use the same cluster key on all nodes: compare their cluster.key files (--cluster-key)",
-  },
-  {
     reasons: ["configMismatch"],
     isRejection: true,
     advice: sameConfigAdvice,

@@ -54,7 +54,6 @@ test("the new cluster has all data from the newest directory, and higher revisio
   expect(out).toMatch(new RegExp(`${copy} +${left} +\\d+ of term \\d+ +the newest log\n`));
   expect(await readdir(dataDir)).toEqual(["joined.json", `node${left}`]);
 
-  await cp(path.join(cluster.dataDir, "cluster.key"), path.join(dataDir, "cluster.key"));
   await cluster.startIn(dataDir, left);
   await eventually("the new cluster", async () => cluster.node(left).raft.getState().isLeader);
   expect(cluster.node(left).raft.members.members).toMatchObject([{ id: left, role: "voter" }]);

@@ -20,7 +20,6 @@ describe("the command line", () => {
       seeds: [],
       newNode: "join",
       dataDir: "./data",
-      clusterKeyFile: "data/cluster.key",
       stopWithParent: false,
       logLevel: "info",
       settings: new Map(),
@@ -69,13 +68,6 @@ describe("the command line", () => {
     expect(all.certs).toBe("/e");
     expect(nodeArguments(all, 1).join(" ")).toContain("--certs /e/node1");
     expect(nodeArguments(run("-f a"), 1)).not.toContain("--certs");
-  });
-
-  test("accepts the cluster key file", () => {
-    const environment = { KV_DATA_DIR: "/e", KV_CLUSTER_KEY: "/k" };
-    expect(run("-f a --data-dir /d").clusterKeyFile).toBe("/d/cluster.key");
-    expect(run("-f a", environment).clusterKeyFile).toBe("/k");
-    expect(run("-f a --cluster-key /c", environment).clusterKeyFile).toBe("/c");
   });
 
   test("is forwarded to each node's process", () => {

@@ -1,4 +1,4 @@
-import { copyFile, mkdir } from "node:fs/promises";
+import { mkdir } from "node:fs/promises";
 import path from "node:path";
 import { Etcd3 } from "etcd3";
 import { expect, test, vi } from "vitest";
@@ -85,7 +85,6 @@ test("a running Clerk follows a restore, but not a node that has lost its data",
   const cluster = await startNodes(1);
   const restartIn = async (dataDir: string): Promise<void> => {
     await mkdir(dataDir, { recursive: true });
-    await copyFile(path.join(cluster.dataDir, "cluster.key"), path.join(dataDir, "cluster.key"));
     await cluster.startIn(dataDir, 0);
   };
   const clerk = cluster.clerk();

@@ -13,9 +13,7 @@ import { Peers } from "../../../cluster/identity/peers.js";
 import { serve } from "../../rpc/support.js";
 import { closeLater } from "../../support/cleanup.js";
 import { eventually } from "../../support/eventually.js";
-import { newClusterKey } from "../../support/testKey.js";
 
-const key = await newClusterKey();
 const keys = [0, 1, 2].map(() => MemberKey.generate());
 const listed = firstMembers(keys.map((_, id) => ({ id, addresses: [`n${id}:1`] })));
 const three: Members = {
@@ -49,7 +47,7 @@ function startLeader() {
   };
   const peers = new Peers({
     me: 0,
-    key,
+    allowPlaintext: true,
     raft: raft as unknown as Raft,
     state: { key: keys[0]!, members: three },
     save: async ({ members }) => void seen.saved.push(members),
@@ -79,7 +77,7 @@ function createPeer(
   const { addresses = [], isCppCompatible = false } = more;
   const heard: Introduction[] = [];
   const handshake = new NodeHandshake({
-    key,
+    allowPlaintext: true,
     me,
     memberKey,
     raft: versions,
@@ -184,7 +182,7 @@ test("a key gets no Raft requests once its replacement is in the log, but may st
 test("a node may adopt a cluster in the middle of a handshake", async () => {
   const directory = new PeerDirectory(1, listed);
   const adopting = new NodeHandshake({
-    key,
+    allowPlaintext: true,
     me: 1,
     raft: versions,
     directory,

@@ -16,7 +16,6 @@ test("a node can't join a cluster that runs another application", async () => {
       {
         application: { name },
         dataDir: path.join(cluster.dataDir, name),
-        key: null,
         certs: undefined,
         secret,
         settings: readSettings(cluster.config),

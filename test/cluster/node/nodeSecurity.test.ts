@@ -66,23 +66,10 @@ describe("without certificates, a node", () => {
 
   test("does not open the etcd port on a non-loopback address", async () => {
     const list = path.join(directory, "etcd.conf");
-    const key = path.join(directory, "cluster.key");
     const [port, etcdPort] = await freePorts(2);
     const ports = `node0port=${port}\netcdPort=${etcdPort}`;
     await writeFile(list, `node0ip=127.0.0.1\n${ports}\netcdHost=0.0.0.0\n`);
-    await runInTerminal(server, ["--create-cluster-key", key]);
-    const args = [
-      "-f",
-      list,
-      "-i",
-      "0",
-      "--data-dir",
-      directory,
-      "--cluster-key",
-      key,
-      "--log-level",
-      "silent",
-    ];
+    const args = ["-f", list, "-i", "0", "--data-dir", directory, "--log-level", "silent"];
     const ran = await runInTerminal(server, args);
     expect(ran).toMatchObject({ code: 1, out: "" });
     expect(ran.err).toContain("anyone on that network could read and modify the data");

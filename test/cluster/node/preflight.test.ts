@@ -7,7 +7,6 @@ import { command as certCommand } from "../../../cli/cert.js";
 import { command } from "../../../cli/server/serverCommand.js";
 import { listenOn } from "../../../lib/freePorts.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
-import { ClusterKey } from "../../../raft/handshake/clusterKey.js";
 import { freePorts } from "../../support/freePorts.js";
 import { runInTerminal } from "../../support/terminal.js";
 import { shareTempDir } from "../../support/tempDir.js";
@@ -26,7 +25,6 @@ beforeAll(async () => {
     connections++;
     socket.destroy();
   });
-  await ClusterKey.create(path.join(dir, "cluster.key"));
   await runInTerminal(certCommand, ["init", path.join(dir, "certs")]);
   await runInTerminal(certCommand, ["client", path.join(dir, "certs"), "me"]);
 });
@@ -83,7 +81,7 @@ describe("--join contacts no member and writes nothing", () => {
     ["--learner --replace 1", "--learner and --replace are mutually exclusive"],
   ])("%s", async (flags, message) => {
     const dataDir = newDataDir();
-    const line = `--join 127.0.0.1:BUSY --cluster-key TMP/cluster.key ${flags}`;
+    const line = `--join 127.0.0.1:BUSY ${flags}`;
     expect(await failToStart(line, dataDir)).toContain(expand(message));
     expect(connections).toBe(0);
     expect(existsSync(dataDir)).toBe(false);
@@ -92,7 +90,7 @@ describe("--join contacts no member and writes nothing", () => {
   test("when its default port, 29016, is in use", async () => {
     // The test also works if another process already holds the port.
     const blocker = await listenOn(29_016);
-    const line = "--join 127.0.0.1:BUSY --cluster-key TMP/cluster.key";
+    const line = "--join 127.0.0.1:BUSY";
     const err = await failToStart(line, newDataDir());
     blocker?.close();
     expect(err).toMatch(/:29016: port is in use.* --listen HOST:PORT/);
@@ -115,7 +113,7 @@ describe("--rebuild leaves the data directory in place", () => {
     await persister.close();
     const config = expand(`node0ip=127.0.0.1 ${lines}`).replaceAll(" ", "\n");
     await writeFile(path.join(dir, "nodes.conf"), config);
-    const line = "-f TMP/nodes.conf -i 0 --rebuild --cluster-key TMP/cluster.key";
+    const line = "-f TMP/nodes.conf -i 0 --rebuild";
     expect(await failToStart(line, dataDir)).toContain(message);
     expect(await readdir(dataDir)).toEqual(["node0"]);
   });
@@ -126,7 +124,7 @@ test.each([
   ["-f TMP/new.conf -n 3 --certs TMP/certs", "-n and --certs are mutually exclusive"],
   ["-f nodes.conf --set colour=red", "unknown setting colour"],
   ["-f TMP/one.conf -i 0 --set colour=red", "unknown setting colour"],
-])("%s creates no config file and no cluster key", async (line, message) => {
+])("%s creates no config file", async (line, message) => {
   await writeFile(path.join(dir, "one.conf"), "node0ip=127.0.0.1\nnode0port=1\n");
   const dataDir = newDataDir();
   expect(await failToStart(line, dataDir)).toContain(message);

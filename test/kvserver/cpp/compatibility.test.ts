@@ -19,7 +19,6 @@ test.each([
     bootstrap: createBootstrap(config, 0),
     settings: readSettings(config),
     dataDir: tempDir(),
-    clusterKey: null,
     newNode: "join",
     version: "test",
     log: silentLogger,

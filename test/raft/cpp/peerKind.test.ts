@@ -11,7 +11,6 @@ import { rejectCall } from "../../../rpc/stub.js";
 import { RpcProvider } from "../../../rpc/rpcProvider.js";
 import { RpcStatus } from "../../../rpc/status.js";
 import { eventually } from "../../support/eventually.js";
-import { newClusterKey } from "../../support/testKey.js";
 import { appendEntries, success } from "../core/harness.js";
 import { encode } from "../../support/encoding.js";
 
@@ -23,10 +22,8 @@ afterEach(() => {
   for (const end of cleanups.splice(0)) end();
 });
 
-const key = await newClusterKey();
-
 function handshakeOf(me: number): NodeHandshake {
-  return new NodeHandshake({ key, me });
+  return new NodeHandshake({ allowPlaintext: true, me });
 }
 
 /** Creates node 0's peer object for node 1. */

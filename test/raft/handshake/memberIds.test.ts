@@ -15,7 +15,7 @@ import { getNodeDnsName } from "../../../rpc/tls/tlsDirectory.js";
 import { eventually } from "../../support/eventually.js";
 import { openChannel, serve } from "../../rpc/support.js";
 
-/** Over TLS, a node needs its certificate in addition to its member key, and no cluster key. */
+/** Over TLS, a node needs its certificate in addition to its member key. */
 
 const testCa = await CertificateAuthority.create();
 const idOfNode = (node: number): string => `${node}`.repeat(32);
@@ -49,7 +49,6 @@ beforeEach(async () => {
   };
   const readRevocationList = () => revocationList;
   const handshake = new NodeHandshake({
-    key: null,
     directory,
     me: 1,
     memberKey: keys[1]!,
@@ -69,7 +68,7 @@ function connect(certificate?: Issued, own = new PeerDirectory(0, first)): () =>
     credentials: { ...certificate, ca: testCa.ca },
     servername: getNodeDnsName(idOfNode(1)),
   };
-  const handshake = new NodeHandshake({ key: null, directory: own, me: 0, memberKey: keys[0]! });
+  const handshake = new NodeHandshake({ directory: own, me: 0, memberKey: keys[0]! });
   const credentials = handshake.credentialsFor(1);
   const channel = openChannel(port, { tls, credentials });
   return () =>

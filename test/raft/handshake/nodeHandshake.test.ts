@@ -1,7 +1,6 @@
 import { connect } from "node:net";
 import { describe, expect, test } from "vitest";
 import { silentLogger } from "../../../lib/logger.js";
-import type { ClusterKey } from "../../../raft/handshake/clusterKey.js";
 import { firstMembers } from "../../../raft/core/members.js";
 import { MemberKey } from "../../../raft/handshake/memberKey.js";
 import { PeerDirectory } from "../../../raft/handshake/peerDirectory.js";
@@ -19,19 +18,11 @@ import {
 } from "../../../rpc/index.js";
 import { callUnary } from "../../../rpc/stub.js";
 import { eventually } from "../../support/eventually.js";
-import { newClusterKey } from "../../support/testKey.js";
 import { openChannel, rawServer, RawSocket, serve } from "../../rpc/support.js";
 import { closeLater } from "../../support/cleanup.js";
 
-const key = await newClusterKey();
-const otherKey = await newClusterKey();
-
-function handshakeOf(
-  me: number,
-  its: ClusterKey = key,
-  more: Partial<NodeHandshakeOptions> = {},
-): NodeHandshake {
-  return new NodeHandshake({ key: its, me, version: "1.2.3", ...more });
+function handshakeOf(me: number, more: Partial<NodeHandshakeOptions> = {}): NodeHandshake {
+  return new NodeHandshake({ allowPlaintext: true, me, version: "1.2.3", ...more });
 }
 
 /** A Raft service stub that records its callers. */
@@ -45,16 +36,16 @@ class Listener implements RpcService {
   }
 }
 
-/** Starts node 1 with the given cluster key. */
-async function startNode(its: ClusterKey | null = key): Promise<{ port: number; node: Listener }> {
+/** Starts node 1. */
+async function startNode(hasHandshake = true): Promise<{ port: number; node: Listener }> {
   const node = new Listener();
-  const { port } = await serve(its === null ? [node] : [node, handshakeOf(1, its)]);
+  const { port } = await serve(hasHandshake ? [node, handshakeOf(1)] : [node]);
   return { port, node };
 }
 
 /** Connects to `port` as node `me`, expecting node `member` at the other end. */
-async function call(port: number, me = 0, member = 1, its: ClusterKey = key): Promise<string> {
-  const credentials = handshakeOf(me, its).credentialsFor(member);
+async function call(port: number, me = 0, member = 1): Promise<string> {
+  const credentials = handshakeOf(me).credentialsFor(member);
   return new raftRpc_Stub(openChannel(port, { credentials })).TimeoutNow({}).then(
     () => "answered",
     (error: unknown) => `${(error as RpcError).code}: ${(error as RpcError).message}`,
@@ -64,7 +55,7 @@ async function call(port: number, me = 0, member = 1, its: ClusterKey = key): Pr
 test("a node authenticates with its member ID and its member key", async () => {
   const { port, node } = await startNode();
   const memberKey = MemberKey.generate();
-  const credentials = handshakeOf(0, key, { memberKey }).credentialsFor(1);
+  const credentials = handshakeOf(0, { memberKey }).credentialsFor(1);
   await new raftRpc_Stub(openChannel(port, { credentials })).TimeoutNow({});
   const identity = node.callers[0];
   expect(identity).toBeInstanceOf(NodeIdentity);
@@ -76,15 +67,6 @@ test("a probe gains no privileges, so the seed that it dials can't relay it to a
   const credentials = handshakeOf(0).credentialsFor(null, { onProbed: () => {} });
   await new raftRpc_Stub(openChannel(port, { credentials })).TimeoutNow({});
   expect(node.callers).toEqual([undefined]);
-});
-
-test("an open connection loses its privileges when its cluster key is revoked", async () => {
-  let current = key;
-  const node = new Listener();
-  const { port } = await serve([node, new NodeHandshake({ key: () => current, me: 1 })]);
-  expect(await call(port)).toBe("answered");
-  current = otherKey;
-  expect(node.callers[0]).toMatchObject({ privileged: false, isAdmitted: false });
 });
 
 /** Passes the handshake on to `connection`, after `change` has altered the client's proof. */
@@ -105,7 +87,7 @@ describe("the handshake rejects", () => {
     const ids = ["a", "b"].map((digit) => digit.repeat(32));
     const [client, server] = ids.map((clusterId, me) => {
       const members = firstMembers([0, 1].map((id) => ({ id, addresses: [] })));
-      return handshakeOf(me, key, {
+      return handshakeOf(me, {
         log,
         directory: new PeerDirectory(me, { ...members, clusterId }),
       });
@@ -115,37 +97,37 @@ describe("the handshake rejects", () => {
     expect(warnings).toEqual([expect.stringContaining(why), expect.stringContaining(why)]);
   });
 
-  test("a node with another cluster key", async () => {
-    const { port, node } = await startNode();
-    expect(await call(port, 0, 1, otherKey)).toContain("different cluster keys");
-    expect(node.callers).toEqual([]);
-  });
-
-  test.each([
-    ["ClusterKey", "the cluster key"],
-    ["Signature", "its member key"],
-  ])("a client with an invalid %s proof", async (field, what) => {
-    const forged = tamper(await open(), (proof) => ({ ...proof, [field]: Buffer.alloc(64, 1) }));
-    await expect(handshakeOf(0).credentialsFor(1).authenticate(forged)).rejects.toThrow(
-      `the client failed to prove that it has ${what}`,
+  test("an unencrypted connection unless both sides allow it", async () => {
+    expect(await connectNodes(handshakeOf(0), new NodeHandshake({ me: 1 }))).toContain(
+      "the server accepts only TLS",
+    );
+    expect(await connectNodes(new NodeHandshake({ me: 0 }), handshakeOf(1))).toContain(
+      "the client accepts only TLS",
     );
   });
 
-  test("a client that echoes the server's proof of the cluster key", async () => {
+  test("a client with an invalid proof", async () => {
+    const forged = tamper(await open(), (proof) => ({ ...proof, Signature: Buffer.alloc(64, 1) }));
+    await expect(handshakeOf(0).credentialsFor(1).authenticate(forged)).rejects.toThrow(
+      "the client failed to prove that it has its member key",
+    );
+  });
+
+  test("a client that echoes the server's proof", async () => {
     const connection = await open();
     let echo = {};
     const recording: UnaryChannel = {
       callMethod: (method, controller, request, done) =>
         connection.callMethod(method, controller, request, (reply) => {
           echo = {
-            ClusterKey: (reply as { Proof?: { ClusterKey: unknown } } | null)?.Proof?.ClusterKey,
+            Signature: (reply as { Proof?: { Signature: unknown } } | null)?.Proof?.Signature,
           };
           done(reply);
         }),
     };
     const forged = tamper(recording, (proof) => ({ ...proof, ...echo }));
     await expect(handshakeOf(0).credentialsFor(1).authenticate(forged)).rejects.toThrow(
-      "the client failed to prove that it has the cluster key",
+      "the client failed to prove that it has its member key",
     );
   });
 
@@ -169,7 +151,7 @@ describe("the handshake rejects", () => {
     "a malformed member list: %j",
     async (list) => {
       const introduce = () => ({ addresses: [], members: { toJSON: () => list } as never });
-      const client = handshakeOf(0, key, { introduce });
+      const client = handshakeOf(0, { introduce });
       expect(await connectNodes(client, handshakeOf(1))).toBe("malformed member list");
     },
   );
@@ -187,8 +169,8 @@ describe("the handshake rejects", () => {
     expect(node.callers).toEqual([]);
   });
 
-  test("a server without a key", async () => {
-    const { port, node } = await startNode(null);
+  test("a server without a handshake", async () => {
+    const { port, node } = await startNode(false);
     expect(await call(port)).toContain("UNAUTHENTICATED");
     expect(node.callers).toEqual([]);
   });
@@ -202,13 +184,13 @@ describe("the handshake rejects", () => {
       callMethod: (method, controller, request, done) => {
         seen.push(method.name);
         real.callMethod(method, controller, request, (reply) => {
-          done({ ...(reply as object), Proof: { ClusterKey: Buffer.alloc(32) } });
+          done({ ...(reply as object), Proof: { Signature: Buffer.alloc(32) } });
         });
       },
     });
     closeLater(() => provider.close(0));
     const { port } = await provider.run("127.0.0.1", 0);
-    expect(await call(port)).toContain("failed to prove that it has the cluster key");
+    expect(await call(port)).toContain("failed to prove that it has its member key");
     expect(seen).toEqual(["Hello"]);
   });
 });
@@ -224,7 +206,7 @@ function nodeWith(me: number, clusterVersion: number, knownVersion: number) {
     nodeConnected: () => {},
   };
   const log = { ...silentLogger, warn: (_: unknown, text: string) => void warnings.push(text) };
-  return { handshake: handshakeOf(me, key, { raft, log }), shown, warnings };
+  return { handshake: handshakeOf(me, { raft, log }), shown, warnings };
 }
 
 /** Connects `client` to `server`, which is node 1. */
@@ -294,7 +276,7 @@ test("a replayed handshake does not authenticate another connection", async () =
   await eventually("the call arrives", async () => node.callers.length === 2);
   expect(node.callers[1]).toBeUndefined();
   await eventually("a rejection", async () =>
-    Buffer.concat(replies).includes("failed to prove that it has the cluster key"),
+    Buffer.concat(replies).includes("failed to prove that it has its member key"),
   );
 });
 
@@ -318,7 +300,7 @@ describe("a connection allows", () => {
 
   test("only one proof", async () => {
     const connection = await open();
-    const guess = { Proof: { ClusterKey: Buffer.alloc(32) } };
+    const guess = { Proof: { Signature: Buffer.alloc(32) } };
     const guessFirst: UnaryChannel = {
       callMethod: (method, controller, request, done) => {
         const go = (): void => connection.callMethod(method, controller, request, done);
@@ -344,7 +326,7 @@ describe("a connection allows", () => {
 test("a peer that never responds is logged, unless it may be a C++ node", async () => {
   const warnings: string[] = [];
   const log = { ...silentLogger, warn: (_: unknown, text: string) => void warnings.push(text) };
-  const handshake = new NodeHandshake({ key, me: 0, log });
+  const handshake = new NodeHandshake({ allowPlaintext: true, me: 0, log });
   const silent: UnaryChannel = {
     callMethod: (_method, controller, _request, done) => {
       controller.setFailed("no reply in time", RpcStatus.DEADLINE_EXCEEDED);
@@ -362,9 +344,9 @@ test.each([
   [undefined, "queue", 'the client runs "queue", and the server runs "kv"'],
   ["counter", "queue", 'the client runs "queue", and the server runs "counter"'],
 ])("a node that runs %s rejects a node that runs %s", async (server, client, reason) => {
-  const { port } = await serve([new Listener(), handshakeOf(1, key, { application: server })]);
+  const { port } = await serve([new Listener(), handshakeOf(1, { application: server })]);
   const callAs = (me: number, application: string | undefined): Promise<unknown> => {
-    const credentials = handshakeOf(me, key, { application }).credentialsFor(null);
+    const credentials = handshakeOf(me, { application }).credentialsFor(null);
     return new raftRpc_Stub(openChannel(port, { credentials })).TimeoutNow({});
   };
   for (const me of [0, -1]) await expect(callAs(me, client)).rejects.toThrow(reason);

@@ -10,7 +10,6 @@ import { port, toHostName } from "../sockets/simTcp.js";
 import type { Directory } from "./histories.js";
 import { toAddress, type MachineContext } from "./context.js";
 import type { Machine } from "./machine.js";
-import { clusterKey } from "./machineProcess.js";
 import type { Problem } from "../../../proto/problem.js";
 
 /** Completes every handshake, whatever the other side says. */
@@ -21,7 +20,7 @@ class ForgedDirectory extends PeerDirectory {
 }
 
 /**
- * Attacks a node that has committed the revocation of `hostile`, with the cluster key and everything that `hostile` has
+ * Attacks a node that has committed the revocation of `hostile`, with everything that `hostile` has
  * ever known. It claims every member ID at once, reports that the victim was removed, and tries to become its leader.
  * @param endpoint the attacker's machine, which must be the current process.
  */
@@ -46,7 +45,7 @@ export function attack(
       nextId: nextId + 1,
     };
     const handshake = new NodeHandshake({
-      key: clusterKey,
+      allowPlaintext: true,
       me,
       memberKey,
       directory: new ForgedDirectory(me, forged),

@@ -18,12 +18,10 @@ import { Peers } from "../../../cluster/identity/peers.js";
 import type { CallOrigin } from "../../../rpc/mprpcController.js";
 import { MprpcChannel } from "../../../rpc/mprpcChannel.js";
 import { RpcProvider } from "../../../rpc/rpcProvider.js";
-import { newClusterKey } from "../../support/testKey.js";
 import { port, toHostName, type SimProcess } from "../sockets/simTcp.js";
 import { check, type Directory } from "./histories.js";
 import { toAddress, type Host, type MachineContext } from "./context.js";
 
-export const clusterKey = await newClusterKey();
 export const dataDir = "/data";
 
 export const settings = {
@@ -115,7 +113,7 @@ export class MachineProcess implements SimProcess {
       ...storage,
       ...bootstrap,
       me,
-      key: clusterKey,
+      allowPlaintext: true,
       raft,
       listed: members,
       options: { raft: settings.raft },
@@ -207,7 +205,7 @@ export class MachineProcess implements SimProcess {
     const key = (setup.joinKey ??= MemberKey.generate());
     const raft = { clusterVersion: 1, knownVersion: nativeVersion };
     const handshake = new NodeHandshake({
-      key: clusterKey,
+      allowPlaintext: true,
       me: -1,
       memberKey: key,
       raft: { ...raft, setSupportedVersion: () => {}, nodeConnected: () => {} },

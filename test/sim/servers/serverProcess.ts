@@ -27,7 +27,6 @@ import { MprpcController, type CallOrigin } from "../../../rpc/mprpcController.j
 import { RpcProvider } from "../../../rpc/rpcProvider.js";
 import { createNodeIdentity } from "../../support/nodeIdentity.js";
 import type { Prng } from "../../support/prng.js";
-import { newClusterKey } from "../../support/testKey.js";
 import type { VirtualClock } from "../../support/virtualClock.js";
 import type { Invariants, NodeView } from "../invariants.js";
 import type { SimNetwork } from "../network.js";
@@ -43,7 +42,6 @@ import { watchRequest } from "./watchMessages.js";
 import type { WatchedPersister } from "./watchedPersister.js";
 import { watchedService } from "./watchedService.js";
 
-const clusterKey = await newClusterKey();
 const directory = "/data";
 
 /** The simulation facilities that a process depends on. */
@@ -205,7 +203,7 @@ export class ServerProcess implements SimProcess {
     this.#etcdServices = [KvService, LeaseService, LockService, WatchService].map((Service) =>
       wrapService(new Service(backend), backend),
     );
-    this.#handshake = new NodeHandshake({ key: clusterKey, me: server.id, raft });
+    this.#handshake = new NodeHandshake({ allowPlaintext: true, me: server.id, raft });
     if (sockets !== null) await this.#listen(sockets);
     if (this.#hasExited) return;
     // Make this the current process again, because another server may have run during the `await`.

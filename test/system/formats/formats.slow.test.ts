@@ -20,7 +20,6 @@ import {
   ProveReplyCodec,
 } from "../../../proto/index.js";
 import { OperationKind, Outcome } from "../../../proto/keyValue.js";
-import { ClusterKey } from "../../../raft/handshake/clusterKey.js";
 import { RpcStatus } from "../../../rpc/index.js";
 import { start } from "../../embed/instances.js";
 import { StoreClient } from "../../kvserver/requests/storeClient.js";
@@ -152,7 +151,6 @@ function createProof(
 ) {
   const read = (name: string): string =>
     readFileSync(path.join(fixturesDir, version, "cluster", name), "utf8");
-  const clusterKey = Buffer.from(/^key=(\w+)/m.exec(read("cluster.key"))![1]!, "hex");
   const { key, members } = JSON.parse(read(`node${id}/member`).split("\n")[0]!) as {
     key: string;
     members: { secrets: string[] };
@@ -168,7 +166,6 @@ function createProof(
     server,
   ]);
   return {
-    ClusterKey: computeMac(clusterKey, "cluster key", transcript),
     Signature: sign(null, transcript, memberKey),
     Secret: computeMac(members.secrets[0]!, "membership", transcript),
   };
@@ -222,9 +219,6 @@ async function startLaggingNode(version: string): Promise<{ node: KvNode; port: 
     bootstrap: createBootstrap(config, 2),
     settings: readSettings(config),
     dataDir: loadDirectory(version, "lagging", tempDir()),
-    clusterKey: await ClusterKey.load(
-      path.join(loadDirectory(version, "cluster", tempDir()), "cluster.key"),
-    ),
     newNode: "join",
     version: "current",
     log: silentLogger,

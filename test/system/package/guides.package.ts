@@ -121,7 +121,7 @@ testPage("README.md", async (page, { own }) => {
 testPage("docs/guides/cluster.md", async (page, machines) => {
   const { own, nodes } = machines;
   await setUpCluster(machines, undefined, page);
-  expect(await own.run("find ../10.0.0.[123] -name ca.key -o -name cluster.key")).toBe("");
+  expect(await own.run("find ../10.0.0.[123] -name ca.key")).toBe("");
   const anonymous =
     "mkdir anonymous; cp certs/ca.crt anonymous; mprpc-raft kv get x --certs anonymous";
   expect(await own.run(anonymous, 1)).toContain("certificate");
@@ -265,7 +265,7 @@ describe.runIf(canRun)("on one cluster, in this order", () => {
     own.write("test.conf", config.join(""));
     old.write("nodes.conf", `${config.join("")}commandCodec=boost\ninsecure=true\n`);
     await own.run("scp *.tgz 10.0.0.4:");
-    await old.run(`${install}; ${page.shell("--create-cluster-key")}`);
+    await old.run(install);
     for (const id of [0, 1])
       old.start(`mprpc-raft server -f nodes.conf -i ${id} --data-dir /var/lib/kv --new-cluster`);
     await old.run("mprpc-raft kv put old 1 -f nodes.conf");

@@ -38,10 +38,9 @@ async function restoreTo(
   expect(await runInTerminal(restore, args)).toMatchObject({ code: 0, err: "" });
 }
 
-/** Starts a node in another directory, with the same cluster key. */
+/** Starts a node in another directory. */
 function startIn(cluster: ProcessCluster, id: number, dataDir: string, setting?: string): void {
-  const key = ["--cluster-key", path.join(cluster.dataDir, "cluster.key")];
-  cluster.start(id, ["--data-dir", dataDir, ...key, ...(setting ? ["--set", setting] : [])]);
+  cluster.start(id, ["--data-dir", dataDir, ...(setting ? ["--set", setting] : [])]);
 }
 
 /** All nodes are up, so a long timeout only guards against a busy machine. */

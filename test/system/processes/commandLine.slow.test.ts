@@ -101,14 +101,13 @@ describe("an invalid command line", () => {
     const one = path.join(dir, "one.conf");
     await writeFile(gap, "node0ip=a\nnode0port=1\nnode2ip=b\nnode2port=2\n");
     await writeFile(one, "node0ip=127.0.0.1\nnode0port=1\n");
-    const key = path.join(dir, "cluster.key");
     const rejections: [number, string, string[]][] = [
       [2, "-f FILE", []],
       [1, "missing.conf", ["-f", path.join(dir, "missing.conf")]],
       [1, "gap.conf:3", ["-f", gap]],
       [1, "node 5 is not defined", ["-f", one, "-i", "5"]],
       [1, "one.conf", ["-n", "3", "-f", one]],
-      [77, "one.conf", ["-f", one, "-i", "0", "--cluster-key", key, "--data-dir", one]],
+      [77, "one.conf", ["-f", one, "-i", "0", "--data-dir", one]],
     ];
     for (const [code, words, args] of rejections)
       expectError(await runInTerminal(server, args), code, words);

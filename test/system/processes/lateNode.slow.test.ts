@@ -1,11 +1,9 @@
-import path from "node:path";
 import { beforeEach, expect, onTestFinished, test } from "vitest";
 import { formatConfigFile, MprpcConfig } from "../../../config/index.js";
 import { createBootstrap } from "../../../cluster/node/nodeBootstrap.js";
 import { startKvNode } from "../../../kvserver/kvNode.js";
 import { readSettings } from "../../../kvserver/settings.js";
 import { silentLogger } from "../../../lib/logger.js";
-import { ClusterKey } from "../../../raft/handshake/clusterKey.js";
 import { eventually } from "../../support/eventually.js";
 import { freePorts } from "../../support/freePorts.js";
 import { tempDir } from "../../support/tempDir.js";
@@ -15,14 +13,13 @@ let dataDir: string;
 beforeEach(() => void (dataDir = tempDir()));
 
 /** Starts a node and returns its log lines. */
-async function start(config: MprpcConfig, id: number, clusterKey: ClusterKey): Promise<string[]> {
+async function start(config: MprpcConfig, id: number): Promise<string[]> {
   const logged: string[] = [];
   const settings = readSettings(config);
   const node = await startKvNode({
     bootstrap: createBootstrap(config, id),
     dataDir,
     newNode: "join",
-    clusterKey,
     // A one-hour backoff effectively disables reconnect attempts.
     settings: { ...settings, rpc: { minBackoffMs: 3_600_000, maxBackoffMs: 3_600_000 } },
     log: { ...silentLogger, info: (_fields, message) => logged.push(message) },
@@ -42,9 +39,8 @@ test.each([
 ])("peers connect to a node as soon as it starts: %s", async (_name, setting) => {
   const addresses = (await freePorts(2)).map((port) => ({ host: "127.0.0.1", port }));
   const config = MprpcConfig.parse(formatConfigFile(addresses) + setting, "nodes.conf");
-  const clusterKey = await ClusterKey.loadOrCreate(path.join(dataDir, "cluster.key"));
-  await start(config, 0, clusterKey);
-  const logged = await start(config, 1, clusterKey);
+  await start(config, 0);
+  const logged = await start(config, 1);
   const connected = await eventually("node 0 has connected to node 1", async () =>
     logged.some((line) => line.includes("node 0 connected")),
   );

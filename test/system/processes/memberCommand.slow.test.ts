@@ -42,7 +42,7 @@ test("a node joins as the member that was added for it", async () => {
   const address = `127.0.0.1:${(await freePorts(1))[0]}`;
   const out = await member("replace", "2", address);
   expect(out).toContain("The cluster tolerates 1 failure now, and 1 afterwards.\nNode 3 was added");
-  expect(out).toContain(`--listen ${address} --data-dir DIR --cluster-key FILE\n`);
+  expect(out).toContain(`--listen ${address} --data-dir DIR\n`);
   await cluster.join(3, ["--listen", address]);
   await waitForVoters(cluster, 0, 1, 3);
   expect(await member("list")).toContain(

@@ -1,4 +1,3 @@
-import { cp } from "node:fs/promises";
 import path from "node:path";
 import { expect, test } from "vitest";
 import { command } from "../../../cli/data.js";
@@ -23,8 +22,7 @@ test("a cluster that lost two of three nodes can be recovered with new nodes", a
   const recovered = await runInTerminal(command, ["recover", left, "--to", to, "--yes"]);
   expect(recovered).toMatchObject({ code: 0, err: "" });
 
-  const key = ["--cluster-key", path.join(cluster.dataDir, "cluster.key")];
-  cluster.start(0, ["--data-dir", to, ...key]);
+  cluster.start(0, ["--data-dir", to]);
   const seed = cluster.nodes.slice(0, 1);
   await cluster.join(3, [], seed);
   await cluster.join(4, [], seed);
@@ -55,7 +53,6 @@ test("a node that is not in any config file can be recovered as a single-node cl
   expect(out).toContain(` npx mprpc-raft server --join ${own} --data-dir ${to}\n`);
   const [host, port] = own!.split(":") as [string, string];
   const nodes = [{ host, port: Number(port) }];
-  await cp(path.join(cluster.dataDir, "cluster.key"), path.join(to, "cluster.key"));
   await cluster.join(1, ["--data-dir", to], nodes);
   await waitForVoters({ nodes }, 1);
   const reader = cluster.clerk({}, nodes);

@@ -51,7 +51,7 @@ test("member remove does not take the removed leader's word for its removal", as
     member: member!,
     list: { ...real, members },
     certs: cluster.dataDir,
-    usesClusterKey: false,
+    acceptsPlaintext: false,
     timeoutMs: 200,
     fetchList: async ({ id }: { id: number }) =>
       readMembers(await new Cluster_Stub(cluster.channel(id)).ListMembers({})),

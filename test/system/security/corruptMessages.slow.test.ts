@@ -1,5 +1,4 @@
 /** Fuzzes the authentication messages: hellos, proofs, logins and user changes. */
-import path from "node:path";
 import { expect, test } from "vitest";
 import {
   Access_Stub,
@@ -7,7 +6,6 @@ import {
   nodeHandshakeMethods,
   raftRpcMethods,
 } from "../../../proto/index.js";
-import { ClusterKey } from "../../../raft/handshake/clusterKey.js";
 import { NodeHandshake } from "../../../raft/handshake/nodeHandshake.js";
 import type { MethodDescriptor } from "../../../rpc/service.js";
 import { RpcStatus } from "../../../rpc/status.js";
@@ -34,13 +32,12 @@ function encodeMessage<Req>(method: MethodDescriptor<Req>, request: Req): Messag
   return { method, request: Buffer.from(writer.finish()) };
 }
 
-/** Captures the first handshake message of a node that has the cluster key. */
-async function captureHello(keyFile: string): Promise<Message> {
-  const key = await ClusterKey.loadOrCreate(keyFile);
+/** Captures the first handshake message of a node. */
+async function captureHello(): Promise<Message> {
   const versions = { clusterVersion: 2, knownVersion: 2 };
   const raft = { ...versions, setSupportedVersion: () => {}, nodeConnected: () => {} };
   const handshake = new NodeHandshake({
-    key,
+    allowPlaintext: true,
     me: 1,
     version: "",
     raft,
@@ -87,9 +84,9 @@ test("corrupt messages never grant node or admin privileges, and the node keeps 
 
   const sequences: readonly (readonly Message[])[] = [
     [
-      await captureHello(path.join(cluster.dataDir, "cluster.key")),
+      await captureHello(),
       encodeMessage(nodeHandshakeMethods.Prove, {
-        Proof: { ClusterKey: new Uint8Array(32), Signature: new Uint8Array(64) },
+        Proof: { Signature: new Uint8Array(64) },
       }),
       encodeMessage(raftRpcMethods.RequestVote, { Term: term + 1000, CandidateId: 1 }),
     ],

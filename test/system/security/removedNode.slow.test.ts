@@ -1,4 +1,4 @@
-/** Attacks by a removed node that has kept its disk, its certificate and the cluster key. */
+/** Attacks by a removed node that has kept its disk and its certificate. */
 import { describe, expect, test } from "vitest";
 import { UserPrincipal } from "../../../kvserver/state/users/clients.js";
 import { KVDescriptor } from "../../../kvserver/api/etcd/gen/services.js";
@@ -7,7 +7,6 @@ import { quarantine, readMemberState } from "../../../cluster/identity/quarantin
 import { silentLogger } from "../../../lib/logger.js";
 import { Access_Stub, Maintenance_Stub, raftRpc_Stub } from "../../../proto/index.js";
 import type { Members } from "../../../raft/core/members.js";
-import { ClusterKey } from "../../../raft/handshake/clusterKey.js";
 import type { MemberState } from "../../../cluster/identity/memberFile.js";
 import { MemberKey } from "../../../raft/handshake/memberKey.js";
 import { NodeHandshake } from "../../../raft/handshake/nodeHandshake.js";
@@ -43,7 +42,7 @@ async function createImpostor(
   members: Members,
 ) {
   return new NodeHandshake({
-    key: await ClusterKey.load(`${cluster.dataDir}/cluster.key`),
+    allowPlaintext: true,
     me,
     memberKey,
     raft,

@@ -63,7 +63,7 @@ async function waitUntilCaughtUp(cluster: InProcessCluster, id: number): Promise
 describe("a cluster with a shared secret", () => {
   test.each([
     ["hides keys and values from the network", { secret }, false],
-    ["is needed for that: with a cluster key, the same proxies see them", {}, true],
+    ["is needed for that: in plaintext, the same proxies see them", {}, true],
   ])("%s", async (_, security, isVisible) => {
     const routes: Address[] = [];
     const cluster = await startNodes(3, {}, { ...security, routes });
@@ -204,7 +204,7 @@ describe("a cluster with a shared secret", () => {
     expect(await run(call, `${host}:${cluster.nodes[0]!.port}`, "list")).toContain("Maintenance");
     const removal = await run(member, "remove", `${await cluster.follower()}`, "--yes");
     expect(removal).toContain("rotate the secret");
-    expect(removal).not.toContain("cluster key");
+    expect(removal).not.toContain("firewall");
   });
 
   test("serves the admin port and the etcd port only on loopback", async () => {

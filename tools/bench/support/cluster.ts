@@ -5,7 +5,6 @@ import path from "node:path";
 import { formatConfigFile } from "../../../config/index.js";
 import { KV_Stub, Maintenance_Stub } from "../../../kvserver/api/etcd/gen/services.js";
 import { freePorts } from "../../../lib/freePorts.js";
-import { ClusterKey } from "../../../raft/handshake/clusterKey.js";
 import { GrpcChannel } from "../../../rpc/grpc/index.js";
 import { retry, startProcess, stopProcess } from "./processes.js";
 
@@ -30,7 +29,6 @@ type Ports = readonly Readonly<Record<"port" | "etcdPort" | "adminPort", number>
 async function prepareMprpcRaft(dir: string, ports: Ports): Promise<string[][]> {
   const file = path.join(dir, "nodes.conf");
   await writeFile(file, formatConfigFile(ports.map(({ port }) => ({ host, port }))));
-  await ClusterKey.create(path.join(dir, "cluster.key"));
   const command = [process.execPath, "dist/kvserver/main.js", "-f", file, "--data-dir", dir];
   return ports.map(({ etcdPort, adminPort }, id) =>
     command.concat(

@@ -117,9 +117,9 @@ describe("a node that the caller can't reach", () => {
   });
 
   it("is described by its peers' error if that is more specific", () => {
-    const nodes = createStatuses(3, {}, {}, "wrongClusterKey");
+    const nodes = createStatuses(3, {}, {}, "versionMismatch");
     const [finding] = judge(hide(nodes, [2])).findings;
-    expect(finding!.remedy).toContain("same cluster key");
+    expect(finding!.remedy).toContain("Upgrade the node");
   });
 });
 
