@@ -70,6 +70,11 @@ export const rpcTable = {
   ),
   /** A peer that sends nothing for this long after a ping is disconnected. */
   keepaliveTimeoutMs: duration(5_000),
+  /**
+   * A client closes an mprpc connection on which the server has been silent for this long, even while a request is in
+   * transit. For privileged clients only (see `Principal.privileged`), to which a server reports its progress.
+   */
+  stallTimeoutMs: optionalDuration(0),
   /** A client closes a connection that has carried no calls for this long. */
   idleTimeoutMs: optionalDuration(30 * 60_000),
   clientIdleTimeoutMs: optionalDuration(

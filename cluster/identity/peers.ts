@@ -80,6 +80,8 @@ export class Peers {
   readonly #config: PeersConfig;
   readonly #environment: Environment;
   readonly #stubs = new Map<number, RaftPeer>();
+  /** The incarnation of each member that its stub last connected to. */
+  readonly #incarnations = new Map<number, string | undefined>();
   /** The probes in progress, and the node that last answered each, by member ID or seed address. */
   readonly #probes = new Map<number | string, MprpcChannel>();
   readonly #answers = new Map<number | string, Peer | null>();
@@ -133,7 +135,9 @@ export class Peers {
     const peerOptions = {
       ...options,
       addresses: () => this.directory.getAddresses(id),
-      credentials: this.handshake.credentialsFor(id),
+      credentials: this.handshake.credentialsFor(id, {
+        onConnected: ({ incarnation }) => this.#incarnations.set(id, incarnation),
+      }),
     };
     const stub = connect?.(id, peerOptions) ?? new RaftRpcUtil(peerOptions);
     this.#stubs.set(id, stub);
@@ -160,7 +164,7 @@ export class Peers {
     this.directory.setLogged(members);
     if (committedMembers.index > 0 && this.directory.commit(committedMembers))
       void this.#save(committedMembers);
-    for (const known of [this.#stubs, this.#certificates])
+    for (const known of [this.#stubs, this.#incarnations, this.#certificates])
       for (const id of known.keys())
         if (!members.members.some((it) => it.id === id)) known.delete(id);
     // An open connection may lead to the key that was just replaced.
@@ -228,8 +232,15 @@ export class Peers {
     if (certificateId !== undefined && directory.find(id))
       this.#certificates.set(id, certificateId);
     if (members !== null) directory.addAddresses(members);
-    if (directory.setAdvertisedAddresses(id, addresses) && contact !== "member")
+    const hasMoved = directory.setAdvertisedAddresses(id, addresses) && contact !== "member";
+    // If its machine has vanished, the connections to the old process still look open.
+    const hasRestarted =
+      contact === "inbound" &&
+      (this.#incarnations.get(id) ?? peer.incarnation) !== peer.incarnation;
+    if (hasMoved || hasRestarted) {
+      this.#incarnations.delete(id);
       this.#stubs.get(id)?.reconnect?.();
+    }
     const isNewer = members !== null && members.index > directory.committed.index;
     if (isNewer && isRevoked(members, this.#self)) this.#onAccused(id);
   }

@@ -25,6 +25,8 @@ export interface CredentialsOptions {
    * called with the node that answered.
    */
   readonly onProbed?: (peer: Peer) => void;
+  /** Called when a connection to a member is ready for Raft requests. */
+  readonly onConnected?: (peer: Peer) => void;
 }
 
 /** The client side of the handshake with one peer. See `NodeHandshake`. */
@@ -86,6 +88,7 @@ export class NodeCredentials implements ChannelCredentials {
     if (problem !== null) rejectWith(problem);
     if (reply.Rejection !== "") reject(reply.Rejection, reply.RejectionReason);
     this.#recordLimits(peer, hello);
+    this.#options.onConnected?.(peer);
   }
 
   /** Raft requests use the connection only after the handshake, so these limits apply to all of them. */

@@ -1,3 +1,4 @@
+import { randomBytes } from "node:crypto";
 import { getErrorMessage } from "../../lib/errors.js";
 import { silentLogger, type Logger } from "../../lib/logger.js";
 import { nodeHandshake, type raftRpcProctoc } from "../../proto/index.js";
@@ -92,6 +93,8 @@ interface Challenge {
 export class NodeHandshake extends nodeHandshake {
   /** @internal */
   readonly authenticates = true;
+  /** See `Peer.incarnation`. @internal */
+  readonly incarnation: string = randomBytes(16).toString("hex");
   readonly #node: LocalNode;
   readonly #log: Logger;
   readonly #warnings = this.#createThrottledLog();
@@ -103,7 +106,11 @@ export class NodeHandshake extends nodeHandshake {
   /** Creates the service. Register it with the same `RpcProvider` as the `RaftService`. */
   constructor(options: NodeHandshakeOptions) {
     super();
-    this.#node = { ...options, memberKey: options.memberKey ?? MemberKey.generate() };
+    this.#node = {
+      ...options,
+      memberKey: options.memberKey ?? MemberKey.generate(),
+      incarnation: this.incarnation,
+    };
     this.#log = options.log ?? silentLogger;
   }
 

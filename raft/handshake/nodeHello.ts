@@ -84,7 +84,10 @@ export interface NodeHandshakeOptions {
   readonly log?: Logger;
 }
 
-export type LocalNode = NodeHandshakeOptions & { readonly memberKey: MemberKey };
+export type LocalNode = NodeHandshakeOptions & {
+  readonly memberKey: MemberKey;
+  readonly incarnation: string;
+};
 
 export function reject(message: string, reason?: string): never {
   throw new RpcError(RpcStatus.UNAUTHENTICATED, message, { reason });
@@ -133,6 +136,7 @@ export class Exchange {
       SecretId: this.#secret === undefined ? "" : getSecretId(this.#secret),
       IsCppCompatible: directory?.isCppCompatible ?? false,
       Application: this.#application,
+      Incarnation: this.#node.incarnation,
       ...fields,
     }));
   }
@@ -191,6 +195,7 @@ export class Exchange {
     return {
       id: hello.Member - 1,
       publicKey: hello.PublicKey,
+      incarnation: hello.Incarnation,
       clusterId: hello.ClusterId || undefined,
       certificateId: getCertificateNodeIds(this.#certificate)[0],
       secret: knowsSecret ? secret : undefined,

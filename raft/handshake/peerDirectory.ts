@@ -12,6 +12,8 @@ export interface Peer {
   /** The member ID that it claims, or -1. `PeerDirectory.check` verifies the claim. */
   readonly id: number;
   readonly publicKey: string;
+  /** Changes whenever the node restarts. */
+  readonly incarnation?: string;
   /** Undefined if it does not belong to a cluster yet. */
   readonly clusterId: string | undefined;
   /** Undefined without a node certificate. */

@@ -38,6 +38,9 @@ import type { RaftPeer } from "../raftPeer.js";
 /** Worst-case vote latency of three fsyncs: the one in progress, the new term and the vote. */
 const voteSyncsMs = 3 * maxSyncMs;
 
+/** A connection on which nothing arrives for this long is replaced. */
+const minStallMs = 4_500;
+
 /** The peer's address and connection options. */
 export type RaftRpcUtilOptions = PeerOptions & (ServerAddress | SeveralAddresses);
 
@@ -124,7 +127,11 @@ export class RaftRpcUtil implements RaftPeer {
     inflightBytes = 0,
   ): void {
     const channel = request.entries.length === 0 ? this.#channel : this.#bulk;
-    const controller = this.newController(this.callTimeoutMs(maxTransferMs(inflightBytes)));
+    const timeoutMs = this.callTimeoutMs(maxTransferMs(inflightBytes));
+    const controller =
+      channel === this.#channel
+        ? this.newController(timeoutMs)
+        : this.#newBulkController(timeoutMs);
     channel.callMethod(this.#appendEntries, controller, request, done);
   }
 
@@ -153,7 +160,7 @@ export class RaftRpcUtil implements RaftPeer {
     const timeoutMs = request.done ? snapshotInstallTimeoutMs : snapshotChunkTimeoutMs;
     this.#bulk.callMethod(
       raftRpcMethods.InstallSnapshot,
-      this.newController(timeoutMs + maxTransferMs(inflightBytes)),
+      this.#newBulkController(timeoutMs + maxTransferMs(inflightBytes)),
       toSnapshotRequest(request),
       (reply) => done(reply === null ? null : fromSnapshotResponse(reply)),
     );
@@ -233,6 +240,12 @@ export class RaftRpcUtil implements RaftPeer {
     return controller;
   }
 
+  /** A transfer needs no deadline on a connection that is closed once it stalls, so any bandwidth is enough. */
+  #newBulkController(timeoutMs: number): MprpcController {
+    const detectsStalls = this.#bulk instanceof MprpcChannel && this.#bulk.protocolVersion === 2;
+    return this.newController(detectsStalls ? Infinity : timeoutMs);
+  }
+
   /** Called when the heartbeat connection is lost or refused, but not when it is closed locally. */
   protected connectionLost(): void {}
 
@@ -278,7 +291,14 @@ export function openChannel(options: RaftRpcUtilOptions): PeerChannel {
       ? { addresses: options.addresses }
       : { host: options.host, port: options.port };
   const maxRequestBytes = getMaxPeerRequestBytes(rpc);
-  const limits = { ...rpc, maxRequestBytes, idleTimeoutMs: 0 };
+  const liveness = {
+    idleTimeoutMs: 0,
+    // Transfers depend on pings, so the setting can't disable them here.
+    keepaliveMs: rpc?.keepaliveMs || rpcDefaults.keepaliveMs,
+    stallTimeoutMs: Math.max(minStallMs, 3 * (options.raft?.maxElectionTimeoutMs ?? 0)),
+    slowReaderTimeoutMs: 3_600_000,
+  };
+  const limits = { ...rpc, ...liveness, maxRequestBytes };
   return new MprpcChannel({ ...limits, ...address, credentials, ...(tls && { tls }) });
 }
 

@@ -104,7 +104,12 @@ export class ClientConnection
       this.#failConnection(`incomplete reply from ${owner.address} after ${frameTimeoutMs} ms`);
     });
     this.#requests = new RequestSender(this.#connection, options, this.#requestLimits);
-    this.#keepalive = new Keepalive(this, options.keepaliveMs, options.keepaliveTimeoutMs);
+    const stallMs = options.stallTimeoutMs || Infinity;
+    this.#keepalive = new Keepalive(
+      this,
+      Math.min(options.keepaliveMs, stallMs / 3),
+      Math.min(options.keepaliveTimeoutMs, (2 * stallMs) / 3),
+    );
     this.#keepalive.start();
     this.#idle = new IdleTimer(this);
     this.#idle.start(options.idleTimeoutMs);
@@ -243,7 +248,7 @@ export class ClientConnection
   }
 
   get canDetectTimeout(): boolean {
-    return !this.#connection.isSending;
+    return this.#owner.options.stallTimeoutMs > 0 || !this.#connection.isSending;
   }
 
   ping(): void {

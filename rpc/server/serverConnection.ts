@@ -35,6 +35,9 @@ import { tick } from "../../lib/tick.js";
 /** Requests that one connection may dispatch before it yields to the event loop. */
 export const maxRequestsPerTick = 1024;
 
+/** See `RpcOptions.stallTimeoutMs`. */
+const progressIntervalMs = 500;
+
 export interface ServerConnectionOwner extends ProviderContext {
   /** Called when the client authenticates as privileged; see `Principal.privileged`. */
   onPrivileged(connection: ServerConnection): void;
@@ -78,6 +81,7 @@ export class ServerConnection
   /** The client's protocol version; 0 until its first request. */
   #protocolVersion: 0 | 1 | 2 = 0;
   #anyData = false;
+  #reportedProgressAt = -Infinity;
   #pauses = 0;
   /** The tick in which the last request arrived. */
   #tick = 0;
@@ -156,6 +160,7 @@ export class ServerConnection
     if (!privileged || this.#privileged || this.#connection.closed) return;
     this.#privileged = true;
     this.#surplus = false;
+    this.#frameWatch.stop();
     this.#limits.maxBodyBytes = this.#owner.options.maxPeerRequestBytes;
     this.#owner.onPrivileged(this);
   }
@@ -185,7 +190,16 @@ export class ServerConnection
     if (!this.#anyData) this.#onFirstData(chunk);
     this.#reader.push(chunk);
     if (this.#pauses !== 0) this.#connection.socket.pause();
-    this.#frameWatch.onChunk();
+    if (!this.#privileged) this.#frameWatch.onChunk();
+    else if (this.#reader.midFrame) this.#reportProgress();
+  }
+
+  /** A privileged client's request may take any time. Its own pings are queued behind it, so it gets ours instead. */
+  #reportProgress(): void {
+    const now = performance.now();
+    if (now - this.#reportedProgressAt < progressIntervalMs || !this.canPing) return;
+    this.#reportedProgressAt = now;
+    this.ping();
   }
 
   #onFirstData(chunk: Buffer): void {

@@ -225,7 +225,7 @@ function followerFindings(reports: readonly NodeStatusReply[]): Finding[] {
   for (const { nodeId, matchIndex, state, reachable } of leader.status.peers) {
     if (!reports.some(({ id }) => id === nodeId)) continue;
     const behind = leader.status.lastLogIndex - matchIndex;
-    if (reachable && behind > maxLagEntries)
+    if (reachable && (behind > maxLagEntries || state === "snapshot"))
       findings.push({
         id: "node-behind",
         severity: "warning",
