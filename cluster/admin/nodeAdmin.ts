@@ -32,6 +32,8 @@ export interface NodeAdminConfig {
   readonly provider: RpcProvider;
   /** Returns request statistics aggregated over all of the node's ports. */
   readonly load: () => ProviderLoad;
+  /** See `Readiness.findProblem`. */
+  readonly checkReady: () => Promise<string | null>;
   readonly security: {
     readonly files: TlsFiles | null;
     readonly isProtected: boolean;
@@ -154,17 +156,8 @@ export class NodeAdmin {
     throw new HttpError(503, "the node is stopping");
   }
 
-  #ready(): string {
-    const { raft, replica } = this.#config;
-    const problem = !raft.isRunning
-      ? "the node is stopping"
-      : replica.loading !== "" || replica.lastApplied === 0
-        ? `the node is ${replica.loading || "loading its state"}`
-        : raft.leaderId === undefined
-          ? "the node has no leader"
-          : isStuck(withDefaults(replica.status))
-            ? "the state machine is stuck"
-            : null;
+  async #ready(): Promise<string> {
+    const problem = await this.#config.checkReady();
     if (problem !== null) throw new HttpError(503, problem);
     return "ok";
   }

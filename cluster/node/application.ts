@@ -54,6 +54,8 @@ export interface ExtraPort<Server, Settings> {
     readonly nodeProvider: RpcProvider;
     /** The node's gRPC health service. */
     readonly health: RpcService;
+    /** See `Readiness.findProblem`. */
+    readonly checkReady: () => Promise<string | null>;
     readonly security: NodeSecurity;
     /** Returns the membership secret, from which the members can derive shared keys. */
     readonly getSecret: () => string | undefined;

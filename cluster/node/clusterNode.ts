@@ -26,6 +26,7 @@ import { reportRecovery } from "./recoveryReport.js";
 import { RemovedError } from "./removedError.js";
 import { nativePeerMode, type PeerMode } from "./peerMode.js";
 import type { Problem } from "../../proto/problem.js";
+import { NodeHealth, Readiness } from "./readiness.js";
 
 /** How long a removed node keeps serving the member list to connected clients before it exits. */
 const removedNodeDrainMs = 8_000;
@@ -58,13 +59,14 @@ const closeGraceMs = 1_000;
 export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
   readonly raft: Raft;
   readonly server: Server;
+  readonly readiness: Readiness;
   readonly #provider: RpcProvider;
   readonly #persister: WalPersister;
   #peers: Peers | null = null;
   #admin: NodeAdmin | null = null;
   #backups: BackupSchedule | null = null;
   #extraPort: OpenPort | null = null;
-  readonly #health = new HealthService();
+  #health = new HealthService();
   #stopping: Promise<void> | null = null;
   #onFailure: ((error: Error) => void) | null = null;
   /** A failure that happened before `onFailure` was set. */
@@ -73,6 +75,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
   private constructor(raft: Raft, server: Server, provider: RpcProvider, persister: WalPersister) {
     this.raft = raft;
     this.server = server;
+    this.readiness = new Readiness(server);
     this.#provider = provider;
     this.#persister = persister;
     raft.onFailure = (error) => this.#fail(error);
@@ -231,6 +234,8 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     this.#provider.notifyService(mode.createRaftService(raft, log));
     this.#provider.notifyService(peers.handshake);
     for (const service of this.server.services) this.#provider.notifyService(traceService(service));
+    // A C++ leader can't tell a follower whether it has caught up.
+    if (mode.isNative) this.#health = new NodeHealth(this.readiness);
     this.#provider.notifyService(this.#health);
     this.#provider.notifyService(new ReflectionService(this.#provider));
     // Listen first, so that a port conflict fails the startup before any peer is contacted.
@@ -266,6 +271,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       settings,
       nodePort: bootstrap.port,
       nodeProvider: this.#provider,
+      checkReady: () => this.readiness.findProblem(),
       health: this.#health,
       security,
       getSecret: () => peers.directory.secret,
@@ -300,6 +306,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       extension,
       persister: this.#persister,
       provider: this.#provider,
+      checkReady: () => this.readiness.findProblem(),
       load: () => this.#load,
       security,
       log,

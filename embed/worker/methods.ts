@@ -39,13 +39,7 @@ export function createMethods(instance: Instance): WorkerMethods {
 }
 
 async function isReady(node: ClusterNode | undefined): Promise<boolean> {
-  if (node === undefined || node.raft.isJoining) return false;
-  const { raft, server } = node;
-  const { index, oldVoters } = raft.committedMembers;
-  const member = findMember(raft.committedMembers, raft.id);
-  if (index === 0 || oldVoters.length > 0 || member === undefined) return false;
-  if (member.role === "learner" && member.becomesVoter === true) return false;
-  return server.reads.tryBarrier();
+  return (await node?.readiness.findProblem()) === null;
 }
 
 async function fetchStatus(node: ClusterNode, id: number, query: StatusQuery): Promise<NodeStatus> {

@@ -36,6 +36,8 @@ export interface EtcdPortConfig {
   readonly rpc: Partial<RpcOptions>;
   /** The provider on the node's main port. Both ports share its limits on connections, calls and memory. */
   readonly nodeProvider: RpcProvider;
+  /** See `Readiness.findProblem`. */
+  readonly checkReady: () => Promise<string | null>;
   readonly health: RpcService;
   readonly security: Pick<NodeSecurity, "certificateTls" | "exposesDataAt">;
   readonly log: Logger;
@@ -95,7 +97,7 @@ export async function openEtcdPort(config: EtcdPortConfig): Promise<EtcdPort> {
   // Clients on this port don't look for the leader, so their requests are forwarded.
   provider.notifyService(traceService(new KeyValueService(kvServer, kvServer.store, false)));
   provider.notifyService(config.health);
-  const pages = createHttpPages(backend, config.getMetrics);
+  const pages = createHttpPages(backend, config.getMetrics, config.checkReady);
   const allowedOrigins = options.etcdCors ? options.etcdCors.split(",") : [];
   // If unknown names were ignored, a misspelled DELETE would be a PUT, and misspelled comparisons would be true.
   const http = { routes: httpRoutes, pages, allowedOrigins, rejectUnknownFields: true };

@@ -20,6 +20,7 @@ type Check = (controller: MprpcController) => Promise<string | null> | string | 
 export function createHttpPages(
   backend: Backend,
   getMetrics: () => Promise<string>,
+  checkReady: Check,
 ): Record<string, HttpPage> {
   const { raft } = backend;
   const serializable_read: Check = (controller) => checkRead(backend, true, controller);
@@ -39,7 +40,8 @@ export function createHttpPages(
       data_corruption: () =>
         listAlarmNames(backend).includes("CORRUPT") ? "alarm activated: CORRUPT" : null,
       serializable_read,
-      linearizable_read: (controller) => checkRead(backend, false, controller),
+      linearizable_read: async (controller) =>
+        (await checkRead(backend, false, controller)) ?? checkReady(controller),
       non_learner: () =>
         findMember(raft.committedMembers, raft.id)?.role === "learner"
           ? "this member is a learner"

@@ -1,0 +1,85 @@
+import { isStuck } from "../admin/diagnosis/stuckMachine.js";
+import { withDefaults } from "../../proto/nodeStatus.js";
+import { delay } from "../../lib/environment.js";
+import { findMember } from "../../raft/core/members.js";
+import { HealthService, ServingStatus } from "../../rpc/services/health.js";
+import type { ReplicaServer } from "../replicaServer.js";
+
+/** A ready node applies what the cluster has committed within this time, or within two election timeouts. */
+const maxLagMs = 2_000;
+const watchIntervalMs = 1_000;
+
+/**
+ * The one meaning of "ready": the node has caught up and votes, so a rollout may stop the next node. A member that is
+ * meant to stay a learner only has to catch up.
+ */
+export class Readiness {
+  readonly #server: ReplicaServer;
+  /** Shared until the read completes, so that probes can't pile up on a lagging node. */
+  #hasCaughtUp: Promise<boolean> | undefined;
+
+  constructor(server: ReplicaServer) {
+    this.#server = server;
+  }
+
+  /** Resolves to the reason why the node is not ready, or to null. */
+  async findProblem(): Promise<string | null> {
+    const { raft, loading, lastApplied } = this.#server;
+    if (!raft.isRunning) return "the node is stopping";
+    if (loading !== "" || lastApplied === 0) return `the node is ${loading || "loading its state"}`;
+    if (raft.leaderId === undefined) return "the node has no leader";
+    if (isStuck(withDefaults(this.#server.status))) return "the state machine is stuck";
+    if (!(await (this.#hasCaughtUp ??= this.#catchUp()))) return "the node is catching up";
+    return this.#awaitsVote() ? "the node does not vote yet" : null;
+  }
+
+  #awaitsVote(): boolean {
+    const { committedMembers, id, isJoining } = this.#server.raft;
+    const { index, oldVoters } = committedMembers;
+    const member = findMember(committedMembers, id);
+    if (index === 0 || member === undefined) return true;
+    if (member.role === "learner") return member.becomesVoter === true;
+    return isJoining || (oldVoters.length > 0 && !oldVoters.includes(id));
+  }
+
+  async #catchUp(): Promise<boolean> {
+    const { raft, reads, environment } = this.#server;
+    const timeoutMs = Math.max(maxLagMs, 2 * raft.options.maxElectionTimeoutMs);
+    const barrier = reads.tryBarrier().finally(() => (this.#hasCaughtUp = undefined));
+    return new Promise((resolve) => {
+      const cancel = environment.setTimer(timeoutMs, () => resolve(false));
+      void barrier.then(resolve).finally(cancel);
+    });
+  }
+}
+
+/** The gRPC health service of a node, which is SERVING while the node is ready. */
+export class NodeHealth extends HealthService {
+  readonly #readiness: Readiness;
+
+  constructor(readiness: Readiness) {
+    super();
+    this.#readiness = readiness;
+  }
+
+  override callMethod(...call: Parameters<HealthService["callMethod"]>): void {
+    void this.#refresh().then(() => super.callMethod(...call));
+  }
+
+  override async *Watch(
+    ...call: Parameters<HealthService["Watch"]>
+  ): ReturnType<HealthService["Watch"]> {
+    await this.#refresh();
+    const timer = setInterval(() => void this.#refresh(), watchIntervalMs);
+    try {
+      yield* super.Watch(...call);
+    } finally {
+      clearInterval(timer);
+    }
+  }
+
+  async #refresh(): Promise<void> {
+    const isReady = (await this.#readiness.findProblem()) === null;
+    this.setStatus("", isReady ? ServingStatus.SERVING : ServingStatus.NOT_SERVING);
+  }
+}
