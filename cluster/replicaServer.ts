@@ -27,7 +27,10 @@ import type { RawStateMachine, StateMachineFactory } from "./rawStateMachine.js"
 type Status = mprpc.maintenance.v1.StatusReply.$Properties;
 
 export interface ReplicaServerConfig<Options = ReplicaOptions> extends Partial<
-  Pick<NodeReports, "version" | "application" | "isEmbedded" | "security" | "waitingFor">
+  Pick<
+    NodeReports,
+    "version" | "application" | "isEmbedded" | "security" | "waitingFor" | "splitBrain"
+  >
 > {
   /** The server installs its own `onSoftState` handler on this instance. */
   readonly raft: Raft;
@@ -133,6 +136,7 @@ export abstract class ReplicaServer<
       startedMs: environment.now(),
       security: config.security ?? (() => unprotected),
       waitingFor: config.waitingFor ?? (() => undefined),
+      splitBrain: config.splitBrain ?? (() => undefined),
       load: () => this.load(),
       describeState: () => this.describeState(),
     };

@@ -4,6 +4,7 @@
  * @module
  */
 export * from "../clerk/index.js";
+export { SplitBrainError } from "../lib/splitBrainError.js";
 export { RemovedError } from "../cluster/node/removedError.js";
 export { StateDivergedError } from "../cluster/replica/stateChecks.js";
 export { ConfigError } from "../lib/configError.js";

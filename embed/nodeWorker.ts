@@ -28,6 +28,11 @@ export interface NodeEvents {
    * with any `EventEmitter`, the error becomes an `uncaughtException` if there is no listener.
    */
   error: [error: Error];
+  /**
+   * A peer belongs to another cluster, or runs from a copy of this node's directory. This node keeps serving, so a lock
+   * may have two holders until an operator has chosen one side. Without a listener, it becomes a process warning.
+   */
+  splitBrain: [error: Error];
   /** The node has stopped and released its port and its directory, after `close` or after `error`. */
   close: [];
 }
@@ -46,7 +51,7 @@ interface Pending {
  * A node in a worker thread, so that a busy application can't delay its heartbeats. Like a listening server, it keeps
  * the process alive until it is closed.
  *
- * The node still shares libuv's thread pool with the application, and needs it for the disk and for DNS. If the
+ * The node still shares libuv's thread pool with the application, and needs it for the disk. If the
  * application can keep all of these threads busy, for example with password hashing, raise `UV_THREADPOOL_SIZE`.
  */
 export class NodeWorker extends EventEmitter<NodeEvents> {
@@ -229,6 +234,16 @@ export class NodeWorker extends EventEmitter<NodeEvents> {
         Atomics.sub(this.#queuedLines!, 0, 1);
         this.#log![level]({ ...fields, ...(err && { err: decodeError(err) }) }, message.message);
         return;
+      }
+      case "splitBrain": {
+        const error = decodeError(message.error);
+        // The application can add its listener only once the start has completed.
+        const report = (): void =>
+          void (this.emit("splitBrain", error) || process.emitWarning(error));
+        return void this.#started.then(
+          () => setImmediate(report),
+          () => {},
+        );
       }
       case "stopped":
         if (message.error !== undefined) this.#failure ??= decodeError(message.error);

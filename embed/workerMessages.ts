@@ -10,6 +10,7 @@ import { StorageError } from "../lib/storageError.js";
 import { RpcError } from "../rpc/status.js";
 import type { WorkerOptions } from "./options.js";
 import type { CustomMachine } from "./machine/machineLink.js";
+import { SplitBrainError } from "../lib/splitBrainError.js";
 
 /** The application to run. A custom state machine lives in the application's thread, behind `port`. */
 export type ApplicationSpec =
@@ -56,6 +57,7 @@ export type FromWorker =
       readonly err: EncodedError | undefined;
       readonly message: string;
     }
+  | { readonly type: "splitBrain"; readonly error: EncodedError }
   /** The last message. */
   | { readonly type: "stopped"; readonly error: EncodedError | undefined };
 
@@ -71,6 +73,7 @@ const errorClasses: Readonly<Record<string, { readonly prototype: Error }>> = {
   ConfigError,
   RemovedError,
   RpcError,
+  SplitBrainError,
   StateDivergedError,
   StorageError,
   RangeError,

@@ -4,6 +4,7 @@ import { UnknownVersionError } from "../../raft/core/index.js";
 import { StorageError, type StorageErrorCode } from "../../lib/storageError.js";
 import { UnknownCommandError } from "../../cluster/commandHead.js";
 import { StateDivergedError } from "../../cluster/replica/stateChecks.js";
+import { SplitBrainError } from "../../lib/splitBrainError.js";
 
 const exitCodeByStorageError: Readonly<Record<StorageErrorCode, number>> = {
   LOCKED: exitCodes.directory,
@@ -21,7 +22,12 @@ const exitCodeByStorageError: Readonly<Record<StorageErrorCode, number>> = {
 
 /** Maps an error to an exit code that tells a process supervisor whether a restart can help. */
 export function storageExitCode(error: unknown, otherwise: number = exitCodes.failed): number {
-  const unusableData = [UnknownVersionError, UnknownCommandError, StateDivergedError];
+  const unusableData = [
+    UnknownVersionError,
+    UnknownCommandError,
+    StateDivergedError,
+    SplitBrainError,
+  ];
   if (unusableData.some((kind) => error instanceof kind)) return exitCodes.corrupt;
   if (error instanceof RemovedError) return exitCodes.removed;
   return error instanceof StorageError ? exitCodeByStorageError[error.code] : otherwise;

@@ -23,6 +23,9 @@ export type BootstrapMode = "all" | "majority" | "never";
 /** In "majority" mode, node N waits N times this long for a node with a lower ID to create the cluster. */
 const precedenceMs = 1_000;
 
+/** A node that lists only itself waits this long for a former cluster, whose members redial every second. */
+const listenMs = 1_400;
+
 /** A peer's latest introduction. */
 export interface Report {
   readonly peer: Peer;
@@ -146,7 +149,11 @@ function findObstacle({ self, mode, listed, reports, waitedMs }: Situation): Pro
       message: "two nodes have the same certificate: give each node its own",
     };
   const [{ id: first } = self] = founders;
-  if (first === self.id && waitedMs >= first * precedenceMs) return null;
+  if (
+    first === self.id &&
+    waitedMs >= (listed.members.length === 1 ? listenMs : first * precedenceMs)
+  )
+    return null;
   return {
     reason: "awaitingFounders",
     message: `waiting for node ${first} to bootstrap a new cluster`,

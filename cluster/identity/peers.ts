@@ -30,6 +30,8 @@ import { NodeHandshake } from "../../raft/handshake/nodeHandshake.js";
 import type { Contact, Introduction } from "../../raft/handshake/nodeHello.js";
 import { isRevoked, PeerDirectory, type Peer } from "../../raft/handshake/peerDirectory.js";
 import type { Problem } from "../../proto/problem.js";
+import { SplitBrainError } from "../../lib/splitBrainError.js";
+import { describeOtherCluster, findConflict, identify, type Conflict } from "./splitBrain.js";
 
 /** Probe intervals, which double with each round: without a cluster, and in a cluster without a leader. */
 const withoutCluster = { minMs: 50, maxMs: 1_000 };
@@ -41,6 +43,9 @@ const maxReports = 128;
 const patienceMs = 2_000;
 /** Interval at which the leader proposes the addresses and certificates that members have reported. */
 const updateIntervalMs = 1_000;
+
+/** Interval between searches for a second history. Evidence that is not renewed expires after two of them. */
+const surveyIntervalMs = 5_000;
 
 export interface PeersConfig extends Pick<
   NodeHandshakeOptions,
@@ -66,6 +71,8 @@ export interface PeersConfig extends Pick<
   readonly connect?: ((node: number, options: RaftRpcUtilOptions) => RaftPeer) | undefined;
   /** Called once a majority of the other voters report that this node was removed. */
   readonly onRemoved: () => void;
+  /** Called when `splitBrain` becomes defined. */
+  readonly onSplitBrain?: ((error: SplitBrainError) => void) | undefined;
   /** Called if the member file can't be written. */
   readonly onFailure: (error: Error) => void;
   readonly environment?: Environment;
@@ -101,6 +108,8 @@ export class Peers {
   #waitingFor: Problem | undefined;
   #probeTimer: Timer | undefined;
   #updateTimer: Timer | undefined;
+  #surveyTimer: Timer | undefined;
+  #splitBrain: { readonly evidence: string; readonly until: number } | undefined;
 
   constructor(config: PeersConfig) {
     const { me, state, listed, addresses, raft, certificateId } = config;
@@ -117,6 +126,10 @@ export class Peers {
       directory: this.directory,
       introduce: (peer) => this.#introduce(peer),
       onPeer: (...args) => this.#onPeer(...args),
+      onOtherCluster: (id) =>
+        this.#reportSplitBrain(
+          describeOtherCluster("a node that dials this address", id, this.directory.clusterId!),
+        ),
     });
   }
 
@@ -155,6 +168,7 @@ export class Peers {
       this.#scheduleDiscovery(withoutLeader.minMs);
     }
     this.#proposeUpdatesLater();
+    this.#surveyLater();
   }
 
   /** Implements `Raft.onMembers`. */
@@ -183,8 +197,86 @@ export class Peers {
     this.#state = "stopped";
     this.#probeTimer?.();
     this.#updateTimer?.();
+    this.#surveyTimer?.();
     for (const channel of this.#probes.values()) channel.close();
     return this.#saved;
+  }
+
+  // --- Split brain
+
+  /** Current evidence of a second history, if there is any. */
+  get splitBrain(): string | undefined {
+    const { evidence, until = 0 } = this.#splitBrain ?? {};
+    return this.#environment.now() < until ? evidence : undefined;
+  }
+
+  /** @throws SplitBrainError if the peers prove that this node must not start. */
+  async checkMayStart(): Promise<void> {
+    const conflict = await this.#survey(this.directory.committed.members);
+    if (conflict?.preventsStart === true) throw new SplitBrainError(conflict.evidence);
+    if (conflict !== undefined) this.#reportSplitBrain(conflict.evidence);
+  }
+
+  /** Only a leader keeps searching, and skips the members that follow it. */
+  #surveyLater(): void {
+    const { raft } = this.#config;
+    const survey = async (): Promise<void> => {
+      const silent = raft.status().followers.filter((it) => !raft.isResponsive(it));
+      if (silent.length === 0 && raft.members.members.length > 1) return;
+      const conflict = await this.#survey(
+        silent.flatMap(({ id }) => this.directory.find(id) ?? []),
+      );
+      if (conflict !== undefined) this.#reportSplitBrain(conflict.evidence);
+    };
+    this.#surveyTimer = this.#setTimer(surveyIntervalMs, () => {
+      this.#surveyLater();
+      void survey();
+    });
+  }
+
+  /** Asks as a stranger, so that nodes of any cluster answer, and none mistakes a copy for the member that has moved. */
+  async #survey(members: readonly Member[]): Promise<Conflict | undefined> {
+    const { raft, seeds, application, allowPlaintext = false, readRevocationList } = this.#config;
+    const { directory } = this;
+    if (directory.clusterId === undefined) return undefined;
+    const addresses = new Set([
+      ...seeds.map(({ host, port }) => formatAddress(host, port)),
+      ...members.flatMap((it) => it.addresses),
+    ]);
+    const handshake = new NodeHandshake({
+      me: -1,
+      application,
+      allowPlaintext,
+      knownVersion: raft.knownVersion,
+      onPeer({ certificateId = "" }) {
+        if (
+          directory.isCertificateRevoked(certificateId) ||
+          readRevocationList?.().has(certificateId)
+        )
+          throw new Error("a removed node proves nothing");
+      },
+    });
+    const found = new Map<string, Peer>();
+    const ask = async (address: string): Promise<void> => {
+      const peer = await identify(address, handshake, this.tls);
+      if (peer !== undefined) found.set(address, peer);
+    };
+    await Promise.all(Array.from(addresses, ask));
+    return findConflict(
+      { ...this.#self, incarnation: this.handshake.incarnation },
+      directory.committed,
+      found,
+    );
+  }
+
+  #reportSplitBrain(evidence: string): void {
+    const { me, log, onSplitBrain } = this.#config;
+    const isNew = this.splitBrain === undefined;
+    this.#splitBrain = { evidence, until: this.#environment.now() + 2 * surveyIntervalMs };
+    if (!isNew || this.#state === "stopped") return;
+    const error = new SplitBrainError(evidence);
+    log.error({ node: me }, error.message);
+    onSplitBrain?.(error);
   }
 
   // --- Introductions

@@ -27,6 +27,7 @@ import { RemovedError } from "./removedError.js";
 import { nativePeerMode, type PeerMode } from "./peerMode.js";
 import type { Problem } from "../../proto/problem.js";
 import { NodeHealth, Readiness } from "./readiness.js";
+import { isLoopback } from "../../lib/address.js";
 
 /** How long a removed node keeps serving the member list to connected clients before it exits. */
 const removedNodeDrainMs = 8_000;
@@ -45,6 +46,8 @@ export interface NodeConfig<Settings extends NodeSettings = NodeSettings> extend
   readonly version: string;
   /** Whether the node runs inside an application, which changes the advice for operators. Default: false. */
   readonly isEmbedded?: boolean;
+  /** Called when a running node finds evidence of a second history. It keeps serving. */
+  readonly onSplitBrain?: (error: Error) => void;
   /** Creates the stub for a peer. Default: a `RaftRpcUtil`. */
   readonly connect?: (node: number, options: RaftRpcUtilOptions) => RaftPeer;
 }
@@ -103,9 +106,11 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
           ? extraPort.resolve(settings, bootstrap.port, security)
           : null,
     ];
+    const isReachable =
+      bootstrap.port !== 0 && (config.isEmbedded === true || !isLoopback(address));
     const storage = await reportRecovery(
       openNodeStorage(
-        { ...config, application: application.name, isNative: mode.isNative },
+        { ...config, application: application.name, isNative: mode.isNative, isReachable },
         security.certificateId,
       ),
       mode.isNative ? httpPorts : [],
@@ -129,6 +134,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       application: application.name,
       isEmbedded: config.isEmbedded ?? false,
       security: () => security.status(),
+      splitBrain: (): string | undefined => node.#peers?.splitBrain,
       // A node in C++-compatible mode serves without a cluster ID.
       waitingFor: (): Problem | undefined =>
         node.#peers?.directory.isCppCompatible === false ? node.#peers.waitingFor : undefined,
@@ -224,6 +230,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       version,
       ...(storageQuota && { storageQuota }),
       log,
+      onSplitBrain: config.onSplitBrain,
       onRemoved: () => {
         log.warn({ node: me }, "this node was removed from the cluster, and is shutting down");
         void this.#drainAndFail(new RemovedError(me, config.dataDir));
@@ -238,7 +245,8 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     if (mode.isNative) this.#health = new NodeHealth(this.readiness);
     this.#provider.notifyService(this.#health);
     this.#provider.notifyService(new ReflectionService(this.#provider));
-    // Listen first, so that a port conflict fails the startup before any peer is contacted.
+    await peers.checkMayStart();
+    // Listen first, so that a port conflict fails the startup before Raft runs.
     if (bootstrap.port !== 0) await this.#provider.run(address, bootstrap.port);
     const createStub = (id: number): RaftPeer | null => {
       if (id === me || peers.directory.find(id) === undefined) return null;
@@ -256,6 +264,9 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     );
     if (!mode.isNative) return;
     peers.start();
+    // Copies that start together did not listen yet, and each would be a quorum on its own.
+    if (raft.members.members.length === 1 && bootstrap.seeds.length > 0)
+      await peers.checkMayStart();
     this.#backups = new BackupSchedule({
       format: application.stateFormat ?? createOpaqueFormat(application.name),
       options: settings.node,

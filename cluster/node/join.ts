@@ -228,12 +228,6 @@ async function addToCluster(
   { dataDir, application, settings, version, log }: JoinContext,
 ): Promise<{ id: number; members: Members }> {
   const warnings = new ThrottledLog((fields, text) => log.warn(fields, text));
-  const raft = {
-    clusterVersion: 1,
-    knownVersion,
-    setSupportedVersion: () => {},
-    nodeConnected: () => {},
-  };
   // A seed that fails these checks is skipped, because it may be a stale address.
   const onPeer = ({ clusterId, certificateId = "" }: Peer): void => {
     const expected = settings.node.clusterId;
@@ -246,7 +240,7 @@ async function addToCluster(
     me: -1,
     memberKey,
     version,
-    raft,
+    knownVersion,
     onPeer,
   });
   const credentials = handshake.credentialsFor(null);

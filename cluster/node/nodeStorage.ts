@@ -60,7 +60,12 @@ export interface NodeStorage {
  * @throws StorageError if the directory can't be used or belongs to another application, ConfigError if it belongs to another cluster than `clusterId`.
  */
 export async function openNodeStorage(
-  config: StorageConfig & Pick<MemberState, "application"> & Pick<PeerMode, "isNative">,
+  config: StorageConfig &
+    Pick<MemberState, "application"> &
+    Pick<PeerMode, "isNative"> & {
+      /** Whether the node may have had peers that its configuration does not list. */
+      readonly isReachable?: boolean;
+    },
   certificateId: string | undefined,
   overrides: Partial<WalPersisterOptions> = {},
 ): Promise<NodeStorage> {
@@ -97,8 +102,11 @@ export async function openNodeStorage(
     }
     if (!isNative) members = null;
     const isEligible = recovered.hardState.term === 0 || findLastIndex(recovered) > 0;
-    // A single node has no peer to wait for, and needs its cluster ID before it elects itself.
-    if (!members && isNative && mode !== "never" && listed.members.length === 1 && isEligible)
+    // If it has lost its disk after the cluster grew, its peers are dialing it: see `chooseCluster`.
+    const listensFirst = isNative && config.isReachable === true && recovered.hardState.term === 0;
+    const mustWait = mode === "never" || listensFirst;
+    // Any other single node needs its cluster ID before it elects itself.
+    if (!members && isNative && !mustWait && listed.members.length === 1 && isEligible)
       members = createCluster(
         withIdentities(listed, [{ id, publicKey: key.publicKey, certificateId }]),
       );
@@ -109,7 +117,7 @@ export async function openNodeStorage(
     await clearRebuildMarker(directory, fs);
     // A single node that may not bootstrap must not elect itself either.
     const initialMembers =
-      members ?? (mode === "never" && listed.members.length === 1 ? firstMembers([]) : listed);
+      members ?? (mustWait && listed.members.length === 1 ? firstMembers([]) : listed);
     return { persister, state: { key, members }, save, mode, initialMembers };
   } catch (error) {
     await persister.close();

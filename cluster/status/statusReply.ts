@@ -38,6 +38,8 @@ export interface NodeReports {
   readonly security: () => PortSecurity;
   /** Returns why the node does not belong to a cluster yet: see `StatusReply.waitingFor`. */
   readonly waitingFor: () => Problem | undefined;
+  /** See `StatusReply.splitBrain`. */
+  readonly splitBrain: () => string | undefined;
   /** Returns recent load metrics, or null if load is not being measured. */
   readonly load: () => LoadReport | null;
   /** Returns the fields that describe the state and its backups. */
@@ -121,6 +123,7 @@ export function fullStatus(parts: StatusParts, reports: NodeReports): Reply {
     load: reports.load(),
     waitingFor: reports.waitingFor()?.message ?? "",
     waitingReason: reports.waitingFor()?.reason ?? "",
+    splitBrain: reports.splitBrain() ?? "",
     loading: parts.state.loading,
     joining: raft.isJoining,
     peers: state.followers.map((follower) => ({

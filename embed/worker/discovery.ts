@@ -111,10 +111,9 @@ async function ask(address: string, options: ChannelOptions): Promise<Sighting[]
   }
 }
 
-/** @throws ConfigError unless all sightings, and the node's own directory if it has a cluster, agree on the cluster. */
-export function checkOneCluster(sightings: readonly Sighting[], ownId?: string): void {
+/** @throws ConfigError unless all sightings agree on the cluster. */
+export function checkOneCluster(sightings: readonly Sighting[]): void {
   const owners = new Map(sightings.map(({ address, list }) => [list.cluster_id, address]));
-  if (ownId !== undefined) owners.set(ownId, "this instance");
   if (owners.size <= 1) return;
   const found = Array.from(owners, ([id, owner]) => `${owner} belongs to cluster ${id}`);
   const advice = `Clusters can't be merged: keep the dataDir of one cluster, and move the others away`;

@@ -34,6 +34,7 @@ export interface InstanceOwner {
   readonly log: Logger;
   /** Called when the node's ID or its leader may have changed. */
   onRole(id: number, leader: number | undefined): void;
+  onSplitBrain(error: Error): void;
   onFailure(error: Error): void;
 }
 
@@ -100,8 +101,6 @@ export class Instance {
     if (stored?.members) {
       const { id, members } = stored;
       checkStoredMember(id, members, this.#options);
-      // Check before listening, so that the instance that is already running survives the mistake.
-      if (members.members.length === 1) checkOneCluster(await this.#probe(), members.clusterId);
       await this.#run(id);
     } else {
       const id = network?.peers.indexOf(network.address) ?? 0;
@@ -151,7 +150,11 @@ export class Instance {
     // A node that may bootstrap already probes its peers, as members.
     const seeds = members.members.length > 0 ? [] : this.#seeds;
     const bootstrap = { ...this.#site, id, addresses, members, seeds, nodes: [] };
-    const fixed = { version: packageVersion(), isEmbedded: true };
+    const fixed = {
+      version: packageVersion(),
+      isEmbedded: true,
+      onSplitBrain: (error: Error) => this.#owner.onSplitBrain(error),
+    };
     const node = await ClusterNode.start(
       { ...fixed, bootstrap, dataDir, newNode, secret, certs, settings, log },
       this.#embedded.application,
@@ -173,24 +176,20 @@ export class Instance {
     return this.#others.map((address) => parseAddress(address)!);
   }
 
-  /** Probes the peers until the node is in a cluster with other members. */
+  /** Probes the peers until the node is in a cluster. */
   async #followPeers(): Promise<void> {
     for (let waitMs = minProbeMs; !this.#isStopping; waitMs = Math.min(2 * waitMs, maxProbeMs)) {
-      const isAlone = (): boolean => {
-        const { clusterId, members = [] } = this.node?.raft.committedMembers ?? {};
-        return clusterId === undefined || members.length === 1;
-      };
+      const isWaiting = (): boolean => this.node?.raft.committedMembers.clusterId === undefined;
       // Wait first, because a bootstrap needs no probe.
       await sleep(waitMs);
-      if (!isAlone()) return;
+      if (!isWaiting()) return;
       const sightings = await this.#probe();
       const raft = this.node?.raft;
-      if (raft !== undefined && isAlone() && !this.#isStopping) {
-        const { clusterId } = raft.committedMembers;
-        checkOneCluster(sightings, clusterId);
+      if (raft !== undefined && isWaiting() && !this.#isStopping) {
+        checkOneCluster(sightings);
         // Only a leader's list is current, and only a leader can admit this node.
         const leader = sightings.find(({ list }) => list.leader === list.reported_by);
-        if (clusterId === undefined && leader !== undefined) await this.#enter(raft.id, leader);
+        if (leader !== undefined) await this.#enter(raft.id, leader);
       }
     }
   }
@@ -201,7 +200,7 @@ export class Instance {
     const handshake = new NodeHandshake({
       me: -1,
       application: this.#embedded.application.name,
-      raft: { clusterVersion: 1, knownVersion, setSupportedVersion() {}, nodeConnected() {} },
+      knownVersion,
       onPeer({ certificateId = "" }) {
         if (readRevocationList().has(certificateId)) throw new Error("revoked certificate");
       },

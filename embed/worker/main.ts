@@ -74,6 +74,7 @@ async function run({ options, application, queuedLines }: WorkerData): Promise<v
   const instance = new Instance(options, await loadApplication(application), {
     log,
     onRole: (id, leader) => post({ type: "role", id, leader }),
+    onSplitBrain: (error) => post({ type: "splitBrain", error: encodeError(error) }),
     onFailure(cause) {
       if (failure !== undefined) return;
       failure = cause;

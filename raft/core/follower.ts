@@ -1,5 +1,6 @@
 import type { RaftLog } from "./raftLog.js";
 import type { AppendEntries, LogEntry } from "./types.js";
+import { SplitBrainError } from "../../lib/splitBrainError.js";
 
 export interface AppendResult {
   readonly success: boolean;
@@ -64,4 +65,19 @@ function backtrack(log: RaftLog, prevLogIndex: number): number {
   let index = prevLogIndex;
   while (index > log.commitIndex + 1 && log.term(index - 1) === term) index--;
   return index;
+}
+
+/**
+ * Compares an entry of the current leader with the committed part of `log`. They can differ only if a data directory
+ * was rolled back or copied. Carrying on would then splice two histories.
+ * @throws SplitBrainError
+ */
+export function checkCommitted(log: RaftLog, index: number, term: number): void {
+  if (index > log.commitIndex || term <= 0) return;
+  const own = log.term(index);
+  // The term of a compacted entry is unknown, but terms never decrease.
+  if (own === -1 ? term <= log.term(log.firstIndex - 1) : term === own) return;
+  throw new SplitBrainError(
+    `the leader has an entry of term ${term} at index ${index}, where this node has committed another one`,
+  );
 }

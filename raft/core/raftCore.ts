@@ -2,7 +2,7 @@ import { Campaign } from "./campaign.js";
 import { firstVersion } from "./clusterVersions.js";
 import { Configuration } from "./configuration.js";
 import { maxSyncMs, type CoreOptions, type CoreStart, type ProposeResult } from "./coreOptions.js";
-import { appendToLog } from "./follower.js";
+import { appendToLog, checkCommitted } from "./follower.js";
 import { invariant } from "./invariant.js";
 import { createTermQuery, Joining, lostEntries } from "./joining.js";
 import { Leader, type FollowerStatus, type ChangeRejection } from "./leader.js";
@@ -310,6 +310,10 @@ export class RaftCore {
       const reply = this.#appendReply(false, staleTermHint);
       this.#outbox.reply(replyTo, reply, this.#hardStateUnsaved);
       return;
+    }
+    if (this.#peerPolicy.commitsAreFinal) {
+      checkCommitted(this.log, request.prevLogIndex, request.prevLogTerm);
+      for (const { index, term } of request.entries) checkCommitted(this.log, index, term);
     }
     const result = appendToLog(this.log, request);
     this.#handleAdmission(request, result.success);

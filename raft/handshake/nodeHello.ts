@@ -68,6 +68,10 @@ export interface NodeHandshakeOptions {
     contact: Contact,
     dialed?: string,
   ) => void;
+  /** Called when an admitted peer belongs to another cluster, and expects this node to be a member of it. @internal */
+  readonly onOtherCluster?: (clusterId: string) => void;
+  /** The highest cluster version to announce without a `raft`. Default: 1. @internal */
+  readonly knownVersion?: number;
   /** The software version, which peers include in their logs. */
   readonly version?: string;
   /** Learns from the handshakes which log formats the peers support. Required with a `KvServer`. */
@@ -131,7 +135,7 @@ export class Exchange {
       Member: me + 1,
       Random: randomBytes(randomBytesCount),
       Version: version ?? "",
-      KnownVersion: raft?.knownVersion ?? 1,
+      KnownVersion: raft?.knownVersion ?? this.#node.knownVersion ?? 1,
       MaxDataBytes: storageQuota?.maxOwnBytes ?? 0,
       SecretId: this.#secret === undefined ? "" : getSecretId(this.#secret),
       IsCppCompatible: directory?.isCppCompatible ?? false,
@@ -158,8 +162,13 @@ export class Exchange {
       );
     }
     const ours = directory?.clusterId;
-    if (hello.ClusterId !== "" && ours !== undefined && hello.ClusterId !== ours)
+    if (hello.ClusterId !== "" && ours !== undefined && hello.ClusterId !== ours) {
+      const isRevoked = getCertificateNodeIds(this.#certificate).some((id) =>
+        directory!.isCertificateRevoked(id),
+      );
+      if (hello.To !== 0 && !isRevoked) this.#node.onOtherCluster?.(hello.ClusterId);
       rejectWith(describeClusterMismatch(hello.ClusterId, ours));
+    }
     if (me >= 0 && hello.Member === me + 1)
       reject(`client and server are both node ${me}`, "configMismatch");
     const version = raft?.clusterVersion ?? 1;

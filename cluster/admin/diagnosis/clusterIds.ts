@@ -40,7 +40,7 @@ export function groupByCluster(nodes: readonly NodeStatus[]): [id: string, nodes
 }
 
 export function clusterFindings(groups: ReturnType<typeof groupByCluster>): Finding[] {
-  if (groups.length < 2) return [];
+  if (groups.length < 2) return splitBrainFindings(groups[0]?.[1] ?? []);
   const parts = groups.map(([clusterId, nodes]) => {
     const addresses = nodes.map(({ address }) => address).join(", ");
     return `cluster ${clusterId} has ${formatNodes(nodes.map(({ id }) => id))} (${addresses})`;
@@ -53,6 +53,22 @@ export function clusterFindings(groups: ReturnType<typeof groupByCluster>): Find
       why: `${parts.join("; ")}. They reject each other, but a new client may connect to either. This happens if a node is left over from before a restore, or has bootstrapped a new cluster after losing its data`,
       remedy:
         "Decide which cluster has the data that you need; it may be the smaller one. Stop the other nodes, move their data directories away, and start them with the clusterId setting of the cluster that you keep",
+    },
+  ];
+}
+
+function splitBrainFindings(nodes: readonly NodeStatus[]): Finding[] {
+  const witness = nodes.find(({ status }) => status?.splitBrain);
+  if (witness === undefined) return [];
+  return [
+    {
+      id: "split-brain",
+      severity: "critical",
+      node: witness.id,
+      what: `Node ${witness.id} has evidence of a split brain`,
+      why: witness.status!.splitBrain,
+      remedy:
+        'Decide which side has the data that you need, and stop the other (see "npx mprpc-raft docs cluster split-brain")',
     },
   ];
 }
