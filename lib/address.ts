@@ -1,4 +1,5 @@
 import { BlockList, isIP, isIPv4, isIPv6 } from "node:net";
+import { networkInterfaces } from "node:os";
 
 /** Wildcard addresses: valid for listening, but not for connecting from another machine. */
 export const wildcardHosts = ["0.0.0.0", "::"];
@@ -93,4 +94,10 @@ export function isLoopback(address: string): boolean {
 /** Like `isLoopback`, but also accepts "localhost". Other host names are not resolved. */
 export function isLoopbackHost(host: string): boolean {
   return host.toLowerCase() === "localhost" || isLoopback(host);
+}
+
+/** Returns the host on which a server listens on all interfaces. "::" accepts IPv4 connections too. */
+export function getWildcardHost(): string {
+  const interfaces = Object.values(networkInterfaces()).flat();
+  return interfaces.some((it) => it?.family === "IPv6") ? "::" : "0.0.0.0";
 }

@@ -9,10 +9,11 @@ export const joinFlags = {
   "--join <host:port>": `join the cluster through these comma-separated members, or restart a node that
     has joined. The node becomes a voter once it has caught up. With -i: peer addresses to try in
     addition to those in the config file`,
-  "--listen <host:port>": `listen address of a joining node (default: port ${defaultNodePort} on the
+  "--listen <host:port>": `listen address (default: as in the config file or, with --join, port ${defaultNodePort} on the
     interface that routes to the cluster; restarts keep the previous port). The admin port is 1000
     higher`,
-  "--advertise <host:port>": "comma-separated addresses to advertise (default: --listen)",
+  "--advertise <host:port>":
+    "comma-separated addresses to advertise (default: as in the config file, or --listen)",
   "--learner": "join as a non-voting member",
   "--replace <n>": "replace node N, which may be down",
 } as const;
@@ -24,16 +25,28 @@ export function parseJoinOptions(
 ): JoinOptions | undefined {
   const seeds = isNew ? parseAddressList("--join", join) : [];
   if (seeds.length === 0) {
-    if ([listen, advertise, learner, replace].every((value) => value === undefined))
-      return undefined;
-    const text =
-      "--listen, --advertise, --learner and --replace require --join and can't be used with -i";
-    throw new UsageError(text);
+    if ((learner ?? replace) !== undefined)
+      throw new UsageError("--learner and --replace require --join and can't be used with -i");
+    if (isNew && (listen ?? advertise) !== undefined)
+      throw new UsageError("--listen and --advertise require --join or -i");
+    return undefined;
   }
   if (learner === true && replace !== undefined)
     throw new UsageError(
       "--learner and --replace are mutually exclusive: a replacement inherits its role",
     );
+  return {
+    seeds,
+    ...parseOwnAddress(listen, advertise),
+    staysLearner: learner === true,
+    replaces: replace === undefined ? undefined : parseInteger("--replace", replace, 0, 1_000_000),
+  };
+}
+
+export function parseOwnAddress(
+  listen?: string,
+  advertise?: string,
+): Pick<JoinOptions, "listen" | "advertise"> {
   const [own, second] = parseAddressList("--listen", listen);
   if (second !== undefined)
     throw new UsageError("--listen takes one address; 0.0.0.0:PORT listens on all interfaces");
@@ -44,11 +57,8 @@ export function parseJoinOptions(
       `--advertise: other nodes can't connect to ${wildcard.host}: use a routable address`,
     );
   return {
-    seeds,
     listen: own,
     advertise: advertised.map(({ host, port }) => formatAddress(host, port)),
-    staysLearner: learner === true,
-    replaces: replace === undefined ? undefined : parseInteger("--replace", replace, 0, 1_000_000),
   };
 }
 

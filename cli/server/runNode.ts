@@ -29,7 +29,7 @@ export type LogLevel = (typeof logLevels)[number];
 export const noConfigFile = { fileName: "", options: new Map() };
 
 /** The parsed flags and environment variables of `mprpc-raft server`. */
-export interface RunArguments {
+export interface RunArguments extends Pick<JoinOptions, "listen" | "advertise"> {
   /** Empty for a node that joins without a config file. */
   readonly configPath: string;
   /** The node to run in this process, or null to run every node in its own child process. */
@@ -66,12 +66,17 @@ export interface RunArguments {
 export async function runNode(args: RunArguments, id: number): Promise<RunningNode> {
   const configFile = MprpcConfig.loadFile(args.configPath);
   configFile.requireNode(id);
-  const { seeds } = args;
+  const { seeds, listen, advertise } = args;
   const settings = readSettings(configFile, process.env, args.settings);
   const log = createNodeLogger(args.logLevel);
   for (const warning of configFile.warnings) log.warn({}, warning);
   const bootstrap = createBootstrap(configFile, id);
-  return start(args, settings, log, { ...bootstrap, seeds });
+  return start(args, settings, log, {
+    ...bootstrap,
+    seeds,
+    ...(listen && { ...listen, source: { name: "--listen", line: 0 } }),
+    ...(advertise.length > 0 && { addresses: advertise }),
+  });
 }
 
 /** Like `runNode`, for a node that is joining a cluster or has previously joined one. */

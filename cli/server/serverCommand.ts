@@ -25,7 +25,7 @@ import { writeConfigWithFreePorts } from "./localConfig.js";
 import { launch, type LaunchedStatus, type SignalSource } from "./launcher.js";
 import type { StartMode } from "../../cluster/node/nodeStorage.js";
 import { ScriptSignals, stopWhenParentDies } from "./parentWatch.js";
-import { parseAddressList, joinFlags, parseJoinOptions } from "./joinFlags.js";
+import { parseAddressList, joinFlags, parseJoinOptions, parseOwnAddress } from "./joinFlags.js";
 import {
   logLevels,
   noConfigFile,
@@ -219,6 +219,7 @@ export function runArguments(values: ServerFlags, env: Terminal["env"]): RunArgu
     nodeId,
     seeds: parseAddressList("--join", values.join),
     join,
+    ...parseOwnAddress(values.listen, values.advertise),
     newNodes,
     newNode,
     dataDir,

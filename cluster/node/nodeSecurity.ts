@@ -2,7 +2,7 @@ import { X509Certificate } from "node:crypto";
 import { ConfigError } from "../../lib/configError.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
-import { isLoopback } from "../../lib/address.js";
+import { getWildcardHost, isLoopbackHost, isLoopback } from "../../lib/address.js";
 import { splitAltNames } from "../../rpc/peerIdentity.js";
 import {
   readRevocationList,
@@ -58,9 +58,10 @@ export class NodeSecurity {
     const { bootstrap, log } = this.#options;
     const { id, host, source } = bootstrap;
     const node = id === undefined ? "the new node" : `node ${id}`;
-    const address = await resolveAddress(host).catch((error: unknown) => {
+    const resolved = await resolveAddress(host).catch((error: unknown) => {
       throw new ConfigError(source.name, source.line, `${host}: ${getErrorMessage(error)}`);
     });
+    const address = isLoopbackHost(host) ? resolved : this.#avoidLoopback(host, resolved);
     if (!isLoopback(address) && this.isInsecure) {
       const text = `insecure=true: ${node} accepts unencrypted connections on ${address}`;
       log.warn({ address }, text);
@@ -128,6 +129,21 @@ export class NodeSecurity {
       insecure: !this.isProtected,
       usesSecret: this.#secretTls !== undefined,
     };
+  }
+
+  /** Many hosts files map the machine's own name to loopback, where its peers can't reach it. */
+  #avoidLoopback(host: string, address: string): string {
+    if (!["127.0.1.1", "127.0.0.1", "::1"].includes(address)) return address;
+    const problem = `${host} resolves to ${address} on this machine, which other machines can't reach`;
+    if (this.isProtected || this.isInsecure) {
+      this.#options.log.info({}, `${problem}: listening on all interfaces`);
+      return getWildcardHost();
+    }
+    this.#options.log.warn(
+      {},
+      `${problem}. To listen on the network, use a secret or certificates`,
+    );
+    return address;
   }
 
   #loadSecret(secret: SharedSecret): ReturnType<typeof createSecretTls> {

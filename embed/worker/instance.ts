@@ -9,7 +9,7 @@ import { NodeSecurity } from "../../cluster/node/nodeSecurity.js";
 import type { StartMode } from "../../cluster/node/nodeStorage.js";
 import { Supervisor } from "../../cluster/node/supervisor.js";
 import type { NodeSettings } from "../../cluster/settings.js";
-import { parseAddress, isLoopbackHost } from "../../lib/address.js";
+import { parseAddress, getWildcardHost, isLoopbackHost } from "../../lib/address.js";
 import { ConfigError } from "../../lib/configError.js";
 import { silentLogger, type Logger } from "../../lib/logger.js";
 import { packageVersion } from "../../lib/version.js";
@@ -269,8 +269,5 @@ function getListenAddress(network: NetworkOptions | null): ServerAddress {
   if (network === null) return { host: "127.0.0.1", port: 0 };
   if (network.listen !== undefined) return network.listen;
   const { host, port } = parseAddress(network.address)!;
-  if (isLoopbackHost(host)) return { host, port };
-  const interfaces = Object.values(networkInterfaces()).flat();
-  // "::" accepts IPv4 connections too.
-  return { host: interfaces.some((it) => it?.family === "IPv6") ? "::" : "0.0.0.0", port };
+  return { host: isLoopbackHost(host) ? host : getWildcardHost(), port };
 }

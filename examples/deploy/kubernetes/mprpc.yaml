@@ -46,6 +46,8 @@ spec:
         runAsNonRoot: true
         runAsUser: 1000
         fsGroup: 1000
+      # A Service named kv-admin would otherwise set KV_ADMIN_PORT.
+      enableServiceLinks: false
       terminationGracePeriodSeconds: 30
       topologySpreadConstraints:
         - maxSkew: 1
@@ -71,15 +73,20 @@ spec:
                 set -- -f /etc/mprpc/config/nodes.conf -i "$id"
               else
                 first=mprpc-0.$domain:29016,mprpc-1.$domain:29016,mprpc-2.$domain:29016
-                set -- --join "$first" --listen "$POD_NAME.$domain:29016"
+                set -- --join "$first" --advertise "$POD_NAME.$domain:29016"
               fi
-              exec mprpc-raft server "$@" --data-dir /data --certs /data/certs
+              # Listen on all interfaces, because "kubectl port-forward" dials the pod's loopback.
+              case $POD_IP in
+                *:*) export KV_ADMIN_HOST=:: && listen=[::] ;;
+                *) export KV_ADMIN_HOST=0.0.0.0 && listen=0.0.0.0 ;;
+              esac
+              exec mprpc-raft server "$@" --listen "$listen:29016" --data-dir /data --certs /data/certs
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-            - name: KV_ADMIN_HOST
+            - name: POD_IP
               valueFrom:
                 fieldRef:
                   fieldPath: status.podIP

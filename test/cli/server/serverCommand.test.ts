@@ -18,6 +18,7 @@ describe("the command line", () => {
       nodeId: null,
       newNodes: null,
       seeds: [],
+      advertise: [],
       newNode: "join",
       dataDir: "./data",
       stopWithParent: false,

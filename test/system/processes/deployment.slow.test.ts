@@ -167,6 +167,8 @@ class Pods {
     const own = env.map((each) => [each.name, fields[each.valueFrom.fieldRef.fieldPath]]);
     const [program, ...args] = command.map((text) =>
       text
+        // These pods share one network namespace.
+        .replaceAll("0.0.0.0", addresses[name]!)
         .replaceAll("/data", path.join(dir, name))
         .replaceAll("/etc/mprpc", mounts)
         .replaceAll(clusterPort, `${this.#port}`),
