@@ -6,6 +6,7 @@ import { KvServer } from "./kvServer.js";
 import { kvFormat } from "./backup/kvFormat.js";
 import type { Settings } from "./settings.js";
 import { chooseCompatibility } from "./cpp/compatibility.js";
+import { kvDefaults } from "./options.js";
 
 export type KvNodeConfig = NodeConfig<Settings>;
 /** A complete node of the key-value store. */
@@ -18,7 +19,11 @@ export const kvApplication: Application<KvServer, Settings> = {
   name: kvFormat.application,
   stateFormat: kvFormat,
   createServer: (config) =>
-    new KvServer({ ...config, measureMemory: () => platform.measureMemory() }),
+    new KvServer({
+      ...config,
+      options: { maxResultBytes: getDefaultResultBytes(), ...config.options },
+      measureMemory: () => platform.measureMemory(),
+    }),
   getStorageQuota: ({ storageQuota }) => storageQuota,
   extendAdmin,
   choosePeerMode: (config) => chooseCompatibility(config.settings.replica).createPeerMode(config),
@@ -37,6 +42,11 @@ export const kvApplication: Application<KvServer, Settings> = {
       }),
   },
 };
+
+/** A result exists in several copies on its way out, and all must fit into the memory that the storage quota leaves. */
+function getDefaultResultBytes(): number {
+  return Math.min(kvDefaults.maxResultBytes, Math.floor(platform.memoryBytes() / 16));
+}
 
 /** Starts a node of the key-value store: see `ClusterNode.start`. */
 export function startKvNode(config: KvNodeConfig): Promise<KvNode> {

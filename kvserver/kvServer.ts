@@ -210,7 +210,7 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
       historyLimitBytes: isNative ? this.compactor.getLimit() : data.maxHistoryBytes,
       historyIsAtLimit: data.isHistoryAtLimit,
       dataBytes,
-      lowMemoryNode: this.storageQuota.lowMemoryNode ?? null,
+      limitingNode: this.storageQuota.limitingNode ?? null,
       maxDataBytes: this.storageQuota.maxBytes,
       alarm: findAlarm(this.raft.committedMembers) ?? "",
       leases: leases.sharedCount,
@@ -237,7 +237,7 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
     this.#cancelCheck?.();
     this.#cancelCheck = this.environment.setTimer(idleCheckMs, () => this.#checkUsage());
     if (this.lastApplied === 0) return;
-    this.storageQuota.check(this.#measureMemory());
+    this.storageQuota.check(this.#measureMemory(), this.persister);
     this.compactor.check();
   }
 

@@ -44,7 +44,7 @@ export const kvTable = {
     0,
     0,
     TiB,
-    "Storage quota. Above it, writes that add data are rejected. Each entry is charged its key and value size plus 128 bytes. The history uses what the data leaves. The lowest quota of all nodes applies, and a node that is low on memory lowers its own. 0 selects half of the machine's or container's memory.",
+    "Storage quota. Above it, writes that add data are rejected. Each entry is charged its key and value size plus 128 bytes. The history uses what the data leaves. The lowest quota of all nodes applies, and a node that is low on memory or disk space lowers its own. 0 selects half of the machine's or container's memory.",
   ),
   /** The history's retention until an administrator sets one: five minutes of small writes at 2 MB/s. */
   defaultHistoryMs: 300_000,
@@ -59,7 +59,7 @@ export const kvTable = {
     384 * MiB,
     1,
     2047 * MiB,
-    "Maximum size of one request's results, counting 64 bytes extra per entry. Large results that have not been sent yet may take this much memory per user, and twice as much per node.",
+    "Maximum size of one request's results, counting 64 bytes extra per entry. Large results that have not been sent yet may take this much memory per user, and twice as much per node. The default is at most a sixteenth of the machine's or container's memory.",
   ),
   maxKeyBytes: 64 * KiB,
   maxWatchBytes: integer(

@@ -32,12 +32,12 @@ type AllStatus = Fields<mprpc.maintenance.v1.StatusReply.$Properties>;
 /** A node's status: the fields of `StatusReply` in maintenance.proto. Check `isBrief` before using them. */
 export interface ServerStatus extends Omit<
   AllStatus,
-  "peers" | "links" | "load" | "voters" | "differingNodes" | "leaderId" | "lowMemoryNode"
+  "peers" | "links" | "load" | "voters" | "differingNodes" | "leaderId" | "limitingNode"
 > {
   /** The leader's member ID, or null if the node does not know it. */
   readonly leaderId: number | null;
   /** The node whose lack of memory has lowered `maxDataBytes`, or null. Only the leader knows of other nodes. */
-  readonly lowMemoryNode: number | null;
+  readonly limitingNode: number | null;
   /** Leader only: the replication progress of each peer. */
   readonly peers: readonly PeerStatus[];
   /** Only with `StatusOptions.probe`: this node's connectivity to each other member. */

@@ -352,12 +352,12 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
   }
 }
 
-/** File descriptors reserved for the WAL, snapshots and peer connections. */
-const reservedFileDescriptors = 256;
+/** File descriptors reserved for the WAL, snapshots, peer connections and the admin port. */
+const reservedFileDescriptors = 512;
 
 /** Caps the connection limit to the available file descriptors, because running out of them is fatal for storage. */
 export function capConnections(wanted: number, maxFiles: number): number {
-  const kept = Math.min(reservedFileDescriptors, Math.ceil(maxFiles / 2));
+  const kept = Math.min(reservedFileDescriptors, Math.ceil((3 * maxFiles) / 4));
   return Math.max(1, Math.min(wanted, maxFiles - kept));
 }
 

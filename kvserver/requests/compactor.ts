@@ -125,13 +125,13 @@ export class Compactor {
     return marks.findLast(({ timeMs }) => timeMs <= cutoffMs)!.revision;
   }
 
-  /** Returns the size limit to log, or 0. None is logged while the history is far below both the old and the new one. */
+  /** Returns the size limit to log, or 0. A higher one can wait until it matters. A lower one can't: one batch may exceed it. */
   #findNewLimit(): number {
     const { maxHistoryBytes, historyBytes } = this.#config.state.machine.data;
     const limitBytes = this.getLimit();
     const margin = Math.min(limitBytes, maxHistoryBytes) * tolerance;
     const differs = Math.abs(limitBytes - maxHistoryBytes) > margin;
-    return differs && historyBytes > margin ? limitBytes : 0;
+    return differs && (historyBytes > margin || limitBytes < maxHistoryBytes / 2) ? limitBytes : 0;
   }
 
   /** Frees compacted versions when no writes do. A partly applied entry may hold views of the store's memory. */

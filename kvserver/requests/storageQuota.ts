@@ -18,6 +18,8 @@ export interface StorageQuotaConfig extends Pick<
   readonly options: Pick<KvOptions, "maxDataBytes">;
 }
 
+type Disk = Pick<ReplicaParts["persister"], "space" | "logBytes">;
+
 /** Default fraction of memory for data and history. The rest is for the log, snapshots, results and connections. */
 const memoryShare = 1 / 2;
 /**
@@ -29,13 +31,15 @@ const minHeadroomBytes = 128 * MiB;
 const maxHeadroomBytes = 512 * MiB;
 /** Rejecting writes to a store this small would not relieve a machine that other processes have filled. */
 const minCapacityBytes = 8 * MiB;
+/** The disk holds the last snapshot, the log since then, and the next snapshot, and each may be as large as the store. */
+const diskShare = 1 / 4;
 /** A node that has stopped reporting may be down, and must not block writes. */
 const capacityTtlMs = 3_000;
 
 /**
  * The cluster's storage quota, for data and history. Each node announces its own limit when a peer connects, and the
  * lowest one applies. A leader connects to a follower before replicating to it, so it knows the limits of all nodes that
- * must store the data. A node that is low on memory also keeps reporting its measured capacity, which lowers the quota.
+ * must store the data. A node that is low on memory or disk space also keeps reporting its measured capacity, which lowers the quota.
  *
  * Only the leader enforces the quota, before it proposes a write, because applying the log must be deterministic. Only
  * the data counts then: `Compactor` shrinks the history as the data grows.
@@ -49,7 +53,7 @@ export class StorageQuota {
   readonly #capacities = new Map<number, { readonly bytes: number; readonly atMs: number }>();
   readonly #reserve: LockReserve;
   #maxBytes: number;
-  #lowMemoryNode: number | null = null;
+  #limitingNode: number | null = null;
   /** The largest size of the store. The process rarely returns memory that the store has freed, but reuses it. */
   #peakBytes = 0;
 
@@ -67,14 +71,17 @@ export class StorageQuota {
   }
 
   /** The member whose measured capacity is the quota, if any. */
-  get lowMemoryNode(): number | null {
-    return this.#lowMemoryNode;
+  get limitingNode(): number | null {
+    return this.#limitingNode;
   }
 
   /** Called periodically on every node, once it has loaded its state. */
-  check(memory: MemoryUsage): void {
+  check(memory: MemoryUsage, disk?: Disk): void {
     const { raft } = this.#config;
-    const capacity_bytes = this.#estimateCapacity(memory);
+    const capacity_bytes = Math.min(
+      this.#estimateCapacity(memory),
+      disk ? this.#estimateDiskCapacity(disk) : Infinity,
+    );
     if (capacity_bytes >= this.maxOwnBytes) {
       this.#capacities.delete(raft.id);
       return this.#updateLimit();
@@ -102,6 +109,16 @@ export class StorageQuota {
     return Math.max(1, Math.max(minCapacityBytes, fittingBytes) - data.pinnedBytes);
   }
 
+  /** Returns how large data and history may grow while the log can still be compacted, or Infinity if that is far off. */
+  #estimateDiskCapacity({ space, logBytes }: Disk): number {
+    const { data, dataBytes } = this.#config.state.machine;
+    const usedBytes = dataBytes + data.historyBytes;
+    const fittingBytes = diskShare * (space.freeBytes - space.reserveBytes + logBytes + usedBytes);
+    return fittingBytes > 4 * usedBytes
+      ? Infinity
+      : Math.max(minCapacityBytes, Math.floor(fittingBytes));
+  }
+
   setMemberCapacity(member: number, bytes: number): void {
     this.#capacities.set(member, { bytes, atMs: this.#config.environment.now() });
     this.#updateLimit();
@@ -121,10 +138,10 @@ export class StorageQuota {
 
   #updateLimit(): void {
     this.#maxBytes = Math.min(this.maxOwnBytes, ...this.#peerLimits.values());
-    this.#lowMemoryNode = null;
+    this.#limitingNode = null;
     for (const [member, { bytes, atMs }] of this.#capacities) {
       if (this.#config.environment.now() - atMs > capacityTtlMs) this.#capacities.delete(member);
-      else if (bytes < this.#maxBytes) [this.#maxBytes, this.#lowMemoryNode] = [bytes, member];
+      else if (bytes < this.#maxBytes) [this.#maxBytes, this.#limitingNode] = [bytes, member];
     }
   }
 
@@ -145,7 +162,7 @@ export class StorageQuota {
   checkWrite(state: AppliedState<KvStateMachine>, write: Txn, readable: KeyRanges): string | null {
     if (this.hasCapacity(state)) return null;
     const { data, dataBytes } = state.machine;
-    const node = this.#lowMemoryNode;
+    const node = this.#limitingNode;
     const growing = listOperations(write).filter((operation) =>
       operationRules[operation.kind].addsData(operation, data, node === null ? readable : noKeys),
     );
@@ -154,7 +171,7 @@ export class StorageQuota {
     const usage = `storage is full: ${formatBytes(dataBytes)} used of ${formatBytes(this.#maxBytes)}`;
     return node === null
       ? `${usage} (maxDataBytes); delete keys, or raise the limit on all nodes`
-      : `${usage}, because node ${node} is low on memory; delete keys, or give the node more memory`;
+      : `${usage}, because node ${node} is low on memory or disk space; delete keys, or give the node more`;
   }
 }
 

@@ -244,12 +244,7 @@ function followerFindings(reports: readonly NodeStatusReply[]): Finding[] {
 function dataFindings(reports: readonly NodeStatusReply[]): Finding[] {
   const findings: Finding[] = [];
   const leader = reports.find(({ status }) => status.role === "leader") ?? reports[0];
-  const {
-    dataBytes = 0,
-    maxDataBytes = 0,
-    lowMemoryNode = null,
-    alarm = "",
-  } = leader?.status ?? {};
+  const { dataBytes = 0, maxDataBytes = 0, limitingNode = null, alarm = "" } = leader?.status ?? {};
   if (alarm !== "")
     findings.push({
       id: "alarm-raised",
@@ -267,8 +262,8 @@ function dataFindings(reports: readonly NodeStatusReply[]): Finding[] {
       what: isFull
         ? `Storage is full (${usage}): writes are rejected`
         : `Storage is nearly full (${usage})`,
-      why: `at the limit (${lowMemoryNode !== null ? `what fits in the memory of node ${lowMemoryNode}` : "maxDataBytes"}), the cluster rejects writes that add data. Reads and deletes still work`,
-      remedy: `Delete keys, or ${lowMemoryNode !== null ? "give that node more memory" : "raise maxDataBytes on every node"} (see "npx mprpc-raft docs cluster storage-quota")`,
+      why: `at the limit (${limitingNode !== null ? `what fits in the memory of node ${limitingNode}, or on its disk` : "maxDataBytes"}), the cluster rejects writes that add data. Reads and deletes still work`,
+      remedy: `Delete keys, or ${limitingNode !== null ? "give that node more memory or disk space" : "raise maxDataBytes on every node"} (see "npx mprpc-raft docs cluster storage-quota")`,
     });
   }
   findings.push(...historyFindings(leader?.status), ...divergenceFindings(reports));

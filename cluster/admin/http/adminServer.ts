@@ -12,6 +12,7 @@ import type { TlsFiles } from "../../../rpc/index.js";
 import { RpcError, RpcStatus } from "../../../rpc/status.js";
 import { identifyCaller, type HttpAuthConfig, type HttpCaller } from "./httpAuth.js";
 import { limitConnections } from "./limitConnections.js";
+import { platform } from "../../../lib/platform.js";
 
 /** Handles requests for one path. A string result is sent as plain text, anything else as JSON. */
 export type Handler = (query: URLSearchParams, visitor: HttpCaller) => unknown;
@@ -90,7 +91,7 @@ export class AdminServer {
       });
       this.#server = server;
     }
-    limitConnections(this.#server, maxConnections);
+    limitConnections(this.#server, Math.min(maxConnections, platform.maxOpenFiles() / 8));
     this.#server.requestTimeout = maxRequestMs;
     this.#server.headersTimeout = maxRequestMs;
   }

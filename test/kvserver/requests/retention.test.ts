@@ -83,7 +83,7 @@ test("when a follower is low on memory, the history shrinks, then puts fail unti
   });
   const value = new Uint8Array(MiB);
   for (let i = 0; i < 9; i++) await clerk.put("key0", value);
-  await eventually("the report", async () => (await cluster.status()).lowMemoryNode === follower);
+  await eventually("the report", async () => (await cluster.status()).limitingNode === follower);
   for (let i = 1; i < 10; i++) await clerk.put(`key${i}`, value);
   await eventually("a shorter history", async () => machine.data.historyBytes < 5 * MiB);
   await expect(clerk.put("key0", value)).rejects.toMatchObject({

@@ -30,13 +30,14 @@ it.each([
   ["the etcd port", false, true],
   ["both ports", true, true],
 ])("the node can still write its log and its snapshots: %s", async (_, atOwn, atEtcd) => {
-  const [etcdPort = 0] = await freePorts(1);
+  const [etcdPort = 0, adminPort = 0] = await freePorts(2);
   const cluster = await createProcesses(1, atEtcd ? [...options, `etcdPort=${etcdPort}`] : options);
-  const node = cluster.start(0, [], `ulimit -n ${maxFiles}`);
+  const node = cluster.start(0, ["--set", `adminPort=${adminPort}`], `ulimit -n ${maxFiles}`);
   const clerk = cluster.client;
   await clerk.put("k", "v");
   if (atEtcd) await eventually("the etcd port", () => isPortOpen(etcdPort));
   for (let i = 0; i < 2 * maxFiles; i++) {
+    await callIn(adminPort);
     if (atOwn) await callIn(cluster.ports[0]!);
     if (atEtcd) await callIn(etcdPort);
   }
