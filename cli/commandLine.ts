@@ -1,6 +1,7 @@
 /** Infrastructure shared by all `mprpc-raft` commands: flags, help, errors, exit codes and terminal I/O. */
 import { createInterface } from "node:readline";
 import { Writable } from "node:stream";
+import { isatty } from "node:tty";
 import { Command as Program, CommanderError, Option } from "commander";
 import { emptyBuffer } from "../lib/bytes.js";
 import { getErrorMessage } from "../lib/errors.js";
@@ -35,6 +36,9 @@ export const exitCodes = {
 
 /** Signals that request a shutdown: Ctrl-C, `kill`, and terminal hangup. */
 export const stopSignals = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
+
+/** A server whose output is redirected outlives its terminal. Node.js undoes `nohup`, so that alone would not do it. */
+export const serverStopSignals = stopSignals.filter((signal) => signal !== "SIGHUP" || isatty(1));
 
 /** Invalid command line. The message explains how to fix it. */
 export class UsageError extends Error {
@@ -220,6 +224,7 @@ class ProcessTerminal implements Terminal {
       if (this.#interruption === null) process.exit(exitCodes.failed);
       this.#interruption.abort();
     };
+    if (isServer) process.on("SIGHUP", () => {});
     process.stdout.on("error", onBrokenPipe);
     process.stderr.on("error", onBrokenPipe);
   }

@@ -78,6 +78,9 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
   readonly #expiry: LeaseExpiry;
   readonly #services: readonly RpcService[];
   readonly #measureMemory: () => MemoryUsage;
+  readonly #log: Logger;
+  /** Whether the node accepts plaintext, and has yet to warn that this defeats access control. */
+  #warnsOfPlaintext: boolean;
   #checkedMs = -Infinity;
   #cancelCheck: Timer | null = null;
 
@@ -97,6 +100,8 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
     const storageQuota = (this.storageQuota = new StorageQuota(node));
     this.compactor = new Compactor({ ...node, clock, requests, proposals, storageQuota });
     this.#measureMemory = config.measureMemory ?? (() => unlimitedMemory);
+    this.#log = config.log ?? silentLogger;
+    this.#warnsOfPlaintext = config.security?.().insecure === true;
     this.busyKeys = new BusyKeys(environment);
     this.passwords = new Passwords(environment);
     this.#expiry = new LeaseExpiry({ raft, environment, state, clock });
@@ -229,6 +234,13 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
     // Update permissions first, because revoking one may cancel watches.
     this.access.applied();
     this.watches.applied();
+    if (this.#warnsOfPlaintext && this.access.isAuthEnabled) {
+      this.#warnsOfPlaintext = false;
+      this.#log.warn(
+        {},
+        "users and roles are no security boundary while this node accepts plaintext, because anyone who can reach it can join as a member: use a secret or certificates",
+      );
+    }
     if (this.environment.now() >= this.#checkedMs + busyCheckMs) this.#checkUsage();
   }
 

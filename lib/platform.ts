@@ -102,9 +102,12 @@ export class Platform {
     else if (child.connected) child.disconnect();
   }
 
-  /** Returns true if `mode` grants any access to group or others. Always false on Windows. */
+  /**
+   * Returns true if `mode` grants any access to group or others, except for 0440: Kubernetes has no stricter mode in
+   * which a user other than root can read a Secret. Always false on Windows.
+   */
   isOpenToOthers(mode: number): boolean {
-    return !this.#isWindows && (mode & 0o077) !== 0;
+    return !this.#isWindows && (mode & 0o077) !== 0 && (mode & 0o777) !== 0o440;
   }
 
   /** Fsyncs a directory to make its entries durable. Windows does not support this. */

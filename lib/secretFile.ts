@@ -29,7 +29,7 @@ export async function readSecretFile(path: string, maxBytes: number): Promise<st
     if (platform.isOpenToOthers(mode)) {
       const shown = (mode & 0o777).toString(8);
       throw new Error(
-        `secret file is accessible by other users (mode ${shown}); run: chmod 600 ${path}`,
+        `secret file is accessible by other users (mode ${shown}); mount a Kubernetes Secret with defaultMode 0440 and an fsGroup, or run: chmod 600 ${path}`,
       );
     }
     if (size > maxBytes) throw new Error(`${path} is larger than ${maxBytes} bytes`);

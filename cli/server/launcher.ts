@@ -3,7 +3,7 @@ import { join } from "node:path";
 import { performance } from "node:perf_hooks";
 import type { NodeAddress } from "../../config/mprpcConfig.js";
 import { formatAddress } from "../../lib/address.js";
-import { stopSignals } from "../commandLine.js";
+import { serverStopSignals } from "../commandLine.js";
 import { ChildNode } from "./childNode.js";
 
 /** The part of a node's status that the launcher needs. */
@@ -81,7 +81,7 @@ class Launcher {
   }
 
   async run(): Promise<number> {
-    for (const signal of stopSignals) this.#signals.on(signal, this.#onSignal);
+    for (const signal of serverStopSignals) this.#signals.on(signal, this.#onSignal);
     try {
       this.#startAll();
       const failed = await this.#waitForLeader();
@@ -92,7 +92,7 @@ class Launcher {
       for (const child of this.#children) child.kill();
       throw error;
     } finally {
-      for (const signal of stopSignals) this.#signals.off(signal, this.#onSignal);
+      for (const signal of serverStopSignals) this.#signals.off(signal, this.#onSignal);
     }
   }
 

@@ -7,7 +7,7 @@ import { MprpcConfig, type NodeAddress } from "../../config/mprpcConfig.js";
 import {
   exitCodes,
   parseInteger,
-  stopSignals,
+  serverStopSignals,
   UsageError,
   type Command,
   type Terminal,
@@ -107,7 +107,7 @@ async function runOne(args: RunArguments, start: () => Promise<RunningNode>): Pr
   const signals = signalsFor(args);
   // Install handlers before the possibly slow startup, because PID 1 in a container ignores unhandled signals.
   let stop = exitNow;
-  for (const signal of stopSignals) signals.on(signal, () => stop());
+  for (const signal of serverStopSignals) signals.on(signal, () => stop());
   // V8 starts a major collection once the heap and new buffers outgrow the live heap by as little as 10 %. The data is
   // outside the heap, which is therefore small, and large values would trigger one every few requests.
   setFlagsFromString("--heap-growing-percent=300");

@@ -46,6 +46,8 @@ test.each([
 test("a key file's mode is ignored on Windows", () => {
   expect(new Platform("linux").isOpenToOthers(0o100644)).toBe(true);
   expect(new Platform("linux").isOpenToOthers(0o100600)).toBe(false);
+  expect(new Platform("linux").isOpenToOthers(0o100440)).toBe(false);
+  expect(new Platform("linux").isOpenToOthers(0o100444)).toBe(true);
   expect(new Platform("win32").isOpenToOthers(0o100666)).toBe(false);
 });
 

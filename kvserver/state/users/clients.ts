@@ -16,6 +16,10 @@ const unauthenticated = createDeniedUser(
 );
 const noCertificateText = `no administrator exists yet: connect with a client certificate, or set allowAnonymous=true to give clients without one full access (${help})`;
 const noCertificate = createDeniedUser("noCertificate", noCertificateText);
+const expiredCertificate = createDeniedUser(
+  "unauthenticated",
+  'the client certificate has expired: renew it with "npx mprpc-raft cert client"',
+);
 const revokedLogin = createDeniedUser("unauthenticated", "login is no longer valid");
 const noSuchUser = createDeniedUser("denied", "unknown user in client certificate");
 
@@ -80,13 +84,17 @@ export function resolveUser(origin: CallOrigin, users: Users, options: ClientOpt
   if (principal instanceof NodeIdentity) return unauthenticated;
   if (!users.isAuthEnabled) {
     const isOpen = principal instanceof UserPrincipal || isTrusted(origin, options.allowAnonymous);
-    return isOpen ? unrestrictedUser : noCertificate;
+    return isOpen ? unrestrictedUser : (denyBadCertificate(origin) ?? noCertificate);
   }
   if (principal instanceof UserPrincipal) return principal.resolve(users);
   const found = identify(origin, options);
-  if (found === undefined) return unauthenticated;
+  if (found === undefined) return denyBadCertificate(origin) ?? unauthenticated;
   origin.principal = found;
   return found.resolve(users);
+}
+
+function denyBadCertificate({ identity }: CallOrigin): User | undefined {
+  return identity?.authorizationError === "CERT_HAS_EXPIRED" ? expiredCertificate : undefined;
 }
 
 /** Returns the user that a connection has without a login. */
