@@ -17,9 +17,7 @@ import { LoadMeter, type Activity } from "../status/loadMeter.js";
 import type { Forecasts, Series, TimelineResponse } from "./apiTypes.js";
 import { ClusterView } from "./clusterView.js";
 import { requireFullStatus } from "./http/httpAuth.js";
-import { isStuck } from "./diagnosis/stuckMachine.js";
 import { Metrics } from "./metrics.js";
-import { withDefaults } from "../../proto/nodeStatus.js";
 import { resolveAddress } from "../../lib/resolver.js";
 
 export interface NodeAdminConfig {

@@ -1,6 +1,5 @@
-import { setTimeout as sleep } from "node:timers/promises";
 import { type Logger } from "../../config/index.js";
-import type { WalPersister } from "../../raft/persister/index.js";
+import type { WalPersister, WalPersisterOptions } from "../../raft/persister/index.js";
 import type { RaftRpcUtilOptions } from "../../raft/raftRpcUtil/index.js";
 import { createCallErrorLogger } from "../../rpc/throttledLog.js";
 import { Peers } from "../identity/peers.js";
@@ -28,6 +27,7 @@ import { nativePeerMode, type PeerMode } from "./peerMode.js";
 import type { Problem } from "../../proto/problem.js";
 import { NodeHealth, Readiness } from "./readiness.js";
 import { isLoopback } from "../../lib/address.js";
+import { delay, realEnvironment, type RaftEnvironment } from "../../lib/environment.js";
 
 /** How long a removed node keeps serving the member list to connected clients before it exits. */
 const removedNodeDrainMs = 8_000;
@@ -50,6 +50,17 @@ export interface NodeConfig<Settings extends NodeSettings = NodeSettings> extend
   readonly onSplitBrain?: (error: Error) => void;
   /** Creates the stub for a peer. Default: a `RaftRpcUtil`. */
   readonly connect?: (node: number, options: RaftRpcUtilOptions) => RaftPeer;
+  /** Default: the real disk, clock and resolver. */
+  readonly simulation?: Simulation;
+}
+
+/** What a simulator provides. A simulated node has no HTTP ports, metrics or scheduled backups. */
+export interface Simulation {
+  readonly environment: RaftEnvironment;
+  readonly storage: Partial<WalPersisterOptions>;
+  readonly resolveAddress: (host: string) => Promise<string>;
+  /** Called before the node handles its first Raft message. */
+  onRunning(node: ClusterNode, peers: Peers, storage: NodeStorage): void;
 }
 
 /** Maximum time that a stopping leader waits for the leadership transfer. */
@@ -94,10 +105,11 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     config: NodeConfig<Settings>,
     application: Application<Server, Settings>,
   ): Promise<ClusterNode<Server>> {
-    const { bootstrap, settings, log, version } = config;
+    const { bootstrap, settings, log, version, simulation } = config;
+    const environment = simulation?.environment ?? realEnvironment;
     const mode = (await application.choosePeerMode?.(config)) ?? nativePeerMode;
     const security = new NodeSecurity(config);
-    const address = await security.address();
+    const address = await security.address(simulation?.resolveAddress);
     const { extraPort } = application;
     const httpPorts = [
       () => resolveAdminAddress(settings.node, bootstrap.port, security),
@@ -108,16 +120,17 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     ];
     const isReachable =
       bootstrap.port !== 0 && (config.isEmbedded === true || !isLoopback(address));
-    const storage = await reportRecovery(
-      openNodeStorage(
-        { ...config, application: application.name, isNative: mode.isNative, isReachable },
-        security.certificateId,
-      ),
-      mode.isNative ? httpPorts : [],
-      log,
+    const opening = openNodeStorage(
+      { ...config, application: application.name, isNative: mode.isNative, isReachable },
+      security.certificateId,
+      simulation?.storage,
     );
+    const storage = await (simulation
+      ? opening
+      : reportRecovery(opening, mode.isNative ? httpPorts : [], log));
     const { persister, initialMembers: members } = storage;
     const raft = new Raft({
+      environment,
       options: settings.raft,
       log,
       members,
@@ -127,6 +140,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     const server = application.createServer({
       raft,
       persister,
+      environment,
       options: settings.replica,
       log,
       audit: config.audit ?? log,
@@ -179,7 +193,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     this.server.stopStreams();
     const deadline = performance.now() + removedNodeDrainMs;
     while (this.#provider.clients > 0 && this.#stopping === null && performance.now() < deadline)
-      await sleep(drainPollMs);
+      await delay(this.server.environment, drainPollMs);
     this.#fail(error);
   }
 
@@ -219,6 +233,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       allowPlaintext: !security.isProtected,
       application: application.name,
       raft,
+      environment: this.server.environment,
       listed: bootstrap.members,
       addresses: bootstrap.addresses,
       seeds: bootstrap.seeds,
@@ -264,9 +279,11 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     );
     if (!mode.isNative) return;
     peers.start();
+    config.simulation?.onRunning(this, peers, storage);
     // Copies that start together did not listen yet, and each would be a quorum on its own.
     if (raft.members.members.length === 1 && bootstrap.seeds.length > 0)
       await peers.checkMayStart();
+    if (config.simulation !== undefined) return;
     this.#backups = new BackupSchedule({
       format: application.stateFormat ?? createOpaqueFormat(application.name),
       options: settings.node,
@@ -348,7 +365,8 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     const { raft } = this;
     if (!raft.transferLeadership()) return;
     const until = performance.now() + maxHandoverMs;
-    while (!raft.followsSettledLeader && performance.now() < until) await sleep(2);
+    while (!raft.followsSettledLeader && performance.now() < until)
+      await delay(this.server.environment, 2);
   }
 }
 

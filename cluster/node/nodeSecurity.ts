@@ -54,11 +54,11 @@ export class NodeSecurity {
    * Resolves the listen address.
    * @throws ConfigError if it would expose the data to the network without TLS, unless `insecure` is set.
    */
-  async address(): Promise<string> {
+  async address(resolve = resolveAddress): Promise<string> {
     const { bootstrap, log } = this.#options;
     const { id, host, source } = bootstrap;
     const node = id === undefined ? "the new node" : `node ${id}`;
-    const resolved = await resolveAddress(host).catch((error: unknown) => {
+    const resolved = await resolve(host).catch((error: unknown) => {
       throw new ConfigError(source.name, source.line, `${host}: ${getErrorMessage(error)}`);
     });
     const address = isLoopbackHost(host) ? resolved : this.#avoidLoopback(host, resolved);

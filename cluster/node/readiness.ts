@@ -1,6 +1,5 @@
 import { isStuck } from "../admin/diagnosis/stuckMachine.js";
 import { withDefaults } from "../../proto/nodeStatus.js";
-import { delay } from "../../lib/environment.js";
 import { findMember } from "../../raft/core/members.js";
 import { HealthService, ServingStatus } from "../../rpc/services/health.js";
 import type { ReplicaServer } from "../replicaServer.js";

@@ -1,5 +1,4 @@
 import type { Socket } from "node:net";
-import { networkInterfaces } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import { knownVersion } from "../../cluster/node/peerMode.js";
 import { ClusterNode } from "../../cluster/node/clusterNode.js";

@@ -19,7 +19,7 @@ export type Handler = (query: URLSearchParams, visitor: HttpCaller) => unknown;
 
 export interface AdminServerConfig extends HttpAuthConfig {
   /** Health checks by path. They require no authentication, so that load balancers can use them. */
-  readonly health: Readonly<Record<string, () => string>>;
+  readonly health: Readonly<Record<string, () => string | Promise<string>>>;
   /** Request handlers by path. */
   readonly routes: Readonly<Record<string, Handler>>;
   /** Calls `send` for each new event. Returns a function that unsubscribes. */
@@ -137,7 +137,8 @@ export class AdminServer {
     const path = (request.url ?? "").replace(/^\/+/, "");
     const { pathname, searchParams } = new URL(`http://localhost/${path}`);
     const { health, routes, hostNames } = this.#config;
-    if (Object.hasOwn(health, pathname)) return send(response, 200, `${health[pathname]!()}\n`);
+    if (Object.hasOwn(health, pathname))
+      return send(response, 200, `${await health[pathname]!()}\n`);
     rejectUnknownHost(request.headers, hostNames());
     rejectCrossSite(request.headers);
     const visitor = await identifyCaller(request, response, this.#config);

@@ -50,6 +50,7 @@ export interface Host {
   readonly disk: MemoryDisk;
   started(directory: Directory): void;
   exitAsRemoved(): void;
+  crash(): void;
   decommission(): void;
   event(what: string): void;
 }

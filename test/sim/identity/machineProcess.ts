@@ -1,6 +1,5 @@
 import { KvServer } from "../../../kvserver/kvServer.js";
 import { createCommand } from "../../kvserver/commands.js";
-import { openNodeStorage } from "../../../cluster/node/nodeStorage.js";
 import type { KvStateMachine } from "../../../kvserver/state/kvStateMachine.js";
 import { KiB } from "../../../lib/bytes.js";
 import { delay, type RaftEnvironment } from "../../../lib/environment.js";
@@ -9,18 +8,22 @@ import { Cluster_Stub } from "../../../proto/index.js";
 import { nativeVersion } from "../../../raft/core/clusterVersions.js";
 import { decodeMembers, firstMembers, type Members } from "../../../raft/core/members.js";
 import type { StorageFs } from "../../../lib/storageFs.js";
-import { Raft } from "../../../raft/raft.js";
+import type { Raft } from "../../../raft/raft.js";
 import { RaftService } from "../../../raft/raftRpcUtil/raftService.js";
 import { getMemberFilePath, writeMemberFile } from "../../../cluster/identity/memberFile.js";
 import { MemberKey } from "../../../raft/handshake/memberKey.js";
 import { NodeHandshake, type NodeIdentity } from "../../../raft/handshake/nodeHandshake.js";
-import { Peers } from "../../../cluster/identity/peers.js";
+import type { Peers } from "../../../cluster/identity/peers.js";
 import type { CallOrigin } from "../../../rpc/mprpcController.js";
 import { MprpcChannel } from "../../../rpc/mprpcChannel.js";
-import { RpcProvider } from "../../../rpc/rpcProvider.js";
 import { port, toHostName, type SimProcess } from "../sockets/simTcp.js";
 import { check, type Directory } from "./histories.js";
 import { toAddress, type Host, type MachineContext } from "./context.js";
+import type { Application } from "../../../cluster/node/application.js";
+import { ClusterNode, type Simulation } from "../../../cluster/node/clusterNode.js";
+import { nativePeerMode } from "../../../cluster/node/peerMode.js";
+import { RemovedError } from "../../../cluster/node/removedError.js";
+import { SplitBrainError } from "../../../lib/splitBrainError.js";
 
 export const dataDir = "/data";
 
@@ -30,12 +33,12 @@ export const settings = {
   raft: { heartbeatMs: 100 },
   storage: { segmentBytes: 64 * KiB },
   replica: { snapshotLogBytes: 2 * KiB, trailingEntries: 10 },
-  node: {},
+  node: { insecure: true },
 };
 /** A committed member list must be in the member file after this time. */
 const maxSaveMs = 200;
 
-/** One run of `mprpc-raft server`, wired like `KvNode` but without TLS and the admin and etcd ports. */
+/** One run of `mprpc-raft server`, a `ClusterNode` without TLS and the admin and etcd ports. */
 export class MachineProcess implements SimProcess {
   readonly endpoint: number;
   /** Null until the node serves. */
@@ -86,57 +89,46 @@ export class MachineProcess implements SimProcess {
       source: { name: "nodes.conf", line: 0 },
       nodes: [],
     };
-    const storage = await openNodeStorage(
-      { bootstrap, dataDir, newNode, settings, log, isNative: true },
-      undefined,
-      {
-        fs: this.#fs,
-        schedule: environment.schedule,
-        every: () => () => {},
-      },
-    );
-    const { persister, state, initialMembers } = storage;
-    const directory = this.#context.histories.open(me, state.key);
-    const raft: Raft = new Raft({
-      options: settings.raft,
-      members: initialMembers,
-      knownVersion: nativeVersion,
-      connect: ({ id }) => peers.connect(id),
+    const application: Application<KvServer> = {
+      name: "kv",
+      createServer: (config) => new KvServer(config),
+      choosePeerMode: async () => ({
+        ...nativePeerMode,
+        createRaftService: (raft) =>
+          new ObservedService(raft, (...it) => this.#guard(() => this.#accepted(...it))),
+      }),
+    };
+    const simulation: Simulation = {
       environment,
-      log,
-    });
-    const kvServer = new KvServer({ raft, persister, options: settings.replica, environment });
-    const onFailure = (error: Error): void => void (this.hasExited || this.#context.fail(error));
-    raft.onFailure = kvServer.onFailure = onFailure;
+      storage: { fs: this.#fs, schedule: environment.schedule, every: () => () => {} },
+      resolveAddress: async (host) => host,
+      onRunning: (node, peers, { state }) =>
+        this.#guard(() => this.#observe(node, peers, state.key)),
+    };
+    const onSplitBrain = (): void => this.#context.count("split brain reported");
+    try {
+      await ClusterNode.start(
+        { bootstrap, dataDir, newNode, settings, log, version: "", simulation, onSplitBrain },
+        application,
+      );
+    } catch (error) {
+      if (!(error instanceof SplitBrainError)) throw error;
+      this.#context.count("start refused");
+      this.#guard(() => machine.crash());
+    }
+  }
+
+  #observe(node: ClusterNode, peers: Peers, key: MemberKey): void {
+    const [raft, kvServer] = [node.raft, node.server as KvServer];
+    const directory = this.#context.histories.open(raft.id, key);
+    node.onFailure = (error) =>
+      this.#guard(() =>
+        error instanceof RemovedError ? this.#machine.exitAsRemoved() : this.#context.fail(error),
+      );
     kvServer.onApplied = (...it) => this.#guard(() => this.#checkApplied(...it));
-    const peers = new Peers({
-      ...storage,
-      ...bootstrap,
-      me,
-      allowPlaintext: true,
-      raft,
-      listed: members,
-      options: { raft: settings.raft },
-      onRemoved: () => this.#guard(() => machine.exitAsRemoved()),
-      onFailure,
-      environment,
-      log,
-    });
-    const provider = new RpcProvider();
-    const service = new ObservedService(raft, (...it) => this.#guard(() => this.#accepted(...it)));
-    for (const each of [service, peers.handshake, ...kvServer.services])
-      provider.notifyService(each);
-    if (!this.hasExited) await provider.run(bootstrap.host, port);
-    if (this.hasExited) return;
-    raft.onMembers = () => peers.followLog();
-    const stubs = Array.from({ length: peers.directory.committed.nextId }, (_, id) =>
-      id === me || peers.directory.find(id) === undefined ? null : peers.connect(id),
-    );
-    raft.init(stubs, me, persister, kvServer.applyChan);
-    peers.start();
     directory.log = raft.consensus.log;
     this.node = { raft, kvServer, peers, directory };
-    machine.started(directory);
+    this.#machine.started(directory);
   }
 
   /** Proposes a put. It counts as acknowledged once this process has applied it. */
@@ -203,12 +195,11 @@ export class MachineProcess implements SimProcess {
     const machine = this.#machine;
     const setup = machine.setup!;
     const key = (setup.joinKey ??= MemberKey.generate());
-    const raft = { clusterVersion: 1, knownVersion: nativeVersion };
     const handshake = new NodeHandshake({
       allowPlaintext: true,
       me: -1,
       memberKey: key,
-      raft: { ...raft, setSupportedVersion: () => {}, nodeConnected: () => {} },
+      knownVersion: nativeVersion,
     });
     const request = { addresses: [toAddress(machine.id)], replaces: setup.replaces ?? null };
     for (const seed of setup.seeds!) {

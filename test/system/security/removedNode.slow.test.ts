@@ -35,12 +35,7 @@ async function removeNode2(cluster: ProcessCluster): Promise<MemberState> {
 }
 
 /** Claims to be node `me`, and presents `members` as the member list. */
-async function createImpostor(
-  cluster: ProcessCluster,
-  me: number,
-  memberKey: MemberKey,
-  members: Members,
-) {
+async function createImpostor(me: number, memberKey: MemberKey, members: Members) {
   return new NodeHandshake({
     allowPlaintext: true,
     me,
@@ -66,7 +61,7 @@ describe.each([
     for (const me of [1, 2, 3, 99]) {
       const members = [{ ...kept!.members[2]!, id: me }];
       const forged = { ...kept!, index: 1e12, nextId: 100, members };
-      const honest = (await createImpostor(cluster, me, key, forged)).credentialsFor(0);
+      const honest = (await createImpostor(me, key, forged)).credentialsFor(0);
       // Unlike an honest node, it uses the connection even if the server says that it is not a member.
       const credentials: Pick<typeof honest, "authenticate"> = {
         authenticate: (connection) => honest.authenticate(connection).catch(() => {}),
@@ -111,7 +106,7 @@ test("a removed node can't take over a member's ID by posing as its wiped disk",
   const leader = await cluster.leader();
   const before = (await readMemberState(cluster.nodeDir(leader)))!.members!;
   const { clusterId: _, secrets: _secrets, ...empty } = before;
-  const impostor = await createImpostor(cluster, 1, MemberKey.generate(), empty);
+  const impostor = await createImpostor(1, MemberKey.generate(), empty);
   const { host, port } = cluster.nodes[leader]!;
   const channel = closeAfterTest(new MprpcChannel({ host, port }));
   await expect(impostor.credentialsFor(leader).authenticate(channel)).rejects.toThrow(RpcError);
@@ -131,7 +126,7 @@ test("one peer can't make a lagging node exit as removed", async () => {
   const { key, members } = (await readMemberState(cluster.nodeDir(2)))!;
   const forged = { ...members!, index: 1e12, members: members!.members.slice(1) };
   let probes = 0;
-  const impostor = await createImpostor(cluster, 2, key, forged);
+  const impostor = await createImpostor(2, key, forged);
   const provider = new RpcProvider();
   provider.notifyService({
     descriptor: impostor.descriptor,
