@@ -119,11 +119,19 @@ async function withShortPath<T>(
   // A container may have no writable /tmp.
   if (system === "linux") {
     const handle = await open(directory, "r");
-    return use(`/proc/self/fd/${handle.fd}`).finally(() => handle.close());
+    try {
+      return await use(`/proc/self/fd/${handle.fd}`);
+    } finally {
+      await handle.close();
+    }
   }
   const link = `/tmp/mprpc-${randomBytes(8).toString("hex")}`;
   await symlink(directory, link);
-  return use(link).finally(() => rm(link));
+  try {
+    return await use(link);
+  } finally {
+    await rm(link);
+  }
 }
 
 function lockedError(directory: string, holder = "another process"): StorageError {

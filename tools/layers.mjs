@@ -21,7 +21,7 @@ const imports = {
   "rpc/v1": ["lib", "rpc", "rpc/connection", "rpc/frames", "rpc/protobuf"],
   proto: ["lib", "rpc", "rpc/generators/pbjs"],
   raft: belowRaft,
-  "raft/core": ["lib/bytes"],
+  "raft/core": ["lib/splitBrainError", "lib/bytes"],
   clerk: [...belowRaft, "config"],
   "clerk/adapters": ["clerk/index", "clerk/clerkError", "lib"],
   "clerk/main": [...belowEmbed, "cli"],

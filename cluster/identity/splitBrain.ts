@@ -1,6 +1,6 @@
 /** Finds proof of a second history among a node's peers. See "Split brain" in docs/guides/cluster.md. */
 import { parseAddress } from "../../lib/address.js";
-import type { Members } from "../../raft/core/members.js";
+import type { Members } from "../../raft/core/index.js";
 import type { NodeHandshake } from "../../raft/handshake/nodeHandshake.js";
 import type { Peer } from "../../raft/handshake/peerDirectory.js";
 import { MprpcChannel, type ChannelOptions } from "../../rpc/mprpcChannel.js";
@@ -54,9 +54,9 @@ export function findConflict(
   // A seed of a cluster that has had other members may simply be outdated.
   const wasAlwaysAlone = nextId === 1;
   const others = members.filter(({ id }) => id !== self.id);
-  const address = (wasAlwaysAlone ? [...found.keys()] : others.flatMap((it) => it.addresses)).find(
-    isForeign,
-  );
+  // Another node at the own address is a port conflict.
+  const seeds = [...found.keys()].filter((at) => !members.some((it) => it.addresses.includes(at)));
+  const address = (wasAlwaysAlone ? seeds : others.flatMap((it) => it.addresses)).find(isForeign);
   if (address === undefined) return undefined;
   const voters = members.filter(({ role }) => role !== "learner");
   // A restored cluster is not established until its other members have been admitted.

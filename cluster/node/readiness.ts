@@ -1,7 +1,7 @@
 import { isStuck } from "../admin/diagnosis/stuckMachine.js";
 import { withDefaults } from "../../proto/nodeStatus.js";
-import { findMember } from "../../raft/core/members.js";
-import { HealthService, ServingStatus } from "../../rpc/services/health.js";
+import { findMember } from "../../raft/core/index.js";
+import { HealthService, ServingStatus } from "../../rpc/services/index.js";
 import type { ReplicaServer } from "../replicaServer.js";
 
 /** A ready node applies what the cluster has committed within this time, or within two election timeouts. */
@@ -61,8 +61,9 @@ export class NodeHealth extends HealthService {
     this.#readiness = readiness;
   }
 
-  override callMethod(...call: Parameters<HealthService["callMethod"]>): void {
-    void this.#refresh().then(() => super.callMethod(...call));
+  override async Check(...call: Parameters<HealthService["Check"]>) {
+    await this.#refresh();
+    return super.Check(...call);
   }
 
   override async *Watch(

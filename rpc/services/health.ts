@@ -35,7 +35,10 @@ export class HealthService extends Health {
     this.#wakeAll();
   }
 
-  override Check({ service }: HealthCheckRequest): HealthCheckResponse.$Properties {
+  override Check({
+    service,
+  }: HealthCheckRequest):
+    HealthCheckResponse.$Properties | Promise<HealthCheckResponse.$Properties> {
     const status = this.#statuses.get(service);
     if (status === undefined) {
       throw new RpcError(RpcStatus.NOT_FOUND, `unknown service ${service}`);

@@ -43,8 +43,8 @@ export const identityMutants: readonly Mutant[] = (
       "identity: secret not proved",
       "any admitted node poses as a member that joined later",
       hello,
-      'secret !== undefined && proves(secret, "membership", proof?.Secret)',
-      "secret !== undefined",
+      'isSameMac(computeMac(secret, "membership", transcript), proof?.Secret ?? noBytes)',
+      "isSameMac !== null",
     ],
     [
       "identity: unlisted leader rejected",

@@ -27,6 +27,7 @@ export interface Mutant extends Edit {
     | "watch"
     | "storage"
     | "lock"
+    | "splitBrain"
     | "rpc"
     | "http2"
     | "clerk"

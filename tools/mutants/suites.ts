@@ -79,6 +79,11 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
     rules: ["test/raft/persister/", "test/lib/nodeFs.test.ts"],
   },
   lock: { seeds: [], scenarios: [], rules: ["test/lib/dirLock.test.ts"] },
+  splitBrain: {
+    seeds: [],
+    scenarios: [],
+    rules: ["test/cluster/identity/splitBrain.test.ts", "test/raft/core/paperReplication.test.ts"],
+  },
   rpc: {
     seeds: ["test/rpc/fuzz/fuzz.test.ts"],
     scenarios: ["test/rpc/soak.test.ts"],

@@ -96,7 +96,7 @@ it("takes a snapshot only when there is enough free space", async () => {
   await eventually("a snapshot", async () => (await server.status()).snapshotIndex > 0);
 
   const large = Buffer.alloc(500_000, "v");
-  for (let i = 0; i < 20; i++) await put(`large ${i}`, large);
+  for (let i = 0; i < 15; i++) await put(`large ${i}`, large);
   expect(warned).toEqual(["not enough disk space for a snapshot"]);
   const before = (await server.status()).snapshotIndex;
   for (let i = 0; i < 5; i++) await put("key", value);
@@ -104,4 +104,11 @@ it("takes a snapshot only when there is enough free space", async () => {
   await diskHas(100 * MiB);
   await put("key", value);
   await eventually("the next snapshot", async () => (await server.status()).snapshotIndex > before);
+});
+
+it("lowers the storage quota to what a small disk can still compact", async () => {
+  await diskHas(reserve + 40 * MiB);
+  for (let i = 0; i < 10; i++) await put("key", Buffer.alloc(500_000, "v"));
+  await eventually("a lower quota", async () => (await server.status()).maxDataBytes < 20 * MiB);
+  expect((await server.status()).limitingNode).toBe(0);
 });

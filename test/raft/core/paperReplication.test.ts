@@ -88,11 +88,15 @@ describe("AppendEntries, receiver (Raft Figure 2, §5.3)", () => {
     expect(node.ready().commitIndex).toBe(0);
   });
 
-  test("entries that conflict with committed ones are rejected", () => {
+  test("entries that conflict with committed ones stop the node", () => {
     const node = new TestNode({ entries: createLog([2, 2]) });
     node.append(appendEntries({ term: 2, after: [2, 2], commit: 2 }));
-    const reply = node.append(appendEntries({ term: 3, after: [1, 1], terms: [1, 1] }));
-    expect(reply.success).toBe(false);
+    for (const request of [
+      appendEntries({ term: 3, after: [1, 1], terms: [1, 1] }),
+      appendEntries({ term: 3, after: [1, 2], terms: [3] }),
+      appendEntries({ term: 3, after: [2, 3] }),
+    ])
+      expect(() => node.append(request)).toThrow("has committed another one");
     expect(node.terms).toEqual([2, 2]);
   });
 

@@ -123,14 +123,10 @@ test("restoring node 0 does not disrupt the cluster that still runs without it",
   await cluster.clerk({}, survivors).put("key", "new");
   const dataDir = path.join(cluster.dir, "restored");
   await restoreTo(cluster, backup, dataDir);
-  startIn(cluster, 0, dataDir);
-  await cluster.logs(0, "different clusters");
+  expect(await cluster.start(0, ["--data-dir", dataDir]).exited).toMatchObject({ code: 65 });
   await cluster.restart(2);
-  await cluster.logs(2, "different clusters");
-  // Otherwise a Clerk might follow the restore.
-  await cluster.stop(0);
   expect(await cluster.clerk({}, survivors).getString("key")).toBe("new");
-  expect(cluster.unexpectedExits).toEqual([]);
+  expect(cluster.unexpectedExits).toEqual([expect.stringMatching(/^node 0 .*belongs to cluster/s)]);
 });
 
 test.each([
@@ -158,7 +154,15 @@ test.each([
   for (const id of [0, 1, 2]) if (!forgotten.includes(id)) await cluster.stop(id);
 
   await restoreTo(cluster, backup, secondDir);
-  for (const id of [0, 1, 2]) if (!forgotten.includes(id)) startIn(cluster, id, secondDir);
+  // The restored node refuses to start next to a running majority, so the forgotten nodes come back after it.
+  const startRestored = async (): Promise<void> => {
+    for (const id of forgotten.slice(1)) await cluster.stop(id);
+    startIn(cluster, 0, secondDir);
+    await cluster.logs(0, "is serving");
+    for (const id of forgotten.slice(1)) startIn(cluster, id, firstDir);
+  };
+  await startRestored();
+  if (!forgotten.includes(1)) startIn(cluster, 1, secondDir);
   await cluster.logs(0, "different clusters");
   const seed = cluster.nodes.slice(0, 1);
   const second = cluster.clerk({}, seed);
@@ -166,7 +170,7 @@ test.each([
   expect((await second.put("key", "second restore")).revision).toBeGreaterThan(revision);
   expect((await second.lock("job")).token).toBeGreaterThan(token);
   await cluster.stop(0);
-  startIn(cluster, 0, secondDir);
+  await startRestored();
   expect(await cluster.clerk({}, seed).getString("key")).toBe("second restore");
 
   // Without their old directories, the forgotten nodes join.

@@ -66,6 +66,24 @@ test("a node that is still starting shuts down gracefully, even as PID 1 of a co
   expect(await node.exited).toEqual({ code: 0, signal: null });
 });
 
+test("a node whose output is redirected outlives its terminal", async () => {
+  const cluster = await createProcesses(1);
+  const node = cluster.start(0);
+  await cluster.client.put("k", "1");
+  node.child.kill("SIGHUP");
+  for (const value of "234") await cluster.client.put("k", value);
+  expect(node.output).not.toContain("is stopping");
+});
+
+test("a node of a config file can listen on another address than it advertises", async () => {
+  const cluster = await createProcesses(1);
+  const [port = 0] = await freePorts(1);
+  cluster.start(0, ["--listen", `127.0.0.1:${port}`]);
+  await cluster.logs(0, "is serving");
+  const { members } = await cluster.clerk({}, [{ host: "127.0.0.1", port }]).members.list();
+  expect(members[0]!.addresses).toEqual([`127.0.0.1:${cluster.ports[0]}`]);
+});
+
 test("the manifests type-check against the Kubernetes API", async () => {
   // Unlike the Kubernetes JSON schema, the compiler also reports unknown fields.
   const guide = await readFile(path.join(root, "docs/guides/embedding.md"), "utf8");

@@ -66,7 +66,7 @@ describe("a single node grows into a cluster", () => {
     const [a, b, c] = await planInstances(3);
     await Promise.all([seed(a!.dataDir), seed(b!.dataDir)]);
     const first = await start(a!);
-    await expect(startNode(b!)).rejects.toThrow(/Clusters can't be merged/);
+    await expect(startNode(b!)).rejects.toThrow(/Histories can't be merged/);
     await expectOneCluster([first, await start(c!)]);
   });
 });

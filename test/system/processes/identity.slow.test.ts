@@ -131,7 +131,7 @@ test("a wiped node gets a new member key, and a copy of its old disk is locked o
   cluster.start(2);
   await cluster.logs(2, "this node can now vote");
   await cluster.wipe(2);
-  await cp(copy, cluster.nodeDir(2), { recursive: true });
+  await rename(copy, cluster.nodeDir(2));
   expect(await cluster.start(2).exited).toMatchObject({ code: 78 });
 });
 

@@ -145,9 +145,9 @@ describe("with access control enabled", () => {
     });
     expect(figures.get("Data")).toBeGreaterThan(0);
     const brief = await admin.json<Overview>("/api/overview", "app");
-    expect(brief).toMatchObject({ isBrief: true, leader: 0, nodes: [{ diskFreeBytes: -1 }] });
+    expect(brief).toMatchObject({ isBrief: true, leader: 0, nodes: [{ diskFreeBytes: null }] });
     expect(brief.usage).toEqual([]);
-    expect(new Set(Object.values(brief.rates))).toEqual(new Set([-1]));
+    expect(new Set(Object.values(brief.rates))).toEqual(new Set([null]));
     const events = (await admin.get("/api/events", "app")).body!.getReader();
     expect(Buffer.from((await events.read()).value ?? []).toString()).toContain('"usage":[]');
     await events.cancel();
