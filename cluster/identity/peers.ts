@@ -234,7 +234,7 @@ export class Peers {
     });
   }
 
-  /** Asks as a stranger, so that nodes of any cluster answer, and none mistakes a copy for the member that has moved. */
+  /** Asks as a non-member, so that nodes of any cluster answer, and none mistakes a copy for the member that has moved. */
   async #survey(members: readonly Member[]): Promise<Conflict | undefined> {
     const { raft, seeds, application, allowPlaintext = false, readRevocationList } = this.#config;
     const { directory } = this;

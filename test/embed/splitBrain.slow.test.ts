@@ -20,7 +20,7 @@ async function planCopies(count: number): ReturnType<typeof planInstances> {
   return all;
 }
 
-test("a copy of a running node's directory refuses to start, and the original keeps serving", async () => {
+test("a copy of a running node's directory does not start, and the original keeps serving", async () => {
   const [first, second] = await planCopies(2);
   const node = await start(first!);
   await expect(start(second!)).rejects.toThrow(SplitBrainError);

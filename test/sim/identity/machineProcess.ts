@@ -113,7 +113,7 @@ export class MachineProcess implements SimProcess {
       );
     } catch (error) {
       if (!(error instanceof SplitBrainError)) throw error;
-      this.#context.count("start refused");
+      this.#context.count("start rejected");
       this.#guard(() => machine.crash());
     }
   }

@@ -154,7 +154,7 @@ test.each([
   for (const id of [0, 1, 2]) if (!forgotten.includes(id)) await cluster.stop(id);
 
   await restoreTo(cluster, backup, secondDir);
-  // The restored node refuses to start next to a running majority, so the forgotten nodes come back after it.
+  // The restored node does not start next to a running majority, so the forgotten nodes come back after it.
   const startRestored = async (): Promise<void> => {
     for (const id of forgotten.slice(1)) await cluster.stop(id);
     startIn(cluster, 0, secondDir);
