@@ -78,7 +78,7 @@ function omitUnreported(node: NodeStatus): object {
 }
 
 function omitStoreFields(fields: object): object {
-  const isForStore = /keys|sessions|revision|history|dataBytes|lowMemory|leases|watch/i;
+  const isForStore = /keys|sessions|revision|history|dataBytes|limitingNode|leases|watch/i;
   return Object.fromEntries(Object.entries(fields).filter(([name]) => !isForStore.test(name)));
 }
 

@@ -58,6 +58,7 @@ describe("a cluster with a custom state machine", () => {
       ...["/api/overview", "/api/forecast", "/metrics"].map(get),
     ]);
     expect(texts[0]).toContain("State machine: gate\n");
+    expect(texts[1]).not.toContain("limitingNode");
     expect(JSON.parse(texts[3]!)).toMatchObject({ stateMachine: "gate", clusterName: "staging" });
     expect(texts[5]).toMatch(/^mprpc_snapshot_bytes \d/m);
     // The runtime's metrics and the request counters name whatever exists or was called.
