@@ -8,7 +8,7 @@
 import dns, { type LookupAddress } from "node:dns";
 import { readFileSync } from "node:fs";
 import { isIP, type LookupFunction } from "node:net";
-import { getErrorCode } from "./errors.js";
+import { codedError, getErrorCode } from "./errors.js";
 
 const pending = new Map<string, Promise<LookupAddress[]>>();
 let systemQueue: Promise<unknown> = Promise.resolve();
@@ -104,5 +104,5 @@ function toLookupAddress(address: string): LookupAddress {
 }
 
 function lookupError(code: string, hostname: string): Error {
-  return Object.assign(new Error(`cannot resolve ${hostname} (${code})`), { code, hostname });
+  return Object.assign(codedError(code, `cannot resolve ${hostname} (${code})`), { hostname });
 }
