@@ -13,7 +13,7 @@ import { ClientConnection } from "./client/clientConnection.js";
 import type { ServerAddress } from "./client/dial.js";
 import { MprpcController, type CallOptions } from "./mprpcController.js";
 import { rpcDefaults } from "./options.js";
-import { EncodedRequest } from "./client/encodedRequest.js";
+import { EncodedMessage } from "./encodedMessage.js";
 
 export type { ChannelOptions, ChannelState, SeveralAddresses } from "./client/channel.js";
 
@@ -82,7 +82,7 @@ export class MprpcChannel extends Channel<ClientConnection> {
     } else {
       const { framer } = this.getKind(method);
       try {
-        connection.notify(framer, controller, new EncodedRequest(method.request, request));
+        connection.notify(framer, controller, new EncodedMessage(method.request, request));
       } catch (error) {
         controller.setThrown(error);
         controller.notSent = true;

@@ -127,11 +127,6 @@ export interface RpcService {
   /** Tells the provider which calls to route to this service. */
   readonly descriptor: ServiceDescriptor;
   /**
-   * If true, a response may reference memory that is reused after `done` returns. It is encoded before then;
-   * interceptors run later and receive a copy.
-   */
-  readonly borrowsBytes?: boolean;
-  /**
    * Marks an authentication service (see `ChannelCredentials`). Its calls are exempt from `maxConnections` and
    * `maxTotalCallsInFlight`, so its handlers must be fast.
    */
@@ -146,7 +141,7 @@ export interface RpcService {
    * Handles a call with a single reply. `request` is the request message, or an AsyncIterable of messages if the client
    * streams. Must call `done` exactly once, synchronously or later. If `controller.failed()` is true at that point, the
    * client receives the failure instead of `response`. A thrown RpcError is sent to the client; any other exception
-   * becomes INTERNAL.
+   * becomes INTERNAL. The service may reuse the response's memory once `done` has returned.
    */
   callMethod(
     method: MethodDescriptor,

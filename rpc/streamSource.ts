@@ -110,28 +110,38 @@ export class IteratedMessages implements StreamSource {
  * Normalizes a streaming handler's return value: an AsyncIterable, a promise of one, or a `StreamSource`. A value that
  * is both an AsyncIterable and a thenable, such as a database query, is treated as the AsyncIterable. The wrapper
  * prevents `await` from resolving it.
+ * @param copy is applied to each message as soon as the handler has produced it.
  */
 export async function toAsyncIterable(
   returned: unknown,
   controller: MprpcController,
+  copy?: (message: unknown) => unknown,
 ): Promise<AsyncIterable<unknown>> {
-  if (isStreamSource(returned)) return adoptMessages(iterateSource(returned, controller));
+  if (isStreamSource(returned)) return adoptMessages(iterateSource(returned, controller, copy));
   const messages = isAsyncIterable(returned) ? returned : await returned;
   if (!isAsyncIterable(messages)) {
     throw new TypeError("a streaming handler must return an AsyncIterable");
   }
-  return adoptMessages(messages);
+  return adoptMessages(messages, copy);
 }
 
 /** Prepares `messages` to be read later. A generator then runs in the current async context instead of its reader's. */
-export function adoptMessages<T>(messages: AsyncIterable<T>): AsyncIterable<T> {
+export function adoptMessages<T>(
+  messages: AsyncIterable<T>,
+  copy?: (message: T) => T,
+): AsyncIterable<T> {
   const context = captureContext();
   deferErrors(messages);
   return {
     [Symbol.asyncIterator]() {
       const iterator = context.runInAsyncScope(() => iterate(messages));
+      const next = (): Promise<IteratorResult<T>> => iterator.next();
+      const copyNext = async (): Promise<IteratorResult<T>> => {
+        const result = await iterator.next();
+        return result.done === true ? result : { value: copy!(result.value) };
+      };
       return createIterator(
-        () => context.runInAsyncScope(() => iterator.next()),
+        () => context.runInAsyncScope(copy === undefined ? next : copyNext),
         () => context.runInAsyncScope(() => iterator.return?.()),
       );
     },
@@ -213,6 +223,7 @@ export function isAsyncIterable(value: unknown): value is AsyncIterable<unknown>
 async function* iterateSource(
   source: StreamSource,
   controller: MprpcController,
+  copy = (message: unknown): unknown => message,
 ): AsyncGenerator<unknown, void, undefined> {
   const sent = new Fifo<unknown>();
   let ended = false;
@@ -227,7 +238,7 @@ async function* iterateSource(
       return !stopped && sent.length === 0;
     },
     send(message) {
-      sent.push(message);
+      sent.push(copy(message));
       wake?.();
     },
     end() {

@@ -53,6 +53,12 @@ export function traceService(service: RpcService): RpcService {
   return found === null ? service : interceptService(service, [found.server()]);
 }
 
+/** Like `traceService`, for the services of this package. They never modify a reply, so it needs no copy. */
+export function traceOwnService(service: RpcService): RpcService {
+  const found = tracing();
+  return found === null ? service : interceptService(service, [found.server()], (_, it) => it);
+}
+
 /** Statuses that mark a server span as failed, per OpenTelemetry's gRPC conventions. */
 const serverErrors: ReadonlySet<RpcStatus> = new Set([
   RpcStatus.UNKNOWN,

@@ -9,7 +9,7 @@ import { Raft } from "../../raft/raft.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
 import { rpcDefaults } from "../../rpc/options.js";
 import { RpcProvider, type ProviderLoad, type RpcProviderOptions } from "../../rpc/rpcProvider.js";
-import { traceService } from "../../rpc/tracing.js";
+import { traceOwnService } from "../../rpc/tracing.js";
 import { HealthService, ReflectionService } from "../../rpc/services/index.js";
 import type { AdminExtension } from "../admin/extension.js";
 import { NodeAdmin, resolveAdminAddress, isAdminPortRequired } from "../admin/nodeAdmin.js";
@@ -254,7 +254,8 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     if (conflict?.preventsStart === true) throw new SplitBrainError(conflict.evidence);
     if (splitBrain !== undefined) peers.reportSplitBrain(splitBrain);
     this.#provider.notifyService(mode.createRaftService(raft, log));
-    for (const service of this.server.services) this.#provider.notifyService(traceService(service));
+    for (const service of this.server.services)
+      this.#provider.notifyService(traceOwnService(service));
     // A C++ leader can't tell a follower whether it has caught up.
     if (mode.isNative) this.#health = new NodeHealth(this.readiness);
     this.#provider.notifyService(this.#health);

@@ -30,7 +30,7 @@ import { RpcError, RpcStatus } from "../status.js";
 import { rpcLimits, resolveRpcOptions, type RpcOptions } from "../options.js";
 import { clientTlsOptionNames, type ClientTlsOptions } from "../tls/tlsOptions.js";
 import { inBackground } from "../../lib/background.js";
-import { EncodedRequest } from "./encodedRequest.js";
+import { EncodedMessage } from "../encodedMessage.js";
 
 /** Maximum number of draining connections per channel. Above it, the oldest is closed. */
 export const maxRetiredConnections = 16;
@@ -307,7 +307,7 @@ export abstract class Channel<Connection extends ChannelConnection> implements R
   ): void {
     const controller = options instanceof MprpcController ? options : new MprpcController(options);
     const isSingle = this.getKind(method).messages === null;
-    const owned = isSingle ? new EncodedRequest(method.request, request) : request;
+    const owned = isSingle ? new EncodedMessage(method.request, request) : request;
     this.callMethod<unknown, Res>(method, controller, owned, () => {});
   }
 

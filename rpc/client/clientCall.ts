@@ -21,7 +21,7 @@ import { StreamSender, type StreamSenderOwner } from "../streams/streamSender.js
 import { IteratedMessages } from "../streamSource.js";
 import type { RequestSource } from "./requestSource.js";
 import { captureContext } from "../../lib/background.js";
-import { keepRequest, toEncodedCodec } from "./encodedRequest.js";
+import { keepRequest, toEncodedCodec } from "../encodedMessage.js";
 
 /** Callbacks from a call to its channel. */
 export interface ClientCallOwner {
@@ -269,9 +269,7 @@ export class ClientStream implements StreamFlow {
       call.carrier?.abandon(call, true);
     };
     this.sender = new StreamSender(owner, call, credit);
-    this.sender.start(
-      new IteratedMessages(() => requests.encode(call.kind.method.request), onThrown),
-    );
+    this.sender.start(new IteratedMessages(() => requests.encode(), onThrown));
   }
 
   grant(bytes: number): void {

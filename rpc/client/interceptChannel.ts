@@ -26,12 +26,12 @@ import { RpcError, RpcStatus } from "../status.js";
 import { throwLater } from "../../lib/tick.js";
 import { callUnary } from "../stub.js";
 import { holdRequests, releaseRequests } from "./requestSource.js";
-import { encodeMessage } from "../byteWriter.js";
+import { copyMessage } from "../encodedMessage.js";
 
 /**
  * Returns a channel that passes calls through `interceptors`, in order, and then to `channel`. A call's deadline and
  * cancellation take effect only once it reaches `channel`. `channel` is not modified and must still be closed by its
- * owner. The interceptors receive a copy of a single request, as the server would decode it.
+ * owner. The interceptors receive a copy of each request, as the server would decode it.
  */
 export function interceptChannel(channel: RpcChannel, ...interceptors: Interceptor[]): RpcChannel {
   if (interceptors.length === 0) return channel;
@@ -41,14 +41,7 @@ export function interceptChannel(channel: RpcChannel, ...interceptors: Intercept
 /** The caller may modify its request while an interceptor waits, or before one retries. */
 const copyRequest: Interceptor = (next) => (call) => {
   if (streamsRequests(call.method)) return next(call);
-  const codec = call.method.request;
-  let { request } = call;
-  try {
-    request = codec.decode(encodeMessage(codec, request));
-  } catch {
-    // The channel reports the invalid request, unless an interceptor corrects it.
-  }
-  return next({ ...call, request });
+  return next({ ...call, request: copyMessage(call.method.request, call.request) });
 };
 
 /** Without `copyRequest`, the interceptors must call `next` once, and synchronously. */

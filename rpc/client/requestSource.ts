@@ -1,41 +1,42 @@
+import { isSet } from "node:util/types";
 import { Fifo } from "../../lib/fifo.js";
 import { streamsRequests, type Codec, type MethodDescriptor } from "../service.js";
 import { RpcError, RpcStatus } from "../status.js";
 import { deferErrors, isAsyncIterable, iterate } from "../streamSource.js";
 import { captureContext } from "../../lib/background.js";
-import { EncodedRequest, keepRequest } from "./encodedRequest.js";
+import { EncodedMessage, keepRequest } from "../encodedMessage.js";
 
 /** A request stream supplied by the application: an array, a generator or a readable stream. */
 export type Requests<Req> = Iterable<Req> | AsyncIterable<Req>;
 
-interface Pulled<Req> {
-  readonly raw: IteratorResult<Req>;
-  readonly encoded: IteratorResult<EncodedRequest>;
-}
+type Pulled = Promise<IteratorResult<EncodedMessage>>;
 
 /**
  * The request stream of a client-streaming call. Buffers the encoded requests until the server first responds, so the
  * call can be replayed on another connection. Flow control bounds the buffer.
  */
 export class RequestSource<Req = unknown> implements AsyncIterable<Req> {
-  readonly #requests: Requests<Req>;
+  readonly #requests: Requests<unknown>;
+  readonly #codec: Codec<unknown>;
   /** The caller's async context, in which its iterator runs. */
   readonly #context = captureContext();
-  #iterator: AsyncIterator<Req> | Iterator<Req> | null = null;
+  #iterator: AsyncIterator<unknown> | Iterator<unknown> | null = null;
   /** Requests consumed so far, in order; null once the call can't be retried. */
-  #replayBuffer: Promise<IteratorResult<EncodedRequest>>[] | null = [];
+  #replayBuffer: Pulled[] | null = [];
   /** The first result of an asynchronous source, until it is consumed. */
-  #first: Promise<Pulled<Req>> | undefined;
+  #first: Pulled | undefined;
   #begun = false;
   #holders = 0;
 
   constructor(requests: Requests<Req>, codec: Codec<unknown>) {
-    this.#requests = Array.isArray(requests) ? requests.slice() : requests;
+    const isCollection = Array.isArray(requests) || isSet(requests);
+    this.#requests = isCollection ? encodeAll(requests, codec) : requests;
+    this.#codec = codec;
     deferErrors(requests);
     if (!isAsyncIterable(requests)) return;
     // A generator that wraps a stream handles its errors, and closes it, only once it has started. It starts after the
     // stub has returned, because it may refer to the call.
-    this.#first = Promise.resolve().then(() => this.#pull(codec));
+    this.#first = Promise.resolve().then(() => this.#pull());
     this.#first.catch(() => {});
   }
 
@@ -62,29 +63,29 @@ export class RequestSource<Req = unknown> implements AsyncIterable<Req> {
     });
   }
 
-  /** For interceptors and other channels. The application may reuse what it yields, so this can't be replayed. */
+  /** Yields copies of the requests, for interceptors and other channels. This can't be replayed. */
   [Symbol.asyncIterator](): AsyncIterator<Req> {
     this.commit();
     this.#begin();
     return {
-      next: async () =>
-        this.#takeFirst()?.then(({ raw }) => raw) ??
-        this.#context.runInAsyncScope(() => this.#open().next()),
+      next: async () => {
+        const result = await this.#next();
+        return result.done === true ? result : { value: result.value.decode(this.#codec) as Req };
+      },
       // The last `release` closes the application's iterator.
       return: async () => ({ value: undefined, done: true }),
     };
   }
 
   /** Returns the requests for one attempt, starting with those that earlier attempts have consumed. */
-  encode(codec: Codec<unknown>): AsyncIterable<EncodedRequest> {
+  encode(): AsyncIterable<EncodedMessage> {
     this.#begin();
     // Copy the buffer, because `commit` may discard it before the replay finishes.
-    const replay = new Fifo<Promise<IteratorResult<EncodedRequest>>>();
+    const replay = new Fifo<Pulled>();
     for (const request of this.#replayBuffer ?? []) replay.push(request);
-    const next = (): Promise<IteratorResult<EncodedRequest>> => {
+    const next = (): Pulled => {
       if (replay.length > 0) return replay.shift()!;
-      const pulled = this.#takeFirst() ?? this.#context.runInAsyncScope(() => this.#pull(codec));
-      const request = pulled.then(({ encoded }) => encoded);
+      const request = this.#next();
       this.#replayBuffer?.push(request);
       return request;
     };
@@ -99,21 +100,23 @@ export class RequestSource<Req = unknown> implements AsyncIterable<Req> {
     this.#begun = true;
   }
 
-  async #pull(codec: Codec<unknown>): Promise<Pulled<Req>> {
-    const next = this.#open().next();
-    // During a needless `await`, the generator of another call could overwrite a buffer that both use.
-    const raw = "then" in next ? await next : next;
-    if (raw.done === true) return { raw, encoded: raw };
-    return { raw, encoded: { value: new EncodedRequest(codec, raw.value, this.replayable) } };
-  }
-
-  #takeFirst(): Promise<Pulled<Req>> | undefined {
+  #next(): Pulled {
     const first = this.#first;
     this.#first = undefined;
-    return first;
+    return first ?? this.#context.runInAsyncScope(() => this.#pull());
   }
 
-  #open(): AsyncIterator<Req> | Iterator<Req> {
+  async #pull(): Pulled {
+    const next = this.#open().next();
+    // During a needless `await`, the generator of another call could overwrite a buffer that both use.
+    const result = "then" in next ? await next : next;
+    if (result.done === true) return result;
+    const { value } = result;
+    if (value instanceof EncodedMessage) return { value };
+    return { value: new EncodedMessage(this.#codec, value, this.replayable) };
+  }
+
+  #open(): AsyncIterator<unknown> | Iterator<unknown> {
     const requests = this.#requests;
     this.#iterator ??=
       Symbol.asyncIterator in requests ? iterate(requests) : requests[Symbol.iterator]();
@@ -128,6 +131,15 @@ export class RequestSource<Req = unknown> implements AsyncIterable<Req> {
     if (this.#iterator === null) await Promise.resolve();
     await this.#context.runInAsyncScope(() => this.#open().return?.());
   }
+}
+
+/** The caller may modify a collection and its elements once the call has started. A repeated element is encoded once. */
+function encodeAll(requests: Iterable<unknown>, codec: Codec<unknown>): EncodedMessage[] {
+  const encoded = new Map<unknown, EncodedMessage>();
+  return Array.from(requests, (request) => {
+    if (!encoded.has(request)) encoded.set(request, new EncodedMessage(codec, request));
+    return encoded.get(request)!;
+  });
 }
 
 /** Returns a replayable form of `request` for a retrying channel to pass to each attempt. */

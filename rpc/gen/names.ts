@@ -16,7 +16,7 @@ const reservedWords = new Set(
 const messageStatics = new Set(["create", "encode", "decode", "prototype"]);
 /** Members of `RpcService` and of every stub. */
 const serviceMembers = new Set(
-  "constructor callMethod callStream descriptor channel authenticates borrowsBytes maxRequestBytesInFlight then".split(
+  "constructor callMethod callStream descriptor channel authenticates maxRequestBytesInFlight then".split(
     " ",
   ),
 );

@@ -477,11 +477,7 @@ export abstract class HttpCall
   }
 
   #send(message: unknown): number {
-    const body = encodeMessage(
-      this.offered.method.response,
-      message,
-      this.#owner.options.maxReplyBytes,
-    );
+    const body = encodeMessage(this.offered.response, message, this.#owner.options.maxReplyBytes);
     this.sendHeaders();
     this.writeMessage(body);
     const { length } = body;

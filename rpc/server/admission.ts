@@ -25,6 +25,7 @@ import type { RpcError } from "../status.js";
 import { MprpcController, type CallOrigin } from "../mprpcController.js";
 import { scheduler } from "../connection/threadScheduler.js";
 import { rpcLimits, type RpcOptions } from "../options.js";
+import type { ReplyBudget } from "./deferredReply.js";
 import type { RegisteredMethod } from "./methodTable.js";
 import {
   outOfRequestMemory,
@@ -110,6 +111,7 @@ export class SharedLimits {
   readonly clients = new Pool();
   readonly unauthenticated = new Pool();
   readonly abandoned = new Pool();
+  readonly deferredReplies: ReplyBudget = { copiedBytes: 0 };
   /** Each user's part of `clients`. */
   readonly users = new Map<string, Pool>();
   /** The open connections that use `unauthenticated`, oldest first, with the time at which each was opened. */

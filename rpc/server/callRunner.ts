@@ -13,6 +13,7 @@ import type { CallOrigin, MprpcController } from "../mprpcController.js";
 import { rpcLimits, type RpcOptions } from "../options.js";
 import { checkSize, type Account, type Authenticator, type SharedLimits } from "./admission.js";
 import { decodeRequest, IncomingRequests, type RequestWindow } from "./decodeRequest.js";
+import { DeferredReply } from "./deferredReply.js";
 import type { MethodTable, RegisteredMethod } from "./methodTable.js";
 import { toStreamSource } from "../streamSource.js";
 import { ServerCalls, type CallStream, type ServerCall } from "./serverCall.js";
@@ -44,7 +45,7 @@ export interface ProviderContext {
 
 interface UnsentReply {
   readonly call: ServerCall;
-  readonly response: unknown;
+  readonly response: DeferredReply | null;
   /** See `CallRunner.afterReplies`. */
   readonly callbacks: (() => void)[];
 }
@@ -93,10 +94,11 @@ export class CallRunner {
   #parkedTimer: NodeJS.Timeout | null = null;
   /** Set when a parked call times out. Until a call completes, calls over the limit are rejected without parking. */
   #stuck = false;
-  /** Responses whose encoding is deferred until the output drains. */
+  /** Replies that wait for the output to drain. */
   readonly #unsent = new Fifo<UnsentReply>();
   /** The newest entry of `#unsent`. */
   #lastUnsent: UnsentReply | null = null;
+  #lastDeferred: DeferredReply | null = null;
   /** Arrival time of the current chunk; 0 until a deadline needs it. */
   #now = 0;
 
@@ -322,12 +324,22 @@ export class CallRunner {
   /** Called when the handler finishes. Until then the call is in flight, even if the client has abandoned it. */
   onDone(call: ServerCall, response: unknown): void {
     this.reportFault(call);
-    if (this.#owner.outputOverLimit && mayWait(call))
-      this.#unsent.push((this.#lastUnsent = { call, response, callbacks: [] }));
-    else this.#sendReply(call, response);
+    if (this.#owner.outputOverLimit && !call.replied && !call.streamsReplies) {
+      this.#lastUnsent = { call, response: this.deferReply(call, response), callbacks: [] };
+      this.#unsent.push(this.#lastUnsent);
+    } else this.#sendReply(call, response);
   }
 
-  /** Calls `callback` once the replies that are deferred now have been encoded or dropped. */
+  /** Returns what the call keeps of a response until it is released; null if the call has failed. */
+  deferReply(call: ServerCall, response: unknown): DeferredReply | null {
+    if (call.controller.failed()) return null;
+    const codec = call.offered.method.response;
+    const budget = this.#context.limits.deferredReplies;
+    this.#lastDeferred = new DeferredReply(codec, response, budget, this.#lastDeferred);
+    return (call.deferredReply = this.#lastDeferred);
+  }
+
+  /** Calls `callback` once the replies that are deferred now have been written or dropped. */
   afterReplies(callback: () => void): void {
     if (this.#lastUnsent === null) callback();
     else this.#lastUnsent.callbacks.push(callback);
@@ -357,6 +369,7 @@ export class CallRunner {
     const { streams, longLived, ended } = call.offered;
     ended[call.controller.status]!++;
     this.#calls.remove(call);
+    call.deferredReply?.release();
     if (call.authError !== null) call.offered.unauthenticated.calls--;
     if (streams) {
       this.#streams--;
@@ -474,11 +487,6 @@ export class CallRunner {
       method: `${method.serviceName}.${method.name}`,
     });
   }
-}
-
-/** Returns true if the reply can be deferred. A response with borrowed memory must be encoded immediately. */
-function mayWait(call: ServerCall): boolean {
-  return !call.replied && !call.streamsReplies && call.offered.service.borrowsBytes !== true;
 }
 
 /** Builds a client's `CallOrigin` from its socket, before any request. */

@@ -1,4 +1,4 @@
-import { encodeMessage } from "../byteWriter.js";
+import { copyMessage } from "../encodedMessage.js";
 import {
   chainInterceptors,
   chainStreamInterceptors,
@@ -10,16 +10,22 @@ import {
   type InterceptedReply,
 } from "../interceptor.js";
 import type { MprpcController } from "../mprpcController.js";
-import type { MethodDescriptor, RpcService, ServiceDescriptor } from "../service.js";
-import { RpcStatus } from "../status.js";
+import type { Codec, MethodDescriptor, RpcService, ServiceDescriptor } from "../service.js";
 import { onIterationEnd, toAsyncIterable } from "../streamSource.js";
 
-/** Wraps a service in `interceptors`, outermost first. */
+type CopyReply = (codec: Codec<unknown>, reply: unknown) => unknown;
+
+/**
+ * Wraps a service in `interceptors`, outermost first.
+ * @param copyReply protects a reply from a handler that reuses its memory while the interceptors run.
+ */
 export function interceptService(
   service: RpcService,
   interceptors: readonly Interceptor[],
+  copyReply: CopyReply = copyMessage,
 ): RpcService {
-  return interceptors.length === 0 ? service : new InterceptedService(service, interceptors);
+  if (interceptors.length === 0) return service;
+  return new InterceptedService(service, interceptors, copyReply);
 }
 
 class InterceptedService implements RpcService {
@@ -30,13 +36,13 @@ class InterceptedService implements RpcService {
   readonly callStream?: NonNullable<RpcService["callStream"]>;
   readonly #unary: CallNext;
 
-  constructor(service: RpcService, interceptors: readonly Interceptor[]) {
+  constructor(service: RpcService, interceptors: readonly Interceptor[], copyReply: CopyReply) {
     this.descriptor = service.descriptor;
     this.authenticates = service.authenticates === true;
     this.maxRequestBytesInFlight = service.maxRequestBytesInFlight ?? Infinity;
-    this.#unary = chainInterceptors(interceptors, (call) => runHandler(service, call));
+    this.#unary = chainInterceptors(interceptors, (call) => runHandler(service, call, copyReply));
     if (service.callStream === undefined) return;
-    this.callStream = interceptStreams(service, interceptors);
+    this.callStream = interceptStreams(service, interceptors, copyReply);
   }
 
   callMethod(
@@ -65,12 +71,14 @@ class InterceptedService implements RpcService {
 function interceptStreams(
   service: RpcService,
   interceptors: readonly Interceptor[],
+  copyReply: CopyReply,
 ): NonNullable<RpcService["callStream"]> {
   const ends = new WeakMap<MprpcController, Promise<void>>();
   const stream = chainStreamInterceptors(interceptors, async ({ method, controller, request }) => {
     const messages = await toAsyncIterable(
       service.callStream!(method, controller, request),
       controller,
+      (reply) => copyReply(method.response, reply),
     );
     let iterator: AsyncIterator<unknown> | undefined;
     const open = (): AsyncIterator<unknown> => (iterator = messages[Symbol.asyncIterator]());
@@ -96,28 +104,17 @@ function interceptStreams(
 function runHandler(
   service: RpcService,
   { method, controller, request }: InterceptedCall,
+  copyReply: CopyReply,
 ): Promise<InterceptedReply> {
   return new Promise((resolve, reject) => {
     try {
       service.callMethod(method, controller, request, (message) => {
-        if (service.borrowsBytes === true) message = ownCopy(method, controller, message);
         if (controller.failed()) reject(controller.error());
-        else resolve({ kind: "unary", message });
+        else resolve({ kind: "unary", message: copyReply(method.response, message) });
       });
     } catch (thrown) {
       controller.setThrown(thrown);
       reject(controller.error());
     }
   });
-}
-
-/** Copies a reply whose `bytes` fields may change after `done` has returned. */
-function ownCopy(method: MethodDescriptor, controller: MprpcController, message: unknown): unknown {
-  if (controller.failed()) return null;
-  try {
-    return method.response.decode(encodeMessage(method.response, message));
-  } catch (error) {
-    controller.setFailed("failed to encode reply", RpcStatus.INTERNAL, error);
-    return null;
-  }
 }

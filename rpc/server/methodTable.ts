@@ -1,3 +1,4 @@
+import { toEncodedCodec } from "../encodedMessage.js";
 import { toOpeningMethod, ReplyFramer, type RequestHeader } from "../frames/framing.js";
 import {
   streamsReplies,
@@ -8,12 +9,15 @@ import {
   type ServiceDescriptor,
 } from "../service.js";
 import { RpcStatus } from "../status.js";
+import { DeferredReply } from "./deferredReply.js";
 
 export interface RegisteredMethod {
   readonly service: RpcService;
   readonly method: MethodDescriptor;
   /** Decodes the first frame of a call. */
   readonly request: Codec<unknown>;
+  /** Also encodes a `DeferredReply`. */
+  readonly response: Codec<unknown>;
   readonly framer: ReplyFramer;
   /** True if either side of the call streams. */
   readonly streams: boolean;
@@ -98,13 +102,14 @@ export function registerMethod(service: RpcService, method: MethodDescriptor): R
   const opening = toOpeningMethod(method);
   const serviceName = Buffer.from(service.descriptor.name);
   const methodName = Buffer.from(opening.name);
-  const framer = new ReplyFramer(method.response);
+  const response = toEncodedCodec(method.response, DeferredReply);
   const streams = streamsRequests(method) || streamsReplies(method);
   return {
     service,
     method,
     request: opening.request,
-    framer,
+    response,
+    framer: new ReplyFramer(response),
     streams,
     longLived: streams || method.waits === true,
     maxRequestBytesInFlight: service.maxRequestBytesInFlight ?? Infinity,

@@ -3,6 +3,7 @@ import type { RpcError } from "../status.js";
 import { checkMetadata, fitEnding, type CallEnding } from "./replyLimits.js";
 import { unsendable } from "./serverErrors.js";
 import type { IncomingRequests } from "./decodeRequest.js";
+import type { DeferredReply } from "./deferredReply.js";
 import type { RegisteredMethod } from "./methodTable.js";
 import type { MprpcController } from "../mprpcController.js";
 import type { StreamSender } from "../streams/streamSender.js";
@@ -46,6 +47,8 @@ export class ServerCall {
   hasSentHeaders = false;
   /** True if the call was canceled or expired while its handler is still running. */
   abandoned = false;
+  /** Set if the reply could not be sent when the handler finished. */
+  deferredReply: DeferredReply | null = null;
   /** Null for a unary call. */
   stream: CallStream | null = null;
   #owner: ServerCallOwner | null;

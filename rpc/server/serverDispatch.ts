@@ -218,7 +218,8 @@ export class ServerDispatch
       return;
     }
     this.#runner.reportFault(call);
-    this.#v1?.sendReply(call, response);
+    const v1 = this.#v1Connection();
+    v1.sendReply(call, v1.isShared ? this.#runner.deferReply(call, response) : response);
   }
 
   #noteReplySize(bytes: number): void {

@@ -1,6 +1,6 @@
 import type { Connection } from "../connection/connection.js";
 import { tooLarge } from "../frames/framing.js";
-import type { MethodDescriptor, RpcService } from "../service.js";
+import type { Codec } from "../service.js";
 import type { CallOrigin, MprpcController } from "../mprpcController.js";
 import type { RpcOptions } from "../options.js";
 import { ByteWriter } from "../byteWriter.js";
@@ -14,7 +14,7 @@ export const v1ReplyGapMs = 5;
 /** The subset of `ServerCall` used here. */
 interface V1Call {
   readonly controller: MprpcController;
-  readonly offered: { readonly service: RpcService; readonly method: MethodDescriptor };
+  readonly offered: { readonly response: Codec<unknown> };
 }
 
 export interface V1Owner<Call> {
@@ -58,7 +58,6 @@ export class V1Connection<Call extends V1Call> {
   /** One entry per pending request, in arrival order. */
   readonly #outcomes: PendingReply<Call>[] = [];
   #writing = false;
-  /** True once the client has pipelined requests. */
   #shared = false;
   /** The earliest time for the next reply. */
   #nextAt = 0;
@@ -82,6 +81,11 @@ export class V1Connection<Call extends V1Call> {
     return this.#outcomes.length === 0;
   }
 
+  /** True once the client has pipelined requests, so that a reply may have to wait for others. */
+  get isShared(): boolean {
+    return this.#shared;
+  }
+
   /** Reserves the next position in the reply order for `call`. */
   begin(call: Call): void {
     this.#add({ call, encode: null });
@@ -96,10 +100,7 @@ export class V1Connection<Call extends V1Call> {
     this.#pump();
   }
 
-  /**
-   * Called when the handler finishes. The reply is encoded only when it is next to be sent, so a slow reader holds at
-   * most one in memory. A response with borrowed memory is encoded immediately.
-   */
+  /** Called when the handler finishes. If `isShared`, `response` may be encoded later. */
   sendReply(call: Call, response: unknown): void {
     const outcome = this.#outcomes.find((candidate) => candidate.call === call);
     if (outcome === undefined) {
@@ -109,10 +110,6 @@ export class V1Connection<Call extends V1Call> {
     }
     const failed = call.controller.failed();
     outcome.encode = failed ? noReply : () => this.#encode(call, response);
-    if (call.offered.service.borrowsBytes === true) {
-      const reply = outcome.encode();
-      outcome.encode = () => reply;
-    }
     this.#pump();
   }
 
@@ -143,7 +140,7 @@ export class V1Connection<Call extends V1Call> {
   #encode(call: Call, response: unknown): Uint8Array | null {
     try {
       const writer = new ByteWriter();
-      call.offered.method.response.encode(response, writer);
+      call.offered.response.encode(response, writer);
       const { maxReplyBytes } = this.#options;
       if (writer.length > maxReplyBytes) throw tooLarge("reply", writer.length, maxReplyBytes);
       this.#owner.onReplyEncoded(writer.length);

@@ -282,7 +282,6 @@ describe("provider interceptors", () => {
     const responses: unknown[] = [{ Value: borrowed }, { Value: "no bytes" }];
     provider.notifyService({
       descriptor: { ...feed.descriptor, name },
-      borrowsBytes: true,
       callMethod: (_method, _controller, _request, done) => {
         done(responses.shift());
         borrowed.fill("x");

@@ -157,41 +157,33 @@ describe("provider limits", () => {
   });
 
   test.each([
-    ["revision 1", 0, () => undefined],
-    ["revision 2", 1, () => undefined],
+    ["protocol v1", 0, () => undefined],
+    ["protocol v2", 1, () => undefined],
     ["protocol v2, when all handlers finish together", 1, (gate: Deferred) => gate.promise],
   ])(
-    "few replies are encoded for a client that reads nothing: %s",
-    async (_name, revision, wait) => {
-      const { port, service, provider } = await startProvider({ slowReaderTimeoutMs: 500 });
+    "few replies are held in memory for a client that reads nothing: %s",
+    async (_name, version, wait) => {
+      const { port, service, provider } = await startProvider({ slowReaderTimeoutMs: 3_600_000 });
       const value = new Uint8Array(1 << 20);
       const gate = deferred();
       let calls = 0;
-      let encoded = 0;
       service.get = async () => {
         calls++;
         await wait(gate);
-        let reply: Uint8Array | null = value;
-        return {
-          // This getter runs when the reply is encoded.
-          get Value() {
-            if (reply !== null) encoded++;
-            reply = null;
-            return value;
-          },
-        };
+        return { Value: value };
       };
       const client = await rawClient(port);
       client.socket.pause();
-      const count = 400;
-      const ids = Array.from({ length: count }, (_, index) => revision * (index + 1));
+      const before = bufferBytesInUse();
+      const ids = Array.from({ length: 400 }, (_, index) => version * (index + 1));
       client.send(Buffer.concat(ids.map((id) => get(id, bytes("k")))));
       await until(() => calls > 0, "the provider has started handling calls");
       await settled();
       gate.resolve();
-      await until(() => provider.connections === 0, "the provider has closed the connection");
-      // Each reply is 1 MiB; maxOutputBytes is 16 MiB, and the kernel buffers a few more.
-      expect(encoded).toBeLessThan(40);
+      await settled();
+      // Each reply is 1 MiB, and maxOutputBytes is 16 MiB.
+      expect(bufferBytesInUse() - before).toBeLessThan(40 << 20);
+      expect(provider.connections).toBe(1);
     },
   );
 

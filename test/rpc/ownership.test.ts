@@ -127,6 +127,25 @@ describe.each(channelTypes)("%s", (_type, open) => {
       expect(await Promise.all(results)).toEqual(["aa bb", "cc dd", "e f"]);
     });
 
+    test.each([Array, Set])("the elements of a collection are sent as they were", async (type) => {
+      const { channel } = await startAllKinds(open);
+      const batch = keys("e", "f");
+      const result = upload(channel, type === Set ? new Set(batch) : batch);
+      batch[0]!.Key!.fill(0);
+      batch[1]!.Key = Buffer.from("new");
+      expect(await result).toBe("e f");
+    });
+
+    test("an interceptor can keep the requests that it has read", async () => {
+      const { channel } = await startAllKinds(open);
+      const readAhead: Interceptor = (next) => async (call) => {
+        const requests = [];
+        for await (const request of call.request as AsyncIterable<unknown>) requests.push(request);
+        return next({ ...call, request: requests });
+      };
+      expect(await upload(interceptChannel(channel, readAhead), reuseBuffer("ab"))).toBe("aa bb");
+    });
+
     test("the first request is sent as it was when it was pulled", async () => {
       const { channel } = await startAllKinds(open);
       const Key = Buffer.from("old");

@@ -11,7 +11,7 @@ import type { RpcService } from "../../../rpc/service.js";
 import { GrpcServer } from "../../../rpc/grpc/index.js";
 import type { RpcOptions } from "../../../rpc/options.js";
 import { readRevocationList } from "../../../rpc/tls/tlsDirectory.js";
-import { traceService } from "../../../rpc/tracing.js";
+import { traceOwnService } from "../../../rpc/tracing.js";
 import { RpcProvider } from "../../../rpc/rpcProvider.js";
 import { kvNodeDefaults, type KvNodeOptions } from "../../options.js";
 import type { NodeSecurity } from "../../../cluster/node/nodeSecurity.js";
@@ -99,8 +99,8 @@ export async function openEtcdPort(config: EtcdPortConfig): Promise<OpenPort> {
     new ElectionService(backend),
   ];
   for (const service of services)
-    provider.notifyService(traceService(wrapService(service, backend)));
-  provider.notifyService(traceService(new KeyValueService(kvServer, kvServer.store, true)));
+    provider.notifyService(traceOwnService(wrapService(service, backend)));
+  provider.notifyService(traceOwnService(new KeyValueService(kvServer, kvServer.store, true)));
   provider.notifyService(config.health);
   const pages = createHttpPages(backend, config.getMetrics, config.checkReady);
   const allowedOrigins = options.etcdCors ? options.etcdCors.split(",") : [];
