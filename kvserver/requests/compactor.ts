@@ -3,7 +3,9 @@ import { toPromise } from "../../cluster/requestError.js";
 import { MiB } from "../../lib/bytes.js";
 import type { Timer } from "../../lib/environment.js";
 import { keysPerStep } from "../../lib/scheduler.js";
-import type { MprpcController } from "../../rpc/mprpcController.js";
+import { KvMaintenanceMethods } from "../../proto/index.js";
+import { probeTimeoutMs, unlimitedHistoryMs } from "../../proto/limits.js";
+import { MprpcController } from "../../rpc/mprpcController.js";
 import type { KvOptions } from "../options.js";
 import { encodeHistoryEntry, type Retention } from "../state/log/historyEntry.js";
 import type { KvStateMachine } from "../state/kvStateMachine.js";
@@ -33,6 +35,9 @@ const freedPerTick = 4 * keysPerStep;
  *
  * Every node notes when it reached which revision. It counts the revisions in a snapshot as written when the snapshot
  * was taken, so a restart can delay their expiry, but never advance it.
+ *
+ * A node that serves etcd clients has no default age limit. Unless an administrator has chosen a limit, the leader logs
+ * that as the policy, so it also holds while that node is down.
  */
 export class Compactor {
   readonly #config: CompactorConfig;
@@ -40,16 +45,19 @@ export class Compactor {
   /** The leader decides nothing until it has applied its last History entry, which may change the policy. */
   #proposed = { term: 0, index: 0 };
   #cancelFreeing: Timer | null = null;
+  #defaultMaxAgeMs: number;
+  #isAskingLeader = false;
 
   constructor(config: CompactorConfig) {
     this.#config = config;
+    this.#defaultMaxAgeMs = config.options.defaultHistoryMs;
   }
 
   get policy(): RetentionPolicy {
     const { state, options } = this.#config;
     const { maxAgeMs, maxBytes } = state.machine.retention;
     return {
-      maxAgeMs: maxAgeMs || options.defaultHistoryMs,
+      maxAgeMs: maxAgeMs || this.#defaultMaxAgeMs,
       maxBytes: maxBytes || options.defaultHistoryBytes,
     };
   }
@@ -84,6 +92,11 @@ export class Compactor {
     });
   }
 
+  /** Called on the leader, for a member that serves etcd clients. */
+  liftDefaultAgeLimit(): void {
+    this.#defaultMaxAgeMs = unlimitedHistoryMs;
+  }
+
   /** Called periodically on every node, once it has loaded its state. */
   check(): void {
     const { raft, state } = this.#config;
@@ -91,8 +104,9 @@ export class Compactor {
     if (this.#cancelFreeing === null) this.#free();
     const { isLeader, term } = raft.getState();
     const isWaiting = this.#proposed.term === term && this.#proposed.index > state.lastApplied;
-    if (isLeader && state.lastTerm === term && state.machine.isNative && !isWaiting)
-      this.#proposeIfDue();
+    if (state.lastTerm !== term || !state.machine.isNative || isWaiting) return;
+    if (isLeader) this.#proposeIfDue();
+    else if (this.#mustLiftAgeLimit && !this.#isAskingLeader) this.#askLeader();
   }
 
   stop(): void {
@@ -105,12 +119,30 @@ export class Compactor {
     return Math.max(clock.estimateMs, state.machine.logTimeMs);
   }
 
+  get #mustLiftAgeLimit(): boolean {
+    const { maxAgeMs } = this.#config.state.machine.retention;
+    return maxAgeMs === 0 && this.#defaultMaxAgeMs === unlimitedHistoryMs;
+  }
+
+  /** If the call fails, the next check retries it. */
+  #askLeader(): void {
+    const { raft } = this.#config;
+    const channel = raft.channelTo(raft.leaderId);
+    this.#isAskingLeader = Boolean(channel);
+    const controller = new MprpcController({ timeoutMs: probeTimeoutMs });
+    channel?.callMethod(KvMaintenanceMethods.KeepHistory, controller, {}, () => {
+      this.#isAskingLeader = false;
+    });
+  }
+
   /** If Raft rejects the entry, the next check retries it. */
   #proposeIfDue(): void {
     const { raft, clock } = this.#config;
     const [revision, limitBytes] = [this.#findExpired(), this.#findNewLimit()];
-    if (revision === 0 && limitBytes === 0) return;
-    const { index } = raft.start(encodeHistoryEntry(clock.timeMs, { revision, limitBytes }), true);
+    const maxAgeMs = this.#mustLiftAgeLimit ? unlimitedHistoryMs : 0;
+    if (revision === 0 && limitBytes === 0 && maxAgeMs === 0) return;
+    const entry = encodeHistoryEntry(clock.timeMs, { revision, maxAgeMs, limitBytes });
+    const { index } = raft.start(entry, true);
     this.#proposed = { term: raft.term, index };
   }
 

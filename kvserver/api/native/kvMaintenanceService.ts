@@ -83,4 +83,10 @@ export class KvMaintenanceService extends KvMaintenance {
     this.#parts.storageQuota.setMemberCapacity(requireMember(controller), capacity_bytes);
     return {};
   }
+
+  override KeepHistory(_request: object, controller: MprpcController): object {
+    requireMember(controller);
+    this.#parts.compactor.liftDefaultAgeLimit();
+    return {};
+  }
 }

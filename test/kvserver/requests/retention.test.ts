@@ -10,7 +10,8 @@ import { callUnary } from "../../../rpc/stub.js";
 import { addUser, startSecured } from "../../support/access.js";
 import { eventually } from "../../support/eventually.js";
 import { closeAfterTest, startNodes } from "../../support/fixtures.js";
-import { bytes, InProcessCluster } from "../../support/inProcessCluster.js";
+import { freePorts } from "../../support/freePorts.js";
+import { bytes, InProcessCluster, steadyLeader } from "../../support/inProcessCluster.js";
 import { outputOf, runInTerminal } from "../../support/terminal.js";
 
 afterEach(() => void vi.restoreAllMocks());
@@ -45,9 +46,10 @@ test("only administrators may change the retention, and only members report a ca
   await expect(cluster.clerkAs("writer").setRetention(change)).rejects.toThrow(/admin/);
   expect(await cluster.clerkAs("root").setRetention(change)).toMatchObject(change);
   const root = cluster.connect(0, { certs: "root" });
-  await expect(callUnary(root, KvMaintenanceMethods.ReportCapacity, {})).rejects.toMatchObject({
-    status: RpcStatus.PERMISSION_DENIED,
-  });
+  for (const method of [KvMaintenanceMethods.ReportCapacity, KvMaintenanceMethods.KeepHistory])
+    await expect(callUnary(root, method, {})).rejects.toMatchObject({
+      status: RpcStatus.PERMISSION_DENIED,
+    });
 });
 
 test("a retried write does not return compacted values", async () => {
@@ -92,6 +94,36 @@ test("when a follower is low on memory, the history shrinks, then puts fail unti
   });
   await clerk.delete("key1");
   await clerk.put("key0", value);
+});
+
+test("one node that serves etcd clients lifts the age limit for good, unless one has been set", async () => {
+  const environments: Record<string, string>[] = [{}, {}, {}];
+  const cluster = await InProcessCluster.start(3, steadyLeader, { environments });
+  onTestFinished(() => cluster.close());
+  const clerk = cluster.clerk();
+  const getMaxAge = async () => (await clerk.setRetention({})).maxAgeMs;
+  const makeLeader = (id: number) =>
+    eventually("the transfer", async () => {
+      const leader = await cluster.leader();
+      if (leader !== id) cluster.node(leader).raft.transferLeadership(id);
+      return leader === id;
+    });
+  expect(await getMaxAge()).toBe(300_000);
+  const follower = await cluster.follower();
+  environments[follower]!["KV_ETCD_PORT"] = `${(await freePorts(1))[0]}`;
+  await cluster.stop(follower);
+  await cluster.start(follower);
+  const { machine } = cluster.node(await cluster.leader()).server;
+  await eventually("the policy", async () => machine.retention.maxAgeMs > 0);
+  await cluster.stop(follower);
+  await makeLeader(3 - follower - (await cluster.leader()));
+  expect(await getMaxAge()).toBe(Infinity);
+
+  await clerk.setRetention({ maxAgeMs: 60_000 });
+  await cluster.start(follower);
+  await makeLeader(follower);
+  await clerk.put("key", "value");
+  expect(await getMaxAge()).toBe(60_000);
 });
 
 test("where etcd clients are served, only its size limits the history by default", async () => {
