@@ -22,10 +22,11 @@ export async function register<In, Out>(
     timeoutMs: true,
   });
   const { ttlMs, timeoutMs } = options;
-  const limits = { signal: task.signal, timeoutMs };
-  let first: Lease | undefined = await namespace.lease({ ...limits, ttlMs });
+  const startedAt = performance.now();
+  let first: Lease | undefined = await namespace.lease({ signal: task.signal, timeoutMs, ttlMs });
   try {
-    await namespace.put(key, value, { ...limits, lease: first });
+    const leftMs = timeoutMs && timeoutMs - (performance.now() - startedAt);
+    await namespace.put(key, value, { signal: task.signal, timeoutMs: leftMs, lease: first });
     task.signal.throwIfAborted();
   } catch (error) {
     void first.revoke();

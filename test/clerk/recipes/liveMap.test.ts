@@ -1,4 +1,5 @@
-import { expect, test } from "vitest";
+import { setTimeout as sleep } from "node:timers/promises";
+import { expect, test, vi } from "vitest";
 import { z } from "zod";
 import { liveMap, register } from "../../../clerk/recipes/index.js";
 import { eventually } from "../../support/eventually.js";
@@ -72,5 +73,19 @@ test("a registered key returns after a delete and after an outage, until it is s
   fragile.heal();
   await eventually("the key", () => clerk.has("me"));
   await task.stop();
+  expect(await clerk.has("me")).toBe(false);
+});
+
+test("the lease and the first write of a registration share one deadline", async () => {
+  const clerk = (await startCluster()).clerk();
+  await clerk.put("other", "opens the session");
+  const timeoutMs = 300;
+  const lease = clerk.lease.bind(clerk);
+  vi.spyOn(clerk, "lease").mockImplementation((options) =>
+    lease(options).finally(() => sleep(timeoutMs + 10)),
+  );
+  await expect(register(clerk, "me", "here", { timeoutMs })).rejects.toMatchObject({
+    code: "TIMEOUT",
+  });
   expect(await clerk.has("me")).toBe(false);
 });
