@@ -102,7 +102,7 @@ function forwardLate(from: Socket, to: Socket): void {
   from.on("error", () => undefined);
 }
 
-/** Returns a port that areLeaders to `port`, with a delay in both directions. */
+/** Returns a port that forwards to `port`, with a delay in both directions. */
 async function startSlowLink(port: number): Promise<number> {
   const proxy = createServer({ noDelay: true }, (client) => {
     const server = connect({ host, port, noDelay: true });
