@@ -8,7 +8,7 @@
  * belong to the state machine. A command that starts with any other byte has no head: C++ nodes log such commands.
  */
 import { getU32, joinHalves, putU32 } from "../lib/bytes.js";
-import { freshBytes } from "../lib/freshBytes.js";
+import { BytePool } from "../lib/freshBytes.js";
 import { mprpc } from "../proto/index.js";
 
 export const checkKind = 4;
@@ -29,9 +29,12 @@ export class UnknownCommandError extends Error {
   }
 }
 
+/** Commands stay in the log's tail, and leave it in the order of their allocation. */
+export const commandPool = new BytePool();
+
 /** Allocates a command and fills in its head. */
 export function withHead(kind: number, logTimeMs: number, bodyBytes: number): Uint8Array {
-  const command = freshBytes(headBytes + bodyBytes);
+  const command = commandPool.allocate(headBytes + bodyBytes);
   command[0] = kind;
   setLogTime(command, logTimeMs);
   setProposalId(command, 0, 0);

@@ -6,8 +6,14 @@ import type { DiskSpace, Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import type { UnaryChannel } from "../../rpc/service.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
-import { copyBytes } from "../../lib/freshBytes.js";
-import { getProposer, getSequence, hasHead, setLogTime, setProposalId } from "../commandHead.js";
+import {
+  commandPool,
+  getProposer,
+  getSequence,
+  hasHead,
+  setLogTime,
+  setProposalId,
+} from "../commandHead.js";
 import type { LogClock } from "./logClock.js";
 import type { PendingRequest, PendingRequests } from "./pendingRequests.js";
 import type { Redirects } from "./redirects.js";
@@ -195,7 +201,7 @@ export class Proposals {
     for (const attempt of this.#waitApplyCh.values()) {
       attempt.mayBeInSnapshot = true;
       if (isLeader || attempt.term !== term) continue;
-      const command = copyBytes(attempt.command);
+      const command = commandPool.copy(attempt.command);
       setProposalId(command, this.#proposer, attempt.id);
       this.#forward(attempt, command);
     }
@@ -210,7 +216,7 @@ export class Proposals {
     const [proposer, sequence] = [getProposer(command), getSequence(command)];
     const isNew = sequence > (this.#forwarded.get(proposer) ?? 0);
     if (isNew) this.#forwarded.set(proposer, sequence);
-    const index = isNew ? this.#append(copyBytes(command)) : notLeaderError;
+    const index = isNew ? this.#append(commandPool.copy(command)) : notLeaderError;
     if (index instanceof RequestError && index !== notLeaderError)
       return { reason: index.reason, message: index.message };
     const lastIndex = index instanceof RequestError ? raft.status().lastLogIndex : index;
@@ -229,7 +235,7 @@ export class Proposals {
   #proposeLater(proposal: Proposal): void {
     const { request, command } = proposal;
     request.onFinished = null;
-    this.#config.requests.retry(request, () => this.propose(proposal, copyBytes(command)));
+    this.#config.requests.retry(request, () => this.propose(proposal, commandPool.copy(command)));
   }
 
   /** Returns the index of the new entry. */

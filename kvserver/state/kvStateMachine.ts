@@ -31,7 +31,6 @@ import { decodeHistoryEntry, noRetention, type Retention } from "./log/historyEn
 import { getRenewedLeases } from "./log/leaseEntry.js";
 import { decodePlainPut, type PlainPut } from "./log/plainPut.js";
 import { SkipList } from "../skipList.js";
-import { copyBytes } from "../../lib/freshBytes.js";
 import { applyWrites } from "./applyWrites.js";
 import { Evaluation } from "./transactionEvaluation.js";
 import { LeaseTable } from "./leases.js";
@@ -88,7 +87,7 @@ export class KvStateMachine implements RawStateMachine<Output> {
   }
 
   restoreAccess({ revision, document }: AccessRecord): void {
-    this.#access = { revision, document: copyBytes(document) };
+    this.#access = { revision, document: new Uint8Array(document) };
     this.#users = null;
   }
 

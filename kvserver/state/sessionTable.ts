@@ -1,5 +1,4 @@
 import { copyIntoLarger, noBytes, toLatin1 } from "../../lib/bytes.js";
-import { copyBytes } from "../../lib/freshBytes.js";
 import type { OutcomeWindow } from "./outcomeWindow.js";
 import type { PackedOutcome } from "./packedOutcome.js";
 
@@ -240,7 +239,7 @@ export class SessionTable {
     const key = toLatin1(name);
     let owner = this.#ownersByName.get(key);
     if (owner === undefined) {
-      owner = { name: copyBytes(name), sentinel: this.#allocate(), sessions: 0, outcomes: 0 };
+      owner = { name: new Uint8Array(name), sentinel: this.#allocate(), sessions: 0, outcomes: 0 };
       this.#ownersByName.set(key, owner);
     }
     owner.sessions++;

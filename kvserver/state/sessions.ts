@@ -2,7 +2,6 @@ import { replicated } from "../../proto/limits.js";
 import { ByteHash } from "../mvcc/byteHash.js";
 import { compareBytes, equalBytes, noBytes } from "../../lib/bytes.js";
 import { Outcome } from "../../proto/keyValue.js";
-import { copyBytes } from "../../lib/freshBytes.js";
 import { HashIndex } from "../mvcc/hashIndex.js";
 import { OutcomeWindow } from "./outcomeWindow.js";
 import { packOutcome, type PackedOutcome } from "./packedOutcome.js";
@@ -292,7 +291,7 @@ export class Sessions {
     // Count the new session and a half, so that its owner loses a tie.
     if (this.#table.size >= this.#limits.maxSessions)
       this.#evict(({ name, sessions }) => sessions + (equalBytes(name, owner) ? 1.5 : 0));
-    const slot = this.#table.create(owner, copyBytes(clientId), opened);
+    const slot = this.#table.create(owner, new Uint8Array(clientId), opened);
     this.#table.setFloor(slot, floor);
     this.#table.touch(slot, this.#clockMs);
     this.#index.add(this.#hasher.hash(clientId), slot);

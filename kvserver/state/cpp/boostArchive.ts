@@ -1,4 +1,4 @@
-import { freshBytes } from "../../../lib/freshBytes.js";
+import { commandPool } from "../../../cluster/commandHead.js";
 
 /**
  * The subset of the boost::serialization text archive format that the C++ project uses: space-separated
@@ -163,7 +163,7 @@ export class ArchiveWriter {
   finish(): Uint8Array {
     this.#parts.push(Buffer.from(this.#text, "latin1"));
     const length = this.#parts.reduce((sum, part) => sum + part.length, 0);
-    const archive = freshBytes(length);
+    const archive = commandPool.allocate(length);
     let at = 0;
     for (const part of this.#parts) {
       archive.set(part, at);
