@@ -10,14 +10,6 @@ import { port, toHostName } from "../sockets/simTcp.js";
 import type { Directory } from "./histories.js";
 import { toAddress, type MachineContext } from "./context.js";
 import type { Machine } from "./machine.js";
-import type { Problem } from "../../../proto/problem.js";
-
-/** Completes every handshake, whatever the other side says. */
-class ForgedDirectory extends PeerDirectory {
-  override check(): Problem {
-    return { reason: "notMember", message: "" };
-  }
-}
 
 /**
  * Attacks a node that has committed the revocation of `hostile`, with everything that `hostile` has
@@ -48,7 +40,7 @@ export function attack(
       allowPlaintext: true,
       me,
       memberKey,
-      directory: new ForgedDirectory(me, forged),
+      directory: new PeerDirectory(me, forged),
       raft: {
         clusterVersion: 1,
         knownVersion: nativeVersion,
@@ -63,11 +55,16 @@ export function attack(
       },
     });
     const credentials: ChannelCredentials = {
-      // A later process on that machine may have another disk, which the threat model does not protect.
-      authenticate: (connection) =>
-        victim.process === process
-          ? handshake.credentialsFor(null).authenticate(connection)
-          : Promise.reject(new Error("the victim has exited")),
+      async authenticate(connection) {
+        // A later process on that machine may have another disk, which the threat model does not protect.
+        if (victim.process !== process) throw new Error("the victim has exited");
+        // An attacker sends its requests whatever the outcome of the handshake.
+        await handshake
+          .credentialsFor(null)
+          .authenticate(connection)
+          .catch(() => {});
+        count("hostile request");
+      },
     };
     const stub = new RaftRpcUtil({ host: toHostName(victim.id), port, credentials });
     const vote = {

@@ -66,7 +66,14 @@ const mixes: readonly Mix[] = [
     nodes: 5,
     faults: ["remove", "join", "crash", "attack"],
     seeds: 15,
-    expected: ["remove", "hostile handshake"],
+    expected: ["remove", "hostile handshake", "hostile request"],
+  },
+  {
+    // A restarted node finds most removals in its log, but a rebuilt one has only its member file.
+    name: "a hostile removed node and rebuilds",
+    nodes: 5,
+    faults: ["remove", "rebuild", "attack"],
+    expected: ["remove", "rebuild", "hostile request"],
   },
   {
     name: "embedded nodes that bootstrap, join and lose their disks",
