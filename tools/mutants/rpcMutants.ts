@@ -111,6 +111,22 @@ export const rpcMutants: readonly Mutant[] = [
     to: "if (!replied) this.#owner.writeStatus(call);",
   },
   {
+    name: "waiting reply not copied",
+    breaks: "a reply that waits for a slow reader changes when its handler reuses the buffer",
+    layer,
+    file: runner,
+    from: "response: this.deferReply(call, response),",
+    to: "response: response as DeferredReply,",
+  },
+  {
+    name: "intercepted reply not copied",
+    breaks: "a reply that waits for an interceptor changes when its handler reuses the buffer",
+    layer,
+    file: "rpc/server/interceptService.ts",
+    from: "message: copyReply(method.response, message)",
+    to: "message",
+  },
+  {
     name: "any certificate identifies a node",
     breaks: "a self-signed certificate with a node's name authenticates as that node",
     layer,

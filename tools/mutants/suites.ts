@@ -96,6 +96,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
       "test/rpc/server/admission.test.ts",
       "test/rpc/server/drain.test.ts",
       "test/rpc/server/handlerFaults.test.ts",
+      "test/rpc/server/reusedReplies.test.ts",
       "test/rpc/lifecycle.test.ts",
       "test/rpc/limits.test.ts",
       "test/rpc/requestStreams.test.ts",
