@@ -61,16 +61,29 @@ function broken(test: string, message: string, tests: number): SuiteResult {
   return { failure: { test, message: message.split("\n")[0]! }, tests };
 }
 
-/** Returns the files that contain the test's name, if any do: importing a whole suite can take minutes. */
+/** Shorter phrases occur in too many files. */
+const minPhraseWords = 3;
+
+/**
+ * Returns the files that contain the longest phrase of the test's name, because importing a whole suite can take
+ * minutes. The name of a parameterized test is nowhere in one piece.
+ */
 function narrowFiles(paths: string[], test: string): string[] {
-  const matches = paths
+  const sources = paths
     .flatMap((path) =>
       path.endsWith("/")
         ? readdirSync(path, { recursive: true, encoding: "utf8" }).map((file) => path + file)
         : path,
     )
-    .filter((file) => file.endsWith(".test.ts") && readFileSync(file, "utf8").includes(test));
-  return matches.length > 0 ? matches : paths;
+    .filter((file) => file.endsWith(".test.ts"))
+    .map((file) => ({ file, text: readFileSync(file, "utf8") }));
+  const words = test.split(" ");
+  for (let count = words.length; count >= Math.min(minPhraseWords, words.length); count--) {
+    const phrases = words.slice(count - 1).map((_, at) => words.slice(at, at + count).join(" "));
+    const matches = sources.filter(({ text }) => phrases.some((phrase) => text.includes(phrase)));
+    if (matches.length > 0) return matches.map(({ file }) => file);
+  }
+  return paths;
 }
 
 async function main(): Promise<void> {
