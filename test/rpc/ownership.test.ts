@@ -21,6 +21,11 @@ const retry = { maxAttempts: 2, initialBackoffMs: 1 };
 const unavailable = () => new RpcError(RpcStatus.UNAVAILABLE, "try again");
 const rejectAll: Interceptor = () => () => Promise.reject(unavailable());
 const retryOnce: Interceptor = (next) => (call) => next(call).catch(() => next(call));
+const readAhead: Interceptor = (next) => async (call) => {
+  const requests = [];
+  for await (const request of call.request as AsyncIterable<unknown>) requests.push(request);
+  return next({ ...call, request: requests });
+};
 
 /** Fails the first call, after reading its request stream if it has one. */
 function failOnce(): Interceptor {
@@ -138,11 +143,6 @@ describe.each(channelTypes)("%s", (_type, open) => {
 
     test("an interceptor can keep the requests that it has read", async () => {
       const { channel } = await startAllKinds(open);
-      const readAhead: Interceptor = (next) => async (call) => {
-        const requests = [];
-        for await (const request of call.request as AsyncIterable<unknown>) requests.push(request);
-        return next({ ...call, request: requests });
-      };
       expect(await upload(interceptChannel(channel, readAhead), reuseBuffer("ab"))).toBe("aa bb");
     });
 

@@ -81,8 +81,8 @@ test("the lease and the first write of a registration share one deadline", async
   await clerk.put("other", "opens the session");
   const timeoutMs = 300;
   const lease = clerk.lease.bind(clerk);
-  vi.spyOn(clerk, "lease").mockImplementation((options) =>
-    lease(options).finally(() => sleep(timeoutMs + 10)),
+  vi.spyOn(clerk, "lease").mockImplementation(async (options) =>
+    sleep(timeoutMs + 10, await lease(options)),
   );
   await expect(register(clerk, "me", "here", { timeoutMs })).rejects.toMatchObject({
     code: "TIMEOUT",

@@ -30,6 +30,17 @@ const delayReply: Interceptor = (next) => async (call) => {
   return reply;
 };
 
+async function* readAllFirst(messages: AsyncIterable<unknown>) {
+  const all = [];
+  for await (const message of messages) all.push(message);
+  yield* all;
+}
+
+const readAhead: Interceptor = (next) => async (call) => {
+  const reply = await next(call);
+  return reply.kind === "unary" ? reply : { ...reply, messages: readAllFirst(reply.messages) };
+};
+
 /** Completes its calls together, last one first. `getValue` receives the call's position. */
 async function start(getValue: (id: number) => Buffer, options: RpcProviderOptions = {}) {
   const pending: ((reply: unknown) => void)[] = [];
@@ -111,16 +122,6 @@ describe.each(channelTypes.slice(0, 2))("%s", (_type, open) => {
   });
 
   test.each(producers)("an interceptor can keep the messages of a %s", async (_, produce) => {
-    const readAhead: Interceptor = (next) => async (call) => {
-      const reply = await next(call);
-      if (reply.kind === "unary") return reply;
-      async function* replay(messages: AsyncIterable<unknown>) {
-        const all = [];
-        for await (const message of messages) all.push(message);
-        yield* all;
-      }
-      return { ...reply, messages: replay(reply.messages) };
-    };
     const { channel, feed } = await startAllKinds(open, { interceptors: [readAhead] });
     feed.watch = produce;
     const { values } = await collect(callServerStream(channel, watchMethod, {}));
