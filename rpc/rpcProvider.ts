@@ -6,20 +6,16 @@ import { rpcDefaults, rpcLimits, resolveRpcOptions, type RpcOptions } from "./op
 import { SharedLimits, type Authenticator } from "./server/admission.js";
 import type { ProviderContext } from "./server/callRunner.js";
 import { interceptService } from "./server/interceptService.js";
-import {
-  Listener,
-  type Address,
-  type ListenerOwner,
-  type ListenerTraffic,
-} from "./server/listener.js";
+import { Listener, type ListenerOwner, type ListenerTraffic } from "./server/listener.js";
 import { MethodTable } from "./server/methodTable.js";
 import { ServerConnection, type ServerConnectionOwner } from "./server/serverConnection.js";
 import type { ServerErrorContext } from "./server/serverErrors.js";
 import type { MethodDescriptor, RpcService, ServiceDescriptor } from "./service.js";
+import type { Address } from "./tcpPort.js";
 import { serverTlsOptionNames, type ServerTlsOptions } from "./tls/tlsOptions.js";
 import { inBackground } from "../lib/background.js";
 
-export type { Address } from "./server/listener.js";
+export type { Address };
 
 /** Options of the `RpcProvider` constructor. Omitted limits take their values from `rpcDefaults`. */
 export interface RpcProviderOptions extends Partial<RpcOptions> {

@@ -6,6 +6,7 @@ import { NodeHandshake } from "../../raft/handshake/nodeHandshake.js";
 import { PeerDirectory } from "../../raft/handshake/peerDirectory.js";
 import { RpcProvider, type RpcProviderOptions } from "../../rpc/rpcProvider.js";
 import { RpcError, RpcStatus } from "../../rpc/status.js";
+import type { TcpPort } from "../../rpc/tcpPort.js";
 import { ThrottledLog } from "../../rpc/throttledLog.js";
 import type { Environment } from "../../lib/environment.js";
 import type { StartDecision } from "../identity/decideStart.js";
@@ -24,8 +25,8 @@ const noClusterError = new RpcError(RpcStatus.UNAVAILABLE, "the node has no clus
 
 export interface ApplicantConfig extends JoinConfig {
   readonly security: NodeSecurity;
-  /** The IP address to listen on. */
-  readonly address: string;
+  /** Stays bound after the applicant has closed, for the member that it becomes. */
+  readonly port: TcpPort;
   readonly portOptions: RpcProviderOptions;
   readonly environment: Environment;
   readonly isEmbedded?: boolean;
@@ -83,6 +84,7 @@ export class Applicant extends Maintenance {
   }
 
   async close(): Promise<void> {
+    this.#config.port.pause();
     this.#claim?.discovery.stop();
     this.#claim?.probes.close();
     await this.#claim?.provider.close(0);
@@ -114,7 +116,7 @@ export class Applicant extends Maintenance {
   }
 
   async #listen(id: number | undefined): Promise<void> {
-    const { bootstrap, settings, trust, security, address, portOptions, log } = this.#config;
+    const { bootstrap, settings, trust, security, port, portOptions, log } = this.#config;
     const { addresses } = bootstrap;
     const isFirst = this.#claim === undefined;
     await this.close();
@@ -151,7 +153,7 @@ export class Applicant extends Maintenance {
     provider.notifyService(handshake);
     provider.notifyService(this);
     this.#claim = { id, provider, probes, discovery };
-    await provider.run(address, bootstrap.port);
+    await port.serve(provider);
     if (isFirst) this.#config.onWaiting?.(this);
     if (id === undefined) return;
     void discovery.find().then((members) => {

@@ -9,6 +9,7 @@ import { Raft } from "../../raft/raft.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
 import { rpcDefaults } from "../../rpc/options.js";
 import { RpcProvider, type ProviderLoad, type RpcProviderOptions } from "../../rpc/rpcProvider.js";
+import { TcpPort } from "../../rpc/tcpPort.js";
 import { traceOwnService } from "../../rpc/tracing.js";
 import { HealthService, ReflectionService } from "../../rpc/services/index.js";
 import type { AdminExtension } from "../admin/extension.js";
@@ -88,6 +89,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
   readonly server: Server;
   readonly readiness: Readiness;
   readonly #provider: RpcProvider;
+  readonly #port: TcpPort;
   readonly #persister: WalPersister;
   #peers: Peers | null = null;
   #admin: NodeAdmin | null = null;
@@ -99,12 +101,13 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
   /** A failure that happened before `onFailure` was set. */
   #earlyFailure: Error | null = null;
 
-  private constructor(raft: Raft, server: Server, provider: RpcProvider, persister: WalPersister) {
+  private constructor(raft: Raft, server: Server, provider: RpcProvider, prepared: PreparedNode) {
     this.raft = raft;
     this.server = server;
     this.readiness = new Readiness(server);
     this.#provider = provider;
-    this.#persister = persister;
+    this.#port = prepared.port;
+    this.#persister = prepared.storage.persister;
     raft.onFailure = (error) => this.#fail(error);
   }
 
@@ -117,8 +120,22 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     config: NodeConfig<Settings>,
     application: Application<Server, Settings>,
   ): Promise<ClusterNode<Server>> {
+    const parts = await configureNode(config, application);
+    try {
+      const prepared = await prepareNode(config, application, parts);
+      return await ClusterNode.#assemble(config, application, prepared);
+    } catch (error) {
+      await parts.port.close();
+      throw error;
+    }
+  }
+
+  static async #assemble<Server extends ReplicaServer, Settings extends NodeSettings>(
+    config: NodeConfig<Settings>,
+    application: Application<Server, Settings>,
+    prepared: PreparedNode,
+  ): Promise<ClusterNode<Server>> {
     const { settings, log, version } = config;
-    const prepared = await prepareNode(config, application);
     const { mode, security, environment, portOptions } = prepared;
     const { persister, initialMembers: members } = prepared.storage;
     const raft = new Raft({
@@ -153,7 +170,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
           ? (application.rejectUnknownService?.(name) ?? null)
           : new RpcError(RpcStatus.UNAVAILABLE, "this node is starting"),
     });
-    const node: ClusterNode<Server> = new ClusterNode(raft, server, provider, persister);
+    const node: ClusterNode<Server> = new ClusterNode(raft, server, provider, prepared);
     server.onFailure = (failure) => {
       if (!(failure instanceof StateDivergedError)) return node.#fail(failure);
       void prepared.storage.markDiverged(failure).then(() => node.#fail(failure));
@@ -215,7 +232,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
   async #serve<Settings extends NodeSettings>(
     config: NodeConfig<Settings>,
     application: Application<Server, Settings>,
-    { bootstrap, storage, security, trust, address, mode, splitBrain }: PreparedNode,
+    { bootstrap, storage, security, trust, mode, splitBrain }: PreparedNode,
   ): Promise<void> {
     const { settings, log, connect } = config;
     const { id: me } = bootstrap;
@@ -248,7 +265,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     this.#peers = peers;
     this.#provider.notifyService(peers.handshake);
     // Listen first, so that a port conflict fails the startup before Raft runs.
-    if (bootstrap.port !== 0) await this.#provider.run(address, bootstrap.port);
+    if (bootstrap.port !== 0) await this.#port.serve(this.#provider);
     // Copies that start together did not listen yet, and each may be a quorum on its own.
     const conflict = await peers.findConflict();
     if (conflict?.preventsStart === true) throw new SplitBrainError(conflict.evidence);
@@ -345,7 +362,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
     await this.#transferLeadership();
     this.server.stopStreams();
     await this.#extraPort?.server.close(closeGraceMs);
-    await this.#provider.close(closeGraceMs);
+    await Promise.all([this.#port.close(), this.#provider.close(closeGraceMs)]);
     await this.raft.stop();
     await this.#peers?.stop();
     await this.server.stop();
@@ -365,17 +382,17 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
   }
 }
 
+type NodeParts = Awaited<ReturnType<typeof configureNode>>;
 type PreparedNode = Awaited<ReturnType<typeof prepareNode>>;
 
-/** Does everything that precedes Raft: checks the configuration, finds the node's identity, and opens its storage. */
-async function prepareNode<Settings extends NodeSettings>(
+/** Checks the configuration, and creates the parts that do not depend on the node's identity. It opens nothing. */
+async function configureNode<Settings extends NodeSettings>(
   config: NodeConfig<Settings>,
   application: Application<ReplicaServer, Settings>,
 ) {
-  const { bootstrap: site, dataDir, settings, log, version, simulation } = config;
+  const { bootstrap: site, settings, log, version, simulation } = config;
   const { name, extraPort } = application;
   const environment = simulation?.environment ?? realEnvironment;
-  const fs = simulation?.storage.fs ?? nodeFs;
   const mode = (await application.choosePeerMode?.(config)) ?? nativePeerMode;
   const { isNative } = mode;
   const security = new NodeSecurity(config);
@@ -388,12 +405,13 @@ async function prepareNode<Settings extends NodeSettings>(
     readRevocationList: security.readRevocationList,
     tls: security.clientTls,
   };
+  const onError = createCallErrorLogger(log, "RPC handler failed");
   const portOptions: RpcProviderOptions = {
     ...(security.serverTls && { tls: security.serverTls }),
     ...mode.rpcOptions,
     ...settings.rpc,
     maxConnections: getMaxConnections(settings, log),
-    onError: createCallErrorLogger(log, "RPC handler failed"),
+    onError,
   };
   if (!isNative && (isAdminPortRequired(settings.node) || extraPort?.isEnabled(settings)))
     throw new ConfigError(
@@ -401,6 +419,23 @@ async function prepareNode<Settings extends NodeSettings>(
       0,
       "a cluster with C++ nodes has no admin port and no etcd port: remove their settings",
     );
+  const port = new TcpPort({ host: address, port: site.port }, (error) =>
+    onError(error, { peer: "", method: "" }),
+  );
+  return { mode, security, address, trust, port, portOptions, environment };
+}
+
+/** Finds the node's identity, and opens its storage. */
+async function prepareNode<Settings extends NodeSettings>(
+  config: NodeConfig<Settings>,
+  application: Application<ReplicaServer, Settings>,
+  parts: NodeParts,
+) {
+  const { bootstrap: site, dataDir, settings, log, simulation } = config;
+  const { name, extraPort } = application;
+  const { security, address } = parts;
+  const { isNative } = parts.mode;
+  const fs = simulation?.storage.fs ?? nodeFs;
   const httpPorts = [
     () => resolveAdminAddress(settings.node, site.port, security),
     async () =>
@@ -408,7 +443,6 @@ async function prepareNode<Settings extends NodeSettings>(
   ];
   const report = <Result>(step: Promise<Result>, text: string): Promise<Result> =>
     simulation ? step : reportProgress(step, text, isNative ? httpPorts : [], log);
-  const parts = { mode, security, address, trust, portOptions, environment };
   // Reports a mistake in the second port before the node becomes a member.
   if (site.id === undefined) await checkExtraPort(settings, site.port, security, application);
   const { id, admitted, hasCluster, splitBrain } = await report(

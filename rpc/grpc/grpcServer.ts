@@ -2,7 +2,8 @@ import { checkOptionNames, type OptionNames } from "../../lib/optionNames.js";
 import { HttpSettings, type HttpOptions } from "../http/httpGateway.js";
 import { rpcLimits } from "../options.js";
 import type { RpcProvider } from "../rpcProvider.js";
-import { Listener, type Address } from "../server/listener.js";
+import { Listener } from "../server/listener.js";
+import type { Address } from "../tcpPort.js";
 import { serverTlsOptionNames, type ServerTlsOptions } from "../tls/tlsOptions.js";
 import { HttpConnection, type HttpConnectionOwner } from "../http/httpConnection.js";
 

@@ -1,16 +1,15 @@
-import { createServer, type Server, type Socket } from "node:net";
+import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
 import type { CallOrigin } from "../mprpcController.js";
 import { unavailable } from "../connection/systemError.js";
 import type { RpcOptions } from "../options.js";
+import { TcpPort, type Address } from "../tcpPort.js";
 import { RevokedKeys } from "../tls/revokedKeys.js";
 import { TlsAcceptor } from "../tls/tlsAcceptor.js";
 import type { ServerTlsOptions } from "../tls/tlsOptions.js";
 import type { SharedLimits } from "./admission.js";
 import type { ServerErrorContext } from "./serverErrors.js";
 
-/** Listen backlog. The kernel may cap it (`net.core.somaxconn`). */
-const maxBacklogConnections = 4_096;
 /** Connections above `maxConnections` that may still authenticate as peers. The oldest is evicted first. */
 export const maxSurplusConnections = 64;
 /** Time that a surplus connection has to authenticate. */
@@ -21,14 +20,6 @@ const surplusConnectionMs = 5_000;
  */
 const graceMsWhenFull = 2_000;
 const maxInGrace = 2 * maxSurplusConnections;
-
-/** The endpoint that a server is listening on. */
-export interface Address {
-  /** The local address that was bound. */
-  readonly host: string;
-  /** The bound port. If 0 was requested, the one that the operating system chose. */
-  readonly port: number;
-}
 
 /** Cumulative statistics of one client connection. */
 export interface ClientLoad {
@@ -79,9 +70,7 @@ export class Listener<C extends AcceptedConnection> {
   /** Number of privileged connections, which are exempt from `maxConnections`. */
   #privileged = 0;
   readonly #tls: TlsAcceptor | null;
-  #server: Server | null = null;
-  /** Resolves once `listen` has succeeded or failed. */
-  #listenEnded: Promise<unknown> = Promise.resolve();
+  #port: TcpPort | null = null;
   #closing: Promise<void> | null = null;
   #onEmpty: () => void = () => {};
 
@@ -133,23 +122,15 @@ export class Listener<C extends AcceptedConnection> {
    */
   async listen(host: string, port: number): Promise<Address> {
     if (this.#closing !== null) throw new Error("the server was closed");
-    if (this.#server !== null) throw new Error("server is already listening");
-    const server = createServer({ allowHalfOpen: true });
-    this.#server = server;
-    server.on("connection", (socket) => this.accept(socket));
-    const listened = listening(server, host, port);
-    this.#listenEnded = listened.catch(() => {});
-    try {
-      await listened;
-    } catch (error) {
-      this.#server = null;
-      throw unavailable(`listening on ${host}:${port}`, error);
-    }
+    if (this.#port !== null) throw new Error("server is already listening");
+    const onError = (error: Error): void => this.#owner.onError(error, { peer: "", method: "" });
+    this.#port = new TcpPort({ host, port }, onError);
+    const address = await this.#port.serve(this).catch((error: unknown) => {
+      this.#port = null;
+      throw error;
+    });
     if (this.#closing !== null) throw unavailable(`listening on ${host}:${port}`, "closed");
-    server.on("error", (error) => this.#owner.onError(error, { peer: "", method: "" }));
-    const address = server.address();
-    if (address === null || typeof address === "string") throw new Error("not a TCP server");
-    return { host: address.address, port: address.port };
+    return address;
   }
 
   /** @throws Error if the new TLS credentials are invalid; the old ones stay in use. */
@@ -167,8 +148,7 @@ export class Listener<C extends AcceptedConnection> {
   }
 
   async #close(graceMs: number): Promise<void> {
-    const server = this.#server;
-    const closed = server === null ? Promise.resolve() : this.#stopListening(server);
+    const closed = this.#port?.close();
     const empty = new Promise<void>((resolve) => {
       this.#onEmpty = resolve;
     });
@@ -180,12 +160,6 @@ export class Listener<C extends AcceptedConnection> {
     if (this.#connections.size > 0) await empty;
     clearTimeout(timer);
     await closed;
-  }
-
-  /** Awaits `listen` first, because a server can't be closed while it is resolving its host name. */
-  async #stopListening(server: Server): Promise<void> {
-    await this.#listenEnded;
-    if (server.listening) await new Promise((resolve) => server.close(resolve));
   }
 
   accept(socket: Socket): void {
@@ -287,14 +261,4 @@ export class Listener<C extends AcceptedConnection> {
 
 function getGraceMs(count: number): number {
   return count > maxInGrace ? 0 : graceMsWhenFull;
-}
-
-function listening(server: Server, host: string, port: number): Promise<void> {
-  return new Promise((resolve, reject) => {
-    server.once("error", reject);
-    server.listen({ host, port, backlog: maxBacklogConnections }, () => {
-      server.off("error", reject);
-      resolve();
-    });
-  });
 }

@@ -174,10 +174,10 @@ class VirtualServer extends EventEmitter {
     this.#process = process;
   }
 
-  listen(_options: unknown, onListening: () => void): this {
+  listen(): this {
     this.listening = true;
     this.#tcp.listen(this.#process, (socket: SimSocket) => this.emit("connection", socket));
-    process.nextTick(onListening);
+    process.nextTick(() => this.emit("listening"));
     return this;
   }
 

@@ -2,7 +2,9 @@
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { readFile, rm, writeFile } from "node:fs/promises";
+import { createServer } from "node:net";
 import path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import type { Worker } from "node:worker_threads";
 import { expect, it } from "vitest";
 import { Clerk, startNode, type Logger, type StartNodeOptions } from "../../../embed/index.js";
@@ -160,6 +162,24 @@ it("a start that is aborted or finds its port in use releases the directory", as
   await expect(startNode(options!)).rejects.toMatchObject({ name: "RpcError" });
   await other.close();
   await (await start(options!)).ready();
+});
+
+/** Starts a node, and tries to take its port until the node is ready. Resolves to whether that ever succeeded. */
+async function canTakePort(options: StartNodeOptions): Promise<boolean> {
+  const node = await start(options);
+  const port = Number(options.address!.split(":")[1]);
+  const ready = node.ready().then(() => true);
+  while (!(await Promise.race([ready, sleep(1, false)]))) {
+    const rival = createServer().listen(port, "127.0.0.1");
+    if (await once(rival, "listening").catch(() => false)) return Boolean(rival.close());
+  }
+  return false;
+}
+
+it("a new node keeps its port from the start until it is a member", async () => {
+  const [first, second] = await planInstances(2);
+  expect(await canTakePort({ ...first!, peers: [first!.address] }), "founder").toBe(false);
+  expect(await canTakePort(second!), "joining node").toBe(false);
 });
 
 it("a blocked application neither fails its calls nor stalls the cluster", async () => {
