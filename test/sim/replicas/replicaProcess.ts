@@ -74,7 +74,8 @@ export class ReplicaProcess implements SimProcess {
     this.#guard(async () => {
       const application = new CustomApplication(this.#replica.custom);
       const node = await ClusterNode.start(this.#configure(fs), application);
-      node.onFailure = this.#context.fail;
+      // The promises of a crashed process still settle, with errors from its unmounted disk.
+      node.onFailure = (error) => this.run(() => this.#context.fail(error));
       const [near, far] = this.#createPorts();
       const provider = new RpcProvider(threadRpcOptions);
       provider.notifyService(application);
