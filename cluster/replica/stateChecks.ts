@@ -5,7 +5,6 @@ import { MaintenanceMethods, type mprpc } from "../../proto/index.js";
 import { nativeVersion, getVoterIds } from "../../raft/core/index.js";
 import type { Raft } from "../../raft/raft.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
-import { copyBytes } from "../../lib/freshBytes.js";
 import { decodeCheck, encodeCheck } from "../commandHead.js";
 import type { PartHash, RawStateMachine } from "../rawStateMachine.js";
 
@@ -112,7 +111,7 @@ export class StateChecks {
       if (this.#hashes.size <= hashesKept) break;
       this.#hashes.delete(oldest);
     }
-    this.#last = { index, from: copyBytes(from), next };
+    this.#last = { index, from: new Uint8Array(from), next };
     if (from.length === 0) this.#begunAt = this.#config.state.machine.changeCount;
   }
 
