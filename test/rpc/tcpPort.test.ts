@@ -18,7 +18,7 @@ async function fillPausedPort(): Promise<{ port: TcpPort; waiting: Socket[] }> {
     for (const client of clients) client.destroy();
     return port.close();
   });
-  await eventually("a reset", () => clients.some(({ destroyed }) => destroyed));
+  await eventually("a reset", async () => clients.some(({ destroyed }) => destroyed));
   return { port, waiting: clients.filter(({ destroyed }) => !destroyed) };
 }
 
@@ -32,5 +32,5 @@ it("gives the next acceptor the waiting connections, with what they have sent", 
 it("resets the waiting connections when it closes", async () => {
   const { port, waiting } = await fillPausedPort();
   await port.close();
-  await eventually("all resets", () => waiting.every(({ destroyed }) => destroyed));
+  await eventually("all resets", async () => waiting.every(({ destroyed }) => destroyed));
 });
