@@ -153,7 +153,7 @@ export let getInternals: (clerk: Clerk) => { readonly calls: Calls; readonly lea
  * await clerk.close();
  * ```
  *
- * Values are strings by default: see `json` and `withCodec`. Do not modify a byte array until its call has settled. Calls
+ * Values are strings by default: see `json` and `withCodec`. A call copies the byte arrays that it is given. Calls
  * fail with a `ClerkError`, whose `mayHaveHappened` reports whether a write may have been applied.
  *
  * Every write that modifies the store increments its revision. Revisions order all writes, detect concurrent

@@ -196,7 +196,7 @@ export class Transaction<
     if (!isUint8Array(key)) throw invalidArgument("expected a lock or leadership (missing await?)");
     checkInteger(token, 1, "the token");
     const isThere = { target: Target.createRevision, relation: Relation.equal, number: token };
-    this.#steps.compares.push({ key, ...isThere });
+    this.#steps.compares.push({ key: toBytes(key, "key"), ...isThere });
     return this;
   }
 
@@ -314,7 +314,7 @@ export class Transaction<
       throw invalidArgument(`unsupported comparison: ${field} ${sign}`);
     const condition = { target: targets[field], relation: relations[sign] };
     if (field === "value") return { ...condition, value: this.#view.encode(key, operand as In) };
-    if (field === "lease") return { ...condition, value: operand as Uint8Array };
+    if (field === "lease") return { ...condition, value: toBytes(operand as Key, "lease") };
     checkInteger(operand as number, 0, field);
     return { ...condition, number: operand as number };
   }
@@ -388,7 +388,7 @@ export function putOperation<In>(
 /** @throws ClerkError INVALID_ARGUMENT for an invalid lease, because the key would silently never expire. */
 function leaseId(lease: Pick<Lease, "id"> | Uint8Array): Uint8Array {
   const id = isUint8Array(lease) ? lease : lease.id;
-  if (isUint8Array(id) && id.length > 0) return id;
+  if (isUint8Array(id) && id.length > 0) return toBytes(id, "lease");
   throw invalidArgument("expected a lease or a lease ID (missing await?)");
 }
 

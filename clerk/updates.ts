@@ -64,7 +64,7 @@ export class Updates {
     const waiting = this.#waiting.get(name);
     if (waiting === undefined) {
       this.#waiting.set(name, [update]);
-      inBackground(() => void this.#drain(Uint8Array.from(key), name));
+      inBackground(() => void this.#drain(key, name));
     } else if (waiting.length < this.#calls.options.maxQueuedCalls) waiting.push(update);
     else throw new ClerkError("OVERLOADED", "too many queued updates for this key");
   }
@@ -132,8 +132,7 @@ export class Updates {
       const reply = await this.#calls.write("update", steps, options);
       if (reply.outcome !== Outcome.ok) seen = toKeyState(reply);
       else if (value === seen.value) return seen;
-      // Copy the value, because the application may reuse its buffer once the update has settled.
-      else return { revision: value ? reply.revision : 0, value: value && Uint8Array.from(value) };
+      else return { revision: value ? reply.revision : 0, value };
     }
   }
 }

@@ -93,7 +93,7 @@ export class View<In, Out> {
   }
 
   below(prefix: Key): View<In, Out> {
-    return new View(Buffer.from(this.key(prefix, "prefix")), this.#codec);
+    return new View(this.key(prefix, "prefix"), this.#codec);
   }
 
   withCodec<OtherIn, OtherOut>(codec: ValueCodec<OtherIn, OtherOut>): View<OtherIn, OtherOut> {
@@ -218,9 +218,10 @@ export function withError<Fields extends object>(
   };
 }
 
+/** Returns a copy, because a request may be sent late or again, and the application may reuse its buffer by then. */
 export function toBytes(data: Key, name: string): Uint8Array {
   if (typeof data === "string") return encodeUtf8(data);
-  if (isUint8Array(data)) return data;
+  if (isUint8Array(data)) return pooledCopy(data);
   throw invalidArgument(`${name} must be a string or a Uint8Array, not ${formatValue(data)}`);
 }
 

@@ -219,7 +219,6 @@ export const writeRequestCodec = handCodec<ReceivedWrite, Init<WriteRequest>>(
     writeTxn(request, writer);
   },
   readWriteRequest,
-  { borrowsFields: true },
 );
 
 /** Encoded requests share buffers of this size, because allocating one for each would double their cost. */

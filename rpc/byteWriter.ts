@@ -69,16 +69,6 @@ export class ByteWriter {
     return this.hasBorrowed ? Buffer.concat(this.parts()) : Buffer.from(this.view());
   }
 
-  /** Replaces the borrowed values in the given range with copies. @internal */
-  copyBorrowed(start: number, end: number): void {
-    let before = 0;
-    for (const part of this.#borrowed) {
-      const position = part.at + before;
-      if (position >= start && position < end) part.bytes = new Uint8Array(part.bytes);
-      before += part.bytes.length;
-    }
-  }
-
   /** Returns the content in order, as buffer views interleaved with borrowed values. @internal */
   parts(): Uint8Array[] {
     return this.#interleave(this.view());

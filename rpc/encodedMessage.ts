@@ -27,8 +27,6 @@ export class EncodedMessage {
       return;
     }
     if (writer.hasBorrowed) {
-      // Other codecs borrow only immutable values, such as log entries.
-      if (codec.borrowsFields === true) writer.copyBorrowed(start, writer.length);
       this.#parts = isLongLived ? writer.finishParts() : writer.parts();
       this.#parts[0] = this.#parts[0]!.subarray(start);
       this.copiedBytes = writer.view().length;
@@ -77,10 +75,10 @@ export function copyMessage(codec: Codec<unknown>, message: unknown): unknown {
   }
 }
 
-/** Returns what a call keeps of its single request: its encoding, unless it may borrow the request until it ends. */
+/** Returns what a call keeps of its single request: its encoding. */
 export function keepRequest(method: MethodDescriptor, request: unknown): unknown {
   const codec = method.request;
-  if (codec.borrowsFields === true || request instanceof EncodedMessage) return request;
+  if (request instanceof EncodedMessage) return request;
   return new EncodedMessage(codec, request, streamsReplies(method) || method.waits === true);
 }
 
@@ -95,6 +93,5 @@ export function toEncodedCodec(
       else codec.encode(message, writer);
     },
     decode: (bytes) => codec.decode(bytes),
-    borrowsFields: codec.borrowsFields === true,
   };
 }

@@ -35,8 +35,6 @@ export const tag = {
 interface HandCodecOptions {
   /** If true, the input is copied once, so that decoded messages own their bytes. */
   readonly keepsBytes?: boolean;
-  /** See `Codec.borrowsFields`. Not needed if the message's bytes are immutable. */
-  readonly borrowsFields?: boolean;
 }
 
 /** Shared by all codecs, because decoding is synchronous and never nested. */
@@ -59,7 +57,7 @@ export function handCodec<T, Init = T>(
   name: string,
   write: (message: Init, writer: ByteWriter) => void,
   read: (reader: MessageReader) => T,
-  { keepsBytes = false, borrowsFields = false }: HandCodecOptions = {},
+  { keepsBytes = false }: HandCodecOptions = {},
 ): Codec<T, Init> {
   const invalid = (cause: unknown): RpcError => {
     const why = getErrorMessage(cause);
@@ -78,7 +76,6 @@ export function handCodec<T, Init = T>(
     }
   };
   return {
-    borrowsFields,
     encode(message, writer) {
       try {
         write(message, writer);
@@ -103,10 +100,7 @@ export function writeBytes(writer: ByteWriter, field: number, value: Uint8Array 
   if (value !== undefined && value.length > 0) writer.uint32(field).bytes(value);
 }
 
-/**
- * Like `writeBytes`, but large values may be sent zero-copy. They must never be modified afterwards, unless the codec
- * sets `borrowsFields`.
- */
+/** Like `writeBytes`, but large values may be sent zero-copy. They must never be modified afterwards. */
 export function writeBorrowedBytes(
   writer: ByteWriter,
   field: number,

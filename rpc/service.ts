@@ -17,11 +17,6 @@ export interface Codec<T, Init = T> {
    */
   encode(message: Init, writer: ByteWriter): void;
   /**
-   * If true, a request's `bytes` fields are sent zero-copy from the application's buffers, which the application may
-   * reuse as soon as the call completes.
-   */
-  readonly borrowsFields?: boolean;
-  /**
    * The result's `bytes` fields may be views of `bytes`: copy any that must outlive the call.
    * @throws Error if `bytes` is not a valid message of this type.
    */

@@ -1,3 +1,4 @@
+import { isUint8Array } from "node:util/types";
 import { anyAborted } from "../../lib/abortListeners.js";
 import type { CallOptions, Key, Lease, Namespace } from "../index.js";
 import { Task, type LeasedTaskOptions, tryCleanup } from "./task.js";
@@ -21,6 +22,7 @@ export async function register<In, Out>(
     ttlMs: true,
     timeoutMs: true,
   });
+  [key, value] = [copyIfBytes(key), copyIfBytes(value)];
   const { ttlMs, timeoutMs } = options;
   const startedAt = performance.now();
   let first: Lease | undefined = await namespace.lease({ signal: task.signal, timeoutMs, ttlMs });
@@ -49,4 +51,8 @@ export async function register<In, Out>(
       await tryCleanup(lease.revoke());
     }
   });
+}
+
+function copyIfBytes<Data>(data: Data): Data {
+  return isUint8Array(data) ? (Buffer.from(data) as Data) : data;
 }

@@ -233,8 +233,8 @@ export abstract class Channel<Connection extends ChannelConnection> implements R
   }
 
   /**
-   * Starts a call. `request` is encoded before this method returns, so the caller may then modify it, unless its
-   * codec has `borrowsFields`. The reply's `bytes` fields may be views of a shared buffer: copy any that you retain.
+   * Starts a call. `request` is encoded before this method returns, so the caller may then modify it.
+   * The reply's `bytes` fields may be views of a shared buffer: copy any that you retain.
    */
   callMethod<Req, Res>(
     method: MethodDescriptor<Req, Res>,

@@ -86,8 +86,6 @@ export class ClientCall implements AbortListener {
   retried = false;
   /** Start offset of the request in the connection's output. */
   outputStart = 0;
-  /** End offset of the request; set only if its codec has `borrowsFields`. */
-  outputEnd = 0;
   #ended = false;
   readonly #owner: ClientCallOwner;
   readonly #done: DoneCallback;

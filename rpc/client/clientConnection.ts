@@ -165,7 +165,6 @@ export class ClientConnection
         0,
         stream === null ? 0 : stream.window,
       );
-      if (framer.borrowsFields) call.outputEnd = this.#connection.position;
       if (alone) this.#connection.needed = true;
       if (stream !== null && this.protocolVersion === 2) this.#beginStream(call, stream);
     } catch (error) {
@@ -213,16 +212,12 @@ export class ClientConnection
   abandon(call: ClientCall, cancel: boolean): void {
     if (this.#window.find(call.id) !== call) return;
     this.#window.remove(call);
-    const { borrowsFields } = call.kind.framer;
-    const released =
-      !borrowsFields || this.#connection.copyBorrowed(call.outputStart, call.outputEnd);
-    if (this.protocolVersion === 2 && released) {
+    if (this.protocolVersion === 2) {
       if (cancel) writeCancel(this.#connection.open(), call.id);
       this.#onCallsEnded();
       return;
     }
-    // Close the connection. In protocol v1, a late reply would be matched to the next call; in v2, the application
-    // could modify a borrowed buffer that is still being written.
+    // In protocol v1, a late reply would be matched to the next call.
     this.closedToCancel = true;
     const text = `the connection to ${this.address} was closed because another call was canceled or timed out`;
     this.destroy(new RpcError(RpcStatus.UNAVAILABLE, text));

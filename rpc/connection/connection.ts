@@ -120,25 +120,6 @@ export class Connection {
     return this.#bytesWritten + this.#slicesBytes + (this.#writer?.length ?? 0);
   }
 
-  /**
-   * Copies the borrowed buffers in an output range, so their owner may modify them. Returns false if it is too late
-   * because the socket is already writing part of the range.
-   */
-  copyBorrowed(start: number, end: number): boolean {
-    const taken = this.#bytesWritten - this.socket.writableLength;
-    if (end <= taken) return true;
-    if (start < this.#bytesWritten) return false;
-    let position = this.#bytesWritten;
-    for (const slice of this.#slices.toReversed()) {
-      for (const [index, part] of slice.entries()) {
-        if (position >= start && position < end) slice[index] = new Uint8Array(part);
-        position += part.length;
-      }
-    }
-    this.#writer?.copyBorrowed(start - position, end - position);
-    return true;
-  }
-
   /** Buffered bytes that the kernel has not accepted yet. */
   get outputBytes(): number {
     return this.socket.writableLength + this.#slicesBytes + (this.#writer?.length ?? 0);

@@ -81,15 +81,12 @@ export class RequestFramer<Req> {
   readonly #codec: Codec<Req>;
   /** The encoded fields `service_name` and `method_name`. */
   readonly #names: Buffer;
-  /** See `Codec.borrowsFields`. */
-  readonly borrowsFields: boolean;
   /** Encoded size of the previous request's arguments. */
   #argsSize = 0;
 
   /** Pass empty names for stream messages; only the opening frame carries the service and method name. */
   constructor({ request, serviceName, name }: FramedMethod<Req>) {
     this.#codec = request;
-    this.borrowsFields = request.borrowsFields === true;
     const names = new ByteWriter();
     if (serviceName !== undefined) names.byte(0x0a).string(serviceName);
     if (name !== undefined) names.byte(0x12).string(name);

@@ -15,7 +15,7 @@ test("an error from another realm keeps its identity and code", () => {
 
 test("a Uint8Array from another realm is a key, not a range", () => {
   const key = runInNewContext("Uint8Array.of(1)") as Uint8Array;
-  expect(new View(noBytes, bytes).key(key)).toBe(key);
+  expect(new View(noBytes, bytes).key(key)).toEqual(Buffer.of(1));
 });
 
 test("a promise from another realm is not stored as an empty object", () => {

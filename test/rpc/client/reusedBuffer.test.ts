@@ -1,27 +1,17 @@
 import { connect, createServer, type Socket } from "node:net";
 import { describe, expect, test } from "vitest";
 import { kvServerRpcMethods } from "../../support/kvServerRpc.js";
-import { handCodec, tag, writeBorrowedBytes } from "../../../rpc/handCodec.js";
 import { MprpcController, type CallOptions, type MprpcChannel } from "../../../rpc/index.js";
 import { callUnary } from "../../../rpc/stub.js";
 import { closeLater, openChannel, startProvider, until } from "../support.js";
 import { listenOnLoopback } from "../../support/listen.js";
 
-/** Large values are sent zero-copy from application memory, which may be modified once the call completes. */
+/** A large request may still be in transit when its call ends, and the application has long reused its buffer. */
 
 const valueBytes = 4 << 20;
 const reused = 0xff;
 
-/** PutAppend with a codec that borrows the value. It is used only for encoding. */
-const putAppendMethod = {
-  ...kvServerRpcMethods.PutAppend,
-  request: handCodec<{ Value: Uint8Array }, { Value: Uint8Array }>(
-    "PutAppendArgs",
-    ({ Value }, writer) => writeBorrowedBytes(writer, tag.bytes2, Value),
-    () => ({ Value: new Uint8Array(0) }),
-    { borrowsFields: true },
-  ),
-};
+const putAppendMethod = kvServerRpcMethods.PutAppend;
 
 /** Starts a provider behind a pausable link, and records the fill byte of each received value. */
 async function startBehindLink() {
@@ -61,7 +51,7 @@ async function startBehindLink() {
   };
 }
 
-/** Puts a value filled with `fill`, and overwrites its buffer as soon as the call completes. */
+/** Puts a value filled with `fill`, and overwrites its buffer as soon as the call has started. */
 async function putAndReuse(
   channel: MprpcChannel,
   fill: number,
@@ -69,8 +59,9 @@ async function putAndReuse(
 ): Promise<string> {
   const value = new Uint8Array(valueBytes).fill(fill);
   const controller = new MprpcController(options);
-  await callUnary(channel, putAppendMethod, { Value: value }, controller).catch(() => {});
+  const call = callUnary(channel, putAppendMethod, { Value: value }, controller);
   value.fill(reused);
+  await call.catch(() => {});
   return controller.failed() ? controller.error().code : "OK";
 }
 
@@ -85,9 +76,7 @@ describe("a server that temporarily stops reading", () => {
     stand();
     const provided = options();
     const ended = await Promise.all(fills.map((fill) => putAndReuse(channel, fill, provided)));
-    expect(ended).toContain(code);
-    // The first failed call closes the connection, on which other calls may still be queued.
-    expect([code, "UNAVAILABLE"]).toEqual(expect.arrayContaining(ended));
+    expect(ended).toEqual(fills.map(() => code));
     goOn();
     expect(await putAndReuse(channel, 9, {})).toBe("OK");
     expect(values).toContain(9);
