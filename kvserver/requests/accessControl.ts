@@ -22,7 +22,7 @@ import { RateLimiter } from "./rateLimiter.js";
 import { unrestrictedUser, createDeniedUser, Users, type User } from "../state/users/users.js";
 
 export interface AccessControlConfig {
-  readonly raft: Pick<Raft, "status" | "followsSettledLeader" | "isJoining">;
+  readonly raft: Pick<Raft, "status" | "followsSettledLeader" | "isJoining" | "isRunning">;
   readonly options: ClientOptions;
   readonly environment: Pick<RaftEnvironment, "now">;
   readonly state: Pick<AppliedState<KvStateMachine>, "machine" | "lastApplied" | "isLoaded">;
@@ -204,6 +204,8 @@ export class AccessControl implements AccessPolicy {
 
   get #isLoadingUsers(): boolean {
     const { raft, state, usersLoggedAt } = this.#config;
+    // The port opens before Raft starts.
+    if (!raft.isRunning && state.lastApplied === 0) return true;
     this.#checkAdmission();
     if (this.#caughtUpAt === null || state.lastApplied < this.#caughtUpAt) return true;
     // The access control entry may have been uncommitted and later truncated. Rejecting all requests also stops the log

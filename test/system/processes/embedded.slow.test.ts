@@ -182,6 +182,25 @@ it("a new node keeps its port from the start until it is a member", async () => 
   expect(await canTakePort(second!), "joining node").toBe(false);
 });
 
+it("a node with users survives clients that connect while it checks its peers", async () => {
+  const [options, peer] = await planInstances(2);
+  const single = await start({ ...options!, peers: [options!.address] });
+  await single.clerk.put("x", "kept");
+  await mprpc({ KV_NODES: options!.address, KV_SECRET: secret }, "user", "set", "root", "--admin");
+  await single.close();
+  const reads: Promise<unknown>[] = [];
+  // The node waits for this peer before it opens its port, and again before it starts Raft.
+  const silent = createServer((socket) => {
+    socket.on("error", () => {}).resume();
+    const clerk = new Clerk([options!.address], { secret, timeoutMs: waitTimeoutMs });
+    closeLater(() => clerk.close());
+    reads.push(clerk.get("x").catch((error: unknown) => error));
+  }).listen(Number(peer!.address.split(":")[1]), "127.0.0.1");
+  closeLater(() => silent.close());
+  await start(options!);
+  expect(new Set(await Promise.all(reads))).toEqual(new Set(["kept"]));
+});
+
 it("a blocked application neither fails its calls nor stalls the cluster", async () => {
   const plan = await planInstances(2);
   const nodes = await Promise.all(plan.map(start));
