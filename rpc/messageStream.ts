@@ -1,7 +1,8 @@
-import { MprpcController, type CallOptions } from "./mprpcController.js";
+import type { CallOptions, MprpcController } from "./mprpcController.js";
 import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "./service.js";
 import { MessageQueue } from "./streams/messageQueue.js";
-import { releaseRequests, RequestSource } from "./client/requestSource.js";
+import { releaseRequests } from "./client/requestSource.js";
+import { prepareCall } from "./stub.js";
 
 /**
  * The replies of a `returns (stream Res)` method, in order. Can be iterated only once.
@@ -71,8 +72,7 @@ export function callServerStream<Req, Res>(
   request: Req,
   options?: MprpcController | CallOptions,
 ): MessageStream<Res> {
-  const controller = options instanceof MprpcController ? options : new MprpcController(options);
-  if (request instanceof RequestSource) request.hold();
+  const controller = prepareCall(request, options);
   const start = (sink: StreamSink<Res>): StreamFlow =>
     channel.callStream(method, controller, request, {
       ...sink,

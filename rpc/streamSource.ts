@@ -1,4 +1,5 @@
 import type { Readable } from "node:stream";
+import { isGeneratorObject } from "node:util/types";
 import { Fifo } from "../lib/fifo.js";
 import type { StreamOutput, StreamSource } from "./service.js";
 import type { MprpcController } from "./mprpcController.js";
@@ -7,12 +8,54 @@ import { bindContext, captureContext } from "../lib/background.js";
 /** Messages that one stream may send before it yields to the event loop. */
 const streamMessagesPerTick = 64;
 
+/** Calls a streaming handler once its first message can be sent, so that nothing it opens has to wait unread. */
+export class HandlerSource implements StreamSource {
+  readonly #handler: () => unknown;
+  readonly #controller: MprpcController;
+  #output!: StreamOutput;
+  #source: StreamSource | undefined;
+  #isWaiting = true;
+
+  constructor(handler: () => unknown, controller: MprpcController) {
+    this.#handler = handler;
+    this.#controller = controller;
+  }
+
+  start(output: StreamOutput): void {
+    this.#output = output;
+    this.onReady();
+  }
+
+  onReady(): void {
+    if (!this.#isWaiting) return this.#source?.onReady();
+    if (this.#output.ready) this.#call();
+  }
+
+  onStopped(): void {
+    if (!this.#isWaiting) return this.#source?.onStopped();
+    this.#isWaiting = false;
+    this.#output.end();
+  }
+
+  #call(): void {
+    this.#isWaiting = false;
+    try {
+      this.#source = toStreamSource(this.#handler(), this.#controller);
+      this.#source.start(this.#output);
+    } catch (thrown) {
+      this.#controller.setThrown(thrown);
+      this.#output.end();
+    }
+  }
+}
+
 /** Converts a streaming handler's return value to a `StreamSource`. */
 export function toStreamSource(returned: unknown, controller: MprpcController): StreamSource {
   if (isStreamSource(returned)) return returned;
   return new IteratedMessages(
     () => toAsyncIterable(returned, controller),
     (thrown) => controller.setThrown(thrown),
+    { isStarted: true },
   );
 }
 
@@ -32,16 +75,22 @@ function isStreamSource(returned: unknown): returned is StreamSource {
 export class IteratedMessages implements StreamSource {
   readonly #messages: () => AsyncIterable<unknown> | Promise<AsyncIterable<unknown>>;
   readonly #onThrown: (thrown: unknown) => void;
+  #isFirstDue: boolean;
   #output: StreamOutput | null = null;
   #iterator: AsyncIterator<unknown> | null = null;
   #stopped = false;
   #wake: (() => void) | null = null;
 
-  /** `onThrown` receives any exception from `messages` or the iteration, before the source ends. */
+  /**
+   * `onThrown` receives any exception from `messages` or the iteration, before the source ends. With `isStarted`, the
+   * first message may have been pulled already, and is sent without waiting, because its memory may be reused.
+   */
   constructor(
     messages: () => AsyncIterable<unknown> | Promise<AsyncIterable<unknown>>,
     onThrown: (thrown: unknown) => void,
+    { isStarted = false } = {},
   ) {
+    this.#isFirstDue = isStarted;
     this.#messages = messages;
     this.#onThrown = onThrown;
   }
@@ -89,9 +138,10 @@ export class IteratedMessages implements StreamSource {
   async #sendAll(iterator: AsyncIterator<unknown>, output: StreamOutput): Promise<boolean> {
     let sentThisTick = 0;
     for (;;) {
-      while (!this.#stopped && !output.ready) {
+      while (!this.#isFirstDue && !this.#stopped && !output.ready) {
         await new Promise<void>((resolve) => (this.#wake = resolve));
       }
+      this.#isFirstDue = false;
       // An iterator that always has a message ready would otherwise block the event loop.
       if (sentThisTick++ === streamMessagesPerTick) {
         sentThisTick = 0;
@@ -122,7 +172,26 @@ export async function toAsyncIterable(
   if (!isAsyncIterable(messages)) {
     throw new TypeError("a streaming handler must return an AsyncIterable");
   }
-  return adoptMessages(messages, copy);
+  return startMessages(messages, controller, copy);
+}
+
+/** Takes over a handler's messages, so that they are closed, and their errors handled, even if nothing reads them. */
+function startMessages<T>(
+  messages: AsyncIterable<T>,
+  controller: MprpcController,
+  copy?: (message: T) => T,
+): AsyncIterable<T> {
+  const iterator = adoptMessages(messages, copy)[Symbol.asyncIterator]();
+  // A wrapper handles the errors of its stream, and closes it, only once it has started.
+  const mayWrapStream = isReadable(messages) || isGeneratorObject(messages);
+  const pulled = mayWrapStream ? [iterator.next()] : [];
+  pulled[0]?.catch(() => {});
+  let closed: Promise<unknown> | undefined;
+  const close = (): Promise<unknown> => (closed ??= iterator.return!());
+  // The reader may be a generator, which can't return while it waits for a message.
+  controller.notifyOnCancel(() => void close().catch(() => {}));
+  const started = createIterator(() => pulled.pop() ?? iterator.next(), close);
+  return { [Symbol.asyncIterator]: () => started };
 }
 
 /** Prepares `messages` to be read later. A generator then runs in the current async context instead of its reader's. */

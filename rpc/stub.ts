@@ -4,6 +4,23 @@ import type { MethodDescriptor, UnaryChannel } from "./service.js";
 import { RpcError, RpcStatus } from "./status.js";
 import { releaseRequests, RequestSource } from "./client/requestSource.js";
 
+/**
+ * Returns the call's controller. The caller must pass `request` to `releaseRequests` when the call ends.
+ * @throws TypeError or RangeError for invalid options. A request stream is then closed.
+ */
+export function prepareCall(
+  request: unknown,
+  options?: MprpcController | CallOptions,
+): MprpcController {
+  if (request instanceof RequestSource) request.hold();
+  try {
+    return options instanceof MprpcController ? options : new MprpcController(options);
+  } catch (error) {
+    releaseRequests(request);
+    throw error;
+  }
+}
+
 /** Performs a unary call. Rejects with an RpcError on failure. @internal */
 export function callUnary<Req, Res>(
   channel: UnaryChannel,
@@ -11,8 +28,7 @@ export function callUnary<Req, Res>(
   request: Req,
   options?: MprpcController | CallOptions,
 ): Promise<Res> {
-  const controller = options instanceof MprpcController ? options : new MprpcController(options);
-  if (request instanceof RequestSource) request.hold();
+  const controller = prepareCall(request, options);
   return new Promise((resolve, reject) => {
     channel.callMethod(method, controller, request, (response) => {
       releaseRequests(request);

@@ -5,7 +5,7 @@ import type { MprpcController } from "../mprpcController.js";
 import { registerMethod, type RegisteredMethod } from "../server/methodTable.js";
 import { isFault } from "../server/serverErrors.js";
 import type { Codec, MethodDescriptor, RpcService } from "../service.js";
-import { isAsyncIterable } from "../streamSource.js";
+import { isAsyncIterable, toAsyncIterable } from "../streamSource.js";
 import type { AddCors } from "./dialectCall.js";
 import { HttpCall, type HttpCallOwner, type HttpRequest } from "./httpCall.js";
 import { HttpError, httpStatuses } from "./httpError.js";
@@ -138,7 +138,7 @@ async function* renderParts(
     else if (!isAsyncIterable(result))
       yield new HttpBody("application/json", JSON.stringify(result ?? null));
     else
-      for await (const event of result)
+      for await (const event of await toAsyncIterable(result, controller))
         yield new HttpBody(eventsType, `data: ${JSON.stringify(event)}\n\n`);
   } catch (error) {
     if (!(error instanceof HttpError)) throw error;

@@ -15,7 +15,7 @@ import { checkSize, type Account, type Authenticator, type SharedLimits } from "
 import { decodeRequest, IncomingRequests, type RequestWindow } from "./decodeRequest.js";
 import { DeferredReply } from "./deferredReply.js";
 import type { MethodTable, RegisteredMethod } from "./methodTable.js";
-import { toStreamSource } from "../streamSource.js";
+import { HandlerSource } from "../streamSource.js";
 import { ServerCalls, type CallStream, type ServerCall } from "./serverCall.js";
 import {
   isFault,
@@ -260,15 +260,8 @@ export class CallRunner {
       this.#start(call, input);
       return;
     }
-    try {
-      inBackground(() => {
-        const returned = offered.service.callStream?.(offered.method, controller, input);
-        replies.start(toStreamSource(returned, controller));
-      });
-    } catch (thrown) {
-      controller.setThrown(thrown);
-      replies.end();
-    }
+    const handler = (): unknown => offered.service.callStream?.(offered.method, controller, input);
+    inBackground(() => replies.start(new HandlerSource(handler, controller)));
   }
 
   /** Returns true if the limits require a call to wait. `calls` and `bytes` are added unless it is already counted. */

@@ -75,6 +75,8 @@ function interceptStreams(
 ): NonNullable<RpcService["callStream"]> {
   const ends = new WeakMap<MprpcController, Promise<void>>();
   const stream = chainStreamInterceptors(interceptors, async ({ method, controller, request }) => {
+    // A generator that starts now would wait forever for the abort event.
+    if (controller.isCanceled()) throw controller.abortSignal.reason;
     const messages = await toAsyncIterable(
       service.callStream!(method, controller, request),
       controller,

@@ -1,4 +1,5 @@
 /** A call sends what it was given at the time, and closes its request stream however it ends. */
+import { once } from "node:events";
 import { createReadStream } from "node:fs";
 import { PassThrough, type Readable } from "node:stream";
 import { describe, expect, test } from "vitest";
@@ -8,6 +9,7 @@ import {
   RpcStatus,
   type CallOptions,
   type Interceptor,
+  type MprpcController,
   type RpcChannel,
 } from "../../rpc/index.js";
 import { callServerStream } from "../../rpc/messageStream.js";
@@ -58,6 +60,14 @@ const wrappers = Object.entries<(chunks: Readable) => AsyncIterable<{ Key: Buffe
     for await (const Key of chunks) yield { Key: Key as Buffer };
   },
 });
+
+const forward: Interceptor = (next) => async (call) => {
+  const reply = await next(call);
+  async function* read() {
+    if (reply.kind === "server_stream") yield* reply.messages;
+  }
+  return { kind: "server_stream", messages: read() };
+};
 
 const discarders = Object.entries<Interceptor>({
   throws: (next) => (call) => next(call).then(() => Promise.reject(unavailable())),
@@ -114,6 +124,52 @@ describe.each(channelTypes)("%s", (_type, open) => {
       expect(seen).toEqual(["old", "old"]);
     },
   );
+
+  describe.each(wrappers)("a handler's Readable behind %s", (_wrapper, wrap) => {
+    test.each([process.execPath, "missing"])(
+      "is closed after a cancellation (%#)",
+      async (path) => {
+        const { channel, feed } = await startAllKinds(open);
+        const caller = new AbortController();
+        let file: Readable | undefined;
+        feed.watch = (async (_: unknown, { abortSignal }: MprpcController) => {
+          caller.abort();
+          await once(abortSignal, "abort");
+          return wrap((file = createReadStream(path)));
+        }) as never;
+        const { error } = await collect(
+          callServerStream(channel, watchMethod, {}, { signal: caller.signal }),
+        );
+        expect(error).toMatchObject({ code: "CANCELLED" });
+        await until(() => file?.closed === true, "the file to close");
+      },
+    );
+
+    test("may fail while an interceptor waits", async () => {
+      let file: Readable;
+      const wait: Interceptor = (next) => async (call) => {
+        const reply = await next(call);
+        await until(() => file.closed, "the failure");
+        return reply;
+      };
+      const { channel, feed } = await startAllKinds(open, { interceptors: [wait] });
+      feed.watch = () => wrap((file = createReadStream("missing"))) as never;
+      const { error } = await collect(callServerStream(channel, watchMethod, {}));
+      expect(error).toBeInstanceOf(RpcError);
+    });
+  });
+
+  test("a cancellation closes an idle stream behind an interceptor's generator", async () => {
+    const { channel, feed } = await startAllKinds(open, { interceptors: [forward] });
+    const replies = new PassThrough({ objectMode: true });
+    replies.write({});
+    feed.watch = () => replies;
+    for await (const _ of callServerStream(channel, watchMethod, {})) {
+      expect(replies.destroyed).toBe(false);
+      break;
+    }
+    await until(() => replies.destroyed, "the stream to close");
+  });
 
   test("an interceptor can retry an upload", async () => {
     const { channel } = await startAllKinds(open, { interceptors: [failOnce()] });
@@ -173,6 +229,14 @@ describe.each(channelTypes)("%s", (_type, open) => {
         await Promise.all(calls.map((call) => expect(call).rejects.toThrow(RpcError)));
         await until(() => file.closed && missing.closed, "the files to close");
       }
+    });
+
+    test("a call with invalid options closes its stream", async () => {
+      const source = new PassThrough({ objectMode: true });
+      const call = async () =>
+        upload(open({ mprpc: 1, grpc: 1 }), source, { metadata: { name: "é" } });
+      await expect(call()).rejects.toThrow(TypeError);
+      await until(() => source.destroyed, "the stream to close");
     });
 
     test.each<[string, CallOptions, Interceptor[]]>([

@@ -31,6 +31,7 @@ it("gives the next acceptor the waiting connections, with what they have sent", 
 
 it("resets the waiting connections when it closes", async () => {
   const { port, waiting } = await fillPausedPort();
+  expect(waiting).toHaveLength(maxWaitingConnections);
   await port.close();
   await eventually("all resets", async () => waiting.every(({ destroyed }) => destroyed));
 });
