@@ -10,8 +10,10 @@ import type { BodySplitter } from "./dialect.js";
 
 /** Messages nest up to 100 deep, and a repeated field takes two levels of JSON. */
 const maxDepth = 200;
-/** Every shorter integer is exact as a JavaScript number. */
+/** A JavaScript number preserves the digits of every shorter token. */
 const minUnsafeDigits = 16;
+/** RFC 8259 §6. */
+const numberPattern = /^-?(0|[1-9]\d*)(\.\d+)?(e[+-]?\d+)?$/i;
 
 const scannedBytesPerStep = 64 * KiB;
 
@@ -189,7 +191,7 @@ class JsonScanner {
     let [text, from] = ["", 0];
     for (const [start, end] of longTokens) {
       const token = original.slice(start, end);
-      if (!/^-?[1-9]\d*$/.test(token)) continue;
+      if (!Number.isInteger(Number(token)) || !numberPattern.test(token)) continue;
       text += `${original.slice(from, start)}${markLongInteger(token)}`;
       from = end;
     }

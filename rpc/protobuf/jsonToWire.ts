@@ -299,9 +299,15 @@ function parseFloatingPoint(field: protobuf.Field, json: unknown): number {
 function parseInteger(field: protobuf.Field, json: unknown): number | bigint {
   const number = toNumber(json);
   if (!Number.isInteger(number)) throw invalid(field, "invalid integer", json);
+  // `number` may have been rounded, so move the decimal point in the text.
+  const [mantissa = "", exponent = 0] = String(json).split(/e/i);
+  const [whole = "", fraction = ""] = mantissa.split(".");
+  const digits = whole + fraction;
+  const point = Math.max(0, whole.length + Number(exponent));
+  if (/[1-9]/.test(digits.slice(point))) throw invalid(field, "invalid integer", json);
   // Adding 0 turns -0 into 0.
   if (!field.type.endsWith("64")) return number + 0;
-  return BigInt(typeof json === "string" && /^[+-]?\d+$/.test(json) ? json : number);
+  return BigInt(Number.isSafeInteger(number) ? number : digits.slice(0, point).padEnd(point, "0"));
 }
 
 /** The length of the longest 64-bit integer. Parsing a much longer bigint is slow. */
@@ -318,7 +324,7 @@ function parseMapKey(field: protobuf.Field, keyType: string, key: string): unkno
 }
 
 function isMarked(json: unknown): json is string {
-  return typeof json === "string" && json.startsWith(integerMark) && /^.-?\d{15,}$/.test(json);
+  return typeof json === "string" && json.startsWith(integerMark) && /^.[\d.e+-]{16,}$/i.test(json);
 }
 
 function unmark(json: unknown): unknown {

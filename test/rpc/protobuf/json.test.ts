@@ -111,6 +111,20 @@ test("a long integer is exact in a 64-bit field, and stays a number in a Struct"
     });
 });
 
+test.each([
+  ["9007199254740993.0", { int64: "9007199254740993" }],
+  ["-9.007199254740993e15", { int64: "-9007199254740993" }],
+  ["90071992547409930E-1", { int64: "9007199254740993" }],
+  ["123456789013e7", { int64: "1234567890130000000" }],
+  ["0e999999999999999999", { int64: "0" }],
+  ["9007199254740992.5", "error"],
+  ["1.00000000000000000001", "error"],
+  ["-9223372036854775809.0", "error"],
+])("the 64-bit integer %s is exact or rejected, quoted or not", (number, expected) => {
+  for (const value of [number, `"${number}"`])
+    expect(attempt(() => toJson(type, encode(parseJson(`{"int64":${value}}`))))).toEqual(expected);
+});
+
 test("a large message keeps its groups and extensions", () => {
   const old = createJsonRoot(load("proto2.proto")).lookupType(".two.Old");
   const json = { id: 1, item: [{ text: "a".repeat(bytesPerStep) }, {}], "[two.parent]": { id: 2 } };
