@@ -1,4 +1,4 @@
-import { isPromise } from "node:util/types";
+import { isMap, isPromise, isSet } from "node:util/types";
 import { isUtf8 } from "node:buffer";
 import { invalidArgument } from "./clerkError.js";
 
@@ -59,16 +59,25 @@ export function json<In, Out = In>(schema?: Schema<In, Out>): ValueCodec<In, Out
     schema ? validate(schema, JSON.parse(encoded)) : (JSON.parse(encoded) as Out);
   return {
     encode(value) {
-      // A promise would silently serialize as {}.
-      if (isPromise(value)) throw new TypeError("value is a promise (missing await?)");
       const encoded = JSON.stringify(value) as string | undefined;
       if (encoded === undefined) throw new TypeError("value is not JSON-serializable");
+      // A replacer is slow, and few values need it.
+      if (encoded.includes("{}")) JSON.stringify(value, rejectOpaque);
       // What a reader will get may differ from `value`: a Date, for example, becomes a string.
       if (schema) parse(encoded);
       return encoded;
     },
     decode: (value) => parse(text.decode(value)),
   };
+}
+
+/** Rejects the values that `JSON.stringify` would silently turn into `{}`. */
+function rejectOpaque(key: string, value: unknown): unknown {
+  const name = key === "" ? "value" : `property "${key}"`;
+  if (isPromise(value)) throw new TypeError(`${name} is a promise (missing await?)`);
+  if (isMap(value) || isSet(value))
+    throw new TypeError(`${name} is a Map or a Set: convert it to an object or an array`);
+  return value;
 }
 
 function validate<Out>(schema: Schema<unknown, Out>, input: unknown): Out {

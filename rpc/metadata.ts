@@ -1,6 +1,7 @@
 import { isUint8Array } from "node:util/types";
 import { formatValue } from "../lib/errors.js";
 import { rpcLimits } from "./options.js";
+import { isPlainObject } from "./protobuf/checks.js";
 import { RpcError, RpcStatus } from "./status.js";
 
 /** Text or, for a name that ends in `-bin`, bytes or their base64 encoding. */
@@ -210,10 +211,17 @@ function toField(name: string, value: MetadataValue): [string, string] {
   );
 }
 
+function rejectInit(): never {
+  throw new TypeError("metadata must be a plain object or name-value pairs");
+}
+
 function toFields(init: MetadataInit): MetadataFields {
-  if (typeof init !== "object" || init === null)
-    throw new TypeError(`metadata must be an object or name-value pairs, not ${formatValue(init)}`);
-  if (Symbol.iterator in init) return [...init].flatMap(([name, value]) => toField(name, value));
+  if (typeof init === "object" && init !== null && Symbol.iterator in init)
+    return [...init].flatMap((pair) =>
+      Array.isArray(pair) && pair.length === 2 ? toField(pair[0], pair[1]) : rejectInit(),
+    );
+  // The content of a promise, or of a class with getters, is not in its own properties.
+  if (!isPlainObject(init)) return rejectInit();
   return Object.entries(init).flatMap(([name, values = []]) =>
     [values].flat().flatMap((value) => toField(name, value)),
   );

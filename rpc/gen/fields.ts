@@ -117,7 +117,11 @@ function getMemberVariable({ name }: protobuf.OneOf): string {
 
 function writeField(field: protobuf.Field, int64: Int64): string[] {
   const element = describeValue(field, int64);
-  if (field.required) return [`${writeValue(field, element, getProperty(field))};`];
+  if (field.required)
+    return [
+      `value = $.checkRequired(message, "${field.name}");`,
+      `${writeValue(field, element, "value")};`,
+    ];
 
   const ifSet = `if (${listConditions(field, element, int64).join(" && ")})`;
   const open = `writer.uint32(${getTag(field.id, lengthDelimited)})`;

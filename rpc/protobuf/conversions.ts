@@ -1,7 +1,7 @@
 /** The static methods that convert between well-known types and JavaScript values. rpc/gen/wellKnown.ts declares them. */
 import { isDate } from "node:util/types";
 import { checkMap, describeInput, isPlainObject } from "./checks.js";
-import { checkDepth, type Fields, type MessageClass } from "./message.js";
+import { checkDepth, checkInput, type Fields, type MessageClass } from "./message.js";
 
 /** What a google.protobuf.Value can hold. */
 export type JsonValue =
@@ -16,26 +16,27 @@ const maxDurationSeconds = 315_576_000_000;
 
 /** The first method of each type creates the message. */
 export function createConversions(type: MessageClass, fullName: string): object {
+  const read = (message: Fields): Fields => new type(checkInput(message, type));
   switch (fullName) {
     case "google.protobuf.Timestamp":
       return {
         fromDate: (date: Date) => fromDate(type, date),
-        toDate: (message: Fields) => toDate(new type(message)),
+        toDate: (message: Fields) => toDate(read(message)),
       };
     case "google.protobuf.Duration":
       return {
         fromMillis: (ms: number) => fromMillis(type, ms),
-        toMillis: (message: Fields) => toMillis(new type(message)),
+        toMillis: (message: Fields) => toMillis(read(message)),
       };
     case "google.protobuf.Struct":
       return {
         fromJson: (json: unknown) => new type(toStruct(checkMap(json), 0)),
-        toJson: (message: Fields) => fromStruct(new type(message)),
+        toJson: (message: Fields) => fromStruct(read(message)),
       };
     case "google.protobuf.Value":
       return {
         fromJson: (json: unknown) => new type(toValue(json, 0)),
-        toJson: (message: Fields) => fromValue(new type(message)),
+        toJson: (message: Fields) => fromValue(read(message)),
       };
     default:
       return {};

@@ -55,9 +55,11 @@ export function checkGroupEnded(endTag: number): void {
   if (endTag !== -1) throw new RangeError("missing end group");
 }
 
-/** @internal */
-export function checkRequired(message: Fields, name: string): void {
-  if (!Object.hasOwn(message, name)) throw new RangeError(`missing required '${name}'`);
+/** Returns the value of a required field. @internal */
+export function checkRequired(message: Fields, name: string): unknown {
+  const value = message[name] ?? null;
+  if (value !== null && isSet(message, name, value)) return value;
+  throw new RangeError(`missing required '${name}'`);
 }
 
 const wrapped = "Double Float Int64 UInt64 Int32 UInt32 Bool String Bytes List".split(" ");

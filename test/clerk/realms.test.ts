@@ -21,3 +21,11 @@ test("a Uint8Array from another realm is a key, not a range", () => {
 test("a promise from another realm is not stored as an empty object", () => {
   expect(() => json().encode(runInNewContext("Promise.resolve(1)"))).toThrow("missing await?");
 });
+
+test.each(["new Map([[1, 2]])", "new Set([1])", "Promise.resolve(1)"])(
+  "a nested %s is not stored as an empty object",
+  (code) => {
+    const tags: unknown = runInNewContext(code);
+    expect(() => json().encode([{ empty: {}, tags }])).toThrow('property "tags" is a');
+  },
+);

@@ -57,3 +57,18 @@ test("received headers are reduced to what can be sent again", () => {
     ["grpc-previous-rpc-attempts", "1"],
   ]);
 });
+
+test("metadata that is neither a plain object nor pairs is rejected", () => {
+  class Credentials {
+    get authorization(): string {
+      return "token";
+    }
+  }
+  for (const init of [
+    Promise.resolve({ a: "b" }),
+    new Credentials(),
+    ["ab", "cd"],
+    [["a", "b", "c"]],
+  ])
+    expect(() => new Metadata(init as never)).toThrow("name-value pairs");
+});

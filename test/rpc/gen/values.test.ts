@@ -126,6 +126,7 @@ protos.write({
     enum Open { NONE = 0; }
     enum Closed { option features.enum_type = CLOSED; ZERO = 0; ONE = 1; }
     message Inner { int32 a = 1 [default = 7]; }
+    message Needs { int32 id = 1 [features.field_presence = LEGACY_REQUIRED]; }
     message Keys { map<int32, bool> entries = 1; }
     ${Object.entries(listAccepted("number")).map(declareHolder).join("\n")}`,
 });
@@ -226,6 +227,19 @@ describe.each(["number", "bigint"])("with --int64 %s", (mode) => {
       expect(() => type.fromDate(date)).toThrow("Date");
     for (const fields of [{ nanos: -1 }, { nanos: 1e9 }, { seconds: toInt64(1e12) }])
       expect(() => type.toDate(fields)).toThrow("out of range");
+  });
+
+  test("a missing required field is named, and not replaced by its default", () => {
+    const type = getType("Needs");
+    for (const message of [{}, { id: null }, type.create({})])
+      expect(() => type.encode(message)).toThrow("missing required 'id'");
+    expect(send(type, withGetters({ id: 0 }))).toEqual({ id: 0 });
+  });
+
+  test("an unset field is not converted to a default", () => {
+    expect(() => getType("Timestamp").toDate(null)).toThrow("null is not a message");
+    expect(() => getType("Duration").toMillis(null)).toThrow("null is not a message");
+    expect(() => getType("Struct").toJson(null)).toThrow("null is not a message");
   });
 
   test("a Duration converts to and from milliseconds", () => {
