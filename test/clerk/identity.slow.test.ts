@@ -127,6 +127,9 @@ describe.each([{}, { login }])("a Clerk with the settings %j", (settings) => {
     stray.list = { cluster_id: unrelated };
     stray.methods.length = 0;
     await clerk.put("x", "1");
+    // The Clerk prefers the leader, so only its failure puts the other connection to use.
+    await member.close();
+    await getFailure(clerk.get("x", short));
     expect(stray.getPrivateMethods()).toEqual([]);
   });
 });
@@ -237,7 +240,7 @@ describe("a removed node", () => {
     const clerk = connect(ports, { tls: join(all, "client"), login });
     await clerk.put("x", "1");
     liar.list = { ...liar.list, leader: null };
-    await serve(
+    const member = await serve(
       ports[1],
       { ...list, reported_by: 1, revoked_certificates: [revoked] },
       join(all, kept),
@@ -245,6 +248,8 @@ describe("a removed node", () => {
     await eventually("the member", async () => (await clerk.members.list()).reportedBy === 1);
     liar.methods.length = 0;
     await clerk.put("x", "2");
+    await member.close();
+    await getFailure(clerk.get("x", short));
     expect(liar.methods).toEqual([]);
   });
 
