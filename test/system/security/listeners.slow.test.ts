@@ -12,6 +12,7 @@ import {
   unauthenticatedLimits,
   type SharedLimits,
 } from "../../../rpc/server/admission.js";
+import { TcpPort } from "../../../rpc/tcpPort.js";
 import { flag, frame, noContent, preface, type } from "../../rpc/http2/support.js";
 import { eventually } from "../../support/eventually.js";
 import { InProcessCluster } from "../../support/inProcessCluster.js";
@@ -143,10 +144,10 @@ let cluster: InProcessCluster;
 let limits: SharedLimits;
 
 beforeAll(async () => {
-  const run = vi.spyOn(RpcProvider.prototype, "run");
+  const serve = vi.spyOn(TcpPort.prototype, "serve");
   cluster = await InProcessCluster.start(1, { adminPort: -1 }, { etcd: true });
-  limits = (run.mock.contexts.at(-1) as RpcProvider).shared.limits;
-  run.mockRestore();
+  limits = serve.mock.calls.flat().findLast((each) => each instanceof RpcProvider)!.shared.limits;
+  serve.mockRestore();
   const channel = cluster.connect(0);
   for (const user of ["viewer", "root"]) {
     const admin = user === "root";
