@@ -92,6 +92,12 @@ it.each(["first", "second"])(
     await load.more(10);
     if (which === "second") await replace(first!, load);
     await load.stop();
+    // Step 1 of the guide. The last puts may so far be only on the two nodes that are about to lose their data.
+    await eventually("the remaining node to have all puts", async () => {
+      const keys =
+        which === "first" ? (await second!.pairs()).size : (await cluster.status(first!.id))?.keys;
+      return keys === load.count;
+    });
     const { id } = which === "first" ? first! : second!;
     await cppNodes[id]!.kill();
     await last.kill();

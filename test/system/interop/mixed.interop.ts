@@ -75,6 +75,8 @@ describe("one C++ node and two JS nodes", () => {
       await cluster.restart(follower, signal);
       await load.more(50);
     }
+    // A slow put may have ended the C++ leader, and the pause would then leave no quorum.
+    await ensureCppLeader(cluster, load);
     cluster.pause(follower);
     await load.more(20);
     cluster.resume(follower);
@@ -106,6 +108,7 @@ describe("two C++ nodes and one JS node", () => {
         await cluster.restart(2, signal);
         await load.more(50);
       }
+      await ensureCppLeader(cluster, load);
       cluster.pause(2);
       await load.more(20);
       cluster.resume(2);
