@@ -1,4 +1,5 @@
 // Usage: PORT=3000 OPTIONS='{ "dataDir": "data" }' server.mjs
+import cluster from "node:cluster";
 import { createServer } from "node:http";
 import { startNode } from "mprpc-raft";
 
@@ -23,7 +24,13 @@ const server = createServer((request, response) => {
 }).listen(Number(process.env.PORT), "127.0.0.1");
 
 function stop() {
-  server.close(() => void node.close().then(() => process.exit()));
+  server.close(() => void node.close().then(exit));
+}
+
+/** A cluster's primary may still be handing over a connection, which would hang if the worker exited first. */
+function exit() {
+  if (cluster.isWorker) cluster.worker.disconnect().once("disconnect", () => process.exit());
+  else process.exit();
 }
 
 process.once("SIGINT", stop);
