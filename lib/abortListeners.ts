@@ -40,9 +40,34 @@ export function stopListeningToAbort(signal: AbortSignal, listener: AbortListene
   listenersBySignal.get(signal)?.delete(signal, listener);
 }
 
-/** Keeps each controller alive while its signal is reachable. */
-const controllers = new WeakMap<AbortSignal, AbortController>();
-const cleanupRegistry = new FinalizationRegistry<() => void>((stopListening) => stopListening());
+/** A combined signal keeps its controller and its sources alive. */
+const combinations = new WeakMap<AbortSignal, [AbortController, readonly AbortSignal[]]>();
+
+/**
+ * Forwards an abort without keeping either side alive. The registry holds it strongly, and a source often leads to the
+ * combined signal, through a listener or the stack trace of its reason.
+ */
+class AbortForwarder implements AbortListener {
+  readonly #source: WeakRef<AbortSignal>;
+  readonly #target: WeakRef<AbortController>;
+
+  constructor(source: AbortSignal, target: AbortController) {
+    this.#source = new WeakRef(source);
+    this.#target = new WeakRef(target);
+    listenToAbort(source, this);
+  }
+
+  onAbort(): void {
+    this.#target.deref()?.abort(this.#source.deref()!.reason);
+  }
+
+  stop(): void {
+    const source = this.#source.deref();
+    if (source !== undefined) stopListeningToAbort(source, this);
+  }
+}
+
+const cleanupRegistry = new FinalizationRegistry<AbortForwarder>((forwarder) => forwarder.stop());
 
 /**
  * Equivalent to `AbortSignal.any`, which in Node.js 20 retains memory for each result until all `sources` are
@@ -56,12 +81,8 @@ export function anyAborted(...sources: readonly AbortSignal[]): AbortSignal {
     controller.abort(source.reason);
     return signal;
   }
-  controllers.set(signal, controller);
-  const held = new WeakRef(controller);
-  for (const each of sources) {
-    const listener = { onAbort: () => held.deref()?.abort(each.reason) };
-    listenToAbort(each, listener);
-    cleanupRegistry.register(signal, () => stopListeningToAbort(each, listener));
-  }
+  combinations.set(signal, [controller, sources]);
+  for (const each of sources)
+    cleanupRegistry.register(signal, new AbortForwarder(each, controller));
   return signal;
 }
