@@ -46,7 +46,7 @@ const real = {
 
 /**
  * Replaces Node.js timers and sockets during a run, so that the real RPC layer runs in virtual time. Each timer,
- * immediate and socket is owned by the simulated process that ran most recently when it was created.
+ * immediate, tick and socket is owned by the simulated process that ran most recently when it was created.
  */
 export class VirtualNode {
   readonly #clock: VirtualClock;
@@ -148,7 +148,12 @@ export class VirtualNode {
 
   readonly #nextTick = (task: (...args: unknown[]) => void, ...args: unknown[]): void => {
     this.#hasTicked = true;
-    real.nextTick(task, ...args);
+    const owner = this.#running;
+    real.nextTick(() => {
+      // Another process may have run since, in the same event.
+      this.#running = owner;
+      task(...args);
+    });
   };
 
   get #process(): SimProcess {
