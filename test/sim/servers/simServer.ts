@@ -332,6 +332,11 @@ export class SimServer implements ProcessHost {
     }
   }
 
+  /** Whether this node believes that some member is low on memory or disk space. */
+  get isQuotaLowered(): boolean {
+    return (this.#process?.kvServer?.storageQuota.limitingNode ?? null) !== null;
+  }
+
   /** Number of leases, including per-key TTL leases. */
   get leases(): number {
     const { sharedCount = 0, privateCount = 0 } = this.#machine?.leases ?? {};

@@ -23,6 +23,10 @@ export async function checkSteadyLoad(
   const maxLagMs = maxSteadyMs + (maxLargestRequests * rpcDefaults.maxRequestBytes) / slowestLink;
   // Wait for segments that are still delayed by an earlier fault.
   await cluster.runForAsync(maxDelayMs);
+  // A member's last report of a low disk stays in effect for a few seconds.
+  await cluster.runUntilOrFail("the storage quota did not recover", maxRecoveryMs, () =>
+    nodes.every(({ isQuotaLowered }) => !isQuotaLowered),
+  );
   const isQuiet = (): boolean => clients.every((client) => !client.isWaiting);
   await cluster.runUntilOrFail("the nodes did not agree on a leader", maxRecoveryMs, () => {
     const term = cluster.leader?.core!.term;
