@@ -18,6 +18,13 @@ const loader = `
 `;
 
 /**
+ * Half of the default of Node.js 20. The data is outside the heap, which is therefore small, and V8 starts a major
+ * collection after as little as 8 MB of new buffers. More frequent minor collections free most buffers before that.
+ * A server sets a V8 flag instead, which would also affect the application.
+ */
+const maxYoungGenerationSizeMb = 24;
+
+/**
  * Starts a thread that runs worker/main.ts. The build turns that module and its dependencies into strings, because
  * bundlers have no common way to carry a second script. `node tools/build.mjs worker` updates it, also for the tests.
  */
@@ -31,5 +38,6 @@ export function spawnWorker(data: object, transferList: MessagePort[]): Worker {
     transferList,
     execArgv: ["--no-warnings"],
     env,
+    resourceLimits: { maxYoungGenerationSizeMb },
   });
 }
