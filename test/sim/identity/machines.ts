@@ -474,11 +474,13 @@ export class Machines implements NodeKind<Machine> {
 
   // --- Checks
 
-  /** Without `--new-cluster`, no node bootstraps while a node in its config file has a cluster. */
+  /** Without `--new-cluster`, no node bootstraps while a peer in its config file has a cluster. */
   #checkBootstrap({ setup, id }: Machine, startedAt: number): void {
     this.#context.count("bootstrap");
-    const member = setup!.listed.find((at) => this.#machines[at]!.memberSince < startedAt);
-    const isAllowed = member === undefined || member === id || setup!.newNode === "newCluster";
+    // The only entry of a config file is the node itself, even if the file was copied from another machine.
+    const peers = setup!.listed.length === 1 ? [] : setup!.listed.filter((at) => at !== id);
+    const member = peers.find((at) => this.#machines[at]!.memberSince < startedAt);
+    const isAllowed = member === undefined || setup!.newNode === "newCluster";
     check(isAllowed, `machine ${id} bootstrapped although machine ${member} has a cluster`);
   }
 
