@@ -559,10 +559,10 @@ export class Machines implements NodeKind<Machine> {
   #isLost(history: History, member: Member): boolean {
     const { setup, directory, wasRejected } = this.#getMachine(member);
     if (setup?.id !== member.id || wasRejected) return true;
-    const knowsMember = setup.listed.some(
-      (at) => this.#machines[at]!.directory?.history === history,
-    );
-    if (directory?.history === undefined) return setup.isEmbedded === true && !knowsMember;
+    const listed = setup.listed.flatMap((at) => this.#machines[at]!.directory?.history ?? []);
+    // An empty node trusts the cluster in its config file more than one that dials it.
+    const looksElsewhere = setup.isEmbedded === true || listed.length > 0;
+    if (directory?.history === undefined) return looksElsewhere && !listed.includes(history);
     return directory.history !== history || directory.key.publicKey !== member.publicKey;
   }
 
