@@ -29,12 +29,16 @@ import {
  * to `maxThrottleMs`, so that replies carry more events. Smaller broadcasts are not throttled, to keep lock handoffs fast.
  */
 const minThrottledReplies = 32;
-/** A connection that watches more than `maxRanges` ranges moves to a later lane, which favors throughput over latency. */
-const laneLimits = [
-  { maxRanges: minThrottledReplies - 1, throttleFactor: 4, maxThrottleMs: 20 },
-  { maxRanges: 1024, throttleFactor: 16, maxThrottleMs: 50 },
-  { maxRanges: Infinity, throttleFactor: 16, maxThrottleMs: 50 },
-];
+/** A connection that watches more than `maxRanges` ranges moves to the next kind of lane. */
+const laneLimits = {
+  small: { maxRanges: minThrottledReplies - 1, throttleFactor: 4, maxThrottleMs: 20 },
+  medium: { maxRanges: 1024, throttleFactor: 4, maxThrottleMs: 20 },
+  private: { maxRanges: Infinity, throttleFactor: 64, maxThrottleMs: 50 },
+};
+/** Each lane reads every change. If more connections need a private lane, they share these. */
+const privateLaneCount = 32;
+/** How long a connection keeps its private lane after it last received `minThrottledReplies` in one broadcast. */
+const keepPrivateMs = 60_000;
 /** Maximum number of lagging watchers that share a scan. */
 const maxCatchUpWatchers = 1024;
 /** What a watched range costs in addition to its bounds. */
@@ -74,11 +78,11 @@ export interface WatchHubConfig {
 type Authorize = (request: WatchRequest, controller: MprpcController) => RequestError | null;
 
 /**
- * Serves the connections that watch a similar number of ranges. Lanes advance independently, so that a client with many
- * watches does not delay clients with few. A lane for each connection would read every change once per connection.
+ * Serves a set of connections. Lanes advance and are throttled independently. Connections share the small or the medium
+ * lane, by their number of ranges. One that is too large for these, or would get its lane throttled, moves to a private lane.
  */
 class Lane {
-  readonly limits: (typeof laneLimits)[number];
+  readonly limits: (typeof laneLimits)[keyof typeof laneLimits];
   /** Broadcasts new changes. It indexes all of the lane's watchers, including those that lag. */
   readonly scan = new Scan(toEndPosition(0));
   /** The revision of the last complete broadcast. */
@@ -95,6 +99,19 @@ class Lane {
   constructor(limits: Lane["limits"]) {
     this.limits = limits;
   }
+
+  /** Prepares the lane for watchers that have the events up to `revision`. A lane without watchers does not advance. */
+  startIfEmpty(revision: number): void {
+    if (!this.scan.isEmpty) return;
+    this.target = this.delivered = revision;
+    this.scan.skipTo(toEndPosition(revision));
+  }
+
+  /** Delays the next broadcast in proportion to the duration of the last. */
+  throttle(startMs: number, endMs: number): void {
+    const { throttleFactor, maxThrottleMs } = this.limits;
+    this.throttledUntilMs = endMs + Math.min(maxThrottleMs, (endMs - startMs) * throttleFactor);
+  }
 }
 
 /** The watches of one connection that have started. They share a lane, because a progress request covers them all. */
@@ -102,6 +119,8 @@ interface Connection {
   readonly watchers: Set<Watcher>;
   rangeCount: number;
   lane: Lane;
+  /** When it last received `minThrottledReplies` in one broadcast. */
+  busyAtMs: number;
 }
 
 /**
@@ -131,7 +150,14 @@ export class WatchHub implements WatcherOwner {
     { readonly due: number; readonly report: (revision: number) => void }
   >();
 
-  readonly #lanes = laneLimits.map((limits) => new Lane(limits));
+  readonly #smallLane = new Lane(laneLimits.small);
+  readonly #mediumLane = new Lane(laneLimits.medium);
+  readonly #privateLanes = Array.from(
+    { length: privateLaneCount },
+    () => new Lane(laneLimits.private),
+  );
+  readonly #lanes = [this.#smallLane, this.#mediumLane, ...this.#privateLanes];
+  #lanesShared = 0;
   /** By `Watcher.connectionKey`. */
   readonly #connections = new Map<object, Connection>();
   readonly #pin = new HistoryPin();
@@ -389,22 +415,20 @@ export class WatchHub implements WatcherOwner {
     if (this.#watchers.has(watcher) && !this.#join(watcher)) this.#fallBehind(watcher);
   }
 
-  /** Indexes a new watcher. A connection never moves back, so that the lanes' limits bound the work of moving it. */
+  /** Indexes a new watcher. The medium lane's limit bounds the work of moving a connection. */
   #addToLane(watcher: Watcher): void {
     const { revision } = this.#data;
     const connection = this.#connections.get(watcher.connectionKey) ?? {
       watchers: new Set(),
       rangeCount: 0,
-      lane: this.#lanes[0]!,
+      lane: this.#smallLane,
+      busyAtMs: -Infinity,
     };
     this.#connections.set(watcher.connectionKey, connection);
     connection.rangeCount += watcher.request.ranges.length;
-    const needed = Math.max(connection.rangeCount, connection.lane.limits.maxRanges);
-    const lane = this.#lanes.find(({ limits }) => needed <= limits.maxRanges)!;
-    if (lane.scan.isEmpty) {
-      lane.target = lane.delivered = revision;
-      lane.scan.skipTo(toEndPosition(revision));
-    }
+    const fits = ({ limits }: Lane): boolean => connection.rangeCount <= limits.maxRanges;
+    const lane = [connection.lane, this.#mediumLane].find(fits) ?? this.#pickPrivateLane();
+    lane.startIfEmpty(revision);
     lane.scan.add(watcher);
     if (lane.target < revision) this.#scheduleLane(lane);
     // The move may end all other watchers, which would remove the connection.
@@ -412,9 +436,15 @@ export class WatchHub implements WatcherOwner {
     if (lane !== connection.lane) this.#moveToLane(connection, lane);
   }
 
+  #pickPrivateLane(): Lane {
+    const free = this.#privateLanes.find(({ scan }) => scan.isEmpty);
+    return free ?? this.#privateLanes[this.#lanesShared++ % privateLaneCount]!;
+  }
+
   #moveToLane(connection: Connection, lane: Lane): void {
     const { scan, delivered, target, catchUpQueues } = connection.lane;
     connection.lane = lane;
+    lane.startIfEmpty(delivered);
     lane.target = Math.max(lane.target, target);
     for (const watcher of connection.watchers) {
       scan.remove(watcher);
@@ -425,6 +455,7 @@ export class WatchHub implements WatcherOwner {
       if (watcher.position.revision < delivered) watcher.position = toEndPosition(delivered);
       if (!this.#join(watcher)) this.#fallBehind(watcher);
     }
+    this.#scheduleLane(lane);
   }
 
   /** Hands a watcher to the broadcast. Returns false if it has missed events. */
@@ -457,10 +488,10 @@ export class WatchHub implements WatcherOwner {
 
   // --- broadcasting
 
-  /** The first lane runs even without watchers, because it also starts and reauthorizes the watches of all lanes. */
+  /** The small lane runs even without watchers, because it also starts and reauthorizes the watches of all lanes. */
   #scheduleBroadcast(): void {
     for (const lane of this.#lanes)
-      if (lane === this.#lanes[0] || !lane.scan.isEmpty) this.#scheduleLane(lane);
+      if (lane === this.#smallLane || !lane.scan.isEmpty) this.#scheduleLane(lane);
   }
 
   #scheduleLane(lane: Lane): void {
@@ -481,8 +512,8 @@ export class WatchHub implements WatcherOwner {
 
   *#broadcastChanges(lane: Lane): Job {
     lane.isBroadcastDue = false;
-    const isFirst = lane === this.#lanes[0];
-    if (isFirst && this.#recheck !== null) {
+    const isSmall = lane === this.#smallLane;
+    if (isSmall && this.#recheck !== null) {
       const { access, authorize } = this.#recheck;
       yield* this.#forEach(this.watchers, (watcher) => {
         const rejection = authorize(watcher.request, watcher.controller);
@@ -495,7 +526,7 @@ export class WatchHub implements WatcherOwner {
     if (!this.#isAuthorized) return;
     lane.target = this.#data.revision;
     yield* this.#deliver(lane);
-    if (isFirst && this.#waiting.size > 0)
+    if (isSmall && this.#waiting.size > 0)
       yield* this.#forEach([...this.#waiting.keys()], (watcher) => this.#begin(watcher));
     const requests = [...this.#progressRequests];
     for (const [watches, { due, report }] of requests) {
@@ -513,7 +544,7 @@ export class WatchHub implements WatcherOwner {
     const { environment, state } = this.#config;
     const { scan } = lane;
     const startMs = environment.now();
-    let replyCount = 0;
+    const replyCounts = new Map<object, number>();
     while (scan.position.revision < lane.target) {
       if (!this.#isLoaded) return;
       if (scan.isEmpty || !this.#canRead(scan)) {
@@ -524,17 +555,35 @@ export class WatchHub implements WatcherOwner {
         break;
       }
       yield* scan.advance(state.machine, toEndPosition(lane.target), (watcher, isTaken) => {
-        replyCount++;
+        replyCounts.set(watcher.connectionKey, (replyCounts.get(watcher.connectionKey) ?? 0) + 1);
         if (!isTaken) this.#fallBehind(watcher);
       });
       if (scan.position.revision < lane.target) yield;
     }
     lane.delivered = scan.position.revision;
     this.#movePin();
-    if (replyCount < minThrottledReplies) return;
-    const { throttleFactor, maxThrottleMs } = lane.limits;
-    const endMs = environment.now();
-    lane.throttledUntilMs = endMs + Math.min(maxThrottleMs, (endMs - startMs) * throttleFactor);
+    yield* this.#throttle(lane, replyCounts, startMs, environment.now());
+  }
+
+  /**
+   * Throttles a lane after a large broadcast. Connections that received many of its replies leave the medium lane instead.
+   * @param replyCounts by `Watcher.connectionKey`.
+   */
+  *#throttle(lane: Lane, replyCounts: Map<object, number>, startMs: number, endMs: number): Job {
+    let remaining = 0;
+    for (const [key, count] of replyCounts) {
+      const connection = count >= minThrottledReplies ? this.#connections.get(key) : undefined;
+      if (connection !== undefined) connection.busyAtMs = endMs;
+      if (connection?.lane !== this.#mediumLane) {
+        remaining += count;
+        continue;
+      }
+      const next = this.#pickPrivateLane();
+      next.throttle(startMs, endMs);
+      this.#moveToLane(connection, next);
+      yield;
+    }
+    if (remaining >= minThrottledReplies) lane.throttle(startMs, endMs);
   }
 
   // --- catching up
@@ -625,6 +674,14 @@ export class WatchHub implements WatcherOwner {
       // The user's rate limit may allow more events now.
       this.ready(watcher);
     });
+    for (const connection of this.#connections.values()) {
+      const { lane, rangeCount, busyAtMs } = connection;
+      const needsPrivate =
+        rangeCount > laneLimits.medium.maxRanges || nowMs - busyAtMs < keepPrivateMs;
+      if (needsPrivate || lane.limits !== laneLimits.private) continue;
+      this.#moveToLane(connection, this.#mediumLane);
+      yield;
+    }
     const floor = this.#pin.getFloor(this.#data);
     this.#oldestBehind = Infinity;
     for (const { position, stalledMs } of this.#behind)

@@ -107,6 +107,17 @@ class Follower {
     this.#node.watch(other, { ranges: Array.from({ length }, () => keyRange("unused")) });
     other.cancel();
   }
+
+  /** Watches all keys many times over the same connection, so that the next write moves it to a private lane. */
+  watchBusily(during: () => void): void {
+    const others = Array.from({ length: 32 }, () => new WatchClient());
+    for (const other of others) {
+      other.controller.origin = this.#client.controller.origin;
+      this.#node.watch(other, { ranges: ranges[0]! });
+    }
+    during();
+    for (const other of others) other.cancel();
+  }
 }
 
 interface LoggedChange {
@@ -160,6 +171,12 @@ function randomRun(
   for (let step = 0; step < 200; step++) {
     const follower = prng.pick(followers);
     if (prng.chance(0.1)) follower.watchMore();
+    if (prng.chance(0.03))
+      follower.watchBusily(() => {
+        node.run();
+        write();
+        node.run(prng.pick([0, 0, 0, 61_000]));
+      });
     const chance = prng.float();
     if (chance < 0.6) write();
     else if (chance < 0.75) follower.open = prng.chance(0.5);

@@ -499,6 +499,84 @@ test.each([
   expect(sumEvents(many)).toBe(5_000 * sumEvents(few));
 });
 
+/** Opens `count` watches over one connection, of which only the returned one watches `key`. */
+function watchSparsely(node: WatchedNode, count: number, key: string): WatchClient {
+  const origin = { protocolVersion: 2, peer: "" } as const;
+  const clients = Array.from({ length: count }, (_, i) => {
+    const client = new WatchClient();
+    client.controller.origin = origin;
+    node.watch(client, { ranges: [keyRange(i === 0 ? key : `unused${i}`)] });
+    return client;
+  });
+  return clients[0]!;
+}
+
+const watchCounts = [1, 31, 32, 1_024, 1_025];
+
+test.each(watchCounts.flatMap((quiet) => [100, 1_024, 5_000].map((busy) => ({ quiet, busy }))))(
+  "batching for $busy watches does not hold back a client with $quiet",
+  ({ quiet, busy }) => {
+    const node = new WatchedNode();
+    const many = watchOverOneConnection(node, busy);
+    const other = watchSparsely(node, quiet, "x");
+    node.run();
+    for (let count = 1; count <= 3; count++) {
+      node.write({ a: `${count}`, x: `${count}` });
+      node.run();
+      expect([sumEvents(many), other.events.length]).toEqual([busy, count]);
+    }
+    node.run(1_000);
+    expect(sumEvents(many)).toBe(3 * busy);
+  },
+);
+
+test("a client is held back only for its own batches", () => {
+  const node = new WatchedNode();
+  const many = watchOverOneConnection(node, 1_000);
+  const origin = { protocolVersion: 2, peer: "" } as const;
+  const others = Array.from({ length: 40 }, () => {
+    const client = new WatchClient();
+    client.controller.origin = origin;
+    node.watch(client, { ranges: [keyRange("x")] });
+    return client;
+  });
+  node.run();
+  node.write({ x: "0" });
+  node.run(1_000);
+  for (const value of ["1", "2"]) {
+    node.write({ a: value, x: value });
+    node.run();
+  }
+  expect([sumEvents(many), sumEvents(others)]).toEqual([1_000, 3 * 40]);
+});
+
+test("clients that were busy long ago are no longer held back with a busy one", () => {
+  const node = new WatchedNode();
+  const origins = Array.from({ length: 100 }, () => ({ protocolVersion: 2, peer: "" }) as const);
+  const others = origins.map((origin, i) => {
+    const ranges = [...Array.from({ length: 40 }, () => keyRange("x")), keyRange(`y${i}`)];
+    return ranges.map((range) => {
+      const client = new WatchClient();
+      client.controller.origin = origin;
+      node.watch(client, { ranges: [range] });
+      return client;
+    });
+  });
+  node.run();
+  node.write({ x: "1" });
+  node.run(120_000);
+  expect(sumEvents(others.flat())).toBe(100 * 40);
+
+  const many = watchOverOneConnection(node, 1_000);
+  node.run();
+  for (const [i, clients] of others.entries()) {
+    node.write({ a: `${i}`, [`y${i}`]: "1" });
+    node.run();
+    expect(clients.at(-1)!.events).toHaveLength(1);
+  }
+  expect(sumEvents(many)).toBe(1_000);
+});
+
 test("an idle watch survives a compaction and its client's opening many more", () => {
   const node = new WatchedNode();
   const idle = watching(node, { ranges: [keyRange("a")] });
