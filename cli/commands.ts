@@ -24,7 +24,6 @@ export const commands: Readonly<Record<string, readonly [load: LoadModule, summa
   backup: [() => import("./backup.js"), "back up a running cluster"],
   restore: [() => import("./restore.js"), "create a new cluster from a backup"],
   data: [() => import("./data.js"), "inspect and repair the data of stopped nodes"],
-  import: [() => import("./import.js"), "copy an etcd cluster to a backup"],
   migrate: [() => import("./migrate.js"), "migrate and verify the data of a C++ cluster"],
   gen: [() => import("./gen.js"), "generate messages, services and stubs from .proto files"],
   call: [() => import("./call.js"), "list, describe and call the services of any mprpc server"],

@@ -17,7 +17,7 @@ import { chooseCompatibility } from "../kvserver/cpp/compatibility.js";
 const description = `Creates a new cluster from a backup, by writing the data directory of node 0.
 The backup may come from "npx mprpc-raft backup", or from "etcdctl snapshot
 save" against one of these nodes. For etcd's own data, see "npx mprpc-raft
-import".
+docs etcd migrating-from-etcd".
 
 Run it once, on the machine of node 0. The other nodes start empty and copy the
 data from node 0.

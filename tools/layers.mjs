@@ -114,7 +114,7 @@ const offers = {
     "stateChecks",
   ],
   "cluster/status": ["loadMeter", "maintenanceService"],
-  "kvserver/backup": ["etcdImport/compare", "etcdImport/copy", "etcdImport/etcdClient", "kvFormat"],
+  "kvserver/backup": ["kvFormat"],
   "kvserver/cpp": ["compatibility"],
   "kvserver/state": [
     "cpp/boostOp",

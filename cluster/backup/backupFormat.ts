@@ -81,7 +81,7 @@ export function decodeBackupHeader(bytes: Uint8Array, file: string): BackupHeade
   if (Buffer.compare(bytes.subarray(0, MAGIC.length), MAGIC) !== 0) {
     if (bytes.length === backupHeaderBytes && getU32(bytes, 16) === ETCD_MAGIC) {
       const advice =
-        'restore it with "etcdutl snapshot restore", start that etcd, and copy its data with "npx mprpc-raft import --from-etcd"';
+        'restore it with "etcdutl snapshot restore", start that etcd, and copy its keys with "etcdctl make-mirror" (see "npx mprpc-raft docs etcd migrating-from-etcd")';
       throw new BackupError("this is a snapshot of etcd, not a backup file", file, 0, advice);
     }
     throw new BackupError(

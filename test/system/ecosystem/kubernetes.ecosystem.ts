@@ -2,12 +2,9 @@ import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { beforeAll, describe, expect, onTestFailed, onTestFinished, test } from "vitest";
-import { RealEtcd } from "../../kvserver/api/etcd/realEtcd.js";
-import { waitForVoters } from "../../support/clusterCalls.js";
+import { beforeAll, describe, expect, onTestFailed, test } from "vitest";
 import { eventually } from "../../support/eventually.js";
 import { freePorts } from "../../support/freePorts.js";
-import { mprpcScript } from "../../support/processCluster.js";
 import { execute, Subprocess } from "../../support/subprocess.js";
 import { shareTempDir } from "../../support/tempDir.js";
 import { createCluster, curlFlags, hasProgram, killLeader, startCluster } from "./support.js";
@@ -17,11 +14,9 @@ const isInstalled = [
   hasProgram("kubeadm version --output short", "kubernetes-node from conda-forge"),
   hasProgram("curl --version", "the Debian package curl"),
 ].every(Boolean);
-const hasEtcd = hasProgram("etcd --version", "the Debian package etcd-server");
 
 interface KubeObject {
   readonly metadata: { readonly name: string; readonly resourceVersion: string };
-  readonly items: readonly KubeObject[];
 }
 
 const directory = shareTempDir();
@@ -30,7 +25,6 @@ const pki = (name: string): string => path.join(directory, "pki", name);
 /** Kubernetes rejects a loopback address here. Nothing connects to it. */
 const advertiseAddress = "192.0.2.1";
 const configMaps = "/api/v1/namespaces/default/configmaps";
-const events = "/api/v1/namespaces/default/events";
 
 const client = {
   caFile: pki("etcd/ca.crt"),
@@ -43,7 +37,6 @@ const tlsSettings = [
   `etcdTrustedCaFile=${client.caFile}`,
 ];
 
-const mprpc = (...args: string[]) => execute(process.execPath, [mprpcScript, ...args]);
 const toUrls = (addresses: readonly string[]) => addresses.map((address) => `https://${address}`);
 
 /** Runs a phase of `kubeadm init`, and returns its output even if it fails. */
@@ -87,7 +80,7 @@ async function runPreflight(addresses: readonly string[]): Promise<string[]> {
   return output.match(/\[(ERROR|WARNING) ExternalEtcd.*/g) ?? [];
 }
 
-async function startApiServer(addresses: readonly string[], extra: Record<string, string> = {}) {
+async function startApiServer(addresses: readonly string[]) {
   const [port] = await freePorts(1);
   const tokens = path.join(directory, "tokens.csv");
   writeFileSync(tokens, "token,admin,admin,system:masters\n");
@@ -107,7 +100,6 @@ async function startApiServer(addresses: readonly string[], extra: Record<string
     "service-account-key-file": pki("sa.pub"),
     "service-account-signing-key-file": pki("sa.key"),
     "service-cluster-ip-range": "10.96.0.0/12",
-    ...extra,
   };
   const args = Object.entries(flags).map(([name, value]) => `--${name}=${value}`);
   const server = new Subprocess(args, {}, "kube-apiserver");
@@ -133,8 +125,6 @@ async function startApiServer(addresses: readonly string[], extra: Record<string
   return {
     server,
     waitUntilReady,
-    get,
-    send,
     create: (name: string) => send("POST", configMaps, { metadata: { name } }),
     watch: (resource: string, from: string) =>
       new Subprocess(toCurlArgs(`${resource}?watch=1&resourceVersion=${from}`), {}, "curl"),
@@ -175,51 +165,5 @@ describe.skipIf(!isInstalled)("with kubeadm's certificates", () => {
     console.log(`kube-apiserver logged ${errors.length} etcd errors`, errors.slice(0, 5));
     // Only a request that was in flight to the dead node may fail.
     expect(errors.filter((line) => /no leader|watch|cacher/i.test(line))).toEqual([]);
-  });
-
-  test.skipIf(!hasEtcd)("a control plane moves from etcd with mprpc-raft import", async () => {
-    const etcd = await RealEtcd.start({
-      "cert-file": pki("etcd/server.crt"),
-      "key-file": pki("etcd/server.key"),
-      "trusted-ca-file": client.caFile,
-      "client-cert-auth": "true",
-    });
-    onTestFinished(() => etcd.stop());
-    const flags = { "event-ttl": "45s" };
-    const before = await startApiServer([etcd.address], flags);
-    for (let at = 0; at < 50; at++) await before.create(`map-${at}`);
-    const involvedObject = { kind: "ConfigMap", namespace: "default", name: "map-0" };
-    await before.send("POST", events, { metadata: { name: "expiring" }, involvedObject });
-    const resources = [configMaps, events, "/apis/rbac.authorization.k8s.io/v1/clusterroles"];
-    const lists = await Promise.all(resources.map(before.get));
-    before.server.child.kill();
-    await before.server.exitCode;
-
-    const cluster = await createCluster(tlsSettings);
-    const file = path.join(cluster.dir, "etcd.backup");
-    const tls = ["--cacert", client.caFile, "--cert", client.certFile, "--key", client.keyFile];
-    console.log((await mprpc("import", file, "--from-etcd", etcd.address, ...tls)).stdout);
-    await mprpc("restore", file, "-f", cluster.nodesFile, "--data-dir", cluster.dataDir);
-    const addresses = await startCluster(cluster);
-    await waitForVoters(cluster, 0, 1, 2);
-
-    const after = await startApiServer(addresses, flags);
-    const moved = await Promise.all(resources.map(after.get));
-    expect(moved.map(({ items }) => items)).toEqual(lists.map(({ items }) => items));
-    // A controller that resumes its watch is told to list again.
-    await after.watch(configMaps, lists[0]!.metadata.resourceVersion).prints('"code":410');
-    const watch = after.watch(events, moved[1]!.metadata.resourceVersion);
-
-    await killLeader(cluster);
-    await after.waitUntilReady();
-    // An update is conditional on the resourceVersion that etcd assigned.
-    const old = lists[0]!.items[0]!;
-    const update = (value: string) =>
-      after.send("PUT", `${configMaps}/${old.metadata.name}`, { ...old, data: { value } });
-    const { resourceVersion } = (await update("new")).metadata;
-    expect(Number(resourceVersion)).toBeGreaterThan(Number(lists[0]!.metadata.resourceVersion));
-    await expect(update("stale")).rejects.toThrow("409");
-    await watch.prints('"type":"DELETED"');
-    expect((await after.get(events)).items).toEqual([]);
   });
 });

@@ -306,7 +306,6 @@ describe.runIf(canRun)("on one cluster, in this order", () => {
     own.start(page.shell("make-mirror"));
     await own.retry("ETCDCTL_ENDPOINTS=https://etcd-1:2379 etcdctl get x | grep -x 1");
     await own.stop();
-    expect(await own.retry(page.shell("mprpc-raft import"))).toContain("verified against etcd");
     await etcd.stop();
   });
 

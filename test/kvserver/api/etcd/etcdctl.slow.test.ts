@@ -134,11 +134,11 @@ describe.skipIf(!hasTool("etcdctl", "version") || !hasTool("etcd"))("etcdctl", (
     expect(await restored.get("saved")).toBe(value);
   });
 
-  test("saves a snapshot of etcd, for which mprpc-raft restore points to mprpc-raft import", async () => {
+  test("saves a snapshot of etcd, for which mprpc-raft restore points to make-mirror", async () => {
     const file = path.join(tempDir(), "snapshot.db");
     await etcdctl(etcd.address, `snapshot save ${file}`);
     const { err } = await runInTerminal(restore, [file, "--peers=none", "--data-dir", tempDir()]);
-    expect(err).toMatch(/snapshot of etcd.*npx mprpc-raft import --from-etcd/);
+    expect(err).toMatch(/snapshot of etcd.*etcdctl make-mirror/);
   });
 
   test("holds a lock while a command runs", async () => {
