@@ -11,25 +11,22 @@ export const raftTable = {
     "Lower bound of the randomized election timeout, after which a follower without a leader starts an election. Must be more than twice heartbeatMs.",
   ),
   maxElectionTimeoutMs: integer(500, 3, 600_000, "Upper bound of the randomized election timeout."),
-  /**
-   * Followers that have not learned of a commit after this long are told, so that their watches and lock waiters need
-   * not wait for a heartbeat. The delay lets the next entries carry the commit index instead.
-   */
-  commitNoticeMs: 5,
-  /** Maximum entries per AppendEntries request. */
+  /** Maximum entries per AppendEntries request. @internal */
   maxAppendEntries: 1024,
-  /** Size at which an AppendEntries request is full. A larger entry is still sent. */
+  /** Size at which an AppendEntries request is full. A larger entry is still sent. @internal */
   maxAppendBytes: 256 * KiB,
-  /** Unacknowledged AppendEntries requests per follower. */
+  /** Unacknowledged AppendEntries requests per follower. @internal */
   maxInflightAppends: 64,
   /**
    * Unacknowledged bytes per follower; also bounds the leader's own unsynced bytes. The leader may
    * encode this much in one tick for a lagging follower, so a higher value delays heartbeats.
+   * @internal
    */
   maxInflightBytes: 4 * MiB,
   /**
    * Committed log entries kept in memory. Older ones are read from the WAL. A longer tail slows down garbage
    * collection, because its entries survive the young generation.
+   * @internal
    */
   maxTailBytes: 2 * MiB,
   /** Proposed but uncommitted bytes. Additional proposals are rejected. */
@@ -48,9 +45,9 @@ export const raftTable = {
   maxLeaseClockDriftPpm: 20_000,
   /** Peer request timeout, excluding transfer time and vote persistence. At least one election timeout. */
   peerCallTimeoutMs: 1_000,
-  /** Snapshot bytes per InstallSnapshot request. */
+  /** Snapshot bytes per InstallSnapshot request. @internal */
   snapshotChunkBytes: 256 * KiB,
-  /** Unacknowledged snapshot bytes per follower. Allows 80 MB/s at a 50 ms round-trip time. */
+  /** Unacknowledged snapshot bytes per follower. Allows 80 MB/s at a 50 ms round-trip time. @internal */
   snapshotWindowBytes: 4 * MiB,
   /** Timeout for each snapshot chunk except the last, excluding transfer time. */
   snapshotChunkTimeoutMs: 10_000,

@@ -46,6 +46,12 @@ import { checkTerm } from "./raftRpcUtil/checkRequests.js";
 import { createSecret } from "../lib/secrets.js";
 import { snapshotFits } from "./persister/diskReserve.js";
 
+/**
+ * Followers that have not learned of a commit after this long are told, so that their watches and lock waiters need
+ * not wait for a heartbeat. The delay lets the next entries carry the commit index instead.
+ */
+const commitNoticeMs = 5;
+
 const noSnapshot: SnapshotMeta = { index: 0, term: 0 };
 
 /**
@@ -101,7 +107,7 @@ export class Raft {
   #replyTokens = 0;
   readonly #waitingReplies = new Map<number, (reply: Reply) => void>();
   #isJoining = false;
-  /** The commit index that followers have been or will be told. See `RaftOptions.commitNoticeMs`. */
+  /** The commit index that followers have been or will be told. See `commitNoticeMs`. */
   #noticedIndex = 0;
   #cancelNotice: Timer | null = null;
 
@@ -623,7 +629,7 @@ export class Raft {
     if (role !== "leader" || this.#cancelNotice !== null || this.#state !== "running") return;
     if (log.commitIndex <= this.#noticedIndex || this.#peers.size === 0) return;
     this.#noticedIndex = log.commitIndex;
-    this.#cancelNotice = this.#environment.setTimer(this.options.commitNoticeMs, () => {
+    this.#cancelNotice = this.#environment.setTimer(commitNoticeMs, () => {
       this.#cancelNotice = null;
       for (const id of this.#peers.keys()) this.notifyOnCommit(id, this.#noticedIndex);
     });

@@ -27,7 +27,7 @@ export interface RpcProviderOptions extends Partial<RpcOptions> {
   readonly interceptors?: readonly Interceptor[];
   /** Classifies each caller before its request is read. Default: no caller needs to authenticate. */
   readonly authenticate?: Authenticator;
-  /** Returns the error for a call to a service that is not registered, or null for UNIMPLEMENTED. Not used for gRPC. */
+  /** Returns the error for a call to a service that is not registered, or null for UNIMPLEMENTED. Not used for gRPC. @internal */
   readonly rejectUnknownService?: (name: string) => RpcError | null;
   /**
    * Another provider whose `maxConnections`, `maxTotalCallsInFlight`, `maxTotalRequestBytes` and budget for

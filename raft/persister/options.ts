@@ -11,7 +11,7 @@ export const storageTable = {
   ),
   /** Maximum size of a WAL record. A larger record on disk is treated as corruption. */
   maxRecordBytes: 32 * MiB,
-  /** Size of the newest entries that recovery keeps in memory. Older ones are read again when they are needed. */
+  /** Size of the newest entries that recovery keeps in memory. Older ones are read again when they are needed. @internal */
   maxRecoveredBytes: 1 * MiB,
   /** Writes resume once free space exceeds this by 25%. */
   diskReserveBytes: integer(
@@ -22,38 +22,25 @@ export const storageTable = {
   ),
   /**
    * Maximum batch size. It keeps individual fsyncs short under heavy load, so that the disk is not mistaken for hung.
+   * @internal
    */
   maxBatchBytes: 2 * MiB,
-  /** Maximum size of a pooled write buffer. Fits a full batch with a large final entry. */
-  bufferBytesKept: 2.5 * MiB,
-  /** Segments are zero-filled when preallocated, unless the average batch exceeds this size. */
+  /** Segments are zero-filled when preallocated, unless the average batch exceeds this size. @internal */
   maxFilledBatchBytes: 48 * KiB,
-  /** Larger batches are written on another thread instead of the event loop. */
-  maxWriteInlineBytes: 1 * MiB,
-  /** Syncs run on the event loop only while the average batch has at most this many entries. */
-  maxSyncInlineEntries: 8,
-  /** Larger batches are never synced on the event loop. */
-  maxSyncInlineBytes: 64 * KiB,
-  /** Syncs move to another thread once their average latency exceeds this. */
-  maxSyncInlineMs: 2,
-  /** Batches synced on another thread before an inline sync is tried again. */
-  syncRetryBatches: 500,
-  /** Minimum interval between sync marks. Corruption after the last mark is indistinguishable from a torn write. */
-  syncMarkMs: 100,
-  /** Interval between free-space checks. Space is also checked before each file is created. */
+  /** Interval between free-space checks. Space is also checked before each file is created. @internal */
   spaceCheckMs: 1_000,
-  /** Initial size of the snapshot write buffer. It doubles after each write slower than `maxSnapshotWriteMs`. */
+  /** Initial size of the snapshot write buffer. It doubles after each write slower than `maxSnapshotWriteMs`. @internal */
   snapshotBufferBytes: 64 * KiB,
-  /** Size at which the snapshot write buffer stops growing, unless the snapshot falls behind the log. */
+  /** Size at which the snapshot write buffer stops growing, unless the snapshot falls behind the log. @internal */
   maxSnapshotBufferBytes: 1 * MiB,
-  /** A slower snapshot write doubles the buffer. */
+  /** A slower snapshot write doubles the buffer. @internal */
   maxSnapshotWriteMs: 4,
-  /** Snapshot bytes written between syncs. */
+  /** Snapshot bytes written between syncs. @internal */
   snapshotSyncBytes: 2 * MiB,
 };
 
 /**
- * The sizes and intervals of a `WalPersister`.
+ * The sizes and limits of a `WalPersister`, in bytes.
  * @interface
  */
 export type StorageOptions = OptionValues<typeof storageTable>;

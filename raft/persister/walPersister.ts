@@ -34,10 +34,7 @@ import type {
 import { reconcile } from "./reconcile.js";
 import { SnapshotStore } from "./snapshot/snapshotStore.js";
 
-/**
- * Options of `WalPersister.open`, which does not validate them. Names that end in `Ms` are in milliseconds, and those
- * that end in `Bytes` in bytes.
- */
+/** Options of `WalPersister.open`, which does not validate them. Sizes are in bytes. */
 export interface WalPersisterOptions extends Partial<StorageOptions> {
   /** The node's member ID. A directory can be opened only with the ID that created it. */
   readonly nodeId: number;
@@ -130,7 +127,7 @@ export class WalPersister implements Persister {
       now: () => performance.now(),
       every: inBackground,
       randomBytes,
-      syncPolicy: new AdaptiveSync({ ...storageDefaults, ...options }),
+      syncPolicy: new AdaptiveSync(),
       log: () => {},
       ...options,
     };

@@ -53,7 +53,7 @@ export interface ChannelOptions extends Partial<RpcOptions> {
    * credentials, queued calls fail with UNAUTHENTICATED. Default: no authentication.
    */
   readonly credentials?: ChannelCredentials | undefined;
-  /** Opens each plaintext connection, which must then emit "connect". Default: `net.connect`. */
+  /** Opens each plaintext connection, which must then emit "connect". Default: `net.connect`. @internal */
   readonly createSocket?: ((address: ServerAddress) => Socket) | undefined;
 }
 

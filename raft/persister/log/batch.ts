@@ -1,6 +1,6 @@
 /** Encodes the records of one write. A batch goes to a single segment and needs a single fsync. */
 import type { LogEntry, HardState } from "../../core/types.js";
-import { putU32, putU64 } from "../../../lib/bytes.js";
+import { MiB, putU32, putU64 } from "../../../lib/bytes.js";
 import { crc32 } from "../../../lib/crc32.js";
 import {
   aligned,
@@ -29,32 +29,28 @@ const NONE = -1;
 
 const buffersKept = 2;
 const minBufferBytes = 64 * 1024;
+/** Maximum size of a pooled write buffer. Fits a full batch with a large final entry. */
+const bufferBytesKept = 2.5 * MiB;
 
 /** Double buffering: one buffer accumulates records while the other is being written. */
 export class BufferPool {
   readonly #free: Uint8Array[] = [];
-  readonly #bytesKept: number;
   #borrowed = 0;
-
-  /** @param bytesKept larger buffers are not reused. */
-  constructor(bytesKept: number) {
-    this.#bytesKept = bytesKept;
-  }
 
   /** Returns an uninitialized buffer of unspecified size. */
   take(): Uint8Array {
     // If both buffers are in use, the disk is slow and the batch will be large, so allocate a large buffer.
     const bytes =
-      this.#borrowed++ < buffersKept ? minBufferBytes : Math.max(minBufferBytes, this.#bytesKept);
+      this.#borrowed++ < buffersKept ? minBufferBytes : Math.max(minBufferBytes, bufferBytesKept);
     return this.#free.pop() ?? Buffer.allocUnsafeSlow(bytes);
   }
 
   /** Returns a buffer of at least `needed` bytes, containing the first `used` bytes of `buffer`. */
   grow(buffer: Uint8Array, used: number, needed: number): Uint8Array {
     const doubled = buffer.length * 2;
-    // Cap the growth at `bytesKept` if possible, because larger buffers are not pooled.
+    // Cap the growth at `bufferBytesKept` if possible, because larger buffers are not pooled.
     const grownBytes =
-      buffer.length < this.#bytesKept ? Math.min(doubled, this.#bytesKept) : doubled;
+      buffer.length < bufferBytesKept ? Math.min(doubled, bufferBytesKept) : doubled;
     const larger = Buffer.allocUnsafeSlow(Math.max(needed, grownBytes));
     larger.set(buffer.subarray(0, used));
     return larger;
@@ -62,7 +58,7 @@ export class BufferPool {
 
   release(buffer: Uint8Array): void {
     this.#borrowed--;
-    if (this.#free.length < buffersKept && buffer.length <= this.#bytesKept)
+    if (this.#free.length < buffersKept && buffer.length <= bufferBytesKept)
       this.#free.push(buffer);
   }
 }

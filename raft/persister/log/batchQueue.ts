@@ -29,7 +29,6 @@ export interface LogPosition {
 export interface BatchQueueOptions {
   readonly segmentBytes: number;
   readonly maxBatchBytes: number;
-  readonly bufferBytesKept: number;
 }
 
 export class BatchQueue {
@@ -39,7 +38,7 @@ export class BatchQueue {
   readonly #storageId: Uint8Array;
   readonly #segmentBytes: number;
   readonly #maxBatchBytes: number;
-  readonly #pool: BufferPool;
+  readonly #pool = new BufferPool();
   #segment: SegmentIdentity;
   /** Start offset of the next batch. Stale while `#gathering` is non-null. */
   #offset: number;
@@ -51,7 +50,6 @@ export class BatchQueue {
     this.#storageId = storageId;
     this.#segmentBytes = options.segmentBytes;
     this.#maxBatchBytes = options.maxBatchBytes;
-    this.#pool = new BufferPool(options.bufferBytesKept);
     this.#segment = segmentIdentity(storageId, position.sequence);
     this.#offset = position.offset;
     this.hardState = position.hardState;

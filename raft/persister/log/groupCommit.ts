@@ -4,6 +4,7 @@
  *
  *     add -> request -> (end of tick) -> write -> sync -> callbacks -> next
  */
+import { MiB } from "../../../lib/bytes.js";
 import { Histogram } from "../../../lib/histogram.js";
 import type { CommitHint } from "../../core/types.js";
 import type { Batch } from "./batch.js";
@@ -19,14 +20,14 @@ export interface GroupCommitEnvironment {
   readonly schedule: (task: () => void) => void;
   /** A monotonic clock, in milliseconds. */
   readonly now: () => number;
-  /** Larger batches are written on another thread, smaller ones synchronously. */
-  readonly maxWriteInlineBytes: number;
-  /** Minimum interval between updates of a segment's sync mark. */
-  readonly syncMarkMs: number;
   /** Returns true if other large writes are in progress that could delay an fsync. */
   readonly diskIsBusy: () => boolean;
 }
 
+/** Larger batches are written on another thread instead of the event loop. */
+const maxWriteInlineBytes = 1 * MiB;
+/** Minimum interval between sync marks. Corruption after the last mark is indistinguishable from a torn write. */
+export const syncMarkMs = 100;
 /** Weight of the latest batch in the moving average `batchBytes`. */
 const NEWEST = 1 / 8;
 
@@ -177,7 +178,7 @@ export class GroupCommit {
   ): Promise<void> {
     try {
       // Copying a small batch into the page cache is cheaper than a round trip to another thread.
-      if (bytes.length <= this.#environment.maxWriteInlineBytes) file.writeSync(bytes, batch.start);
+      if (bytes.length <= maxWriteInlineBytes) file.writeSync(bytes, batch.start);
       else await file.write(bytes, batch.start);
       await dataSync(file);
     } catch (error) {
@@ -205,7 +206,7 @@ export class GroupCommit {
 
   /** Returns false if the write fails. */
   #markIfDue(sequence: number, end: number, now: number): boolean {
-    if (now - this.#markedAt < this.#environment.syncMarkMs) return true;
+    if (now - this.#markedAt < syncMarkMs) return true;
     this.#markedAt = now;
     this.#isHintMarked = true;
     // Another operation may have failed during the fsync, in which case no further writes are allowed.

@@ -1,3 +1,5 @@
+import { KiB } from "../../../lib/bytes.js";
+
 /**
  * Decides whether a batch is synced inline, blocking the event loop, or on another thread.
  *
@@ -12,16 +14,14 @@ export interface SyncPolicy {
   observe(entries: number, ms: number): void;
 }
 
-export interface SyncPolicyOptions {
-  /** Inline fsync is disabled while the average number of entries per batch exceeds this value. */
-  readonly maxSyncInlineEntries: number;
-  /** Inline fsync is suspended if its average latency, including the write, exceeds this value. */
-  readonly maxSyncInlineMs: number;
-  /** Batches larger than this are never synced inline. */
-  readonly maxSyncInlineBytes: number;
-  /** Number of batches after which a suspended inline fsync is tried again. */
-  readonly syncRetryBatches: number;
-}
+/** Syncs run on the event loop only while the average batch has at most this many entries. */
+const maxSyncInlineEntries = 8;
+/** Larger batches are never synced on the event loop. */
+const maxSyncInlineBytes = 64 * KiB;
+/** Syncs move to another thread once their average latency, including the write, exceeds this. */
+const maxSyncInlineMs = 2;
+/** Batches synced on another thread before an inline sync is tried again. */
+export const syncRetryBatches = 500;
 
 /** Weight of the latest batch in the moving averages. */
 const NEWEST = 1 / 8;
@@ -31,7 +31,6 @@ const MAX_STALL = 4;
 const SLOW_SYNC_MS = 250;
 
 export class AdaptiveSync implements SyncPolicy {
-  readonly #options: SyncPolicyOptions;
   #entries = 0;
   /** Average latency of inline fsyncs only, because those on another thread take longer. */
   #ms = 0;
@@ -39,12 +38,7 @@ export class AdaptiveSync implements SyncPolicy {
   /** Number of batches until inline fsync is tried again. */
   #pause = 0;
 
-  constructor(options: SyncPolicyOptions) {
-    this.#options = options;
-  }
-
   shouldSyncInline(entries: number, bytes: number, diskIsBusy: boolean): boolean {
-    const { maxSyncInlineEntries, maxSyncInlineBytes } = this.#options;
     if (this.#pause > 0) this.#pause--;
     this.#isInline =
       !diskIsBusy &&
@@ -58,12 +52,11 @@ export class AdaptiveSync implements SyncPolicy {
   observe(entries: number, ms: number): void {
     this.#entries += (entries - this.#entries) * NEWEST;
     // Also applies to fsyncs on another thread, so that inline fsync stays off while the disk is slow.
-    if (ms >= SLOW_SYNC_MS) this.#pause = this.#options.syncRetryBatches;
+    if (ms >= SLOW_SYNC_MS) this.#pause = syncRetryBatches;
     if (!this.#isInline) return;
-    const { maxSyncInlineMs } = this.#options;
     this.#ms += (Math.min(ms, MAX_STALL * maxSyncInlineMs) - this.#ms) * NEWEST;
     if (this.#ms <= maxSyncInlineMs) return;
     this.#ms = 0;
-    this.#pause = this.#options.syncRetryBatches;
+    this.#pause = syncRetryBatches;
   }
 }

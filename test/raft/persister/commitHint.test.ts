@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import type { CommitHint } from "../../../raft/core/types.js";
-import { storageDefaults } from "../../../raft/persister/options.js";
+import { syncMarkMs } from "../../../raft/persister/log/groupCommit.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { big, entries, open, save, segmentPaths } from "./support.js";
 
@@ -12,7 +12,7 @@ async function openLog() {
   let nowMs = 0;
   const persister = await open(disk, { now: () => nowMs });
   await save(persister, { entries: entries(1, 3) });
-  return { disk, persister, elapse: () => void (nowMs += storageDefaults.syncMarkMs) };
+  return { disk, persister, elapse: () => void (nowMs += syncMarkMs) };
 }
 
 /** @param keepsUnsynced true if only the process crashes, and false for a power failure. */
