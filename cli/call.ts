@@ -30,13 +30,12 @@ import {
   MprpcController,
   RpcError,
   createClientTlsOptions,
-  streamsReplies,
-  streamsRequests,
   TlsFiles,
   type ClientTlsOptions,
   type ErrorDetail,
   Metadata,
 } from "../rpc/index.js";
+import { streamsReplies, streamsRequests } from "../rpc/service.js";
 import { parseTimeout } from "./openClerk.js";
 
 /** Maximum size of one JSON request on standard input. */

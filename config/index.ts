@@ -1,12 +1,7 @@
 /**
- * Reads and writes the config file, `nodes.conf`, in the format of the C++ original.
+ * Reads the config file, `nodes.conf`, in the format of the C++ original.
  * @module
  */
 export { ConfigError } from "../lib/configError.js";
 export type { Logger } from "../lib/logger.js";
-export {
-  formatConfigFile,
-  MprpcConfig,
-  type ConfigValue,
-  type NodeAddress,
-} from "./mprpcConfig.js";
+export { MprpcConfig, type ConfigValue, type NodeAddress } from "./mprpcConfig.js";

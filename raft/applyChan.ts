@@ -28,7 +28,7 @@ export class ApplyChan {
   #needsDrain = false;
   #closed = false;
 
-  /** Creates an empty queue. `raftDefaults` has suitable limits. */
+  /** Creates an empty queue. `Raft.options` has suitable limits. */
   constructor(limits: ApplyChanLimits) {
     this.#limits = limits;
   }

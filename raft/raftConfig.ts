@@ -6,7 +6,7 @@ import type { RaftPeer } from "./raftPeer.js";
 
 /** Options of the `Raft` constructor. */
 export interface RaftConfig {
-  /** Overrides of `raftDefaults`. */
+  /** Overrides of the default timing and limits. */
   readonly options?: Partial<RaftOptions>;
   /** The no-op command that a leader appends at the start of its term. Empty by default. */
   readonly noop?: Uint8Array;

@@ -13,7 +13,7 @@ export {
 } from "./mprpcChannel.js";
 export { MprpcController } from "./mprpcController.js";
 export type { CallOptions, CallOrigin, RetryPolicy } from "./mprpcController.js";
-export { rpcDefaults, type RpcOptions } from "./options.js";
+export type { RpcOptions } from "./options.js";
 export { RpcProvider, type Address, type RpcProviderOptions } from "./rpcProvider.js";
 export type { ChannelCredentials, ManagedConnection, NewConnection } from "./authentication.js";
 export type { ServerAddress } from "./client/dial.js";
@@ -43,7 +43,6 @@ export type {
   StreamSource,
   UnaryChannel,
 } from "./service.js";
-export { streamsReplies, streamsRequests } from "./service.js";
 export { RpcError, RpcStatus } from "./status.js";
 export type { ErrorDetail, RpcErrorOptions, RpcStatusName } from "./status.js";
 export { interceptChannel } from "./client/interceptChannel.js";
@@ -62,7 +61,7 @@ export type { Authenticator } from "./server/admission.js";
 export type { ServerErrorContext } from "./server/serverErrors.js";
 export { traceChannel, traceService } from "./tracing.js";
 export { TlsFiles } from "./tls/tlsFiles.js";
-export { createClientTlsOptions, tlsDirectory } from "./tls/tlsDirectory.js";
+export { createClientTlsOptions } from "./tls/tlsDirectory.js";
 export type { TlsCredentials, TlsFilePaths, TlsSource } from "./tls/tlsFiles.js";
 export type { ByteWriter } from "./byteWriter.js";
 export type { ClientTlsOptions, ServerTlsOptions, TlsOptions } from "./tls/tlsOptions.js";

@@ -17,7 +17,7 @@ import { inBackground } from "../lib/background.js";
 
 export type { Address };
 
-/** Options of the `RpcProvider` constructor. Omitted limits take their values from `rpcDefaults`. */
+/** Options of the `RpcProvider` constructor. Omitted limits have their default values. */
 export interface RpcProviderOptions extends Partial<RpcOptions> {
   /** Called when a handler fails unexpectedly, or a client violates the protocol or a limit. */
   readonly onError?: (error: Error, context: ServerErrorContext) => void;

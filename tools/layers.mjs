@@ -46,6 +46,7 @@ const imports = {
 /** A layer offers its top-level files, each `index.ts`, and these modules. The rest is private. */
 const offers = {
   "rpc/http": ["crossSite", "httpError"],
+  "rpc/services": ["gen/services"],
   "rpc/tls": ["revokedKeys", "sharedSecret", "tlsFiles", "tlsDirectory", "tlsOptions"],
   "raft/cpp": ["cppCluster", "options"],
   "raft/handshake": ["memberKey", "nodeHandshake", "nodeHello", "peerDirectory"],

@@ -3,7 +3,7 @@ import { getErrorMessage } from "../../lib/errors.js";
 import { getFullName, loadSchema, SchemaError } from "../../rpc/gen/schema.js";
 import { RpcError, RpcStatus, type MprpcChannel } from "../../rpc/index.js";
 import { createJsonRoot } from "../../rpc/protobuf/json.js";
-import { Reflection_Stub } from "../../rpc/services/index.js";
+import { Reflection_Stub } from "../../rpc/services/gen/services.js";
 import { findService, type ServiceSchema } from "./dynamicMethod.js";
 
 /** Provides the schemas of a server's services. */

@@ -7,7 +7,7 @@ import type { ClusterNode, NodeConfig } from "../../cluster/node/clusterNode.js"
 import { createBootstrap } from "../../cluster/node/nodeBootstrap.js";
 import type { ReplicaServer } from "../../cluster/replicaServer.js";
 import type { NodeSettings } from "../../cluster/settings.js";
-import { formatConfigFile, MprpcConfig } from "../../config/index.js";
+import { formatConfigFile, MprpcConfig } from "../../config/mprpcConfig.js";
 import { freePorts } from "../../lib/freePorts.js";
 import { silentLogger, type Logger } from "../../lib/logger.js";
 import { packageVersion } from "../../lib/version.js";

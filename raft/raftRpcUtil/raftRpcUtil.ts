@@ -48,7 +48,7 @@ export type RaftRpcUtilOptions = PeerOptions & (ServerAddress | SeveralAddresses
 export interface PeerOptions {
   /** Overrides of the channels' limits and timeouts. */
   readonly rpc?: Partial<RpcOptions>;
-  /** The options of the local `Raft`, from which request timeouts are derived. Default: `raftDefaults`. */
+  /** The options of the local `Raft`, from which request timeouts are derived. Omit them if it uses the defaults. */
   readonly raft?: Partial<RaftOptions>;
   /** Encrypts the connections, and verifies the peer's certificate. Default: no encryption. */
   readonly tls?: ClientTlsOptions | undefined;

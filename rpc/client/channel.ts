@@ -44,7 +44,7 @@ export interface SeveralAddresses {
   readonly addresses: () => readonly ServerAddress[];
 }
 
-/** How a channel connects and authenticates, and its limits. Omitted limits take their values from `rpcDefaults`. */
+/** How a channel connects and authenticates, and its limits. Omitted limits have their default values. */
 export interface ChannelOptions extends Partial<RpcOptions> {
   /** Use TLS, and verify the server's certificate. Default: plain TCP. */
   readonly tls?: ClientTlsOptions;

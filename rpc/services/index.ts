@@ -1,5 +1,5 @@
 /**
- * Health checks and reflection, which any server can register, with their stubs and messages.
+ * Health checks and reflection, which any server can register, with their messages and a stub for health checks.
  * @module
  */
 export type {
@@ -7,11 +7,10 @@ export type {
   GetSchemaResponse,
   HealthCheckRequest,
   HealthCheckResponse,
-  ListServicesRequest,
   ListServicesResponse,
   MethodInfo,
   ServiceInfo,
 } from "./gen/messages.js";
-export { Health_Stub, HealthMethods, Reflection_Stub, ReflectionMethods } from "./gen/services.js";
+export { Health_Stub } from "./gen/services.js";
 export * from "./health.js";
 export * from "./reflection.js";

@@ -5,14 +5,8 @@ import type {
   ServiceInfo,
 } from "./gen/messages.js";
 import { Reflection } from "./gen/services.js";
-import { explainMissingSchema } from "../service.js";
-import {
-  RpcError,
-  RpcStatus,
-  streamsReplies,
-  streamsRequests,
-  type ServiceDescriptor,
-} from "../index.js";
+import { explainMissingSchema, streamsReplies, streamsRequests } from "../service.js";
+import { RpcError, RpcStatus, type ServiceDescriptor } from "../index.js";
 
 /** The subset of `RpcProvider` that reflection needs. */
 export interface Reflected {

@@ -5,7 +5,7 @@ import { describe, expect, it } from "vitest";
 import { CertificateAuthority } from "../../cli/cert/certificateAuthority.js";
 import { writeIdentity } from "../../cli/cert/identityDirectory.js";
 import { Clerk, type ClerkSettings } from "../../clerk/index.js";
-import { formatConfigFile } from "../../config/index.js";
+import { formatConfigFile } from "../../config/mprpcConfig.js";
 import { createClusterId } from "../../lib/clusterId.js";
 import { ClusterDescriptor, type mprpc } from "../../proto/index.js";
 import type { RpcService } from "../../rpc/service.js";

@@ -6,7 +6,7 @@ import { CertificateAuthority } from "../../cli/cert/certificateAuthority.js";
 import { addToRevocationList, writeIdentity } from "../../cli/cert/identityDirectory.js";
 import { command as doctor } from "../../cli/doctor.js";
 import { command as status } from "../../cli/status.js";
-import { MprpcConfig, formatConfigFile } from "../../config/index.js";
+import { MprpcConfig, formatConfigFile } from "../../config/mprpcConfig.js";
 import { createBootstrap } from "../../cluster/node/nodeBootstrap.js";
 import { diagnose, type Verdict } from "../../cluster/admin/diagnosis/diagnosis.js";
 import { observe } from "../../cluster/admin/observer.js";

@@ -2,8 +2,8 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { ConfigError, formatConfigFile, MprpcConfig } from "../../config/index.js";
-import { maxConfigFileBytes } from "../../config/mprpcConfig.js";
+import { ConfigError } from "../../config/index.js";
+import { maxConfigFileBytes, formatConfigFile, MprpcConfig } from "../../config/mprpcConfig.js";
 import { canonicalAddress, formatAddress, parseAddress } from "../../lib/address.js";
 import { shareTempDir } from "../support/tempDir.js";
 

@@ -1,6 +1,6 @@
 import { writeFile } from "node:fs/promises";
 import { expect, test } from "vitest";
-import { formatConfigFile } from "../../config/index.js";
+import { formatConfigFile } from "../../config/mprpcConfig.js";
 import { freePorts } from "../support/freePorts.js";
 import { execute } from "../support/subprocess.js";
 import { tempDir } from "../support/tempDir.js";

@@ -13,7 +13,8 @@ import {
 } from "../../rpc/index.js";
 import { callUnary, rejectCall } from "../../rpc/stub.js";
 import { maxSurplusConnections } from "../../rpc/server/listener.js";
-import { HealthMethods, HealthService } from "../../rpc/services/index.js";
+import { HealthService } from "../../rpc/services/index.js";
+import { HealthMethods } from "../../rpc/services/gen/services.js";
 import { kvServerRpc_Stub, kvServerRpcMethods } from "../support/kvServerRpc.js";
 import {
   bytes,

@@ -11,8 +11,6 @@ import {
   MprpcController,
   RpcError,
   RpcStatus,
-  streamsReplies,
-  streamsRequests,
   type CallOptions,
   type Interceptor,
   type MethodDescriptor,
@@ -20,6 +18,7 @@ import {
   type RpcProviderOptions,
   type RpcService,
 } from "../../rpc/index.js";
+import { streamsReplies, streamsRequests } from "../../rpc/service.js";
 import { callUnary, settle } from "../../rpc/stub.js";
 import { callServerStream } from "../../rpc/messageStream.js";
 import { rejectionOf } from "../support/rejection.js";

@@ -24,12 +24,8 @@ import {
   writeReplyControl,
   writeStatus,
 } from "../../rpc/frames/framing.js";
-import {
-  Health_Stub,
-  HealthMethods,
-  HealthService,
-  ServingStatus,
-} from "../../rpc/services/index.js";
+import { Health_Stub, HealthService, ServingStatus } from "../../rpc/services/index.js";
+import { HealthMethods } from "../../rpc/services/gen/services.js";
 import { openChannel, rawClient, serve, until } from "./support.js";
 import { scriptedServer } from "./wireFrames.js";
 

@@ -5,7 +5,7 @@ import path from "node:path";
 import { CertificateAuthority } from "../../cli/cert/certificateAuthority.js";
 import { writeIdentity } from "../../cli/cert/identityDirectory.js";
 import type { Clerk, ClerkSettings } from "../../clerk/index.js";
-import { formatConfigFile, MprpcConfig } from "../../config/index.js";
+import { formatConfigFile, MprpcConfig } from "../../config/mprpcConfig.js";
 import type { KvNode, KvNodeConfig } from "../../kvserver/kvNode.js";
 import { readSettings } from "../../kvserver/settings.js";
 import { freePorts as unreservedPorts } from "../../lib/freePorts.js";

@@ -6,7 +6,7 @@ import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { command as cert } from "../../cli/cert.js";
 import { Clerk, type ClerkSettings, type ServerStatus } from "../../clerk/index.js";
-import { formatConfigFile } from "../../config/index.js";
+import { formatConfigFile } from "../../config/mprpcConfig.js";
 
 import { freePorts } from "./freePorts.js";
 import {

@@ -2,7 +2,7 @@ import { writeFile } from "node:fs/promises";
 import path from "node:path";
 import { beforeAll, describe, expect, test } from "vitest";
 import { command as cert } from "../../../cli/cert.js";
-import { formatConfigFile, MprpcConfig } from "../../../config/index.js";
+import { formatConfigFile, MprpcConfig } from "../../../config/mprpcConfig.js";
 import { NodeSecurity } from "../../../cluster/node/nodeSecurity.js";
 import { createBootstrap } from "../../../cluster/node/nodeBootstrap.js";
 import { command as server } from "../../../cli/server/serverCommand.js";

@@ -10,8 +10,8 @@ import {
   RpcProvider,
   type Handlers,
 } from "../../../rpc/index.js";
-import { ServerReflection_Stub } from "../../../rpc/services/gen/services.js";
-import { Reflection_Stub, ReflectionService } from "../../../rpc/services/index.js";
+import { ServerReflection_Stub, Reflection_Stub } from "../../../rpc/services/gen/services.js";
+import { ReflectionService } from "../../../rpc/services/index.js";
 import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
 import { bytes, closeLater, openChannel, text } from "../support.js";
 

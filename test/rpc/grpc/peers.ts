@@ -24,12 +24,11 @@ import {
   type Metadata,
   MprpcController,
   RpcError,
-  streamsReplies,
-  streamsRequests,
   type MethodDescriptor,
   type RpcChannel,
   type RpcService,
 } from "../../../rpc/index.js";
+import { streamsReplies, streamsRequests } from "../../../rpc/service.js";
 import { encode } from "../../support/encoding.js";
 import { listenOnLoopback } from "../../support/listen.js";
 import { closeLater } from "../support.js";

@@ -7,8 +7,8 @@ import type {
   ServerReflectionRequest,
   ServerReflectionResponse,
 } from "../../../rpc/services/gen/messages.js";
-import { ServerReflectionMethods } from "../../../rpc/services/gen/services.js";
-import { HealthMethods, HealthService, ServingStatus } from "../../../rpc/services/index.js";
+import { ServerReflectionMethods, HealthMethods } from "../../../rpc/services/gen/services.js";
+import { HealthService, ServingStatus } from "../../../rpc/services/index.js";
 import { Feed } from "../streamSupport.js";
 import { sameNamedServices } from "./sameNamedServices.js";
 import { GrpcClient, startGrpc } from "./support.js";

@@ -1,7 +1,8 @@
 import protobuf from "protobufjs";
 import descriptor from "protobufjs/ext/descriptor.js";
 import { expect, test } from "vitest";
-import { HealthService, Reflection_Stub, ReflectionService } from "../../../rpc/services/index.js";
+import { HealthService, ReflectionService } from "../../../rpc/services/index.js";
+import { Reflection_Stub } from "../../../rpc/services/gen/services.js";
 import { serve, TestService } from "../support.js";
 import { Feed } from "../streamSupport.js";
 

@@ -2,12 +2,13 @@ import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
-import { createClientTlsOptions, tlsDirectory, type PeerIdentity } from "../../../rpc/index.js";
+import { createClientTlsOptions, type PeerIdentity } from "../../../rpc/index.js";
 import {
   anyNodeName,
   getCertificateExpiry,
   getCertificateNodeIds,
   getNodeDnsName,
+  tlsDirectory,
 } from "../../../rpc/tls/tlsDirectory.js";
 import { hasOpenssl, TestCa, type Identity } from "../../support/certificates.js";
 import { connectKv, openChannel, startProvider } from "../support.js";

@@ -6,7 +6,7 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import { command as restore } from "../../../cli/restore.js";
 import { createBootstrap } from "../../../cluster/node/nodeBootstrap.js";
 import { readJoined } from "../../../cluster/identity/joinedFile.js";
-import { formatConfigFile, MprpcConfig } from "../../../config/index.js";
+import { formatConfigFile, MprpcConfig } from "../../../config/mprpcConfig.js";
 import { startReplica } from "../../../embed/index.js";
 import { startKvNode, type KvNode } from "../../../kvserver/kvNode.js";
 import { readSettings } from "../../../kvserver/settings.js";

@@ -1,6 +1,6 @@
 /** Helpers for a `ProcessCluster` with C++ nodes. */
 import { readFile, writeFile } from "node:fs/promises";
-import { formatConfigFile } from "../../../config/index.js";
+import { formatConfigFile } from "../../../config/mprpcConfig.js";
 import type { Kind, ProcessCluster } from "../../support/processCluster.js";
 import { CppNode, fastStartup } from "./cppProcesses.js";
 import { Wiretap } from "./wiretap.js";

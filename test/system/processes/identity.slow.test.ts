@@ -2,7 +2,7 @@
 import { cp, rename, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { expect, test } from "vitest";
-import { formatConfigFile } from "../../../config/index.js";
+import { formatConfigFile } from "../../../config/mprpcConfig.js";
 import { readMemberState } from "../../../cluster/identity/quarantine.js";
 import { membersAt, waitForVoters } from "../../support/clusterCalls.js";
 import { eventually } from "../../support/eventually.js";

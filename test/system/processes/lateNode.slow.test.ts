@@ -1,5 +1,5 @@
 import { beforeEach, expect, onTestFinished, test } from "vitest";
-import { formatConfigFile, MprpcConfig } from "../../../config/index.js";
+import { formatConfigFile, MprpcConfig } from "../../../config/mprpcConfig.js";
 import { createBootstrap } from "../../../cluster/node/nodeBootstrap.js";
 import { startKvNode } from "../../../kvserver/kvNode.js";
 import { readSettings } from "../../../kvserver/settings.js";

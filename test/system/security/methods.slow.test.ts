@@ -18,7 +18,11 @@ import type { MethodDescriptor } from "../../../rpc/service.js";
 import { RpcError, RpcStatus } from "../../../rpc/status.js";
 import { callUnary } from "../../../rpc/stub.js";
 import { callServerStream } from "../../../rpc/messageStream.js";
-import { HealthMethods, Reflection_Stub, ReflectionMethods } from "../../../rpc/services/index.js";
+import {
+  HealthMethods,
+  Reflection_Stub,
+  ReflectionMethods,
+} from "../../../rpc/services/gen/services.js";
 import type { MprpcChannel } from "../../../rpc/mprpcChannel.js";
 import { waitTimeoutMs } from "../../support/eventually.js";
 import { steadyLeader, type InProcessCluster } from "../../support/inProcessCluster.js";

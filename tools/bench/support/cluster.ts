@@ -2,7 +2,7 @@ import type { ChildProcess } from "node:child_process";
 import { mkdtemp, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { formatConfigFile } from "../../../config/index.js";
+import { formatConfigFile } from "../../../config/mprpcConfig.js";
 import { KV_Stub, Maintenance_Stub } from "../../../kvserver/api/etcd/gen/services.js";
 import { freePorts } from "../../../lib/freePorts.js";
 import { GrpcChannel } from "../../../rpc/grpc/index.js";

@@ -3,7 +3,7 @@ import { MiB } from "../../../../lib/bytes.js";
 import { KVDescriptor } from "../../../../kvserver/api/etcd/gen/services.js";
 import { Access_Stub } from "../../../../proto/index.js";
 import { MprpcController, RpcStatus } from "../../../../rpc/index.js";
-import { HealthMethods } from "../../../../rpc/services/index.js";
+import { HealthMethods } from "../../../../rpc/services/gen/services.js";
 import { InProcessCluster } from "../../../support/inProcessCluster.js";
 import { Caller } from "./caller.js";
 
