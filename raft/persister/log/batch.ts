@@ -40,8 +40,7 @@ export class BufferPool {
   /** Returns an uninitialized buffer of unspecified size. */
   take(): Uint8Array {
     // If both buffers are in use, the disk is slow and the batch will be large, so allocate a large buffer.
-    const bytes =
-      this.#borrowed++ < buffersKept ? minBufferBytes : Math.max(minBufferBytes, bufferBytesKept);
+    const bytes = this.#borrowed++ < buffersKept ? minBufferBytes : bufferBytesKept;
     return this.#free.pop() ?? Buffer.allocUnsafeSlow(bytes);
   }
 
