@@ -75,7 +75,6 @@ const offers = {
   ],
   "cluster/backup": [
     "backupFormat",
-    "backupReader",
     "backupWriter",
     "dataContext",
     "formatEntry",
@@ -83,7 +82,6 @@ const offers = {
     "newCluster",
 
     "opaqueFormat",
-    "progressBar",
 
     "readState",
     "restoreBackup",
@@ -117,14 +115,7 @@ const offers = {
   "cluster/status": ["loadMeter", "maintenanceService"],
   "kvserver/backup": ["kvFormat"],
   "kvserver/cpp": ["compatibility"],
-  "kvserver/state": [
-    "cpp/boostOp",
-    "kvStateMachine",
-    "log/leaseEntry",
-    "users/accessDocument",
-    "users/clients",
-    "users/users",
-  ],
+  "kvserver/state": ["cpp/boostOp", "kvStateMachine", "log/leaseEntry", "users/clients"],
 };
 
 const offered = Object.entries(offers).flatMap(([dir, names]) =>

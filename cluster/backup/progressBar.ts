@@ -11,7 +11,6 @@ export class ProgressBar {
   readonly #context: DataContext;
   readonly #label: string;
   readonly #total: number;
-  readonly #format: (amount: number) => string;
   readonly #startedAt: number;
   #nextAt: number;
   #done = 0;
@@ -19,10 +18,9 @@ export class ProgressBar {
 
   /**
    * @param label the name of the operation, such as "verify" or "export".
-   * @param unit what is counted, such as "keys". Default: bytes.
+   * @param total the number of bytes to process.
    */
-  constructor(context: DataContext, label: string, total: number, unit?: string) {
-    this.#format = unit === undefined ? formatBytes : (count) => `${Math.round(count)} ${unit}`;
+  constructor(context: DataContext, label: string, total: number) {
     this.#context = context;
     this.#label = label;
     this.#total = total;
@@ -47,7 +45,7 @@ export class ProgressBar {
     };
   }
 
-  /** Adds `amount` to the progress. @throws Interrupted after Ctrl-C. */
+  /** Adds `amount` bytes to the progress. @throws Interrupted after Ctrl-C. */
   advance(amount: number): void {
     if (this.#context.signal.aborted) throw new Interrupted();
     this.#done += amount;
@@ -76,7 +74,7 @@ export class ProgressBar {
       ? ` [${"#".repeat(full)}${" ".repeat(barColumns - full)}]`
       : "";
     const percent = `${Math.floor(part * 100)}%`.padStart(5);
-    const amount = `${this.#format(this.#done)} of ${this.#format(this.#total)}`;
-    return `${this.#label}${bar}${percent}  ${amount}, ${this.#format(this.#done / seconds)}/s`;
+    const amount = `${formatBytes(this.#done)} of ${formatBytes(this.#total)}`;
+    return `${this.#label}${bar}${percent}  ${amount}, ${formatBytes(this.#done / seconds)}/s`;
   }
 }

@@ -27,13 +27,9 @@ export interface BackupSource extends BackupHeader {
   readonly revokedCertificates: readonly string[];
   /** The file name to report if the state is malformed. */
   readonly file: string;
-  /** Estimated total size, for the progress bar. */
+  /** Estimated total size in bytes, for the progress bar. */
   readonly size: number;
-  /** What `size` counts, such as "keys". Default: bytes. */
-  readonly unit?: string;
   readonly chunks: (progress: ProgressBar) => AsyncIterable<Uint8Array>;
-  /** Checks the temporary file further. If this throws, no backup is created. */
-  readonly verify?: (path: string) => Promise<void>;
 }
 
 /** Writes a backup to a temporary file, verifies it, and then renames it to `file`. */
@@ -46,7 +42,6 @@ export async function writeBackup(
   try {
     const summary = await write(source, temporary, context);
     await readBack(temporary, summary, context);
-    await source.verify?.(temporary);
     await context.fs.rename(temporary, file);
     await context.fs.syncDirectory(dirname(resolve(file)));
     return summary;
@@ -61,8 +56,8 @@ async function write(
   path: string,
   context: DataContext,
 ): Promise<BackupSummary> {
-  const { file, size, unit, chunks } = source;
-  const progress = new ProgressBar(context, "backup", size, unit);
+  const { file, size, chunks } = source;
+  const progress = new ProgressBar(context, "backup", size);
   const writer = new BackupWriter(source, source.revokedCertificates);
   const output = await context.fs.open(path, "create");
   let offset = 0;

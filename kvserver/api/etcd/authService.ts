@@ -193,10 +193,14 @@ export class AuthService extends Auth {
   ) {
     return this.#change(controller, (document) => {
       if (!request.perm) throw etcdError("permissionNotGiven");
-      const { key, range_end: end } = request.perm;
+      const { permType, key, range_end: end } = request.perm;
       if (key.length === 0 || (end.length > 0 && !isBeforeEnd(key, { key, end })))
         throw etcdError("invalidManagement");
-      const grant = toRangeGrant(request.perm);
+      const grant = {
+        ...toGrantedRange(key, end),
+        read: permType !== Type.WRITE,
+        write: permType !== Type.READ,
+      };
       const role = getRole(document, request.name);
       const others = getRangeGrants(role).filter((each) => compareRanges(each, grant) !== 0);
       const grants = [...others, grant].sort(compareRanges);
@@ -282,11 +286,6 @@ function getRole(document: AccessDocument, name: string): Role {
   const found = findRole(document, name);
   if (!isListed(found)) throw etcdError("roleNotFound");
   return found;
-}
-
-export function toRangeGrant({ permType, key, range_end }: authpb.Permission): RangeGrant {
-  const range = toGrantedRange(key, range_end);
-  return { ...range, read: permType !== Type.WRITE, write: permType !== Type.READ };
 }
 
 function toGrantedRange(key: Uint8Array, end: Uint8Array): Range {

@@ -38,11 +38,6 @@ export function applyAccessChange(
   changeRoles(roles, users, request);
   changeUsers(users, request);
   changeSecrets(users, request, secret);
-  return checkAndEncodeDocument(roles, users);
-}
-
-/** @throws RpcError if a name or a reference is invalid, or a limit is exceeded. */
-export function checkAndEncodeDocument(roles: Roles, users: UserEntries): Uint8Array {
   for (const role of roles.values()) checkName("role", role.name);
   for (const user of users.values()) checkUser(user, roles);
   const encoded = encodeDocument({ roles: [...roles.values()], users: [...users.values()] });

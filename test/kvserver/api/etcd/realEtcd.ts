@@ -22,17 +22,15 @@ export class RealEtcd {
     this.#directory = directory;
   }
 
-  /** @param extra more flags, by name. With `cert-file`, clients must use TLS. */
-  static async start(extra: object = {}): Promise<RealEtcd> {
-    return (await RealEtcd.startCluster(1, extra))[0]!;
+  static async start(): Promise<RealEtcd> {
+    return (await RealEtcd.startCluster(1))[0]!;
   }
 
+  /** @param extra more flags, by name. */
   static async startCluster(size: number, extra: object = {}): Promise<RealEtcd[]> {
     const ports = await freePorts(2 * size);
     const peers = ports.splice(size).map((port) => `http://127.0.0.1:${port}`);
-    const urls = ports.map(
-      (port) => `${"cert-file" in extra ? "https" : "http"}://127.0.0.1:${port}`,
-    );
+    const urls = ports.map((port) => `http://127.0.0.1:${port}`);
     const startMember = async (client: string, id: number): Promise<RealEtcd> => {
       const directory = await mkdtemp(path.join(tmpdir(), "etcd-test-"));
       const flags = {
