@@ -104,7 +104,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: Node {{ $labels.member }} is overloaded. "npx mprpc-raft top" shows the busiest clients.
+          summary: Node {{ $labels.member }} is overloaded. "npx mprpc-raft doctor" shows whether one client causes the load.
 
       - alert: MprpcManyElections
         expr: max by (job) (mprpc_finding{finding="many-elections"}) > 0

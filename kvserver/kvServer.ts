@@ -18,7 +18,6 @@ import { KvMaintenanceService } from "./api/native/kvMaintenanceService.js";
 import { kvDefaults, type KvOptions } from "./options.js";
 import { AccessControl } from "./requests/accessControl.js";
 import { checkAlarm, findAlarm } from "./requests/alarms.js";
-import { BusyKeys } from "./requests/busyKeys.js";
 import { Compactor } from "./requests/compactor.js";
 import { findGrowing, StorageQuota } from "./requests/storageQuota.js";
 import { LeaseExpiry } from "./requests/leaseExpiry.js";
@@ -64,8 +63,6 @@ const unlimitedMemory: MemoryUsage = { totalBytes: Infinity, availableBytes: Inf
  * See `ReplicaServer` for how to run it.
  */
 export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implements ServiceParts {
-  /** The interface for all front ends. */
-  readonly store: Store;
   readonly kvServerRpc: KvServerRpcService;
   readonly keyValue: KeyValueService;
   readonly access: AccessControl;
@@ -76,8 +73,8 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
   readonly watches: WatchHub;
   readonly storageQuota: StorageQuota;
   readonly compactor: Compactor;
-  readonly busyKeys: BusyKeys;
   readonly compatibility: Compatibility;
+  readonly #store: ReplicatedStore;
   readonly #expiry: LeaseExpiry;
   readonly #services: readonly RpcService[];
   readonly #measureMemory: () => MemoryUsage;
@@ -108,7 +105,6 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
     this.#measureMemory = config.measureMemory ?? (() => unlimitedMemory);
     this.#log = config.log ?? silentLogger;
     this.#warnsOfPlaintext = config.security?.().insecure === true;
-    this.busyKeys = new BusyKeys(environment);
     this.passwords = new Passwords(environment);
     this.#expiry = new LeaseExpiry({ raft, environment, state, clock });
     this.watches = new WatchHub({ ...node, reads });
@@ -125,18 +121,17 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
     this.maintenance = maintenance;
     this.forwarding = forwarding;
 
-    const { access, busyKeys, compactor, passwords, watches } = this;
+    const { access, compactor, passwords, watches } = this;
     const requestPath = { ...node, clock, requests, proposals, reads, forwarding };
     const keepAlives = new KeepAlives(requestPath);
     const store = new ReplicatedStore({
       ...requestPath,
       access,
-      busyKeys,
       watches,
       keepAlives,
       compatibility,
     });
-    this.store = store;
+    this.#store = store;
     this.kvServerRpc = new KvServerRpcService(
       { raft, environment, options, access, requests, redirects },
       store,
@@ -167,13 +162,17 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
           reads,
           access,
           audit,
-          busyKeys,
           compactor,
           storageQuota,
           cluster,
         }),
       ),
     ];
+  }
+
+  /** The interface for all front ends. */
+  get store(): Store {
+    return this.#store;
   }
 
   override get services(): readonly RpcService[] {
@@ -186,7 +185,7 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
   }
 
   getActivity(): Activity {
-    return { readCount: this.busyKeys.readCount, watches: this.watches };
+    return { readCount: this.#store.readCount, watches: this.watches };
   }
 
   canForward(command: Uint8Array): boolean {

@@ -54,7 +54,7 @@ import { ResultMemory } from "./resultMemory.js";
 import type { ServiceParts } from "./serviceParts.js";
 
 export interface ReplicatedStoreConfig
-  extends KeepAlivesConfig, Pick<ServiceParts, "access" | "busyKeys" | "watches"> {
+  extends KeepAlivesConfig, Pick<ServiceParts, "access" | "watches"> {
   readonly keepAlives: KeepAlives;
   readonly compatibility: OpRules;
 }
@@ -91,6 +91,8 @@ const minPacedCost = 16;
  * The state machine decides whether a write is allowed. The earlier check only keeps denied writes out of the log.
  */
 export class ReplicatedStore implements Store {
+  /** Total number of authorized read requests, from all front ends. */
+  readCount = 0;
   readonly #config: ReplicatedStoreConfig;
   readonly #memory: ResultMemory;
   readonly #localReads: LocalReads;
@@ -170,8 +172,7 @@ export class ReplicatedStore implements Store {
     if (!canWrite(txn)) {
       const consistency = { stale: options.stale === true, anyNode: false, maxAgeMs: 0 };
       const serve = this.#pace(txn.encoded.length / bytesPerRequest, request, () => {
-        if (this.#mayRead(check, txn.compares, request))
-          this.#read(txn, check, 0, 0, request, options);
+        if (this.#mayRead(check, request)) this.#read(txn, check, 0, 0, request, options);
       });
       return this.#whenReadable({ ...consistency, revision: 0 }, request, options, serve);
     }
@@ -195,7 +196,7 @@ export class ReplicatedStore implements Store {
     const { reads, revision } = message;
     const serve = this.#pace(reads.length, request, (ageMs) => {
       const check: AccessCheck = (user) => checkReads(reads, user);
-      if (!this.#mayRead(check, reads, request)) return;
+      if (!this.#mayRead(check, request)) return;
       const isOneRead = reads.length === 1 && revision === 0;
       const results = isOneRead ? this.#localReads.readKey(reads[0]!, request, options) : null;
       if (results !== null)
@@ -249,8 +250,7 @@ export class ReplicatedStore implements Store {
     const request = this.#config.requests.add(controller, done);
     const consistency = { stale: options.stale === true, anyNode: false, maxAgeMs: 0, revision: 0 };
     this.#whenReadable(consistency, request, options, () => {
-      if (this.#mayRead(() => null, none, request))
-        this.#localReads.readLeases(query, request, options);
+      if (this.#mayRead(() => null, request)) this.#localReads.readLeases(query, request, options);
     });
   }
 
@@ -263,7 +263,7 @@ export class ReplicatedStore implements Store {
     const request = requests.add(controller, done);
     const serve = (): void => {
       if (state.isApplying || !state.isLoaded) return requests.retry(request, serve);
-      if (!this.#mayRead(() => null, none, request)) return;
+      if (!this.#mayRead(() => null, request)) return;
       const user = access.getUser(controller);
       const { bytes, ...listing } = describeLeases(state.machine, query, user, clock.estimateMs);
       access.chargeReply(bytes, controller);
@@ -438,15 +438,11 @@ export class ReplicatedStore implements Store {
     return rejection === null;
   }
 
-  #mayRead(
-    check: AccessCheck,
-    ranges: readonly { readonly key: Uint8Array }[],
-    request: PendingRequest,
-  ): boolean {
-    const { access, busyKeys } = this.#config;
+  #mayRead(check: AccessCheck, request: PendingRequest): boolean {
+    const { access } = this.#config;
     const rejection = access.check("Read", check, request.controller);
     if (rejection !== null) request.finish(rejection);
-    else busyKeys.add("reads", ranges);
+    else this.readCount++;
     return rejection === null;
   }
 
@@ -466,10 +462,9 @@ export class ReplicatedStore implements Store {
   }
 
   #write(write: Write): void {
-    const { raft, state, access, busyKeys, proposals } = this.#config;
+    const { raft, state, access, proposals } = this.#config;
     const { txn, request, options } = write;
     const { controller } = request;
-    busyKeys.add("writes", txn.operations);
     const { sessionOwner } = access.getUser(controller);
     const { clientId, requestId, firstUnfinished } = txn;
     const known = state.machine.sessions.lookup(clientId, requestId, firstUnfinished, sessionOwner);

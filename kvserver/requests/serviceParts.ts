@@ -7,7 +7,6 @@ import type { KvStateMachine } from "../state/kvStateMachine.js";
 import type { Store } from "../store.js";
 import type { WatchHub } from "../watch/watchHub.js";
 import type { AccessControl } from "./accessControl.js";
-import type { BusyKeys } from "./busyKeys.js";
 import type { Compactor } from "./compactor.js";
 import type { StorageQuota } from "./storageQuota.js";
 import type { Passwords } from "./passwords.js";
@@ -19,7 +18,6 @@ export interface ServiceParts extends ReplicaParts<KvStateMachine> {
   readonly passwords: Passwords;
   readonly storageQuota: StorageQuota;
   readonly compactor: Compactor;
-  readonly busyKeys: BusyKeys;
   readonly watches: WatchHub;
   readonly forwarding: ForwardingService;
 }

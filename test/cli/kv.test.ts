@@ -1,6 +1,5 @@
 import { Readable } from "node:stream";
 import { beforeEach, describe, expect, it } from "vitest";
-import { benchCommand } from "../../cli/bench.js";
 import { kvCommand } from "../../cli/kv.js";
 import { doctorCommand } from "../../cli/doctor.js";
 import type { Verdict } from "../../cluster/admin/diagnosis/diagnosis.js";
@@ -159,38 +158,4 @@ critical: Can't connect to any node, so the state of the cluster is unknown
 `);
   const json = JSON.parse((await run(doctorCommand, ["--json"])).out) as Verdict;
   expect(json).toMatchObject({ severity: "critical", faultTolerance: 0 });
-});
-
-describe("bench", () => {
-  it("puts and gets, and prints rates and percentiles", async () => {
-    const args = ["-n", "50", "-c", "4", "--key-count", "7", "--value-bytes", "3"];
-    const ran = await run(benchCommand, args);
-    expect(ran).toMatchObject({ code: 0, err: "" });
-    expect(cluster.model.store.size).toBe(7);
-    expect(Object.values(cluster.model.data)).toEqual(Array.from({ length: 7 }, () => "vvv"));
-    for (const phase of ["put", "get"]) {
-      expect(ran.out).toMatch(new RegExp(`^${phase}: [0-9,]+ ops/s \\(50 in [0-9.]+ s\\)$`, "m"));
-    }
-    expect(ran.out).toMatch(/latency ms: p50 [0-9.]+ {2}p90 [0-9.]+ {2}p99 [0-9.]+ {2}max [0-9.]+/);
-  });
-
-  it("counts failures, prints the first one and exits with an error", async () => {
-    cluster.node(1).onRequest = (request) => {
-      if (request.key === "bench-1") request.fail(RpcStatus.INVALID_ARGUMENT, "not that key");
-      else cluster.model.respond(request);
-    };
-    const ran = await run(benchCommand, ["-n", "4", "--key-count", "2"]);
-    expect(ran.code).toBe(1);
-    expect(ran.out).toMatch(/2 failed; first error: .*not that key/);
-  });
-
-  it.each([
-    ["x", /Expected 0 arguments/],
-    ["-n 0", /--count/],
-    ["-c 99999999999", /--concurrency/],
-  ])("rejects %s", async (line, message) => {
-    const ran = await run(benchCommand, line.split(" "));
-    expect(ran).toMatchObject({ code: 2, out: "" });
-    expect(ran.err).toMatch(message);
-  });
 });

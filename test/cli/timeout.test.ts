@@ -3,7 +3,6 @@ import path from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { command as backup } from "../../cli/backup.js";
 import { command as member } from "../../cli/member.js";
-import { command as top } from "../../cli/top.js";
 import { ClusterDescriptor } from "../../proto/index.js";
 import { RpcProvider, RpcStatus, type RpcService } from "../../rpc/index.js";
 import { runInTerminal } from "../support/terminal.js";
@@ -40,7 +39,6 @@ afterAll(() => provider.close(0));
 test.concurrent.each([
   ["backup", () => runInTerminal(backup, [path.join(directory, "x.backup"), ...options()])],
   ["member list", () => runInTerminal(member, ["list", ...options()])],
-  ["top", () => runInTerminal(top, options())],
 ])("%s honors --timeout", async (_name, run) => {
   expect((await run()).err).toContain("worth the wait");
 });

@@ -1,9 +1,7 @@
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { Clerk } from "../../clerk/index.js";
-import { command as bench } from "../../cli/bench.js";
 import { command as member } from "../../cli/member.js";
 import { command as status } from "../../cli/status.js";
-import { command as top } from "../../cli/top.js";
 import { command as user } from "../../cli/user.js";
 import { diagnose } from "../../cluster/admin/diagnosis/diagnosis.js";
 import type { Command } from "../../cli/commandLine.js";
@@ -54,13 +52,12 @@ describe("a cluster with a custom state machine", () => {
     const texts = await Promise.all([
       outputOf(run(status)),
       outputOf(run(status, "--json")),
-      outputOf(run(top, "--json")),
       ...["/api/overview", "/api/forecast", "/metrics"].map(get),
     ]);
     expect(texts[0]).toContain("State machine: gate\n");
     expect(texts[1]).not.toContain("limitingNode");
-    expect(JSON.parse(texts[3]!)).toMatchObject({ stateMachine: "gate", clusterName: "staging" });
-    expect(texts[5]).toMatch(/^mprpc_snapshot_bytes \d/m);
+    expect(JSON.parse(texts[2]!)).toMatchObject({ stateMachine: "gate", clusterName: "staging" });
+    expect(texts[4]).toMatch(/^mprpc_snapshot_bytes \d/m);
     // The runtime's metrics and the request counters name whatever exists or was called.
     const lines = texts.join("\n").replaceAll(/^.*nodejs_.*$/gm, "");
     expect(lines).not.toMatch(storeTerms);
@@ -75,8 +72,8 @@ describe("a cluster with a custom state machine", () => {
     await expect(clerk.put("a", "1")).rejects.toMatchObject({ ...error, mayHaveHappened: false });
     await expect(clerk.get("a")).rejects.toMatchObject(error);
     await expect(clerk.lock("a")).rejects.toMatchObject(error);
-    for (const { code, err } of [await run(user, "list"), await run(bench)])
-      expect([code, err]).toEqual([1, expect.stringContaining(text)]);
+    const { code, err } = await run(user, "list");
+    expect([code, err]).toEqual([1, expect.stringContaining(text)]);
   });
 
   test("accepts membership changes, and says how to start an embedded node", async () => {

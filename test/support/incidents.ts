@@ -7,7 +7,7 @@ import { writeIdentity } from "../../cli/cert/identityDirectory.js";
 import { readCertificateId } from "./nodeIdentity.js";
 import { FailingDisk } from "../system/processes/failingDisk.js";
 import { callPauseMs } from "./eventually.js";
-import { mprpcScript, ProcessCluster } from "./processCluster.js";
+import { ProcessCluster } from "./processCluster.js";
 import { BackgroundLoad } from "./backgroundLoad.js";
 import { mountSmallDisks } from "./tmpfs.js";
 
@@ -56,8 +56,7 @@ const incidents = {
     cluster.start(follower);
   },
   flood: async (cluster) => async () => {
-    const calls = ["--count", "100000000", "--concurrency", "2000", "--value-bytes", "1000"];
-    const args = [mprpcScript, "bench", "-f", cluster.nodesFile, ...calls];
+    const args = [path.resolve("test/support/floodingClient.mjs"), cluster.nodesFile];
     const client = spawn(process.execPath, args, { stdio: "ignore" });
     cluster.defer(() => client.kill("SIGKILL"));
   },

@@ -52,7 +52,7 @@ export function floodFindings(reports: readonly NodeStatusReply[]): Finding[] {
       remedy:
         getDeployment(reports).stateMachine !== null
           ? "Propose fewer commands, for example by combining several into one, or give the instance more CPU"
-          : 'Identify the busiest clients (npx mprpc-raft top), or spread reads across the other nodes (see "npx mprpc-raft docs data-model reads")',
+          : 'Identify the busiest clients ("load.clients" in "npx mprpc-raft status --json"), or spread reads across the other nodes (see "npx mprpc-raft docs data-model reads")',
     }));
   const { name, user, connections, callsPerS, bytesPerS, busiest } = client;
   const rate = `${count(callsPerS)} requests and ${formatBytes(bytesPerS)} per second`;

@@ -11,7 +11,7 @@ import type { ServiceParts } from "../../requests/serviceParts.js";
 
 type Parts = Pick<
   ServiceParts,
-  "access" | "audit" | "busyKeys" | "compactor" | "storageQuota" | "raft" | "reads" | "state"
+  "access" | "audit" | "compactor" | "storageQuota" | "raft" | "reads" | "state"
 > & {
   readonly cluster: ClusterService;
 };
@@ -25,15 +25,6 @@ export class KvMaintenanceService extends KvMaintenance {
   constructor(parts: Parts) {
     super();
     this.#parts = parts;
-  }
-
-  override async BusyKeys(
-    _request: object,
-    controller: MprpcController,
-  ): Promise<mprpc.kv.v1.BusyKeysReply.$Properties> {
-    const rejection = this.#parts.access.authorizeAdmin("BusyKeys", controller);
-    if (rejection !== null) throw rejection;
-    return { keys: await this.#parts.busyKeys.count() };
   }
 
   override async SetAlarm(
