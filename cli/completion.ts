@@ -58,7 +58,7 @@ function bash(all: readonly CommandInfo[]): string {
     const names = each.subcommands.join(" ");
     return `    ${each.name}) names="${names}"; options="${formatOptions(each)}" ;;\n`;
   });
-  return `_mprpc() {
+  return `_mprpc_raft() {
   local names= options= word="\${COMP_WORDS[COMP_CWORD]}"
   case "\${COMP_WORDS[1]}" in
 ${cases.join("")}  esac
@@ -69,7 +69,7 @@ ${cases.join("")}  esac
     *) COMPREPLY=($(compgen -W "$names" -- "$word")) ;;
   esac
 }
-complete -o default -F _mprpc mprpc-raft
+complete -o default -F _mprpc_raft mprpc-raft
 `;
 }
 
@@ -80,7 +80,7 @@ function zsh(all: readonly CommandInfo[]): string {
       `    ${each.name}) names=(${each.subcommands.join(" ")}); options=(${formatOptions(each)}) ;;\n`,
   );
   return `#compdef mprpc-raft
-_mprpc() {
+_mprpc_raft() {
   local -a all names options
   all=(
 ${names.join("")}  )
@@ -91,7 +91,7 @@ ${cases.join("")}  esac
   elif (( CURRENT == 3 && $#names > 0 )); then compadd -a names
   else _files; fi
 }
-compdef _mprpc mprpc-raft
+compdef _mprpc_raft mprpc-raft
 `;
 }
 

@@ -4,7 +4,7 @@ import { commands } from "../../cli/commands.js";
 import { outputOf, runInTerminal } from "../support/terminal.js";
 
 /** Checks the conventions that all commands share. */
-describe.each(Object.entries(commands))("mprpc %s", async (name, [load]) => {
+describe.each(Object.entries(commands))("mprpc-raft %s", async (name, [load]) => {
   const { command } = await load();
   const subcommands = Object.entries(command.subcommands ?? {});
 

@@ -15,7 +15,7 @@ test.each([
 ])("bash completes %s", async (line, completed) => {
   const words = line.split(" ");
   const script = await scriptFor("bash");
-  const call = `COMP_WORDS=(${line}); COMP_CWORD=${words.length - 1}; _mprpc; echo "\${COMPREPLY[@]}"`;
+  const call = `COMP_WORDS=(${line}); COMP_CWORD=${words.length - 1}; _mprpc_raft; echo "\${COMPREPLY[@]}"`;
   const { stdout } = await execute("bash", ["-c", `${script}\n${call}`]);
   expect(stdout).toBe(`${completed}\n`);
 });
@@ -32,7 +32,7 @@ test.runIf(hasTool("zsh"))("zsh completes the options of a command", async () =>
   const script = await scriptFor("zsh");
   // Stubs `compadd`, which only works during interactive completion.
   const typed = `compadd() { print -- "\${(P)2}" }; words=(mprpc-raft backup --st); CURRENT=3; PREFIX=--st`;
-  const lines = ["autoload -U compinit; compinit -D", script, typed, "_mprpc"];
+  const lines = ["autoload -U compinit; compinit -D", script, typed, "_mprpc_raft"];
   const { stdout } = await execute("zsh", ["-f", "-c", lines.join("\n")]);
   expect(stdout).toContain("--stale");
 });

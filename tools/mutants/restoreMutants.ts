@@ -81,7 +81,7 @@ export const restoreMutants: readonly Mutant[] = [
   },
   {
     name: "secrets in the directory listing",
-    breaks: "mprpc data list prints the membership secrets",
+    breaks: "mprpc-raft data list prints the membership secrets",
     layer,
     file: "cli/data/list.ts",
     from: "members && withoutSecrets(members)",

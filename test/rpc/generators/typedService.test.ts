@@ -34,7 +34,7 @@ async function serve(served = descriptor) {
   return { provider, channel: openChannel(port) };
 }
 
-test("a stub from mprpc gen calls handlers that are methods of a class", async () => {
+test("a stub from mprpc-raft gen calls handlers that are methods of a class", async () => {
   const { channel } = await serve();
   expect(text((await new kvServerRpc_Stub(channel).Get({})).Value)).toBe("stored");
 });

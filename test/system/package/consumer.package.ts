@@ -89,7 +89,7 @@ async function linkPackage(name: string): Promise<void> {
 beforeAll(() => writeFile(path.join(dir, "demo.proto"), proto));
 
 function mprpc(...args: string[]) {
-  const script = path.join(dir, "node_modules/.bin/mprpc");
+  const script = path.join(dir, "node_modules/.bin/mprpc-raft");
   return execute(process.execPath, [script, ...args], { cwd: dir, timeout: waitTimeoutMs });
 }
 

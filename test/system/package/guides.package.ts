@@ -71,7 +71,7 @@ async function setUpCluster(
 /** Starts a node without a certificate on a machine's loopback interface, and waits for its etcd port. */
 async function startLocalNode(machine: Machine): Promise<void> {
   machine.write("local.conf", "node0ip=127.0.0.1\nnode0port=29016\netcdPort=2379\n");
-  machine.start(`${installed.prefix}/bin/mprpc server -f local.conf -i 0`);
+  machine.start(`${installed.prefix}/bin/mprpc-raft server -f local.conf -i 0`);
   await machine.retry("curl -sf 127.0.0.1:30016/readyz");
 }
 
@@ -354,7 +354,7 @@ testPage("docs/guides/embedding.md", async (page, machines) => {
   await startApplication(machines, embeddedStore);
   await own.run("npm install mprpc-raft; export KV_SECRET=$(cat secret.txt)");
   // Wait without npx, which takes longer to start than the command itself.
-  await own.retry("node_modules/.bin/mprpc doctor -f app-1:7000");
+  await own.retry("node_modules/.bin/mprpc-raft doctor -f app-1:7000");
   await own.retry(page.shell("doctor"));
   await own.retry(page.shell("app.backup"));
 });

@@ -8,7 +8,7 @@ import { tempDir } from "../../support/tempDir.js";
 export const installed = inject("installed");
 /** The directory of the globally installed package. */
 export const packageDir = path.join(installed.prefix, "lib/node_modules/mprpc-raft");
-export const mprpc = path.join(installed.prefix, "bin/mprpc");
+export const mprpc = path.join(installed.prefix, "bin/mprpc-raft");
 
 /** Starts a single-node cluster for the current test, and returns its address. */
 export async function startServer(): Promise<string> {

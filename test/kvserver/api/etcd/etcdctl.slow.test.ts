@@ -121,7 +121,7 @@ describe.skipIf(!hasTool("etcdctl", "version") || !hasTool("etcd"))("etcdctl", (
     expect(await etcdctl(etcd.address, "get back/1 -w fields")).toContain('"Lease" : 0\n');
   });
 
-  test("saves a snapshot that mprpc verifies and restores", async () => {
+  test("saves a snapshot that mprpc-raft verifies and restores", async () => {
     const [file, dataDir] = [path.join(tempDir(), "snapshot.db"), tempDir()];
     const value = "v".repeat(600_000);
     await cluster.clerk().put("saved", value);
