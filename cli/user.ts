@@ -4,7 +4,6 @@ import { unlink, writeFile } from "node:fs/promises";
 import { toHex } from "../lib/bytes.js";
 import {
   exitCodes,
-  parseInteger,
   readInput,
   UsageError,
   type Command,
@@ -22,8 +21,6 @@ const flags = {
   "--admin": `grant all permissions, including user and role management. Access is
     unrestricted until an administrator exists`,
   "--role <role>": ['replace the user\'s roles. --role "" removes all roles', []],
-  "--requests <n>": "rate limit in requests per second per node; 0: unlimited",
-  "--bytes <n>": "rate limit in bytes per second per node; 0: unlimited",
   "--password": "set a new password, read from standard input without echo",
   "--token <file>": `create a token and write it to a new file for --login. A user can have several
     tokens, which allows rotation`,
@@ -49,7 +46,7 @@ const subcommands = {
   set: {
     operands: "<name>",
     description: "create a user, or update the given attributes",
-    flags: ["admin", "role", "requests", "bytes", "password", "token"],
+    flags: ["admin", "role", "password", "token"],
     run: set,
   },
   remove: { operands: "<name>", description: "remove a user", run: remove },
@@ -73,14 +70,12 @@ export const command: Command<typeof flags> = {
 
 async function list({ access }: UserContext): Promise<string> {
   const { users } = await access.list();
-  const lines = users.map(({ name, admin, roles, secrets, ...limits }) => {
+  const lines = users.map(({ name, admin, roles, secrets }) => {
     const tokens = secrets.filter(({ cost }) => cost === 0);
     return [
       name,
       ...(admin ? ["--admin"] : []),
       ...roles.map((role) => `--role ${role}`),
-      ...(limits.requests_per_second > 0 ? [`--requests ${limits.requests_per_second}`] : []),
-      ...(limits.bytes_per_second > 0 ? [`--bytes ${limits.bytes_per_second}`] : []),
       ...(tokens.length < secrets.length ? ["--password"] : []),
       ...tokens.map(({ id }) => `(token ${toHex(id)})`),
     ].join(" ");
@@ -125,24 +120,16 @@ async function changedUser({
   name,
   values,
 }: UserContext): Promise<mprpc.access.v1.User.$Properties | null> {
-  const { admin, role, requests, bytes } = values;
-  const maxRequests = parseLimit("--requests", requests, 2 ** 32 - 1);
-  const maxBytes = parseLimit("--bytes", bytes, Number.MAX_SAFE_INTEGER);
+  const { admin, role } = values;
   const { users } = await access.list();
   const old = users.find((user) => user.name === name);
   const roles = role.length > 0 ? role.filter((one) => one !== "") : undefined;
-  if (old !== undefined && (roles ?? admin ?? requests ?? bytes) === undefined) return null;
+  if (old !== undefined && (roles ?? admin) === undefined) return null;
   return {
     name,
     roles: roles ?? old?.roles ?? [],
     admin: admin ?? old?.admin ?? false,
-    requests_per_second: maxRequests ?? old?.requests_per_second ?? 0,
-    bytes_per_second: maxBytes ?? old?.bytes_per_second ?? 0,
   };
-}
-
-function parseLimit(flag: string, text: string | undefined, max: number): number | undefined {
-  return text === undefined ? undefined : parseInteger(flag, text, 0, max);
 }
 
 async function newPassword(terminal: Terminal): Promise<string> {

@@ -117,7 +117,6 @@ export function createAuthenticator(access: Pick<AccessPolicy, "getUserForOrigin
     const { principal } = origin;
     // This node may not know yet that the peer is a member.
     if (principal instanceof NodeIdentity && principal.isAdmitted) return null;
-    const { name, rejection } = access.getUserForOrigin(origin);
-    return rejection ?? name;
+    return access.getUserForOrigin(origin).rejection;
   };
 }

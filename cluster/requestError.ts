@@ -10,7 +10,7 @@ const rejections = {
   /** No users exist yet, so only a client certificate grants access. */
   noCertificate: RpcStatus.UNAUTHENTICATED,
   denied: RpcStatus.PERMISSION_DENIED,
-  /** A rate limit or a queue is exhausted. A later attempt may succeed. */
+  /** A queue or a memory budget is full. A later attempt may succeed. */
   overloaded: RpcStatus.RESOURCE_EXHAUSTED,
   /** The storage quota is exceeded. */
   storageFull: RpcStatus.RESOURCE_EXHAUSTED,

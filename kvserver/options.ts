@@ -59,7 +59,7 @@ export const kvTable = {
     384 * MiB,
     1,
     2047 * MiB,
-    "Maximum size of one request's results, counting 64 bytes extra per entry. Large results that have not been sent yet may take this much memory per user, and twice as much per node. The default is at most a sixteenth of the machine's or container's memory.",
+    "Maximum size of one request's results, counting 64 bytes extra per entry. Large results that have not been sent yet may take twice this much memory per node. The default is at most a sixteenth of the machine's or container's memory.",
   ),
   maxKeyBytes: 64 * KiB,
   maxWatchBytes: integer(
@@ -67,12 +67,6 @@ export const kvTable = {
     0,
     TiB,
     "Limit on the watches of one node, across all ports. Each watched key or range is charged the size of its bounds plus 512 bytes.",
-  ),
-  maxWatchBytesPerUser: integer(
-    16 * MiB,
-    0,
-    TiB,
-    "Like maxWatchBytes, for the watches of one user on one node. Applies only if access control is enabled.",
   ),
   ...cppTable,
 };

@@ -174,7 +174,7 @@ export class LoadMeter {
       ...this.#config.getIndexes(),
       busyTime: performance.eventLoopUtilization(),
       reads: readCount + (gets?.ended[RpcStatus.OK] ?? 0),
-      // Excludes rejections due to user rate limits or the storage quota, which don't indicate overload.
+      // Excludes rejections due to the storage quota, which don't indicate overload.
       rejected: load.rejected + raft.proposalLatency.rejectedCount,
       writes: raft.proposalLatency.commandCount,
       calls: new Map(

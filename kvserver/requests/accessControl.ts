@@ -18,7 +18,6 @@ import type { WatchHub } from "../watch/watchHub.js";
 import type { Audit } from "../../cluster/audit.js";
 import type { Passwords } from "./passwords.js";
 import { checkReads, formatDenial, type Denial } from "../state/users/permissions.js";
-import { RateLimiter } from "./rateLimiter.js";
 import { unrestrictedUser, createDeniedUser, Users, type User } from "../state/users/users.js";
 
 export interface AccessControlConfig {
@@ -43,15 +42,13 @@ const loadingText = "the node is loading its state";
 const loadingUser = createDeniedUser("unavailable", loadingText);
 
 /**
- * Authorizes the requests of all services. A check returns null if the request is allowed, and charges it to the user's
- * rate limits.
+ * Authorizes the requests of all services. A check returns null if the request is allowed.
  *
  * Every check uses the latest applied users and roles, so a change takes effect on the next request, even on existing
  * connections. On a node without a leader they may be outdated, but no more so than the data that they protect.
  */
 export class AccessControl implements AccessPolicy {
   readonly #config: AccessControlConfig;
-  readonly #limits: RateLimiter;
   #users = noUsers;
   /** The index that a node must apply before it knows whether there are users; null until it has been admitted. */
   #caughtUpAt: number | null;
@@ -59,7 +56,6 @@ export class AccessControl implements AccessPolicy {
   constructor(config: AccessControlConfig) {
     this.#config = config;
     this.#caughtUpAt = config.isCatchingUp ? null : 0;
-    this.#limits = new RateLimiter(() => config.environment.now());
   }
 
   /** The most recently applied users and roles. */
@@ -107,23 +103,15 @@ export class AccessControl implements AccessPolicy {
     return this.getUser(controller) === unrestrictedUser;
   }
 
-  /** Like `check`, but neither charges nor audits. */
+  /** Like `check`, but does not write to the audit log. */
   wouldAllow(check: AccessCheck, controller: MprpcController): boolean {
     const user = this.getUser(controller);
     return user.rejection === null && (user.isAdmin || check(user) === null);
   }
 
-  /** @param bytes the size of the request. */
-  check(
-    method: string,
-    check: AccessCheck,
-    controller: MprpcController,
-    bytes = 0,
-  ): RequestError | null {
+  check(method: string, check: AccessCheck, controller: MprpcController): RequestError | null {
     const user = this.getUser(controller);
     if (user === unrestrictedUser) return null;
-    const excess = this.#limits.charge(user, bytes);
-    if (excess !== null) return RequestError.of("overloaded", excess);
     const denial = user.isAdmin ? null : check(user);
     const rejection = toRejection(user, denial);
     // A node that is still loading its users has denied nothing: the client retries.
@@ -142,17 +130,6 @@ export class AccessControl implements AccessPolicy {
 
   authorizeAdmin(method: string, controller: MprpcController): RequestError | null {
     return this.check(method, () => ({ permission: "admin", target: method }), controller);
-  }
-
-  hasBytesLeft(controller: MprpcController): boolean {
-    const user = this.getUser(controller);
-    return user === unrestrictedUser || this.#limits.hasBytesLeft(user);
-  }
-
-  /** Charges the size of a reply to the user's rate limit. */
-  chargeReply(bytes: number, controller: MprpcController): void {
-    const user = this.getUser(controller);
-    if (user !== unrestrictedUser) this.#limits.chargeReply(user, bytes);
   }
 
   /**

@@ -65,13 +65,13 @@ export function* readLeases(
 const maxScannedLeases = 65_536;
 const maxListingBytes = 512 * KiB;
 
-/** Implements `Store.describeLeases`. `bytes` is the approximate size of the result. */
+/** Implements `Store.describeLeases`. */
 export function describeLeases(
   { leases: table, data }: KvStateMachine,
   { maxLeases, maxKeysPerLease }: LeaseListingRequest,
   user: User,
   timeMs: number,
-): LeaseListing & { readonly bytes: number } {
+): LeaseListing {
   const leases: LeaseInfo[] = [];
   let [scanned, owned, bytes] = [0, 0, 0];
   for (const lease of table.allShared()) {
@@ -91,5 +91,5 @@ export function describeLeases(
     leases.push({ id: copyBytes(table.getId(lease)), owner, ttlMs, leftMs, keys });
   }
   const omittedCount = (user.isAdmin ? table.sharedCount : owned) - leases.length;
-  return { leases, omittedCount, bytes };
+  return { leases, omittedCount };
 }

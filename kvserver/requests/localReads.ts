@@ -7,7 +7,6 @@ import { listOperations } from "../state/log/operationRules.js";
 import { Evaluation } from "../state/transactionEvaluation.js";
 import { entryOverheadBytes } from "../state/rangeReader.js";
 import { createResult, encodeEntry, Output, toEntry } from "../state/results.js";
-import { unrestrictedUser } from "../state/users/users.js";
 import type { LeaseQuery, LeaseReply, ResultOptions, StoreReply } from "../store.js";
 import { readLeases } from "./leaseReads.js";
 import type { PendingRequest } from "../../cluster/replica/pendingRequests.js";
@@ -35,9 +34,6 @@ export interface LocalRead {
   readonly done: (outcome: Outcome, revision: number, results: StoreReply["results"]) => void;
 }
 
-/** Keys that a request visits are charged to the user's byte rate limit at this size. */
-const chargedBytesPerKey = 16;
-
 /** Evaluates transactions against this node's state, in steps, at a pinned revision and within the memory budget. */
 export class LocalReads {
   readonly #config: LocalReadsConfig;
@@ -58,11 +54,9 @@ export class LocalReads {
 
   /** Fast path for the latest value of one key. Returns null for any other read, or if it needs a reservation. */
   readKey(read: RangeRead, request: PendingRequest, options: ResultOptions): StoreReply["results"] {
-    const { state, clock, access } = this.#config;
+    const { state, clock } = this.#config;
     const { controller } = request;
-    const user = access.getUser(controller);
-    const { name } = user;
-    if (!isPlainGet(read) || this.#memory.isBlocked(name, controller.origin)) return null;
+    if (!isPlainGet(read) || this.#memory.isBlocked(controller.origin)) return null;
     const { machine } = state;
     const { revision } = machine.data;
     const found = machine.data.at(read.key, revision);
@@ -71,8 +65,7 @@ export class LocalReads {
     // Skip the clock for keys without a TTL.
     const entry = found && toEntry(found, machine, found.lease === 0 ? 0 : clock.estimateMs);
     const chunks = entry ? [encodeEntry(options.format, entry, entryOverheadBytes + bytes)] : none;
-    if (user !== unrestrictedUser) access.chargeReply(bytes, controller);
-    this.#memory.chargeUntilSent(name, controller.origin, bytes);
+    this.#memory.chargeUntilSent(controller.origin, bytes);
     const entryCount = found === undefined ? 0 : 1;
     const count = read.withCount ? entryCount : 0;
     return [createResult(chunks, revision, { count, entryCount })];
@@ -83,7 +76,7 @@ export class LocalReads {
     const { request } = read;
     const { name } = access.getUser(request.controller);
     const { origin } = request.controller;
-    const reservation = this.#memory.open(name, origin);
+    const reservation = this.#memory.open(origin);
     const owner = name === "" ? origin : name;
     this.#scheduler.run(
       this.#scheduler.hasJobs(owner)
@@ -102,7 +95,7 @@ export class LocalReads {
     const { state, access, requests } = this.#config;
     const { controller } = request;
     const user = access.getUser(controller);
-    const reservation = this.#memory.open(user.name, controller.origin);
+    const reservation = this.#memory.open(controller.origin);
     const output = new Output(options.format, reservation.reserve);
     const retry = (): void =>
       requests.retry(request, () =>
@@ -111,7 +104,6 @@ export class LocalReads {
           : this.readLeases(query, request, options),
       );
     const finish = (reply: LeaseReply | RequestError): void => {
-      access.chargeReply(output.bytes, controller);
       if (output.isDropped) {
         reservation.release();
         retry();
@@ -182,8 +174,6 @@ export class LocalReads {
         request.timeLeftMs = timeLeftMs;
       }
     }
-    const { keys, bytes } = evaluation.cost;
-    access.chargeReply(bytes + keys * chargedBytesPerKey, request.controller);
     if (step.done === true && !output.isDropped) {
       const isCompacted = step.value === Outcome.compacted;
       return done(step.value, isCompacted ? floor : revision, output.results ?? none);

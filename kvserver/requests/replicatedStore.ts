@@ -106,8 +106,6 @@ export class ReplicatedStore implements Store {
     const { access } = config;
     this.#watchAccess = {
       getUser: (controller) => access.getUser(controller),
-      hasBytesLeft: (controller) => access.hasBytesLeft(controller),
-      chargeReply: (bytes, controller) => access.chargeReply(bytes, controller),
       memory: this.#memory,
     };
   }
@@ -145,9 +143,7 @@ export class ReplicatedStore implements Store {
     if (isLocal && access.wouldAllow(check, controller)) return done(null);
     const request = requests.add(controller, done);
     const decide = (): void => {
-      // The request that follows is charged to the rate limit.
-      if (access.wouldAllow(check, controller) || this.#isAllowed(method, check, 0, request))
-        request.finish(null);
+      if (this.#isAllowed(method, check, request)) request.finish(null);
     };
     this.#barrier(true, 0, request, { isBestEffort: consistency !== "linearizable" }, decide);
   }
@@ -265,9 +261,7 @@ export class ReplicatedStore implements Store {
       if (state.isApplying || !state.isLoaded) return requests.retry(request, serve);
       if (!this.#mayRead(() => null, request)) return;
       const user = access.getUser(controller);
-      const { bytes, ...listing } = describeLeases(state.machine, query, user, clock.estimateMs);
-      access.chargeReply(bytes, controller);
-      request.finish(listing);
+      request.finish(describeLeases(state.machine, query, user, clock.estimateMs));
     };
     this.#whenReadable({ ...query, anyNode: true, maxAgeMs: 0, revision: 0 }, request, {}, serve);
   }
@@ -311,7 +305,7 @@ export class ReplicatedStore implements Store {
     const { raft, access, clock, requests, proposals } = this.#config;
     const request = requests.add(controller, done);
     this.#whenCurrent(request, options, () => {
-      if (!this.#isAllowed("OpenSession", checkWriter, 0, request)) return;
+      if (!this.#isAllowed("OpenSession", checkWriter, request)) return;
       const isNative = raft.clusterVersion >= nativeVersion;
       const command = isNative
         ? encodeSession({ action, credential: access.getCredential(controller), clientId })
@@ -424,16 +418,16 @@ export class ReplicatedStore implements Store {
     serve: () => void,
   ): void {
     const decide = (): void => {
-      if (this.#isAllowed(method, check, bytes, request)) serve();
+      if (this.#isAllowed(method, check, request)) serve();
     };
     if (!this.#config.access.wouldAllow(check, request.controller))
       this.#whenCurrent(request, options, this.#pace(bytes / bytesPerRequest, request, decide));
-    else if (this.#isAllowed(method, () => null, bytes, request)) serve();
+    else serve();
   }
 
-  /** Charges the request to the user's rate limit. Finishes it and returns false if it is rejected. */
-  #isAllowed(method: string, check: AccessCheck, bytes: number, request: PendingRequest): boolean {
-    const rejection = this.#config.access.check(method, check, request.controller, bytes);
+  /** Finishes the request and returns false if it is rejected. */
+  #isAllowed(method: string, check: AccessCheck, request: PendingRequest): boolean {
+    const rejection = this.#config.access.check(method, check, request.controller);
     if (rejection !== null) request.finish(rejection);
     return rejection === null;
   }
@@ -483,10 +477,9 @@ export class ReplicatedStore implements Store {
   }
 
   #writeWithResults(write: Write, command: Uint8Array, leaderOnly: boolean): void {
-    const { access, proposals } = this.#config;
+    const { proposals } = this.#config;
     const { request, options } = write;
-    const { controller } = request;
-    const reservation = this.#memory.open(access.getUser(controller).name, controller.origin);
+    const reservation = this.#memory.open(request.controller.origin);
     const output = new Output(options.format, reservation.reserve);
     const applied = (packed: PackedOutcome): void => {
       if (output.results === null) reservation.release();
@@ -522,7 +515,6 @@ export class ReplicatedStore implements Store {
     if (outcome > Outcome.comparedFalse || !hasResults(txn))
       return request.finish(createReply(packed, none));
     if (output === null || output.results === null) return this.#recomputeResults(write, packed);
-    this.#config.access.chargeReply(output.bytes, request.controller);
     request.finish(createReply(packed, output.results));
   }
 
@@ -555,8 +547,7 @@ export class ReplicatedStore implements Store {
         permission: "write",
         target: "a key that the request affects",
       };
-    const rejection = access.check("Write", check, controller, 0);
-    return rejection === null || rejection.reason === "overloaded" ? deniedAtApply : rejection;
+    return access.check("Write", check, controller) ?? deniedAtApply;
   }
 
   // --- calls that only the leader can serve
@@ -576,7 +567,7 @@ export class ReplicatedStore implements Store {
       const check: AccessCheck = (user) =>
         message.queryOnly ? null : checkLeases(message.leases, user, state.machine);
       return this.#whenCurrent(request, options, () => {
-        if (this.#isAllowed("KeepAlive", check, 0, request)) keepAlives.call(message, received);
+        if (this.#isAllowed("KeepAlive", check, request)) keepAlives.call(message, received);
       });
     }
     if (options.redirects === true) return request.finish(notLeaderError);

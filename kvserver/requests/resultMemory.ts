@@ -6,7 +6,7 @@ export const minTrackedBytes = 64 * KiB;
 
 /** The results that one connection has been given. */
 interface Backlog {
-  /** Charged to users until it has been sent. */
+  /** Charged until it has been sent. */
   unsentBytes: number;
   /** Small results that have not been charged yet. */
   unchargedBytes: number;
@@ -14,75 +14,74 @@ interface Backlog {
 
 /** Bounds the memory of results, from their first entry until the reply has left the node. */
 export class ResultMemory {
-  readonly #maxUserBytes: number;
-  readonly #bytesByUser = new Map<string, number>();
+  readonly #maxResultBytes: number;
   /** Keyed by `CallOrigin.whenFlushed`, because the calls of a connection may have different origins. */
   readonly #backlogs = new WeakMap<object, Backlog>();
   #bytes = 0;
 
-  /** @param maxUserBytes the setting `maxResultBytes`. The node's limit is twice as high. */
-  constructor(maxUserBytes: number) {
-    this.#maxUserBytes = maxUserBytes;
+  /** The node's limit is twice `maxResultBytes`, which is the limit of one request. */
+  constructor(maxResultBytes: number) {
+    this.#maxResultBytes = maxResultBytes;
   }
 
-  /** True if less than half of `maxResultBytes` is free, for the user or on the node. */
-  isScarce(user: string): boolean {
-    return this.#getFreeBytes(user) < this.#maxUserBytes / 2;
+  /** True if less than half of `maxResultBytes` is free. */
+  isScarce(): boolean {
+    return this.#freeBytes < this.#maxResultBytes / 2;
   }
 
   /**
    * True if memory is scarce and the connection has unsent results. It then gets no further results, however small, so
    * a client that does not read its replies leaves the remaining memory to those that do.
    */
-  isBlocked(user: string, { whenFlushed }: CallOrigin): boolean {
-    if (whenFlushed === undefined || !this.isScarce(user)) return false;
+  isBlocked({ whenFlushed }: CallOrigin): boolean {
+    if (whenFlushed === undefined || !this.isScarce()) return false;
     return (this.#backlogs.get(whenFlushed)?.unsentBytes ?? 0) > 0;
   }
 
-  /** Opens the account of one request. @param user empty for anonymous clients, who may use the node's whole budget. */
-  open(user: string, origin: CallOrigin): Reservation {
+  /** Opens the account of one request. */
+  open(origin: CallOrigin): Reservation {
     let used = 0;
     let reserved = 0;
     let needed = -Infinity;
     const release = (): void => {
-      if (reserved > 0) this.#add(user, -reserved);
+      this.#bytes -= reserved;
       used = reserved = 0;
     };
     return {
       reserve: (bytes) => {
         if (bytes <= used) return true;
-        if (used === 0 && this.isBlocked(user, origin)) return false;
+        if (used === 0 && this.isBlocked(origin)) return false;
         if (bytes >= minTrackedBytes) {
-          needed = Math.max(needed, bytes, this.#maxUserBytes / 2);
-          if (bytes - reserved > this.#getFreeBytes(user)) return false;
-          this.#add(user, bytes - reserved);
+          needed = Math.max(needed, bytes, this.#maxResultBytes / 2);
+          if (bytes - reserved > this.#freeBytes) return false;
+          this.#bytes += bytes - reserved;
           reserved = bytes;
         }
         used = bytes;
         return true;
       },
-      isWorthRetrying: () => this.#getFreeBytes(user) >= needed && !this.isBlocked(user, origin),
+      isWorthRetrying: () => this.#freeBytes >= needed && !this.isBlocked(origin),
       release,
       releaseWhenSent: () => {
         const bytes = used;
         release();
-        this.chargeUntilSent(user, origin, bytes);
+        this.chargeUntilSent(origin, bytes);
       },
     };
   }
 
-  /** Charges the user for a result until the output that is queued on the connection has been sent. */
-  chargeUntilSent(user: string, { whenFlushed }: CallOrigin, bytes: number): void {
+  /** Charges for a result until the output that is queued on the connection has been sent. */
+  chargeUntilSent({ whenFlushed }: CallOrigin, bytes: number): void {
     if (whenFlushed === undefined || bytes === 0) return;
     const backlog = this.#backlogs.get(whenFlushed) ?? this.#addBacklog(whenFlushed);
     const charged = (backlog.unchargedBytes += bytes);
     if (charged < minTrackedBytes) return;
     backlog.unchargedBytes = 0;
     backlog.unsentBytes += charged;
-    this.#add(user, charged);
+    this.#bytes += charged;
     whenFlushed(() => {
       backlog.unsentBytes -= charged;
-      this.#add(user, -charged);
+      this.#bytes -= charged;
     });
   }
 
@@ -92,16 +91,8 @@ export class ResultMemory {
     return backlog;
   }
 
-  #getFreeBytes(user: string): number {
-    const ofUser = this.#maxUserBytes - (this.#bytesByUser.get(user) ?? 0);
-    return Math.min(2 * this.#maxUserBytes - this.#bytes, user === "" ? Infinity : ofUser);
-  }
-
-  #add(user: string, bytes: number): void {
-    this.#bytes += bytes;
-    const ofUser = (this.#bytesByUser.get(user) ?? 0) + bytes;
-    if (ofUser === 0) this.#bytesByUser.delete(user);
-    else this.#bytesByUser.set(user, ofUser);
+  get #freeBytes(): number {
+    return 2 * this.#maxResultBytes - this.#bytes;
   }
 }
 

@@ -69,7 +69,7 @@ export class Output {
   /** Set by `Evaluation` once the transaction has succeeded, unless the output was dropped. */
   results: readonly EncodedResult[] | null = null;
   /** The memory that the request has used. */
-  bytes = 0;
+  #bytes = 0;
   readonly #format: EntryFormat;
   readonly #reserve: (bytes: number) => boolean;
   #chunks: Uint8Array[] = [];
@@ -93,8 +93,8 @@ export class Output {
 
   /** Accounts for the memory that the request uses in total. */
   reserve(bytes: number): void {
-    if (this.#isDropped || bytes <= this.bytes) return;
-    if (this.#reserve(bytes)) this.bytes = bytes;
+    if (this.#isDropped || bytes <= this.#bytes) return;
+    if (this.#reserve(bytes)) this.#bytes = bytes;
     else this.drop();
   }
 

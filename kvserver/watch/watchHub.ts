@@ -61,7 +61,7 @@ const noWatchesText =
 export interface WatchHubConfig {
   readonly raft: Pick<Raft, "status">;
   readonly environment: RaftEnvironment;
-  readonly options: Pick<KvOptions, "maxWatchBytes" | "maxWatchBytesPerUser">;
+  readonly options: Pick<KvOptions, "maxWatchBytes">;
   readonly reads: Pick<LinearizableReads, "hasCaughtUp" | "whenRecent">;
   readonly state: {
     readonly machine: ScannedState & {
@@ -143,7 +143,6 @@ export class WatchHub implements WatcherOwner {
   readonly #waiting = new Map<Watcher, number>();
   /** Watches that have started but are not served by the broadcast. */
   readonly #behind = new Set<Watcher>();
-  readonly #bytesByUser = new Map<string, number>();
   #bytes = 0;
   readonly #progressRequests = new Map<
     Iterable<StreamSource>,
@@ -197,7 +196,7 @@ export class WatchHub implements WatcherOwner {
 
   /**
    * Creates a watch that sends `EncodedReply` messages. The request must be valid and authorized, and is retained.
-   * The watch fails with RESOURCE_EXHAUSTED if it exceeds `maxWatchBytes` or `maxWatchBytesPerUser`.
+   * The watch fails with RESOURCE_EXHAUSTED if it exceeds `maxWatchBytes`.
    */
   watch(
     request: WatchRequest,
@@ -299,7 +298,7 @@ export class WatchHub implements WatcherOwner {
     }
     this.#watchers.add(watcher);
     this.#waiting.set(watcher, nowMs);
-    this.#charge(watcher, getCost(watcher));
+    this.#bytes += getCost(watcher);
     const begin = this.#forEach([watcher], () => this.#begin(watcher));
     this.#run(begin, this.#waiting);
   }
@@ -328,7 +327,7 @@ export class WatchHub implements WatcherOwner {
     this.#behind.delete(watcher);
     for (const lane of this.#lanes) lane.catchUpQueues.get(watcher.user.name)?.delete(watcher);
     const unindex = (): void => {
-      this.#charge(watcher, -getCost(watcher));
+      this.#bytes -= getCost(watcher);
       const connection = this.#connections.get(watcher.connectionKey);
       if (connection?.watchers.delete(watcher) !== true) return;
       connection.rangeCount -= watcher.request.ranges.length;
@@ -340,21 +339,9 @@ export class WatchHub implements WatcherOwner {
   }
 
   #checkLimits(watcher: Watcher): string | null {
-    const { maxWatchBytes, maxWatchBytesPerUser } = this.#config.options;
-    const { name } = watcher.user;
-    const cost = getCost(watcher);
-    const remedy = "cancel watches or raise the setting";
-    if (name !== "" && (this.#bytesByUser.get(name) ?? 0) + cost > maxWatchBytesPerUser)
-      return `the watches of user "${name}" exceed maxWatchBytesPerUser (${maxWatchBytesPerUser}); ${remedy}`;
-    if (this.#bytes + cost <= maxWatchBytes) return null;
-    return `the watches on this node exceed maxWatchBytes (${maxWatchBytes}); ${remedy}`;
-  }
-
-  #charge({ user }: Watcher, bytes: number): void {
-    const userBytes = (this.#bytesByUser.get(user.name) ?? 0) + bytes;
-    this.#bytes += bytes;
-    if (userBytes === 0) this.#bytesByUser.delete(user.name);
-    else this.#bytesByUser.set(user.name, userBytes);
+    const { maxWatchBytes } = this.#config.options;
+    if (this.#bytes + getCost(watcher) <= maxWatchBytes) return null;
+    return `the watches on this node exceed maxWatchBytes (${maxWatchBytes}); cancel watches or raise the setting`;
   }
 
   /** Starts a waiting watch if the node is ready for it, or fails it if it has waited too long. */
@@ -671,7 +658,7 @@ export class WatchHub implements WatcherOwner {
       // A client resumes after the reported revision, so report none until the start revision has been reached.
       if (isProgressDue && options.reportsProgress && position.revision <= lane.target)
         watcher.sendProgress(watcher.scan === lane.scan ? lane.delivered : 0);
-      // The user's rate limit may allow more events now.
+      // There may be enough memory for a large reply now.
       this.ready(watcher);
     });
     for (const connection of this.#connections.values()) {

@@ -45,15 +45,13 @@ export interface WatcherOwner {
   ended(watcher: Watcher): void;
 }
 
-/** Identifies a client's user, and applies the user's rate limit and memory budget to event bytes. */
+/** Identifies a client's user, and applies the node's memory budget to event bytes. */
 export interface WatchAccess {
   getUser(controller: MprpcController): User;
-  hasBytesLeft(controller: MprpcController): boolean;
-  chargeReply(bytes: number, controller: MprpcController): void;
   /** See `ResultMemory`. */
   readonly memory: {
-    isScarce(user: string): boolean;
-    chargeUntilSent(user: string, origin: CallOrigin, bytes: number): void;
+    isScarce(): boolean;
+    chargeUntilSent(origin: CallOrigin, bytes: number): void;
   };
 }
 
@@ -112,10 +110,10 @@ export class Watcher implements StreamSource {
     this.subscription = `${this.encoding} ${options.omitsPuts} ${options.omitsDeletes} ${ranges}`;
   }
 
-  /** True if events can be sent. `WatcherOwner.ready` signals the end of backpressure; the limits must be polled. */
+  /** True if events can be sent. `WatcherOwner.ready` signals the end of backpressure; free memory must be polled. */
   get isReady(): boolean {
-    if (this.#needsMemory && this.#access.memory.isScarce(this.user.name)) return false;
-    return this.#output!.ready && this.#access.hasBytesLeft(this.controller);
+    if (this.#needsMemory && this.#access.memory.isScarce()) return false;
+    return this.#output!.ready;
   }
 
   get hasBuffered(): boolean {
@@ -199,11 +197,9 @@ export class Watcher implements StreamSource {
     this.#sentRevision = end.revision;
     this.#isWithinRevision = end.offset > 0;
     this.stalledMs = 0;
-    this.#access.chargeReply(buffered.length + bytes, this.controller);
     const all = buffered.length === 0 ? events : [buffered, ...events];
     this.#reply(Outcome.ok, end.revision, all, this.#isWithinRevision);
-    if (this.#needsMemory)
-      this.#access.memory.chargeUntilSent(this.user.name, this.controller.origin, bytes);
+    if (this.#needsMemory) this.#access.memory.chargeUntilSent(this.controller.origin, bytes);
     this.#needsMemory = false;
   }
 
@@ -218,7 +214,7 @@ export class Watcher implements StreamSource {
     this.#output!.send(reply);
   }
 
-  /** Updates `stalledMs`; called periodically. Only client backpressure counts as a stall, not rate limiting. */
+  /** Updates `stalledMs`; called periodically. Only client backpressure counts as a stall, not a wait for memory. */
   trackStall(isBehind: boolean, elapsedMs: number): void {
     const isStalled = (isBehind || this.hasBuffered) && !this.#output!.ready;
     this.stalledMs = isStalled ? this.stalledMs + elapsedMs : 0;

@@ -36,15 +36,14 @@ import {
 import { inBackground } from "../../lib/background.js";
 
 /**
- * Classifies the caller from `controller.origin` and `controller.metadata`, before the request is read. Returns the name
- * of an authenticated user, or null if the caller needs none. Otherwise returns the error with which the call fails if
- * it exceeds the small budget of unauthenticated callers; calls within that budget reach their handler, which must
- * authorize them.
+ * Classifies the caller from `controller.origin` and `controller.metadata`, before the request is read. Returns null if
+ * the caller is authenticated or does not need to be. Otherwise returns the error with which the call fails if it exceeds
+ * the small budget of unauthenticated callers; calls within that budget reach their handler, which must authorize them.
  *
  * May replace `controller.origin` with a copy that has the call's `principal`. Must be fast and must not throw. It may
  * run twice for a call, and also runs without metadata when a connection opens.
  */
-export type Authenticator = (controller: MprpcController) => RpcError | string | null;
+export type Authenticator = (controller: MprpcController) => RpcError | null;
 
 export const unauthenticatedLimits = {
   maxRequestBytes: 4 * KiB,
@@ -66,8 +65,6 @@ export const unauthenticatedLimits = {
 /** Request bytes that a connection may hold even when the pool is full, so that small requests are still served. */
 const reservedBytesPerConnection = 16 * KiB;
 const reservedCallsPerMethod = 16;
-/** The share of each total limit that a user may hold even when others have reached it, up to twice the limit in all. */
-const reservedSharePerUser = 1 / 16;
 
 /**
  * Calls in flight and the request bytes that they hold. Long-lived calls (streams, and calls that block on other
@@ -112,8 +109,6 @@ export class SharedLimits {
   readonly unauthenticated = new Pool();
   readonly abandoned = new Pool();
   readonly deferredReplies: ReplyBudget = { copiedBytes: 0 };
-  /** Each user's part of `clients`. */
-  readonly users = new Map<string, Pool>();
   /** The open connections that use `unauthenticated`, oldest first, with the time at which each was opened. */
   readonly evictable = new Map<Account, number>();
   /** A callback for each connection with waiting calls. It returns true if it has admitted any. */
@@ -166,8 +161,6 @@ export class Account {
   readonly #close: () => void;
   readonly #own = new Pool();
   #pool: Pool;
-  /** The pool of the first user who made a call on this connection. */
-  #user: Pool | null = null;
   /** "dropped" is an unauthenticated connection that has been closed or evicted. */
   #state: "unauthenticated" | "dropped" | "client" | "privileged" = "client";
 
@@ -210,27 +203,14 @@ export class Account {
   /** See `Authenticator`. */
   authenticate(controller: MprpcController): RpcError | null {
     if (this.#authenticate === null || this.#state === "privileged") return null;
-    const result = inBackground(() => this.#authenticate!(controller));
-    if (result !== null && typeof result !== "string") return result;
-    if (this.#state === "unauthenticated") this.onAuthenticated(false);
-    if (result && this.#user === null && this.#state === "client") this.#assignTo(result);
-    return null;
+    const error = inBackground(() => this.#authenticate!(controller));
+    if (error === null && this.#state === "unauthenticated") this.onAuthenticated(false);
+    return error;
   }
 
-  #assignTo(name: string): void {
-    const { users } = this.#shared;
-    const user = users.get(name) ?? new Pool();
-    users.set(name, user);
-    for (const key of poolKeys) user[key] += this.#own[key];
-    this.#user = user;
-  }
-
-  /** True if the clients' pool, or the user's reserved share, has capacity for `amount` more. */
+  /** True if the pool has capacity for `amount` more. */
   #fits(key: keyof Pool, amount: number, limit: number): boolean {
-    const total = this.#pool[key] + amount;
-    if (total <= limit) return true;
-    if (this.#user === null || total > 2 * limit) return false;
-    return this.#user[key] + amount <= limit * reservedSharePerUser;
+    return this.#pool[key] + amount <= limit;
   }
 
   /** The reserves have a total too, because a client can close its connection and get a new one. */
@@ -299,11 +279,9 @@ export class Account {
     if (longLived) {
       this.#own.longLived += count;
       this.#pool.longLived += count;
-      if (this.#user !== null) this.#user.longLived += count;
     } else {
       this.#own.shortLived += count;
       this.#pool.shortLived += count;
-      if (this.#user !== null) this.#user.shortLived += count;
     }
     if (count < 0) this.#shared.wake();
   }
@@ -312,7 +290,6 @@ export class Account {
   addBytes(bytes: number): void {
     this.#own.bytes += bytes;
     this.#pool.bytes += bytes;
-    if (this.#user !== null) this.#user.bytes += bytes;
     if (bytes < 0) this.#shared.wake();
   }
 
@@ -320,7 +297,6 @@ export class Account {
   addReserved(bytes: number): void {
     this.#own.reserved += bytes;
     this.#pool.reserved += bytes;
-    if (this.#user !== null) this.#user.reserved += bytes;
     if (bytes < 0) this.#shared.wake();
   }
 
@@ -328,7 +304,6 @@ export class Account {
   addQueued(bytes: number): RpcError | null {
     this.#own.queued += bytes;
     this.#pool.queued += bytes;
-    if (this.#user !== null) this.#user.queued += bytes;
     if (bytes <= 0) return null;
     if (this.#state !== "client") return this.checkBytes(0);
     const limit = Math.max(

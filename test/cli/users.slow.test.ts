@@ -64,7 +64,7 @@ it("create users, and grant and revoke permissions", async () => {
   const ada = join(directory, "ada");
   // Users can be fully set up before access control is enforced.
   await output(role, "set writer --read a/ --write a/");
-  await output(user, `set ada --role writer --requests 1000 --token ${ada}`);
+  await output(user, `set ada --role writer --token ${ada}`);
   await output(user, "set root --admin --password", "", {
     stdin: Readable.from([Buffer.from("pass word\n")]),
   });
@@ -76,7 +76,7 @@ it("create users, and grant and revoke permissions", async () => {
   expect((await run(user, "list", ada)).code).toBe(1);
 
   expect(await output(role, "list", root)).toBe("writer --read a/ --write a/\n");
-  const id = /ada --role writer --requests 1000 \(token ([0-9a-f]+)\)\n/;
+  const id = /ada --role writer \(token ([0-9a-f]+)\)\n/;
   const users = await output(user, "list", root);
   expect(users).toMatch(id);
   expect(users).toContain("root --admin --password\n");

@@ -17,7 +17,6 @@ const floodBytesPerS = 1_000_000;
 /** Aggregates the connections of one user, or of one host for anonymous clients. */
 interface Client {
   readonly name: string;
-  readonly user: string;
   connections: number;
   callsPerS: number;
   bytesPerS: number;
@@ -54,15 +53,11 @@ export function floodFindings(reports: readonly NodeStatusReply[]): Finding[] {
           ? "Propose fewer commands, for example by combining several into one, or give the instance more CPU"
           : 'Identify the busiest clients ("load.clients" in "npx mprpc-raft status --json"), or spread reads across the other nodes (see "npx mprpc-raft docs data-model reads")',
     }));
-  const { name, user, connections, callsPerS, bytesPerS, busiest } = client;
+  const { name, connections, callsPerS, bytesPerS, busiest } = client;
   const rate = `${count(callsPerS)} requests and ${formatBytes(bytesPerS)} per second`;
   const measure = getShare(client) === callsPerS / allCalls ? "requests" : "bytes";
   const over = connections === 1 ? "" : ` over ${connections} connections`;
   const port = busiest.peer.slice(busiest.peer.lastIndexOf(":") + 1);
-  const limit =
-    user === ""
-      ? ""
-      : `. Alternatively, rate-limit the user: "npx mprpc-raft user set ${user} --requests N"`;
   return [
     {
       id: "client-flood",
@@ -70,7 +65,7 @@ export function floodFindings(reports: readonly NodeStatusReply[]): Finding[] {
       node: first.id,
       what: `The ${name} is flooding the cluster`,
       why: `it sends ${rate}${over}, ${percent(getShare(client))} of all ${measure}, and ${first.state}. This delays other clients`,
-      remedy: `Stop the client. To find its process, run "ss -tnp sport = :${port}" on ${getPeerHost(busiest.peer)}${limit}`,
+      remedy: `Stop the client. To find its process, run "ss -tnp sport = :${port}" on ${getPeerHost(busiest.peer)}`,
     },
   ];
 }
@@ -97,7 +92,6 @@ function aggregateClients(reports: readonly NodeStatusReply[]): Client[] {
       const busiest = { peer, callsPerS };
       const client = clients.get(name) ?? {
         name,
-        user,
         connections: 0,
         callsPerS: 0,
         bytesPerS: 0,

@@ -39,7 +39,7 @@ export interface StoreCaller {
 
 const maxEntries = 200;
 const maxBreadcrumbs = 16;
-/** Each read counts against the user's rate limit, and a large prefix takes up to two. */
+/** Bounds the work of one request. A large prefix takes up to two reads. */
 const maxReadsPerPage = 32;
 const maxKeysPerRead = 1_000;
 const maxReadBytes = 256 * KiB;
@@ -116,17 +116,11 @@ async function scanPage(
   const { end } = prefixRange(prefix);
   let from = Buffer.compare(after, prefix) > 0 ? after : prefix;
   for (let count = 0; count < maxReadsPerPage; count++) {
-    try {
-      const { found, more } = await readKeys(store, caller, { key: from, end });
-      const { next, isFull } = add(found, more);
-      if (next === null) return null;
-      from = next;
-      if (isFull) break;
-    } catch (error) {
-      // Let a user with a low rate limit advance by shorter pages.
-      if (count > 0) break;
-      throw error;
-    }
+    const { found, more } = await readKeys(store, caller, { key: from, end });
+    const { next, isFull } = add(found, more);
+    if (next === null) return null;
+    from = next;
+    if (isFull) break;
   }
   return toBase64(from);
 }
@@ -220,7 +214,7 @@ export async function getKeyView(
   const [entry] = decodeEntries(result!.chunks);
   if (entry === undefined) throw new HttpError(404, "key not found");
   const { value, modRevision, createRevision, version, lease, ttlMs } = entry;
-  // A watch waits for as long as the user has exhausted a rate limit.
+  // A watch waits for as long as the node has no memory for a large reply.
   const timer = setTimeout(() => controller.startCancel(), maxHistoryMs);
   const history = await readHistory(store, controller, entry).catch((error: unknown) => {
     if (error instanceof RpcError) return { history: null, historyFloor: 0 };

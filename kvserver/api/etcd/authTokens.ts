@@ -104,7 +104,7 @@ export function createEtcdAuthenticator(
       else if (access.users.isAuthEnabled)
         controller.origin = { ...origin, principal: invalidToken, identity: undefined };
     }
-    const { name, rejection } = access.getUserForOrigin(controller.origin);
-    return rejection === null ? name : toEtcdError(rejection, controller);
+    const { rejection } = access.getUserForOrigin(controller.origin);
+    return rejection === null ? null : toEtcdError(rejection, controller);
   };
 }

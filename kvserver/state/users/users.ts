@@ -11,7 +11,7 @@ import {
 } from "./accessDocument.js";
 import { KeyRanges, withReserved } from "./keyRanges.js";
 
-/** A client's effective permissions and rate limits. */
+/** A client's effective permissions. */
 export interface User extends Caller {
   /** The name as it is logged with writes; see `Sessions`. */
   readonly sessionOwner: Uint8Array;
@@ -21,9 +21,6 @@ export interface User extends Caller {
   readonly read: KeyRanges;
   readonly write: KeyRanges;
   readonly secrets: readonly Secret[];
-  /** 0 means unlimited. */
-  readonly requestsPerSecond: number;
-  readonly bytesPerSecond: number;
 }
 
 const noKeys = new KeyRanges([]);
@@ -38,8 +35,6 @@ const nobody: User = {
   read: noKeys,
   write: noKeys,
   secrets: [],
-  requestsPerSecond: 0,
-  bytesPerSecond: 0,
   rejection: null,
 };
 
@@ -117,8 +112,6 @@ export class Users {
       read,
       write: getKeyRanges("write"),
       secrets: entry.secrets,
-      requestsPerSecond: entry.requests_per_second,
-      bytesPerSecond: entry.bytes_per_second,
       rejection: null,
     };
   }

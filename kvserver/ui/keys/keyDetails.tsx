@@ -55,7 +55,7 @@ function Details({ view }: { readonly view: KeyView }) {
         <Version key={one.revision} version={one} />
       ))}
       <p class="quiet">
-        {older === undefined && "Unavailable: the node is busy, or you have reached a rate limit."}
+        {older === undefined && "Unavailable: the node is busy."}
         {older?.length === 0 && "None. "}
         {history?.length === maxListed.versions &&
           `Only the latest ${maxListed.versions} versions are shown. `}

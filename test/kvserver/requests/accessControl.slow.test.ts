@@ -466,28 +466,6 @@ describe("with users", () => {
     expect(first!.secrets[0]!.hash).toHaveLength(0);
   });
 
-  test("a user above the rate limit is temporarily rejected", async () => {
-    const slow = await store.user("slow", { roles: ["a"], requests_per_second: 3 }, root);
-    const statuses = [];
-    for (let i = 0; i < 6; i++) statuses.push((await store.put("a/1", slow)).status);
-    expect(statuses.slice(0, 3)).toEqual(["OK", "OK", "OK"]);
-    expect(statuses).toContain("RESOURCE_EXHAUSTED");
-    await eventually("more requests", async () => (await store.put("a/1", slow)).status === "OK");
-  });
-
-  test("a watcher above its rate limit is throttled without delaying others", async () => {
-    const slow = await store.user("slow", { roles: ["a"], bytes_per_second: 1 }, root);
-    const [late, other] = [slow, app].map((user) => store.watch([prefixRange(bytes("a/"))], user));
-    await store.put("a/1", root);
-    await eventually("the first event", async () => late!.events.length === 1);
-    await store.put("a/2", root);
-    await eventually("the second event", async () => other!.events.length === 2);
-    expect(late).toMatchObject({ ended: false, events: [other!.events[0]] });
-    await store.change({ set_user: { name: "slow", roles: ["a"], bytes_per_second: 0 } }, root);
-    await eventually("the late event", async () => late!.events.length === 2);
-    expect(late!.events).toEqual(other!.events);
-  });
-
   test("the audit log counts every failed login, including throttled ones", async () => {
     const guess = (password: string) => store.login("app", password).catch(() => {});
     await Promise.all(Array.from({ length: 100 }, (_, i) => guess(`${i % 17}`)));

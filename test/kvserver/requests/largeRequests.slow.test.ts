@@ -347,7 +347,7 @@ describe("the memory of large results", () => {
     return Boolean((await reply)?.results);
   }
 
-  /** By default, a user has memory for one result, and the node for two. */
+  /** By default, the node has memory for two results. */
   async function startWithUsers(maxResultBytes = 1.4 * MiB): Promise<void> {
     unsent = [];
     await start({ maxResultBytes });
@@ -357,10 +357,10 @@ describe("the memory of large results", () => {
     await node.user("root", { admin: true });
   }
 
-  test("is limited per user and per node until the replies have been sent", async () => {
+  test("is limited per node until the replies have been sent", async () => {
     await startWithUsers();
     await slowly("ada").range(large);
-    expect([await hasMemory("ada"), await hasMemory("bob")]).toEqual([false, true]);
+    expect([await hasMemory("ada"), await hasMemory("bob")]).toEqual([true, true]);
     await slowly("bob").txn({ operations: [marker, readLarge] });
     expect(await hasMemory("eve")).toBe(false);
     const waiting = connect("eve").range(large);
@@ -368,12 +368,13 @@ describe("the memory of large results", () => {
     await connect("eve").range({ key: marker.key });
     flush();
     expect(await waiting).toMatchObject({ revision, results: [{ entries: { length: 1 } }] });
-    expect([await hasMemory("ada"), await hasMemory("bob")]).toEqual([true, true]);
+    await slowly("ada").range(large);
+    expect(await hasMemory("bob")).toBe(true);
   });
 
   test("is not requested again before enough of it is free", async () => {
     await startWithUsers(3.5 * MiB);
-    await slowly("ada").range(large);
+    for (let i = 0; i < 4; i++) await slowly("ada").range(large);
     const retry = vi.spyOn(PendingRequests.prototype, "retry");
     const format = vi.fn<() => void>();
     const waiting = connect("ada").txn(
@@ -388,7 +389,7 @@ describe("the memory of large results", () => {
 
   test("delays the results of a write, which outlast its history", async () => {
     await startWithUsers();
-    await slowly("ada").range(large);
+    for (let i = 0; i < 2; i++) await slowly("ada").range(large);
     const deleted = connect("ada").txn({
       operations: [{ kind: remove, ...large, previous: true }],
     });
@@ -421,9 +422,10 @@ describe("the memory of large results", () => {
       const stalled = slowly("ada");
       let replies = 0;
       const reads = Array.from({ length: 200 }, () => stalled.range(range).then(() => replies++));
-      await eventually("the first replies", async () => replies >= 40);
+      await eventually("the first replies", async () => replies >= 130);
       expect((await connect("ada").range(all)).results![0]!.entries).toHaveLength(keyCount);
-      expect(replies * 16 * KiB).toBeLessThan(MiB);
+      // The node's budget is 2.8 MiB.
+      expect(replies * 16 * KiB).toBeLessThan(2.4 * MiB);
       await eventually("all replies", async () => (flush(), replies === reads.length));
     },
   );
@@ -433,26 +435,29 @@ describe("the memory of large results", () => {
     const put = { ...large, value: new Uint8Array(3 * MiB) };
     const { revision: from } = await connect("ada").txn({ operations: [put] });
     const received: string[] = [];
-    const watch = (name: string, { controller }: StoreClient): void => {
-      const request = { ranges: [large], from, previous: false, history: noBytes };
+    const watch = (name: string, { controller }: StoreClient, range = large): void => {
+      const request = { ranges: [range], from, previous: false, history: noBytes };
       node.server.kvServer.store.watch(request, controller).start({
         ready: true,
         send: (reply) => void ((reply as EncodedReply).events.length > 0 && received.push(name)),
         end: () => {},
       });
     };
-    watch("first", slowly("ada"));
-    await eventually("the first reply", async () => received.length === 1);
-    watch("second", connect("ada"));
-    watch("other user", connect("bob"));
-    await eventually("the other user's reply", async () => received.includes("other user"));
-    expect(received).not.toContain("second");
+    await connect("ada").txn({ operations: [marker] });
+    for (let i = 0; i < 2; i++) watch("unread", slowly("ada"));
+    await eventually("the unread replies", async () => received.length === 2);
+    watch("large", connect("ada"));
+    watch("small", connect("ada"), { ...large, key: marker.key });
+    await eventually("a small reply", async () => received.includes("small"));
+    expect(received).not.toContain("large");
     flush();
-    await eventually("the second reply", async () => received.includes("second"));
+    await eventually("the large reply", async () => received.includes("large"));
   });
 
   test("is released when a request fails", async () => {
     await startWithUsers();
+    // Leave memory for only one result, so that a single leak is noticed.
+    await slowly("bob").range(large);
     const missing = { key: bytes("missing"), mustExist: true };
     const future = { kind: read, read: { ...large, revision: 1_000 } };
     const failures = [
@@ -480,6 +485,8 @@ describe("the memory of large results", () => {
     ["apply", [marker]],
   ] as const)("is released when a request is canceled during its %s", async (kind, writes) => {
     await startWithUsers();
+    // Leave memory for only one result, so that a single leak is noticed.
+    await slowly("bob").range(large);
     const ada = connect("ada");
     const paused = pauseJob(kind, (steps) => steps === 3);
     const request = ada.txn({ operations: [...writes, readLarge, { kind: read, read: all }] });
@@ -493,7 +500,7 @@ describe("the memory of large results", () => {
 
   test("delays a read, which is denied if its permission is revoked meanwhile", async () => {
     await startWithUsers();
-    await slowly("ada").range(large);
+    for (let i = 0; i < 2; i++) await slowly("ada").range(large);
     const waiting = connect("ada").range(large, { stale: true });
     const outcome = waiting.catch((error: unknown) => error);
     await node.change({ set_user: { name: "ada", roles: [] } }, connect("root").controller.origin);

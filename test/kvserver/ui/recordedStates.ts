@@ -135,8 +135,7 @@ const incidents: Readonly<Record<string, (nowMs: number) => Incident>> = {
           node: 0,
           what: "The user import is flooding the cluster",
           why: "it sends 48,200 requests and 11.8 MiB per second, 97% of all requests, and node 0 is at 99% event-loop utilization. This delays other clients",
-          remedy:
-            'Stop the client. To find its process, run "ss -tnp sport = :52144" on 10.0.7.31. Alternatively, rate-limit the user: "npx mprpc-raft user set import --requests N"',
+          remedy: 'Stop the client. To find its process, run "ss -tnp sport = :52144" on 10.0.7.31',
         },
       ],
     ),

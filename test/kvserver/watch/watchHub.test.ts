@@ -388,22 +388,18 @@ test("any user can start a watch without a leader", () => {
     expect(client).toMatchObject({ ended: false, events: ["2 key=2"] });
 });
 
-test("watched ranges are limited per user and per node", () => {
-  const node = new WatchedNode({ maxWatchBytes: 3_000, maxWatchBytesPerUser: 2_000 });
-  const watchAs = (name: string, ...keys: string[]): WatchClient => {
+test("watched ranges are limited per node", () => {
+  const node = new WatchedNode({ maxWatchBytes: 3_000 });
+  const watchKeys = (...keys: string[]): WatchClient => {
     const client = new WatchClient();
-    client.user = { ...unrestrictedUser, name };
     node.watch(client, { ranges: keys.map(keyRange) });
     return client;
   };
-  const first = watchAs("ada", "a", "b", "c");
-  expect(watchAs("ada", "d").controller.errorText()).toContain("maxWatchBytesPerUser (2000)");
-  expect(watchAs("bob", "e".repeat(1_000)).controller.errorText()).toContain(
-    "maxWatchBytes (3000)",
-  );
-  expect(watchAs("bob", "e").ended).toBe(false);
+  const first = watchKeys("a", "b", "c");
+  expect(watchKeys("e".repeat(1_000)).controller.errorText()).toContain("maxWatchBytes (3000)");
+  expect(watchKeys("e").ended).toBe(false);
   first.cancel();
-  expect(watchAs("ada", "d").ended).toBe(false);
+  expect(watchKeys("e".repeat(1_000)).ended).toBe(false);
 });
 
 test("many watches of many overlapping ranges are cheap to add and to remove", () => {

@@ -161,7 +161,7 @@ export class WatchedNode {
     user = unrestrictedUser,
   ): StreamSource {
     const memory = { isScarce: () => false, chargeUntilSent: () => {} };
-    const access = { memory, getUser: () => user, hasBytesLeft: () => true, chargeReply: () => {} };
+    const access = { memory, getUser: () => user };
     return this.hub.watch(request, controller, access, options);
   }
 

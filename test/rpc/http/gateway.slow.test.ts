@@ -92,7 +92,7 @@ describe.each([1, 2] as const)("HTTP/%i", (version) => {
     const anonymous = new RpcError(RpcStatus.UNAUTHENTICATED, "log in first");
     const { url } = await start({
       maxRequestBytes: 300_000,
-      authenticate: ({ metadata }) => (metadata.has("a") ? "a" : anonymous),
+      authenticate: ({ metadata }) => (metadata.has("a") ? null : anonymous),
     });
     const getStatus = async (length: number, headers = {}): Promise<number> => {
       const exchange = openHttp(`${url}/range`, { version, body: null, headers });

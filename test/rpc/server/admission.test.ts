@@ -88,21 +88,6 @@ async function start(options: RpcProviderOptions = { authenticate }) {
   return { provider, port, seen, openGrpc };
 }
 
-test.each(["Hold", "Wait"])("a user's %s calls cannot take another user's share", async (name) => {
-  const { port, seen } = await start({
-    authenticate: ({ metadata }) => [...metadata][0]?.[0] ?? null,
-    maxTotalCallsInFlight: 16,
-  });
-  const callAs = (key: string): Buffer =>
-    call(name, small, { metadata: [{ key, value: bytes("") }] });
-  const flood = Buffer.concat(Array.from({ length: 17 }, () => callAs("eve")));
-  expect(await ask(await rawClient(port), flood)).toBe(RESOURCE_EXHAUSTED);
-  expect(await ask(await rawClient(port), callAs("eve"))).toBe(RESOURCE_EXHAUSTED);
-  const calls = Buffer.concat([callAs("ada"), callAs("ada")]);
-  expect(await ask(await rawClient(port), calls)).toBe(RESOURCE_EXHAUSTED);
-  expect(seen.running).toBe(17);
-});
-
 test("the calls of a closed connection stay charged until their handlers finish", async () => {
   const { provider, port } = await start();
   const handlers: ((reply: unknown) => void)[] = [];

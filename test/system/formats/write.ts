@@ -159,8 +159,6 @@ async function addUsers(cluster: InProcessCluster): Promise<void> {
     set_user: {
       name: alice.user,
       roles: ["first"],
-      requests_per_second: 1e4,
-      bytes_per_second: 1e9,
     },
     add_secret: { ...alice, id: bytes("password id") },
   });

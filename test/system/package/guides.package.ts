@@ -241,7 +241,7 @@ describe.runIf(canRun)("on one cluster, in this order", () => {
     // Commands that `doctor` advises for problems that take too long to provoke.
     await machines.own
       .retry(`mprpc-raft status --json; mprpc-raft history --max-bytes 4GiB --max-age 15m
-    mprpc-raft user set app --requests 100; mprpc-raft cert node certs -f nodes.conf -i 0`);
+    mprpc-raft cert node certs -f nodes.conf -i 0`);
     await machines.nodes[0].retry(`${page.shell("readyz").trim()} | grep -x ok`);
   });
 

@@ -107,11 +107,10 @@ describe("common incidents", () => {
       expect(flood!.remedy).not.toContain("npx mprpc-raft user set");
     });
 
-    it("is reported by user name, with the command that sets a rate limit", () => {
+    it("is reported by user name", () => {
       const clients = [connection("10.0.0.9:1", 450, "app"), connection("10.0.0.7:1", 450, "app")];
       const [flood] = diagnose(createStatuses(3, { load: { ...load, clients } }), nowMs).findings;
       expect(flood!.what).toBe("The user app is flooding the cluster");
-      expect(flood!.remedy).toContain('"npx mprpc-raft user set app --requests N"');
     });
 
     it("is listed first, together with its likely effects", () => {

@@ -57,7 +57,6 @@ describe("with access control enabled", () => {
     await addUser("app", ["app/"]);
     await addUser("ada", ["team/ada/", "m", "unused/"]);
     await addUser("reader", [""]);
-    await addUser("slow", ["app/"], { requests_per_second: 1 });
     await addUser("root", [], { admin: true });
   });
 
@@ -102,24 +101,6 @@ describe("with access control enabled", () => {
   it("a forbidden key is denied whether or not it exists", async () => {
     for (const key of ["secret/x", "secret/y"])
       expect((await admin.get(`/api/key?key=${base64(key)}`, "app")).status).toBe(403);
-  });
-
-  it("requests count against the rate limit", async () => {
-    const limited = await eventually("the rate limit", async () => {
-      const response = await admin.get("/api/keys", "slow");
-      return response.status === 429 && response.text();
-    });
-    expect(limited).toContain("1 requests per second");
-  });
-
-  it("a user with a low rate limit gets sizes in parts", async () => {
-    const size = await eventually("a partial size", async () => {
-      const response = await admin.get("/api/size", "slow");
-      if (!response.ok) return false;
-      const part = (await response.json()) as PrefixSize;
-      return part.afterBase64 !== null && part;
-    });
-    expect(size.keys).toBe(1_000);
   });
 
   const list = (user: string) => admin.json<LeaseList>("/api/leases", user);

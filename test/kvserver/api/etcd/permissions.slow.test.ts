@@ -1,6 +1,4 @@
-import { Readable } from "node:stream";
-import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import { command as user } from "../../../../cli/user.js";
+import { afterAll, beforeAll, expect, test } from "vitest";
 import {
   AuthDescriptor,
   ClusterDescriptor,
@@ -12,7 +10,6 @@ import {
 import type { Logger } from "../../../../lib/logger.js";
 import type { ServiceDescriptor } from "../../../../rpc/service.js";
 import { eventually } from "../../../support/eventually.js";
-import { runInTerminal } from "../../../support/terminal.js";
 import { Caller, type Outcome } from "./caller.js";
 import { closeAfterTest, startNodes } from "../../../support/fixtures.js";
 import { InProcessCluster } from "../../../support/inProcessCluster.js";
@@ -186,20 +183,6 @@ test("the database size is visible only with read permission on all keys", async
   await must(KVDescriptor, "Put", { key: letter, value: letter });
   const whole = await root.call(MaintenanceDescriptor, "Status", {});
   expect((whole as { reply: { dbSize: number } }).reply.dbSize).toBeGreaterThan(emptyBytes);
-});
-
-test("data returned by a write counts toward the user's byte limit", async () => {
-  const args = ["set", "eve", "--admin", "--password", "--bytes", "1000", "-f", cluster.nodesFile];
-  const env = { KV_USER: "root", KV_PASSWORD: "secret" };
-  const stdin = Readable.from([Buffer.from("long and secret")]);
-  expect(await runInTerminal(user, args, { stdin, env })).toMatchObject({ code: 0, err: "" });
-  await must(KVDescriptor, "Put", { key: letter, value: Buffer.alloc(400_000) });
-  const eve = new Caller(cluster.etcdAddresses[lagging]!);
-  onTestFinished(() => eve.close());
-  await eve.login("eve", "long and secret");
-  const put = (): Promise<Outcome> => eve.call(KVDescriptor, "Put", { key: letter, prev_kv: true });
-  expect(await put()).toHaveProperty("reply.prev_kv");
-  expect(await put()).toHaveProperty("status", 8);
 });
 
 test("the audit log records failed logins and the author of each change", async () => {

@@ -234,7 +234,7 @@ function trackResources(): (watches: number) => string[] {
   intercept(ResultMemory.prototype, "open", (_, __, self) => void (memory = self));
   return (watches) => {
     requests = requests.filter(({ isFinished }) => !isFinished);
-    const reservation = memory.open("", { protocolVersion: 2, peer: "test" });
+    const reservation = memory.open({ protocolVersion: 2, peer: "test" });
     const results = Number(!reservation.reserve(2 * limits.maxResultBytes));
     reservation.release();
     const held = { pins: pins.size, requests: requests.length, results, watches };
