@@ -1,12 +1,14 @@
 /** `mprpc-raft admin`: credentials for the admin port, derived from the shared secret. */
 import { createAdminToken } from "../cluster/admin/http/adminTokens.js";
+import { isLoopbackHost } from "../lib/address.js";
 import { loadSharedSecret } from "../lib/secretFile.js";
 import { type SharedSecret, createSecretTls, serverName } from "../rpc/tls/sharedSecret.js";
 import { exitCodes, parseInteger, UsageError, type Command } from "./commandLine.js";
 
 const description = `Lets a browser or Prometheus use the admin port of a cluster with a shared
 secret. It contacts no node. URL is where you reach the admin port (default:
-http://127.0.0.1:30016). A port beyond loopback uses https.`;
+http://127.0.0.1:30016). A browser on another machine needs a tunnel, such as
+"ssh -L". Prometheus on another machine uses https.`;
 
 const flags = {
   "--minutes <n>": "how long the link works, up to 1440 (default 15)",
@@ -33,8 +35,13 @@ export const command: Command<typeof flags> = {
     if (secret === undefined)
       throw new UsageError("missing secret: use --secret-file FILE or set KV_SECRET");
     if (!/^https?:\/\//.test(address) || !URL.canParse(address))
-      throw new UsageError(`expected a URL such as https://10.0.0.1:30016, not "${address}"`);
+      throw new UsageError(`expected a URL such as http://127.0.0.1:30016, not "${address}"`);
     const url = new URL(address);
+    const isLocal = isLoopbackHost(url.hostname.replaceAll(/[[\]]/g, ""));
+    if (action === "link" && !(isLocal && url.protocol === "http:"))
+      throw new UsageError(
+        `a link works only over http on loopback, not at ${address}: open a tunnel, such as "ssh -L 30016:127.0.0.1:30016 HOST", and pass http://127.0.0.1:30016`,
+      );
     const minutes = parseInteger("--minutes", values.minutes ?? "15", 1, 1_440);
     url.hash = `token=${createAdminToken(secret, Date.now() + minutes * 60_000)}`;
     await terminal.writeOut(action === "link" ? `${url.href}\n` : formatScrapeConfig(url, secret));

@@ -206,7 +206,8 @@ export async function resolveAdminAddress(
   const tls = serverTls && {
     ...serverTls,
     requestCert: secret === undefined,
-    allowPlain: false,
+    // A browser at the end of a tunnel can't verify the secret's certificate. `identifyCaller` rejects other plaintext.
+    allowPlain: secret !== undefined,
     failureHint: "the client may not trust the node's certificate",
   };
   return {

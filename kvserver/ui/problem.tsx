@@ -4,8 +4,8 @@ export function Problem({ text }: { readonly text: string }) {
   if (!text.includes(command)) return <p class="trouble">{text}</p>;
   return (
     <p>
-      To log in, run <code>{`${command} ${location.origin}${location.pathname}`}</code> with the
-      cluster's secret in <code>KV_SECRET</code>, and open the link that it prints.
+      To log in, run <code>{`${command} http://${location.host}${location.pathname}`}</code> with
+      the cluster's secret in <code>KV_SECRET</code>, and open the link that it prints.
     </p>
   );
 }

@@ -1,4 +1,4 @@
-import { isLoopback } from "../../../lib/address.js";
+import { getPeerHost, isLoopback } from "../../../lib/address.js";
 import { rejectUnknownHost } from "../../../rpc/http/crossSite.js";
 import { type Principal, type PeerIdentity } from "../../../rpc/peerIdentity.js";
 import { HttpError } from "../../../rpc/http/httpError.js";
@@ -30,6 +30,8 @@ interface PageRequest {
 }
 
 export const loginAdvice = 'to log in, open the link that "npx mprpc-raft admin link" prints';
+const tunnelAdvice =
+  'from another machine, scrape /metrics over HTTPS, and open the admin UI through a tunnel such as "ssh -L" or "kubectl port-forward"';
 const basicChallenge = ["www-authenticate", 'Basic realm="mprpc"'];
 
 /** The sender of an HTTP request. Permissions are evaluated on every access, so changes apply to open streams. */
@@ -53,6 +55,13 @@ export async function identifyCaller(
   config: HttpAuthConfig,
 ): Promise<HttpCaller> {
   const { access, secret } = config;
+  const isLocal = isLoopback(getPeerHost(controller.peer));
+  if (secret !== undefined && !isLocal) {
+    // Prometheus verifies the certificate that is derived from the secret. A browser can't, so it must not log in.
+    const needsLogin = access.getUserForStatus(controller.origin).rejection !== null;
+    if (controller.origin.encrypted !== true || (needsLogin && path !== "/metrics"))
+      throw new HttpError(403, tunnelAdvice);
+  }
   // An EventSource can't send headers (RFC 6750, section 2.3).
   const token =
     /^Bearer (.*)/i.exec(controller.metadata.get("authorization") ?? "")?.[1] ??
@@ -63,7 +72,6 @@ export async function identifyCaller(
     throw new HttpError(401, `the token is invalid or has expired: ${loginAdvice}`);
   // A browser adds the other credentials by itself, even for a page that rebinds its DNS name.
   if (!hasToken) rejectUnknownHost({ host }, config.hostNames());
-  const isLocal = isLoopback(controller.peer.replace(/:\d+$/, ""));
   const origin: CallOrigin = {
     ...controller.origin,
     // Plain HTTP on loopback must not grant more access than the RPC port does.

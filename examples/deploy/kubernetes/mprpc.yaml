@@ -93,6 +93,7 @@ spec:
           ports:
             - name: rpc
               containerPort: 29016
+            # For probes and Prometheus. For the admin UI, run: kubectl port-forward -n mprpc mprpc-0 30016
             - name: admin
               containerPort: 30016
           # A node opens its ports only after it has joined the cluster, which can take a while.

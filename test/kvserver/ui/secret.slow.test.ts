@@ -6,12 +6,9 @@ import { InProcessCluster } from "../../support/inProcessCluster.js";
 import { runInTerminal } from "../../support/terminal.js";
 import { chromiumPath, openPage, startBrowser } from "./browser.js";
 
-test.skipIf(chromiumPath === null).each([
-  ["127.0.0.1", "http"],
-  ["0.0.0.0", "https"],
-])(
+test.skipIf(chromiumPath === null).each(["127.0.0.1", "0.0.0.0"])(
   "a holder of the secret logs in with a link to the admin UI on %s",
-  async (adminHost, scheme) => {
+  async (adminHost) => {
     const secret = randomBytes(32).toString("hex");
     const [adminPort = 0] = await freePorts(1);
     const cluster = await InProcessCluster.start(1, { adminPort, adminHost }, { secret });
@@ -19,8 +16,8 @@ test.skipIf(chromiumPath === null).each([
     await cluster.clerk({ secret }).put("shop/price", "100");
     const browser = await startBrowser();
     onTestFinished(() => browser.close());
-    const address = `${scheme}://127.0.0.1:${adminPort}/`;
-    const { page } = await openPage(browser, `${address}#keys`, { ignoreHTTPSErrors: true });
+    const address = `http://127.0.0.1:${adminPort}/`;
+    const { page } = await openPage(browser, `${address}#keys`);
     await page.getByText(`npx mprpc-raft admin link ${address}`).waitFor();
     const { out } = await runInTerminal(command, ["link", address], { env: { KV_SECRET: secret } });
     await page.evaluate(`location.href = ${JSON.stringify(out.trim())}`);

@@ -1,9 +1,10 @@
 /** The admin port of a cluster with a shared secret. */
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
-import type { IncomingMessage } from "node:http";
+import { get as getPlain, type IncomingMessage } from "node:http";
 import { get } from "node:https";
-import { afterAll, beforeAll, expect, it } from "vitest";
+import { BlockList } from "node:net";
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from "vitest";
 import { command } from "../../../../cli/admin.js";
 import { createAdminToken } from "../../../../cluster/admin/http/adminTokens.js";
 import { freePorts } from "../../../support/freePorts.js";
@@ -30,19 +31,18 @@ beforeAll(async () => {
 afterAll(() => cluster.close());
 
 async function print(action: string, KV_SECRET = secret): Promise<string> {
-  return (
-    await runInTerminal(command, [action, `https://127.0.0.1:${adminPort}`], { env: { KV_SECRET } })
-  ).out;
+  const url = `${action === "link" ? "http" : "https"}://127.0.0.1:${adminPort}`;
+  return (await runInTerminal(command, [action, url], { env: { KV_SECRET } })).out;
 }
 
-/** Verifies the node as Prometheus would. */
-async function getStatus(path: string, printed: string): Promise<number | undefined> {
+/** Verifies the node as Prometheus would, unless `send` is plain HTTP. */
+async function getStatus(path: string, printed: string, send = get): Promise<number | undefined> {
   const config = await print("prometheus");
   const ca = config.slice(config.indexOf("-----BEGIN")).replaceAll(/^ +/gm, "");
   const token = /\w+\.[0-9a-f]{64}/.exec(printed)?.[0];
   const headers = token === undefined ? {} : { authorization: `Bearer ${token}` };
   const servername = /server_name: (.*)/.exec(config)![1]!;
-  const request = get({
+  const request = send({
     host: "127.0.0.1",
     port: adminPort,
     path,
@@ -69,6 +69,36 @@ it.each([
     expect([path, await getStatus(path, credential)]).toEqual([path, ofKeys]);
   expect(await getStatus("/metrics", credential)).toBe(ofMetrics);
 });
+
+it("a link works through a tunnel without TLS", async () => {
+  expect(await getStatus("/api/keys", await print("link"), getPlain)).toBe(200);
+});
+
+it("only Prometheus and probes get in from another machine", async () => {
+  const [link, scrape] = [await print("link"), await print("prometheus")];
+  // No address counts as loopback from here on.
+  const check = vi.spyOn(BlockList.prototype, "check").mockReturnValue(false);
+  onTestFinished(() => check.mockRestore());
+  for (const send of [get, getPlain]) {
+    for (const path of ["/api/keys", "/api/overview", "/api/events"])
+      expect([path, await getStatus(path, link, send)]).toEqual([path, 403]);
+    expect(await getStatus("/livez", "", send)).toBe(200);
+  }
+  expect(await getStatus("/metrics", scrape)).toBe(200);
+  expect(await getStatus("/metrics", scrape, getPlain)).toBe(403);
+  expect(await getStatus("/metrics", "")).toBe(401);
+});
+
+it.each(["https://10.0.0.1:30016", "http://kv-1:30016", "https://127.0.0.1:30016"])(
+  "no link is printed for %s",
+  async (url) => {
+    const { out, err } = await runInTerminal(command, ["link", url], {
+      env: { KV_SECRET: secret },
+    });
+    expect(out).toBe("");
+    expect(err).toContain("tunnel");
+  },
+);
 
 it("a port that was asked for and can't be opened is an error", async () => {
   await expect(InProcessCluster.start(1, { adminPort })).rejects.toThrow(/adminPort.*in use/);
