@@ -27,12 +27,12 @@ export function decodeErrorInfo(message: Uint8Array): ErrorInfo | undefined {
   }
 }
 
-export function readString(message: Uint8Array, tag: number): string {
+function readString(message: Uint8Array, tag: number): string {
   return Buffer.from(readFields(message, tag).at(-1) ?? []).toString();
 }
 
 /** Returns the contents of the length-delimited fields with this tag. */
-export function readFields(message: Uint8Array, wanted: number): Uint8Array[] {
+function readFields(message: Uint8Array, wanted: number): Uint8Array[] {
   const reader = protobuf.Reader.create(message);
   const values = [];
   while (reader.pos < reader.len) {

@@ -2,8 +2,6 @@
  * Protobuf RPC servers and clients. Start with `RpcProvider` and `MprpcChannel`.
  * @module
  */
-export { BalancedChannel } from "./balancedChannel.js";
-export type { BalancedChannelOptions, BalancePolicy } from "./balancedChannel.js";
 export {
   MprpcChannel,
   type ChannelOptions,
@@ -12,7 +10,7 @@ export {
   type SeveralAddresses,
 } from "./mprpcChannel.js";
 export { MprpcController } from "./mprpcController.js";
-export type { CallOptions, CallOrigin, RetryPolicy } from "./mprpcController.js";
+export type { CallOptions, CallOrigin } from "./mprpcController.js";
 export type { RpcOptions } from "./options.js";
 export { RpcProvider, type Address, type RpcProviderOptions } from "./rpcProvider.js";
 export type { ChannelCredentials, ManagedConnection, NewConnection } from "./authentication.js";

@@ -166,7 +166,7 @@ export function isBinary(name: string): boolean {
 }
 
 /** Returns what joins the values of a repeated header. HTTP/2 may split `cookie` at each "; " (RFC 9113, 8.2.3). */
-export function getSeparator(name: string): string {
+function getSeparator(name: string): string {
   return name === "cookie" ? "; " : ", ";
 }
 

@@ -23,7 +23,7 @@ export type MetadataDecoder = () => MetadataFields;
 /** Most calls never access their metadata, so the `Metadata` is allocated on demand. */
 type MetadataSlot = Metadata | MetadataDecoder | undefined;
 
-/** The deadline, metadata, cancellation and retries of one RPC. */
+/** The deadline, metadata and cancellation of one RPC. */
 export interface CallOptions {
   /**
    * Timeout for the reply or for the entire stream, in ms. With 0 or less, the call fails with DEADLINE_EXCEEDED
@@ -40,28 +40,6 @@ export interface CallOptions {
    * client disconnect, propagate to the new call.
    */
   readonly parent?: MprpcController | undefined;
-  /** While the server is unreachable, wait until the deadline instead of failing with UNAVAILABLE. Default: false. */
-  readonly waitForReady?: boolean | undefined;
-  /** Retry policy. Default: a call that the server may have executed is never retried. */
-  readonly retry?: RetryPolicy | undefined;
-}
-
-/**
- * A retry policy, modeled on gRPC's. The call's timeout covers all attempts. A stream is retried only before its first
- * reply, and a request stream only until the server has consumed half a window of it.
- *
- * The trailer `grpc-retry-pushback-ms` overrides the backoff; a negative or malformed value prevents the retry. A retry
- * carries the number of earlier attempts in the metadata `grpc-previous-rpc-attempts`.
- */
-export interface RetryPolicy {
-  /** Maximum number of attempts, including the first. */
-  readonly maxAttempts: number;
-  /** The first retry waits a random time between this and twice this, in milliseconds. Default: 50. */
-  readonly initialBackoffMs?: number;
-  /** Cap on the backoff in milliseconds, whose upper bound doubles with each attempt. Default: 1000. */
-  readonly maxBackoffMs?: number;
-  /** Statuses that trigger a retry. Default: UNAVAILABLE. */
-  readonly retryableStatusCodes?: readonly RpcStatus[];
 }
 
 const callOptionNames: OptionNames<CallOptions> = {
@@ -69,18 +47,7 @@ const callOptionNames: OptionNames<CallOptions> = {
   metadata: true,
   signal: true,
   parent: true,
-  waitForReady: "boolean",
-  retry: true,
 };
-const retryOptionNames: OptionNames<RetryPolicy> = {
-  maxAttempts: true,
-  initialBackoffMs: true,
-  maxBackoffMs: true,
-  retryableStatusCodes: true,
-};
-
-/** The call options that can cause multiple attempts. */
-export type RetryOptions = Pick<CallOptions, "waitForReady" | "retry">;
 
 /** The client that a call came from. All calls of a connection share this object. */
 export interface CallOrigin {
@@ -142,12 +109,6 @@ export class MprpcController {
   signal: AbortSignal | undefined;
   /** Client, after a failure: true if the server is known not to have executed the call, so it is safe to retry. */
   notSent = false;
-  /**
-   * Client: see `CallOptions`. Uses `declare` so that controllers without retry options, including all server-side
-   * ones, do not allocate the field.
-   * @internal
-   */
-  declare retryOptions?: RetryOptions | undefined;
   /** Server: the call's deadline in `performance.now` time, or Infinity. */
   deadline = Infinity;
   /** Server: the connection that the call arrived on, with the client's address and identity. */
@@ -177,11 +138,8 @@ export class MprpcController {
 
   #setRareOptions(options: CallOptions): void {
     checkOptionNames("an RPC call", options, callOptionNames);
-    const { metadata, parent, waitForReady, retry } = options;
+    const { metadata, parent } = options;
     this.metadata = metadata;
-    checkOptionNames("retry", retry, retryOptionNames);
-    if (waitForReady === true || retry !== undefined)
-      this.retryOptions = { waitForReady, retry: retry && copyPolicy(retry) };
     if (parent === undefined) return;
     const { abortSignal } = parent;
     this.signal = this.signal === undefined ? abortSignal : anyAborted(this.signal, abortSignal);
@@ -271,7 +229,6 @@ export class MprpcController {
     this.#metadata = undefined;
     this.clearReplyMetadata();
     this.signal = undefined;
-    if (this.retryOptions !== undefined) this.retryOptions = undefined;
     this.deadline = Infinity;
     this.origin = noOrigin;
     this.clearFailure();
@@ -424,11 +381,6 @@ export class MprpcController {
   setRunning(running: RunningCall | null): void {
     this.#running = running;
   }
-}
-
-function copyPolicy(policy: RetryPolicy): RetryPolicy {
-  const { maxAttempts, retryableStatusCodes: codes } = policy;
-  return { ...policy, maxAttempts, ...(codes && { retryableStatusCodes: [...codes] }) };
 }
 
 function toSlot(init: MetadataInit | MetadataDecoder | undefined): MetadataSlot {

@@ -14,11 +14,12 @@ import {
   type StreamSink,
 } from "../service.js";
 import { noDetails, RpcError, RpcStatus, type ErrorDetail } from "../status.js";
-import { toOpeningMethod, RequestFramer } from "../frames/framing.js";
+import { defaultStreamWindowBytes, toOpeningMethod, RequestFramer } from "../frames/framing.js";
 import type { MprpcController } from "../mprpcController.js";
 import { ReceiveWindow } from "../streams/receiveWindow.js";
 import { StreamSender, type StreamSenderOwner } from "../streams/streamSender.js";
 import { IteratedMessages } from "../streamSource.js";
+import type { ClientConnection } from "./clientConnection.js";
 import type { RequestSource } from "./requestSource.js";
 import { captureContext } from "../../lib/background.js";
 import { keepRequest, toEncodedCodec } from "../encodedMessage.js";
@@ -29,23 +30,12 @@ export interface ClientCallOwner {
   onCanceled(call: ClientCall): void;
 }
 
-/** The connection that carries a call, as seen by the call and its stream. */
-export interface CallCarrier {
-  /** Drops a call that completed before its reply arrived. If `cancel` is set, notifies the server. */
-  abandon(call: ClientCall, cancel: boolean): void;
-  /** Returns true if a reply to any call is partially received and still making progress. */
-  isReceiving(now: number): boolean;
-  /** Grants the server `bytes` of additional credit for this stream. */
-  grant(call: ClientCall, bytes: number): void;
-}
-
 /** Encodes the requests of one method, and decodes its replies. */
 export interface CallKind {
   readonly method: MethodDescriptor;
   readonly framer: RequestFramer<unknown>;
   /** Frames the messages of a request stream; null for methods with a single request. */
   readonly messages: RequestFramer<unknown> | null;
-  readonly request: Codec<unknown>;
   readonly response: Codec<unknown>;
 }
 
@@ -55,7 +45,6 @@ export function createCallKind(method: MethodDescriptor): CallKind {
     method,
     framer: new RequestFramer(toOpeningMethod({ ...method, request })),
     messages: streamsRequests(method) ? new RequestFramer({ request }) : null,
-    request,
     response: method.response,
   };
 }
@@ -81,7 +70,7 @@ export class ClientCall implements AbortListener {
   /** Assigned by the connection's `CallWindow`; 0 until then. */
   id = 0;
   /** The connection that the request was sent on; null until it is sent. */
-  carrier: CallCarrier | null = null;
+  carrier: ClientConnection | null = null;
   /** True if the call was resent after a server rejected it without executing it. */
   retried = false;
   /** Start offset of the request in the connection's output. */
@@ -215,9 +204,9 @@ export class ClientStream implements StreamFlow {
   /** Deadline of the entire call in `performance.now` time, or Infinity. */
   readonly deadline: number;
   /** Null unless the client streams its requests. */
-  readonly requests: RequestSource | null;
+  readonly #requests: RequestSource | null;
   /** Sends `requests` on the call's connection; null until the stream is established. */
-  sender: StreamSender<ClientCall> | null = null;
+  #sender: StreamSender<ClientCall> | null = null;
   /** Receives streamed replies; null for methods with a single reply. */
   readonly #sink: AnySink | null;
   readonly #done: DoneCallback;
@@ -237,7 +226,7 @@ export class ClientStream implements StreamFlow {
     this.#done = done;
     this.#window = new ReceiveWindow(window);
     this.deadline = deadline;
-    this.requests = requests;
+    this.#requests = requests;
     requests?.hold();
   }
 
@@ -255,9 +244,9 @@ export class ClientStream implements StreamFlow {
     this.#call = call;
   }
 
-  /** Starts pulling `requests`, with `credit` bytes of initial credit. No-op for single-request calls. */
-  sendRequests(owner: StreamSenderOwner<ClientCall>, call: ClientCall, credit: number): void {
-    const { requests } = this;
+  /** Starts pulling `requests`. No-op for single-request calls. */
+  sendRequests(owner: StreamSenderOwner<ClientCall>, call: ClientCall): void {
+    const requests = this.#requests;
     if (requests === null) return;
     const onThrown = (thrown: unknown): void => {
       requests.commit();
@@ -266,8 +255,8 @@ export class ClientStream implements StreamFlow {
       else call.fail(text, RpcStatus.INTERNAL, false, thrown);
       call.carrier?.abandon(call, true);
     };
-    this.sender = new StreamSender(owner, call, credit);
-    this.sender.start(new IteratedMessages(() => requests.encode(), onThrown));
+    this.#sender = new StreamSender(owner, call, defaultStreamWindowBytes);
+    this.#sender.start(new IteratedMessages(() => requests.encode(), onThrown));
   }
 
   grant(bytes: number): void {
@@ -276,25 +265,14 @@ export class ClientStream implements StreamFlow {
     if (due > 0 && call !== null && !call.ended) call.carrier?.grant(call, due);
   }
 
-  /** Handles the message in `bytes[start..end)`. Returns an error if it is invalid, otherwise null. */
+  /** Delivers the reply in `bytes[start..end)` to the sink. Returns an error if it is invalid, otherwise null. */
   receive(call: ClientCall, bytes: Buffer, start: number, end: number): RpcError | null {
     if (this.#sink === null) return streamForUnaryCall();
     const cost = this.#window.receive(end - start);
     if (cost < 0) {
       return new RpcError(RpcStatus.INTERNAL, "server exceeded its flow-control credit");
     }
-    return this.deliver(call, cost, bytes, start, end);
-  }
-
-  /** Decodes a streamed reply and passes it to the application. Returns an error if it is invalid, otherwise null. */
-  deliver(
-    call: ClientCall,
-    cost: number,
-    bytes: Buffer,
-    start: number,
-    end: number,
-  ): RpcError | null {
-    this.requests?.commit();
+    this.#requests?.commit();
     call.controller.settleReplyMetadata();
     let message: unknown;
     try {
@@ -313,21 +291,21 @@ export class ClientStream implements StreamFlow {
 
   /** Handles a grant of `bytes` additional credit for the request stream. */
   onCredit(bytes: number): void {
-    this.requests?.commit();
-    this.sender?.grant(bytes);
+    this.#requests?.commit();
+    this.#sender?.grant(bytes);
   }
 
   /** Resets a call that the server did not execute. Returns true if it can be resent. */
   recall(): boolean {
-    this.sender?.stop();
-    this.sender = null;
-    return this.requests?.replayable !== false;
+    this.#sender?.stop();
+    this.#sender = null;
+    return this.#requests?.replayable !== false;
   }
 
   /** Called when the call completes; the controller holds its status. */
   readonly end = (response: unknown): void => {
-    this.sender?.stop();
-    this.requests?.release();
+    this.#sender?.stop();
+    this.#requests?.release();
     if (this.#sink === null) this.#done(response);
     else this.#sink.onEnd();
   };

@@ -1,19 +1,12 @@
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
-import { rpcLimits } from "../options.js";
+import { rpcLimits, type RpcOptions } from "../options.js";
 import { CallWindow } from "./callWindow.js";
-import type { ChannelConnection, ChannelConnectionOwner } from "./channel.js";
-import {
-  type CallCarrier,
-  type ClientCall,
-  type ClientStream,
-  streamForUnaryCall,
-} from "./clientCall.js";
+import { type ClientCall, type ClientStream, streamForUnaryCall } from "./clientCall.js";
 import { RequestSender } from "./requestSender.js";
 import { noStreams, V1Replies } from "../v1/v1Replies.js";
 import { Connection, type ConnectionOwner } from "../connection/connection.js";
 import {
-  defaultStreamWindowBytes,
   notifyFlag,
   pingFlag,
   writeCancel,
@@ -49,6 +42,28 @@ const notifyId = 1;
 /** The `call_id` of pings. Never assigned by a `CallWindow`. */
 const pingCallId = Number.MAX_SAFE_INTEGER;
 
+/** Callbacks from a connection to its channel. */
+export interface ClientConnectionOwner {
+  readonly options: RpcOptions;
+  /** `host:port`, for error messages. */
+  readonly address: string;
+  /** True if the client authenticates on each new connection. */
+  readonly hasCredentials: boolean;
+  /** Called when `hasCapacity` becomes true. */
+  onDrain(): void;
+  /**
+   * The connection is draining: it accepts no new calls and closes once its calls complete. `error` is the server's
+   * reason, or null if the client decided to drain it.
+   */
+  onRetired(connection: ClientConnection, error: RpcError | null): void;
+  /** The server rejected a call without executing it. Returns true if the call will be resent. */
+  onRejected(call: ClientCall): boolean;
+  /** The client closed the connection before sending the call. Returns true if it will be resent. */
+  onUnsent(call: ClientCall): boolean;
+  /** The connection closed and its calls failed. `everReplied` is true if any reply was received. */
+  onLost(connection: ClientConnection, error: RpcError, everReplied: boolean): void;
+}
+
 /**
  * An established client connection. Until the first reply confirms protocol v2, only one call is in flight at a time,
  * and abandoning that call closes the connection. The first byte of the first reply identifies the protocol version:
@@ -57,15 +72,9 @@ const pingCallId = Number.MAX_SAFE_INTEGER;
  *        └── other byte ► v1: unframed messages; at most one call in flight
  */
 export class ClientConnection
-  implements
-    ChannelConnection,
-    ConnectionOwner,
-    FrameSink<ReplyHeader>,
-    CallCarrier,
-    KeepaliveOwner,
-    IdleTimerOwner
+  implements ConnectionOwner, FrameSink<ReplyHeader>, KeepaliveOwner, IdleTimerOwner
 {
-  readonly #owner: ChannelConnectionOwner;
+  readonly #owner: ClientConnectionOwner;
   readonly #connection: Connection;
   readonly #window: CallWindow;
   readonly #frames: FrameReader<ReplyHeader>;
@@ -79,13 +88,14 @@ export class ClientConnection
   readonly #requests: RequestSender;
   readonly #requestLimits: FrameLimits;
   #lost: RpcError | null = null;
+  /** True if the client closed the connection to abandon a call that it could not cancel. */
   closedToCancel = false;
   /** Draining: accepts no new calls and closes once the in-flight calls complete. */
   #retired = false;
   readonly #keepalive: Keepalive;
   readonly #idle: IdleTimer;
 
-  constructor(socket: Socket, owner: ChannelConnectionOwner) {
+  constructor(socket: Socket, owner: ClientConnectionOwner) {
     this.#owner = owner;
     const { options } = owner;
     this.#window = new CallWindow(options.maxCallsInFlight);
@@ -123,19 +133,18 @@ export class ClientConnection
     return this.#protocolVersion;
   }
 
-  get isNegotiating(): boolean {
-    return this.protocolVersion === undefined;
-  }
-
+  /** The error that closed the connection; null while it is open. */
   get lost(): RpcError | null {
     return this.#lost;
   }
 
+  /** True if a call can be sent now. */
   get hasCapacity(): boolean {
     if (this.#lost !== null || this.#retired || this.#connection.outputFull) return false;
     return this.protocolVersion === 2 ? !this.#window.full : this.#window.count === 0;
   }
 
+  /** Sends a call, or fails it if the request can't be encoded. Requires `hasCapacity`. */
   send(call: ClientCall, now: number): void {
     const { controller, stream } = call;
     const v1 = this.protocolVersion === 1;
@@ -185,7 +194,7 @@ export class ClientConnection
    */
   #beginStream(call: ClientCall, stream: ClientStream): void {
     call.deadline = stream.deadline;
-    stream.sendRequests(this.#requests, call, defaultStreamWindowBytes);
+    stream.sendRequests(this.#requests, call);
   }
 
   /** Returns the error that prevents opening another stream, or null. */
@@ -205,10 +214,12 @@ export class ClientConnection
     framer.write(writer, request, notifyId, timeoutMs, metadata, this.#requestLimits, notifyFlag);
   }
 
+  /** Grants the server `bytes` of additional credit for this stream. */
   grant(call: ClientCall, bytes: number): void {
     if (this.#window.find(call.id) === call) writeCredit(this.#connection.open(), call.id, bytes);
   }
 
+  /** Drops a call that completed before its reply arrived. If `cancel` is set, notifies the server. */
   abandon(call: ClientCall, cancel: boolean): void {
     if (this.#window.find(call.id) !== call) return;
     this.#window.remove(call);
@@ -223,6 +234,7 @@ export class ClientConnection
     this.destroy(new RpcError(RpcStatus.UNAVAILABLE, text));
   }
 
+  /** Returns true if a reply to any call is partially received and still making progress. */
   isReceiving(now: number): boolean {
     return this.#frames.midFrame && this.#keepalive.silentMs(now) < rpcLimits.maxReplyPauseMs;
   }
@@ -231,6 +243,7 @@ export class ClientConnection
     this.#window.forEach(visit);
   }
 
+  /** Closes the connection, and fails its calls with `error`. */
   destroy(error: RpcError): void {
     this.#connection.destroy(error);
     this.#lose(error);
@@ -265,6 +278,7 @@ export class ClientConnection
     this.drain();
   }
 
+  /** Accepts no new calls, and closes once the in-flight calls have completed. */
   drain(): void {
     if (this.#lost !== null) return;
     this.#retire(null);

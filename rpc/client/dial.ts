@@ -53,7 +53,6 @@ export class Dialer {
   readonly #timeoutMs: number;
   readonly #tls: ClientTlsOptions | undefined;
   readonly #createSocket: (address: ServerAddress) => Socket;
-  readonly #alpnProtocols: readonly string[];
   #current: ServerAddress | undefined;
   /** Addresses already tried in this round. */
   readonly #tried = new Set<string>();
@@ -68,9 +67,7 @@ export class Dialer {
     timeoutMs: number,
     tls: ClientTlsOptions | undefined,
     createSocket: (address: ServerAddress) => Socket = connectWithReadBuffer,
-    alpnProtocols: readonly string[] = [],
   ) {
-    this.#alpnProtocols = alpnProtocols;
     this.#createSocket = createSocket;
     this.#addresses = addresses;
     this.#timeoutMs = timeoutMs;
@@ -167,8 +164,7 @@ export class Dialer {
       const name = serverName(tls, address.host);
       const named = name === undefined ? {} : { servername: name };
       const secureContext = this.#currentContext(getContextCache(tls));
-      const ALPNProtocols = [...this.#alpnProtocols];
-      return connectTls({ ...address, ...named, rejectUnauthorized, secureContext, ALPNProtocols });
+      return connectTls({ ...address, ...named, rejectUnauthorized, secureContext });
     } catch (error) {
       return new Socket().destroy(asError(error));
     }

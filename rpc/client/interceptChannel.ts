@@ -74,7 +74,7 @@ export class InterceptedChannel implements RpcChannel {
     request: Req,
     done: (response: Res | null) => void,
   ): void {
-    if (streamsRequests(method)) request = holdRequests(method, request);
+    request = holdRequests(method, request);
     void this.#call({ method, controller, request }, (response) => done(response as Res | null));
   }
 
@@ -84,7 +84,7 @@ export class InterceptedChannel implements RpcChannel {
     request: Req,
     sink: StreamSink<Res>,
   ): StreamFlow {
-    if (streamsRequests(method)) request = holdRequests(method, request);
+    request = holdRequests(method, request);
     const pump = new StreamPump(controller, {
       onMessage: (message, cost) => sink.onMessage(message as Res, cost),
       onEnd() {

@@ -4,7 +4,7 @@ import { streamsRequests, type Codec, type MethodDescriptor } from "../service.j
 import { RpcError, RpcStatus } from "../status.js";
 import { deferErrors, isAsyncIterable, iterate } from "../streamSource.js";
 import { captureContext } from "../../lib/background.js";
-import { EncodedMessage, keepRequest } from "../encodedMessage.js";
+import { EncodedMessage } from "../encodedMessage.js";
 
 /** A request stream supplied by the application: an array, a generator or a readable stream. */
 export type Requests<Req> = Iterable<Req> | AsyncIterable<Req>;
@@ -142,17 +142,12 @@ function encodeAll(requests: Iterable<unknown>, codec: Codec<unknown>): EncodedM
   });
 }
 
-/** Returns a replayable form of `request` for a retrying channel to pass to each attempt. */
+/** Keeps a request stream open and replayable, so that an interceptor can retry its call. */
 export function holdRequests<Req>(method: MethodDescriptor, request: Req): Req {
-  if (!streamsRequests(method)) return keepRequest(method, request) as Req;
+  if (!streamsRequests(method)) return request;
   const requests = toRequestSource(method, request as Requests<unknown>);
   requests.hold();
   return requests as Req;
-}
-
-/** Returns true if a failed attempt's request can be resent. */
-export function isReplayable(request: unknown): boolean {
-  return !(request instanceof RequestSource) || request.replayable;
 }
 
 /** Must be called with the result of `holdRequests` after the last attempt. */

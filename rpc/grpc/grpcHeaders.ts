@@ -90,7 +90,7 @@ export function checkHead({ timeoutMs, encoding, metadata, bytes }: RequestHead)
 }
 
 /** `application/grpc`, `application/grpc+proto`, or either with parameters. */
-export function isGrpc(contentType: string): boolean {
+function isGrpc(contentType: string): boolean {
   return /^application\/grpc(\+proto)?\s*(;|$)/i.test(contentType);
 }
 
@@ -106,15 +106,6 @@ const msPerUnit: Readonly<Record<string, number>> = {
 /** Parses a grpc-timeout header into ms. Returns NaN if it is malformed. */
 export function parseTimeout(value: string): number {
   return /^\d{1,8}[HMSmun]$/.test(value) ? parseInt(value) * msPerUnit[value.at(-1)!]! : NaN;
-}
-
-/** Formats a finite, positive timeout for grpc-timeout, which allows eight digits. Rounds up. */
-export function formatTimeout(ms: number): string {
-  for (const unit of "mSMH") {
-    const count = Math.ceil(ms / msPerUnit[unit]!);
-    if (count < 1e8) return `${count}${unit}`;
-  }
-  return "99999999H";
 }
 
 export function withMetadata(headers: HeaderList, metadata: MetadataFields): HeaderList {

@@ -1,8 +1,7 @@
 /**
- * Serves an `RpcProvider`'s services to gRPC and Connect clients, and calls gRPC servers.
+ * Serves an `RpcProvider`'s services to gRPC and Connect clients.
  * @module
  */
-export { GrpcChannel, type GrpcChannelOptions } from "./grpcChannel.js";
 export { GrpcServer, type GrpcServerOptions } from "./grpcServer.js";
 export { HttpError } from "../http/httpError.js";
 export type { HttpOptions } from "../http/httpGateway.js";

@@ -30,7 +30,7 @@ export function isOneMessage(bytes: Buffer, start: number, end: number): boolean
   return size >= 0 && bytes[start] === 0 && bytes.readUInt32BE(start + 1) === size;
 }
 
-/** Splits the body of one request or response into messages. */
+/** Splits the body of one request into messages. */
 export class MessageFrames {
   readonly #owner: MessageFramesOwner;
   /** The partially received message, including its prefix. */
@@ -113,21 +113,20 @@ const maxKeptBytes = 256 * 1024;
 let writer = new ByteWriter(1024, true);
 
 /**
- * Encodes a message with its prefix. The result is valid until the next call.
+ * Encodes a reply with its prefix. The result is valid until the next call.
  * @throws RpcError if the message can't be encoded or exceeds the limit.
  */
 export function encodeMessage(
   codec: Codec<unknown>,
   message: unknown,
   maxBytes: number,
-  what: "request" | "reply" = "reply",
 ): ByteWriter {
   if (writer.capacity > maxKeptBytes) writer = new ByteWriter(1024, true);
   writer.reset().skip(prefixBytes);
   codec.encode(message, writer);
   const end = writer.length;
   const size = end - prefixBytes;
-  if (size > maxBytes) throw tooLarge(what, size, maxBytes);
+  if (size > maxBytes) throw tooLarge("reply", size, maxBytes);
   writer
     .seek(0)
     .byte(0)

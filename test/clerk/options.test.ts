@@ -3,7 +3,7 @@ import { ClerkStore } from "../../clerk/adapters/expressSession.js";
 import { KeyvClerk } from "../../clerk/adapters/keyv.js";
 import { Clerk, type ClerkNodes } from "../../clerk/index.js";
 import { GrpcServer } from "../../rpc/grpc/index.js";
-import { BalancedChannel, MprpcChannel, MprpcController, RpcProvider } from "../../rpc/index.js";
+import { MprpcChannel, MprpcController, RpcProvider } from "../../rpc/index.js";
 import { startTestCluster } from "../../embed/testing/index.js";
 import { getFailure, harness } from "./harness.js";
 
@@ -56,12 +56,10 @@ const clerkCalls: Record<string, Use> = {
 const otherCalls: Record<string, (options: never) => unknown> = {
   startTestCluster,
   MprpcChannel: (options) => new MprpcChannel(options),
-  BalancedChannel: (options) => new BalancedChannel(options),
   RpcProvider: (options) => new RpcProvider(options),
   GrpcServer: (options) => new GrpcServer(new RpcProvider(), options),
   tls: (tls) => new RpcProvider({ tls }),
   "an RPC call": (options) => new MprpcController(options),
-  retry: (retry) => new MprpcController({ retry }),
 };
 
 /** Returns the message of the INVALID_ARGUMENT error that `use` raises before sending anything. */

@@ -6,7 +6,7 @@ import { realEnvironment } from "../../lib/environment.js";
 import { Scheduler } from "../../lib/scheduler.js";
 import { Tick } from "../../lib/tick.js";
 import { MprpcController, type Interceptor } from "../../rpc/index.js";
-import { channelTypes, startAllKinds } from "./channelTypes.js";
+import { channelTypes, clientTypes, startAllKinds } from "./channelTypes.js";
 import { join, keys } from "./requestSupport.js";
 import { collect, getMethod, texts, watch, watchMethod } from "./streamSupport.js";
 import { until } from "./support.js";
@@ -71,7 +71,9 @@ describe.each(channelTypes)("%s", (_, open) => {
     ]);
     expect(seen.join("")).toBe("abcde");
   });
+});
 
+describe.each(clientTypes)("a server called by %s", (_, open) => {
   test("the generator of an interceptor sees the interceptors before it", async () => {
     const interceptors = [loginAs("outer"), appendUser, loginAs("inner")];
     const { channel, feed } = await startAllKinds(open, { interceptors });

@@ -1,141 +1,32 @@
-/** The call options `waitForReady`, `retry` and `parent`. */
+/** Calls that are sent again, and the call option `parent`. */
 import { describe, expect, test } from "vitest";
-import {
-  BalancedChannel,
-  MprpcController,
-  RpcError,
-  RpcStatus,
-  type CallOptions,
-} from "../../rpc/index.js";
-import { echo, join, keys, startUpload } from "./requestSupport.js";
+import { interceptChannel, MprpcController, RpcError, RpcStatus } from "../../rpc/index.js";
+import { echo, join, keys, retryOnce, startUpload } from "./requestSupport.js";
 import { collect, get, startFeed, texts, watch } from "./streamSupport.js";
 import { collectGarbage } from "../support/memory.js";
-import { bytes, closeLater, deadPort, openChannel, settled, text, until } from "./support.js";
+import { bytes, openChannel, settled, text, until } from "./support.js";
 import { replyFrame, scriptedServer } from "./wireFrames.js";
 
 const unavailable = new RpcError(RpcStatus.UNAVAILABLE, "not now");
 
-describe("waitForReady", () => {
-  test("waits for a server that starts later, for unary and streaming calls", async () => {
-    const port = await deadPort();
-    const options = { waitForReady: true };
-    const channel = openChannel(port);
-    const balanced = new BalancedChannel({ addresses: [{ host: "127.0.0.1", port }] });
-    closeLater(() => balanced.close());
-    await expect(get(channel, "k")).rejects.toMatchObject({ code: "UNAVAILABLE" });
-    const replies = [get(channel, "a", options), get(balanced, "b", options)];
-    const stream = collect(watch(channel, options));
-    await expect(get(channel, "k")).rejects.toMatchObject({ code: "UNAVAILABLE" });
-    await startFeed({}, port);
-    expect((await Promise.all(replies)).map(({ Value }) => text(Value))).toEqual(["a", "b"]);
-    expect(await stream).toEqual({ values: ["one", "two"], error: null });
-  });
-
-  test("fails at the deadline and reports the connection error", async () => {
-    const channel = openChannel(await deadPort());
-    const reply = get(channel, "k", { waitForReady: true, timeoutMs: 500 });
-    await expect(reply).rejects.toMatchObject({
-      code: "DEADLINE_EXCEEDED",
-      message: expect.stringMatching(
-        /deadline exceeded while waiting for a connection: .*ECONNREFUSED/,
-      ),
-    });
-  });
-
-  test("fails immediately when the call is canceled or the channel is closed", async () => {
-    const channel = openChannel(await deadPort());
-    const abort = new AbortController();
-    const controller = new MprpcController({ waitForReady: true });
-    const replies = [
-      get(channel, "k", { waitForReady: true, signal: abort.signal }),
-      get(channel, "k", controller),
-      get(channel, "k", { waitForReady: true }),
-    ].map((reply) => reply.catch((error: RpcError) => error.code));
-    await new Promise((resolve) => setImmediate(resolve));
-    abort.abort();
-    controller.startCancel();
-    expect(await Promise.all(replies.slice(0, 2))).toEqual(["CANCELLED", "CANCELLED"]);
-    channel.close();
-    expect(["UNAVAILABLE", "CANCELLED"]).toContain(await replies[2]);
-  });
-});
-
-describe("retry", () => {
-  const retry = { maxAttempts: 3, initialBackoffMs: 1 };
-
-  test("retries retryable failures up to maxAttempts, and no others", async () => {
-    const { feed, channel } = await startFeed();
-    const codes: string[] = [];
-    const failures = async (status: RpcStatus, count: number, options: CallOptions) => {
-      let calls = 0;
-      feed.get = () => {
-        if (++calls <= count) throw new RpcError(status, "no");
-        return { Value: bytes("fine") };
-      };
-      const outcome = await get(channel, "k", options).then(
-        ({ Value }) => text(Value),
-        (error: RpcError) => error.code,
-      );
-      codes.push(`${outcome} ${calls}`);
-    };
-    await failures(RpcStatus.UNAVAILABLE, 2, { retry });
-    await failures(RpcStatus.UNAVAILABLE, 3, { retry });
-    await failures(RpcStatus.ABORTED, 1, { retry });
-    const retryableStatusCodes = [RpcStatus.ABORTED];
-    await failures(RpcStatus.ABORTED, 1, { retry: { ...retry, retryableStatusCodes } });
-    await failures(RpcStatus.UNAVAILABLE, 1, {});
-    expect(codes).toEqual(["fine 3", "UNAVAILABLE 3", "ABORTED 1", "fine 2", "UNAVAILABLE 1"]);
-  });
-
-  test("makes no attempt that would start after the deadline", async () => {
-    const { feed, port } = await startFeed();
-    feed.get = () => {
-      throw unavailable;
-    };
-    const options = {
-      timeoutMs: 1_000,
-      retry: { maxAttempts: 9, initialBackoffMs: 5_000, maxBackoffMs: 5_000 },
-    };
-    await expect(get(openChannel(port), "k", options)).rejects.toMatchObject({
-      code: "UNAVAILABLE",
-      message: "not now",
-    });
-  });
-
-  test("retries a stream only before its first message", async () => {
-    const { feed, channel } = await startFeed();
-    let calls = 0;
-    feed.watch = async function* () {
-      if (++calls < 3) throw unavailable;
-      yield* texts("a", "b");
-    };
-    expect(await collect(watch(channel, { retry }))).toEqual({ values: ["a", "b"], error: null });
-    feed.watch = async function* () {
-      calls++;
-      yield* texts("a");
-      throw unavailable;
-    };
-    const { values, error } = await collect(watch(channel, { retry }));
-    expect([values, error?.code, calls]).toEqual([["a"], "UNAVAILABLE", 4]);
-  });
-
+describe("an interceptor that retries", () => {
   test("replays streamed requests, unless too many were already consumed", async () => {
-    const { upload, channel } = await startUpload();
+    const { upload, port } = await startUpload();
+    const channel = interceptChannel(openChannel(port), retryOnce);
     const seen: string[] = [];
     upload.join = async (requests) => {
       for await (const { Key } of requests) seen.push(text(Key));
-      if (upload.controllers.length < 3) throw unavailable;
+      if (upload.controllers.length < 2) throw unavailable;
       return { Value: bytes("done") };
     };
-    expect(await join(channel, new Set(keys("a", "b")).values(), { retry })).toBe("done");
-    expect(seen.join("")).toBe("ababab");
+    expect(await join(channel, new Set(keys("a", "b")).values())).toBe("done");
+    expect(seen.join("")).toBe("abab");
     upload.join = async (requests) => {
       for await (const _ of requests);
       throw unavailable;
     };
     const many = keys(...Array.from({ length: 10 }, () => "x".repeat(10_000)));
-    await expect(join(channel, many, { retry })).rejects.toMatchObject({ code: "UNAVAILABLE" });
-    expect(upload.controllers).toHaveLength(4);
+    await expect(join(channel, many)).rejects.toMatchObject({ code: "FAILED_PRECONDITION" });
   });
 
   test("replays all streamed requests, even if replies to the first ones arrive meanwhile", async () => {
@@ -149,7 +40,9 @@ describe("retry", () => {
         else if (text(Key) === many.at(-1)) throw unavailable;
       }
     };
-    const replies = await collect(echo(openChannel(port), keys(...many), { retry }));
+    const replies = await collect(
+      echo(interceptChannel(openChannel(port), retryOnce), keys(...many)),
+    );
     expect(replies).toEqual({ values: many, error: null });
   });
 });

@@ -1,12 +1,11 @@
 import { GrpcServer } from "../../rpc/grpc/index.js";
 import {
-  BalancedChannel,
   interceptChannel,
   type Interceptor,
   type RpcChannel,
   type RpcProviderOptions,
 } from "../../rpc/index.js";
-import { openGrpcChannel } from "./grpc/support.js";
+import { openGrpcJsChannel } from "./grpc/peers.js";
 import { Upload } from "./requestSupport.js";
 import { Feed } from "./streamSupport.js";
 import { closeLater, openChannel, serve } from "./support.js";
@@ -15,18 +14,16 @@ const waitFirst: Interceptor = (next) => async (call) => next(await Promise.reso
 
 type Open = (ports: { readonly mprpc: number; readonly grpc: number }) => RpcChannel;
 
+/** This package's channels, for tests of the client. */
 export const channelTypes = Object.entries<Open>({
   MprpcChannel: ({ mprpc }) => openChannel(mprpc),
-  GrpcChannel: ({ grpc }) => openGrpcChannel(grpc),
-  BalancedChannel({ mprpc }) {
-    // Nothing listens on port 1, so the first calls fail over.
-    const addresses = [1, mprpc].map((port) => ({ host: "127.0.0.1", port }));
-    const channel = new BalancedChannel({ addresses });
-    closeLater(() => channel.close());
-    return channel;
-  },
   interceptChannel: ({ mprpc }) => interceptChannel(openChannel(mprpc), waitFirst),
 });
+
+export const grpcJsType: [string, Open] = ["grpc-js", ({ grpc }) => openGrpcJsChannel(grpc)];
+
+/** For tests of the server. */
+export const clientTypes = [...channelTypes, grpcJsType];
 
 /** Serves methods of all four kinds, and opens a channel that has not connected yet. */
 export async function startAllKinds(open: Open, options: RpcProviderOptions = {}) {

@@ -14,15 +14,13 @@ import {
 } from "../../rpc/index.js";
 import { callServerStream } from "../../rpc/messageStream.js";
 import { callUnary } from "../../rpc/stub.js";
-import { channelTypes, startAllKinds } from "./channelTypes.js";
-import { echo, join, keys } from "./requestSupport.js";
+import { channelTypes, clientTypes, startAllKinds } from "./channelTypes.js";
+import { echo, join, keys, retryOnce } from "./requestSupport.js";
 import { collect, getMethod, texts, watchMethod } from "./streamSupport.js";
 import { text, until } from "./support.js";
 
-const retry = { maxAttempts: 2, initialBackoffMs: 1 };
 const unavailable = () => new RpcError(RpcStatus.UNAVAILABLE, "try again");
 const rejectAll: Interceptor = () => () => Promise.reject(unavailable());
-const retryOnce: Interceptor = (next) => (call) => next(call).catch(() => next(call));
 const readAhead: Interceptor = (next) => async (call) => {
   const requests = [];
   for await (const request of call.request as AsyncIterable<unknown>) requests.push(request);
@@ -88,43 +86,7 @@ test.each(discarders)(
   },
 );
 
-type Single = (channel: RpcChannel, request: { Key: Buffer }, options: CallOptions) => unknown;
-const singles = Object.entries<Single>({
-  unary: (channel, ...args) => callUnary(channel, getMethod, ...args),
-  server_stream: (channel, ...args) => collect(callServerStream(channel, watchMethod, ...args)),
-  notify: (channel, ...args) => channel.notify(getMethod, ...args),
-});
-
-describe.each(channelTypes)("%s", (_type, open) => {
-  test.each(singles)(
-    "%s: queuing and retries preserve the request and options",
-    async (kind, call) => {
-      const isOneWay = kind === "notify";
-      const { channel, feed } = await startAllKinds(open, {
-        interceptors: isOneWay ? [] : [failOnce()],
-      });
-      // A one-way call does not fail over.
-      if (isOneWay && "channels" in channel) await join(channel, []);
-      const seen: string[] = [];
-      feed.get = ({ Key }, { metadata }) => {
-        seen.push(text(Key), text(metadata.getBytes("key-bin")!));
-        return {};
-      };
-      feed.watch = (request, controller) => {
-        void feed.get(request, controller);
-        return texts();
-      };
-      const Key = Buffer.from("old");
-      const options = { metadata: { "key-bin": Key }, retry: { ...retry } };
-      const result = call(channel, { Key }, options);
-      Key.write("new");
-      options.retry.maxAttempts = 1;
-      await result;
-      await until(() => seen.length > 0, "the request");
-      expect(seen).toEqual(["old", "old"]);
-    },
-  );
-
+describe.each(clientTypes)("a server called by %s", (_type, open) => {
   describe.each(wrappers)("a handler's Readable behind %s", (_wrapper, wrap) => {
     test.each([process.execPath, "missing"])(
       "is closed after a cancellation (%#)",
@@ -170,6 +132,52 @@ describe.each(channelTypes)("%s", (_type, open) => {
     }
     await until(() => replies.destroyed, "the stream to close");
   });
+});
+
+type Single = (channel: RpcChannel, request: { Key: Buffer }, options: CallOptions) => unknown;
+const singles = Object.entries<Single>({
+  unary: (channel, ...args) => callUnary(channel, getMethod, ...args),
+  server_stream: (channel, ...args) => collect(callServerStream(channel, watchMethod, ...args)),
+  notify: (channel, ...args) => channel.notify(getMethod, ...args),
+});
+
+describe.each(channelTypes)("%s", (_type, open) => {
+  test.each(singles)("%s: queuing preserves the request and options", async (_kind, call) => {
+    const { channel, feed } = await startAllKinds(open);
+    const seen: string[] = [];
+    feed.get = ({ Key }, { metadata }) => {
+      seen.push(text(Key), text(metadata.getBytes("key-bin")!));
+      return {};
+    };
+    feed.watch = (request, controller) => {
+      void feed.get(request, controller);
+      return texts();
+    };
+    const Key = Buffer.from("old");
+    const options = { metadata: { "key-bin": Key } };
+    const result = call(channel, { Key }, options);
+    Key.write("new");
+    await result;
+    await until(() => seen.length > 0, "the request");
+    expect(seen).toEqual(["old", "old"]);
+  });
+
+  test.each(singles.slice(0, 2))(
+    "%s: an interceptor's retry sends the original request",
+    async (_kind, call) => {
+      const seen: string[] = [];
+      const record: Interceptor = (next) => (each) => {
+        seen.push(text((each.request as { Key: Buffer }).Key));
+        return next(each);
+      };
+      const { channel } = await startAllKinds(open, { interceptors: [record, failOnce()] });
+      const Key = Buffer.from("old");
+      const result = call(interceptChannel(channel, retryOnce), { Key }, {});
+      Key.write("new");
+      await result;
+      expect(seen).toEqual(["old", "old"]);
+    },
+  );
 
   test("an interceptor can retry an upload", async () => {
     const { channel } = await startAllKinds(open, { interceptors: [failOnce()] });
@@ -179,7 +187,9 @@ describe.each(channelTypes)("%s", (_type, open) => {
   describe.each(uploads)("%s", (_kind, upload) => {
     test("a reused buffer or array is sent as it was", async () => {
       const { channel } = await startAllKinds(open, { interceptors: [failOnce()] });
-      expect(await upload(channel, reuseBuffer("abc"), { retry })).toBe("aa bb cc");
+      expect(await upload(interceptChannel(channel, retryOnce), reuseBuffer("abc"))).toBe(
+        "aa bb cc",
+      );
       const batch = keys("e", "f");
       const results = [reuseBuffer("ab"), reuseBuffer("cd"), batch].map((it) =>
         upload(channel, it),
@@ -240,7 +250,7 @@ describe.each(channelTypes)("%s", (_type, open) => {
     });
 
     test.each<[string, CallOptions, Interceptor[]]>([
-      ["finds no server", { retry }, []],
+      ["finds no server", {}, [retryOnce]],
       ["has expired", { timeoutMs: 0 }, []],
       ["is canceled", { signal: AbortSignal.abort() }, []],
       ["is rejected by an interceptor", {}, [rejectAll]],

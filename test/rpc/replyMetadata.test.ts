@@ -1,17 +1,15 @@
 import { describe, expect, test } from "vitest";
-import { GrpcChannel } from "../../rpc/grpc/index.js";
 import { MprpcController, RpcError, RpcStatus } from "../../rpc/index.js";
+import { openGrpcJsChannel } from "./grpc/peers.js";
 import { startGrpc } from "./grpc/support.js";
 import { collect, Feed, get, startFeed, texts, watch } from "./streamSupport.js";
-import { closeLater, deferred } from "./support.js";
+import { deferred } from "./support.js";
 
 /** Headers, trailers and status behave identically on every transport. */
 
 async function startGrpcFeed() {
   const { service: feed, port } = await startGrpc({}, new Feed());
-  const channel = new GrpcChannel({ host: "127.0.0.1", port });
-  closeLater(() => channel.close());
-  return { feed, channel };
+  return { feed, channel: openGrpcJsChannel(port) };
 }
 
 const transports = { mprpc: startFeed, gRPC: startGrpcFeed };
@@ -122,25 +120,5 @@ describe.each(Object.entries(transports))("over %s", (_name, start) => {
     });
     const trailer = controller.trailingMetadata.has("k");
     expect({ details: controller.details.length, trailer }).toEqual(expected);
-  });
-
-  test.each([
-    ["0", [null, "1", "2"]],
-    ["-1", [null]],
-    ["soon", [null]],
-    ["999999999", [null]],
-  ])("a pushback of %s overrides the retry policy", async (pushback, expected) => {
-    const { feed, channel } = await start();
-    const seen: unknown[] = [];
-    feed.get = (_, { metadata, trailingMetadata }) => {
-      seen.push(metadata.get("grpc-previous-rpc-attempts"));
-      trailingMetadata.set("grpc-retry-pushback-ms", pushback);
-      throw new RpcError(RpcStatus.UNAVAILABLE, "busy");
-    };
-    // Without the pushback, the opposite would happen.
-    const backoffMs = pushback === "0" ? 1e6 : 1;
-    const retry = { maxAttempts: 3, initialBackoffMs: backoffMs, maxBackoffMs: backoffMs };
-    await expect(get(channel, "", { retry, timeoutMs: 60_000 })).rejects.toThrow("busy");
-    expect(seen).toEqual(expected);
   });
 });

@@ -4,7 +4,6 @@ import { describe, expect, test } from "vitest";
 import { callUnary } from "../../rpc/stub.js";
 import { toRequestSource } from "../../rpc/client/requestSource.js";
 import {
-  BalancedChannel,
   interceptChannel,
   MprpcController,
   RpcError,
@@ -14,16 +13,7 @@ import {
 import { echo, join, joinMethod, keys, startUpload, type Texts } from "./requestSupport.js";
 import { collect, endless, texts } from "./streamSupport.js";
 import { bufferBytesInUse } from "../support/memory.js";
-import {
-  bytes,
-  closeLater,
-  deferred,
-  openChannel,
-  rawClient,
-  settled,
-  text,
-  until,
-} from "./support.js";
+import { bytes, deferred, openChannel, rawClient, settled, text, until } from "./support.js";
 import { frame, readReplies } from "./wireFrames.js";
 import { rejectionOf } from "../support/rejection.js";
 
@@ -370,27 +360,10 @@ test("interceptors on both sides see each request, and may modify it", async () 
   await until(() => counts.closed === 1, "the end of the requests");
 });
 
-test("a call fails over to the next server if the first is unreachable", async () => {
-  const gone = await startUpload();
-  await gone.provider.close(0);
-  const { port } = await startUpload();
-  const addresses = [gone.port, port].map((at) => ({ host: "127.0.0.1", port: at }));
-  const channel = new BalancedChannel({ addresses });
-  closeLater(() => channel.close());
-  expect(await join(channel, keys("a", "b").values())).toBe("a b");
-});
-
-test("a call has no default deadline, on any channel and any attempt", async () => {
-  const { upload, port } = await startUpload();
-  const address = { host: "127.0.0.1", port };
-  const balanced = new BalancedChannel({ addresses: [address] });
-  closeLater(() => balanced.close());
-  const retry = { maxAttempts: 2 };
-  await join(openChannel(port), keys("a"));
-  await join(openChannel(port), keys("a"), { retry });
-  await join(balanced, keys("a"));
-  await join(balanced, keys("a"), { retry });
-  expect(upload.controllers.map(({ deadline }) => deadline)).toEqual(Array(4).fill(Infinity));
+test("a call has no default deadline", async () => {
+  const { upload, channel } = await startUpload();
+  await join(channel, keys("a"));
+  expect(upload.controllers.map(({ deadline }) => deadline)).toEqual([Infinity]);
 });
 
 test("streams 1 GB with bounded memory on client and server", async () => {

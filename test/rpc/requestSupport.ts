@@ -1,6 +1,7 @@
 import type { GetArgs, GetReply } from "../support/kvServerRpc.js";
 import type {
   CallOptions,
+  Interceptor,
   MessageStream,
   MethodDescriptor,
   MprpcController,
@@ -8,6 +9,8 @@ import type {
   RpcProviderOptions,
   RpcService,
 } from "../../rpc/index.js";
+import { streamMessages } from "../../rpc/interceptor.js";
+import { streamsReplies } from "../../rpc/service.js";
 import { callUnary, settle } from "../../rpc/stub.js";
 import { callServerStream } from "../../rpc/messageStream.js";
 import { toRequestSource, type Requests } from "../../rpc/client/requestSource.js";
@@ -72,6 +75,19 @@ export async function startUpload(options: RpcProviderOptions = {}) {
   const upload = new Upload();
   return { upload, ...(await serve([upload], options)) };
 }
+
+/** Repeats a failed call once. A reply stream must fail before its first message. */
+export const retryOnce: Interceptor = (next) => async (call) => {
+  if (!streamsReplies(call.method)) return next(call).catch(() => next(call));
+  async function* messages() {
+    try {
+      yield* streamMessages(await next(call));
+    } catch {
+      yield* streamMessages(await next(call));
+    }
+  }
+  return { kind: "server_stream", messages: messages() };
+};
 
 /** Wraps each string in a request. */
 export const keys = (...texts: string[]): Request[] => texts.map((text) => ({ Key: bytes(text) }));

@@ -1,13 +1,12 @@
 import { describe, expect, test } from "vitest";
 import {
-  BalancedChannel,
   interceptChannel,
   MprpcController,
   type CallOptions,
   type RpcChannel,
 } from "../../rpc/index.js";
 import { collect, get, getMethod, startFeed, watch } from "./streamSupport.js";
-import { closeLater, deferred, openChannel, until } from "./support.js";
+import { deferred, openChannel, until } from "./support.js";
 
 const channels: [string, (port: number) => RpcChannel][] = [
   ["MprpcChannel", (port) => openChannel(port, { callTimeoutMs: 50 })],
@@ -15,15 +14,6 @@ const channels: [string, (port: number) => RpcChannel][] = [
     "an intercepted channel",
     (port) =>
       interceptChannel(openChannel(port, { callTimeoutMs: 50 }), (next) => (call) => next(call)),
-  ],
-  [
-    "BalancedChannel",
-    (port) => {
-      const addresses = [{ host: "127.0.0.1", port }];
-      const channel = new BalancedChannel({ addresses, callTimeoutMs: 50 });
-      closeLater(() => channel.close());
-      return channel;
-    },
   ],
 ];
 

@@ -29,7 +29,6 @@ import {
 } from "./grpc/interop/gen/services.js";
 import { withPayload } from "./grpc/interop/service.js";
 import { openConnectNodeChannel, openGrpcJsChannel, toChannel } from "./grpc/peers.js";
-import { openGrpcChannel } from "./grpc/support.js";
 import { bytes, closeLater, deferred, openChannel, serve, throwSecret, until } from "./support.js";
 import { frame } from "./wireFrames.js";
 
@@ -85,7 +84,6 @@ interface Transport {
 const transports: readonly Transport[] = [
   { name: "mprpc v1", methods: [UnaryCall], isV1: true, open: ({ mprpc }) => openV1Channel(mprpc) },
   { name: "mprpc v2", methods: allMethods, open: ({ mprpc }) => openChannel(mprpc) },
-  { name: "gRPC, GrpcChannel", methods: allMethods, open: ({ grpc }) => openGrpcChannel(grpc) },
   { name: "gRPC, grpc-js", methods: allMethods, open: ({ grpc }) => openGrpcJsChannel(grpc) },
   ...(["1.1", "2"] as const).map((httpVersion): Transport => ({
     name: `Connect over HTTP/${httpVersion}, connect-node`,

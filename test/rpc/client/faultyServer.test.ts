@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { RpcReplyHeaderCodec } from "../../../proto/index.js";
 import { GetReplyCodec, kvServerRpc_Stub } from "../../support/kvServerRpc.js";
-import { maxRetiredConnections } from "../../../rpc/client/channel.js";
+import { maxRetiredConnections } from "../../../rpc/mprpcChannel.js";
 import { ByteWriter } from "../../../rpc/byteWriter.js";
 import { goAwayFlag, replyPingFlag } from "../../../rpc/frames/framing.js";
 import { bufferBytesInUse } from "../../support/memory.js";

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
-import { BalancedChannel, type CallOptions } from "../../../rpc/index.js";
+import type { CallOptions } from "../../../rpc/index.js";
 import { rpcDefaults } from "../../../rpc/options.js";
 import {
   bytes,
@@ -10,7 +10,6 @@ import {
   hold,
   openChannel,
   rawClient,
-  rawServer,
   settled,
   startProvider,
   text,
@@ -108,19 +107,6 @@ describe("when the first call fails before the server has replied", () => {
       code: "DEADLINE_EXCEEDED",
     });
     await stub.Get({});
-  });
-
-  test("a BalancedChannel uses another server", async () => {
-    const silent = await rawServer();
-    const { port } = await startProvider();
-    const addresses = [silent.port, port].map((at) => ({ host: "127.0.0.1", port: at }));
-    const channel = new BalancedChannel({ addresses });
-    closeLater(() => channel.close());
-    const stub = new kvServerRpc_Stub(channel);
-    const hasRequest = () => silent.connections.some(({ receivedBytes }) => receivedBytes > 0);
-    // On a busy machine the deadline may pass before the request is sent.
-    while (!hasRequest()) await stub.Get({}, { timeoutMs: 50 }).catch(() => {});
-    expect(text((await stub.Get({ Key: bytes("k") })).Value)).toBe("k");
   });
 });
 

@@ -2,10 +2,11 @@ import { randomBytes } from "node:crypto";
 import { gunzipSync, gzipSync } from "node:zlib";
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { formatTimeout, parseTimeout } from "../../../rpc/grpc/grpcHeaders.js";
-import { formatStatus, parseStatus } from "../../../rpc/grpc/grpcStatus.js";
+import { parseTimeout } from "../../../rpc/grpc/grpcHeaders.js";
+import { formatStatus } from "../../../rpc/grpc/grpcStatus.js";
 import { gunzip, gzip } from "../../../rpc/grpc/gzip.js";
 import { RpcError, RpcStatus } from "../../../rpc/index.js";
+import { decodeDetails } from "./support.js";
 
 test("a status survives its trailers, whose values are valid in HTTP/2", () => {
   const details = [{ type: "a.B", value: Buffer.of(8, 1) }];
@@ -14,33 +15,19 @@ test("a status survives its trailers, whose values are valid in HTTP/2", () => {
       const sent = { status: RpcStatus.ABORTED, errorText, details };
       const trailers = formatStatus(sent);
       expect(trailers[3]).toMatch(/^(?! )[ -~]*(?<! )$/);
-      expect(parseStatus(trailers)).toEqual(sent);
+      expect({
+        status: Number(trailers[1]),
+        errorText: decodeURIComponent(trailers[3]!),
+        details: decodeDetails(Buffer.from(trailers[5]!, "base64")),
+      }).toEqual(sent);
     }),
   );
-});
-
-test("malformed trailers are read as far as possible", () => {
-  expect(parseStatus(["grpc-message", "x"])).toBeNull();
-  const trailers = [
-    "grpc-status",
-    "",
-    "grpc-message",
-    "1%2 %41%",
-    "grpc-status-details-bin",
-    "Gv8",
-  ];
-  expect(parseStatus(trailers)).toEqual({
-    status: RpcStatus.UNKNOWN,
-    errorText: "1%2 A%",
-    details: [],
-  });
 });
 
 test("a timeout has at most eight digits and a unit", () => {
   expect(["1H", "2M", "3S", "4m", "5000u"].map(parseTimeout)).toEqual([3.6e6, 1.2e5, 3e3, 4, 5]);
   for (const value of ["", "S", "1", "1s", "-1S", "1.5S", "1e3m", "123456789n"])
     expect(parseTimeout(value)).toBeNaN();
-  expect([0.1, 1e8, 1e30].map(formatTimeout)).toEqual(["1m", "100000S", "99999999H"]);
 });
 
 const owner = {};

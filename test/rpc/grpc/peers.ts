@@ -1,37 +1,27 @@
 /**
- * Adapts @grpc/grpc-js and connect-node to `RpcChannel` and `RpcService`, so that one test can run with any pair of
- * client and server. Everything on the wire is the work of those libraries.
+ * Adapts the clients of @grpc/grpc-js and connect-node to `RpcChannel`, so that one test can run with any client.
+ * Everything on the wire is the work of those libraries.
  */
-import { createServer } from "node:http2";
 import type { Writable } from "node:stream";
 import { pipeline } from "node:stream/promises";
-import { promisify } from "node:util";
 import { fromBinary, toBinary, type DescMethod } from "@bufbuild/protobuf";
 import { EmptySchema, type Empty } from "@bufbuild/protobuf/wkt";
-import {
-  ConnectError,
-  type Code,
-  type ConnectRouter,
-  type HandlerContext,
-  type Transport,
-} from "@connectrpc/connect";
-import { compressionGzip, connectNodeAdapter, Http2SessionManager } from "@connectrpc/connect-node";
+import { ConnectError, type Transport } from "@connectrpc/connect";
+import { Http2SessionManager } from "@connectrpc/connect-node";
 import * as grpc from "@grpc/grpc-js";
 import { readMetadata } from "../../../rpc/metadata.js";
-import { parseStatus } from "../../../rpc/grpc/grpcStatus.js";
 import {
   interceptChannel,
   type Metadata,
-  MprpcController,
+  type MprpcController,
   RpcError,
   type MethodDescriptor,
   type RpcChannel,
-  type RpcService,
 } from "../../../rpc/index.js";
 import { streamsReplies, streamsRequests } from "../../../rpc/service.js";
 import { encode } from "../../support/encoding.js";
-import { listenOnLoopback } from "../../support/listen.js";
 import { closeLater } from "../support.js";
+import { decodeDetails } from "./support.js";
 
 type Messages<T = unknown> = Iterable<T> | AsyncIterable<T>;
 
@@ -65,22 +55,6 @@ export function toChannel(exchange: Exchange): RpcChannel {
   });
 }
 
-/** The server's counterpart of an `Exchange`. */
-async function* handle(
-  service: RpcService,
-  method: MethodDescriptor,
-  encoded: Messages<Uint8Array>,
-  controller: MprpcController,
-): AsyncGenerator<Buffer> {
-  const requests = map(encoded, (bytes) => method.request.decode(bytes));
-  const request = streamsRequests(method) ? requests : await last(requests);
-  const replies = streamsReplies(method)
-    ? (service.callStream!(method, controller, request) as Messages)
-    : [await new Promise((resolve) => service.callMethod(method, controller, request, resolve))];
-  if (controller.failed()) throw controller.error();
-  yield* map(replies, (reply) => encode(method.response, reply));
-}
-
 const getPath = ({ serviceFullName, name }: MethodDescriptor) => `/${serviceFullName}/${name}`;
 const same = (bytes: Buffer): Buffer => bytes;
 
@@ -105,6 +79,7 @@ export function openGrpcJsChannel(port: number, options: grpc.ClientOptions = {}
     const deadline = Date.now() + (controller.timeoutMs ?? Infinity);
     const call = client.makeBidiStreamRequest(getPath(method), same, same, metadata, { deadline });
     controller.notifyOnCancel(() => call.cancel());
+    controller.signal?.addEventListener("abort", () => call.cancel());
     call.on("metadata", (headers: grpc.Metadata) => {
       controller.replyMetadata = () => readMetadata(toHeaderList(headers));
     });
@@ -119,44 +94,11 @@ export function openGrpcJsChannel(port: number, options: grpc.ClientOptions = {}
     const trailers = toHeaderList(status.metadata);
     controller.trailingMetadata = () => readMetadata(trailers);
     if (status.code === grpc.status.OK) return;
-    const { details } = parseStatus(["grpc-status", "2", ...trailers])!;
+    const details = decodeDetails(
+      status.metadata.get("grpc-status-details-bin")[0] as Buffer | undefined,
+    );
     throw new RpcError(status.code, status.details, { details });
   });
-}
-
-/** Returns the port. */
-export function serveWithGrpcJs(
-  service: RpcService,
-  options: grpc.ServerOptions = {},
-): Promise<number> {
-  const server = new grpc.Server(options);
-  closeLater(() => server.forceShutdown());
-  for (const method of service.descriptor.methods) {
-    const serve = async (call: grpc.ServerDuplexStream<Buffer, Buffer>): Promise<void> => {
-      const controller = new MprpcController();
-      controller.metadata = () => readMetadata(toHeaderList(call.metadata));
-      const requests = call.iterator({ destroyOnReturn: false });
-      try {
-        for await (const reply of handle(service, method, requests, controller)) {
-          call.sendMetadata(toGrpcJsMetadata(controller.replyMetadata));
-          call.write(reply);
-        }
-        call.end(toGrpcJsMetadata(controller.trailingMetadata));
-      } catch (error) {
-        const { status, message } = error as RpcError;
-        call.emit("error", { code: status, details: message });
-      }
-    };
-    server.register(
-      getPath(method),
-      (call: Parameters<typeof serve>[0]) => void serve(call),
-      same,
-      same,
-      "bidi",
-    );
-  }
-  const insecure = grpc.ServerCredentials.createInsecure();
-  return promisify(server.bindAsync.bind(server))("127.0.0.1:0", insecure);
 }
 
 /** Every message is declared as `Empty`, which keeps its bytes as unknown fields. */
@@ -211,38 +153,4 @@ export function openConnectNodeChannel(
       throw new RpcError(code, rawMessage, { details: received });
     }
   });
-}
-
-/** Returns the port. connect-node compresses every reply of 1 KiB or more, if the client accepts gzip. */
-export function serveWithConnectNode(service: RpcService): Promise<number> {
-  const routes = (router: ConnectRouter): void => {
-    for (const method of service.descriptor.methods) {
-      async function* serve(input: unknown, context: HandlerContext): AsyncGenerator<Empty> {
-        const controller = new MprpcController();
-        controller.metadata = fromHeaders(context.requestHeader);
-        const messages = (streamsRequests(method) ? input : [input]) as Messages<Empty>;
-        const requests = map(messages, unwrap);
-        try {
-          for await (const reply of handle(service, method, requests, controller)) {
-            for (const field of controller.replyMetadata) context.responseHeader.set(...field);
-            yield wrap(reply);
-          }
-          for (const field of controller.trailingMetadata) context.responseTrailer.set(...field);
-        } catch (error) {
-          throw error instanceof RpcError
-            ? new ConnectError(error.message, error.status as Code)
-            : error;
-        }
-      }
-      const serveOne = (input: unknown, context: HandlerContext) => last(serve(input, context));
-      router.rpc(
-        toDescMethod(method) as never,
-        (streamsReplies(method) ? serve : serveOne) as never,
-      );
-    }
-  };
-  const server = createServer(connectNodeAdapter({ routes, acceptCompression: [compressionGzip] }));
-  server.on("session", (session) => closeLater(() => session.destroy()));
-  closeLater(() => void server.close());
-  return listenOnLoopback(server);
 }

@@ -1,3 +1,4 @@
+import { once } from "node:events";
 import { connect } from "node:http2";
 import { createConnection } from "node:net";
 import { status } from "@grpc/grpc-js";
@@ -51,7 +52,7 @@ test("close terminates long-running streams with a status, even while the client
   });
 });
 
-test("a handler is subject to backpressure, and is notified when the client disconnects", async () => {
+test("an unread stream pauses its handler but not other calls, and a disconnect ends it", async () => {
   const { port, service } = await startFeed();
   const messages = endless(10_000);
   service.watch = () => messages.iterable;
@@ -63,6 +64,8 @@ test("a handler is subject to backpressure, and is notified when the client disc
   stream.end(Buffer.alloc(5));
   await until(() => messages.made > 1, "the first messages");
   expect(await settledCount(() => messages.made)).toBeLessThan(100);
+  const other = client.request(postTo("/test.Feed/Get")).end(Buffer.alloc(5)).resume();
+  expect((await once(other, "trailers"))[0]).toMatchObject({ "grpc-status": "0" });
   let received = 0;
   stream.on("data", (chunk: Buffer) => (received += chunk.length));
   await until(() => received > 2_000_000, "more messages");
@@ -113,6 +116,28 @@ test("a client can't send far ahead of the handler", async () => {
   expect(await settledCount(() => socket.bytesWritten)).toBeLessThan(500_000);
   held.resolve();
   await until(() => read === 2_000_000, "the other requests");
+});
+
+test("a canceled request stream never looks complete to the handler", async () => {
+  const { port, service } = await startUpload();
+  const caller = new AbortController();
+  const outcomes: string[] = [];
+  service.join = async (requests) => {
+    try {
+      for await (const _ of requests) caller.abort();
+      outcomes.push("complete");
+    } catch {
+      outcomes.push("failed");
+    }
+    return {};
+  };
+  // Use a raw HTTP/2 client, because grpc-js ends a stream before it resets it.
+  const client = connect(`http://127.0.0.1:${port}`);
+  closeLater(() => client.destroy());
+  const stream = client.request(postTo("/test.Upload/Join"), { signal: caller.signal });
+  stream.on("error", () => {}).write(Buffer.alloc(5));
+  await until(() => outcomes.length > 0, "the end of the handler");
+  expect(outcomes).toEqual(["failed"]);
 });
 
 test("a handler may reply before the client has sent all requests", async () => {

@@ -1,3 +1,6 @@
+import { fromBinary } from "@bufbuild/protobuf";
+import { BinaryReader } from "@bufbuild/protobuf/wire";
+import { AnySchema } from "@bufbuild/protobuf/wkt";
 import {
   Client,
   credentials,
@@ -10,15 +13,11 @@ import {
   type ServiceError,
   type StatusObject,
 } from "@grpc/grpc-js";
-import {
-  GrpcChannel,
-  GrpcServer,
-  type GrpcChannelOptions,
-  type GrpcServerOptions,
-} from "../../../rpc/grpc/index.js";
+import { GrpcServer, type GrpcServerOptions } from "../../../rpc/grpc/index.js";
 import {
   RpcProvider,
   type Codec,
+  type ErrorDetail,
   type MethodDescriptor,
   type RpcProviderOptions,
   type RpcService,
@@ -42,15 +41,6 @@ export async function startGrpc<Service extends RpcService = TestService>(
   return { provider, server, service, port, errors };
 }
 
-export function openGrpcChannel(
-  port: number,
-  options: Partial<GrpcChannelOptions> = {},
-): GrpcChannel {
-  const channel = new GrpcChannel({ host: "127.0.0.1", port, ...options });
-  closeLater(() => channel.close());
-  return channel;
-}
-
 /** The headers of a gRPC request, for raw HTTP/2 clients. */
 export const postTo = (path: string): Record<string, string> => ({
   ":method": "POST",
@@ -70,6 +60,23 @@ export const encoded =
   (message: Init): Buffer => {
     return encode(codec, message);
   };
+
+/** Returns the details of an encoded `google.rpc.Status`. */
+export function decodeDetails(encodedStatus: Uint8Array = new Uint8Array()): ErrorDetail[] {
+  const reader = new BinaryReader(encodedStatus);
+  const details: ErrorDetail[] = [];
+  while (reader.pos < reader.len) {
+    const [field, wireType] = reader.tag();
+    if (field === 3) {
+      const { typeUrl, value } = fromBinary(AnySchema, reader.bytes());
+      details.push({
+        type: typeUrl.replace("type.googleapis.com/", ""),
+        value: Buffer.from(value),
+      });
+    } else reader.skip(wireType);
+  }
+  return details;
+}
 
 interface GrpcReply<Res> {
   readonly message: Res;

@@ -1,9 +1,9 @@
 import { credentials, status } from "@grpc/grpc-js";
 import { describe, expect, test } from "vitest";
-import { kvServerRpc_Stub, kvServerRpcMethods } from "../../support/kvServerRpc.js";
-import { MprpcController, type PeerIdentity, type ServerTlsOptions } from "../../../rpc/index.js";
+import { kvServerRpcMethods } from "../../support/kvServerRpc.js";
+import type { PeerIdentity, ServerTlsOptions } from "../../../rpc/index.js";
 import { hasOpenssl, type Identity } from "../../support/certificates.js";
-import { GrpcClient, openGrpcChannel, startGrpc } from "./support.js";
+import { GrpcClient, startGrpc } from "./support.js";
 import { sharePki } from "../../support/fixtures.js";
 
 const { Get } = kvServerRpcMethods;
@@ -42,19 +42,6 @@ describe.runIf(hasOpenssl)("TLS", () => {
     await clientOf(port, pki.alice).call(Get, {});
     expect(identities).toMatchObject([{ authorized: true, subject: "O=Tests\nCN=alice" }]);
     await expect(clientOf(port).call(Get, {})).rejects.toMatchObject({ code: status.UNAVAILABLE });
-  });
-
-  test("GrpcChannel presents its certificate, and sends no call if either side rejects the other", async () => {
-    const { port, identities } = await start(pki.mutualTls());
-    await new kvServerRpc_Stub(openGrpcChannel(port, { tls: pki.clientTls(pki.alice) })).Get({});
-    expect(identities).toMatchObject([{ authorized: true, subject: "O=Tests\nCN=alice" }]);
-    const wrongName = pki.clientTls(pki.alice, { servername: "other.example" });
-    for (const options of [{}, { tls: pki.clientTls() }, { tls: wrongName }]) {
-      const controller = new MprpcController();
-      const reply = new kvServerRpc_Stub(openGrpcChannel(port, options)).Get({}, controller);
-      await expect(reply).rejects.toMatchObject({ code: "UNAVAILABLE" });
-      expect(controller.notSent).toBe(true);
-    }
   });
 
   test("with allowPlain the same port accepts plaintext clients", async () => {

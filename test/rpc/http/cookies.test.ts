@@ -4,7 +4,7 @@ import { text } from "node:stream/consumers";
 import { expect, test } from "vitest";
 import { KV_Stub } from "../../../kvserver/api/etcd/gen/services.js";
 import { Metadata, MprpcController } from "../../../rpc/index.js";
-import { openGrpcChannel } from "../grpc/support.js";
+import { openGrpcJsChannel } from "../grpc/peers.js";
 import { closeLater } from "../support.js";
 import { start } from "./support.js";
 
@@ -53,11 +53,11 @@ test("a page receives all cookies over HTTP/2", async () => {
   expect(page.trim()).toBe("a=1; b=2");
 });
 
-test("GrpcChannel keeps cookies apart when it has to join repeated headers", async () => {
+test("gRPC: cookies are joined in a request, and kept apart in a reply", async () => {
   const { port, seen } = await startRecording();
-  const metadata = { cookie: ["a=1", "b=2"], authorization: ["x", "y"] };
+  const metadata = { cookie: ["a=1", "b=2"] };
   const controller = new MprpcController({ metadata });
-  await new KV_Stub(openGrpcChannel(port)).Range({}, controller);
+  await new KV_Stub(openGrpcJsChannel(port)).Range({}, controller);
   expect([...seen, controller.metadata.get("cookie")]).toEqual(["a=1; b=2", "a=1; b=2"]);
   expect(controller.replyMetadata.getAll("set-cookie")).toEqual(setCookies);
 });

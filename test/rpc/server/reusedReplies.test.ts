@@ -13,7 +13,7 @@ import { deferredReplyLimits } from "../../../rpc/server/deferredReply.js";
 import { callUnary } from "../../../rpc/stub.js";
 import { encode } from "../../support/encoding.js";
 import { GetReplyCodec } from "../../support/kvServerRpc.js";
-import { channelTypes, startAllKinds } from "../channelTypes.js";
+import { channelTypes, grpcJsType, startAllKinds } from "../channelTypes.js";
 import { collect, Feed, getMethod, watchMethod } from "../streamSupport.js";
 import { bytes, closeLater, rawClient, serve, until } from "../support.js";
 import { frame } from "../wireFrames.js";
@@ -64,7 +64,7 @@ function reuseBuffer(): (id: number) => Buffer {
   return (id) => buffer.fill(id);
 }
 
-describe.each(channelTypes.slice(0, 2))("%s", (_type, open) => {
+describe.each([channelTypes[0]!, grpcJsType])("%s", (_type, open) => {
   async function connect(...args: Parameters<typeof start>) {
     const { ports, errors, finishCalls } = await start(...args);
     const channel = open(ports);

@@ -212,9 +212,7 @@ export function renderReport({ date, setup, sections }: Results): Record<string,
     etcdCommands: etcd.map(({ name, args }) => `# ${name}\nbenchmark ${args}`).join("\n"),
     clerkSummary: summarizeLoad(clerk, ours, ["etcd", "Redis"]),
     clerkTable: formatLoadTable(clerk, "etcd"),
-    rpcSummary: ["mprpc", "mprpc over gRPC"]
-      .map((target) => summarizeLoad(rpc, target, rpcBaselines))
-      .join("\n"),
+    rpcSummary: summarizeLoad(rpc, "mprpc", rpcBaselines),
     rpcTable: formatLoadTable(rpc, "grpc-js"),
     failoverTable: formatFailoverTable(failover),
     recipesTable: formatTable(

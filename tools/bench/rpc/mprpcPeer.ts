@@ -1,4 +1,3 @@
-import { GrpcChannel, GrpcServer } from "../../../rpc/grpc/index.js";
 import { MprpcChannel, RpcProvider } from "../../../rpc/index.js";
 import { failed } from "../support/load.js";
 import type { EchoMessage } from "./gen/messages.js";
@@ -12,24 +11,20 @@ class EchoService extends echo {
   }
 }
 
-function createProvider(): RpcProvider {
+async function serve(): Promise<number> {
   const provider = new RpcProvider({ onError: failed });
   provider.notifyService(new EchoService());
-  return provider;
-}
-
-async function serve(): Promise<number> {
-  return (await createProvider().run("127.0.0.1", 0)).port;
+  return (await provider.run("127.0.0.1", 0)).port;
 }
 
 /** Uses the generated stub, which returns a promise per call. */
 class StubCaller implements Caller {
-  readonly #channel: MprpcChannel | GrpcChannel;
+  readonly #channel: MprpcChannel;
   readonly #stub: echo_Stub;
   readonly #payload: Uint8Array;
   #sequence = 0;
 
-  constructor(channel: MprpcChannel | GrpcChannel, payload: Uint8Array) {
+  constructor(channel: MprpcChannel, payload: Uint8Array) {
     this.#channel = channel;
     this.#stub = new echo_Stub(channel);
     this.#payload = payload;
@@ -49,11 +44,4 @@ export const mprpcPeer: Peer = {
   serve,
   connect: (port, payload) =>
     Promise.resolve(new StubCaller(new MprpcChannel({ host: "127.0.0.1", port }), payload)),
-};
-
-/** The same stub and service over gRPC. */
-export const mprpcGrpcPeer: Peer = {
-  serve: async () => (await new GrpcServer(createProvider()).listen("127.0.0.1", 0)).port,
-  connect: (port, payload) =>
-    Promise.resolve(new StubCaller(new GrpcChannel({ host: "127.0.0.1", port }), payload)),
 };

@@ -1,12 +1,11 @@
 import { connectPeer } from "./connectPeer.js";
 import { grpcPeer } from "./grpcPeer.js";
-import { mprpcGrpcPeer, mprpcPeer } from "./mprpcPeer.js";
+import { mprpcPeer } from "./mprpcPeer.js";
 import type { Peer } from "./peer.js";
 import { socketPeer } from "./socketPeer.js";
 
 export const peers: Readonly<Record<string, Peer>> = {
   mprpc: mprpcPeer,
-  "mprpc over gRPC": mprpcGrpcPeer,
   "grpc-js": grpcPeer,
   "connect-node": connectPeer,
   "raw socket": socketPeer,

@@ -1,7 +1,7 @@
 /** Measures how long a cluster acknowledges no write after its leader is stopped. */
 import { setTimeout as sleep } from "node:timers/promises";
-import { KV_Stub } from "../../../kvserver/api/etcd/gen/services.js";
-import { Cluster, stores, withChannel } from "../support/cluster.js";
+import { KVMethods } from "../../../kvserver/api/etcd/gen/services.js";
+import { Cluster, stores, withClient } from "../support/cluster.js";
 import { retry, stopProcess } from "../support/processes.js";
 import { measureRounds, valueBytes, type Plan, type Row, type Sample } from "../support/results.js";
 
@@ -18,13 +18,12 @@ const request = { key: Buffer.from("key"), value: Buffer.alloc(valueBytes) };
 
 async function failOver(cluster: Cluster, signal: NodeJS.Signals, scale: number): Promise<Sample> {
   const [leader, follower] = await cluster.listLeaderFirst();
-  const gapMs = await withChannel(follower, async (channel) => {
-    const kv = new KV_Stub(channel);
+  const gapMs = await withClient(follower, async (call) => {
     const acknowledged: { sentAt: number; at: number }[] = [];
     // Puts do not wait for each other and are not retried, so the result depends on no client timeout or backoff.
     const timer = setInterval(() => {
       const sentAt = performance.now();
-      kv.Put(request).then(
+      call(KVMethods.Put, request).then(
         () => acknowledged.push({ sentAt, at: performance.now() }),
         () => {},
       );

@@ -5,14 +5,14 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { StartNodeOptions } from "mprpc-raft";
-import { KV_Stub } from "../../../kvserver/api/etcd/gen/services.js";
+import { KVMethods } from "../../../kvserver/api/etcd/gen/services.js";
 import { freePorts } from "../../../lib/freePorts.js";
 import {
   Cluster,
   clusterSize,
   host,
   stores,
-  withChannel,
+  withClient,
   type ClusterNode,
   type StoreName,
 } from "../support/cluster.js";
@@ -51,7 +51,7 @@ async function startApplication(options: StartNodeOptions): Promise<Started> {
 
 async function putToEtcd(node: ClusterNode): Promise<Started> {
   const request = { key: Buffer.from("key"), value: Buffer.from("value") };
-  await retry(() => withChannel(node, (channel) => new KV_Stub(channel).Put(request)));
+  await retry(() => withClient(node, (call) => call(KVMethods.Put, request)));
   return { child: node.child, baseBytes: 0 };
 }
 

@@ -2,10 +2,12 @@ import type { ChildProcess } from "node:child_process";
 import { mkdtemp, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
+import { Client, credentials } from "@grpc/grpc-js";
 import { formatConfigFile } from "../../../config/mprpcConfig.js";
-import { KV_Stub, Maintenance_Stub } from "../../../kvserver/api/etcd/gen/services.js";
+import { KVMethods, MaintenanceMethods } from "../../../kvserver/api/etcd/gen/services.js";
 import { freePorts } from "../../../lib/freePorts.js";
-import { GrpcChannel } from "../../../rpc/grpc/index.js";
+import { encodeMessage } from "../../../rpc/byteWriter.js";
+import type { MethodDescriptor } from "../../../rpc/index.js";
 import { retry, startProcess, stopProcess } from "./processes.js";
 
 export const stores = [{ name: "mprpc-raft" }, { name: "etcd" }] as const;
@@ -13,7 +15,8 @@ export type StoreName = (typeof stores)[number]["name"];
 
 export const host = "127.0.0.1";
 export const clusterSize = 3;
-const probeOptions = { timeoutMs: 1_000 };
+const probeTimeoutMs = 1_000;
+const callTimeoutMs = 30_000;
 const maxStartMs = 600_000;
 
 export interface ClusterNode {
@@ -103,8 +106,8 @@ export class Cluster {
   listLeaderFirst(): Promise<[ClusterNode, ClusterNode, ...ClusterNode[]]> {
     return retry(async () => {
       for (const node of this.nodes) {
-        const { header, leader } = await withChannel(node, (channel) =>
-          new Maintenance_Stub(channel).Status({}, probeOptions),
+        const { header, leader } = await withClient(node, (call) =>
+          call(MaintenanceMethods.Status, {}, probeTimeoutMs),
         );
         const [follower, ...rest] = this.nodes.filter((other) => other !== node);
         if (header?.member_id === leader) return [node, follower!, ...rest];
@@ -127,23 +130,44 @@ export class Cluster {
   }
 }
 
-export async function withChannel<T>(
+type Call = <Req, Res>(
+  method: MethodDescriptor<Req, Res>,
+  request: Req,
+  timeoutMs?: number,
+) => Promise<Res>;
+
+/** Lets `use` make unary calls to a node's etcd API, over a new connection. */
+export async function withClient<T>(
   node: ClusterNode,
-  use: (channel: GrpcChannel) => Promise<T>,
+  use: (call: Call) => Promise<T>,
 ): Promise<T> {
-  const channel = new GrpcChannel({ host, port: node.etcdPort });
+  // With the shared pool, a client would inherit the reconnect backoff of an earlier one, which delays measurements.
+  const client = new Client(`${host}:${node.etcdPort}`, credentials.createInsecure(), {
+    "grpc.use_local_subchannel_pool": 1,
+  });
+  const call: Call = (method, request, timeoutMs = callTimeoutMs) =>
+    new Promise((resolve, reject) => {
+      client.makeUnaryRequest(
+        `/${method.serviceFullName}/${method.name}`,
+        () => encodeMessage(method.request, request),
+        (bytes) => method.response.decode(bytes),
+        request,
+        { deadline: Date.now() + timeoutMs },
+        (error, reply) => (error === null ? resolve(reply!) : reject(error)),
+      );
+    });
   try {
-    return await use(channel);
+    return await use(call);
   } finally {
-    channel.close();
+    client.close();
   }
 }
 
-function readKey(channel: GrpcChannel): Promise<unknown> {
-  return new KV_Stub(channel).Range({ key: Buffer.from("any") }, probeOptions);
+function readKey(call: Call): Promise<unknown> {
+  return call(KVMethods.Range, { key: Buffer.from("any") }, probeTimeoutMs);
 }
 
 /** A linearizable read succeeds only once the node has applied all committed entries. */
 async function waitUntilServing(node: ClusterNode): Promise<void> {
-  await retry(() => withChannel(node, readKey), maxStartMs);
+  await retry(() => withClient(node, readKey), maxStartMs);
 }

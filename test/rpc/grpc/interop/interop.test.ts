@@ -1,21 +1,15 @@
 import { compressionGzip, createGrpcTransport } from "@connectrpc/connect-node";
 import { compressionAlgorithms } from "@grpc/grpc-js";
 import { describe, expect, test } from "vitest";
-import type { RpcChannel, RpcService } from "../../../../rpc/index.js";
-import {
-  openGrpcJsChannel,
-  serveWithConnectNode,
-  serveWithGrpcJs,
-  openConnectNodeChannel,
-} from "../peers.js";
-import { openGrpcChannel, startGrpc } from "../support.js";
+import type { RpcChannel } from "../../../../rpc/index.js";
+import { openGrpcJsChannel, openConnectNodeChannel } from "../peers.js";
+import { startGrpc } from "../support.js";
 import { createInteropClient, interopCases } from "./cases.js";
 import { InteropService } from "./service.js";
 
 const gzipByDefault = { "grpc.default_compression_algorithm": compressionAlgorithms.gzip };
 
 const clients = {
-  GrpcChannel: (port, gzip) => openGrpcChannel(port, { compression: gzip ? "gzip" : undefined }),
   "grpc-js": (port, gzip) => openGrpcJsChannel(port, gzip ? gzipByDefault : {}),
   "connect-node": (port, gzip) =>
     openConnectNodeChannel(port, (options) =>
@@ -23,22 +17,10 @@ const clients = {
     ),
 } satisfies Record<string, (port: number, gzip: boolean) => RpcChannel>;
 
-const servers = {
-  GrpcServer: async (service) => (await startGrpc({}, service)).port,
-  "grpc-js": serveWithGrpcJs,
-  "connect-node": serveWithConnectNode,
-} satisfies Record<string, (service: RpcService) => Promise<number>>;
-
-describe.each([
-  ["GrpcChannel", "GrpcServer"],
-  ["GrpcChannel", "grpc-js"],
-  ["GrpcChannel", "connect-node"],
-  ["grpc-js", "GrpcServer"],
-  ["connect-node", "GrpcServer"],
-] as const)("%s calls %s", (client, server) => {
+describe.each(Object.entries(clients))("%s calls GrpcServer", (_client, open) => {
   test.each(Object.entries(interopCases))("%s", async (_, run) => {
-    const port = await servers[server](new InteropService());
-    const interopClient = createInteropClient((gzip) => clients[client](port, gzip));
+    const { port } = await startGrpc({}, new InteropService());
+    const interopClient = createInteropClient((gzip) => open(port, gzip));
     await expect(run(interopClient)).resolves.toBeUndefined();
   });
 });
