@@ -19,7 +19,6 @@ import type { MprpcController } from "../mprpcController.js";
 import { ReceiveWindow } from "../streams/receiveWindow.js";
 import { StreamSender, type StreamSenderOwner } from "../streams/streamSender.js";
 import { IteratedMessages } from "../streamSource.js";
-import type { ClientConnection } from "./clientConnection.js";
 import type { RequestSource } from "./requestSource.js";
 import { captureContext } from "../../lib/background.js";
 import { keepRequest, toEncodedCodec } from "../encodedMessage.js";
@@ -28,6 +27,16 @@ import { keepRequest, toEncodedCodec } from "../encodedMessage.js";
 export interface ClientCallOwner {
   /** Called when the application cancels the call. Its request may already have been sent. */
   onCanceled(call: ClientCall): void;
+}
+
+/** The connection that carries a call, as seen by the call and its stream. */
+export interface CallCarrier {
+  /** Drops a call that completed before its reply arrived. If `cancel` is set, notifies the server. */
+  abandon(call: ClientCall, cancel: boolean): void;
+  /** Returns true if a reply to any call is partially received and still making progress. */
+  isReceiving(now: number): boolean;
+  /** Grants the server `bytes` of additional credit for this stream. */
+  grant(call: ClientCall, bytes: number): void;
 }
 
 /** Encodes the requests of one method, and decodes its replies. */
@@ -70,7 +79,7 @@ export class ClientCall implements AbortListener {
   /** Assigned by the connection's `CallWindow`; 0 until then. */
   id = 0;
   /** The connection that the request was sent on; null until it is sent. */
-  carrier: ClientConnection | null = null;
+  carrier: CallCarrier | null = null;
   /** True if the call was resent after a server rejected it without executing it. */
   retried = false;
   /** Start offset of the request in the connection's output. */

@@ -2,7 +2,12 @@ import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
 import { rpcLimits, type RpcOptions } from "../options.js";
 import { CallWindow } from "./callWindow.js";
-import { type ClientCall, type ClientStream, streamForUnaryCall } from "./clientCall.js";
+import {
+  type CallCarrier,
+  type ClientCall,
+  type ClientStream,
+  streamForUnaryCall,
+} from "./clientCall.js";
 import { RequestSender } from "./requestSender.js";
 import { noStreams, V1Replies } from "../v1/v1Replies.js";
 import { Connection, type ConnectionOwner } from "../connection/connection.js";
@@ -72,7 +77,7 @@ export interface ClientConnectionOwner {
  *        └── other byte ► v1: unframed messages; at most one call in flight
  */
 export class ClientConnection
-  implements ConnectionOwner, FrameSink<ReplyHeader>, KeepaliveOwner, IdleTimerOwner
+  implements ConnectionOwner, FrameSink<ReplyHeader>, CallCarrier, KeepaliveOwner, IdleTimerOwner
 {
   readonly #owner: ClientConnectionOwner;
   readonly #connection: Connection;
@@ -214,12 +219,10 @@ export class ClientConnection
     framer.write(writer, request, notifyId, timeoutMs, metadata, this.#requestLimits, notifyFlag);
   }
 
-  /** Grants the server `bytes` of additional credit for this stream. */
   grant(call: ClientCall, bytes: number): void {
     if (this.#window.find(call.id) === call) writeCredit(this.#connection.open(), call.id, bytes);
   }
 
-  /** Drops a call that completed before its reply arrived. If `cancel` is set, notifies the server. */
   abandon(call: ClientCall, cancel: boolean): void {
     if (this.#window.find(call.id) !== call) return;
     this.#window.remove(call);
@@ -234,7 +237,6 @@ export class ClientConnection
     this.destroy(new RpcError(RpcStatus.UNAVAILABLE, text));
   }
 
-  /** Returns true if a reply to any call is partially received and still making progress. */
   isReceiving(now: number): boolean {
     return this.#frames.midFrame && this.#keepalive.silentMs(now) < rpcLimits.maxReplyPauseMs;
   }
