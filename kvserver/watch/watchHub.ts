@@ -25,20 +25,12 @@ import {
 } from "./watcher.js";
 
 /**
- * A broadcast of at least this many replies delays the next one in its lane by `throttleFactor` times its own duration, up
- * to `maxThrottleMs`, so that replies carry more events. Smaller broadcasts are not throttled, to keep lock handoffs fast.
+ * A broadcast of at least this many replies delays the next one by `throttleFactor` times its own duration, up to
+ * `maxThrottleMs`, so that replies carry more events. Smaller broadcasts are not throttled, to keep lock handoffs fast.
  */
 const minThrottledReplies = 32;
-/** A connection that watches more than `maxRanges` ranges moves to the next kind of lane. */
-const laneLimits = {
-  small: { maxRanges: minThrottledReplies - 1, throttleFactor: 4, maxThrottleMs: 20 },
-  medium: { maxRanges: 1024, throttleFactor: 4, maxThrottleMs: 20 },
-  private: { maxRanges: Infinity, throttleFactor: 64, maxThrottleMs: 50 },
-};
-/** Each lane reads every change. If more connections need a private lane, they share these. */
-const privateLaneCount = 32;
-/** How long a connection keeps its private lane after it last received `minThrottledReplies` in one broadcast. */
-const keepPrivateMs = 60_000;
+const throttleFactor = 4;
+const maxThrottleMs = 20;
 /** Maximum number of lagging watchers that share a scan. */
 const maxCatchUpWatchers = 1024;
 /** What a watched range costs in addition to its bounds. */
@@ -78,54 +70,8 @@ export interface WatchHubConfig {
 type Authorize = (request: WatchRequest, controller: MprpcController) => RequestError | null;
 
 /**
- * Serves a set of connections. Lanes advance and are throttled independently. Connections share the small or the medium
- * lane, by their number of ranges. One that is too large for these, or would get its lane throttled, moves to a private lane.
- */
-class Lane {
-  readonly limits: (typeof laneLimits)[keyof typeof laneLimits];
-  /** Broadcasts new changes. It indexes all of the lane's watchers, including those that lag. */
-  readonly scan = new Scan(toEndPosition(0));
-  /** The revision of the last complete broadcast. */
-  delivered = 0;
-  /** No scan reads past this revision: watches may not yet be authorized for later ones. */
-  target = 0;
-  /** Whether a broadcast is scheduled or running, and whether another must follow it. */
-  isBroadcasting = false;
-  isBroadcastDue = false;
-  throttledUntilMs = 0;
-  /** Lagging watchers whose clients can receive events, by user name. Each queue has a job that catches them up. */
-  readonly catchUpQueues = new Map<string, Set<Watcher>>();
-
-  constructor(limits: Lane["limits"]) {
-    this.limits = limits;
-  }
-
-  /** Prepares the lane for watchers that have the events up to `revision`. A lane without watchers does not advance. */
-  startIfEmpty(revision: number): void {
-    if (!this.scan.isEmpty) return;
-    this.target = this.delivered = revision;
-    this.scan.skipTo(toEndPosition(revision));
-  }
-
-  /** Delays the next broadcast in proportion to the duration of the last. */
-  throttle(startMs: number, endMs: number): void {
-    const { throttleFactor, maxThrottleMs } = this.limits;
-    this.throttledUntilMs = endMs + Math.min(maxThrottleMs, (endMs - startMs) * throttleFactor);
-  }
-}
-
-/** The watches of one connection that have started. They share a lane, because a progress request covers them all. */
-interface Connection {
-  readonly watchers: Set<Watcher>;
-  rangeCount: number;
-  lane: Lane;
-  /** When it last received `minThrottledReplies` in one broadcast. */
-  busyAtMs: number;
-}
-
-/**
- * Manages all watches on a node. In each `Lane`, one `Scan` broadcasts new changes. Watchers that lag behind it share
- * other scans, which run when their clients are ready.
+ * Manages all watches on a node. One `Scan` broadcasts new changes. Watchers that lag behind it share other scans,
+ * which run when their clients are ready.
  *
  *     waiting ──► up to date ──── client backpressure ────► behind ──► COMPACTED, if the needed
  *                   ▲                                         │        revisions are gone
@@ -149,16 +95,18 @@ export class WatchHub implements WatcherOwner {
     { readonly due: number; readonly report: (revision: number) => void }
   >();
 
-  readonly #smallLane = new Lane(laneLimits.small);
-  readonly #mediumLane = new Lane(laneLimits.medium);
-  readonly #privateLanes = Array.from(
-    { length: privateLaneCount },
-    () => new Lane(laneLimits.private),
-  );
-  readonly #lanes = [this.#smallLane, this.#mediumLane, ...this.#privateLanes];
-  #lanesShared = 0;
-  /** By `Watcher.connectionKey`. */
-  readonly #connections = new Map<object, Connection>();
+  /** Indexes every watch that has started. */
+  readonly #broadcast = new Scan(toEndPosition(0));
+  /** The revision of the last complete broadcast. */
+  #delivered = 0;
+  /** No scan reads past this revision: watches are not yet authorized for later ones. */
+  #target = 0;
+  /** Whether a broadcast is scheduled or running, and whether another must follow it. */
+  #isBroadcasting = false;
+  #isBroadcastDue = false;
+  #throttledUntilMs = 0;
+  /** Lagging watchers whose clients can receive events, by user name. Each queue has a job that catches them up. */
+  readonly #catchUpQueues = new Map<string, Set<Watcher>>();
   readonly #pin = new HistoryPin();
   /** At most the oldest revision that a lagging watcher pins. Raised once per tick. */
   #oldestBehind = Infinity;
@@ -220,11 +168,10 @@ export class WatchHub implements WatcherOwner {
   applied(): void {
     if (this.#watchers.size === 0 && this.#progressRequests.size === 0) return;
     if (this.#pin.isOverLimit(this.#data)) {
-      // Give up the lagging watchers first, and then one broadcast after the other if that was not enough.
-      const floor = this.#pin.getFloor(this.#data);
-      const ahead = this.#delivered.filter((revision) => revision > floor);
+      // Give up the lagging watchers first, and the broadcast only if that was not enough.
+      const isLagging = this.#oldestBehind < this.#delivered;
       this.#oldestBehind = Infinity;
-      this.#pin.moveTo(this.#data, Math.min(this.#data.changesFloor, ...ahead));
+      this.#pin.moveTo(this.#data, isLagging ? this.#delivered : this.#data.changesFloor);
     }
     this.#scheduleBroadcast();
   }
@@ -257,15 +204,6 @@ export class WatchHub implements WatcherOwner {
   /** Whether the latest revision may be delivered. */
   get #isAuthorized(): boolean {
     return this.#isLoaded && this.#config.state.machine.access === this.#access;
-  }
-
-  /** `Lane.delivered` of each lane that has watchers. */
-  get #delivered(): number[] {
-    return this.#lanes.filter(({ scan }) => !scan.isEmpty).map(({ delivered }) => delivered);
-  }
-
-  #getLane(watcher: Watcher): Lane {
-    return this.#connections.get(watcher.connectionKey)!.lane;
   }
 
   #canRead(scan: Scan): boolean {
@@ -311,13 +249,12 @@ export class WatchHub implements WatcherOwner {
     if (!this.#isLoaded || !watcher.isReady) return;
     if (watcher.position.revision < this.#pin.getFloor(this.#data))
       return watcher.end(Outcome.compacted, oldestChange(this.#data));
-    const lane = this.#getLane(watcher);
     const { name } = watcher.user;
-    if (lane.catchUpQueues.get(name)?.add(watcher) !== undefined) return;
+    if (this.#catchUpQueues.get(name)?.add(watcher) !== undefined) return;
     const queue = new Set([watcher]);
-    lane.catchUpQueues.set(name, queue);
+    this.#catchUpQueues.set(name, queue);
     // Watchers that become ready in the same tick share a scan.
-    this.#config.environment.schedule(() => this.#run(this.#catchUpAll(lane, name), queue));
+    this.#config.environment.schedule(() => this.#run(this.#catchUpAll(name), queue));
   }
 
   ended(watcher: Watcher): void {
@@ -325,15 +262,11 @@ export class WatchHub implements WatcherOwner {
     watcher.scan = null;
     this.#waiting.delete(watcher);
     this.#behind.delete(watcher);
-    for (const lane of this.#lanes) lane.catchUpQueues.get(watcher.user.name)?.delete(watcher);
+    this.#catchUpQueues.get(watcher.user.name)?.delete(watcher);
     const unindex = (): void => {
       this.#bytes -= getCost(watcher);
-      const connection = this.#connections.get(watcher.connectionKey);
-      if (connection?.watchers.delete(watcher) !== true) return;
-      connection.rangeCount -= watcher.request.ranges.length;
-      connection.lane.scan.remove(watcher);
-      if (connection.watchers.size === 0) this.#connections.delete(watcher.connectionKey);
-      if (this.#connections.size === 0) this.#pin.release();
+      this.#broadcast.remove(watcher);
+      if (this.#broadcast.isEmpty) this.#pin.release();
     };
     this.#run(inSteps([watcher], unindex), this);
   }
@@ -391,65 +324,24 @@ export class WatchHub implements WatcherOwner {
   }
 
   #attach(watcher: Watcher, after: number): void {
-    if (this.#connections.size === 0) {
+    if (this.#broadcast.isEmpty) {
+      this.#target = this.#delivered = this.#data.revision;
+      this.#broadcast.skipTo(toEndPosition(this.#target));
       this.#oldestBehind = Infinity;
-      this.#pin.moveTo(this.#data, this.#data.revision);
+      this.#pin.moveTo(this.#data, this.#target);
     }
+    if (this.#target < this.#data.revision) this.#scheduleBroadcast();
     this.#waiting.delete(watcher);
     if (after < this.#data.floor) watcher.withholdPrevious(this.#data.floor);
-    this.#addToLane(watcher);
+    this.#broadcast.add(watcher);
     watcher.begin(after, this.#config.state.machine.clusterVersion.id);
     if (this.#watchers.has(watcher) && !this.#join(watcher)) this.#fallBehind(watcher);
   }
 
-  /** Indexes a new watcher. The medium lane's limit bounds the work of moving a connection. */
-  #addToLane(watcher: Watcher): void {
-    const { revision } = this.#data;
-    const connection = this.#connections.get(watcher.connectionKey) ?? {
-      watchers: new Set(),
-      rangeCount: 0,
-      lane: this.#smallLane,
-      busyAtMs: -Infinity,
-    };
-    this.#connections.set(watcher.connectionKey, connection);
-    connection.rangeCount += watcher.request.ranges.length;
-    const fits = ({ limits }: Lane): boolean => connection.rangeCount <= limits.maxRanges;
-    const lane = [connection.lane, this.#mediumLane].find(fits) ?? this.#pickPrivateLane();
-    lane.startIfEmpty(revision);
-    lane.scan.add(watcher);
-    if (lane.target < revision) this.#scheduleLane(lane);
-    // The move may end all other watchers, which would remove the connection.
-    connection.watchers.add(watcher);
-    if (lane !== connection.lane) this.#moveToLane(connection, lane);
-  }
-
-  #pickPrivateLane(): Lane {
-    const free = this.#privateLanes.find(({ scan }) => scan.isEmpty);
-    return free ?? this.#privateLanes[this.#lanesShared++ % privateLaneCount]!;
-  }
-
-  #moveToLane(connection: Connection, lane: Lane): void {
-    const { scan, delivered, target, catchUpQueues } = connection.lane;
-    connection.lane = lane;
-    lane.startIfEmpty(delivered);
-    lane.target = Math.max(lane.target, target);
-    for (const watcher of connection.watchers) {
-      scan.remove(watcher);
-      lane.scan.add(watcher);
-      if (catchUpQueues.get(watcher.user.name)?.delete(watcher) === true) this.ready(watcher);
-      if (watcher.scan !== scan) continue;
-      // A broadcast does not advance the position of a watcher for which it has no events.
-      if (watcher.position.revision < delivered) watcher.position = toEndPosition(delivered);
-      if (!this.#join(watcher)) this.#fallBehind(watcher);
-    }
-    this.#scheduleLane(lane);
-  }
-
   /** Hands a watcher to the broadcast. Returns false if it has missed events. */
   #join(watcher: Watcher): boolean {
-    const { scan } = this.#getLane(watcher);
-    if (!scan.isUpToDate(watcher)) return false;
-    watcher.scan = scan;
+    if (!this.#broadcast.isUpToDate(watcher)) return false;
+    watcher.scan = this.#broadcast;
     this.#behind.delete(watcher);
     return true;
   }
@@ -467,40 +359,33 @@ export class WatchHub implements WatcherOwner {
     this.ready(watcher);
   }
 
-  /** A broadcast's revision is always pinned, because one batch of entries can both write and compact a revision. */
+  /** The broadcast's revision is always pinned, because one batch of entries can both write and compact a revision. */
   #movePin(): void {
-    if (!this.#isLoaded || this.#connections.size === 0) this.#pin.release();
-    else this.#pin.moveTo(this.#data, Math.min(...this.#delivered, this.#oldestBehind));
+    if (!this.#isLoaded || this.#broadcast.isEmpty) this.#pin.release();
+    else this.#pin.moveTo(this.#data, Math.min(this.#delivered, this.#oldestBehind));
   }
 
   // --- broadcasting
 
-  /** The small lane runs even without watchers, because it also starts and reauthorizes the watches of all lanes. */
   #scheduleBroadcast(): void {
-    for (const lane of this.#lanes)
-      if (lane === this.#smallLane || !lane.scan.isEmpty) this.#scheduleLane(lane);
-  }
-
-  #scheduleLane(lane: Lane): void {
-    lane.isBroadcastDue = true;
-    if (lane.isBroadcasting || this.#isStopped) return;
-    lane.isBroadcasting = true;
+    this.#isBroadcastDue = true;
+    if (this.#isBroadcasting || this.#isStopped) return;
+    this.#isBroadcasting = true;
     const start = (): void =>
-      this.#run(this.#broadcastChanges(lane), lane, () => {
-        lane.isBroadcasting = false;
-        if (lane.isBroadcastDue) this.#scheduleLane(lane);
+      this.#run(this.#broadcastChanges(), this.#broadcast, () => {
+        this.#isBroadcasting = false;
+        if (this.#isBroadcastDue) this.#scheduleBroadcast();
       });
     const { environment } = this.#config;
-    const delayMs = Math.floor(lane.throttledUntilMs - environment.now());
+    const delayMs = Math.floor(this.#throttledUntilMs - environment.now());
     if (delayMs > 0) environment.setTimer(delayMs, start);
     // Avoid a timer, which would add a millisecond to every lock handoff.
     else environment.schedule(start);
   }
 
-  *#broadcastChanges(lane: Lane): Job {
-    lane.isBroadcastDue = false;
-    const isSmall = lane === this.#smallLane;
-    if (isSmall && this.#recheck !== null) {
+  *#broadcastChanges(): Job {
+    this.#isBroadcastDue = false;
+    if (this.#recheck !== null) {
       const { access, authorize } = this.#recheck;
       yield* this.#forEach(this.watchers, (watcher) => {
         const rejection = authorize(watcher.request, watcher.controller);
@@ -508,85 +393,72 @@ export class WatchHub implements WatcherOwner {
       });
       this.#access = access;
       if (this.#recheck?.access === access) this.#recheck = null;
-      this.#scheduleBroadcast();
     }
     if (!this.#isAuthorized) return;
-    lane.target = this.#data.revision;
-    yield* this.#deliver(lane);
-    if (isSmall && this.#waiting.size > 0)
+    this.#target = this.#data.revision;
+    yield* this.#deliver();
+    if (this.#waiting.size > 0)
       yield* this.#forEach([...this.#waiting.keys()], (watcher) => this.#begin(watcher));
     const requests = [...this.#progressRequests];
     for (const [watches, { due, report }] of requests) {
-      const isSynced = due <= lane.delivered && areSynced(watches as Iterable<Watcher>, lane);
+      const isSynced = due <= this.#delivered && this.#areSynced(watches as Iterable<Watcher>);
       if (isSynced && this.#progressRequests.get(watches)?.due === due) {
         this.#progressRequests.delete(watches);
-        report(lane.delivered);
+        report(this.#delivered);
       }
       yield;
     }
   }
 
-  /** Delivers the changes up to the lane's target to its watchers that are up to date. */
-  *#deliver(lane: Lane): Job {
+  /** Delivers the changes up to `#target` to the watchers that are up to date. */
+  *#deliver(): Job {
     const { environment, state } = this.#config;
-    const { scan } = lane;
+    const scan = this.#broadcast;
     const startMs = environment.now();
-    const replyCounts = new Map<object, number>();
-    while (scan.position.revision < lane.target) {
+    let replyCount = 0;
+    while (scan.position.revision < this.#target) {
       if (!this.#isLoaded) return;
       if (scan.isEmpty || !this.#canRead(scan)) {
-        scan.skipTo(toEndPosition(lane.target));
-        yield* this.#forEach(scan.isEmpty ? [] : this.watchers, (watcher) => {
+        scan.skipTo(toEndPosition(this.#target));
+        yield* this.#forEach(this.watchers, (watcher) => {
           if (watcher.scan === scan && !scan.isUpToDate(watcher)) this.#fallBehind(watcher);
         });
         break;
       }
-      yield* scan.advance(state.machine, toEndPosition(lane.target), (watcher, isTaken) => {
-        replyCounts.set(watcher.connectionKey, (replyCounts.get(watcher.connectionKey) ?? 0) + 1);
+      yield* scan.advance(state.machine, toEndPosition(this.#target), (watcher, isTaken) => {
+        replyCount++;
         if (!isTaken) this.#fallBehind(watcher);
       });
-      if (scan.position.revision < lane.target) yield;
+      if (scan.position.revision < this.#target) yield;
     }
-    lane.delivered = scan.position.revision;
+    this.#delivered = scan.position.revision;
     this.#movePin();
-    yield* this.#throttle(lane, replyCounts, startMs, environment.now());
+    if (replyCount < minThrottledReplies) return;
+    const endMs = environment.now();
+    this.#throttledUntilMs = endMs + Math.min(maxThrottleMs, (endMs - startMs) * throttleFactor);
   }
 
-  /**
-   * Throttles a lane after a large broadcast. Connections that received many of its replies leave the medium lane instead.
-   * @param replyCounts by `Watcher.connectionKey`.
-   */
-  *#throttle(lane: Lane, replyCounts: Map<object, number>, startMs: number, endMs: number): Job {
-    let remaining = 0;
-    for (const [key, count] of replyCounts) {
-      const connection = count >= minThrottledReplies ? this.#connections.get(key) : undefined;
-      if (connection !== undefined) connection.busyAtMs = endMs;
-      if (connection?.lane !== this.#mediumLane) {
-        remaining += count;
-        continue;
-      }
-      const next = this.#pickPrivateLane();
-      next.throttle(startMs, endMs);
-      this.#moveToLane(connection, next);
-      yield;
-    }
-    if (remaining >= minThrottledReplies) lane.throttle(startMs, endMs);
+  #areSynced(watchers: Iterable<Watcher>): boolean {
+    for (const { scan, hasBuffered, position } of watchers)
+      if (scan !== this.#broadcast || hasBuffered || position.revision > this.#delivered)
+        return false;
+    return true;
   }
 
   // --- catching up
 
-  *#catchUpAll(lane: Lane, user: string): Job {
-    const queue = lane.catchUpQueues.get(user)!;
+  *#catchUpAll(user: string): Job {
+    const queue = this.#catchUpQueues.get(user)!;
     while (queue.size > 0) {
       const watchers: Watcher[] = [];
       for (const watcher of queue) {
         queue.delete(watcher);
         if (watchers.push(watcher) === maxCatchUpWatchers) break;
       }
-      yield* this.#scanHistory(lane, watchers);
+      yield* this.#scanHistory(watchers);
       if (queue.size > 0) yield;
     }
-    lane.catchUpQueues.delete(user);
+    this.#catchUpQueues.delete(user);
     if (this.#progressRequests.size > 0) this.#scheduleBroadcast();
   }
 
@@ -594,11 +466,11 @@ export class WatchHub implements WatcherOwner {
    * Reads the history once for many lagging watchers, such as those that resume here after another node has failed. Each
    * receives events from the moment the scan reaches its position, until it is up to date or its client is not ready.
    */
-  *#scanHistory(lane: Lane, watchers: Watcher[]): Job {
+  *#scanHistory(watchers: Watcher[]): Job {
     watchers.sort((a, b) => comparePositions(a.position, b.position));
     const scan = new Scan(watchers[0]!.position);
     // A fixed goal ends the scan even under constant writes, so that other watchers are not starved.
-    const goal = lane.target;
+    const goal = this.#target;
     const isAttached = (watcher: Watcher): boolean => watcher.scan === scan;
     const offered = (watcher: Watcher, isTaken: boolean): void => {
       if (!isTaken) this.#fallBehind(watcher);
@@ -616,7 +488,7 @@ export class WatchHub implements WatcherOwner {
         if (comparePositions(watchers[reached]!.position, scan.position) > 0) break;
       yield* inSteps(watchers.slice(first, reached), (watcher) => scan.add(watcher));
       if (!this.#canRead(scan)) break;
-      const limit = watchers[reached]?.position ?? toEndPosition(lane.target);
+      const limit = watchers[reached]?.position ?? toEndPosition(this.#target);
       yield* scan.advance(this.#config.state.machine, limit, offered);
       const end = scan.position;
       if (reached < watchers.length || end.revision < goal || end.offset > 0) continue;
@@ -654,21 +526,12 @@ export class WatchHub implements WatcherOwner {
         return watcher.fail(RpcStatus.UNAVAILABLE, noLeaderText);
       if (this.#waiting.has(watcher)) return this.#begin(watcher);
       watcher.trackStall(this.#behind.has(watcher), tickMs);
-      const lane = this.#getLane(watcher);
       // A client resumes after the reported revision, so report none until the start revision has been reached.
-      if (isProgressDue && options.reportsProgress && position.revision <= lane.target)
-        watcher.sendProgress(watcher.scan === lane.scan ? lane.delivered : 0);
+      if (isProgressDue && options.reportsProgress && position.revision <= this.#target)
+        watcher.sendProgress(watcher.scan === this.#broadcast ? this.#delivered : 0);
       // There may be enough memory for a large reply now.
       this.ready(watcher);
     });
-    for (const connection of this.#connections.values()) {
-      const { lane, rangeCount, busyAtMs } = connection;
-      const needsPrivate =
-        rangeCount > laneLimits.medium.maxRanges || nowMs - busyAtMs < keepPrivateMs;
-      if (needsPrivate || lane.limits !== laneLimits.private) continue;
-      this.#moveToLane(connection, this.#mediumLane);
-      yield;
-    }
     const floor = this.#pin.getFloor(this.#data);
     this.#oldestBehind = Infinity;
     for (const { position, stalledMs } of this.#behind)
@@ -677,12 +540,6 @@ export class WatchHub implements WatcherOwner {
     this.#movePin();
     if (this.#progressRequests.size > 0) this.#scheduleBroadcast();
   }
-}
-
-function areSynced(watchers: Iterable<Watcher>, lane: Lane): boolean {
-  for (const { scan, hasBuffered, position } of watchers)
-    if (scan !== lane.scan || hasBuffered || position.revision > lane.delivered) return false;
-  return true;
 }
 
 function getCost({ request: { ranges, read } }: Watcher): number {

@@ -61,8 +61,6 @@ export class Watcher implements StreamSource {
   readonly controller: MprpcController;
   readonly options: WatchOptions;
   readonly user: User;
-  /** Equal for the watchers of one connection, whose calls may have different origins. */
-  readonly connectionKey: object;
   /** Equal for watchers whose events are encoded alike. */
   encoding: string;
   /** Equal for watchers that receive the same bytes. */
@@ -104,7 +102,6 @@ export class Watcher implements StreamSource {
     this.controller = controller;
     this.options = options;
     this.user = access.getUser(controller);
-    this.connectionKey = controller.origin.whenFlushed ?? controller.origin;
     this.encoding = `${options.format.name} ${request.previous}`;
     const ranges = encodeMessage(watchRequestCodec, { ranges: request.ranges }).toString("latin1");
     this.subscription = `${this.encoding} ${options.omitsPuts} ${options.omitsDeletes} ${ranges}`;

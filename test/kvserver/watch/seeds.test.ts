@@ -28,7 +28,6 @@ class Follower {
   #resets = 0;
   #fragments: WatchReply[] = [];
   readonly #allowsFragments: boolean;
-  readonly #hasOwnConnection: boolean;
   readonly #prng: Prng;
 
   /** @param own a key that is never written, which stops this watch from sharing events with others. */
@@ -37,7 +36,6 @@ class Follower {
     this.#ranges = [...prng.pick(ranges), ...(own === null ? [] : [keyRange(own)])];
     this.#previous = prng.chance(0.5);
     this.#allowsFragments = prng.chance(0.5);
-    this.#hasOwnConnection = prng.chance(0.7);
     this.#prng = prng;
     this.#watch();
   }
@@ -95,28 +93,7 @@ class Follower {
       this.#node.spend(1);
     };
     const request = { ranges: this.#ranges, previous: this.#previous, from: this.#from };
-    if (this.#hasOwnConnection) client.controller.origin = { protocolVersion: 2, peer: "" };
     this.#node.watch(client, request, { allowsFragments: this.#allowsFragments });
-  }
-
-  /** Briefly watches many more ranges over the same connection, which moves it to another lane. */
-  watchMore(): void {
-    const other = new WatchClient();
-    other.controller.origin = this.#client.controller.origin;
-    const length = this.#prng.chance(0.9) ? 40 : 1024;
-    this.#node.watch(other, { ranges: Array.from({ length }, () => keyRange("unused")) });
-    other.cancel();
-  }
-
-  /** Watches all keys many times over the same connection, so that the next write moves it to a private lane. */
-  watchBusily(during: () => void): void {
-    const others = Array.from({ length: 32 }, () => new WatchClient());
-    for (const other of others) {
-      other.controller.origin = this.#client.controller.origin;
-      this.#node.watch(other, { ranges: ranges[0]! });
-    }
-    during();
-    for (const other of others) other.cancel();
   }
 }
 
@@ -170,13 +147,6 @@ function randomRun(
   const checkAll = (): void => followers.forEach((follower) => follower.check(log));
   for (let step = 0; step < 200; step++) {
     const follower = prng.pick(followers);
-    if (prng.chance(0.1)) follower.watchMore();
-    if (prng.chance(0.03))
-      follower.watchBusily(() => {
-        node.run();
-        write();
-        node.run(prng.pick([0, 0, 0, 61_000]));
-      });
     const chance = prng.float();
     if (chance < 0.6) write();
     else if (chance < 0.75) follower.open = prng.chance(0.5);

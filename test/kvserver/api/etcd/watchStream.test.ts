@@ -35,7 +35,6 @@ class Client {
       },
     };
     const controller = new MprpcController();
-    controller.origin = { protocolVersion: 2, peer: "" };
     this.#stream = new WatchStream(backend, controller, this.#requests);
     this.#stream.start(this);
   }
@@ -85,16 +84,24 @@ test("a progress response follows the events that it covers", async () => {
   expect(client.read()).toMatchObject([created(1), { events: [{}] }, progress(2)]);
 });
 
-test("only the events of a client with many watches are held back for batching", async () => {
+test("the events of a few watches are not held back, so that lock handoffs stay fast", async () => {
+  const few = new Client();
+  for (let i = 0; i < 31; i++) await few.request({ create_request: { key } });
+  few.read();
+  for (const value of ["2", "3", "4"]) {
+    few.node.write({ key: value });
+    expect(few.read()).toHaveLength(31);
+  }
+});
+
+test("the events of many watches are held back for batching", async () => {
   const many = new Client();
-  const few = new Client(many.node);
   for (let i = 0; i < 200; i++) await many.request({ create_request: { key } });
-  await few.request({ create_request: { key } });
   many.node.write({ key: "2" });
-  expect([many.read().length, few.read().length]).toEqual([400, 2]);
+  expect(many.read()).toHaveLength(400);
   for (const value of ["3", "4"]) {
     many.node.write({ key: value });
-    expect([many.read().length, few.read().length]).toEqual([0, 1]);
+    expect(many.read()).toEqual([]);
   }
   await many.request({ progress_request: {} });
   const batches = Array.from({ length: 200 }, () => ({ events: [{}, {}] }));
