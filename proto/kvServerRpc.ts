@@ -6,7 +6,7 @@ import {
   type ServiceDescriptor,
 } from "../rpc/service.js";
 import { RpcError, RpcStatus } from "../rpc/status.js";
-import { fromPbjs } from "../rpc/generators/pbjs.js";
+import { fromPbjs } from "../rpc/pbjs.js";
 import { raftKVRpcProctoc as messages } from "./gen/kvServerRPC.js";
 import { schema } from "./gen/kvServerRPC.schema.js";
 

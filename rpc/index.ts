@@ -45,16 +45,15 @@ export { RpcError, RpcStatus } from "./status.js";
 export type { ErrorDetail, RpcErrorOptions, RpcStatusName } from "./status.js";
 export { interceptChannel } from "./client/interceptChannel.js";
 export type { MessageStream } from "./messageStream.js";
-export { fromPbjs, type PbjsMethods } from "./generators/pbjs.js";
-export { fromTsProto, type TsProtoMethod, type TsProtoMethods } from "./generators/tsProto.js";
-export { createService, createStub } from "./generators/typedService.js";
+export { createService, createStub, fromPbjs } from "./pbjs.js";
 export type {
   Handlers,
+  PbjsMethods,
   Stub,
   TypedMethod,
   TypedService,
   TypedServiceOptions,
-} from "./generators/typedService.js";
+} from "./pbjs.js";
 export type { Authenticator } from "./server/admission.js";
 export type { ServerErrorContext } from "./server/serverErrors.js";
 export { traceChannel, traceService } from "./tracing.js";

@@ -19,7 +19,7 @@ const imports = {
   "rpc/frames": ["lib", "rpc", "rpc/protobuf"],
   "rpc/tls": ["lib", "rpc", "rpc/connection"],
   "rpc/v1": ["lib", "rpc", "rpc/connection", "rpc/frames", "rpc/protobuf"],
-  proto: ["lib", "rpc", "rpc/generators/pbjs"],
+  proto: ["lib", "rpc", "rpc/pbjs"],
   raft: belowRaft,
   "raft/core": ["lib/splitBrainError", "lib/bytes"],
   clerk: [...belowRaft, "config"],

@@ -1,19 +1,17 @@
 import { expect, test } from "vitest";
-import * as root from "../../../proto/gen/kvServerRPC.js";
-import { fromProtobufEs } from "../../../rpc/generators/protobufEs.js";
-import { GrpcReflection, GrpcServer } from "../../../rpc/grpc/index.js";
+import * as root from "../../proto/gen/kvServerRPC.js";
+import { GrpcReflection, GrpcServer } from "../../rpc/grpc/index.js";
 import {
   createService,
   createStub,
   fromPbjs,
-  fromTsProto,
   RpcProvider,
   type Handlers,
-} from "../../../rpc/index.js";
-import { ServerReflection_Stub, Reflection_Stub } from "../../../rpc/services/gen/services.js";
-import { ReflectionService } from "../../../rpc/services/index.js";
-import { kvServerRpc_Stub } from "../../support/kvServerRpc.js";
-import { bytes, closeLater, openChannel, text } from "../support.js";
+} from "../../rpc/index.js";
+import { ServerReflection_Stub, Reflection_Stub } from "../../rpc/services/gen/services.js";
+import { ReflectionService } from "../../rpc/services/index.js";
+import { kvServerRpc_Stub } from "../support/kvServerRpc.js";
+import { bytes, closeLater, openChannel, text } from "./support.js";
 
 const { kvServerRpc, GetArgs } = root.raftKVRpcProctoc;
 const descriptor = fromPbjs(root, kvServerRpc);
@@ -78,8 +76,6 @@ test.each([
   ["expected a service class", () => fromPbjs(root, GetArgs)],
   ["pass the whole module", () => fromPbjs({}, kvServerRpc)],
   ["must be a Uint8Array", () => fromPbjs(root, kvServerRpc, { schema: "kv.binpb" as never })],
-  ["generic-definitions", () => fromTsProto(undefined as never)],
-  ["protoc-gen-es", () => fromProtobufEs(kvServerRpc as never)],
   ["the result of fromPbjs", () => createService(kvServerRpc as never, {})],
 ])("a wrong argument is rejected: %s", (message, action) => {
   expect(action).toThrow(message);

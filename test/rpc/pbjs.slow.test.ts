@@ -1,17 +1,10 @@
-import { execFileSync } from "node:child_process";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
-import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
-import {
-  CodeGeneratorRequestSchema,
-  CodeGeneratorResponseSchema,
-  FileDescriptorSetSchema,
-} from "@bufbuild/protobuf/wkt";
 import { beforeAll, expect, test } from "vitest";
-import { loadSchema } from "../../../rpc/gen/schema.js";
-import { execute } from "../../support/subprocess.js";
-import { Protos } from "../gen/support.js";
+import { loadSchema } from "../../rpc/gen/schema.js";
+import { execute } from "../support/subprocess.js";
+import { Protos } from "./gen/support.js";
 
-/** Runs the real generators, and compiles and runs programs against the built package, as an application would. */
+/** Runs the real pbjs, and compiles and runs programs against the built package, as an application would. */
 
 const protos = new Protos("generators");
 const guide = readFileSync("docs/guides/generators.md", "utf8");
@@ -40,25 +33,15 @@ const files = {
     }`,
 };
 
-const generators = {
-  pbjs: `import Long from "long";
-    import * as root from "./pbjs/echo.js";
-    const descriptor = rpc.fromPbjs(root, root.demo.v1.Echo, { schema: readFileSync("echo.binpb") });
-    const big = Long.fromString("9007199254740993");`,
-  es: `import { fromProtobufEs } from "mprpc-raft/protobuf-es";
-    import { Echo } from "./es/echo_pb.js";
-    const descriptor = fromProtobufEs(Echo);
-    const big = 9007199254740993n;`,
-  tsProto: `import { EchoDefinition } from "./tsProto/echo.js";
-    const descriptor = rpc.fromTsProto(EchoDefinition, { schema: readFileSync("echo.binpb") });
-    const big = 9007199254740993n;`,
-};
-
-const program = (header: string): string => `
+const program = `
 import { readFileSync } from "node:fs";
 import { GrpcChannel, GrpcServer } from "mprpc-raft/grpc";
 import * as rpc from "mprpc-raft/rpc";
-${header}
+import Long from "long";
+import * as root from "./pbjs/echo.js";
+
+const descriptor = rpc.fromPbjs(root, root.demo.v1.Echo, { schema: readFileSync("echo.binpb") });
+const big = Long.fromString("9007199254740993");
 
 const provider = new rpc.RpcProvider();
 provider.notifyService(rpc.createService(descriptor, {
@@ -126,42 +109,16 @@ export async function misuse(stub: rpc.Stub<typeof descriptor>) {
 }
 `;
 
-/** Invokes a plugin as protoc does, so that the test needs only Node.js. */
-function runPlugin(script: string, parameter: string, out: string, schema: Uint8Array): void {
-  const protoFile = fromBinary(FileDescriptorSetSchema, schema).file;
-  const fileToGenerate = protoFile.map(({ name }) => name);
-  const request = create(CodeGeneratorRequestSchema, { protoFile, fileToGenerate, parameter });
-  const input = toBinary(CodeGeneratorRequestSchema, request);
-  const output = execFileSync(process.execPath, [`node_modules/${script}`], { input });
-  const { error, file } = fromBinary(CodeGeneratorResponseSchema, output);
-  if (error !== "") throw new Error(error);
-  for (const { name, content } of file) protos.write({ [`${out}/${name}`]: content });
-}
-
 beforeAll(async () => {
-  protos.write({ ...files, "guide.ts": getBlocks("ts") });
+  protos.write({ ...files, "program.ts": program, "guide.ts": getBlocks("ts") });
   mkdirSync(protos.path("pbjs"));
   const paths = [protos.path("shop.proto"), protos.path("echo.proto")];
   const schema = loadSchema(paths, [protos.directory]).descriptorSet;
-  runPlugin(
-    "@bufbuild/protoc-gen-es/bin/protoc-gen-es",
-    "target=ts,import_extension=js",
-    "es",
-    schema,
-  );
-  runPlugin(
-    "ts-proto/protoc-gen-ts_proto",
-    "outputServices=generic-definitions,importSuffix=.js,forceLong=bigint",
-    "tsProto",
-    schema,
-  );
   for (const name of ["shop", "echo"]) {
     writeFileSync(protos.path(`${name}.binpb`), schema);
     const flags = /npx pbjs ([^`]*)/.exec(guide)![1]!.replaceAll("shop", name);
     await runNode(`../../node_modules/protobufjs-cli/bin/pbjs ${flags}`);
   }
-  for (const [name, header] of Object.entries(generators))
-    protos.write({ [`${name}.ts`]: program(header) });
   const compilerOptions = { strict: true, module: "nodenext", target: "es2023", types: ["node"] };
   protos.write({ "tsconfig.json": JSON.stringify({ compilerOptions }) });
   diagnostics = await runNode("../../node_modules/typescript/bin/tsc").catch(
@@ -179,14 +136,11 @@ test("strict tsc accepts the programs, and rejects each misuse", () => {
   expect(diagnostics).toBe("");
 });
 
-test.each(Object.keys(generators))(
-  "%s: all kinds of call work over mprpc and gRPC, and JSON works",
-  async (name) => {
-    const calls =
-      "a0 0 9007199254740993 b c de F G NOT_FOUND UNIMPLEMENTED INVALID_ARGUMENT CANCELLED";
-    expect(await runNode(`${name}.js`)).toBe(`${calls}\n${calls}\n{"text":"h2"}\n`);
-  },
-);
+test("all kinds of call work over mprpc and gRPC, and JSON works", async () => {
+  const calls =
+    "a0 0 9007199254740993 b c de F G NOT_FOUND UNIMPLEMENTED INVALID_ARGUMENT CANCELLED";
+  expect(await runNode("program.js")).toBe(`${calls}\n${calls}\n{"text":"h2"}\n`);
+});
 
 test("the code in the guide prints the documented output", async () => {
   expect(await runNode("guide.js")).toBe(getBlocks("text"));

@@ -1,7 +1,8 @@
-/** Services and stubs for code from generators other than `mprpc-raft gen`. */
+/** Services and stubs for the code that pbjs generates. */
 import { isUint8Array } from "node:util/types";
-import { formatValue, getErrorMessage } from "../../lib/errors.js";
+import { formatValue, getErrorMessage } from "../lib/errors.js";
 import {
+  getMethodKind,
   streamsReplies,
   streamsRequests,
   type Codec,
@@ -10,12 +11,12 @@ import {
   type RpcChannel,
   type RpcService,
   type ServiceDescriptor,
-} from "../service.js";
-import { RpcError, RpcStatus } from "../status.js";
-import { callUnary, settle, unimplemented } from "../stub.js";
-import { callServerStream, type MessageStream } from "../messageStream.js";
-import { toRequestSource } from "../client/requestSource.js";
-import type { CallOptions, MprpcController } from "../mprpcController.js";
+} from "./service.js";
+import { RpcError, RpcStatus } from "./status.js";
+import { callUnary, settle, unimplemented } from "./stub.js";
+import { callServerStream, type MessageStream } from "./messageStream.js";
+import { toRequestSource } from "./client/requestSource.js";
+import type { CallOptions, MprpcController } from "./mprpcController.js";
 
 /** A method whose kind and message types are known at compile time. */
 export interface TypedMethod<
@@ -28,7 +29,7 @@ export interface TypedMethod<
   readonly response: Response;
 }
 
-/** The result of `fromPbjs`, `fromTsProto` or `fromProtobufEs`. Pass it to `createService` and `createStub`. */
+/** The result of `fromPbjs`. Pass it to `createService` and `createStub`. */
 export interface TypedService<Methods = Record<string, TypedMethod>> extends ServiceDescriptor {
   /** The methods by their names in the generated code, usually in lowerCamelCase. */
   readonly method: Methods;
@@ -46,7 +47,7 @@ export interface TypedServiceOptions {
 }
 
 /** The kind of a method, given whether its requests and its replies are streamed. */
-export type KindOf<Requests, Replies> = [Requests] extends [true]
+type KindOf<Requests, Replies> = [Requests] extends [true]
   ? [Replies] extends [true]
     ? "bidi_stream"
     : "client_stream"
@@ -137,44 +138,101 @@ export function createStub<Service extends TypedService<unknown>>(
 
 function listMethods(descriptor: TypedService<unknown>): [string, TypedMethod][] {
   if (descriptor?.method === undefined || descriptor.fullName === undefined)
-    throw new TypeError("descriptor must be the result of fromPbjs, fromTsProto or fromProtobufEs");
+    throw new TypeError("descriptor must be the result of fromPbjs");
   return Object.entries((descriptor as TypedService).method);
 }
 
-/** A generator's functions for one message type. */
-export interface Serializer {
-  serialize(message: object): Uint8Array;
-  deserialize(bytes: Uint8Array): unknown;
-}
+/** The member of `Namespace` at a dotted path, or undefined. */
+type Member<Namespace, Path> = Path extends `${infer First}.${infer Rest}`
+  ? Member<Member<Namespace, First>, Rest>
+  : Path extends keyof Namespace
+    ? Namespace[Path]
+    : `${Path & string}_` extends infer Escaped extends keyof Namespace
+      ? Namespace[Escaped]
+      : undefined;
 
-export interface GeneratedMethod {
-  /** The name in the .proto file. */
+/** The compile-time counterpart of `findMessageClass`. A match in an inner package replaces `Outer`. */
+type Resolve<Namespace, Service, Name, Outer = undefined> = Name extends `.${infer Absolute}`
+  ? Member<Namespace, Absolute>
+  : Service extends `${infer Package}.${infer Rest}`
+    ? Resolve<Member<Namespace, Package>, Rest, Name, Resolve<Namespace, "", Name, Outer>>
+    : Member<Namespace, Name> extends MessageClass
+      ? Member<Namespace, Name>
+      : Outer;
+
+type CodecOf<Type> = Type extends { prototype: infer T; encode(message: infer Init): unknown }
+  ? Codec<T, Init>
+  : never;
+
+/** The methods of a service class from pbjs. @internal */
+export type PbjsMethods<Root, Service> = {
+  [Name in keyof Service as Service[Name] extends Method ? Name : never]: Service[Name] extends {
+    path: `/${infer FullName}/${string}`;
+    requestType: infer Request;
+    responseType: infer Reply;
+    requestStream: infer Requests;
+    responseStream: infer Replies;
+  }
+    ? TypedMethod<
+        KindOf<Requests, Replies>,
+        CodecOf<Resolve<Root, FullName, Request>>,
+        CodecOf<Resolve<Root, FullName, Reply>>
+      >
+    : never;
+};
+
+/** The properties that pbjs sets on each method of a service class. */
+interface Method {
   readonly name: string;
-  /** The name in the generated code. */
-  readonly localName: string;
-  readonly kind: MethodKind;
-  readonly request: Serializer;
-  readonly response: Serializer;
+  /** `/package.Service/Method`. */
+  readonly path: string;
+  readonly requestType: string;
+  readonly responseType: string;
+  readonly requestStream: true | undefined;
+  readonly responseStream: true | undefined;
 }
 
-export function describeService<Methods>(
-  fullName: string,
-  generated: readonly GeneratedMethod[],
-  { schema, fullNames = false }: TypedServiceOptions,
-): TypedService<Methods> {
+interface MessageClass {
+  encode(message: object): { finish(): Uint8Array };
+  decode(bytes: Uint8Array): unknown;
+}
+
+/**
+ * Describes a service from `pbjs --target static-module` (protobufjs-cli 2.7 or later).
+ * @param root the generated module: `import * as root from "./shop.js"`.
+ * @param service a service class of that module, such as `root.shop.Shop`.
+ * @throws TypeError if `service` has no generated methods, or `root` lacks one of their message types.
+ */
+export function fromPbjs<Root extends object, Service extends object>(
+  root: Root,
+  service: { readonly prototype: Service },
+  options: TypedServiceOptions = {},
+): TypedService<PbjsMethods<Root, Service>> {
+  const methods = Object.entries((service?.prototype ?? {}) as Record<string, Method>).filter(
+    ([, member]) => typeof member?.path === "string",
+  );
+  const fullName = methods[0]?.[1].path.split("/")[1];
+  if (fullName === undefined)
+    throw new TypeError(
+      'expected a service class with at least one method, from "pbjs --target static-module" 2.7 or later',
+    );
+  const { schema, fullNames = false } = options;
   if (schema !== undefined && !isUint8Array(schema))
     throw new TypeError(
       `the schema of ${fullName} must be a Uint8Array that holds a FileDescriptorSet`,
     );
   const serviceName = fullNames ? fullName : fullName.split(".").at(-1)!;
   const method: Record<string, TypedMethod> = {};
-  for (const [index, { name, localName, kind, request, response }] of generated.entries()) {
+  for (const [index, [localName, generated]] of methods.entries()) {
+    const { name } = generated;
+    const request = findMessageClass(root, fullName, generated.requestType);
+    const response = findMessageClass(root, fullName, generated.responseType);
     method[localName] = {
       serviceName,
       serviceFullName: fullName,
       name,
       index,
-      kind,
+      kind: getMethodKind(generated),
       request: toCodec(request, `request of ${fullName}.${name}`),
       response: toCodec(response, `reply of ${fullName}.${name}`),
     };
@@ -183,12 +241,31 @@ export function describeService<Methods>(
     name: serviceName,
     fullName,
     methods: Object.values(method),
-    method: method as Methods,
+    method: method as PbjsMethods<Root, Service>,
     ...(schema && { schema }),
   };
 }
 
-function toCodec(serializer: Serializer, subject: string): Codec<unknown> {
+/** pbjs records a type's name as written in the .proto file, so it is resolved from the innermost package outward. */
+function findMessageClass(root: object, service: string, typeName: string): MessageClass {
+  const scope = typeName.startsWith(".") ? [] : service.split(".").slice(0, -1);
+  const path = typeName.replace(/^\./, "").split(".");
+  for (let depth = scope.length; depth >= 0; depth--) {
+    const type = [...scope.slice(0, depth), ...path].reduce(getMember, root) as
+      MessageClass | undefined;
+    if (type?.encode !== undefined && type.decode !== undefined) return type;
+  }
+  throw new TypeError(
+    `cannot find the codec of ${typeName}, which ${service} uses; pass the whole module that pbjs generated as root`,
+  );
+}
+
+/** pbjs appends an underscore to JavaScript's reserved words. */
+function getMember(namespace: object | undefined, name: string): object | undefined {
+  return namespace && (Reflect.get(namespace, name) ?? Reflect.get(namespace, `${name}_`));
+}
+
+function toCodec(type: MessageClass, subject: string): Codec<unknown> {
   const toError = (cause: unknown): RpcError =>
     new RpcError(RpcStatus.INVALID_ARGUMENT, `${subject}: ${getErrorMessage(cause)}`, { cause });
   return {
@@ -196,14 +273,14 @@ function toCodec(serializer: Serializer, subject: string): Codec<unknown> {
       try {
         if (typeof message !== "object" || message === null)
           throw new TypeError(`${formatValue(message)} is not a message`);
-        writer.raw(serializer.serialize(message));
+        writer.raw(type.encode(message).finish());
       } catch (cause) {
         throw toError(cause);
       }
     },
     decode(bytes) {
       try {
-        return serializer.deserialize(bytes);
+        return type.decode(bytes);
       } catch (cause) {
         throw toError(cause);
       }
