@@ -17,14 +17,14 @@ const codec = wrapMethod(WatchMethods.Watch).response;
 
 /** An etcd watch stream on a node without Raft. */
 class Client {
-  readonly node: WatchedNode;
+  readonly node = new WatchedNode();
   ready = true;
   readonly #requests = new PassThrough({ objectMode: true });
   readonly #received: unknown[] = [];
   readonly #stream: WatchStream;
 
-  constructor(node = new WatchedNode()) {
-    this.node = node;
+  constructor() {
+    const { node } = this;
     const backend: WatchBackend = {
       header: (at?: number) => ({ revision: BigInt(at ?? node.data.revision) }),
       writeHeader: (writer, at) =>
