@@ -35,7 +35,8 @@ const files = {
 
 const program = `
 import { readFileSync } from "node:fs";
-import { GrpcChannel, GrpcServer } from "mprpc-raft/grpc";
+import * as grpc from "@grpc/grpc-js";
+import { GrpcServer } from "mprpc-raft/grpc";
 import * as rpc from "mprpc-raft/rpc";
 import Long from "long";
 import * as root from "./pbjs/echo.js";
@@ -62,20 +63,44 @@ const host = "127.0.0.1";
 const { port } = await server.listen(host, 0);
 const getCode = (error: rpc.RpcError) => error.code;
 
-for (const channel of [new rpc.MprpcChannel(await provider.run(host, 0)), new GrpcChannel({ host, port })]) {
-  const stub = rpc.createStub(descriptor, channel);
-  const reply = await stub.say({ fullText: "a", big });
-  const seen: unknown[] = [reply.text, reply.raw.length, reply.big];
-  for await (const { text } of stub.spell({ fullText: "bc" })) seen.push(text);
-  seen.push((await stub.join([{ fullText: "d" }, { fullText: "e" }])).text);
-  for await (const { text } of stub.sayEach([{ fullText: "f" }, { fullText: "g" }])) seen.push(text);
-  seen.push(await stub.say({}).catch(getCode));
-  seen.push(await stub.delete({}).catch(getCode));
-  seen.push(await stub.say("text" as never).catch(getCode));
-  seen.push(await stub.say({}, { signal: AbortSignal.abort() }).catch(getCode));
-  console.log(seen.join(" "));
-  channel.close();
+const channel = new rpc.MprpcChannel(await provider.run(host, 0));
+const stub = rpc.createStub(descriptor, channel);
+const reply = await stub.say({ fullText: "a", big });
+const seen: unknown[] = [reply.text, reply.raw.length, reply.big];
+for await (const { text } of stub.spell({ fullText: "bc" })) seen.push(text);
+seen.push((await stub.join([{ fullText: "d" }, { fullText: "e" }])).text);
+for await (const { text } of stub.sayEach([{ fullText: "f" }, { fullText: "g" }])) seen.push(text);
+seen.push(await stub.say({}).catch(getCode));
+seen.push(await stub.delete({}).catch(getCode));
+seen.push(await stub.say("text" as never).catch(getCode));
+seen.push(await stub.say({}, { signal: AbortSignal.abort() }).catch(getCode));
+console.log(seen.join(" "));
+channel.close();
+
+const client = new grpc.Client(host + ":" + port, grpc.credentials.createInsecure());
+// On the wire, every kind of gRPC call is a bidirectional stream.
+function callGrpc(method: string, ...requests: object[]) {
+  const call = client.makeBidiStreamRequest(
+    "/demo.v1.Echo/" + method,
+    (request: object) => Buffer.from(root.demo.v1.Request.encode(request).finish()),
+    (bytes) => root.demo.Reply.Text.decode(bytes),
+  );
+  for (const request of requests) call.write(request);
+  return call.end().toArray();
 }
+const getTexts = (replies: { text: string }[]) => replies.map(({ text }) => text).join(" ");
+const getStatus = (error: grpc.ServiceError) => grpc.status[error.code];
+const [said] = await callGrpc("Say", { fullText: "a", big });
+console.log([
+  said.text, said.raw.length, said.big,
+  getTexts(await callGrpc("Spell", { fullText: "bc" })),
+  getTexts(await callGrpc("Join", { fullText: "d" }, { fullText: "e" })),
+  getTexts(await callGrpc("SayEach", { fullText: "f" }, { fullText: "g" })),
+  await callGrpc("Say", {}).catch(getStatus),
+  await callGrpc("Delete", {}).catch(getStatus),
+].join(" "));
+client.close();
+
 const post = { method: "POST", headers: { "content-type": "application/json" }, body: '{"fullText":"h","raw":"AAA="}' };
 console.log(await (await fetch("http://127.0.0.1:" + port + "/demo.v1.Echo/Say", post)).text());
 await server.close();
@@ -137,9 +162,10 @@ test("strict tsc accepts the programs, and rejects each misuse", () => {
 });
 
 test("all kinds of call work over mprpc and gRPC, and JSON works", async () => {
-  const calls =
-    "a0 0 9007199254740993 b c de F G NOT_FOUND UNIMPLEMENTED INVALID_ARGUMENT CANCELLED";
-  expect(await runNode("program.js")).toBe(`${calls}\n${calls}\n{"text":"h2"}\n`);
+  const calls = "a0 0 9007199254740993 b c de F G NOT_FOUND UNIMPLEMENTED";
+  expect(await runNode("program.js")).toBe(
+    `${calls} INVALID_ARGUMENT CANCELLED\n${calls}\n{"text":"h2"}\n`,
+  );
 });
 
 test("the code in the guide prints the documented output", async () => {
