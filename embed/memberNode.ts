@@ -5,6 +5,7 @@ import { ConfigError } from "../lib/configError.js";
 import { getErrorCode, getErrorMessage, asError } from "../lib/errors.js";
 import type { Logger } from "../lib/logger.js";
 import { StorageError } from "../lib/storageError.js";
+import { checkStoreUser } from "../lib/storeUser.js";
 import { LocalNode_Stub, LocalNodeMethods, type mprpc } from "../proto/index.js";
 import type { MprpcChannel } from "../rpc/mprpcChannel.js";
 import { RpcError } from "../rpc/status.js";
@@ -98,16 +99,22 @@ export class MemberNode extends SharedNode {
     for (let failures = 0; !this.stopping.aborted;) {
       if (await this.#attach(onStarted)) failures = 0;
       else if (!this.stopping.aborted)
-        await this.#own(onStarted).catch((error: Error) => this.#checkRetry(error, ++failures));
+        await this.#contend(onStarted).catch((error: Error) => this.#checkRetry(error, ++failures));
       await this.pause(backoffMs(failures, minRetryMs, maxRetryMs, Math.random()));
     }
   }
 
   #checkRetry(error: Error, failures: number): void {
-    if (getErrorCode(error) !== "LOCKED") throw error;
+    if (!["LOCKED", "WRONG_USER"].includes(getErrorCode(error))) throw error;
     if (this.#state !== undefined || failures < maxStartAttempts) return;
     error.message += `, and attaching has failed: ${this.#attachProblem}`;
     throw error;
+  }
+
+  async #contend(onStarted: () => void): Promise<void> {
+    // The lock checks this too, but root would start a thread for each attempt while it waits for the next owner.
+    checkStoreUser(this.#config.options.dataDir);
+    await this.#own(onStarted);
   }
 
   /** Runs the node until it stops. */

@@ -27,6 +27,7 @@ import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { getErrorCode } from "./errors.js";
 import { StorageError } from "./storageError.js";
+import { checkStoreUser } from "./storeUser.js";
 
 type Release = () => Promise<void>;
 type Accept = (socket: Socket) => void;
@@ -51,7 +52,7 @@ const pipePrefix = "\\\\.\\pipe\\";
 /**
  * @param accept receives the connections to the lock's socket, including those of contenders.
  * @returns a function that releases the lock. It is also released when the thread or the process exits.
- * @throws StorageError LOCKED, or a system error if it can't be determined whether a holder exists.
+ * @throws StorageError LOCKED or WRONG_USER, or a system error if it can't be determined whether a holder exists.
  */
 export async function lockDirectory(
   directory: string,
@@ -61,6 +62,7 @@ export async function lockDirectory(
   if (system === "win32") return lockWithPipe(directory, accept);
   const absolute = resolve(directory);
   for (let attempt = 1; ; attempt++) {
+    checkStoreUser(absolute);
     try {
       return await withShortPath(absolute, system, (short) => contend(absolute, short, accept));
     } catch (error) {

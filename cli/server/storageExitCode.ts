@@ -10,6 +10,7 @@ const exitCodeByStorageError: Readonly<Record<StorageErrorCode, number>> = {
   LOCKED: exitCodes.directory,
   UNUSABLE: exitCodes.directory,
   WRONG_NODE: exitCodes.directory,
+  WRONG_USER: exitCodes.directory,
   CORRUPT: exitCodes.corrupt,
   MISSING: exitCodes.corrupt,
   FOREIGN: exitCodes.corrupt,

@@ -136,7 +136,7 @@ async function lock(fs: StorageFs, directory: string): Promise<() => Promise<voi
   try {
     return await fs.lock(directory);
   } catch (error) {
-    if (!(error instanceof StorageError)) throw error;
+    if (!(error instanceof StorageError) || error.code === "WRONG_USER") throw error;
     const { code, explanation, cause } = error;
     const file = error.file ?? directory;
     const advice =

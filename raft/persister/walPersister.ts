@@ -114,7 +114,7 @@ export class WalPersister implements Persister {
 
   /**
    * Opens or creates a node's data directory and recovers its state.
-   * @throws StorageError LOCKED, UNUSABLE, WRONG_NODE, CORRUPT, MISSING, FOREIGN, UNSUPPORTED_FORMAT,
+   * @throws StorageError LOCKED, UNUSABLE, WRONG_NODE, WRONG_USER, CORRUPT, MISSING, FOREIGN, UNSUPPORTED_FORMAT,
    *   DISK_FULL or IO.
    */
   static async open(directory: string, options: WalPersisterOptions): Promise<WalPersister> {

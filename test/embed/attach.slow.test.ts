@@ -4,38 +4,24 @@ import { readFileSync, renameSync, statSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { buffer } from "node:stream/consumers";
 import { expect, onTestFinished, test } from "vitest";
-import { startNode, type StartNodeOptions } from "../../embed/index.js";
+import { startNode } from "../../embed/index.js";
 import { connectToOwner, ownDirectory, readOwnerFile } from "../../embed/ownerFile.js";
 import { silentLogger } from "../../lib/logger.js";
 import { LocalNode } from "../../proto/index.js";
 import { RpcProvider } from "../../rpc/rpcProvider.js";
 import { freePorts } from "../support/freePorts.js";
-import { planInstances, secret, start } from "./instances.js";
+import { planInstances, runProgram, secret, start, startProcess } from "./instances.js";
 import { waitTimeoutMs } from "../support/eventually.js";
 import { root } from "../support/processCluster.js";
-import { execute, Subprocess } from "../support/subprocess.js";
+import { execute } from "../support/subprocess.js";
 import { tempDir } from "../support/tempDir.js";
-
-function run(body: string, ...flags: string[]): Subprocess {
-  const program = `import { startNode } from "mprpc-raft"; ${body}`;
-  return new Subprocess([...flags, "--input-type=module", "--eval", program], { cwd: root });
-}
-
-async function startOwner(options: StartNodeOptions): Promise<Subprocess> {
-  const owner = run(`
-    const node = await startNode(${JSON.stringify(options)});
-    process.once("SIGTERM", () => node.close());
-    console.log(node.role);`);
-  await owner.prints("owner");
-  return owner;
-}
 
 test.each(["SIGTERM", "SIGKILL"] as const)(
   "writes, watches and locks carry on exactly once after the owner's %s",
   async (signal) => {
     // Too long for the address of a socket.
     const dataDir = path.join(tempDir(), "long".repeat(30));
-    const owner = await startOwner({ dataDir });
+    const owner = await startProcess({ dataDir });
     const node = await start({ dataDir, settings: { snapshotLogBytes: 10_000 } });
     await node.ready();
     expect(node).toMatchObject({ role: "attached", id: 0, leader: 0, hasQuorum: true });
@@ -65,7 +51,7 @@ test.each(["SIGTERM", "SIGKILL"] as const)(
 test("processes that start together and exit one by one count every write", async () => {
   const [options] = await planInstances(1);
   const processes = [1, 2, 3, 4, 5].map((nth) =>
-    run(`
+    runProgram(`
       const node = await startNode(${JSON.stringify({ ...options, clerk: { timeoutMs: waitTimeoutMs } })});
       await node.clerk.add("started", 1);
       // The owner always leaves first.
@@ -85,7 +71,7 @@ test("processes that start together and exit one by one count every write", asyn
 
 test("an owner that hangs is named in every error, and keeps the node", async () => {
   const dataDir = tempDir();
-  const owner = await startOwner({ dataDir });
+  const owner = await startProcess({ dataDir });
   const [unused, node] = [await start({ dataDir }), await start({ dataDir })];
   await node.clerk.put("x", "1");
   await node.ready();
@@ -93,9 +79,9 @@ test("an owner that hangs is named in every error, and keeps the node", async ()
   owner.child.kill("SIGSTOP");
   onTestFinished(() => void owner.child.kill("SIGCONT"));
   const name = `process ${owner.child.pid}`;
-  expect((await run(`await startNode(${JSON.stringify({ dataDir })})`).result()).err).toContain(
-    name,
-  );
+  expect(
+    (await runProgram(`await startNode(${JSON.stringify({ dataDir })})`).result()).err,
+  ).toContain(name);
   const soon = { timeoutMs: 500 };
   for (const { clerk } of [node, unused]) {
     await expect(clerk.get("x", soon)).rejects.toThrow(name);
@@ -113,7 +99,7 @@ test("an owner that hangs is named in every error, and keeps the node", async ()
 test("another address or an invalid option is an error; other options apply from the takeover on", async () => {
   const [[options], [other]] = [await planInstances(1), await planInstances(1)];
   const { dataDir } = options!;
-  const owner = await startOwner({ ...options!, settings: { maxDataBytes: 2 ** 26 } });
+  const owner = await startProcess({ ...options!, settings: { maxDataBytes: 2 ** 26 } });
   await expect(startNode({ ...other!, dataDir })).rejects.toThrow(`has ${options!.address}`);
   await expect(startNode({ dataDir })).rejects.toThrow(/^address: is missing/);
   await expect(startNode({ ...options!, settings: { heartbeatMs: 0 } })).rejects.toThrow(
@@ -145,7 +131,7 @@ test("an owner with another protocol version is an error", async () => {
 
 test("attaching requires the token, which only the owner's user can read", async () => {
   const dataDir = tempDir();
-  await startOwner({ dataDir });
+  await startProcess({ dataDir });
   const file = path.join(dataDir, "owner.json");
   expect(statSync(file).mode & 0o777).toBe(0o600);
   const forged = { ...readOwnerFile(dataDir), token: "0".repeat(64) };
@@ -158,10 +144,10 @@ test.each(["owner", "attached", "client"])(
   "hot reloads in the role %s leak nothing",
   async (role) => {
     const [member] = await planInstances(1);
-    if (role !== "owner") await startOwner(member!);
+    if (role !== "owner") await startProcess(member!);
     const options =
       role === "client" ? { ...member, address: "other:1", dataDir: tempDir() } : member;
-    const { out, err } = await run(
+    const { out, err } = await runProgram(
       `import { readdirSync } from "node:fs";
     const references = [];
     async function reload() {

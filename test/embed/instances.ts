@@ -3,6 +3,8 @@ import { onTestFinished } from "vitest";
 import { startNode, type EmbeddedNode, type StartNodeOptions } from "../../embed/index.js";
 import { freePorts } from "../../lib/freePorts.js";
 import { waitTimeoutMs } from "../support/eventually.js";
+import { root as projectRoot } from "../support/processCluster.js";
+import { Subprocess } from "../support/subprocess.js";
 import { tempDir } from "../support/tempDir.js";
 
 export const secret = "3f9a1c7e5b2d8046a9e3c1f7b5d20864";
@@ -17,6 +19,26 @@ export async function start(options: StartNodeOptions): Promise<EmbeddedNode> {
   });
   onTestFinished(() => node.close());
   return node;
+}
+
+/** Runs `body` in a process that has imported `startNode`. */
+export function runProgram(body: string, ...flags: string[]): Subprocess {
+  const program = `import { startNode } from "mprpc-raft"; ${body}`;
+  return new Subprocess([...flags, "--input-type=module", "--eval", program], { cwd: projectRoot });
+}
+
+/** Runs `setup` and `startNode` in a process that prints each of its roles, and waits until it has `role`. */
+export async function startProcess(
+  options: StartNodeOptions,
+  role = "owner",
+  setup = "",
+): Promise<Subprocess> {
+  const started = runProgram(`${setup}
+    const node = await startNode(${JSON.stringify(options)});
+    process.once("SIGTERM", () => node.close());
+    console.log(node.on("role", console.log).role);`);
+  await started.prints(role);
+  return started;
 }
 
 /** Returns the options of `count` instances that list each other, in the order of their sorted addresses. */

@@ -1,0 +1,86 @@
+/** Root, as under sudo or cron, visits the store of another user. */
+import { readdirSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { describe, expect, test } from "vitest";
+import { startNode } from "../../embed/index.js";
+import { WalPersister } from "../../raft/persister/index.js";
+import { freePorts } from "../support/freePorts.js";
+import { root } from "../support/processCluster.js";
+import { execute, Subprocess } from "../support/subprocess.js";
+import { tempDir } from "../support/tempDir.js";
+import { reportMissing } from "../support/tools.js";
+import { start, startProcess } from "./instances.js";
+
+const isRoot = process.getuid?.() === 0 || !reportMissing("only root can change its user");
+const advice = "sudo -u '#5000'";
+const becomeUser = (uid: number): string => `process.setgid(5000); process.setuid(${uid});`;
+
+async function createStore(): Promise<string> {
+  const dataDir = tempDir();
+  const node = await start({ dataDir });
+  await node.clerk.put("x", "1");
+  await node.close();
+  await execute("chown", ["-R", "5000:5000", dataDir]);
+  return dataDir;
+}
+
+async function findRootFiles(dataDir: string): Promise<string> {
+  return (await execute("find", [dataDir, "-user", "0"])).stdout;
+}
+
+describe.runIf(isRoot)("root", () => {
+  test("can't open the store of another user", async () => {
+    const dataDir = await createStore();
+    const refusal = { code: "WRONG_USER", message: expect.stringContaining(advice) as string };
+    const directory = path.join(dataDir, "node0");
+    await expect(WalPersister.open(directory, { nodeId: 0 })).rejects.toMatchObject(refusal);
+    await expect(startNode({ dataDir })).rejects.toMatchObject(refusal);
+    expect(await findRootFiles(dataDir)).toBe("");
+  });
+
+  test("is refused by the server, and by each command that locks a store", async () => {
+    const [dataDir, scratch] = [await createStore(), tempDir()];
+    const directory = path.join(dataDir, "node0");
+    const [port] = await freePorts(1);
+    writeFileSync(path.join(scratch, "nodes.conf"), `node0ip=127.0.0.1\nnode0port=${port}\n`);
+    const server = [path.join(root, "dist/kvserver/main.js"), "--data-dir", dataDir];
+    const data = [path.join(root, "dist/cli/main.js"), "data"];
+    const before = readdirSync(dataDir, { recursive: true });
+    for (const args of [
+      [...server, "-f", "nodes.conf", "-i", "0"],
+      [...server, "-f", "nodes.conf", "-i", "0", "--rebuild"],
+      [...data, "list", directory],
+      [...data, "dump", directory],
+      [...data, "verify", directory],
+      [...data, "export", directory, "backup"],
+      [...data, "recover", directory, "--to", "recovered", "--yes"],
+    ]) {
+      const { code, out, err } = await new Subprocess(args, { cwd: scratch }).result();
+      expect(out + err).toContain(advice);
+      expect(code).toBe(77);
+    }
+    expect(readdirSync(dataDir, { recursive: true })).toEqual(before);
+    expect(await findRootFiles(dataDir)).toBe("");
+  });
+
+  test("attaches, and waits for the next owner instead of taking over", async () => {
+    const dataDir = await createStore();
+    const owner = await startProcess({ dataDir }, "owner", becomeUser(5000));
+    // Options that differ from the owner's are validated by an attempt to start the node.
+    const visitor = await start({ dataDir, settings: { heartbeatMs: 50 } });
+    expect(await visitor.clerk.get("x")).toBe("1");
+    owner.child.kill("SIGKILL");
+    await owner.exitCode;
+    await expect(visitor.clerk.get("x", { timeoutMs: 3_000 })).rejects.toThrow("not running");
+    await startProcess({ dataDir }, "owner", becomeUser(5000));
+    expect(await visitor.clerk.get("x")).toBe("1");
+    expect(await findRootFiles(dataDir)).toBe("");
+  });
+
+  test("is the only user who is refused, so a group can share a volume", async () => {
+    const dataDir = await createStore();
+    await execute("chmod", ["-R", "g+rwX", dataDir]);
+    await startProcess({ dataDir }, "owner", becomeUser(5001));
+    expect(await (await start({ dataDir })).clerk.get("x")).toBe("1");
+  });
+});
