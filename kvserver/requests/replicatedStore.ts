@@ -168,7 +168,7 @@ export class ReplicatedStore implements Store {
     if (!canWrite(txn)) {
       const consistency = { stale: options.stale === true, anyNode: false, maxAgeMs: 0 };
       const serve = this.#pace(txn.encoded.length / bytesPerRequest, request, () => {
-        if (this.#isAllowed("Read", check, request)) this.#read(txn, check, 0, 0, request, options);
+        if (this.#mayRead(check, request)) this.#read(txn, check, 0, 0, request, options);
       });
       return this.#whenReadable({ ...consistency, revision: 0 }, request, options, serve);
     }
@@ -192,7 +192,7 @@ export class ReplicatedStore implements Store {
     const { reads, revision } = message;
     const serve = this.#pace(reads.length, request, (ageMs) => {
       const check: AccessCheck = (user) => checkReads(reads, user);
-      if (!this.#isAllowed("Read", check, request)) return;
+      if (!this.#mayRead(check, request)) return;
       const isOneRead = reads.length === 1 && revision === 0;
       const results = isOneRead ? this.#localReads.readKey(reads[0]!, request, options) : null;
       if (results !== null)
@@ -246,8 +246,7 @@ export class ReplicatedStore implements Store {
     const request = this.#config.requests.add(controller, done);
     const consistency = { stale: options.stale === true, anyNode: false, maxAgeMs: 0, revision: 0 };
     this.#whenReadable(consistency, request, options, () => {
-      if (this.#isAllowed("Read", () => null, request))
-        this.#localReads.readLeases(query, request, options);
+      if (this.#mayRead(() => null, request)) this.#localReads.readLeases(query, request, options);
     });
   }
 
@@ -260,7 +259,7 @@ export class ReplicatedStore implements Store {
     const request = requests.add(controller, done);
     const serve = (): void => {
       if (state.isApplying || !state.isLoaded) return requests.retry(request, serve);
-      if (!this.#isAllowed("Read", () => null, request)) return;
+      if (!this.#mayRead(() => null, request)) return;
       const user = access.getUser(controller);
       request.finish(describeLeases(state.machine, query, user, clock.estimateMs));
     };
@@ -431,6 +430,12 @@ export class ReplicatedStore implements Store {
     const rejection = this.#config.access.check(method, check, request.controller);
     if (rejection !== null) request.finish(rejection);
     return rejection === null;
+  }
+
+  #mayRead(check: AccessCheck, request: PendingRequest): boolean {
+    const isAllowed = this.#isAllowed("Read", check, request);
+    if (isAllowed) this.readCount++;
+    return isAllowed;
   }
 
   // --- reads and writes
