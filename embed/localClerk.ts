@@ -33,7 +33,7 @@ export const localAddress = { host: "localhost", port: 1 };
 /** Leads to the node in a directory, whichever process owns it at the moment. */
 export class LocalRoute {
   /** Set while this process is the owner. */
-  thread: { connect(): Socket } | undefined;
+  thread: { connect(): Socket; stop(): void } | undefined;
   readonly #dataDir: string;
   #owner: OwnerFile | undefined;
 

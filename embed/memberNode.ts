@@ -15,6 +15,7 @@ import type { WorkerOptions } from "./options.js";
 import { hasOwnerFile, matchesOwner } from "./ownerFile.js";
 import { openSingleChannel } from "./portSocket.js";
 import { SharedNode, type NodeRole } from "./sharedNode.js";
+import { Turn } from "./turn.js";
 import type { CustomMachine } from "./workerData.js";
 
 type NodeState = mprpc.embedded.v1.NodeState;
@@ -42,8 +43,9 @@ const maxRetryMs = 1_000;
  * The member in a data directory, which any number of processes may open:
  *
  *     attach ── no owner, or it has exited ──► start a thread ── it gets the lock ──► own
- *        ▲                                           │
- *        └────────── another process was faster ─────┘
+ *        ▲                                           │                                │
+ *        ├────────── another process was faster ─────┘                                │
+ *        └────────── no peer connects, and another process asks for a turn ───────────┘
  *
  * Only the directory's lock decides who owns the node, so an owner that hangs is never displaced.
  */
@@ -51,6 +53,7 @@ export class MemberNode extends SharedNode {
   readonly route: LocalRoute;
   protected readonly clerk: LocalClerk;
   readonly #config: MemberConfig;
+  readonly #turn = new Turn();
   #state: NodeState | undefined;
   #attachProblem = "";
 
@@ -97,7 +100,10 @@ export class MemberNode extends SharedNode {
     if (!matchesOwner(this.#config.options))
       await this.#own(onStarted).catch((error: Error) => this.#checkRetry(error, 0));
     for (let failures = 0; !this.stopping.aborted;) {
-      if (await this.#attach(onStarted)) failures = 0;
+      if (await this.#attach(onStarted)) {
+        failures = 0;
+        this.#turn.onOwnerLeft();
+      } else if (!this.#turn.mayLock) failures++;
       else if (!this.stopping.aborted)
         await this.#contend(onStarted).catch((error: Error) => this.#checkRetry(error, ++failures));
       await this.pause(backoffMs(failures, minRetryMs, maxRetryMs, Math.random()));
@@ -117,7 +123,7 @@ export class MemberNode extends SharedNode {
     await this.#own(onStarted);
   }
 
-  /** Runs the node until it stops. */
+  /** Runs the node until it stops or gives way. */
   async #own(onStarted: () => void): Promise<void> {
     const { options, log, machine, lockTimeoutMs = 0 } = this.#config;
     const thread = new NodeThread({ options, custom: machine?.custom, lockTimeoutMs }, log);
@@ -130,10 +136,20 @@ export class MemberNode extends SharedNode {
       );
       if (hasLoaded === false) return;
       // A rebuild of the node closes its connections.
-      while (!this.stopping.aborted && (await this.#attach(onStarted)))
+      while (
+        !this.stopping.aborted &&
+        this.route.thread === thread &&
+        (await this.#attach(onStarted))
+      )
         await this.pause(minRetryMs);
     };
     await thread.run(this.stopping, () => void follow().catch((error: Error) => this.fail(error)));
+    if (this.stopping.aborted) return;
+    this.route.thread = undefined;
+    this.#turn.onGaveWay();
+    const advice =
+      "check that the peers are running, that its address leads to this process, and that the secret or certificate is right";
+    log?.warn({}, `no peer has connected to the node, so another process takes it over: ${advice}`);
   }
 
   /** Follows the node's state until the connection ends. Resolves to false if no owner has responded. */
@@ -161,12 +177,13 @@ export class MemberNode extends SharedNode {
     return isVerified;
   }
 
-  /** An owner that hangs fails a start, and otherwise counts as an outage. */
+  /** An owner that hangs fails a start, and otherwise counts as an outage. One that awaits a peer is asked to give way. */
   #startPings(stub: LocalNode_Stub): NodeJS.Timeout {
     let seconds = 0;
-    const onReply = ({ leader }: NodeState): void => {
+    const onReply = ({ leader, awaits_peer }: NodeState): void => {
       if (seconds > outageSeconds && this.#state !== undefined) this.setLeader(leader ?? undefined);
       seconds = 0;
+      if (awaits_peer && this.#wantsTurn) stub.RequestTurn({}).catch(() => {});
     };
     return setInterval(() => {
       if (seconds++ === 0) stub.Describe({}).then(onReply, () => {});
@@ -175,6 +192,16 @@ export class MemberNode extends SharedNode {
       const text = `${this.route.name} has not responded for ${seconds} s: resume or stop that process`;
       this.fail(new StorageError("LOCKED", text));
     }, 1_000);
+  }
+
+  get #wantsTurn(): boolean {
+    try {
+      checkStoreUser(this.#config.options.dataDir);
+      return this.#turn.isDue;
+    } catch {
+      // This process could not take the lock.
+      return false;
+    }
   }
 
   #update(state: NodeState): void {
@@ -187,6 +214,8 @@ export class MemberNode extends SharedNode {
       previous.split_brain_count === split_brain_count;
     this.#state = state;
     this.id = state.id;
+    if (!state.awaits_peer) this.#turn.onOwnerReached();
+    if (state.must_give_way) this.route.thread?.stop();
     this.setLeader(state.leader ?? undefined);
     if (split_brain !== "" && !isReported) this.notify((it) => it.onSplitBrain(split_brain));
   }

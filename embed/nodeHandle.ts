@@ -9,7 +9,7 @@ import type { NodeRole, SharedNode, Subscriber } from "./sharedNode.js";
 export interface NodeEvents {
   /** The leader has changed, as far as this node knows. The argument is its ID, or undefined if there is none. */
   leader: [leader: number | undefined];
-  /** This process has taken over the node from an owner that has exited. */
+  /** This process has taken over the node from another one, or has given way because no peer could reach it. */
   role: [role: NodeRole];
   /** The node has had no leader for 3 s. Calls wait until their timeout, and locks will expire. */
   quorumLost: [];

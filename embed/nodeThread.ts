@@ -27,7 +27,7 @@ export class NodeThread {
   /** Runs the node until `signal` is aborted or it fails. Settles once the thread has exited, which releases its locks. */
   async run(signal: AbortSignal, onStarted: () => void): Promise<void> {
     let failure: Error | undefined = new Error("the node's worker thread exited unexpectedly");
-    const stop = (): void => void this.#stub.Stop({}).catch(() => {});
+    const stop = (): void => this.stop();
     this.#worker.on("error", (error) => (failure = error));
     const exited = new Promise((resolve) => this.#worker.once("exit", resolve)).then(() =>
       this.channel.close(),
@@ -47,6 +47,11 @@ export class NodeThread {
     void this.#worker.terminate();
     await exited;
     if (failure !== undefined) throw failure;
+  }
+
+  /** Closes the node normally, which ends `run`. */
+  stop(): void {
+    this.#stub.Stop({}).catch(() => {});
   }
 
   /** Opens a connection to the node. */

@@ -38,7 +38,7 @@ const surveyIntervalMs = 5_000;
 
 export interface PeersConfig
   extends
-    Pick<NodeHandshakeOptions, "me" | "storageQuota">,
+    Pick<NodeHandshakeOptions, "me" | "storageQuota" | "onPeerConnected">,
     Pick<DiscoveryConfig, "listed" | "seeds" | "clusterId" | "log"> {
   readonly trust: PeerTrust;
   readonly raft: Raft;

@@ -32,6 +32,8 @@ export interface ApplicantConfig extends JoinConfig {
   readonly isEmbedded?: boolean;
   /** Called when the node has opened its port, and waits for an ID. */
   readonly onWaiting?: (applicant: Applicant) => void;
+  /** Called when a peer has connected and authenticated, which shows that the node is reachable at its address. */
+  readonly onPeerConnected?: () => void;
 }
 
 /**
@@ -131,6 +133,7 @@ export class Applicant extends Maintenance {
       directory,
       introduce: () => ({ addresses, members: discovery.offer }),
       onPeer: (peer, introduction) => discovery.addReport(peer, introduction),
+      onPeerConnected: this.#config.onPeerConnected,
       log,
     });
     const probes = new Probes(handshake, trust.tls);

@@ -45,7 +45,7 @@ const removedNodeDrainMs = 8_000;
 
 export interface NodeConfig<Settings extends NodeSettings = NodeSettings> extends Pick<
   IdentityConfig,
-  "bootstrap" | "dataDir" | "newNode" | "log" | "join" | "onWaiting"
+  "bootstrap" | "dataDir" | "newNode" | "log" | "join" | "onWaiting" | "onPeerConnected"
 > {
   readonly settings: Settings;
   /** The directory with this node's certificate, created by `mprpc-raft cert node`. Default: none. */
@@ -256,6 +256,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       ...(storageQuota && { storageQuota }),
       log,
       onSplitBrain: config.onSplitBrain,
+      onPeerConnected: config.onPeerConnected,
       onRemoved: () => {
         log.warn({ node: me }, "this node was removed from the cluster, and is shutting down");
         void this.#drainAndFail(new RemovedError(me, config.dataDir));

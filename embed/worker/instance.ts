@@ -170,6 +170,7 @@ export class Instance {
         version: packageVersion(),
         isEmbedded: true,
         onSplitBrain: () => this.#service.onSplitBrain(),
+        onPeerConnected: () => this.#service.onPeerConnected(),
       },
       this.#embedded.application,
     );

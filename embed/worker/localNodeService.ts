@@ -9,6 +9,7 @@ import { getReason } from "../../rpc/status.js";
 import { callUnary } from "../../rpc/stub.js";
 import type { WorkerOptions } from "../options.js";
 import { localProtocolVersion } from "../ownerFile.js";
+import { minTurnMs } from "../turn.js";
 
 type NodeState = mprpc.embedded.v1.NodeState.$Properties;
 type MemberStatusRequest = mprpc.embedded.v1.MemberStatusRequest;
@@ -28,7 +29,10 @@ export class LocalNodeService extends LocalNode {
   readonly #events = new EventEmitter().setMaxListeners(0);
   #changeCount = 0;
   #splitBrainCount = 0;
-  #isOpen = false;
+  /** Undefined unless the node is open. */
+  #openedAt: number | undefined;
+  #awaitsPeer = true;
+  #mustGiveWay = false;
 
   constructor(phase: Phase, application: string, { network, secret = [] }: WorkerOptions) {
     super();
@@ -44,7 +48,13 @@ export class LocalNodeService extends LocalNode {
   }
 
   setOpen(isOpen: boolean): void {
-    this.#isOpen = isOpen;
+    this.#openedAt = isOpen ? performance.now() : undefined;
+    this.onChange();
+  }
+
+  onPeerConnected(): void {
+    if (!this.#awaitsPeer) return;
+    this.#awaitsPeer = false;
     this.onChange();
   }
 
@@ -54,6 +64,8 @@ export class LocalNodeService extends LocalNode {
   }
 
   onChange(): void {
+    // This is final, or a long-running sole member would give way at the moment when a second one is added.
+    if (this.#isSoleMember) this.#awaitsPeer = false;
     this.#changeCount++;
     this.#events.emit("change");
   }
@@ -66,12 +78,14 @@ export class LocalNodeService extends LocalNode {
     const ownId = raft?.id ?? this.#phase.applicant?.status.nodeId ?? -1;
     return {
       ...this.#identity,
-      is_open: this.#isOpen,
+      is_open: this.#openedAt !== undefined,
       id: raft?.id ?? -1,
       leader: raft?.leaderId ?? null,
       members: { [ownId]: "", ...Object.fromEntries(members ?? []) },
       split_brain: server?.status.splitBrain ?? "",
       split_brain_count: this.#splitBrainCount,
+      awaits_peer: this.#awaitsPeer,
+      must_give_way: this.#mustGiveWay,
     };
   }
 
@@ -84,6 +98,15 @@ export class LocalNodeService extends LocalNode {
       yield this.Describe();
       if (this.#changeCount === sentCount) await once(this.#events, "change", { signal });
     }
+  }
+
+  override RequestTurn() {
+    const openMs = this.#openedAt === undefined ? 0 : performance.now() - this.#openedAt;
+    if (this.#awaitsPeer && !this.#isSoleMember && openMs >= minTurnMs) {
+      this.#mustGiveWay = true;
+      this.onChange();
+    }
+    return {};
   }
 
   override GetSecret() {
@@ -106,6 +129,10 @@ export class LocalNodeService extends LocalNode {
     } catch (error) {
       return { problem: getErrorMessage(error).toWellFormed(), reason: getReason(error) ?? "" };
     }
+  }
+
+  get #isSoleMember(): boolean {
+    return this.#node?.raft.members.members.length === 1;
   }
 
   get #node(): ClusterNode | undefined {

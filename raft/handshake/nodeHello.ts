@@ -61,6 +61,8 @@ export interface NodeHandshakeOptions {
   readonly readRevocationList?: (() => ReadonlySet<string>) | undefined;
   /** @internal */
   readonly introduce?: (to: Peer) => Introduction;
+  /** Called when another node has dialed this one and has authenticated. @internal */
+  readonly onPeerConnected?: (() => void) | undefined;
   /** Called after each handshake with an admitted peer, whether or not it is a member. @internal */
   readonly onPeer?: (
     peer: Peer,

@@ -1,0 +1,38 @@
+/**
+ * A process can't know beforehand whether it is able to run the node: it may be in a container to which the member's
+ * address does not lead, or have the wrong secret. So the processes of a directory take turns until a peer connects.
+ */
+
+/** An owner gives way no earlier than this after it has opened its port. */
+export const minTurnMs = 15_000;
+/** After this time, a process asks for another turn, because its last one may have failed only because all peers were down. */
+const turnExpiryMs = 120_000;
+/** How long a process that has had its turn leaves a free lock to the others. They may have exited. */
+const headStartMs = 5_000;
+
+/** Remembers whether this process has had its turn. */
+export class Turn {
+  #endedAt = -Infinity;
+  #ownerLeftAt = -Infinity;
+
+  get isDue(): boolean {
+    return performance.now() - this.#endedAt >= turnExpiryMs;
+  }
+
+  get mayLock(): boolean {
+    return this.isDue || performance.now() - this.#ownerLeftAt >= headStartMs;
+  }
+
+  onGaveWay(): void {
+    this.#endedAt = this.#ownerLeftAt = performance.now();
+  }
+
+  onOwnerLeft(): void {
+    this.#ownerLeftAt = performance.now();
+  }
+
+  /** The search is over, and the next one begins with all processes. */
+  onOwnerReached(): void {
+    this.#endedAt = -Infinity;
+  }
+}
