@@ -206,9 +206,13 @@ export function printError(terminal: Pick<Terminal, "writeErr">, message: string
 export async function runProcess(command: Command, args: readonly string[]): Promise<never> {
   const terminal = new ProcessTerminal(command.isServer === true);
   const code = await runCommand(command, args, terminal);
+  if (command.isServer === true) setTimeout(() => process.exit(code), maxServerFlushMs);
   await terminal.writeOut("");
   process.exit(code);
 }
+
+/** A server must exit even if nobody reads its log. */
+const maxServerFlushMs = 1_000;
 
 class ProcessTerminal implements Terminal {
   readonly env = process.env;

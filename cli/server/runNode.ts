@@ -1,5 +1,4 @@
 import path from "node:path";
-import pino from "pino";
 import { MprpcConfig, type Logger } from "../../config/index.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import {
@@ -20,6 +19,7 @@ import { storageExitCode } from "./storageExitCode.js";
 import type { StartMode } from "../../cluster/node/nodeStorage.js";
 import { packageVersion } from "../../lib/version.js";
 import { formatAddress } from "../../lib/address.js";
+import { createNodeLogger } from "./serverLog.js";
 import { chooseCompatibility } from "../../kvserver/cpp/compatibility.js";
 
 export const logLevels = ["trace", "debug", "info", "warn", "error", "fatal", "silent"] as const;
@@ -196,20 +196,4 @@ export class RunningNode {
   #printError(what: string): void {
     process.stderr.write(`node ${this.#id} ${what}\n`);
   }
-}
-
-function createNodeLogger(level: string): Logger {
-  return pino({ level, base: null }, logOutput());
-}
-
-/** Writes synchronously, so that no line is lost when the process is killed. */
-function logOutput(): pino.DestinationStream {
-  const open = (): pino.DestinationStream => {
-    const stdout = pino.destination({ dest: 1, sync: true });
-    // Without a listener, a write error such as a full disk would crash the node. Open a new destination, because the
-    // failed one would buffer every unwritten line in memory.
-    return stdout.on("error", () => (output = open()));
-  };
-  let output = open();
-  return { write: (line) => output.write(line) };
 }
