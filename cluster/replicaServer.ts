@@ -1,5 +1,5 @@
 import { realEnvironment, type RaftEnvironment } from "../lib/environment.js";
-import { silentLogger, type Logger } from "../lib/logger.js";
+import { guardLogger, type Logger } from "../lib/logger.js";
 import type { mprpc } from "../proto/index.js";
 import { ApplyChan } from "../raft/applyChan.js";
 import type { Persister } from "../raft/persister/persister.js";
@@ -95,7 +95,8 @@ export abstract class ReplicaServer<
     options: Options,
     factory: StateMachineFactory<Machine>,
   ) {
-    const { raft, persister, environment = realEnvironment, log = silentLogger } = config;
+    const { raft, persister, environment = realEnvironment } = config;
+    const log = guardLogger(config.log);
     this.raft = raft;
     this.persister = persister;
     this.options = options;

@@ -30,7 +30,7 @@ const statuses = {
   /** `requestTimeoutMs` has elapsed. */
   timeout: RpcStatus.UNAVAILABLE,
   leaderChanged: RpcStatus.UNAVAILABLE,
-  /** The node is starting, stopping or cut off. */
+  /** The node is starting, stopping, cut off, or waiting for a shortage to pass. */
   unavailable: RpcStatus.UNAVAILABLE,
   /** The client canceled the call, or its deadline has passed. */
   canceled: RpcStatus.CANCELLED,

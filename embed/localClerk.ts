@@ -34,6 +34,8 @@ export const localAddress = { host: "localhost", port: 1 };
 export class LocalRoute {
   /** Set while this process is the owner. */
   thread: { connect(): Socket; stop(): void } | undefined;
+  /** What is delaying the node or this process's takeover, if anything: see `findShortage`. */
+  shortage = "";
   readonly #dataDir: string;
   #owner: OwnerFile | undefined;
 
@@ -75,7 +77,8 @@ export class LocalClerk extends Clerk {
         const open = (): MprpcChannel =>
           new MprpcChannel({ ...rpc, ...address, credentials, createSocket: route.connect });
         const stub = new RaftServerRpcUtil("", new NodeChannels(open(), open, rpc.maxStreams));
-        return Object.assign(stub, { describe: () => route.name });
+        const describe = (): string => route.name + (route.shortage && ` (${route.shortage})`);
+        return Object.assign(stub, { describe });
       },
     });
   }

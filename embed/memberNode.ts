@@ -6,6 +6,7 @@ import { getErrorCode, getErrorMessage, asError } from "../lib/errors.js";
 import type { Logger } from "../lib/logger.js";
 import { StorageError } from "../lib/storageError.js";
 import { checkStoreUser } from "../lib/storeUser.js";
+import { findShortage } from "../lib/shortage.js";
 import { LocalNode_Stub, LocalNodeMethods, type mprpc } from "../proto/index.js";
 import type { MprpcChannel } from "../rpc/mprpcChannel.js";
 import { RpcError } from "../rpc/status.js";
@@ -111,7 +112,11 @@ export class MemberNode extends SharedNode {
   }
 
   #checkRetry(error: Error, failures: number): void {
-    if (!["LOCKED", "WRONG_USER"].includes(getErrorCode(error))) throw error;
+    // A running node waits out shortages by itself, so its failure is final.
+    const shortage = this.role === "owner" ? undefined : findShortage(error);
+    if (shortage === undefined && !["LOCKED", "WRONG_USER"].includes(getErrorCode(error)))
+      throw error;
+    this.route.shortage = shortage ?? "";
     if (this.#state !== undefined || failures < maxStartAttempts) return;
     error.message += `, and attaching has failed: ${this.#attachProblem}`;
     throw error;
@@ -162,6 +167,7 @@ export class MemberNode extends SharedNode {
     try {
       isVerified = this.route.verify(await stub.Describe({}, options));
       for await (const state of isVerified ? stub.Watch({}, options) : []) {
+        this.route.shortage = state.shortage;
         if (!state.is_open) continue;
         this.#update(state);
         onStarted();

@@ -1,6 +1,8 @@
 import type { Socket } from "node:net";
 import { MessageChannel, type Worker } from "node:worker_threads";
-import type { Logger } from "../lib/logger.js";
+import { guardLogger, type Logger } from "../lib/logger.js";
+import { codedError, getErrorCode, getErrorMessage } from "../lib/errors.js";
+import { findShortage } from "../lib/shortage.js";
 import { mprpc, WorkerThread_Stub } from "../proto/index.js";
 import type { MprpcChannel } from "../rpc/mprpcChannel.js";
 import { createPortSocket, openSingleChannel } from "./portSocket.js";
@@ -13,13 +15,18 @@ const { Kind } = mprpc.embedded.v1.ThreadEvent;
 export class NodeThread {
   readonly channel: MprpcChannel;
   readonly #worker: Worker;
-  readonly #log: Logger | undefined;
+  readonly #log: Logger;
   readonly #stub: WorkerThread_Stub;
 
   constructor(data: Omit<WorkerData, "port" | "hasLogger">, log: Logger | undefined) {
     const { port1, port2 } = new MessageChannel();
-    this.#worker = spawnWorker({ ...data, hasLogger: log !== undefined, port: port2 }, [port2]);
-    this.#log = log;
+    try {
+      this.#worker = spawnWorker({ ...data, hasLogger: log !== undefined, port: port2 }, [port2]);
+    } catch (error) {
+      port1.close();
+      throw toStartError(error);
+    }
+    this.#log = guardLogger(log);
     this.channel = openSingleChannel(() => createPortSocket(port1));
     this.#stub = new WorkerThread_Stub(this.channel);
   }
@@ -28,16 +35,17 @@ export class NodeThread {
   async run(signal: AbortSignal, onStarted: () => void): Promise<void> {
     let failure: Error | undefined = new Error("the node's worker thread exited unexpectedly");
     const stop = (): void => this.stop();
-    this.#worker.on("error", (error) => (failure = error));
+    let hasStarted = false;
+    this.#worker.on("error", (error) => (failure = hasStarted ? error : toStartError(error)));
     const exited = new Promise((resolve) => this.#worker.once("exit", resolve)).then(() =>
       this.channel.close(),
     );
     signal.addEventListener("abort", stop);
     try {
       for await (const event of this.#stub.Run({})) {
+        hasStarted = true;
         if (event.kind === Kind.STARTED) onStarted();
-        // An exception in the application's logger must not end this loop.
-        else if (event.kind === Kind.LOG) queueMicrotask(() => this.#writeLog(event));
+        else if (event.kind === Kind.LOG) this.#writeLog(event);
         else failure = decodeError(event.error);
       }
     } catch {
@@ -63,9 +71,18 @@ export class NodeThread {
 
   #writeLog({ level, fields, error, message }: mprpc.embedded.v1.ThreadEvent): void {
     const err = decodeError(error);
-    this.#log![level as keyof Logger](
+    this.#log[level as keyof Logger](
       { ...(JSON.parse(fields) as object), ...(err && { err }) },
       message,
     );
   }
+}
+
+function toStartError(cause: unknown): Error {
+  const code = getErrorCode(cause);
+  const lacksDirectory = code === "ENOENT" && (cause as NodeJS.ErrnoException).syscall === "uv_cwd";
+  const reason = lacksDirectory
+    ? "the working directory of this process has been deleted, so restart it in one that exists"
+    : (findShortage(cause) ?? getErrorMessage(cause));
+  return codedError(code, `can't start the node's thread: ${reason}`, cause);
 }

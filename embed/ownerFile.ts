@@ -12,6 +12,7 @@ import { codedError, getErrorCode, getErrorMessage } from "../lib/errors.js";
 import type { Logger } from "../lib/logger.js";
 import { systemError } from "../lib/storageError.js";
 import { packageVersion } from "../lib/version.js";
+import { findShortage, retryShortages } from "../lib/shortage.js";
 import type { WorkerOptions } from "./options.js";
 
 /** Increase it if a process could no longer use a node of the previous release, or the reverse. */
@@ -59,8 +60,10 @@ export async function ownDirectory(
     optionsHash: hashOptions(options),
   };
   try {
-    rmSync(getPath(dataDir), { force: true });
-    writeFileSync(getPath(dataDir), JSON.stringify(owner), { flag: "wx", mode: 0o600 });
+    await retryShortages(() => {
+      rmSync(getPath(dataDir), { force: true });
+      writeFileSync(getPath(dataDir), JSON.stringify(owner), { flag: "wx", mode: 0o600 });
+    });
   } catch (error) {
     // A node must be able to start on a full disk, so that data can be deleted.
     log.warn({}, `other processes can't attach to ${dataDir}: ${getErrorMessage(error)}`);
@@ -73,10 +76,11 @@ export function readOwnerFile(dataDir: string): OwnerFile {
     return JSON.parse(readFileSync(getPath(dataDir), "utf8")) as OwnerFile;
   } catch (error) {
     const code = getErrorCode(error);
+    const reason = findShortage(error) ?? `${code || "invalid JSON"}: run as the user who owns it`;
     const text =
       code === "ENOENT"
         ? `no embedded node is running in ${dataDir}`
-        : `can't read ${getPath(dataDir)} (${code || "invalid JSON"}): run as the user who owns it`;
+        : `can't read ${getPath(dataDir)} (${reason})`;
     throw codedError(code, text);
   }
 }

@@ -1,5 +1,6 @@
-import { Worker, type MessagePort } from "node:worker_threads";
+import type { MessagePort, Worker } from "node:worker_threads";
 import { chunks } from "./gen/workerScript.cjs";
+import { startThread } from "../lib/startThread.js";
 
 /** A CommonJS loader that decompresses each chunk when it is first required. The file names are for stack traces. */
 const loader = `
@@ -31,8 +32,7 @@ const maxYoungGenerationSizeMb = 24;
 export function spawnWorker(data: object, transferList: MessagePort[]): Worker {
   // The application's flags, loaders and preloaded modules are not meant for this thread.
   const { NODE_OPTIONS: _, ...env } = process.env;
-  return new Worker(loader, {
-    eval: true,
+  return startThread(loader, {
     name: "mprpc-raft",
     workerData: { ...data, chunks },
     transferList,

@@ -18,6 +18,7 @@ import { createHash } from "node:crypto";
 import { processWide } from "./processWide.js";
 import type { SharedNode } from "./sharedNode.js";
 import type { Clock } from "../clerk/clock.js";
+import { guardLogger } from "../lib/logger.js";
 
 /**
  * The settings of a key-value node. Names that end in `Ms` are in milliseconds, and those that end in `Bytes` in bytes.
@@ -88,7 +89,10 @@ export async function startNode(options: StartNodeOptions): Promise<EmbeddedNode
     const { address, peers } = network!;
     const remote = { ...settings, tls: certs, ...(secret !== undefined && { secret }) };
     const client = share([peers, remote], () => new ClientNode(peers, remote));
-    log?.info({ address }, `${address} is not listed in peers, so this instance is a client`);
+    guardLogger(log).info(
+      { address },
+      `${address} is not listed in peers, so this instance is a client`,
+    );
     return new EmbeddedNode(client, new Clerk(peers, remote)).open(signal);
   }
   const member = share(

@@ -4,7 +4,7 @@ import { RequestError } from "../cluster/requestError.js";
 import type { StateMachineFactory } from "../cluster/rawStateMachine.js";
 import { ReplicaServer, type ReplicaServerConfig } from "../cluster/replicaServer.js";
 import type { Timer } from "../lib/environment.js";
-import { silentLogger, type Logger } from "../lib/logger.js";
+import { guardLogger, silentLogger, type Logger } from "../lib/logger.js";
 import type { MemoryUsage } from "../lib/platform.js";
 import type { mprpc } from "../proto/index.js";
 import { unlimitedHistoryMs } from "../proto/limits.js";
@@ -92,7 +92,7 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
     super(
       config,
       { ...kvDefaults, ...compatibility.defaults, ...config.options },
-      createKvFactory(config.log),
+      createKvFactory(guardLogger(config.log)),
     );
     this.compatibility = compatibility;
     const { raft, persister, environment, options, state, audit } = this;
@@ -103,7 +103,7 @@ export class KvServer extends ReplicaServer<KvStateMachine, KvOptions> implement
     const storageQuota = (this.storageQuota = new StorageQuota(node));
     this.compactor = new Compactor({ ...node, clock, requests, proposals, storageQuota });
     this.#measureMemory = config.measureMemory ?? (() => unlimitedMemory);
-    this.#log = config.log ?? silentLogger;
+    this.#log = guardLogger(config.log);
     this.#warnsOfPlaintext = config.security?.().insecure === true;
     this.passwords = new Passwords(environment);
     this.#expiry = new LeaseExpiry({ raft, environment, state, clock });

@@ -2,13 +2,17 @@
  * Threads that execute file system calls in place of libuv's pool. Each open file, and each call on a path, reserves a
  * thread for itself, so a slow file delays no other. See docs/decisions/011-disk-threads.md.
  */
-import { Worker } from "node:worker_threads";
+import * as fs from "node:fs";
+import type { Worker } from "node:worker_threads";
 import { MiB } from "./bytes.js";
+import { startThread } from "./startThread.js";
 
 /** Further files and calls share a thread. A node normally has two to five. */
 const maxThreads = 16;
 /** A thread costs about 9 MB, so it exits after being unused for this long. */
 const maxIdleMs = 10_000;
+/** A thread that could not start is replaced after this long. */
+const restartMs = 10_000;
 /** Larger reads and writes are short. */
 const maxTransferBytes = 1 * MiB;
 
@@ -24,6 +28,7 @@ const source = `
       parentPort.postMessage({ error, properties: { ...error } });
     }
   });
+  parentPort.postMessage("started");
 `;
 
 type Reply = { readonly value: unknown } | { readonly error: Error; readonly properties: object };
@@ -33,6 +38,14 @@ interface PendingCall {
   reject(error: Error): void;
 }
 
+/** Calls the asynchronous function `name` of `node:fs`. */
+export function callInPool<T>(name: string, args: unknown[]): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const done = (error: Error | null, value: T): void => (error ? reject(error) : resolve(value));
+    Reflect.apply(Reflect.get(fs, name) as () => void, undefined, [...args, done]);
+  });
+}
+
 /** Oldest first. */
 const threads = new Set<DiskThread>();
 
@@ -40,11 +53,12 @@ export class DiskThread {
   /** Set once the thread has exited, which closes the descriptors that it opened. */
   failure: Error | undefined;
 
-  readonly #worker: Worker;
+  /** Stays undefined if the thread can't start. Its calls then go to the runtime's pool. */
+  #worker: Worker | undefined;
   /** Holds the bytes of the read or write in progress. A buffer per call would leave tens of megabytes of garbage. */
   readonly #buffer = new Uint8Array(new SharedArrayBuffer(maxTransferBytes));
   /** Calls run one at a time, in order. */
-  #queue: Promise<unknown> = Promise.resolve();
+  #queue: Promise<unknown>;
   #pending: PendingCall | undefined;
   #reservations = 0;
   #idleTimer: NodeJS.Timeout | undefined;
@@ -62,19 +76,29 @@ export class DiskThread {
   }
 
   private constructor() {
+    this.#queue = this.#start().catch(() => {
+      setTimeout(() => threads.delete(this), restartMs).unref();
+    });
+  }
+
+  async #start(): Promise<void> {
     // The application's flags, loaders and preloaded modules are not meant for this thread.
-    this.#worker = new Worker(source, { eval: true, name: "mprpc-disk", execArgv: [], env: {} });
-    this.#worker.on("message", (reply: Reply) => this.#onReply(reply));
-    this.#worker.on("error", (error: Error) => this.#fail(error));
-    this.#worker.on("exit", () => this.#fail(new Error("the disk thread has exited")));
-    this.#worker.unref();
+    const worker = startThread(source, { name: "mprpc-disk", execArgv: [], env: {} });
+    await new Promise((resolve, reject) => {
+      worker.once("message", resolve).on("error", reject).on("exit", reject);
+    });
+    worker.on("message", (reply: Reply) => this.#onReply(reply));
+    worker.on("error", (error: Error) => this.#fail(error));
+    worker.on("exit", () => this.#fail(new Error("the disk thread has exited")));
+    worker.unref();
+    this.#worker = worker;
   }
 
   release(): void {
     if (--this.#reservations > 0) return;
     this.#idleTimer = setTimeout(() => {
       threads.delete(this);
-      void this.#worker.terminate();
+      void this.#worker?.terminate();
     }, maxIdleMs).unref();
   }
 
@@ -118,16 +142,18 @@ export class DiskThread {
   }
 
   #send(name: string, args: unknown[]): Promise<unknown> {
+    const worker = this.#worker;
+    if (worker === undefined) return callInPool(name, args);
     return new Promise((resolve, reject) => {
       if (this.failure !== undefined) throw this.failure;
-      this.#worker.postMessage({ name, args });
+      worker.postMessage({ name, args });
       this.#pending = { resolve, reject };
-      this.#worker.ref();
+      worker.ref();
     });
   }
 
   #onReply(reply: Reply): void {
-    this.#worker.unref();
+    this.#worker!.unref();
     if ("error" in reply) this.#pending!.reject(Object.assign(reply.error, reply.properties));
     else this.#pending!.resolve(reply.value);
   }

@@ -2,7 +2,7 @@
 import * as fs from "node:fs";
 import { setImmediate } from "node:timers/promises";
 import { isMainThread } from "node:worker_threads";
-import { DiskThread } from "./diskThread.js";
+import { callInPool, DiskThread } from "./diskThread.js";
 import { codedError } from "./errors.js";
 
 type FileStats = Pick<fs.Stats, "mode" | "nlink" | "size">;
@@ -33,14 +33,7 @@ interface Executor {
   release(): void;
 }
 
-function callInPool<T>(name: CallName, args: unknown[]): Promise<T> {
-  return new Promise((resolve, reject) => {
-    const done = (error: Error | null, value: T): void => (error ? reject(error) : resolve(value));
-    Reflect.apply(fs[name], undefined, [...args, done]);
-  });
-}
-
-function createExecutor(call: typeof callInPool): Executor {
+function createExecutor(call: typeof callBlocking): Executor {
   return {
     call,
     read: (fd, into, position) => call("read", [fd, into, 0, into.length, position]),

@@ -1,3 +1,5 @@
+import { getErrorMessage } from "./errors.js";
+
 /** The subset of pino's logger interface that this project uses. */
 export interface Logger {
   /** Logs detail for troubleshooting. In all methods, `fields` is structured context for `message`. */
@@ -18,3 +20,16 @@ export const silentLogger: Logger = {
   warn: nothing,
   error: nothing,
 };
+
+/** Wraps an application's logger, so that a line is dropped if it throws or rejects. The first failure becomes a process warning. */
+export function guardLogger(log: Logger | undefined): Logger {
+  if (log === undefined || log === silentLogger) return silentLogger;
+  let hasWarned = false;
+  const onError = (error: unknown): void => {
+    if (!hasWarned) process.emitWarning(`the node's logger has failed: ${getErrorMessage(error)}`);
+    hasWarned = true;
+  };
+  const at = (level: keyof Logger) => (fields: object, message: string) =>
+    void new Promise((resolve) => resolve(log[level](fields, message))).catch(onError);
+  return { debug: at("debug"), info: at("info"), warn: at("warn"), error: at("error") };
+}

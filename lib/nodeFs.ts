@@ -7,6 +7,7 @@ import { callOnPath, Descriptor } from "./fileCalls.js";
 import { platform } from "./platform.js";
 import { StorageError, systemError } from "./storageError.js";
 import type { StorageFile, StorageFs } from "./storageFs.js";
+import { retryShortages } from "./shortage.js";
 
 const flags = { read: "r", update: "r+", create: "w+" } as const;
 
@@ -16,6 +17,11 @@ async function attempt<T>(doing: string, path: string, operation: () => Promise<
   } catch (error) {
     throw systemError(error, doing, path);
   }
+}
+
+/** Like `attempt`, for an operation that has changed nothing if it fails with a shortage. */
+function retry<T>(doing: string, path: string, operation: () => Promise<T>): Promise<T> {
+  return attempt(doing, path, () => retryShortages(operation));
 }
 
 /** Number of open or opening descriptors in this process, by path. */
@@ -90,7 +96,7 @@ class NodeFile implements StorageFile {
   }
 
   read(into: Uint8Array, position: number): Promise<number> {
-    return attempt("read", this.path, async () => {
+    return retry("read", this.path, async () => {
       let done = 0;
       while (done < into.length) {
         const bytesRead = await this.#descriptor.read(into.subarray(done), position + done);
@@ -117,7 +123,7 @@ class NodeFile implements StorageFile {
   }
 
   size(): Promise<number> {
-    return attempt("stat", this.path, async () => (await this.#descriptor.call("fstat")).size);
+    return retry("stat", this.path, async () => (await this.#descriptor.call("fstat")).size);
   }
 
   close(): Promise<void> {
@@ -157,7 +163,8 @@ async function makeDirectory(path: string): Promise<void> {
     if (getErrorCode(error) !== "EEXIST" || !(await isDirectory(path))) throw error;
     return syncIfOwn(parent);
   }
-  await platform.syncDirectory(parent);
+  // A retry from the top would skip this sync if `path` is an ancestor of the requested directory.
+  await retryShortages(() => platform.syncDirectory(parent));
 }
 
 async function isDirectory(path: string): Promise<boolean> {
@@ -181,12 +188,12 @@ async function freeBytes(path: string): Promise<number> {
 }
 
 export const nodeFs: StorageFs = {
-  makeDirectory: (path) => attempt("mkdir", path, () => makeDirectory(resolve(path))),
-  lock: (directory) => attempt("lock", directory, () => lockDirectory(directory)),
-  list: (directory) => attempt("list", directory, () => callOnPath("readdir", directory)),
-  open: (path, how) => attempt("open", path, () => openFile(path, how)),
-  rename: (from, to) => attempt("rename", from, () => platform.rename(from, to)),
-  unlink: (path) => attempt("unlink", path, () => unlink(path)),
-  syncDirectory: (path) => attempt("sync", path, () => platform.syncDirectory(path)),
+  makeDirectory: (path) => retry("mkdir", path, () => makeDirectory(resolve(path))),
+  lock: (directory) => retry("lock", directory, () => lockDirectory(directory)),
+  list: (directory) => retry("list", directory, () => callOnPath("readdir", directory)),
+  open: (path, how) => retry("open", path, () => openFile(path, how)),
+  rename: (from, to) => retry("rename", from, () => platform.rename(from, to)),
+  unlink: (path) => retry("unlink", path, () => unlink(path)),
+  syncDirectory: (path) => retry("sync", path, () => platform.syncDirectory(path)),
   freeBytes: (path) => attempt("statfs", path, () => freeBytes(path)),
 };

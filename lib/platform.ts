@@ -9,6 +9,7 @@ import { dirname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { getErrorCode } from "./errors.js";
 import { callOnPath, Descriptor } from "./fileCalls.js";
+import { findShortage } from "./shortage.js";
 
 /** Bytes that `unlink` frees per step, which takes 1 to 2 ms. */
 const unlinkStepBytes = 4 * 1024 * 1024;
@@ -39,6 +40,8 @@ const cgroupV2 = {
 export class Platform {
   readonly #isLinux: boolean;
   readonly #isWindows: boolean;
+  #memory: MemoryUsage | undefined;
+  #residentBytes = 0;
 
   /** @param name Overridden by tests to exercise another platform's fallbacks. */
   constructor(name: NodeJS.Platform = process.platform) {
@@ -62,12 +65,34 @@ export class Platform {
     return this.measureMemory().totalBytes;
   }
 
-  /** Measures the machine and all enclosing cgroups (v1 or v2), and returns the lowest figures. */
+  /** Returns the resident set size of this process, or the previous sample if it can't be measured. */
+  residentBytes(): number {
+    try {
+      this.#residentBytes = process.memoryUsage.rss();
+    } catch {
+      // On Linux, the measurement needs a file descriptor.
+    }
+    return this.#residentBytes;
+  }
+
+  /**
+   * Measures the machine and all enclosing cgroups (v1 or v2), and returns the lowest figures. During a shortage, it
+   * returns the previous sample.
+   * @throws Error if the first call meets a shortage, because a node derives its limits from that sample when it starts.
+   */
   measureMemory(root = "/"): MemoryUsage {
+    try {
+      this.#memory = this.#readMemory(root);
+    } catch (error) {
+      if (this.#memory === undefined) throw error;
+    }
+    return this.#memory;
+  }
+
+  #readMemory(root: string): MemoryUsage {
     let totalBytes = totalmem();
     // Other systems report the page cache as used.
-    if (!this.#isLinux)
-      return { totalBytes, availableBytes: totalBytes - process.memoryUsage.rss() };
+    if (!this.#isLinux) return { totalBytes, availableBytes: totalBytes - this.residentBytes() };
     let availableBytes = freemem();
     const read = (...parts: string[]): string => readIfPresent(join(root, ...parts));
     const groups = read("proc/self/cgroup");
@@ -166,7 +191,8 @@ export function isRunning(pid: number): boolean {
 function readIfPresent(path: string): string {
   try {
     return readFileSync(path, "latin1");
-  } catch {
+  } catch (error) {
+    if (findShortage(error) !== undefined) throw error;
     return "";
   }
 }

@@ -1,6 +1,6 @@
 import { noBytes } from "../lib/bytes.js";
 import { realEnvironment, type RaftEnvironment, type Timer } from "../lib/environment.js";
-import { silentLogger, type Logger } from "../lib/logger.js";
+import { guardLogger, type Logger } from "../lib/logger.js";
 import type { ApplyChan } from "./applyChan.js";
 import {
   Configuration,
@@ -116,7 +116,7 @@ export class Raft {
     this.#config = config;
     this.options = { ...raftDefaults, ...config.options };
     this.#environment = config.environment ?? realEnvironment;
-    this.#log = config.log ?? silentLogger;
+    this.#log = guardLogger(config.log);
     const { minElectionTimeoutMs } = this.options;
     this.#clock = new CoreClock(this.#environment, minElectionTimeoutMs, () => this.#drain());
   }

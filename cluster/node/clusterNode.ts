@@ -33,6 +33,7 @@ import { isLoopback } from "../../lib/address.js";
 import { delay, realEnvironment, type RaftEnvironment } from "../../lib/environment.js";
 import { nodeFs } from "../../lib/nodeFs.js";
 import { SplitBrainError } from "../../lib/splitBrainError.js";
+import { watchShortage } from "../../lib/shortage.js";
 import { RpcError, RpcStatus } from "../../rpc/status.js";
 import { writeJoined } from "../identity/joinedFile.js";
 import type { PeerTrust } from "../identity/probes.js";
@@ -95,6 +96,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
   #admin: NodeAdmin | null = null;
   #backups: BackupSchedule | null = null;
   #extraPort: OpenPort | null = null;
+  #unwatchShortage: (() => void) | null = null;
   #health = new HealthService();
   #stopping: Promise<void> | null = null;
   #onFailure: ((error: Error) => void) | null = null;
@@ -175,6 +177,10 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
       if (!(failure instanceof StateDivergedError)) return node.#fail(failure);
       void prepared.storage.markDiverged(failure).then(() => node.#fail(failure));
     };
+    node.#unwatchShortage = watchShortage((shortage) => {
+      if (shortage === undefined) log.info({}, "the shortage has passed");
+      else log.warn({}, `file operations are waiting for a shortage to pass (${shortage})`);
+    });
     try {
       await node.#serve(config, application, prepared);
     } catch (error) {
@@ -201,6 +207,7 @@ export class ClusterNode<Server extends ReplicaServer = ReplicaServer> {
    */
   async #drainAndFail(error: RemovedError): Promise<void> {
     this.#health.shutdown();
+    this.#unwatchShortage?.();
     this.server.stopStreams();
     const deadline = performance.now() + removedNodeDrainMs;
     while (this.#provider.clients > 0 && this.#stopping === null && performance.now() < deadline)

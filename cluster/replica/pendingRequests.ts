@@ -1,4 +1,5 @@
 import type { Environment, Timer } from "../../lib/environment.js";
+import { getShortage } from "../../lib/shortage.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { canceledError, RequestError, type RequestCallback } from "../requestError.js";
 
@@ -104,12 +105,17 @@ export class PendingRequests {
       requests.length > 0 ? this.#environment.setTimer(sweepMs, this.#sweep) : null;
     for (const request of requests) {
       if (request.controller.isCanceled()) request.finish(canceledError);
-      else if ((request.timeLeftMs -= sweepMs) < 0) {
-        const text = `the request timed out after ${this.#timeoutMs} ms (requestTimeoutMs); a write may still take effect`;
-        request.finish(RequestError.of("timeout", text));
-      }
+      else if ((request.timeLeftMs -= sweepMs) < 0) request.finish(this.#createTimeoutError());
     }
   };
+
+  #createTimeoutError(): RequestError {
+    const shortage = getShortage();
+    // Clients would blame the quorum for a plain timeout.
+    if (shortage !== undefined) return RequestError.of("unavailable", shortage);
+    const text = `the request timed out after ${this.#timeoutMs} ms (requestTimeoutMs); a write may still take effect`;
+    return RequestError.of("timeout", text);
+  }
 
   #list(): PendingRequest[] {
     const requests: PendingRequest[] = [];

@@ -1,5 +1,6 @@
 import { performance, type EventLoopUtilization } from "node:perf_hooks";
 import { HistogramWindow } from "../../lib/histogram.js";
+import { platform } from "../../lib/platform.js";
 import type { mprpc } from "../../proto/index.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
@@ -102,7 +103,7 @@ export class LoadMeter {
     const waiting = this.#samples.find(({ committed }) => committed > now.applied);
     this.#report = {
       startedMs: this.#startedMs,
-      memoryBytes: process.memoryUsage.rss(),
+      memoryBytes: platform.residentBytes(),
       // Utilization is unreliable over less than a second.
       busy: seconds < 1 ? 0 : busy,
       // A hung fsync is never recorded in the histogram. The one in progress is the median only if it is the only one.

@@ -3,6 +3,7 @@ import { EventEmitter, once } from "node:events";
 import type { Applicant } from "../../cluster/node/applicant.js";
 import type { ClusterNode } from "../../cluster/node/clusterNode.js";
 import { getErrorMessage } from "../../lib/errors.js";
+import { getShortage, watchShortage } from "../../lib/shortage.js";
 import { LocalNode, MaintenanceMethods, mprpc } from "../../proto/index.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import { getReason } from "../../rpc/status.js";
@@ -45,6 +46,7 @@ export class LocalNodeService extends LocalNode {
       application,
       address,
     };
+    watchShortage(() => this.onChange());
   }
 
   setOpen(isOpen: boolean): void {
@@ -79,6 +81,7 @@ export class LocalNodeService extends LocalNode {
     return {
       ...this.#identity,
       is_open: this.#openedAt !== undefined,
+      shortage: getShortage() ?? "",
       id: raft?.id ?? -1,
       leader: raft?.leaderId ?? null,
       members: { [ownId]: "", ...Object.fromEntries(members ?? []) },

@@ -2,6 +2,7 @@
 import { PassThrough } from "node:stream";
 import { parentPort, workerData, type MessagePort } from "node:worker_threads";
 import { silentLogger, type Logger } from "../../lib/logger.js";
+import { getShortage } from "../../lib/shortage.js";
 import { mprpc, WorkerThread } from "../../proto/index.js";
 import { RpcProvider } from "../../rpc/rpcProvider.js";
 import { createPortSocket, threadRpcOptions } from "../portSocket.js";
@@ -45,6 +46,8 @@ class ThreadService extends WorkerThread {
   }
 
   override Stop(): object {
+    // A shortage may outlast the application. Ending the thread is as safe as a crash.
+    setInterval(() => getShortage() !== undefined && this.#finish(), maxStopAfterFailureMs);
     this.#instance?.stop().then(
       () => this.#finish(),
       (error: unknown) => this.#finish(error),

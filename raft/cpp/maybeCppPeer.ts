@@ -1,4 +1,4 @@
-import { silentLogger, type Logger } from "../../lib/logger.js";
+import { guardLogger, type Logger } from "../../lib/logger.js";
 import { createTermQuery } from "../core/index.js";
 import type {
   AppendEntries,
@@ -65,7 +65,8 @@ export class MaybeCppPeer implements RaftPeer {
     this.#peer = peer;
     this.#options = options;
     this.#kind = kind;
-    const { id, log = silentLogger } = options;
+    const { id } = options;
+    const log = guardLogger(options.log);
     this.#errorLog = new ThrottledLog((fields, text) => log.error(fields, text));
     kind.onFound = (found) => {
       const what = found === "cpp" ? "a C++ node and is ready" : "a TypeScript node";

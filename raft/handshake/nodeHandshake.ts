@@ -1,6 +1,6 @@
 import { randomBytes } from "node:crypto";
 import { getErrorMessage } from "../../lib/errors.js";
-import { silentLogger, type Logger } from "../../lib/logger.js";
+import { guardLogger, type Logger } from "../../lib/logger.js";
 import { nodeHandshake, type raftRpcProctoc } from "../../proto/index.js";
 import type { Principal } from "../../rpc/peerIdentity.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
@@ -111,7 +111,7 @@ export class NodeHandshake extends nodeHandshake {
       memberKey: options.memberKey ?? MemberKey.generate(),
       incarnation: this.incarnation,
     };
-    this.#log = options.log ?? silentLogger;
+    this.#log = guardLogger(options.log);
   }
 
   /** Returns credentials for a channel that accepts only node `member`. Null accepts any, for probes and joins. */

@@ -1,5 +1,5 @@
 import { getErrorCode, isError, asError } from "../../lib/errors.js";
-import { silentLogger, type Logger } from "../../lib/logger.js";
+import { guardLogger, type Logger } from "../../lib/logger.js";
 import { raftRpcMethods } from "../../proto/index.js";
 import { probeTimeoutMs } from "../../proto/limits.js";
 import type { ServerAddress, ClientTlsOptions } from "../../rpc/index.js";
@@ -98,7 +98,8 @@ export class RaftRpcUtil implements RaftPeer {
     /** Creates a channel to the peer. It is called twice and may return the same channel. @internal */
     open = () => openChannel(options),
   ) {
-    const { rpc, raft, log = silentLogger } = options;
+    const { rpc, raft } = options;
+    const log = guardLogger(options.log);
     this.#warnings = new ThrottledLog((fields, text) => log.warn(fields, text));
     this.#options = { ...raftDefaults, ...raft };
     this.maxCommandBytes = getMaxPeerRequestBytes(rpc) - appendOverheadBytes;

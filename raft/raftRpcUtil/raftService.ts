@@ -1,4 +1,4 @@
-import { silentLogger, type Logger } from "../../lib/logger.js";
+import { guardLogger, type Logger } from "../../lib/logger.js";
 import { getErrorMessage } from "../../lib/errors.js";
 import type { raftRpcProctoc } from "../../proto/index.js";
 import type { MethodDescriptor, RpcService, ServiceDescriptor } from "../../rpc/service.js";
@@ -34,9 +34,10 @@ export class RaftService implements RpcService {
   readonly #errorLog: ThrottledLog;
 
   /** Creates the service for `RpcProvider.notifyService`. By default, nothing is logged. */
-  constructor(raft: Raft, log: Logger = silentLogger) {
+  constructor(raft: Raft, log?: Logger) {
     this.raft = raft;
-    this.#errorLog = new ThrottledLog((fields, text) => log.error(fields, text));
+    const guarded = guardLogger(log);
+    this.#errorLog = new ThrottledLog((fields, text) => guarded.error(fields, text));
   }
 
   /** @internal */
